@@ -15,6 +15,7 @@ use std::process::ExitCode;
 
 use quorate_admin::environment::Console;
 use quorate_server::Failure;
+use serde_json::Value;
 
 pub use quorate_base::text::{printable, printable_json, with_commas};
 pub use quorate_client::connection::THROTTLE_CAUSES;
@@ -77,6 +78,25 @@ pub fn print_line(line: Arguments<'_>) -> Result<(), StdoutError> {
 pub fn print(text: &[u8]) -> Result<(), StdoutError> {
     let mut out = io::stdout().lock();
     out.write_all(text).and_then(|()| out.flush()).map_err(StdoutError)
+}
+
+/// Adds the spelling `timeMs` beside each key such as `time_ms`, at any depth. The keys must not be names of nodes.
+pub fn with_camel_case(value: Value) -> Value {
+    let both_spellings = |(key, value): (String, Value)| {
+        let mut words = key.split('_');
+        let mut camel = words.next().unwrap_or_default().to_owned();
+        for mut letters in words.map(str::chars) {
+            camel.extend(letters.next().map(|first| first.to_ascii_uppercase()));
+            camel.extend(letters);
+        }
+        let value = with_camel_case(value);
+        (camel != key).then(|| (camel, value.clone())).into_iter().chain([(key, value)])
+    };
+    match value {
+        Value::Object(fields) => Value::Object(fields.into_iter().flat_map(both_spellings).collect()),
+        Value::Array(items) => items.into_iter().map(with_camel_case).collect(),
+        scalar => scalar,
+    }
 }
 
 /// Prints why a command failed, and returns its exit code.

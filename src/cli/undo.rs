@@ -10,16 +10,18 @@ use std::io::{self, BufWriter, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use quorate_admin::inspection::{Moment, PastTree};
+use quorate_admin::inspection::Moment;
 
-use crate::members::MemberArgs;
-use crate::output::{StdoutError, say};
-use crate::runtime::call;
+use crate::confirm::{ConfirmArgs, ask};
+use crate::connection::{ConnectionArgs, Endpoint};
+use crate::output::{Interrupted, StdoutError, say};
+use crate::runtime::{block_on, call};
+use crate::shell::interrupt;
 use crate::shell::listing::unreadable_lines;
 use crate::shell::progress::Progress;
 use crate::shell::screen::Audience;
 use crate::shell::transfer::totals;
-use crate::subtree::{Ensemble, Omissions, Plan, Risks};
+use crate::subtree::{Omissions, Plan, Risks};
 
 /// Arguments of `quorate undo`.
 #[derive(Debug, clap::Args)]
@@ -37,13 +39,9 @@ pub struct UndoArgs {
     /// The state to return to: a time such as 03:00 or 2026-11-22T03:00:00Z, an age such as 10m, or a zxid such as 0x2a.
     #[arg(long, value_name = "TIME|ZXID")]
     to: Moment,
-    /// Do not ask.
-    #[arg(long, short)]
-    yes: bool,
-    /// Only print the difference.
-    #[arg(long, conflicts_with = "yes")]
-    dry_run: bool,
-    /// Accept that sequence counters start again, and data above the default of jute.maxbuffer.
+    #[command(flatten)]
+    confirm: ConfirmArgs,
+    /// Accept sequence counters that cannot be advanced within a minute, and data above the default of jute.maxbuffer.
     #[arg(long)]
     force: bool,
     /// Leave out the nodes that may not be read, with their descendants.
@@ -53,49 +51,60 @@ pub struct UndoArgs {
     #[arg(long)]
     no_acl: bool,
     #[command(flatten)]
-    members: MemberArgs,
+    connection: ConnectionArgs,
 }
 
 /// Runs `quorate undo`.
 pub fn run(args: &UndoArgs) -> anyhow::Result<ExitCode> {
-    let mut plan = call(plan(args))?;
+    let endpoint = args.connection.resolve()?;
+    let mut plan = call(plan(args, &endpoint))?;
     print_plan(&mut plan).context("cannot print the difference")?;
 
-    let has_risks = !plan.summary.risks().is_empty();
+    let warnings = plan.summary.risks().len();
     if plan.summary.total() == 0 {
-        say!("no difference to undo")?;
+        say!("no difference to undo on {endpoint}")?;
         return Ok(ExitCode::SUCCESS);
     }
-    say!("this changes {}", totals(&plan.summary))?;
+    say!("this changes {}; in {} on {endpoint}", totals(&plan.summary), args.path)?;
 
     // Check this before the end of a dry run, so that it fails where the real run would.
-    if has_risks && !args.force {
+    if warnings > 0 && !args.force {
         bail!("nothing was changed; --force accepts the warnings above");
     }
-    if args.dry_run {
+    if args.confirm.dry_run {
         return Ok(ExitCode::SUCCESS);
     }
-    if !args.yes && !confirm()? {
+    if !args.confirm.yes && !ask(&format!("Write these changes to {endpoint}?"))? {
         bail!("nothing was changed; answer yes, or pass --yes");
     }
 
-    // Risks were checked above. `apply` still refuses if a node has changed while the prompt was open.
+    // `apply` still refuses if a node has changed while the prompt was open.
     let (mut progress, total) = (progress("changed"), plan.summary.total());
-    call(plan.apply(Risks::Accept, &mut |count| progress.update(count, Some(total))))?;
+    let risks = if args.force { Risks::Accept } else { Risks::Refuse };
+    let outcome =
+        block_on(interrupt::apply(&mut plan, risks, &mut |count| progress.update(count, Some(total))))?;
     drop(progress);
+    if let Err(state) = &outcome
+        && state.is::<Interrupted>()
+    {
+        eprintln!("quorate: interrupted: {state}");
+    }
+    outcome?;
+
+    plan.summary.risks().iter().skip(warnings).for_each(|line| eprintln!("warning: {line}"));
     say!("undone")?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn plan(args: &UndoArgs) -> anyhow::Result<Plan> {
-    let members = args.members.read()?;
-    let PastTree { tree, zxid, reach } = members.tree_at(args.to).await?;
-    say!("{} as of zxid {zxid}, for {}; {reach}", args.path, args.to.describe())?;
+async fn plan(args: &UndoArgs, endpoint: &Endpoint) -> anyhow::Result<Plan> {
+    let (ensemble, members) = (endpoint.ensemble(), endpoint.members());
+    let past = members.tree_at(args.to).await?;
+    say!("{} as of zxid {}, for {}; {}", args.path, past.zxid, args.to.describe(), past.reach)?;
 
-    let ensemble = Ensemble::of(&args.members.server, &members);
     let omissions = Omissions { acls: args.no_acl, unreadable: args.skip_unreadable };
     let mut progress = progress("compared");
-    Plan::undo(&ensemble, &args.path, tree, omissions, &mut |count| progress.update(count, None)).await
+    Plan::undo(&ensemble, &members, &args.path, past, omissions, &mut |count| progress.update(count, None))
+        .await
 }
 
 fn print_plan(plan: &mut Plan) -> anyhow::Result<()> {
@@ -109,15 +118,6 @@ fn print_plan(plan: &mut Plan) -> anyhow::Result<()> {
         eprintln!("warning: {line}");
     }
     Ok(())
-}
-
-/// Asks whether to write the changes. The read runs under `call`: planning has installed a handler for Ctrl-C, so the
-/// signal no longer ends the process by itself.
-fn confirm() -> anyhow::Result<bool> {
-    eprint!("Write these changes? [y/N] ");
-    let answer = call(async { Ok(tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?) })?;
-    let answer = answer.transpose().context("cannot read standard input")?.unwrap_or_default();
-    Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
 fn progress(done: &'static str) -> Progress {

@@ -6,6 +6,8 @@
 //! See also: scripts for zkCli (`tests/system/conformance/zkcli`), single functions (`cli::shell`).
 
 mod browse;
+mod edited_files;
+mod questions;
 mod site;
 pub mod terminal;
 mod transfer;
@@ -18,7 +20,7 @@ use std::time::Duration;
 
 use crate::testkit::ensemble::spawn_member_without_quorum;
 use crate::testkit::files::{EnsembleFiles, Peer};
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
+use crate::testkit::process::{self, Dir, ProgramOutput, Server, free_port};
 use terminal::Terminal;
 
 /// A server, and its port.
@@ -38,7 +40,7 @@ impl Fixture {
 
     fn shell(&self, arguments: &[&str], input: &str) -> ProgramOutput {
         let server = format!("127.0.0.1:{}", self.port);
-        let mut command = Command::new(PROGRAM);
+        let mut command = process::program();
         command.args(["shell", "--server", &server]).args(arguments);
         run(command, input)
     }
@@ -60,7 +62,7 @@ impl Fixture {
 #[test]
 fn full_disk_on_standard_output_fails_the_command() {
     let fixture = Fixture::start();
-    let mut command = Command::new(PROGRAM);
+    let mut command = process::program();
     command.args(["shell", "--server", &format!("127.0.0.1:{}", fixture.port), "ls", "/"]);
     let output = command.stdout(std::fs::File::create("/dev/full").unwrap()).output().unwrap();
     assert!(ProgramOutput::new(output).expect_failure(1).contains("cannot write to standard output"));
@@ -68,7 +70,7 @@ fn full_disk_on_standard_output_fails_the_command() {
 
 /// Runs the program without any input.
 fn program(arguments: &[&str]) -> ProgramOutput {
-    let mut command = Command::new(PROGRAM);
+    let mut command = process::program();
     command.args(arguments);
     run(command, "")
 }
@@ -163,7 +165,7 @@ fn null_and_empty_data_are_distinguished() {
 
     // Also with a chroot, and with the credentials of the session.
     let server = format!("127.0.0.1:{}/p", fixture.port);
-    let mut below = Command::new(PROGRAM);
+    let mut below = process::program();
     below.args(["shell", "-server", &server]);
     let output = run(below, "addauth digest a:b\ncreate /mine\nsetAcl /mine auth::r\nget /mine\n");
     assert!(output.stdout.ends_with("\nnull\n"), "{}{}", output.stdout, output.stderr);

@@ -39,8 +39,10 @@ impl CommandRunner<'_> {
         let line = |nodes: &str, bytes: &str, path: &str| {
             format!("{nodes:>nodes_width$}  {bytes:>bytes_width$}  {path}")
         };
-        let row =
-            |size: &Size| line(&with_commas(size.nodes), &with_commas(size.bytes), &printable(&size.path));
+        let row = |size: &Size| {
+            let note = if size.is_incomplete && size.nodes == 1 { " (unreadable)" } else { "" };
+            line(&with_commas(size.nodes), &with_commas(size.bytes), &(printable(&size.path) + note))
+        };
         let mut lines = vec![line("NODES", "BYTES", "PATH"), row(&sizes.total)];
         lines.extend(sizes.largest.iter().map(row));
 
@@ -127,7 +129,7 @@ impl CommandRunner<'_> {
     /// Returns the current time minus the age in an option, in ms since 1970.
     fn time_ago(&self, option: &str) -> anyhow::Result<Option<i64>> {
         let Some(text) = self.command.value(option) else { return Ok(None) };
-        let age = humantime::parse_duration(text)
+        let age = crate::time::parse_age(text)
             .map_err(|_| anyhow!("-{option} needs an age such as 90s, 10m, 2h or 7d"))?;
         let time = SystemTime::now().duration_since(UNIX_EPOCH)?.saturating_sub(age);
         Ok(Some(time.as_millis().try_into()?))

@@ -141,6 +141,11 @@ impl Options {
             return Ok(());
         };
 
+        // `cp` always copies a subtree, so the option of its Unix namesake changes nothing.
+        if self.form.verb == Verb::Copy && matches!(cluster, "r" | "R" | "-recursive") {
+            return Ok(());
+        }
+
         let unknown = || ParseError::Option(word.to_owned());
         if let Some(option) = self.form.option(cluster) {
             return self.option(option);

@@ -138,6 +138,8 @@ impl OptionSpec {
 
 impl CommandSpec {
     pub fn option(&self, name: &str) -> Option<&'static OptionSpec> {
+        let aliases = [("y", "-yes"), ("-log-dir", "-data-log-dir")];
+        let name = aliases.iter().find(|(alias, _)| *alias == name).map_or(name, |(_, name)| name);
         self.options.iter().find(|option| option.name() == name)
     }
 
@@ -216,11 +218,14 @@ const FILE: OptionSpec =
 const OWNER: OptionSpec = added(flag("-o", "name address, user and member of an ephemeral node's owner"));
 const AT: OptionSpec =
     with("--at", "time", "read the first subtree as it was: 03:00, 10m ago as 10m, or a zxid as 0x2a");
-const LOG_DIR: OptionSpec = with("--log-dir", "dir", "with --at and a data directory: its dataLogDir");
+const LOG_DIR: OptionSpec = with("--data-log-dir", "dir", "the dataLogDir of a data directory");
+const YES: OptionSpec = flag("--yes", "overwrite and delete without asking");
+const PART: OptionSpec = flag("--part", "take only that part of a file which has the other subtree's path");
+const WHOLE: OptionSpec = flag("--whole", "take the whole file, whatever the other subtree's path is");
 const DRY_RUN: OptionSpec = flag("--dry-run", "only show what would be written");
 const DELETE: OptionSpec =
     flag("--delete", "delete the nodes that only the target has, except ephemeral ones");
-const FORCE: OptionSpec = flag("--force", "accept that sequence counters start again, and data above 1 MiB");
+const FORCE: OptionSpec = flag("--force", "accept warnings: huge gaps in counters, data above 1 MiB");
 const NO_ACL: OptionSpec = flag("--no-acl", "leave out ACLs: new nodes are open to all");
 const SKIP: OptionSpec =
     flag("--skip-unreadable", "leave out nodes that you may not read, with their descendants");
@@ -252,7 +257,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     form(
         Verb::Copy,
         ["cp", "[options] source target", "copy a subtree, also between ensembles and from backups"],
-        &[AT, DELETE, DRY_RUN, FORCE, LOG_DIR, NO_ACL, REMOTE_AUTH, SKIP],
+        &[AT, DELETE, DRY_RUN, FORCE, LOG_DIR, NO_ACL, PART, REMOTE_AUTH, SKIP, WHOLE, YES],
         2..=2,
     ),
     form(
@@ -292,7 +297,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     form(
         Verb::Diff,
         ["diff", "[options] old new", "compare subtrees of ensembles, exports and backups"],
-        &[AT, LOG_DIR, NO_ACL, REMOTE_AUTH, SKIP],
+        &[AT, LOG_DIR, NO_ACL, PART, REMOTE_AUTH, SKIP, WHOLE],
         2..=2,
     ),
     form(
@@ -316,7 +321,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     form(
         Verb::Export,
         ["export", "[options] source [file]", "write a subtree to a file, or to standard output"],
-        &[AT, DRY_RUN, LOG_DIR, NO_ACL, REMOTE_AUTH, SKIP],
+        &[AT, DRY_RUN, LOG_DIR, NO_ACL, REMOTE_AUTH, SKIP, YES],
         1..=2,
     ),
     form(
@@ -324,7 +329,7 @@ pub const COMMANDS: &[CommandSpec] = &[
         ["find", "path [options]", "list the nodes of a subtree that meet all conditions"],
         &[
             with("--name", "pattern", "the name matches, with * and ?"),
-            with("--data", "text", "the data contains this text"),
+            with("--data", "text", "the data contains this text, also inside gzip"),
             with("--older", "age", "the data was last set before this age, such as 7d"),
             with("--newer", "age", "the data was last set within this age, such as 10m"),
             with("--larger", "size", "the data has more bytes, such as 64k"),
@@ -357,7 +362,7 @@ pub const COMMANDS: &[CommandSpec] = &[
     form(
         Verb::Import,
         ["import", "[options] file [target]", "copy a subtree from an export or a backup"],
-        &[DELETE, DRY_RUN, FORCE, NO_ACL, REMOTE_AUTH, SKIP],
+        &[DELETE, DRY_RUN, FORCE, LOG_DIR, NO_ACL, PART, REMOTE_AUTH, SKIP, WHOLE, YES],
         1..=2,
     ),
     form(Verb::ListQuota, ["listquota", "path", "show quota and usage"], &[], 1..=1),

@@ -80,7 +80,8 @@ impl CommandRunner<'_> {
             return Err(CommandError { message, ..failure });
         }
         let _ = std::fs::remove_file(file);
-        Ok(CommandOutput::err(format!("Changed {}", self.path())).field("changed", true))
+        Ok(CommandOutput::err(format!("Changed {} on {}", self.path(), self.connection.endpoint))
+            .field("changed", true))
     }
 
     fn run_editor(&self, file: &Path) -> anyhow::Result<()> {

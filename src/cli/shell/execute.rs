@@ -17,6 +17,7 @@ use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Error, Permission,
 use super::command::ParsedCommand;
 use super::command_table::Verb;
 use super::connection::Connection;
+use super::interrupt::cancellable;
 use super::null_data::NullNode;
 use super::output::{Base64, CommandError, CommandOutput, acl_json, data_json};
 use super::watches::{WatchKind, Watcher};
@@ -51,9 +52,9 @@ impl CommandRunner<'_> {
             Verb::Delete => self.delete().await,
             Verb::DeleteAll => self.delete_all().await,
             Verb::DelQuota => self.del_quota().await,
-            Verb::Du => Ok(self.disk_usage().await?),
+            Verb::Du => Ok(cancellable(self.connection.stdin_use, self.disk_usage()).await?),
             Verb::Edit => self.edit().await,
-            Verb::Find => Ok(self.find().await?),
+            Verb::Find => Ok(cancellable(self.connection.stdin_use, self.find()).await?),
             Verb::Get => self.get().await,
             Verb::GetAcl => self.acl().await,
             Verb::GetAllChildrenNumber => self.descendants().await,
@@ -68,7 +69,7 @@ impl CommandRunner<'_> {
             Verb::SetQuota => self.set_quota().await,
             Verb::Stat => self.stat().await,
             Verb::Sync => self.sync().await,
-            Verb::Tree => Ok(self.tree().await?),
+            Verb::Tree => Ok(cancellable(self.connection.stdin_use, self.tree()).await?),
             Verb::Version => Ok(version()),
             Verb::WhoAmI => self.users().await,
             Verb::Close
@@ -274,7 +275,11 @@ impl CommandRunner<'_> {
 
         let base64 = if has_base64 { Base64::Always } else { Base64::IfNeeded };
         let (name, value) = data_json(data.as_deref(), base64);
-        let answer = CommandOutput::out(text).field(name, value);
+        let mut answer = CommandOutput::out(text).field(name, value.clone());
+        if name == "base64" {
+            // The recipes use this spelling.
+            answer = answer.field("dataBase64", value);
+        }
         Ok(self.with_stat(answer, &stat))
     }
 
@@ -442,7 +447,7 @@ fn in_create(failure: CommandError, path: &str) -> CommandError {
 }
 
 /// Parses `scheme:id:permissions[,…]`. The id may contain colons. One invalid entry makes the whole ACL invalid.
-fn parse_acl(text: &str) -> Result<Vec<Acl>, String> {
+pub fn parse_acl(text: &str) -> Result<Vec<Acl>, String> {
     let entry = |entry: &str| {
         let parts = entry.split_once(':').and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once(':')?)));
         let Some((scheme, (id, letters))) = parts else {

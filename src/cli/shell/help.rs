@@ -11,6 +11,7 @@ use super::output::{CommandError, CommandOutput};
 const LOCATIONS: &str = "
 A subtree is one of:
   /path                  in this ensemble
+  CONTEXT:/path          in the ensemble of a context, with its TLS and credentials
   zk://host:port/path    in another ensemble
   file:NAME[#/path]      in an export or a backup; s3://, gs:// and az:// name backups, too
 Ephemeral nodes are left out. Only backups and --at show containers and TTL nodes; otherwise they become persistent.";

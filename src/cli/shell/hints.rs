@@ -6,20 +6,14 @@
 //!
 //! See also: printing (`screen`), asking servers (`status`).
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
-
 use super::command::{ParseError, ParsedCommand};
 use super::command_table::{COMMANDS, Verb};
 use super::output::{CommandError, CommandOutput};
 use crate::connect_string::ConnectString;
 use crate::status::diagnose;
+use crate::subtree::has_plain_password;
 use quorate_client::transport::Transport;
 use quorate_core::tree::acl::digest_id;
-
-/// Hash lengths, in bytes, of the algorithms allowed for `DigestAuthenticationProvider.digestAlg`: SHA-1, SHA-2 and
-/// SHA-3.
-const HASH_BYTES: [usize; 5] = [20, 28, 32, 48, 64];
 
 /// Returns a probable mistake in a command that can be executed; `None` for most.
 pub fn likely_mistake(command: &ParsedCommand) -> Option<String> {
@@ -48,12 +42,10 @@ fn quote_data(command: &ParsedCommand) -> String {
 }
 
 /// Returns advice about digest entries of an ACL with a plain password instead of its hash: no client can match them.
-fn plain_password(acl: &str) -> Option<String> {
+pub fn plain_password(acl: &str) -> Option<String> {
     let corrected = |entry: &str| {
         let (id, permissions) = entry.strip_prefix("digest:")?.rsplit_once(':')?;
-        let (_, secret) = id.split_once(':')?;
-        let is_hash = BASE64.decode(secret).is_ok_and(|hash| HASH_BYTES.contains(&hash.len()));
-        (!is_hash).then(|| format!("digest:{}:{permissions}", digest_id(id)))
+        has_plain_password(id).then(|| format!("digest:{}:{permissions}", digest_id(id)))
     };
     let corrected: Vec<String> = acl.split(',').filter_map(corrected).collect();
     (!corrected.is_empty()).then(|| {

@@ -12,9 +12,12 @@ use serde_json::{Map, Value, json};
 use zookeeper_client::{Acl, Stat};
 
 use super::zkcli_format;
-use crate::output::{StdoutError, printable};
+use crate::output::{Interrupted, StdoutError, printable};
 use crate::subtree::NodeError;
 use quorate_core::proto::ErrorCode;
+
+/// The code of a command that Ctrl-C has ended.
+const INTERRUPTED: &str = "Interrupted";
 
 /// The stream of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +102,10 @@ impl CommandOutput {
 }
 
 impl CommandError {
+    pub fn is_interrupted(&self) -> bool {
+        self.code.as_deref() == Some(INTERRUPTED)
+    }
+
     /// Returns the error as a JSON object.
     pub fn json(&self) -> Value {
         match &self.code {
@@ -120,6 +127,10 @@ impl From<anyhow::Error> for CommandError {
         // The reader has closed the pipe, as `head` does, and needs no message.
         if error.downcast_ref().is_some_and(StdoutError::is_broken_pipe) {
             return String::new().into();
+        }
+        if error.is::<Interrupted>() {
+            let lines: Vec<String> = error.chain().rev().map(ToString::to_string).collect();
+            return CommandError { message: lines.join(": "), code: Some(INTERRUPTED.to_owned()) };
         }
 
         let refusal = error.downcast_ref::<NodeError>();

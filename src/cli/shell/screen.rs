@@ -280,6 +280,11 @@ impl Screen {
     /// Reports a parse error of a command in a script, and returns the exit code.
     pub fn print_script_error(&self, name: &str, error: &ParseError) -> u8 {
         if !error.is_unknown() {
+            // Only scripts that were written for zkCli can expect the names of its exceptions.
+            let is_own = COMMANDS.iter().any(|form| form.name == name && !form.is_zkcli_command());
+            if is_own || self.reader == Audience::Human {
+                return self.print_typo_error(name, error);
+            }
             return self.print_error(&error.to_string().into());
         }
         if !self.is_json {

@@ -1,7 +1,8 @@
 //! `export`, `import`, `cp` and `diff`. They open sessions of their own, and need no server for files.
 //!
 //! Invariants:
-//! * the file of an export appears only once it is complete and durable.
+//! * the file of an export appears only once it is complete and durable;
+//! * on a terminal nothing is overwritten or deleted without a question or `--yes`.
 //!
 //! See also: the operands (`location`), the comparison (`crate::subtree`).
 
@@ -13,21 +14,27 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use quorate_admin::backup::is_url;
 use serde_json::json;
+use tokio::runtime::Runtime;
 
 use super::command::ParsedCommand;
+use super::command_table::Verb;
 use super::connection::Connection;
+use super::interrupt::{self, cancellable};
 use super::listing::{Listing, unreadable_lines};
-use super::location::{Location, Locations};
+use super::location::{Location, Locations, OtherPath};
 use super::output::CommandOutput;
 use super::progress::Progress;
+use crate::confirm::has_terminal;
 use crate::output::{StdoutError, printable, with_commas};
 use crate::subtree::{
-    Action, Comparison, Difference, ExportSummary, ExportWriteError, Omissions, Plan, PlanSummary, Risks,
-    Source, Surplus, export, join,
+    Action, Change, Comparison, Difference, ExportSummary, ExportWriteError, InputFile, Omissions, Plan,
+    PlanSummary, Risks, Source, Surplus, export,
 };
 
 /// Size of the buffer for the file of an export.
 const WRITE_BYTES: usize = 256 << 10;
+/// Number of updates and deletions that are listed before the question.
+const CHANGES_SHOWN: usize = 20;
 
 /// One of the commands.
 pub struct Transfer<'a> {
@@ -44,25 +51,25 @@ impl<'a> Transfer<'a> {
         Transfer { command, connection, locations: Locations { command, connection }, omissions }
     }
 
-    pub async fn export(&self) -> anyhow::Result<CommandOutput> {
-        let file = self.command.words.get(1).map_or("-", String::as_str);
-        self.transfer(&Location::parse(self.command.word(0))?, Some(Location::parse_file(file)?)).await
+    pub fn run(&self, runtime: &Runtime) -> anyhow::Result<CommandOutput> {
+        let (verb, first) = (self.command.form.verb, self.command.word(0));
+        let first = if verb == Verb::Import { Location::parse_file(first)? } else { Location::parse(first)? };
+        let second = match self.command.words.get(1).map(String::as_str) {
+            file if verb == Verb::Export => Some(Location::parse_file(file.unwrap_or("-"))?),
+            operand => operand.map(Location::parse).transpose()?,
+        };
+        match second {
+            Some(second) if verb == Verb::Diff => {
+                runtime.block_on(cancellable(self.connection.stdin_use, self.diff(&first, &second)))
+            }
+            target => runtime.block_on(self.transfer(&first, target)),
+        }
     }
 
-    pub async fn import(&self) -> anyhow::Result<CommandOutput> {
-        let target = self.command.words.get(1).map(|target| Location::parse(target)).transpose()?;
-        self.transfer(&Location::parse_file(self.command.word(0))?, target).await
-    }
-
-    pub async fn copy(&self) -> anyhow::Result<CommandOutput> {
-        self.transfer(&Location::parse(self.command.word(0))?, Some(Location::parse(self.command.word(1))?))
-            .await
-    }
-
-    pub async fn diff(&self) -> anyhow::Result<CommandOutput> {
-        let (left, right) = (Location::parse(self.command.word(0))?, Location::parse(self.command.word(1))?);
-        let mut old = self.locations.open_first(&left, self.locations.server_path(&right).as_deref()).await?;
-        let mut new = self.locations.open(&right, Some(&join(&old.chroot, &old.top))).await?;
+    async fn diff(&self, left: &Location, right: &Location) -> anyhow::Result<CommandOutput> {
+        let mut old = self.locations.open_first(left, Some(right)).await?;
+        let mut new =
+            self.locations.open(right, Some(OtherPath { chroot: &old.chroot, path: &old.top })).await?;
         // One missing side is a difference, but two are a mistake.
         if new.peek().await?.is_none() {
             old.require_top().await?;
@@ -98,13 +105,12 @@ impl<'a> Transfer<'a> {
             self.locations.require_disjoint(from, target)?;
         }
 
-        // A backup has the whole tree, so its default subtree is the one at the target's path.
-        let same_path = target.as_ref().and_then(|target| self.locations.server_path(target));
-        let source = self.locations.open_first(from, same_path.as_deref()).await?;
+        let source =
+            cancellable(self.connection.stdin_use, self.locations.open_first(from, target.as_ref())).await?;
 
         // Without a target the path comes from the file. Under another chroot it would mean other nodes.
         ensure!(
-            target.is_some() || source.chroot == self.connection.servers.chroot,
+            target.is_some() || source.chroot == self.connection.endpoint.servers.chroot,
             "the file has another chroot than this shell; name the target"
         );
         let target = target.unwrap_or_else(|| Location::Own(source.top.clone()));
@@ -114,7 +120,7 @@ impl<'a> Transfer<'a> {
                 self.write_export(source, name).await?
             }
             Location::File { .. } => bail!("an export is a whole local file, without #/path"),
-            Location::Own(path) | Location::Remote(_, path) => {
+            Location::Own(path) | Location::Context(_, path) | Location::Remote(_, path) => {
                 self.write_nodes(source, &target, path).await?
             }
         };
@@ -128,10 +134,14 @@ impl<'a> Transfer<'a> {
     }
 
     async fn write_export(&self, source: Source, name: &str) -> anyhow::Result<CommandOutput> {
+        self.confirm_replacement(name).await?;
+
         let mut progress = self.progress("exported");
         let write = async |out: &mut (dyn Write + Send)| {
             let mut out = BufWriter::with_capacity(WRITE_BYTES, out);
-            export(source, self.omissions, &mut out, &mut |count| progress.update(count, None)).await
+            let mut update = |count| progress.update(count, None);
+            cancellable(self.connection.stdin_use, export(source, self.omissions, &mut out, &mut update))
+                .await
         };
 
         let is_dry = self.command.has("-dry-run");
@@ -178,18 +188,23 @@ impl<'a> Transfer<'a> {
         let surplus = if self.command.has("-delete") { Surplus::Delete } else { Surplus::Keep };
         let mut plan = {
             let mut progress = self.progress("compared");
-            Plan::copy(source, &ensemble, path, surplus, self.omissions, &mut |count| {
-                progress.update(count, None)
-            })
-            .await?
+            let mut update = |count| progress.update(count, None);
+            let plan = Plan::copy(source, &ensemble, path, surplus, self.omissions, &mut update);
+            cancellable(self.connection.stdin_use, plan).await?
         };
 
+        let name = self.locations.name(target);
+        let place = format!("{} on {name}", printable(path));
         let risks = if self.command.has("-force") { Risks::Accept } else { Risks::Refuse };
         let mut output = match self.command.has("-dry-run") {
             true => self.list_changes(&mut plan)?,
             false => {
+                // A plan that `apply` will refuse needs no question.
+                if risks == Risks::Accept || plan.summary.risks().is_empty() {
+                    self.confirm_plan(&mut plan, &place).await?;
+                }
                 let (mut progress, total) = (self.progress("changed"), plan.summary.total());
-                plan.apply(risks, &mut |count| progress.update(count, Some(total))).await?;
+                interrupt::apply(&mut plan, risks, &mut |count| progress.update(count, Some(total))).await?;
 
                 // The shell's own session may be on another server, which has not applied the writes yet.
                 if let Some(client) = self.connection.client() {
@@ -199,7 +214,7 @@ impl<'a> Transfer<'a> {
             }
         };
 
-        let PlanSummary { creates, updates, deletes, kept, ref unreadable, .. } = plan.summary;
+        let PlanSummary { creates, updates, deletes, advances, kept, ref unreadable, .. } = plan.summary;
         let lines = plan.summary.risks();
 
         // `apply` refuses risks itself, so only a dry run can meet this condition.
@@ -209,12 +224,64 @@ impl<'a> Transfer<'a> {
 
         let output = lines.iter().fold(with_unreadable(output, unreadable), CommandOutput::and_err);
         let prefix = if self.command.has("-dry-run") { "Would change" } else { "Changed" };
-        let output = output.and_err(format!("{prefix} {}", totals(&plan.summary))).field("risks", lines);
+        let output =
+            output.and_err(format!("{prefix} {}; in {place}", totals(&plan.summary))).field("risks", lines);
         Ok(output
             .field("created", creates)
             .field("updated", updates)
             .field("deleted", deletes)
+            .field("advancedCounters", advances)
+            .field("ensemble", name)
             .field("kept", kept))
+    }
+
+    fn is_interactive(&self) -> bool {
+        has_terminal() && !self.command.has("-yes") && !self.command.has("-dry-run")
+    }
+
+    async fn confirm(&self, question: &str) -> anyhow::Result<()> {
+        let agrees = interrupt::ask(self.connection.stdin_use, question).await?;
+        ensure!(agrees, "nothing was changed; answer yes, or pass --yes");
+        Ok(())
+    }
+
+    /// Asks before an export replaces a file. A script may replace any file but a backup, which may be the only one.
+    async fn confirm_replacement(&self, name: &str) -> anyhow::Result<()> {
+        let has_content =
+            name != "-" && fs::metadata(name).is_ok_and(|file| file.is_file() && file.len() > 0);
+        if !has_content || self.command.has("-yes") {
+            return Ok(());
+        }
+
+        let is_backup = File::open(name).and_then(InputFile::new).is_ok_and(|file| file.is_backup());
+        if self.is_interactive() {
+            let kind = if is_backup { "backup" } else { "file" };
+            return self.confirm(&format!("Replace the {kind} {name} by an export?")).await;
+        }
+        ensure!(
+            !is_backup,
+            "{name} is a backup, which the export would replace; choose another name, or pass --yes"
+        );
+        Ok(())
+    }
+
+    /// Shows the first nodes that a plan overwrites or deletes, and asks.
+    async fn confirm_plan(&self, plan: &mut Plan, place: &str) -> anyhow::Result<()> {
+        let count = plan.summary.updates + plan.summary.deletes;
+        if count == 0 || !self.is_interactive() {
+            return Ok(());
+        }
+
+        let is_shown = |change: &anyhow::Result<Change>| change.as_ref().map_or(true, Change::is_destructive);
+        for change in plan.changes()?.filter(is_shown).take(CHANGES_SHOWN) {
+            eprintln!("{}", change?);
+        }
+        if count > CHANGES_SHOWN {
+            eprintln!("and {} more; --dry-run lists all", with_commas((count - CHANGES_SHOWN) as u64));
+        }
+        plan.summary.risks().iter().for_each(|line| eprintln!("warning: {line}"));
+        eprintln!("this changes {}", totals(&plan.summary));
+        self.confirm(&format!("Write these changes to {place}?")).await
     }
 
     fn list_changes(&self, plan: &mut Plan) -> anyhow::Result<CommandOutput> {
@@ -242,7 +309,7 @@ impl<'a> Transfer<'a> {
 /// Returns the totals of a plan, such as `3 nodes: 2 created, 1 updated, 0 deleted`.
 pub fn totals(summary: &PlanSummary) -> String {
     let [total, creates, updates, deletes, kept, ephemerals] = [
-        summary.total(),
+        summary.total() - summary.advances,
         summary.creates,
         summary.updates,
         summary.deletes,
@@ -251,6 +318,9 @@ pub fn totals(summary: &PlanSummary) -> String {
     ]
     .map(|count| with_commas(count as u64));
     let mut text = format!("{total} nodes: {creates} created, {updates} updated, {deletes} deleted");
+    if summary.advances > 0 {
+        text += &format!("; sequence counters advanced: {}", with_commas(summary.advances as u64));
+    }
     if summary.kept > 0 {
         text += &format!("; other nodes kept: {kept}");
     }

@@ -6,7 +6,7 @@ use quorate_core::tree::acl::digest_id;
 use serde_json::Value;
 
 use crate::testkit::client::Client;
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
+use crate::testkit::process::{Dir, ProgramOutput, Server, free_port, program};
 
 /// The id of `bob:secret` in an ACL.
 pub const BOB: &str = "digest:bob:fyVmFCwVbTJYrznoSu1koqYEYF0=";
@@ -44,7 +44,7 @@ impl Site {
 
     /// Returns the program with a subcommand for this server, below a chroot that may be empty.
     pub fn program(&self, subcommand: &str, chroot: &str) -> Command {
-        let mut command = Command::new(PROGRAM);
+        let mut command = program();
         command.current_dir(self.dir.path("")).env("TMPDIR", self.dir.path("")).env_remove("VISUAL");
         command.args([subcommand, "--server", &format!("127.0.0.1:{}{chroot}", self.port)]);
         command.args(["--admin", &self.admin.to_string()]);

@@ -7,13 +7,15 @@
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::process::{Child, Command};
+use std::process::Child;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use nix::pty::{Winsize, openpty};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
-use crate::testkit::process::{Dir, PROGRAM};
+use crate::testkit::process::{Dir, program};
 
 /// The time limit for each step of the program.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,7 +38,7 @@ impl Terminal {
         let ends = openpty(&size, None).unwrap();
         let dir = Dir::new();
 
-        let mut command = Command::new(PROGRAM);
+        let mut command = program();
         command
             .args(arguments)
             .env("TERM", "xterm")
@@ -70,6 +72,17 @@ impl Terminal {
         self.wait_for(&format!(") {}] ", self.lines));
         self.lines += 1;
         self.keys.write_all(format!("{line}\r").as_bytes()).unwrap();
+    }
+
+    /// Types the reply to a question.
+    pub fn reply(&mut self, reply: &str) {
+        self.wait_for("[y/N] ");
+        self.keys.write_all(format!("{reply}\r").as_bytes()).unwrap();
+    }
+
+    /// Sends the signal of Ctrl-C. The key would not, since this is not the program's controlling terminal.
+    pub fn interrupt(&self) {
+        kill(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGINT).unwrap();
     }
 
     /// Waits until `part` appears on the screen, after the text that was awaited last. Returns the text between them.

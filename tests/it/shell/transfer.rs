@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::run;
 use super::site::{BOB, Site, assert_has};
-use crate::testkit::process::{PROGRAM, ProgramOutput};
+use crate::testkit::process::{ProgramOutput, program};
 
 /// Returns the nodes of an export.
 fn records(export: &str) -> Vec<Value> {
@@ -119,7 +119,7 @@ fn diff_and_dry_run_show_what_cp_writes() {
 }
 
 #[test]
-fn restarting_sequence_counters_are_named_and_refused_unless_forced() {
+fn sequence_counters_advance_and_only_huge_gaps_are_refused() {
     let site = Site::start();
     site.prepare(&[
         "create -p -s /a/queue/item- x",
@@ -127,26 +127,78 @@ fn restarting_sequence_counters_are_named_and_refused_unless_forced() {
         "delete /a/queue/item-0000000000",
         "create -p -s /a/whole/item- x",
         "create /a/lock x",
+        "setAcl /a/queue world:anyone:r",
     ]);
     let mut owner = site.client();
     assert_eq!(owner.create_ephemeral("/a/lock/live"), 0);
 
-    let error = site.shell("cp /a /b").expect_failure(1);
-    assert_has(&error, "/b/lock: the sequence counter would start again at 0 instead of 1\n");
-    assert_has(
-        &error,
-        "/b/queue: the sequence counter would start again at 1 instead of 2, and it has sequential",
-    );
-    assert!(!error.contains("whole"), "{error}");
-    site.ok("export /a a.jsonl");
-    assert_has(
-        &site.shell("import --dry-run a.jsonl /b").expect_failure(1),
-        "/b/queue: the sequence counter",
-    );
-    site.shell("stat /b").expect_failure(1);
+    let next =
+        |parent: &str| site.json(&format!("--auth-file super create -s {parent}/ x"))["created"].clone();
+    assert_has(&site.ok("cp --dry-run /a /b"), "! /b/queue: sequence counter 1 -> 2\n");
+    assert_eq!(site.json("cp -r /a /b")["advancedCounters"], 2);
+    assert_eq!(site.ok("cp --dry-run /a /b"), "");
+    site.ok("diff /a /b");
+    assert_eq!([next("/b/lock"), next("/b/queue")], ["/b/lock/0000000001", "/b/queue/0000000002"]);
 
-    site.ok("cp --force /a /b");
-    assert_eq!(site.ok("ls /b/lock"), "[]\n");
+    let export = site.ok("export /a");
+    site.dir.write("far", &export.replace("\"counter\":2", "\"counter\":3000"));
+    site.ok("import far /far");
+    assert_eq!(next("/far/queue"), "/far/queue/0000003000");
+
+    // The queue that exists already is read-only.
+    assert_has(&site.shell("import far /b").expect_failure(1), "cannot advance a sequence counter");
+    assert_has(&site.json("import --force far /b")["risks"].to_string(), "/b/queue: its ACL or quota");
+
+    site.dir.write("huge", &export.replace("\"counter\":2", "\"counter\":900000000"));
+    let error = site.shell("import huge /c").expect_failure(1);
+    assert_has(&error, "/c/queue: the sequence counter would start again at 1 instead of 900000000");
+    site.shell("stat /c").expect_failure(1);
+    site.ok("import --force huge /c");
+    assert_eq!(next("/c/lock"), "/c/lock/0000000001");
+}
+
+#[test]
+fn queue_accepts_elements_in_order_after_undo() {
+    let site = Site::start();
+    let queue = |arguments: &str| {
+        let mut command = program();
+        command
+            .arg("queue")
+            .args(arguments.split(' '))
+            .args(["--server", &format!("127.0.0.1:{}", site.port)]);
+        run(command, "").expect_success().trim().to_owned()
+    };
+    for arguments in ["push /q a", "push /q b", "push /q c", "take /q"] {
+        queue(arguments);
+    }
+    site.prepare(&["create /mark x", "deleteall /q"]);
+
+    run(undo(&site, "", &format!("/q --yes --to {}", last_zxid(&site, "/mark"))), "").expect_success();
+    queue("push /q d");
+    assert_eq!([(); 3].map(|()| queue("take /q")), ["b", "c", "d"]);
+}
+
+#[test]
+fn each_end_of_cp_and_diff_has_the_credential_of_its_own_context() {
+    let (site, other) = (Site::start(), Site::start());
+    site.prepare(&[&format!("create /a x {BOB}:cdrwa")]);
+    other.prepare(&["create /tenant x world:anyone:r"]);
+    let quorate = |arguments: &str| {
+        let mut command = program();
+        command.current_dir(site.dir.path("")).env("QUORATE_CONTEXTS_FILE", site.dir.path("contexts"));
+        command.env_remove("QUORATE_CONTEXT").args(arguments.split(' '));
+        run(command, "")
+    };
+    quorate(&format!("context add old --server 127.0.0.1:{} --auth-file bob", site.port)).expect_success();
+    quorate(&format!("context add new --server 127.0.0.1:{}/tenant --auth-file super", other.port))
+        .expect_success();
+    quorate("context use old").expect_success();
+
+    assert_has(&quorate("cp old:/a new:/b").stderr, "/tenant (context new)");
+    quorate("diff /a new:/b").expect_success();
+    assert_has(&quorate(&format!("diff /a {}", other.url("/tenant/b"))).expect_failure(1), "no permission");
+    assert_has(&quorate("cp /a old:/a/b").expect_failure(1), "one contains the other");
+    assert_has(&quorate("cp /a typo:/a").expect_failure(1), "typo");
 }
 
 #[test]
@@ -211,7 +263,11 @@ fn bad_source_or_target_changes_nothing() {
         |part: &str| export.split_inclusive('\n').filter(|line| !line.contains(part)).collect::<String>();
     site.dir.write("no-end", &without("\"end\""));
     site.dir.write("cut", &export[..export.len() - 20]);
-    site.dir.write("no-leaf", &without("/a/d"));
+    site.dir.write("twice", &format!("{export}{}", json!({"path": "/a/d"})));
+    site.dir.write("outside", &format!("{export}{}", json!({"path": "/z"})));
+    site.dir.write("two", &export.repeat(2));
+    site.dir.write("end-first", &format!("{{\"end\":5}}\n{}", without("\"end\"")));
+    site.dir.write("password", &export.replace("world:anyone", "digest:bob:secret"));
     site.dir.write("no-parent", &without("\"/a/b\""));
     site.dir.write("large", &export.replace("\"x\"", &format!("\"{}\"", "x".repeat(1 << 20))));
     site.dir.write("text", "hello\n");
@@ -220,7 +276,11 @@ fn bad_source_or_target_changes_nothing() {
     for (command, expected) in [
         ("import --delete no-end /target", "the export is truncated"),
         ("import --delete cut /target", "the export is truncated"),
-        ("import no-leaf /target", "should have 4 nodes, but has 3"),
+        ("import twice /target", "line 7: /a/d appears twice"),
+        ("import outside /target", "/z is outside"),
+        ("import two /target", "more than one export"),
+        ("import end-first /target", "may be truncated"),
+        ("import password /target", "a plain password in a digest ACL"),
         ("import no-parent /target", "its parent is missing"),
         ("import large /target", "/target/d: too large"),
         ("import text /target", "neither an export nor a valid backup"),
@@ -240,11 +300,13 @@ fn bad_source_or_target_changes_nothing() {
 fn backup_and_past_keep_containers_and_ttl_nodes() {
     let site = Site::start();
     site.prepare(&["create /a x", "create -c /a/box x", "create -t 86400000 /a/ttl x"]);
-    let mut save = Command::new(PROGRAM);
+    let mut save = program();
     save.current_dir(site.dir.path("")).args(["snapshot", "save", "backup.gz", "--auth-file", "super"]);
     save.args(["--admin", &format!("127.0.0.1:{}", site.admin)]);
     run(save, "").expect_success();
 
+    assert_has(&site.shell("export /a backup.gz").expect_failure(1), "backup.gz is a backup");
+    assert_has(&site.ok("import --whole --dry-run backup.gz /a"), "+ /a/a/box");
     site.prepare(&["deleteall /a"]);
     site.ok("import backup.gz /a");
     let zxid = last_zxid(&site, "/a/ttl");
