@@ -67,7 +67,9 @@ impl Barrier {
     async fn round(&self) -> Result<Option<i64>> {
         // Without the sync, a server that lags could show the previous round.
         self.session.sync(&self.path).await?;
-        let Some((data, stat)) = self.session.data(&self.path).await? else { return Ok(None) };
+        let Some((data, stat)) = self.session.data(&self.path).await? else {
+            return self.session.check_chroot().await.map(|()| None);
+        };
 
         // Curator writes its client's address into each new node.
         let is_address = str::from_utf8(&data).is_ok_and(|text| text.parse::<IpAddr>().is_ok());

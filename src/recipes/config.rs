@@ -13,6 +13,7 @@ use zookeeper_client::{self as zk, CreateMode, OneshotWatcher, Stat};
 use crate::Changes;
 use crate::error::{Error, Result, unless};
 use crate::owned_node::{Naming, Operation, OwnedNode, sequence_of};
+use crate::parents::is_marked_container;
 use crate::session::{Session, parent_of};
 
 /// Pause between two attempts of a stream to open a new session.
@@ -61,7 +62,11 @@ impl<T: Send + 'static> Config<T> {
     /// Returns the latest value; `None` if there is no node.
     pub async fn get(&self) -> Result<Option<Versioned<T>>> {
         self.session.sync(&self.path).await?;
-        self.decoded(self.session.data(&self.path).await?)
+        let node = self.session.data(&self.path).await?;
+        if node.is_none() {
+            self.session.check_chroot().await?;
+        }
+        self.decoded(node)
     }
 
     /// Writes a value.
@@ -97,7 +102,11 @@ impl<T: Send + 'static> Config<T> {
     }
 
     async fn update(&self, data: &[u8], version: Option<i32>) -> Result<bool> {
-        self.refuse_node_of_lock().await?;
+        // A server that lags may not have the node yet.
+        self.session.sync(&self.path).await?;
+        let Some(stat) = self.session.stat(&self.path).await? else { return Ok(false) };
+        self.refuse_container(&stat).await?;
+
         let operation = Operation::SetData { path: self.path.clone(), data: data.to_vec(), version };
         let written = unless(zk::Error::NoNode, self.write(operation).await);
         Ok(unless(zk::Error::BadVersion, written)?.flatten().is_some())
@@ -119,16 +128,17 @@ impl<T: Send + 'static> Config<T> {
         }
     }
 
-    /// Refuses the node of a lock: it is a container, and the server would delete the value with it. A stat does not
-    /// show that a node is a container, so this looks for an unwritten node with sequential children.
-    async fn refuse_node_of_lock(&self) -> Result<()> {
-        let stat = self.session.stat(&self.path).await?;
-        if stat.is_some_and(|stat| stat.mzxid == stat.czxid && stat.data_length == 0 && stat.num_children > 0)
-            && self.session.children(&self.path).await?.iter().any(|name| sequence_of(name).is_some())
+    /// Refuses a container, since the server would delete the value with it. That of another library's lock has no
+    /// mark, and shows only as an unwritten node with sequential children.
+    async fn refuse_container(&self, stat: &Stat) -> Result<()> {
+        let is_unwritten_parent = stat.mzxid == stat.czxid && stat.data_length == 0 && stat.num_children > 0;
+        if is_marked_container(stat)
+            || (is_unwritten_parent
+                && self.session.children(&self.path).await?.iter().any(|name| sequence_of(name).is_some()))
         {
             return Err(Error::unusable(
                 &self.path,
-                "it is the node of a lock, which the server deletes after its release",
+                "it is the node of a lock or a group, which the server deletes once it is unused",
             ));
         }
         Ok(())

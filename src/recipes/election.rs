@@ -5,14 +5,12 @@ use futures_util::stream::try_unfold;
 use zookeeper_client::OneshotWatcher;
 
 use crate::Changes;
+use crate::contender::{CANDIDATE, Contender};
 use crate::error::Result;
 use crate::guard::Guard;
-use crate::lock::{Contender, Lock};
+use crate::lock::Lock;
 use crate::owned_node::in_order;
 use crate::session::{Session, child_of};
-
-/// The label of the candidates' nodes in Curator.
-const CANDIDATE: &str = "latch-";
 
 /// An election, compatible with Curator's `LeaderLatch`. The candidate that has waited longest leads.
 #[derive(Clone, Debug)]
@@ -66,7 +64,8 @@ impl Election {
         try_unfold((self.clone(), None), next).boxed()
     }
 
-    fn lock(&self) -> Lock {
+    /// Returns the lock whose holder leads.
+    pub fn lock(&self) -> Lock {
         Lock::labelled(&self.session, &self.path, CANDIDATE)
     }
 

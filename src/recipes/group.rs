@@ -69,6 +69,20 @@ impl Group {
         }
     }
 
+    /// Like [`join`](Group::join), but waits while another session has this name, as after a crash of the member.
+    pub async fn join_when_free(&self, name: &str, data: &[u8]) -> Result<Guard> {
+        loop {
+            match self.join(name, data).await {
+                Err(Error::MemberExists(path)) => {
+                    if let Some((.., watcher)) = self.session.watch_existing(&path).await? {
+                        watcher.changed().await;
+                    }
+                }
+                joined => return joined,
+            }
+        }
+    }
+
     /// Returns the name and the data of each member.
     pub async fn members(&self) -> Result<BTreeMap<String, Vec<u8>>> {
         Ok(self.read().await?.into_iter().map(|(name, data, _)| (name, data)).collect())
@@ -119,6 +133,7 @@ impl Group {
     }
 
     async fn read(&self) -> Result<Vec<(String, Vec<u8>, zk::Stat)>> {
+        self.session.check_chroot().await?;
         self.session.sync(&self.path).await?;
         let names = self.session.children(&self.path).await?;
         self.session.read_children(&self.path, &names).await

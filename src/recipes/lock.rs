@@ -4,19 +4,23 @@
 //! waiters of a semaphore queue for an inner lock, and only its holder watches the permits.
 
 use std::num::NonZeroUsize;
+use std::time::Duration;
 
+use crate::contender::{
+    Contender, ForeignLock, LockState, MUTEX, READER, WRITER, is_reader, states_of_sequential,
+};
 use crate::error::{Error, Result};
 use crate::guard::Guard;
 use crate::owned_node::{Naming, OwnedNode, in_order, numbered, sequence_of};
 use crate::session::{Session, child_of};
 
 // The names that Curator uses.
-const MUTEX: &str = "lock-";
-const READER: &str = "__READ__";
-const WRITER: &str = "__WRIT__";
 const PERMIT: &str = "lease-";
 const WAITERS_DIR: &str = "locks";
 const PERMITS_DIR: &str = "leases";
+
+/// Pause between two searches for unaware contenders, which limits their cost on a busy lock.
+const SEARCH_PAUSE: Duration = Duration::from_millis(500);
 
 /// A fair lock: contenders get it in the order of their requests. It is not reentrant.
 #[derive(Clone, Debug)]
@@ -32,22 +36,6 @@ enum LockKind {
     /// The nodes have this label. Readers share the lock, and every other label is exclusive.
     Labelled(&'static str),
     Semaphore(NonZeroUsize),
-}
-
-/// A holder of a lock, or a waiter.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Contender {
-    /// The data of its node: see [`Lock::with_name`].
-    pub name: String,
-    /// The id of its session.
-    pub session: i64,
-    /// The zxid that created its node, which for a holder is the [token](Guard::token).
-    pub token: i64,
-    /// Whether it is a reader.
-    pub is_shared: bool,
-    /// Whether it holds the lock.
-    pub is_holder: bool,
 }
 
 impl Lock {
@@ -118,26 +106,73 @@ impl Lock {
         node.delete().await.map(|()| None)
     }
 
-    /// Returns the holders, and then the waiters in their order.
+    /// Returns the holders, and then the waiters in their order, whichever kind of lock they use.
     pub async fn contenders(&self) -> Result<Vec<Contender>> {
+        self.session.check_chroot().await?;
         self.session.sync(&self.path).await?;
-        let mut contenders = self.read_dir(&self.dir()).await?;
-        let holders = match self.kind {
-            LockKind::Labelled(_) => {
-                // The holders are the readers at the front, or else the first contender alone.
-                contenders.iter().take_while(|contender| contender.is_shared).count().max(1)
-            }
-            LockKind::Semaphore(permits) => {
-                // The first waiter has a node among the permits and one among the waiters, and is listed once.
-                let (holders, listed) =
-                    (permits.get().min(contenders.len()), usize::from(contenders.len() > permits.get()));
-                let waiters = self.read_dir(&child_of(&self.path, WAITERS_DIR)).await?;
-                contenders.extend(waiters.into_iter().skip(listed));
-                holders
-            }
-        };
-        contenders.iter_mut().take(holders).for_each(|contender| contender.is_holder = true);
+        let mut contenders = self.read_dir(&self.path).await?;
+        if contenders.is_empty() {
+            return self.semaphore_contenders().await;
+        }
+        contenders.sort_by_key(|contender| !contender.is_holder);
         Ok(contenders)
+    }
+
+    /// Returns the recipe of a contender that does not see this lock's nodes, and so may hold at the same time.
+    pub async fn unaware_contender(&self) -> Result<Option<ForeignLock>> {
+        self.find_unaware(self.session.children(&self.path).await?).await
+    }
+
+    /// Waits until there is an [unaware contender](Lock::unaware_contender). It may miss one that stays only briefly.
+    pub async fn wait_for_unaware_contender(&self) -> Result<ForeignLock> {
+        loop {
+            let (names, watcher) = self.session.watch_children(&self.path).await?;
+            if let Some(recipe) = self.find_unaware(names).await? {
+                return Ok(recipe);
+            }
+            tokio::join!(watcher.changed(), tokio::time::sleep(SEARCH_PAUSE));
+        }
+    }
+
+    async fn find_unaware(&self, mut names: Vec<String>) -> Result<Option<ForeignLock>> {
+        let label = self.label();
+        names.retain(|name| {
+            sequence_of(name).is_some()
+                && ForeignLock::seeing(name) != ForeignLock::seeing(label)
+                && !(is_reader(name) && is_reader(label))
+        });
+        let nodes = self.session.read_children(&self.path, &names).await?;
+        Ok(nodes.iter().find_map(|(name, _, stat)| ForeignLock::of_node(name, stat.ephemeral_owner)))
+    }
+
+    async fn semaphore_contenders(&self) -> Result<Vec<Contender>> {
+        let mut contenders = self.read_dir(&child_of(&self.path, PERMITS_DIR)).await?;
+        let waiters = self.read_dir(&child_of(&self.path, WAITERS_DIR)).await?;
+
+        // The first waiter has a node among the waiters and a later one among the permits, and is listed once. That also
+        // shows the holders if the number of permits is unknown.
+        let listed = usize::from(waiters.first().is_some_and(|first| {
+            contenders.iter().any(|permit| permit.session == first.session && permit.token > first.token)
+        }));
+        let holders = match self.kind {
+            LockKind::Semaphore(permits) => permits.get(),
+            LockKind::Labelled(_) => (contenders.len() - listed).max(1),
+        };
+        let holders = holders.min(contenders.len());
+
+        contenders.extend(waiters.into_iter().skip(listed));
+        for (position, contender) in contenders.iter_mut().enumerate() {
+            contender.is_holder = position < holders;
+        }
+        Ok(contenders)
+    }
+
+    /// Returns the label of the holders' nodes.
+    fn label(&self) -> &'static str {
+        match self.kind {
+            LockKind::Labelled(label) => label,
+            LockKind::Semaphore(_) => PERMIT,
+        }
     }
 
     /// Returns the parent of the holders' nodes.
@@ -150,17 +185,14 @@ impl Lock {
 
     /// Creates the node that makes this contender a holder when it is its turn.
     async fn enqueue(&self) -> Result<OwnedNode> {
-        let label = match self.kind {
-            LockKind::Labelled(label) => label,
-            LockKind::Semaphore(_) => {
-                // The holder of a plain lock would not exclude this one.
-                if self.session.children(&self.path).await?.iter().any(|name| sequence_of(name).is_some()) {
-                    return Err(Error::unusable(&self.path, "it is a lock, not a semaphore"));
-                }
-                PERMIT
-            }
-        };
-        OwnedNode::create(&self.session, &self.dir(), Naming::Sequential(label), self.name.as_bytes()).await
+        // The holder of a plain lock would not exclude that of a permit.
+        if matches!(self.kind, LockKind::Semaphore(_))
+            && self.session.children(&self.path).await?.iter().any(|name| sequence_of(name).is_some())
+        {
+            return Err(Error::unusable(&self.path, "it is a lock, not a semaphore"));
+        }
+        OwnedNode::create(&self.session, &self.dir(), Naming::Sequential(self.label()), self.name.as_bytes())
+            .await
     }
 
     fn is_turn_of(&self, node: &OwnedNode, names: Vec<String>) -> Result<bool> {
@@ -189,25 +221,16 @@ impl Lock {
     async fn read_dir(&self, dir: &str) -> Result<Vec<Contender>> {
         let names = in_order(dir, self.session.children(dir).await?)?;
         let nodes = self.session.read_children(dir, &names).await?;
-        Ok(nodes.iter().map(|(name, data, stat)| Contender::new(name, data, stat)).collect())
+        let owners =
+            Vec::from_iter(nodes.iter().map(|(name, _, stat)| (name.as_str(), stat.ephemeral_owner)));
+        let contenders =
+            nodes.iter().zip(states_of_sequential(&owners)).map(|((name, data, stat), state)| Contender {
+                is_holder: state == Some(LockState::Holds),
+                is_possible_holder: state == Some(LockState::MayHold),
+                ..Contender::new(name, data, stat)
+            });
+        Ok(contenders.collect())
     }
-}
-
-impl Contender {
-    /// Returns the waiter that a node stands for.
-    pub(crate) fn new(node_name: &str, data: &[u8], stat: &zookeeper_client::Stat) -> Contender {
-        Contender {
-            name: String::from_utf8_lossy(data).into_owned(),
-            session: stat.ephemeral_owner,
-            token: stat.czxid,
-            is_shared: is_reader(node_name),
-            is_holder: false,
-        }
-    }
-}
-
-fn is_reader(name: &str) -> bool {
-    name.contains(READER)
 }
 
 /// Returns the nearest node before `node` that conflicts with it.

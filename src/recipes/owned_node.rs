@@ -160,9 +160,7 @@ impl Create {
         loop {
             match self.session.settle(parent_of(&self.path), self.send().await).await? {
                 Some(Outcome::Created { path, czxid }) => return Ok((path, czxid)),
-                Some(Outcome::NoParent) => {
-                    self.session.create_path(parent_of(&self.path), CreateMode::Container).await?
-                }
+                Some(Outcome::NoParent) => self.session.create_container(parent_of(&self.path)).await?,
                 Some(Outcome::WithoutStat) => {
                     return self.find().await?.ok_or_else(|| Error::NodeDeleted(self.path.clone()));
                 }

@@ -57,7 +57,7 @@ impl Queue {
             }
 
             // The queue's own node is missing. It is created as a parent of the receipts, and so is persistent.
-            self.session.create_path(&receipts, CreateMode::Container).await?;
+            self.session.create_container(&receipts).await?;
         }
     }
 
@@ -78,6 +78,7 @@ impl Queue {
         // The consumer that has the turn may wait in `take` for as long as the queue is empty. So this one stops
         // waiting for its turn as soon as no element is free.
         let emptied = async {
+            self.session.check_chroot().await?;
             self.session.sync(&self.path).await?;
             loop {
                 match self.watch_free().await? {
@@ -97,6 +98,7 @@ impl Queue {
 
     /// Returns the number of elements, including those that are taken and not yet confirmed.
     pub async fn count(&self) -> Result<usize> {
+        self.session.check_chroot().await?;
         self.session.sync(&self.path).await?;
         Ok(self.session.children(&self.path).await?.iter().filter(|name| name.starts_with(ELEMENT)).count())
     }
@@ -157,14 +159,32 @@ impl Delivery {
 
     /// Removes the element from the queue. Of all its deliveries, at most one confirms it.
     pub async fn confirm(self) -> Result<()> {
+        self.remove(None).await
+    }
+
+    /// Moves the element to the end of the queue at `path`, in one step. That may be its own queue.
+    pub async fn move_to(self, path: &str) -> Result<()> {
+        self.remove(Some(path)).await
+    }
+
+    async fn remove(self, next_queue: Option<&str>) -> Result<()> {
         let claim = self.claim.into_node();
         let (session, element) = (&claim.session, &self.element);
+        if let Some(path) = next_queue
+            && session.stat(path).await?.is_none()
+        {
+            session.create_path(path, CreateMode::Persistent).await?;
+        }
 
         // One multi, so that the element is deleted only while this consumer still has its claim.
         let send = || async {
             let mut multi = session.client.new_multi_writer();
             multi.add_delete(&claim.path, None)?;
             multi.add_delete(element, None)?;
+            if let Some(path) = next_queue {
+                let options = session.options(CreateMode::PersistentSequential);
+                multi.add_create(&child_of(path, ELEMENT), &self.data, &options)?;
+            }
             multi.commit().await.map_err(zk::Error::from)
         };
 

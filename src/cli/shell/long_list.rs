@@ -8,6 +8,7 @@
 use anyhow::ensure;
 use quorate_admin::date;
 use quorate_api::table;
+use quorate_recipes::{LockState, lock_states};
 use serde_json::{Value, json};
 
 use super::execute::CommandRunner;
@@ -15,10 +16,6 @@ use super::output::{CommandOutput, hex};
 use super::owners::OwnerTable;
 use crate::output::printable;
 use crate::subtree::{Detail, Node, Walk, sequence_number};
-
-/// Parts of the names of contenders in the locks and elections of Curator, kazoo and Quorate.
-const READERS: [&str; 2] = ["__READ__", "__rlock__"];
-const WRITERS: [&str; 4] = ["lock-", "latch-", "__WRIT__", "__lock__"];
 
 impl CommandRunner<'_> {
     pub(super) async fn list_long(&self) -> anyhow::Result<CommandOutput> {
@@ -41,7 +38,10 @@ impl CommandRunner<'_> {
             true => Some(self.connection.read_owners().await?),
             false => None,
         };
-        let rows = children.iter().zip(lock_states(&children));
+        let session = |child: &Node| if child.is_ephemeral() { child.stat.ephemeral_owner } else { 0 };
+        let states =
+            lock_states(&Vec::from_iter(children.iter().map(|child| (child.name(), session(child)))));
+        let rows = children.iter().zip(states.into_iter().map(|state| state.map(LockState::as_str)));
         if self.connection.screen.is_json() {
             let rows = rows.map(|(child, lock)| to_json(child, lock, owners.as_ref()));
             return Ok(CommandOutput::none().field("children", rows.collect::<Value>()));
@@ -52,23 +52,6 @@ impl CommandRunner<'_> {
         lines.extend(rows.map(|(child, lock)| to_cells(child, lock, owners.as_ref())));
         Ok(CommandOutput::out(table(&lines).trim_end()))
     }
-}
-
-/// Returns for each child whether it holds a lock or waits for it; `None` if it is not named like a contender.
-fn lock_states(children: &[Node]) -> impl Iterator<Item = Option<&'static str>> {
-    let (mut has_writer, mut has_contender) = (false, false);
-    children.iter().map(move |child| {
-        let is_named = |parts: &[&str]| parts.iter().any(|part| child.name().contains(part));
-        let (is_reader, is_writer) = (is_named(&READERS), is_named(&WRITERS));
-        if !child.is_ephemeral() || sequence_number(child.name()).is_none() || !(is_reader || is_writer) {
-            return None;
-        }
-
-        // A reader waits only for writers, and a writer for every contender before it.
-        let is_blocked = if is_reader { has_writer } else { has_contender };
-        (has_writer, has_contender) = (has_writer || !is_reader, true);
-        Some(if is_blocked { "waits" } else { "holds" })
-    })
 }
 
 fn to_cells(child: &Node, lock: Option<&str>, owners: Option<&OwnerTable>) -> [String; 6] {
