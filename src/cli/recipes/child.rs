@@ -1,22 +1,20 @@
-//! Runs the user's command in a process group of its own, and stops it when its guard is lost.
+//! Runs the user's command, and stops it with all its descendants when its guard is lost.
 
+use std::cell::Cell;
 use std::ffi::OsString;
-use std::os::unix::process::ExitStatusExt as _;
 use std::pin::pin;
-use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::getpgrp;
-use quorate_recipes::Guard;
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
+use quorate_recipes::{Error, Guard};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::context::{Context, SIGNALLED, Stop};
-use super::reaper::ProcessGroup;
+use super::context::{Context, SIGNALLED, Stop, warn};
+use super::job::Job;
+use super::reaper::{Exit, Launch};
 
 /// A command of the user.
 pub(super) struct UserCommand<'a> {
@@ -40,7 +38,7 @@ impl<'a> UserCommand<'a> {
         }
     }
 
-    /// Runs the command, and returns its exit status. No process of its group is left afterwards.
+    /// Runs the command, and returns its exit status. Only after a normal end can one of its daemons be left.
     pub async fn run(self, context: &mut Context) -> anyhow::Result<u8> {
         // `--timeout` limits only the waiting, not the command.
         context.clear_timeout();
@@ -48,77 +46,105 @@ impl<'a> UserCommand<'a> {
         // Ctrl-Z would stop this process, but not the command.
         let _suspend =
             signal(SignalKind::from_raw(Signal::SIGTSTP as i32)).context("cannot listen for SIGTSTP")?;
-        let group = ProcessGroup::create().context("cannot create a process group")?;
+        let job = Job::prepare((self.variable.0, &self.variable.1), self.input.map(<[u8]>::to_vec))
+            .context("cannot start the process that supervises the command")?;
+
+        // The reaper gets its first deadline together with the command.
+        let last_deadline = Cell::new(None);
+        let on_deadline = |deadline: Instant| {
+            if last_deadline.replace(Some(deadline)).is_some() {
+                job.kill_after(deadline - Instant::now());
+            }
+        };
         let mut lost = pin!(async {
             match self.guard {
-                Some(guard) => {
-                    guard.lost_with_deadlines(|deadline| group.kill_after(deadline - Instant::now())).await
-                }
+                Some(guard) => guard.lost_with_deadlines(on_deadline).await,
                 None => std::future::pending().await,
             }
         });
-
-        // The reaper gets its first deadline before the command starts.
-        if let Ok(loss) = timeout(Duration::ZERO, &mut lost).await {
-            return Err(Stop::Lost(loss.reason).into());
+        tokio::select! {
+            biased;
+            loss = &mut lost => return Err(Stop::Lost(loss.reason, "did not start the command".to_owned()).into()),
+            () = async {} => {}
         }
 
-        let (program, arguments) = self.words.split_first().context("no command given")?;
-        let mut command = Command::new(program);
-        command.args(arguments).env(self.variable.0, &self.variable.1).process_group(group.id().as_raw());
-        command.stdin(self.input.map_or_else(Stdio::inherit, |_| Stdio::piped()));
-        let spawned = command.spawn();
-        let mut child =
-            spawned.map_err(|reason| Stop::CannotRun { program: program.display().to_string(), reason })?;
+        let program = self.words.first().context("no command given")?.display().to_string();
+        let limit = last_deadline.get().map_or(Duration::MAX, |deadline| deadline - Instant::now());
+        let launch = Launch { words: self.words.to_vec(), limit };
+        job.launch(&launch).await.map_err(|reason| Stop::CannotRun { program, reason })?;
 
-        let stdin = child.stdin.take();
-        // A command need not read its input.
-        let mut feed = pin!(async { stdin?.write_all(self.input?).await.ok() });
-        let (mut is_fed, mut is_signalled) = (false, false);
-
-        let ended = loop {
-            tokio::select! {
-                // First, so that a command that the reaper has killed counts as lost.
-                biased;
-                loss = &mut lost => break Err(loss),
-                status = child.wait() => break Ok(status.context("cannot wait for the command")?),
-                signal = context.signals.next() => {
-                    group.signal(signal);
-                    is_signalled = true;
-                }
-                _ = &mut feed, if !is_fed => is_fed = true,
-            }
-        };
-
-        match ended {
-            Ok(status) => {
-                // A shell dies of the signal at once, while its child may still clean up.
-                if is_signalled {
-                    let grace = timeout(context.session.client().session_timeout() / 4, group.emptied());
-                    tokio::select! {
-                        _ = grace => {}
-                        _ = &mut lost => {}
-                    }
-                }
-                // Ctrl-C has reached only the group with the terminal.
-                if group.reclaim_terminal() && status.signal() == Some(Signal::SIGINT as i32) {
-                    let _ = killpg(getpgrp(), Signal::SIGINT);
-                }
-                Ok(code_of(status))
-            }
-            Err(loss) => {
+        let reason = tokio::select! {
+            biased;
+            loss = &mut lost => {
                 // The command gets time to clean up, but must be gone before the session can expire.
-                group.signal(Signal::SIGTERM);
-                let _ =
-                    timeout_at(loss.deadline, async { tokio::join!(child.wait(), group.emptied()) }).await;
-                group.signal(Signal::SIGKILL);
-                let _ = child.wait().await;
-                Err(Stop::Lost(loss.reason).into())
+                job.signal(Signal::SIGTERM);
+                let _ = timeout_at(loss.deadline, job.emptied()).await;
+                loss.reason
             }
+            exit = run_to_end(&job, context) => match job.is_overdue() {
+                true => Error::NoContact,
+                false => return Ok(status_of(exit, &job, context)),
+            },
+        };
+        let outcome =
+            job.kill().await.map_or_else(|error| error.to_string(), |()| "stopped the command".to_owned());
+        Err(Stop::Lost(reason, outcome).into())
+    }
+}
+
+/// Waits until the guard can be released, and passes signals on meanwhile.
+async fn run_to_end(job: &Job, context: &mut Context) -> Exit {
+    let grace = context.session.client().session_timeout() / 4;
+    let exit = forwarding_signals(job, context, job.exit()).await;
+
+    // Children may still write, as `gzip` does after `exec > >(gzip)`.
+    if let Some(exit @ Exit::Code(_)) = exit
+        && !context.is_interrupted
+    {
+        let drained = forwarding_signals(job, context, timeout(grace, job.drained())).await;
+        if !context.is_interrupted {
+            if drained.is_err() && job.has_group_members() {
+                warn(format_args!(
+                    "killing the children that still run {grace:?} after the command; let it wait for them"
+                ));
+            }
+            return exit;
+        }
+    }
+
+    // A shell dies of a signal at once, while its child may still clean up. Without the reaper, waiting is not safe.
+    if exit.is_some() {
+        let _ = forwarding_signals(job, context, timeout(grace, job.emptied())).await;
+    }
+    if let Err(survivors) = job.kill().await {
+        warn(format_args!("{survivors}; waiting for its end"));
+        forwarding_signals(job, context, job.emptied()).await;
+    }
+    exit.unwrap_or(Exit::Signal(Signal::SIGKILL as i32))
+}
+
+async fn forwarding_signals<T>(job: &Job, context: &mut Context, future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    loop {
+        tokio::select! {
+            biased;
+            signal = context.signals.next() => {
+                job.signal(signal);
+                context.is_interrupted = true;
+            }
+            output = &mut future => return output,
         }
     }
 }
 
-fn code_of(status: ExitStatus) -> u8 {
-    status.code().unwrap_or_else(|| i32::from(SIGNALLED) + status.signal().unwrap_or_default()) as u8
+fn status_of(exit: Exit, job: &Job, context: &mut Context) -> u8 {
+    // Ctrl-C has reached only the group with the terminal.
+    if job.reclaim_terminal() && exit == Exit::Signal(Signal::SIGINT as i32) {
+        let _ = killpg(getpgrp(), Signal::SIGINT);
+        context.is_interrupted = true;
+    }
+    match exit {
+        Exit::Code(code) => code as u8,
+        Exit::Signal(number) => SIGNALLED + number as u8,
+    }
 }

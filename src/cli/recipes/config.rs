@@ -32,7 +32,7 @@ enum Action {
     Set {
         #[command(flatten)]
         common: CommonArgs,
-        /// The value [default: standard input].
+        /// The value, or - for standard input [default: -].
         value: Option<OsString>,
         /// Only if the value has this version.
         #[arg(long, value_name = "N")]

@@ -1,24 +1,29 @@
 //! What the commands share: their options, the session, the time limit, signals, output and exit statuses.
 
 use std::ffi::OsString;
-use std::io::Read as _;
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::Signal;
 use quorate_recipes::{Changes, Session, StreamExt as _};
 use serde_json::Value;
 use tokio::runtime::Builder;
 use tokio::time::{Instant, timeout_at};
+use zookeeper_client::Acl;
 
-use crate::connect_string::ConnectString;
+use super::session::open_session;
+use crate::connection::{ConnectionArgs, Endpoint};
 use crate::output::{self, StdoutError, say};
+use crate::shell::{execute, hints};
 use crate::stop_signals::StopSignals;
-use crate::transport::TransportArgs;
-use quorate_client::transport::Transport;
+use crate::time::parse_duration;
 
 /// The exit status if there is no such value, version, holder or leader.
 const NO: u8 = 1;
@@ -44,17 +49,32 @@ pub(super) fn help(examples: &str, command: &str) -> String {
 #[derive(Clone, Debug, clap::Args)]
 #[group(id = "ensemble")]
 pub struct ServerArgs {
-    /// Servers as `host:port,…[/chroot]`.
-    #[arg(long, env = "QUORATE_SERVER", default_value = "localhost:2181", value_name = "HOSTS", value_parser = ConnectString::parse)]
-    server: ConnectString,
     /// Requested session timeout: how long others wait for a process that has died.
     #[arg(long, default_value = "15s", value_name = "DURATION", value_parser = parse_duration)]
-    session_timeout: Duration,
+    pub session_timeout: Duration,
+    /// ACL of the nodes that are created, as `scheme:id:permissions,…`; `auth::cdrwa` is your user [default: open to all].
+    #[arg(long, value_parser = parse_acl)]
+    acl: Option<Arc<[Acl]>>,
     /// Print JSON, one object in a line.
     #[arg(long)]
     pub json: bool,
     #[command(flatten)]
-    pub transport: TransportArgs,
+    pub connection: ConnectionArgs,
+}
+
+impl ServerArgs {
+    /// Opens a session below a chroot that exists.
+    pub async fn open_session(&self, endpoint: &Endpoint) -> anyhow::Result<Session> {
+        let session = open_session(endpoint, self.session_timeout).await?;
+        if let Err(error) = session.check_chroot().await {
+            session.close().await;
+            return Err(error.into());
+        }
+        Ok(match &self.acl {
+            Some(acl) => session.with_acl(acl),
+            None => session,
+        })
+    }
 }
 
 /// The arguments that every command has.
@@ -75,8 +95,9 @@ pub(super) struct CommonArgs {
 pub(super) enum Stop {
     #[error("{0}")]
     No(String),
-    #[error("{0}; stopped the command")]
-    Lost(quorate_recipes::Error),
+    /// The reason, and what has become of the command.
+    #[error("{0}; {1}")]
+    Lost(quorate_recipes::Error, String),
     #[error("timeout while waiting for {0}")]
     TimedOut(String),
     #[error("ended by {0}")]
@@ -91,6 +112,8 @@ pub(super) struct Context {
     pub path: String,
     pub is_json: bool,
     pub signals: StopSignals,
+    /// Whether the user's command was asked to end by a signal.
+    pub is_interrupted: bool,
     /// When `--timeout` ends.
     deadline: Option<Instant>,
 }
@@ -110,19 +133,24 @@ impl CommonArgs {
         &self,
         work: impl AsyncFnOnce(&mut Context) -> anyhow::Result<u8>,
     ) -> anyhow::Result<u8> {
-        let transport = self.server.transport.read()?;
+        let endpoint = self.server.connection.resolve()?;
         // A timeout of 0 leaves time for requests that need no waiting.
         let limit =
             self.timeout.map(|limit| if limit.is_zero() { self.server.session_timeout } else { limit });
         let deadline = limit.and_then(|limit| Instant::now().checked_add(limit));
 
         let run = async {
-            let opened = before(deadline, open_session(&self.server, transport)).await;
-            let session =
-                opened.with_context(|| format!("{}: no session within --timeout", self.server.server))??;
+            let opened = before(deadline, self.server.open_session(&endpoint)).await;
+            let session = opened.with_context(|| format!("{endpoint}: no session within --timeout"))??;
             let signals = StopSignals::listen().context("cannot listen for signals")?;
-            let mut context =
-                Context { session, path: self.path.clone(), is_json: self.server.json, signals, deadline };
+            let mut context = Context {
+                session,
+                path: self.path.clone(),
+                is_json: self.server.json,
+                signals,
+                is_interrupted: false,
+                deadline,
+            };
 
             let status = work(&mut context).await;
             context.session.close().await;
@@ -146,38 +174,6 @@ impl CommonArgs {
     }
 }
 
-/// Opens a session, for which it tries until the session's timeout has passed.
-pub async fn open_session(args: &ServerArgs, transport: Transport) -> anyhow::Result<Session> {
-    let (servers, connector) = (args.server.to_string(), Session::connector(args.session_timeout));
-    // With TLS, a session lasts only as long as its tunnel.
-    let shared = Arc::new((transport, args.server.clone(), Mutex::new(None)));
-
-    let connect = move || {
-        let (shared, connector) = (Arc::clone(&shared), connector.clone());
-        async move {
-            let (transport, servers, kept) = &*shared;
-            let (client, tunnel) = transport.open(connector, &servers.hosts().join(",")).await?;
-            *kept.lock().expect("no holder panics") = tunnel;
-            match servers.chroot.as_str() {
-                "" => Ok(client),
-                chroot => client
-                    .chroot(chroot)
-                    .map_err(|_| zookeeper_client::Error::BadArguments(&"invalid chroot")),
-            }
-        }
-    };
-    let session = Session::connect_with(connect).await.with_context(|| servers)?;
-    Ok(session.with_throttle_listener(warn_of_throttling))
-}
-
-/// Prints once why the command makes no progress.
-fn warn_of_throttling(path: &str) {
-    static WARNING: Once = Once::new();
-    WARNING.call_once(|| {
-        eprintln!("quorate: request for {path} refused ({}); retrying", output::THROTTLE_CAUSES)
-    });
-}
-
 impl Context {
     /// Waits for a request, until the timeout or a signal.
     pub async fn wait<T>(
@@ -195,16 +191,23 @@ impl Context {
         self.deadline = None;
     }
 
-    /// Prints each item of a stream, until the timeout or a signal.
+    /// Prints each item of a stream, until the timeout, a signal, or the end of the reader.
     pub async fn follow<T>(
         &mut self,
         mut changes: Changes<T>,
         line: impl Fn(T) -> (String, Value),
     ) -> anyhow::Result<u8> {
-        while let Some(change) = self.wait(async { changes.next().await.transpose() }).await? {
-            self.print(line(change))?;
+        let mut closed = tokio::task::spawn_blocking(wait_until_output_is_closed);
+        let print_all = async {
+            while let Some(change) = self.wait(async { changes.next().await.transpose() }).await? {
+                self.print(line(change))?;
+            }
+            Ok(0)
+        };
+        tokio::select! {
+            status = print_all => status,
+            Ok(true) = &mut closed => Err(StdoutError(ErrorKind::BrokenPipe.into()).into()),
         }
-        Ok(0)
     }
 
     /// Prints a line as text or as JSON.
@@ -224,6 +227,19 @@ impl Context {
     }
 }
 
+/// Blocks until standard output has no reader, as after `| head -1`. Returns false if the system cannot tell.
+fn wait_until_output_is_closed() -> bool {
+    let (stdout, closed) = (std::io::stdout(), PollFlags::POLLERR | PollFlags::POLLHUP);
+    let mut polled = [PollFd::new(stdout.as_fd(), closed)];
+    while poll(&mut polled, PollTimeout::NONE) == Err(Errno::EINTR) {}
+    polled[0].revents().is_some_and(|events| events.intersects(closed))
+}
+
+/// Prints a warning. `eprintln!` would panic on a closed pipe, while a command may be running.
+pub(super) fn warn(message: impl std::fmt::Display) {
+    let _ = writeln!(std::io::stderr(), "quorate: {message}");
+}
+
 /// Returns `None` if the deadline comes first.
 async fn before<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
     match deadline {
@@ -237,14 +253,14 @@ fn report(error: &anyhow::Error) -> u8 {
     let status = match error.downcast_ref() {
         Some(Stop::Signalled(signal)) => return SIGNALLED + *signal as u8,
         Some(Stop::No(_)) => NO,
-        Some(Stop::Lost(_)) => LOST,
+        Some(Stop::Lost(..)) => LOST,
         Some(Stop::TimedOut(_)) => TIMED_OUT,
-        Some(Stop::CannotRun { reason, .. }) if reason.kind() == std::io::ErrorKind::NotFound => 127,
+        Some(Stop::CannotRun { reason, .. }) if reason.kind() == ErrorKind::NotFound => 127,
         Some(Stop::CannotRun { .. }) => 126,
         None if error.downcast_ref().is_some_and(StdoutError::is_broken_pipe) => return FAILED,
         None => FAILED,
     };
-    eprintln!("quorate: {error:#}");
+    warn(format_args!("{error:#}"));
     status
 }
 
@@ -254,22 +270,27 @@ pub(super) fn printable(data: &[u8]) -> String {
     String::from_utf8_lossy(data).chars().map(escape).collect()
 }
 
-/// Adds data to a JSON object: as `data` if it is UTF-8, or else as `dataBase64`.
+/// Adds data to a JSON object: as `data` if it is UTF-8, or else as `dataBase64` and the shell's `base64`.
 pub(super) fn with_data(mut object: Value, data: &[u8]) -> Value {
     use base64::prelude::{BASE64_STANDARD, Engine as _};
     match str::from_utf8(data) {
         Ok(text) => object["data"] = text.into(),
-        Err(_) => object["dataBase64"] = BASE64_STANDARD.encode(data).into(),
+        Err(_) => {
+            object["base64"] = BASE64_STANDARD.encode(data).into();
+            object["dataBase64"] = object["base64"].clone();
+        }
     }
     object
 }
 
-/// Like [`CommonArgs::run`], with an argument, or else the standard input. That is read first, since it may take long.
+/// Like [`CommonArgs::run`], with an argument, or for none and for `-` the standard input. That is read first, since
+/// it may take long.
 pub(super) fn run_with_data(
     args: &CommonArgs,
     argument: Option<&OsString>,
     work: impl AsyncFnOnce(&mut Context, Vec<u8>) -> anyhow::Result<u8>,
 ) -> ExitCode {
+    let argument = argument.filter(|argument| *argument != "-");
     let mut data = argument.cloned().unwrap_or_default().into_vec();
     if argument.is_none()
         && let Err(error) = std::io::stdin().read_to_end(&mut data).context("cannot read standard input")
@@ -285,14 +306,13 @@ pub(super) fn own_name() -> String {
     format!("{}:{}", host.to_string_lossy(), std::process::id())
 }
 
-fn parse_path(text: &str) -> Result<String, String> {
+pub(super) fn parse_path(text: &str) -> Result<String, String> {
     quorate_base::path::validate(text).map(|()| text.to_owned()).map_err(|flaw| flaw.to_string())
 }
 
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let units = [("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3600.0), ("", 1.0)];
-    let seconds =
-        units.iter().find_map(|(unit, factor)| Some(text.strip_suffix(unit)?.parse::<f64>().ok()? * factor));
-    let duration = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    duration.ok_or_else(|| "expected a number with the unit ms, s, m or h, such as 30s".to_owned())
+fn parse_acl(text: &str) -> Result<Arc<[Acl]>, String> {
+    let acl = execute::parse_acl(text).map_err(
+        |_| "expected scheme:id:permissions with letters of cdrwa, such as auth::cdrwa,world:anyone:r",
+    )?;
+    hints::plain_password(text).map_or(Ok(acl.into()), Err)
 }

@@ -1,14 +1,13 @@
 //! `quorate group`.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStrExt as _;
 use std::process::ExitCode;
 
-use quorate_recipes::{Group, GroupChange};
+use quorate_recipes::{Error, Group, GroupChange};
 use serde_json::{Value, json};
 
 use super::child::UserCommand;
-use super::context::{CommonArgs, help, own_name, printable, with_data};
+use super::context::{CommonArgs, Context, help, own_name, printable, run_with_data, with_data};
 
 const EXAMPLES: &str = "
   quorate group join /groups/web --name web1 --data 10.0.0.1:80 -- ./server
@@ -31,10 +30,10 @@ enum Action {
     Join {
         #[command(flatten)]
         common: CommonArgs,
-        /// The member's name [default: HOST:PID].
+        /// The member's name. With --timeout, wait until it is free, as after a crash [default: HOST:PID].
         #[arg(long)]
         name: Option<String>,
-        /// The member's data, such as its address.
+        /// The member's data, such as its address, or - for standard input.
         #[arg(long, default_value = "", hide_default_value = true)]
         data: OsString,
         /// The command.
@@ -54,26 +53,44 @@ enum Action {
 
 /// Runs `quorate group`.
 pub fn run(args: &GroupArgs) -> ExitCode {
-    let (Action::Join { common, .. } | Action::List(common) | Action::Watch(common) | Action::Delete(common)) =
-        &args.action;
-    common.run(async |context| {
-        let group = Group::new(&context.session, &context.path);
-        match &args.action {
-            Action::Join { name, data, command, .. } => {
+    let group_of = |context: &Context| Group::new(&context.session, &context.path);
+    match &args.action {
+        Action::Join { common, name, data, command } => {
+            run_with_data(common, Some(data), async |context, data| {
                 let name = name.clone().unwrap_or_else(own_name);
-                let guard = context.wait(group.join(&name, data.as_bytes())).await?;
+                let guard = match common.timeout {
+                    Some(limit) if !limit.is_zero() => {
+                        context.wait(group_of(context).join_when_free(&name, &data)).await?
+                    }
+                    Some(_) | None => {
+                        context.wait(group_of(context).join(&name, &data)).await.map_err(suggest_timeout)?
+                    }
+                };
                 UserCommand::guarded(command, &guard).run(context).await
-            }
-            Action::List(_) => {
-                for (name, data) in context.wait(group.members()).await? {
-                    context.print(line_of(&name, &data))?;
-                }
-                Ok(0)
-            }
-            Action::Watch(_) => context.follow(group.changes(), line_of_change).await,
-            Action::Delete(_) => context.wait(group.delete()).await.map(|()| 0),
+            })
         }
-    })
+        Action::List(common) => common.run(async |context| {
+            for (name, data) in context.wait(group_of(context).members()).await? {
+                context.print(line_of(&name, &data))?;
+            }
+            Ok(0)
+        }),
+        Action::Watch(common) => {
+            common.run(async |context| context.follow(group_of(context).changes(), line_of_change).await)
+        }
+        Action::Delete(common) => {
+            common.run(async |context| context.wait(group_of(context).delete()).await.map(|()| 0))
+        }
+    }
+}
+
+fn suggest_timeout(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref() {
+        Some(Error::MemberExists(_)) => {
+            anyhow::anyhow!("{error}; if it has crashed, --timeout 1m waits for its session to end")
+        }
+        Some(_) | None => error,
+    }
 }
 
 fn line_of(name: &str, data: &[u8]) -> (String, Value) {

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
-use quorate_recipes::{Contender, Election, Guard, Lock};
+use quorate_recipes::{Contender, Election, ForeignLock, Lock};
 use serde_json::{Value, json};
 
 use super::child::UserCommand;
-use super::context::{CommonArgs, Context, Stop, help, own_name, printable};
+use super::context::{CommonArgs, Context, Stop, help, own_name, printable, warn};
 
 const EXAMPLES: &str = "
   quorate lock /locks/deploy -- ./deploy.sh          the fencing token is in $QUORATE_TOKEN
@@ -28,6 +28,9 @@ pub struct LockArgs {
     /// Share the lock with other holders that have this option.
     #[arg(long, conflicts_with = "permits")]
     shared: bool,
+    /// Hold the lock alone, as a writer that Curator's read-write lock sees; without this, its mutex does.
+    #[arg(long, conflicts_with_all = ["permits", "shared", "show"])]
+    write: bool,
     /// Allow this number of holders. All of them must give the same number.
     #[arg(long, value_name = "N")]
     permits: Option<NonZeroUsize>,
@@ -69,6 +72,7 @@ pub fn run_lock(args: &LockArgs) -> ExitCode {
         let lock = match args.permits {
             Some(permits) => Lock::semaphore(session, path, permits),
             None if args.shared => Lock::read(session, path),
+            None if args.write => Lock::write(session, path),
             None => Lock::new(session, path),
         };
         let lock = lock.with_name(&args.name.clone().unwrap_or_else(own_name));
@@ -77,11 +81,7 @@ pub fn run_lock(args: &LockArgs) -> ExitCode {
             let contenders = context.wait(lock.contenders()).await?;
             return show(context, &contenders, "holder");
         }
-        let guard = match args.common.is_immediate() {
-            true => context.wait(lock.try_acquire()).await?,
-            false => Some(context.wait(lock.acquire()).await?),
-        };
-        run_command(context, guard, &args.command).await
+        run_command(context, &args.common, &lock, &args.command).await
     })
 }
 
@@ -100,19 +100,55 @@ pub fn run_elect(args: &ElectArgs) -> ExitCode {
             return context.follow(election.observe(), line).await;
         }
 
-        let name = args.name.clone().unwrap_or_else(own_name);
-        let guard = match args.common.is_immediate() {
-            true => context.wait(election.try_lead(&name)).await?,
-            false => Some(context.wait(election.lead(&name)).await?),
-        };
-        run_command(context, guard, &args.command).await
+        let lock = election.lock().with_name(&args.name.clone().unwrap_or_else(own_name));
+        run_command(context, &args.common, &lock, &args.command).await
     })
 }
 
-/// Runs a command, if the guard was available. Closing the session releases it.
-async fn run_command(context: &mut Context, guard: Option<Guard>, words: &[OsString]) -> anyhow::Result<u8> {
-    let guard = guard.ok_or_else(|| Stop::TimedOut(context.path.clone()))?;
-    UserCommand::guarded(words, &guard).run(context).await
+/// Acquires a lock and runs a command. Closing the session releases the lock.
+async fn run_command(
+    context: &mut Context,
+    args: &CommonArgs,
+    lock: &Lock,
+    words: &[OsString],
+) -> anyhow::Result<u8> {
+    let unaware = context.wait(async { Ok(lock.unaware_contender().await.unwrap_or_default()) }).await?;
+    if let Some(recipe) = unaware {
+        warn_of_unaware(&args.path, recipe);
+    }
+
+    let guard = match args.is_immediate() {
+        true => context.wait(lock.try_acquire()).await?.ok_or_else(|| Stop::TimedOut(args.path.clone()))?,
+        false => context.wait(lock.acquire()).await?,
+    };
+
+    // Only holders keep looking, so that a release still wakes one waiter.
+    let keep_looking = async {
+        if unaware.is_none()
+            && let Ok(recipe) = lock.wait_for_unaware_contender().await
+        {
+            warn_of_unaware(&args.path, recipe);
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        status = UserCommand::guarded(words, &guard).run(context) => status,
+        never = keep_looking => never,
+    }
+}
+
+fn warn_of_unaware(path: &str, recipe: ForeignLock) {
+    let (name, remedy) = match recipe {
+        ForeignLock::CuratorMutex => ("Curator's mutex", "use `quorate lock` without --shared and --write"),
+        ForeignLock::CuratorReadWrite => {
+            ("Curator's read-write lock", "use `quorate lock` with --write or --shared")
+        }
+        ForeignLock::CuratorLatch => ("Curator's LeaderLatch", "use `quorate elect`"),
+        ForeignLock::Kazoo => {
+            ("kazoo's lock", r#"it needs extra_lock_patterns=["-lock-", "-latch-", "__READ__", "__WRIT__"]"#)
+        }
+    };
+    warn(format_args!("warning: {name} also uses {path}, and may hold it at the same time; {remedy}"));
 }
 
 fn show(context: &Context, contenders: &[Contender], holder: &str) -> anyhow::Result<u8> {
@@ -125,7 +161,12 @@ fn show(context: &Context, contenders: &[Contender], holder: &str) -> anyhow::Re
 
 fn line_of(contender: &Contender, holder: &str) -> (String, Value) {
     let Contender { name, session, token, is_shared, .. } = contender;
-    let (role, session) = (if contender.is_holder { holder } else { "waiter" }, format!("{session:#x}"));
+    let role = match (contender.is_holder, contender.is_possible_holder) {
+        (true, _) => holder.to_owned(),
+        (false, true) => format!("possible-{holder}"),
+        (false, false) => "waiter".to_owned(),
+    };
+    let session = format!("{session:#x}");
     let shared = if *is_shared { ", shared" } else { "" };
     let text = format!("{role} {} (session {session}, token {token}{shared})", printable(name.as_bytes()));
     // As text, since many readers of JSON round numbers above 2^53.

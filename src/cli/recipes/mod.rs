@@ -10,9 +10,12 @@ pub mod barrier;
 mod child;
 pub mod config;
 mod context;
+mod descendants;
 pub mod group;
+mod job;
 pub mod lock;
 pub mod queue;
 pub mod reaper;
+mod session;
 
-pub use context::{ServerArgs, open_session};
+pub use context::ServerArgs;

@@ -7,12 +7,13 @@ use quorate_recipes::Queue;
 use serde_json::json;
 
 use super::child::UserCommand;
-use super::context::{CommonArgs, Stop, help, run_with_data};
+use super::context::{CommonArgs, Stop, help, parse_path, run_with_data, warn};
 
 const EXAMPLES: &str = "
   quorate queue push /queues/mail hello
   quorate queue push /queues/mail < message.txt
   quorate queue take /queues/mail -- sendmail -t     delivered again unless the command succeeds
+  quorate queue take /queues/mail --failed-to /queues/failed-mail -- sendmail -t
   quorate queue count /queues/mail";
 
 /// Arguments of `quorate queue`.
@@ -30,7 +31,7 @@ enum Action {
     Push {
         #[command(flatten)]
         common: CommonArgs,
-        /// The element [default: standard input].
+        /// The element, or - for standard input [default: -].
         data: Option<OsString>,
     },
     /// Wait for an element, and print it or pass it to a command.
@@ -38,6 +39,9 @@ enum Action {
     Take {
         #[command(flatten)]
         common: CommonArgs,
+        /// If the command fails, move the element to the end of this queue, which may be its own [default: it stays first].
+        #[arg(long, value_name = "PATH", value_parser = parse_path, requires = "command")]
+        failed_to: Option<String>,
         /// The command, which gets the element on standard input. Its success confirms the element.
         #[arg(last = true)]
         command: Vec<OsString>,
@@ -60,7 +64,7 @@ pub fn run(args: &QueueArgs) -> ExitCode {
             context.print((count.to_string(), json!({"count": count})))?;
             Ok(0)
         }),
-        Action::Take { common, command } => common.run(async |context| {
+        Action::Take { common, failed_to, command } => common.run(async |context| {
             let queue = Queue::new(&context.session, &context.path);
             let delivery = match common.is_immediate() {
                 true => context
@@ -83,6 +87,12 @@ pub fn run(args: &QueueArgs) -> ExitCode {
 
                 // Without a confirmation, the element is delivered again after this session has closed.
                 if status != 0 {
+                    match failed_to {
+                        // The element is not to blame.
+                        _ if context.is_interrupted => {}
+                        Some(path) => context.wait(delivery.move_to(path)).await?,
+                        None => warn("the command failed, so its element will be delivered again; --failed-to moves it aside"),
+                    }
                     return Ok(status);
                 }
             }

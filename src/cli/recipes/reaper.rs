@@ -1,134 +1,180 @@
-//! The process that leads the process group of a command. It kills the group if `quorate` exits or hangs, and passes
-//! the terminal to the group when the command needs it.
+//! The process that starts a command, leads its process group and adopts its orphans. It kills all of them if `quorate`
+//! exits or hangs, and passes the terminal to the group when the command needs it.
 //!
-//! The kernel's own signal at the death of a parent would reach only the child, not the programs that it has started.
+//! The standard streams are the command's, so `quorate` and the reaper have two more pipes, with JSON in each line.
+//! `quorate` sends a [`Launch`], and then each new time limit. The reaper sends [`Report`]s.
+//!
+//! See also: the other end of the pipes (`job`).
 
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::ffi::{CString, OsString};
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, Write};
+use std::os::fd::RawFd;
+use std::os::unix::ffi::OsStrExt as _;
+use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::Duration;
 
-use nix::sys::signal::{SigSet, Signal, killpg};
-use nix::unistd::{Pid, getpgid, getpgrp, getpid, getppid, tcgetpgrp, tcsetpgrp};
+use nix::errno::Errno;
+use nix::spawn::{PosixSpawnAttr, PosixSpawnFileActions, PosixSpawnFlags, posix_spawnp};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, killpg};
+use nix::sys::wait::{WaitStatus, wait};
+use nix::unistd::{Pid, close, getpgid, getpgrp, getpid, getppid, tcgetpgrp, tcsetpgrp};
+use serde::{Deserialize, Serialize};
+
+use super::descendants::{Descendants, adopt_orphans};
 
 /// The name under which the program is the reaper.
 pub const NAME: &str = "quorate-reaper";
-const TERMINAL: &str = "/dev/tty";
+/// The variable with the descriptors of the reaper's pipes, as `INPUT,OUTPUT`.
+pub(super) const PIPES_VARIABLE: &str = "_QUORATE_REAPER_PIPES";
 /// Interval of the checks for which there is no event.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const TERMINAL: &str = "/dev/tty";
+/// Stands for every real-time signal, whose number `nix` does not return.
+const REAL_TIME_SIGNAL: i32 = 34;
 
-/// A process group, which is killed when this is dropped or this process ends.
-pub(super) struct ProcessGroup {
-    reaper: Child,
+/// The order to start a command.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Launch {
+    pub words: Vec<OsString>,
+    /// The time after which the reaper kills the command, unless it gets a new limit.
+    pub limit: Duration,
 }
 
-impl ProcessGroup {
-    pub fn create() -> io::Result<ProcessGroup> {
-        // The file of the program may have been replaced during a long wait.
-        let program =
-            if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe()? };
-        let mut command = Command::new(program);
-        command
-            .arg0(NAME)
-            .process_group(0)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null());
-        let mut group = ProcessGroup { reaper: command.spawn()? };
+/// A message of the reaper.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Report {
+    Started,
+    CannotRun {
+        errno: i32,
+    },
+    Ended(Exit),
+    /// The reaper has no child left. Unlike a search, this cannot miss a process that forks or is hidden.
+    Childless,
+    /// The time limit has passed.
+    Killing,
+}
 
-        // The reaper writes a byte once it has blocked its signals. From then on, those for the command cannot end it.
-        group.reaper.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?.read_exact(&mut [0])?;
-        Ok(group)
+/// How a command has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Exit {
+    Code(i32),
+    Signal(i32),
+}
+
+/// Writes a message. If the other process is gone, the end of its own pipe shows that.
+pub(super) fn send(mut pipe: impl Write, message: &impl Serialize) {
+    if let Ok(line) = serde_json::to_string(message) {
+        let _ = pipe.write_all((line + "\n").as_bytes());
     }
+}
 
-    pub fn id(&self) -> Pid {
-        Pid::from_raw(self.reaper.id().cast_signed())
+/// Runs the reaper. After a normal end of the command, `quorate` kills it.
+pub fn run() -> ExitCode {
+    if let Err(error) = supervise() {
+        eprintln!("{NAME}: {error:#}");
     }
+    ExitCode::FAILURE
+}
 
-    /// Sends a signal to the group. Its id cannot be reused, since the reaper has not been waited for.
-    pub fn signal(&self, signal: Signal) {
-        // A stopped process handles a signal only after SIGCONT.
-        let _ = killpg(self.id(), signal).and_then(|()| killpg(self.id(), Signal::SIGCONT));
+fn supervise() -> anyhow::Result<()> {
+    // The reaper kills its own group in the end, so it must lead one: any other group has foreign processes.
+    let group = getpgrp();
+    anyhow::ensure!(group == getpid(), "not the leader of a process group");
+    let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    adopt_orphans();
+    thread::spawn(move || keep_running(group));
+
+    let (orders, reports) = open_pipes()?;
+    let (mut orders, reports) = (BufReader::new(orders).lines().map_while(Result::ok), Arc::new(reports));
+    let Launch { words, mut limit } = serde_json::from_str(&orders.next().unwrap_or_default())?;
+
+    // A pipe has no read timeout, so another thread reads it.
+    let (limits, received) = sync_channel::<Duration>(0);
+    thread::spawn(move || {
+        orders.map_while(|line| serde_json::from_str(&line).ok()).try_for_each(|limit| limits.send(limit))
+    });
+
+    let command = spawn(&words, &mask);
+    send(
+        &*reports,
+        &command.map_or_else(|errno| Report::CannotRun { errno: errno as i32 }, |_| Report::Started),
+    );
+    let Ok(command) = command else { return Ok(()) };
+    let reaping = thread::spawn({
+        let reports = Arc::clone(&reports);
+        move || reap(command, &reports)
+    });
+
+    while let Ok(next) = received.recv_timeout(limit) {
+        limit = next;
     }
+    send(&*reports, &Report::Killing);
 
-    /// Orders the reaper to kill the group after `time`. The next call replaces the order.
-    pub fn kill_after(&self, time: Duration) {
-        if let Some(mut input) = self.reaper.stdin.as_ref() {
-            let _ = input.write_all(format!("{}\n", time.as_millis()).as_bytes());
-        }
+    // The pause grows, since a process of another user may outlast every attempt.
+    let (mut descendants, mut pause) = (Descendants::of(group), Duration::ZERO);
+    while !descendants.kill().is_empty() || !reaping.is_finished() {
+        pause += Duration::from_millis(1);
+        thread::sleep(pause);
     }
+    Ok(())
+}
 
-    /// Waits until only the reaper runs in the group. Without `/proc`, returns at once.
-    pub async fn emptied(&self) {
-        let id = self.id().to_string();
-        let is_member = |process: fs::DirEntry| {
-            // The name is followed by the state, the parent and the group.
-            let stat = fs::read_to_string(process.path().join("stat")).unwrap_or_default();
-            let fields = Vec::from_iter(stat.rsplit(") ").next().unwrap_or_default().split(' ').take(3));
-            matches!(fields[..], [state, _, group] if state != "Z" && group == id && process.file_name() != *id)
+/// Opens the inherited pipes under new descriptors, which the command does not inherit.
+fn open_pipes() -> anyhow::Result<(File, File)> {
+    let folder = if cfg!(target_os = "linux") { "/proc/self/fd" } else { "/dev/fd" };
+    let reopen = |number: &str, is_output: bool| {
+        let pipe = File::options().read(!is_output).write(is_output).open(format!("{folder}/{number}"))?;
+        close(number.parse::<RawFd>()?)?;
+        anyhow::Ok(pipe)
+    };
+    let numbers = std::env::var(PIPES_VARIABLE)?;
+    let (input, output) = numbers.split_once(',').ok_or(io::Error::from(io::ErrorKind::InvalidInput))?;
+    Ok((reopen(input, false)?, reopen(output, true)?))
+}
+
+/// Starts a command with this signal mask. With `std::process::Command`, it would inherit that of the reaper.
+fn spawn(words: &[OsString], mask: &SigSet) -> nix::Result<Pid> {
+    let to_c = |bytes: &[u8]| CString::new(bytes).map_err(|_| Errno::EINVAL);
+    let words = words.iter().map(|word| to_c(word.as_bytes())).collect::<nix::Result<Vec<_>>>()?;
+    let variables = std::env::vars_os()
+        .filter(|(name, _)| name != PIPES_VARIABLE)
+        .map(|(name, value)| to_c(&[name.as_bytes(), b"=", value.as_bytes()].concat()))
+        .collect::<nix::Result<Vec<_>>>()?;
+
+    // Rust's runtime ignores SIGPIPE.
+    let mut attributes = PosixSpawnAttr::init()?;
+    attributes.set_sigmask(mask)?;
+    attributes.set_sigdefault(&Signal::SIGPIPE.into())?;
+    attributes.set_flags(PosixSpawnFlags::POSIX_SPAWN_SETSIGMASK | PosixSpawnFlags::POSIX_SPAWN_SETSIGDEF)?;
+    let program = words.first().ok_or(Errno::ENOENT)?;
+    posix_spawnp(program, &PosixSpawnFileActions::init()?, &attributes, &words, &variables)
+}
+
+/// Waits for the command and for all orphans.
+fn reap(command: Pid, reports: &File) {
+    loop {
+        let exit = match wait() {
+            Ok(WaitStatus::Exited(id, code)) if id == command => Exit::Code(code),
+            Ok(WaitStatus::Signaled(id, signal, _)) if id == command => Exit::Signal(signal as i32),
+            Err(Errno::EINVAL) if kill(command, None) == Err(Errno::ESRCH) => Exit::Signal(REAL_TIME_SIGNAL),
+            Err(Errno::ECHILD) => return send(reports, &Report::Childless),
+            Ok(_) | Err(_) => continue,
         };
-        while fs::read_dir("/proc").into_iter().flatten().flatten().any(is_member) {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Takes the terminal back. Returns whether the group had it.
-    pub fn reclaim_terminal(&self) -> bool {
-        // A process in the background that changes the terminal would be stopped by this signal.
-        let _ = SigSet::from(Signal::SIGTTOU).thread_block();
-        pass_terminal(self.id(), getpgrp()) == Ok(true)
+        send(reports, &Report::Ended(exit));
     }
 }
 
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        self.reclaim_terminal();
-        self.signal(Signal::SIGKILL);
-        let _ = self.reaper.wait();
-    }
-}
-
-/// Makes `to` the foreground group of the terminal, if `from` is. Returns whether it did.
-fn pass_terminal(from: Pid, to: Pid) -> nix::Result<bool> {
-    let terminal = File::open(TERMINAL).map_err(|_| nix::Error::ENOTTY)?;
-    if tcgetpgrp(&terminal)? != from {
+/// Makes `to` the foreground group of the terminal, if `is_from` accepts the present one. Returns whether it did.
+pub(super) fn pass_terminal(is_from: impl Fn(Pid) -> bool, to: Pid) -> nix::Result<bool> {
+    let terminal = File::open(TERMINAL).map_err(|_| Errno::ENOTTY)?;
+    if !is_from(tcgetpgrp(&terminal)?) {
         return Ok(false);
     }
     tcsetpgrp(&terminal, to).map(|()| true)
-}
-
-/// Runs the reaper. Each line of its input has the milliseconds until it kills the group, as it does at the end of the
-/// input.
-pub fn run() -> ExitCode {
-    let group = getpgrp();
-
-    // The reaper kills its own group in the end, so it must lead one: any other group has foreign processes.
-    if group != getpid() || SigSet::all().thread_block().is_err() {
-        return ExitCode::FAILURE;
-    }
-    thread::spawn(move || keep_running(group));
-
-    // Standard input has no read timeout, so another thread reads it.
-    let (times, received) = sync_channel(0);
-    thread::spawn(move || {
-        io::stdin()
-            .lines()
-            .map_while(|line| line.ok()?.parse().ok())
-            .try_for_each(|millis| times.send(millis))
-    });
-
-    // This byte reports to `quorate` that the signals are blocked.
-    if io::stdout().write_all(b"\n").is_ok() {
-        let mut time = Duration::MAX;
-        while let Ok(millis) = received.recv_timeout(time) {
-            time = Duration::from_millis(millis);
-        }
-    }
-    let _ = killpg(group, Signal::SIGKILL);
-    ExitCode::FAILURE
 }
 
 /// Continues the group whenever the terminal has stopped it, since no shell knows the group. If the command has asked
@@ -138,10 +184,7 @@ fn keep_running(group: Pid) -> nix::Result<()> {
     let (owner, stops) = (getpgid(Some(getppid()))?, Signal::SIGTSTP | Signal::SIGTTIN | Signal::SIGTTOU);
     loop {
         let needs_terminal = stops.wait()? != Signal::SIGTSTP;
-        while needs_terminal
-            && pass_terminal(owner, group) == Ok(false)
-            && pass_terminal(group, group) == Ok(false)
-        {
+        while needs_terminal && pass_terminal(|from| from == owner || from == group, group) == Ok(false) {
             thread::sleep(POLL_INTERVAL);
         }
         killpg(group, Signal::SIGCONT)?;

@@ -1,82 +1,23 @@
 //! `quorate lock` and the other commands for scripts.
 
-use std::process::Stdio;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate::recipes::{Lock, Session};
-use quorate::testing::Ensemble;
-use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
-use tokio::process::{Child, ChildStdout, Command};
 
 use super::proxy::Proxy;
+use super::script::{HOLD, Script, output_of, start};
 use super::{assert_pending, soon, until};
-use crate::testkit::process::{PROGRAM, signal};
-
-/// A command that prints a line, and ends with its input. Its child keeps the output open until it is killed.
-const HOLD: &str = "-- sh -c 'tail -f /dev/null & echo holding $QUORATE_TOKEN; cat'";
-
-/// A shell script in which `quorate` uses the given servers.
-struct Script {
-    child: Child,
-    lines: Lines<BufReader<ChildStdout>>,
-}
-
-impl Script {
-    fn start(servers: &str, script: &str) -> Script {
-        let program = std::path::Path::new(PROGRAM);
-        let path = format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
-        let mut command = Command::new("sh");
-        command.args(["-c", script]).env("PATH", path).env("QUORATE_SERVER", servers);
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
-        Script { lines: BufReader::new(child.stdout.take().unwrap()).lines(), child }
-    }
-
-    /// Starts `quorate` in place of the shell, and waits for its first line.
-    async fn hold(servers: &str, arguments: &str) -> Script {
-        let mut script = Script::start(servers, &format!("exec quorate {arguments}"));
-        script.line().await;
-        script
-    }
-
-    async fn line(&mut self) -> String {
-        soon(self.lines.next_line()).await.unwrap().expect("the output has ended")
-    }
-
-    /// Waits until no process has the output open. Returns the rest of it, and the exit status.
-    async fn end(mut self) -> (String, Option<i32>) {
-        let mut output = String::new();
-        while let Some(line) = soon(self.lines.next_line()).await.unwrap() {
-            output += &(line + "\n");
-        }
-        (output, self.child.wait().await.unwrap().code())
-    }
-
-    async fn finish(mut self) -> (String, Option<i32>) {
-        drop(self.child.stdin.take());
-        self.end().await
-    }
-}
-
-async fn output_of(servers: &str, script: &str) -> String {
-    Script::start(servers, script).finish().await.0
-}
-
-fn start(members: usize) -> (Ensemble, String) {
-    let ensemble = Ensemble::start(members).unwrap();
-    let servers = ensemble.connect_string();
-    (ensemble, servers)
-}
+use crate::testkit::process::signal;
 
 #[tokio::test]
 async fn lock_passes_the_status_on_and_has_statuses_of_its_own() {
     let (_ensemble, servers) = start(1);
     let holder = Script::hold(&servers, &format!("lock /held --shared {HOLD}")).await;
     let script = "for words in '/a -- false' '/a -- no-such-program' '/a -- /' '/held --timeout 0 -- true' \
-                  '/held --timeout 200ms -- true' '/held --shared --timeout 0 -- true' '/held --permits 2 -- true' '/a --show' \
+                  '/held --timeout 2s -- true' '/held --shared --timeout 0 -- true' '/held --permits 2 -- true' '/a --show' \
                   'a -- true' '/a --timeout soon -- true' /a; do quorate lock $words; printf '%s ' $?; done
                   quorate lock /a -- sh -c 'kill -9 $$'; echo $?";
     assert_eq!(output_of(&servers, script).await, "1 127 126 124 124 0 125 1 2 2 2 137\n");
@@ -127,14 +68,14 @@ async fn command_without_contact_is_killed_before_the_next_holder_begins() {
     let proxy = Proxy::start(&servers, None).await;
     let stubborn =
         "-- sh -c 'trap \"echo terminated $$\" TERM; echo holding; while :; do tail -f /dev/null; done'";
+    let started = Instant::now();
     let mut holder = Script::hold(&proxy.address, &format!("lock /a --session-timeout 6s {stubborn}")).await;
     let session = Session::connect(&servers).await.unwrap();
     let lock = Lock::new(&session, "/a");
 
     proxy.state.is_silent.store(true, SeqCst);
-    let cut = Instant::now();
     let command = Pid::from_raw(holder.line().await.strip_prefix("terminated ").unwrap().parse().unwrap());
-    assert!(cut.elapsed() > Duration::from_secs(2), "{:?}", cut.elapsed());
+    assert!(started.elapsed() > Duration::from_secs(3), "{:?}", started.elapsed());
     until("the command is killed", async || kill(command, None).is_err()).await;
     assert!(
         lock.try_acquire().await.unwrap().is_none(),
@@ -153,8 +94,8 @@ async fn command_of_a_stopped_quorate_is_killed() {
     let stat = format!("/proc/{}/stat", holder.line().await);
     signal(holder.child.id().unwrap(), Signal::SIGSTOP);
 
-    let next = format!("quorate lock /a -- cut -d ' ' -f 3 {stat}");
-    assert_eq!(output_of(&servers, &next).await, "Z\n");
+    let next = format!("quorate lock /a -- test -e {stat}; echo $?");
+    assert_eq!(output_of(&servers, &next).await, "1\n");
     signal(holder.child.id().unwrap(), Signal::SIGCONT);
     assert_eq!(holder.end().await.1, Some(123));
 }
@@ -226,7 +167,10 @@ async fn element_stays_in_the_queue_until_a_command_succeeds() {
     let script = "echo one | quorate queue push /q; printf '\\377' | quorate queue push /q
                   quorate queue take /q -- sh -c 'cat; exit 3'; echo $?; quorate queue count /q
                   quorate queue take /q -- cat; quorate queue take /q --json; quorate queue take /q --timeout 0; echo $?";
-    assert_eq!(output_of(&servers, script).await, "one\n3\n2\none\n{\"dataBase64\":\"/w==\"}\n124\n");
+    assert_eq!(
+        output_of(&servers, script).await,
+        "one\n3\n2\none\n{\"base64\":\"/w==\",\"dataBase64\":\"/w==\"}\n124\n"
+    );
 }
 
 #[tokio::test]
@@ -286,4 +230,111 @@ async fn local_prints_json_and_ends_with_its_parent() {
     assert!(log.exists());
     assert_eq!(parent.finish().await.0, "");
     assert!(!log.ancestors().nth(2).unwrap().exists());
+}
+
+#[tokio::test]
+async fn dash_is_standard_input() {
+    let (_ensemble, servers) = start(1);
+    let script = "echo a | quorate queue push /q -; quorate queue take /q; echo b | quorate config set /c -
+                  quorate config get /c; printf c | quorate group join /g --name m --data - -- quorate group list /g";
+    assert_eq!(output_of(&servers, script).await, "a\nb\nm\tc\n");
+}
+
+#[tokio::test]
+async fn config_refuses_containers_but_not_other_empty_nodes() {
+    let (_ensemble, servers) = start(1);
+    let script = "quorate group join /app/g -- quorate config set /app/g x; echo $?
+                  quorate lock /app/l -- true; quorate config set /app/l x; echo $?
+                  for path in /app /empty /empty /empty; do quorate config set $path '' || echo $path; done";
+    assert_eq!(output_of(&servers, script).await, "125\n125\n");
+}
+
+#[tokio::test]
+async fn missing_chroot_is_refused_by_every_recipe() {
+    let (_ensemble, servers) = start(1);
+    let servers = format!("{servers}/typo");
+    let commands =
+        "barrier wait,barrier open,lock --show,elect --watch,queue count,group list,config get,config watch";
+    for words in commands.split(',') {
+        let output = output_of(&servers, &format!("quorate {words} /a 2>&1; echo $?")).await;
+        assert!(output.contains("/typo") && output.ends_with("\n125\n"), "{words}: {output}");
+    }
+    let session = Session::connect(&servers).await.unwrap();
+    assert!(quorate::recipes::Barrier::new(&session, "/a").wait().await.is_err());
+}
+
+#[tokio::test]
+async fn show_finds_the_holders_of_a_semaphore_without_its_permits() {
+    let (_ensemble, servers) = start(1);
+    let show = async || output_of(&servers, "quorate lock /s --show | cut -d ' ' -f 1,2 | xargs").await;
+    let (mut expected, mut scripts) = (Vec::new(), Vec::new());
+    for (name, role) in ["holder", "holder", "waiter", "waiter"].iter().enumerate() {
+        scripts
+            .push(Script::start(&servers, &format!("exec quorate lock /s --permits 2 --name {name} {HOLD}")));
+        expected.push(format!("{role} {name}"));
+        until("it is listed", async || show().await.trim() == expected.join(" ")).await;
+    }
+}
+
+#[tokio::test]
+async fn holder_warns_of_kazoo_which_is_not_shown_as_a_waiter() {
+    let (_ensemble, servers) = start(1);
+    let mut holder = Script::hold(&servers, &format!("lock /a --write {HOLD} 2>&1")).await;
+    let own = output_of(&servers, "quorate lock /a --timeout 0 -- true 2>&1").await;
+    assert_eq!(own, "quorate: timeout while waiting for /a\n");
+
+    let kazoo = Session::connect(&servers).await.unwrap();
+    let options =
+        zookeeper_client::CreateMode::EphemeralSequential.with_acls(zookeeper_client::Acls::anyone_all());
+    for _ in 0..2 {
+        kazoo.client().create("/a/c0ffee__lock__", b"", &options).await.unwrap();
+    }
+    assert!(holder.line().await.contains("extra_lock_patterns"));
+    let roles = output_of(&servers, "quorate lock /a --show | cut -d ' ' -f 1").await;
+    assert_eq!(roles, "holder\npossible-holder\nwaiter\n");
+}
+
+#[tokio::test]
+async fn join_with_a_timeout_waits_for_its_name() {
+    let (_ensemble, servers) = start(1);
+    let old = Script::hold(&servers, &format!("group join /g --name a {HOLD}")).await;
+    let mut new = Script::start(&servers, "quorate group join /g --name a --timeout 1m30s -- echo joined");
+    assert_eq!(output_of(&servers, "quorate group join /g --name a -- true; echo $?").await, "125\n");
+    assert_pending(new.line()).await;
+    old.finish().await;
+    assert_eq!(new.line().await, "joined");
+}
+
+#[tokio::test]
+async fn failed_element_is_moved_unless_the_consumer_was_interrupted() {
+    let (_ensemble, servers) = start(1);
+    output_of(&servers, "for data in a b c; do quorate queue push /q $data; done").await;
+    let consumer =
+        Script::hold(&servers, "queue take /q --failed-to /bad -- sh -c 'echo; exec tail -f /dev/null'")
+            .await;
+    signal(consumer.child.id().unwrap(), Signal::SIGTERM);
+    consumer.end().await;
+
+    let script = "for to in /q /bad; do quorate queue take /q --failed-to $to -- false; printf $?; done
+                  for from in /q /q /q /bad; do quorate queue take $from --timeout 0; done";
+    assert_eq!(output_of(&servers, script).await, "11cab\n");
+}
+
+#[tokio::test]
+async fn watch_ends_with_its_reader() {
+    let (_ensemble, servers) = start(1);
+    let script =
+        "quorate config set /c one; quorate config watch /c | head -1; quorate elect /e --watch | head -1";
+    assert_eq!(output_of(&servers, script).await, "one\nno leader\n");
+}
+
+#[tokio::test]
+async fn acl_protects_new_nodes_and_a_digest_credential_passes_it() {
+    let (_ensemble, servers) = start(1);
+    let script = r#"file=$(mktemp); echo ann:secret >$file; ann="--auth-file $file --acl auth::cdrwa"
+        echo key | quorate config set /secrets/db $ann; quorate config get /secrets/db $ann
+        quorate config get /secrets/db; echo $?
+        quorate lock /l $ann -- quorate lock /l --show; echo $?; rm $file
+        for acl in world:anyone:cdr world:anyone:x digest:ann:secret:r; do quorate lock /m --acl $acl -- true; echo $?; done"#;
+    assert_eq!(output_of(&servers, script).await, "key\n125\n125\n0\n2\n2\n");
 }

@@ -21,6 +21,7 @@ public class Curator {
             switch (input.next()) {
                 case "mutex" -> lock = new InterProcessMutex(client, "/mutex");
                 case "writer" -> lock = new InterProcessReadWriteLock(client, "/writer").writeLock();
+                case "reader" -> lock = new InterProcessReadWriteLock(client, "/reader").readLock();
                 case "semaphore" -> lock = new InterProcessSemaphoreMutex(client, "/semaphore");
                 case "acquire" -> result = lock.acquire(input.nextInt(), TimeUnit.SECONDS);
                 case "release" -> lock.release();
