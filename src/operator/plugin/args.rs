@@ -5,6 +5,8 @@
 //!
 //! See also: the execution of the commands (`plugin`).
 
+use super::confirm::ConfirmFlags;
+
 /// The flags of `kubectl quorate`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct PluginArgs {
@@ -83,6 +85,8 @@ Examples:
         /// Another backup than the newest one: its URL in the same store, or its path on the same volume
         #[arg(long, value_name = "FILE")]
         file: Option<String>,
+        #[command(flatten)]
+        flags: ConfirmFlags,
     },
     /// Continue with the latest disk that is left, after the quorum was lost for good
     #[command(after_help = "\
@@ -93,9 +97,8 @@ Examples:
     Recover {
         /// Name of the ensemble
         name: String,
-        /// Show the disks and run every check, but change nothing
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        flags: ConfirmFlags,
     },
     /// Open a shell on an ensemble, or run one of its commands
     #[command(after_help = "Examples:\n  quorate kubectl shell main ls /")]
@@ -243,9 +246,8 @@ pub(super) struct PromoteFlags {
     /// File with the line `digest USER:PASSWORD` of a user of the followed ensemble who may reconfigure it
     #[arg(long, value_name = "FILE")]
     pub(super) source_auth_file: Option<std::path::PathBuf>,
-    /// Show the evidence and run every check, but promote nothing
-    #[arg(long)]
-    pub(super) dry_run: bool,
+    #[command(flatten)]
+    pub(super) confirm: ConfirmFlags,
     /// Leave the followed ensemble without a reconfig, even if it allows one
     #[arg(long)]
     pub(super) no_reconfig: bool,

@@ -12,6 +12,7 @@ use anyhow::{Context as _, bail};
 use hyper::Request;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, Secret};
 use kube::api::{Api, ListParams, Patch, PatchParams};
+use kube::config::Kubeconfig;
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
@@ -26,15 +27,31 @@ use crate::runtime::kube_clients;
 pub(super) struct Cluster {
     pub(super) client: Client,
     pub(super) namespace: String,
+    /// The context of the kubeconfig; `None` in a pod without one.
     pub(super) context: Option<String>,
+    pub(super) api_server: String,
 }
 
 impl Cluster {
     pub(super) async fn find(namespace: Option<String>, context: Option<String>) -> anyhow::Result<Cluster> {
         let config = kube_clients::find_config(context.as_deref()).await?;
         let namespace = namespace.unwrap_or_else(|| config.default_namespace.clone());
+
+        // A kubectl that starts later must reach the same cluster, even after `kubectl config use-context`.
+        let context =
+            context.or_else(|| Kubeconfig::read().ok()?.current_context.filter(|name| !name.is_empty()));
+        let api_server = config.cluster_url.to_string();
         let client = Client::try_from(config).context("cannot prepare the connection to the API server")?;
-        Ok(Cluster { client, namespace, context })
+        Ok(Cluster { client, namespace, context, api_server })
+    }
+
+    /// Names an ensemble in questions and errors.
+    pub(super) fn describe(&self, name: &str) -> String {
+        format!(
+            "{}/{name} in the cluster {}",
+            self.namespace,
+            self.context.as_ref().unwrap_or(&self.api_server)
+        )
     }
 
     pub(super) fn ensembles(&self) -> Api<CoordinationEnsemble> {

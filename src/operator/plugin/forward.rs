@@ -1,9 +1,10 @@
 //! Forwards ports of a cluster to this machine by `kubectl port-forward`.
 //!
 //! Invariants:
-//! * the local ports are closed when the [`Forward`] is dropped.
+//! * the local ports are closed when the [`Forward`] is dropped, or this process ends in any way;
+//! * Ctrl-C does not close them, so that a command can still release its lock.
 //!
-//! See also: the commands that need a port (`cluster`, `local_command`).
+//! See also: the commands that need a port (`cluster`, `access`).
 
 use std::convert::Infallible;
 use std::process::Stdio;
@@ -33,6 +34,7 @@ pub(super) struct Forward<const N: usize> {
 struct Kubectl {
     /// Killed on drop.
     _process: Child,
+    _group_leader: Option<Child>,
     /// Kept open, since kubectl prints a line for each connection, and exits if it cannot.
     output: BufReader<ChildStdout>,
     errors: ChildStderr,
@@ -52,7 +54,7 @@ impl<const N: usize> Forward<N> {
         Ok(Forward { target: target.to_owned(), remote_ports: ports, local_ports, kubectl })
     }
 
-    /// Keeps the same local ports open for a command that runs long. kubectl exits after Ctrl-C, when the pod restarts,
+    /// Keeps the same local ports open for a command that runs long. kubectl exits when the pod restarts,
     /// and in some versions when a single connection is reset.
     pub(super) async fn keep_open(&mut self, cluster: &Cluster) -> Infallible {
         loop {
@@ -83,10 +85,16 @@ impl Kubectl {
         command.arg(target).args(ports);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
 
+        // In an image without a shell, kubectl stays in the group of this process.
+        let leader = spawn_group_leader().ok();
+        if let Some(id) = leader.as_ref().and_then(Child::id) {
+            command.process_group(id.cast_signed());
+        }
+
         let mut process = command.spawn().context("cannot run kubectl port-forward")?;
         let pipes = process.stdout.take().zip(process.stderr.take());
         let (output, errors) = pipes.context("cannot read the output of kubectl")?;
-        Ok(Kubectl { _process: process, output: BufReader::new(output), errors })
+        Ok(Kubectl { _process: process, _group_leader: leader, output: BufReader::new(output), errors })
     }
 
     /// Returns the next local port that kubectl announces, or its error message.
@@ -108,6 +116,14 @@ impl Kubectl {
             io::copy(&mut self.errors, &mut error_sink)
         );
     }
+}
+
+/// Starts the leader of a new process group, which kills that group when its input is closed. Unlike a destructor, this also
+/// works if this process is killed.
+fn spawn_group_leader() -> io::Result<Child> {
+    let mut leader = Command::new("/bin/sh");
+    leader.args(["-c", "read -r line; kill -s KILL 0"]).process_group(0);
+    leader.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()
 }
 
 /// Parses the local port in `Forwarding from 127.0.0.1:41234 -> 2181`.

@@ -8,9 +8,11 @@
 //!
 //! See also: how the operator applies a change (`plan`), the layout of tables (`tables`).
 
+mod access;
 mod args;
 mod backup;
 mod cluster;
+mod confirm;
 mod forward;
 mod local_command;
 mod promote;
@@ -19,6 +21,7 @@ mod restore;
 mod status;
 mod support_bundle;
 mod tables;
+mod target;
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
@@ -28,11 +31,12 @@ use anyhow::Context as _;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 
-use crate::api::recovery::Mode;
+pub use access::{Access, Credentials, GivenCredentials, SessionUser};
 pub use args::PluginArgs;
 use args::{Command, RolloutCommand, SnapshotCommand};
 use cluster::Cluster;
 use local_command::LocalCommand;
+pub use target::Target;
 
 pub type Print = dyn Fn(&str) -> anyhow::Result<()>;
 
@@ -41,19 +45,20 @@ pub fn run(mut args: PluginArgs, print: &Print) -> anyhow::Result<ExitCode> {
     normalize_no_proxy().context("cannot restart without the empty entries of NO_PROXY")?;
     args.take_trailing_flags();
 
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
-    runtime.block_on(async {
+    block_on(async {
         let cluster = Cluster::find(args.namespace, args.context).await?;
         perform(&cluster, args.command, print).await
     })
 }
 
+fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.context("cannot start the runtime")?.block_on(work)
+}
+
 /// Replaces this process if `NO_PROXY` has empty entries, as after `NO_PROXY=$NO_PROXY,host`. kubectl ignores them, but kube
 /// refuses to load the kubeconfig, and changing the environment in place is unsafe.
-fn normalize_no_proxy() -> std::io::Result<()> {
+pub fn normalize_no_proxy() -> std::io::Result<()> {
     for name in ["NO_PROXY", "no_proxy"] {
         let list = env::var(name).unwrap_or_default();
         let normal = list.split(',').filter(|entry| !entry.trim().is_empty()).collect::<Vec<_>>().join(",");
@@ -101,16 +106,13 @@ async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::
         Command::Transfer { name, to } => print(&cluster.transfer(&name, to.as_deref()).await?)?,
         Command::Promote { name, flags } => return promote::run(cluster, &name, &flags, print).await,
         Command::Backup { name } => backup::take(cluster, &name, print).await?,
-        Command::Restore { name, to: None, file } => {
-            restore::in_place(cluster, &name, file.as_deref(), print).await?
+        Command::Restore { name, to: None, file, flags } => {
+            restore::in_place(cluster, &name, file.as_deref(), flags, print).await?
         }
-        Command::Restore { name, to: Some(to), file } => {
+        Command::Restore { name, to: Some(to), file, .. } => {
             print(&restore::manifest(&cluster.ensemble(&name).await?, &to, file.as_deref())?)?;
         }
-        Command::Recover { name, dry_run } => {
-            let mode = if dry_run { Mode::DryRun } else { Mode::Apply };
-            recover::run(cluster, &name, mode, print).await?;
-        }
+        Command::Recover { name, flags } => recover::run(cluster, &name, flags, print).await?,
         Command::Shell(args) => return local_command::run(cluster, LocalCommand::Shell, &args).await,
         Command::Lock(args) => return local_command::run(cluster, LocalCommand::Lock, &args).await,
         Command::Top(args) => return local_command::run(cluster, LocalCommand::Top, &args).await,

@@ -54,6 +54,8 @@ pub(super) async fn run(
         Some(wanted) => Some(check_stop(cluster, wanted, source.as_ref()).await?),
         None => None,
     };
+    let and_stop = flags.stop.as_ref().map(|set| format!(", and stop {set}")).unwrap_or_default();
+    flags.confirm.ask(&format!("Promote {}{and_stop}?", cluster.describe(name)))?;
 
     // The command runs in a member's pod, which has the admin token and can reach both ensembles.
     let pods = cluster.running_members(name).await?;
@@ -63,7 +65,7 @@ pub(super) async fn run(
 
     let switches = [
         (flags.force, "--force"),
-        (flags.dry_run, "--dry-run"),
+        (flags.confirm.dry_run, "--dry-run"),
         (flags.no_reconfig, "--no-reconfig"),
         (flags.abandon_clients, "--abandon-clients"),
         (flags.source_auth_file.is_some(), "--source-auth-file=/dev/stdin"),
@@ -90,7 +92,7 @@ pub(super) async fn run(
         .await
         .context("cannot run kubectl exec")?;
 
-    if let Some(source) = stopped.filter(|_| status.success() && !flags.dry_run) {
+    if let Some(source) = stopped.filter(|_| status.success() && !flags.confirm.dry_run) {
         let SourceSet { name, namespace, .. } = &source;
         let stopped = stop(cluster, &source, &PatchParams::default()).await;
         stopped.with_context(|| {

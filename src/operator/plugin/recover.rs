@@ -14,7 +14,8 @@ use tokio::time::timeout;
 
 use super::Print;
 use super::cluster::Cluster;
-use crate::api::recovery::{DiskEvidence, Mode, RecoveryOrder, choose, describe, possible_loss};
+use super::confirm::ConfirmFlags;
+use crate::api::recovery::{DiskEvidence, RecoveryOrder, choose, describe, possible_loss};
 use crate::base::DiskCondition;
 use crate::base::Zxid;
 use crate::base::recovery::next_epoch;
@@ -30,7 +31,12 @@ const REPORT_WAIT: Duration = Duration::from_secs(5);
 const SERVING_WAIT: Duration = Duration::from_secs(300);
 
 /// Runs the command.
-pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print) -> anyhow::Result<()> {
+pub(super) async fn run(
+    cluster: &Cluster,
+    name: &str,
+    flags: ConfirmFlags,
+    print: &Print,
+) -> anyhow::Result<()> {
     let ensemble = cluster.ensemble(name).await?;
     ensure!(
         ensemble.spec.deployment.is_none(),
@@ -68,17 +74,17 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
 
     // This comes before the confirmation, so that a dry run also shows missing rights.
     cluster.check_change(name).await?;
-    if mode == Mode::DryRun {
+    if flags.dry_run {
         return Ok(());
     }
 
+    let described = cluster.describe(name);
     print(&format!(
-        "{pod} becomes the only voter, and the data on all other disks is set aside.\n\
-         To continue, type the name of the ensemble:\n"
+        "{described}: {pod} becomes the only voter, and the data on all other disks is set aside.\n"
     ))?;
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).context("cannot read the confirmation")?;
-    ensure!(answer.trim() == name, "not recovered: expected you to type {name}");
+    if !flags.yes {
+        confirm(name, print)?;
+    }
 
     // The operator checks this epoch again, so the order is void if the members elect a leader meanwhile.
     let epoch =
@@ -103,6 +109,14 @@ pub(super) async fn run(cluster: &Cluster, name: &str, mode: Mode, print: &Print
         "{name} serves again. The other members get their votes when their disks are filled.\n\
          The condition DataLossPossible stays until you remove the annotation {RECOVER}.\n"
     ))
+}
+
+fn confirm(name: &str, print: &Print) -> anyhow::Result<()> {
+    print("To continue, type the name of the ensemble:\n")?;
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer).context("cannot read the confirmation")?;
+    ensure!(answer.trim() == name, "not recovered: expected you to type {name}");
+    Ok(())
 }
 
 /// Returns the reports of the members, by pod, and a line for each member without a report.

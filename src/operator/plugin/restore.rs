@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::Print;
 use super::cluster::Cluster;
+use super::confirm::ConfirmFlags;
 use crate::crd::{BootstrapSpec, CoordinationEnsemble, RestoreSource, RestoreSpec, RestoreVolumeSpec};
 use crate::render::{RESTORE, VOLUME_PATH, restore_location};
 use crate::status::{ALL_DISKS_LOST, condition};
@@ -27,6 +28,7 @@ pub(super) async fn in_place(
     cluster: &Cluster,
     name: &str,
     file: Option<&str>,
+    flags: ConfirmFlags,
     print: &Print,
 ) -> anyhow::Result<()> {
     let ensemble = cluster.ensemble(name).await?;
@@ -56,7 +58,14 @@ pub(super) async fn in_place(
     }
 
     let restore = source(&ensemble, file)?;
-    let order = format!("{disk} {}", restore_location(&restore));
+    let (location, described) = (restore_location(&restore), cluster.describe(name));
+    cluster.check_change(name).await?;
+    if flags.dry_run {
+        return print(&format!("would restore {described} from {location}\n"));
+    }
+    flags.ask(&format!("Restore {described} from {location}?"))?;
+
+    let order = format!("{disk} {location}");
     let bootstrap = json!({"restore": restore});
     // A merge patch keeps the fields that it does not name, such as those of another store, so these are set to null.
     let bootstrap = replacement(&json!(ensemble.spec.bootstrap), bootstrap);
@@ -66,7 +75,10 @@ pub(super) async fn in_place(
         // The status has the old error until the members have tried again.
         return print(&format!("the members try again; see `kubectl quorate status {name}`\n"));
     }
+    wait_until_restored(cluster, name, print).await
+}
 
+async fn wait_until_restored(cluster: &Cluster, name: &str, print: &Print) -> anyhow::Result<()> {
     let outcome = |ensemble: Option<&CoordinationEnsemble>| {
         let status = ensemble?.status.as_ref()?;
         let failure = condition(status, "Stalled").filter(|it| it.reason == "RestoreFailed");
