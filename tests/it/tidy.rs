@@ -72,6 +72,7 @@ const MACHINE_PATHS: &[&str] = &["/work/", "/root/", "/home/", "/tmp/", "/Users/
 /// Rule, file (or the start of its path), part of the message, reason.
 const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("bool", "src/base/wire.rs", "bool takes", "it writes jute's bool"),
+    ("tasks", "src/client/session_tunnel.rs", "nobody waits", "it ends with the client library's own task"),
     (
         "pure core",
         "src/core/watch.rs",

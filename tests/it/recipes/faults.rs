@@ -11,18 +11,27 @@ use futures_util::{FutureExt as _, TryFutureExt as _};
 use quorate::recipes::*;
 use tokio::time::{sleep, timeout};
 
-use super::proxy::{Lost, Proxy};
+use super::proxy::Lost;
 use super::workloads::{self, RECIPES, Recipe};
-use super::{SHORT, Servers, connect_all, new_path, soon, until_no_node_is_left};
+use super::{OwnEnsemble, SETTINGS, SHORT, Servers, new_path, soon, until_no_node_is_left};
 
 #[tokio::test]
 async fn connection_may_be_lost_at_each_request() {
-    let servers = Servers::start(1);
+    lose_each_request(Servers::start(1), &RECIPES).await;
+}
+
+/// The requests of SASL count, too. The system tests do this with all recipes.
+#[tokio::test]
+async fn secured_connection_may_be_lost_at_each_request() {
+    lose_each_request(Servers::start_secured(2), &[Recipe::Lock]).await;
+}
+
+async fn lose_each_request(servers: Servers, recipes: &[Recipe]) {
     let test = async |recipe, lost| {
         let [second, third] = servers.sessions().await;
         for at in 0.. {
-            let proxy = Proxy::start(&servers.addresses, Some((at, lost))).await;
-            let first = connect_all(&proxy.address, 1).await.remove(0);
+            let proxy = servers.proxy(Some((at, lost))).await;
+            let first = servers.sessions_behind(&proxy, 1).await.remove(0);
             workloads::run(recipe, &[first, second.clone(), third.clone()], 2).await;
             if proxy.state.requests.load(SeqCst) <= at {
                 assert!(at >= 6, "{recipe:?} has only {at} requests");
@@ -30,14 +39,22 @@ async fn connection_may_be_lost_at_each_request() {
             }
         }
     };
-    join_all(RECIPES.iter().flat_map(|recipe| [test(*recipe, Lost::Request), test(*recipe, Lost::Reply)]))
+    join_all(recipes.iter().flat_map(|recipe| [test(*recipe, Lost::Request), test(*recipe, Lost::Reply)]))
         .await;
 }
 
 /// On the servers of another program, that one kills the leaders.
 #[tokio::test]
 async fn leaders_may_change_all_the_time() {
-    let mut servers = Servers::start(3);
+    change_leaders(Servers::start(3)).await;
+}
+
+#[tokio::test]
+async fn secured_members_may_restart_all_the_time() {
+    change_leaders(Servers::start_secured(3)).await;
+}
+
+async fn change_leaders(mut servers: Servers) {
     let sessions: [_; 4] = servers.sessions().await;
     let (ensemble, began) = (servers.own.take(), Instant::now());
     let duration = Duration::from_secs(if ensemble.is_some() { 4 } else { 40 });
@@ -47,11 +64,15 @@ async fn leaders_may_change_all_the_time() {
         let mut count = 0;
         while count < 3 || began.elapsed() < duration {
             std::thread::sleep(SHORT);
-            ensemble
-                .leader()
-                .inspect(|_| count += 1)
-                .into_iter()
-                .for_each(|leader| ensemble.restart(leader).unwrap());
+            match &mut ensemble {
+                OwnEnsemble::Open(ensemble) => {
+                    let Some(leader) = ensemble.leader() else { continue };
+                    ensemble.restart(leader).unwrap();
+                }
+                // Each round includes the leader.
+                OwnEnsemble::Secured(ensemble) => ensemble.members[count % 3].restart(SETTINGS),
+            }
+            count += 1;
         }
         Some(ensemble)
     });
@@ -68,10 +89,10 @@ async fn leaders_may_change_all_the_time() {
 async fn many_waiters_are_woken_without_a_herd() {
     quorate::server::raise_open_files();
     let servers = Servers::start(1);
-    let proxy = Proxy::start(&servers.addresses, None).await;
+    let proxy = servers.proxy(None).await;
     // An unoptimized server needs minutes for 500.
     let clients = if servers.own.is_some() { 50 } else { 500 };
-    let sessions = connect_all(&proxy.address, clients).await;
+    let sessions = servers.sessions_behind(&proxy, clients).await;
 
     for recipe in RECIPES {
         workloads::run(recipe, &sessions, 1).await;

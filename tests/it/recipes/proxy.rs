@@ -3,8 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
-use tokio::io::{self, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use quorate::security::TlsContext;
+use tokio::io::{self, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -34,30 +36,60 @@ pub struct ProxyState {
     pub events: AtomicUsize,
     /// Whether all requests are discarded, as by a network that is down.
     pub is_silent: AtomicBool,
+    /// Whether all connections are closed, as by servers without a leader.
+    pub is_down: watch::Sender<bool>,
+    /// For the connections to the servers.
+    tls: Option<TlsContext>,
 }
 
 impl Proxy {
     pub async fn start(servers: &str, cut: Option<(usize, Lost)>) -> Proxy {
+        Proxy::start_with(servers, cut, None).await
+    }
+
+    pub async fn start_with(servers: &str, cut: Option<(usize, Lost)>, tls: Option<TlsContext>) -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, state) = (
             listener.local_addr().unwrap().to_string(),
-            Arc::new(ProxyState { cut, ..ProxyState::default() }),
+            Arc::new(ProxyState { cut, tls, ..ProxyState::default() }),
         );
         let (servers, shared) = (Vec::from_iter(servers.split(',').map(str::to_owned)), Arc::clone(&state));
 
         let task = tokio::spawn(async move {
             for server in servers.into_iter().cycle() {
-                tokio::spawn(relay(listener.accept().await.unwrap().0, server, Arc::clone(&shared)));
+                tokio::spawn(connect(listener.accept().await.unwrap().0, server, Arc::clone(&shared)));
             }
         });
         Proxy { address, state, _task: AbortOnDropHandle::new(task) }
     }
 }
 
-async fn relay(mut client: TcpStream, server: String, state: Arc<ProxyState>) -> io::Result<()> {
-    let mut server = TcpStream::connect(server).await?;
-    client.set_nodelay(true).and(server.set_nodelay(true))?;
-    let ((from_client, mut to_client), (from_server, mut to_server)) = (client.split(), server.split());
+async fn connect(client: TcpStream, server: String, state: Arc<ProxyState>) -> io::Result<()> {
+    let relayed = async {
+        let server = TcpStream::connect(server).await?;
+        client.set_nodelay(true).and(server.set_nodelay(true))?;
+        match &state.tls {
+            Some(tls) => {
+                relay(client, tls.connect(server, &[]).await.map_err(io::Error::other)?, &state).await
+            }
+            None => relay(client, server, &state).await,
+        }
+    };
+    let mut is_down = state.is_down.subscribe();
+    tokio::select! {
+        biased;
+        _ = is_down.wait_for(|is_down| *is_down) => Ok(()),
+        ended = relayed => ended,
+    }
+}
+
+async fn relay(
+    mut client: TcpStream,
+    mut server: impl AsyncRead + AsyncWrite + Unpin,
+    state: &ProxyState,
+) -> io::Result<()> {
+    let ((from_client, mut to_client), (from_server, mut to_server)) =
+        (client.split(), io::split(&mut server));
     let (mut from_client, mut from_server) = (BufReader::new(from_client), BufReader::new(from_server));
 
     // Returns the request whose reply must be lost.
@@ -90,9 +122,9 @@ async fn relay(mut client: TcpStream, server: String, state: Arc<ProxyState>) ->
 
     // The request races with the client's next connection.
     if let Some(frame) = last? {
-        server.write_all(&frame).await?;
+        to_server.write_all(&frame).await?;
         drop(client);
-        drop(timeout(SHORT, io::copy(&mut server, &mut io::sink())).await);
+        drop(timeout(SHORT, io::copy(&mut from_server, &mut io::sink())).await);
     }
     Ok(())
 }

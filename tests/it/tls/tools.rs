@@ -5,15 +5,16 @@
 //!
 //! See also: keys of `zoo.cfg` (`tls`), zkCli's client configuration (`tests/system/conformance/zkcli`).
 
-use std::process::Command;
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
 
 use crate::testkit::keys::{TestCertificates, within};
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
+use crate::testkit::process::{Dir, ProgramOutput, Server, free_port, program};
 
 /// Runs a tool in the directory of the keys.
 fn tool(dir: &Dir, line: &str) -> ProgramOutput {
-    let mut command = Command::new(PROGRAM);
-    ProgramOutput::new(command.current_dir(dir.path("")).args(line.split(' ')).output().unwrap())
+    ProgramOutput::new(program().current_dir(dir.path("")).args(line.split(' ')).output().unwrap())
 }
 
 #[test]
@@ -124,4 +125,59 @@ fn tools_authenticate_with_a_password_file() {
     }
 
     assert!(server.stop().success());
+}
+
+#[test]
+fn diagnosis_tells_mistakes_apart_at_once() {
+    let (dir, other, [tls, plain, admin, closed]) = (Dir::new(), Dir::new(), [(); 4].map(|()| free_port()));
+    let keys = TestCertificates::new(&dir);
+    TestCertificates::new(&other);
+    std::fs::copy(other.path("ca.pem"), dir.path("other.pem")).unwrap();
+    keys.issue("bob", within(86_400));
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
+    dir.write("jaas.conf", &format!("Server {{ {module} required user_bob=\"one\"; }};\n"));
+    dir.write("wrong", "two\n");
+
+    let config = format!(
+        "dataDir={}\nsecureClientPort={tls}\nclientPort={plain}\nadmin.serverPort={admin}\n\
+         java.security.auth.login.config={}\nsessionRequireClientSASLAuth=true\n{}",
+        dir.data(),
+        dir.path("jaas.conf").display(),
+        keys.lines("ssl", "server")
+    );
+    let _server = Server::start(&dir, &config, &[]);
+
+    let bob = "--tls-ca ca.pem --tls-cert bob.pem";
+    let cases = [
+        (format!("localhost:{tls} --tls-ca other.pem --tls-cert bob.pem"), "is not in the trust store"),
+        (format!("127.0.0.2:{tls} {bob}"), "does not name 127.0.0.2"),
+        (format!("localhost:{tls} --tls-ca ca.pem"), "requires a certificate"),
+        (
+            format!("localhost:{tls} {bob} --sasl-user bob --sasl-password-file wrong"),
+            "wrong user or password",
+        ),
+        (format!("localhost:{tls} {bob}"), "requires a user"),
+        (format!("localhost:{tls}"), "accepts only TLS"),
+        (format!("localhost:{plain} {bob}"), "does not speak TLS"),
+        (format!("localhost:{admin}"), "not a client port"),
+    ];
+    let check = |(flags, reason): &(String, &str)| {
+        let began = Instant::now();
+        let stderr =
+            tool(&dir, &format!("config get /a --session-timeout 40s --server {flags}")).expect_failure(125);
+        assert!(stderr.contains(reason) && began.elapsed() < Duration::from_secs(20), "{flags}: {stderr}");
+    };
+    std::thread::scope(|scope| {
+        for case in &cases {
+            scope.spawn(|| check(case));
+        }
+    });
+
+    // A closed port may be a restart, so the command says it and waits.
+    let words = format!("config set /a b --session-timeout 40s --server localhost:{closed}");
+    let mut waiting = program().args(words.split(' ')).stderr(Stdio::piped()).spawn().unwrap();
+    let line = BufReader::new(waiting.stderr.as_mut().unwrap()).lines().next().unwrap().unwrap();
+    let config = format!("dataDir={}\nclientPort={closed}\nadmin.enableServer=false\n", other.data());
+    let _late = Server::start(&other, &config, &[]);
+    assert!(waiting.wait().unwrap().success() && line.contains("no server listens"), "{line}");
 }

@@ -5,15 +5,17 @@ import json
 import os
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 from subprocess import PIPE
 
 import pytest
 
-from system.conformance.common import HERE, start_on_loopback
+from system.conformance.common import FIRST_PORT, HERE, OPEN, start_on_loopback
 from system.kit.clock import until, within
-from system.kit.ensemble import serve
+from system.kit.ensemble import Ensemble, cut_off, kill, paused, serve, start
 from system.kit.programs import CACHE, QUORATE, TESTS, Product, install, setup
+from system.kit.security import OWNER
 
 KILL_EVERY = 3
 LEADER_TEST = "leaders_may_change"
@@ -35,18 +37,32 @@ def curator(site, hosts):
 
 def build_library_tests() -> str:
     """Returns the program of tests/it. Under cargo, kills would count while it waits for another build."""
+    if built := os.environ.get("QUORATE_IT_BIN"):
+        return built
     cargo = "cargo test --locked --workspace --test it --no-run --message-format json"
     messages = map(json.loads, install("env", "--chdir", TESTS.parent, *cargo.split()).splitlines())
     return next(one["executable"] for one in messages if one.get("executable") and one["profile"]["test"])
 
 
-@pytest.mark.ci
+def start_secured(site, product):
+    ensemble = Ensemble(site, product, settings=OPEN, first_port=FIRST_PORT, secured=True)
+    ensemble.start()
+    return ensemble
+
+
 @on_both_products
-def test_library(site, product):
-    command = [build_library_tests(), "--test-threads=2"]
-    ensemble = start_on_loopback(site, product, {})
-    env = os.environ | {"QUORATE_RECIPES_SERVERS": ensemble.connect_string}
-    site.run([*command, "recipes::faults", "recipes::promises", "--skip", LEADER_TEST], env=env)
+@pytest.mark.parametrize("security", [pytest.param("open", marks=pytest.mark.ci), "secured"])
+def test_library(site, product, security):
+    # The tests whose names begin with `secured` start servers of their own.
+    command = [build_library_tests(), "--test-threads=2", "--skip", "::secured"]
+    if security == "secured":
+        ensemble, modules = start_secured(site, product), ["recipes::faults"]
+        env = os.environ | {"QUORATE_RECIPES_LOGIN": ":".join([*OWNER, str(site.certificates)])}
+    else:
+        ensemble, modules = start_on_loopback(site, product, {}), ["recipes::faults", "recipes::promises"]
+        env = dict(os.environ)
+    env["QUORATE_RECIPES_SERVERS"] = ensemble.connect_string
+    site.run([*command, *modules, "--skip", LEADER_TEST], env=env)
 
     tests, kills = site.spawn("library", [*command, LEADER_TEST], env=env, stdout=None, stderr=None), 0
     while not within(KILL_EVERY, lambda: tests.poll() is not None):
@@ -57,6 +73,96 @@ def test_library(site, product):
         kills += 1
     assert tests.returncode == 0
     assert kills >= 3
+
+
+def secured_flags(site, password=OWNER[1]) -> list:
+    """Returns the options for the authority, the certificate and SASL, in this order."""
+    file = site.directory / password
+    file.write_text(password)
+    tls = ["--tls-ca", site.certificates / "ca.pem", "--tls-cert", site.certificates / "client.pem"]
+    return [*tls, "--sasl-user", OWNER[0], "--sasl-password-file", file]
+
+
+@on_both_products
+def test_commands_outlast_faults_when_secured(site, product):
+    ensemble = start_secured(site, product)
+    flags = ["--server", ensemble.connect_string, *secured_flags(site)]
+
+    def spawn(name, words, *command):
+        return site.spawn(name, [QUORATE, *words.split(), *flags, *command], stdin=PIPE)
+
+    def wait_for(name, text):
+        until(f"{name} prints {text}", lambda: text in (site.logs / f"{name}.log").read_text(), 60)
+
+    # The servers grant 40 s, so a holder bears 20 s.
+    holder = spawn("holder", "lock /lock --session-timeout 3m", "--", "sh", "-c", "echo holding; cat")
+    wait_for("holder", "holding")
+    waiter = spawn("waiter", "lock /lock --session-timeout 3m", "--", "true")
+    watcher, shell = spawn("watcher", "config watch /value"), spawn("shell", "shell")
+    print("addWatch /value\ncreate /ready", file=shell.stdin, flush=True)
+    wait_for("shell", "Created /ready")
+
+    leader = ensemble.leader()
+    leader.kill()
+    start([leader])
+    serve(ensemble)
+
+    # Two hung members leave no quorum, and the third is down.
+    leader = ensemble.leader()
+    with paused([member for member in ensemble if member is not leader]):
+        kill([leader])
+        start([leader])
+        late = spawn("late", "lock /other --session-timeout 40s", "--", "true")
+        time.sleep(11)
+    serve(ensemble)
+
+    site.run([QUORATE, "config", "set", "/value", "afterwards", *flags])
+    wait_for("watcher", "afterwards")
+    until("the shell watches", lambda: touch_value(site, flags), 60)
+    assert [process.poll() for process in (holder, waiter, watcher, shell)] == [None] * 4
+    holder.stdin.close()
+    assert [process.wait(60) for process in (holder, waiter, late)] == [0] * 3
+
+
+def touch_value(site, flags) -> bool:
+    """Returns whether the shell has seen a write. A persistent watch misses those before its reconnect."""
+    site.run([QUORATE, "config", "set", "/value", "again", *flags])
+    return "NodeDataChanged" in (site.logs / "shell.log").read_text()
+
+
+def test_read_only_shell_moves_to_a_writable_server(site):
+    ensemble = Ensemble(site, settings={"readonlymode.enabled": "true", "4lw.commands.whitelist": "*"})
+    alone, *others = ensemble
+    ensemble.start()
+    kill(others)
+
+    with cut_off([alone], others):
+        until("the member is read-only", lambda: alone.mode() == "read-only", 60)
+        shell = site.spawn("shell", [QUORATE, "shell", "-r", "--server", ensemble.connect_string], stdin=PIPE)
+        print("ls /", file=shell.stdin, flush=True)
+        until("the shell reads", lambda: "[zookeeper]" in (site.logs / "shell.log").read_text(), 60)
+        start(others)
+
+        def can_write():
+            print("create -s /a", file=shell.stdin, flush=True)
+            return within(1, lambda: "Created" in (site.logs / "shell.log").read_text())
+
+        until("the shell writes", can_write, 60)
+
+
+@on_both_products
+def test_diagnosis(site, product):
+    hosts, flags = start_secured(site, product).connect_string, secured_flags(site)
+    for options, reason in [
+        ([], "accepts only TLS"),
+        (flags[:2], "certificate"),
+        (["--tls-ca", flags[3], *flags[2:]], "is not in the trust store"),
+        (flags[:4], "requires a user"),
+        (secured_flags(site, "wrong"), "wrong user or password"),
+    ]:
+        command = [QUORATE, "config", "get", "/a", "--server", hosts, "--session-timeout", "40s", *options]
+        process = site.spawn("quorate", command, stderr=PIPE)
+        assert reason in process.communicate(timeout=20)[1]
 
 
 @pytest.mark.ci
