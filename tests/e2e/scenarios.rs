@@ -7,6 +7,7 @@ pub mod backups;
 pub mod cert_manager;
 pub mod chaos;
 pub mod charts;
+pub mod contexts;
 pub mod crashes;
 pub mod drift;
 pub mod edits;

@@ -6,16 +6,19 @@
 //! Invariants:
 //! * each check finds the mistakes in its own sample, so that a broken check is noticed.
 //!
-//! `docs/reference/crd.md` is generated from the CRD: `UPDATE_GOLDENFILES=1` writes it.
+//! `docs/reference/crd.md` is generated from the CRD, and `commands.md` from the help: `UPDATE_GOLDENFILES=1` writes them.
 //!
 //! See also: words and paths that no file may contain (`tidy`).
+
+mod command_reference;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use serde_yaml::Value;
+
+use crate::command_list::{commands, has_subcommands};
 
 /// Fields whose content is defined by Kubernetes.
 const OF_KUBERNETES: &[&str] = &[
@@ -180,19 +183,6 @@ fn broken_links(pages: &[Page]) -> Vec<String> {
     broken
 }
 
-/// Returns each command of the program as `quorate log cut`, with its options.
-fn commands() -> BTreeMap<String, BTreeSet<String>> {
-    let program = Command::new(env!("CARGO_BIN_EXE_quorate")).args(["completions", "bash"]).output().unwrap();
-    let script = String::from_utf8(program.stdout).unwrap();
-    let lines: Vec<&str> = script.lines().map(str::trim).collect();
-    let command = |pair: &[&str]| {
-        let name = pair[0].strip_suffix(')')?.replace("__subcmd__", " ");
-        let options = pair[1].strip_prefix("opts=\"")?.trim_end_matches('"');
-        Some((name, options.split(' ').map(str::to_owned).collect()))
-    };
-    lines.windows(2).filter_map(command).collect()
-}
-
 /// Returns the command lines of a page, each with the number of its first line.
 fn command_lines(page: &Page) -> Vec<(usize, String)> {
     let mut found: Vec<(usize, String)> = Vec::new();
@@ -257,6 +247,13 @@ fn is_shell_option(arguments: &[&str], option: &str) -> bool {
     named.flat_map(|form| form.options).any(|known| known.dashed == option)
 }
 
+/// Returns the arguments up to `--` as the program parses them: without aliases, and with options behind their command.
+fn own_form(arguments: &[&str]) -> Vec<String> {
+    let words = ["quorate"].iter().chain(arguments).take_while(|word| **word != "--").map(Into::into);
+    let words = quorate_cli::command_line::own_form(words.collect(), &quorate_cli::program());
+    words.into_iter().skip(1).map(|word| word.into_string().unwrap()).collect()
+}
+
 /// Returns commands and options in code blocks that the program does not have.
 fn unknown_arguments(pages: &[Page]) -> Vec<String> {
     let commands = commands();
@@ -264,7 +261,8 @@ fn unknown_arguments(pages: &[Page]) -> Vec<String> {
     for page in pages {
         for (number, line) in command_lines(page) {
             for words in split(&line) {
-                let Some(mut rest) = arguments(&words) else { continue };
+                let Some(words) = arguments(&words).map(|given| own_form(&given)) else { continue };
+                let mut rest = Vec::from_iter(words.iter().map(String::as_str));
                 let mut command = "quorate".to_owned();
                 while let Some(below) = rest.first().map(|word| format!("{command} {word}")) {
                     if !commands.contains_key(&below) {
@@ -273,7 +271,7 @@ fn unknown_arguments(pages: &[Page]) -> Vec<String> {
                     command = below;
                     rest.remove(0);
                 }
-                let has_commands = commands.keys().any(|name| name.starts_with(&format!("{command} ")));
+                let has_commands = has_subcommands(&commands, &command);
                 let stray = rest.first().filter(|word| has_commands && !word.starts_with('-'));
                 let options = rest.iter().filter(|word| word.starts_with("--") && word.len() > 2);
                 let options = options.map(|word| word.split('=').next().unwrap_or_default());
@@ -365,6 +363,13 @@ fn reference() -> String {
     page + &format!("\n## Status\n\n{}", field_table(&fields(&status, "")))
 }
 
+fn assert_generated(path: &str, expected: &str) {
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+        fs::write(in_project(path), expected).unwrap();
+    }
+    assert!(source(path) == expected, "{path} is out of date: run the tests with UPDATE_GOLDENFILES=1");
+}
+
 /// Returns whether `names` has the field or one of its parents.
 fn is_covered(field: &str, names: &[&str]) -> bool {
     names
@@ -423,11 +428,7 @@ fn every_quorate_config_key_is_documented() {
 
 #[test]
 fn reference_is_generated_from_the_crd() {
-    let (path, expected) = ("docs/reference/crd.md", reference());
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        fs::write(in_project(path), &expected).unwrap();
-    }
-    assert!(source(path) == expected, "{path} is out of date: run the tests with UPDATE_GOLDENFILES=1");
+    assert_generated("docs/reference/crd.md", &reference());
 }
 
 #[test]
@@ -570,10 +571,12 @@ fn the_figures_of_the_first_page_are_the_measured_ones() {
 #[test]
 fn doc_checks_detect_broken_links_and_unknown_arguments() {
     let text = "# A page\n[a](none.md) [b](#a-page) [c](#gone) [d](wrong.md#a-page)\n```sh\nquorate lag # x\n\
-                sudo -u quorate quorate log cut --at 1 \\\n  --after 1 | quorate --none && helm install quorate --x\n```\n";
+                sudo -u quorate quorate log cut --at 1 \\\n  --after 1 | quorate --none && helm install quorate --x\n\
+                quorate --context a du / --top 1 --name b; quorate --server a lock /a -- job --own\n```\n";
     let pages = [Page { path: "docs/wrong.md".to_owned(), text: text.to_owned() }];
     assert_eq!(broken_links(&pages), ["docs/wrong.md:2: none.md", "docs/wrong.md:2: #gone"]);
-    let unknown = ["4: quorate lag", "5: quorate log cut --at", "5: quorate --none"];
+    let unknown =
+        ["4: quorate lag", "5: quorate log cut --at", "5: quorate --none", "7: quorate shell --name"];
     assert_eq!(unknown_arguments(&pages), unknown.map(|line| format!("docs/wrong.md:{line}")));
     assert_eq!(resolve(&pages[0], "../src/../README.md#a"), ("README.md".to_owned(), "a"));
     assert!(is_covered("a", &["a"]) && is_covered("a.b", &["a"]) && !is_covered("ab", &["a", "ab.c"]));

@@ -126,6 +126,8 @@ pub async fn all_disks_lost(namespace: &str, report: &Report) -> anyhow::Result<
     kubectl(namespace, &["delete", "pvc", "-l", "quorate.dev/ensemble=main", "--timeout=120s"]).await?;
     ensemble(namespace, &spec).await?;
     wait_for_reason(namespace, "DisksComplete", "AllDisksLost").await?;
+    let preview = plugin(namespace, "restore main --dry-run").await?;
+    ensure!(preview.starts_with(&format!("would restore {namespace}/main ")), "{preview}");
     report.log(follow_advice(namespace, "QuorumLost").await?);
     settled(namespace, ROLLOUT_TIMEOUT).await?;
     stats.verify(&address(namespace).await?).await?;
