@@ -4,7 +4,7 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,7 +12,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::testkit::client::Client;
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, signal};
+use crate::testkit::process::{Dir, Server, free_port, program, signal};
 
 /// A standalone server with an admin port.
 struct Standalone {
@@ -47,8 +47,12 @@ impl Standalone {
     }
 
     fn console(&self, flags: &[&str]) -> Console {
-        let mut command = Command::new(PROGRAM);
-        command.args(["console", "--server", &format!("127.0.0.1:{}", self.port)]);
+        self.console_below("", flags)
+    }
+
+    fn console_below(&self, chroot: &str, flags: &[&str]) -> Console {
+        let mut command = program();
+        command.args(["console", "--server", &format!("127.0.0.1:{}{chroot}", self.port)]);
         command.args(["--admin", &self.admin_port.to_string()]).args(flags);
         let mut process = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
 
@@ -99,6 +103,14 @@ impl Console {
 
     fn edit(&self, path: &str, mzxid: &Value, data: &[u8]) -> u16 {
         self.call("edit", json!({"path": path, "data": STANDARD.encode(data), "mzxid": mzxid})).0
+    }
+
+    /// Returns the data on one side of a change in the history of a node, or the error.
+    fn past_data(&self, path: &str, index: usize, side: &str) -> Result<Vec<u8>, String> {
+        let change = &self.ask("history", json!({"path": path, "isRecursive": false}))["changes"][index];
+        let query = json!({"path": change["path"], "zxid": change["zxid"], "timeMs": change["time_ms"], "side": side});
+        let (_, reply) = self.call("past-data", query);
+        reply["data"].as_str().map(|data| STANDARD.decode(data).unwrap()).ok_or_else(|| reply.to_string())
     }
 
     fn apply(&self, preview: &Value) -> u16 {
@@ -235,7 +247,7 @@ fn undo_writes_back_a_deleted_subtree() {
 }
 
 #[test]
-fn undo_that_restarts_a_sequence_counter_must_be_accepted() {
+fn undo_advances_a_sequence_counter() {
     let server = Standalone::start();
     let (console, mut client) = (server.console(&["--write"]), server.client());
     let delete = |path: &str| console.apply(&console.ask("plan-delete", json!({"path": path})));
@@ -246,10 +258,9 @@ fn undo_that_restarts_a_sequence_counter_must_be_accepted() {
     let undo = json!({"path": "/q", "to": console.mzxid("/q/job-0000000001")});
     delete("/q");
 
-    let preview = console.ask("plan-undo", undo.clone());
-    assert!(preview["risks"][0].is_string() && console.apply(&preview) != 200, "{preview}");
-    assert!(client.data("/q").is_err());
-    console.ask("apply", json!({"plan": console.ask("plan-undo", undo)["plan"], "acceptsRisks": true}));
+    let preview = console.ask("plan-undo", undo);
+    assert_eq!(preview["summary"], "create 2 nodes, advance 1 sequence counter");
+    assert!(preview["risks"] == json!([]) && console.apply(&preview) == 200, "{preview}");
     assert!(client.data("/q/job-0000000001").is_ok());
 }
 
@@ -326,9 +337,67 @@ fn console_starts_without_a_server_and_ends_with_sigterm() {
 }
 
 #[test]
-fn chroot_is_refused() {
-    let mut command = Command::new(PROGRAM);
-    let output = command.args(["console", "--server", "127.0.0.1:1/app"]).output().unwrap();
-    let error = ProgramOutput::new(output).expect_failure(1);
-    assert!(error.contains("chroot"), "{error}");
+fn chroot_applies_to_the_tree_and_its_history() {
+    let server = Standalone::start();
+    let (console, mut client) = (server.console_below("/app", &["--write"]), server.client());
+    for path in ["/a", "/app", "/app/a"] {
+        client.create(path, path.as_bytes());
+    }
+    client.watch("/app/a");
+    assert_eq!(console.ask("watchers", json!({"path": "/a"}))["total"], 1);
+    assert_eq!(console.ask("children", json!({"path": "/"}))["total"], 1);
+
+    assert_eq!(console.apply(&console.ask("plan-delete", json!({"path": "/a"}))), 200);
+    let mut client = server.client();
+    assert!(client.data("/a").is_ok() && client.data("/app/a").is_err());
+    assert_eq!(console.past_data("/a", 1, "before").unwrap(), b"/app/a");
+
+    let changes = &console.ask("history", json!({"path": "/", "isRecursive": true}))["changes"];
+    assert_eq!([&changes[0]["path"], &changes[2]["path"]], ["/", "/a"]);
+    let point = console.ask("undo-point", json!({"path": "/a", "zxid": changes[2]["zxid"]}));
+    assert_eq!(console.apply(&console.ask("plan-undo", json!({"path": "/a", "to": point["to"]}))), 200);
+    assert_eq!(client.data("/app/a").unwrap(), b"/app/a");
+}
+
+#[test]
+fn past_data_needs_the_acl_of_then_and_of_now() {
+    let server = Standalone::start();
+    let (mut client, owner) = (server.client(), "super:D/InIHSb7yEEbrWz8b9l71RjZJU=");
+    client.authenticate("digest", "super:test").unwrap();
+    client.create("/closed", b"old");
+    client.set("/closed", b"new");
+    client.restrict("/closed", "digest", owner);
+    client.create_for("/opened", "digest", owner);
+    client.set("/opened", b"secret");
+    client.set("/opened", b"public");
+    client.restrict("/opened", "world", "anyone");
+
+    let console_of = |credential: &str| {
+        server.dir.write("auth", credential);
+        server.console(&["--auth-file", server.dir.path("auth").to_str().unwrap()])
+    };
+    let console = console_of("digest super:test");
+    assert_eq!(console.past_data("/closed", 1, "before").unwrap(), b"old");
+    assert_eq!(console.past_data("/closed", 1, "after").unwrap(), b"new");
+    assert_eq!(console.past_data("/opened", 2, "before").unwrap(), b"secret");
+
+    // Both get the history, since the root is open.
+    for stranger in [server.console(&[]), console_of("digest super:wrong")] {
+        assert!(stranger.past_data("/closed", 1, "before").unwrap_err().contains("ACL"));
+        assert!(stranger.past_data("/opened", 2, "before").unwrap_err().contains("ACL of that time"));
+    }
+}
+
+#[test]
+fn lock_state_counts_contenders_that_a_filter_hides() {
+    let server = Standalone::start();
+    let (console, mut client) = (server.console(&[]), server.client());
+    client.create("/job", b"");
+    client.create_ephemeral("/job/z-lock-0000000000");
+    client.create_ephemeral("/job/a-lock-0000000001");
+
+    let first = |filter: &str| {
+        console.ask("children", json!({"path": "/job", "filter": filter}))["children"][0].take()
+    };
+    assert_eq!([&first("")["lock"], &first("a-")["lock"]], ["holds", "waits"]);
 }

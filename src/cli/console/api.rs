@@ -8,7 +8,6 @@
 //! See also: their transport (`http`), their callers (`page/api.js`).
 
 use anyhow::anyhow;
-use quorate_admin::inspection::Members;
 use quorate_client::transport::is_without_reply;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -18,9 +17,8 @@ use zookeeper_client::Error;
 use super::changes::PendingPlan;
 use super::children::ListingCache;
 use super::session::Session;
-use super::{ensemble, nodes, subtrees, undo_point};
-use crate::connect_string::ConnectString;
-use crate::subtree::Ensemble;
+use super::{ensemble, locks, nodes, past_data, subtrees, undo_point};
+use crate::connection::Endpoint;
 
 /// What the page may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,9 +86,7 @@ struct NodeQuery {
 
 /// The state behind the calls.
 pub struct Api {
-    /// The client ports, for the sessions that read or change whole subtrees.
-    clients: Ensemble,
-    members: Members,
+    endpoint: Endpoint,
     access: Access,
     session: Session,
     listings: ListingCache,
@@ -98,12 +94,10 @@ pub struct Api {
 }
 
 impl Api {
-    pub fn new(servers: &ConnectString, members: Members, access: Access) -> Api {
-        let clients = Ensemble::of(servers, &members);
+    pub fn new(endpoint: Endpoint, access: Access) -> Api {
         Api {
-            session: Session::new(clients.clone()),
-            clients,
-            members,
+            session: Session::new(endpoint.clone()),
+            endpoint,
             access,
             listings: ListingCache::default(),
             plan: PendingPlan::default(),
@@ -111,20 +105,28 @@ impl Api {
     }
 
     pub async fn call(&self, name: &str, body: &[u8]) -> Result<Value, CallError> {
-        let Api { clients, members, session, listings, plan, .. } = self;
+        let Api { endpoint, session, listings, plan, .. } = self;
+        let (clients, members) = (&endpoint.ensemble(), &endpoint.members());
         let path = || parse(body).map(|query: NodeQuery| query.path);
         let is_writable = self.access == Access::ReadWrite;
         match name {
-            "about" => Ok(json!({"server": clients.servers.to_string(), "isWritable": is_writable})),
+            "about" => Ok(json!({
+                "ensemble": endpoint.to_string(),
+                "server": endpoint.servers.to_string(),
+                "chroot": endpoint.servers.chroot,
+                "isWritable": is_writable,
+            })),
             "members" => Ok(ensemble::members(members).await),
             "sessions" => ensemble::sessions(members, parse(body)?).await,
-            "watchers" => ensemble::watchers(members, &path()?).await,
-            "history" => ensemble::history(members, parse(body)?).await,
-            "undo-point" => undo_point::find(members, parse(body)?).await,
-            "top" => ensemble::top(members, parse(body)?).await,
+            "watchers" => ensemble::watchers(members, &endpoint.server_path(&path()?)?).await,
+            "history" => ensemble::history(endpoint, parse(body)?).await,
+            "undo-point" => undo_point::find(endpoint, parse(body)?).await,
+            "top" => ensemble::top(endpoint, parse(body)?).await,
 
             "children" => session.run(async |client| Ok(listings.page(client, &parse(body)?).await?)).await,
             "node" => session.run(async |client| nodes::read(client, &path()?).await).await,
+            "lock" => session.run(async |client| locks::contenders(client, members, &path()?).await).await,
+            "past-data" => past_data::read(session, endpoint, parse(body)?).await,
             "sizes" => subtrees::sizes(session, clients, parse(body)?).await,
             "search" => subtrees::search(clients, parse(body)?).await,
 

@@ -8,7 +8,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use quorate_admin::inspection::{Members, Moment, PastTree};
+use quorate_admin::inspection::{Members, Moment};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -47,7 +47,7 @@ pub struct PendingPlan {
 impl PendingPlan {
     pub async fn prepare_delete(&self, ensemble: &Ensemble, path: &str) -> Result<Value, CallError> {
         // The cursor begins on the root, so two keys would be enough to lose everything.
-        if path == "/" || is_within(path, "/zookeeper") {
+        if path == "/" || is_within(&ensemble.server_path(path), "/zookeeper") {
             return Err(CallError::Invalid(
                 "the root and the nodes of /zookeeper cannot be deleted".to_owned(),
             ));
@@ -64,9 +64,11 @@ impl PendingPlan {
         query: UndoQuery,
     ) -> Result<Value, CallError> {
         let moment: Moment = query.to.parse().map_err(CallError::Invalid)?;
-        let PastTree { tree, zxid, reach } = members.tree_at(moment).await.map_err(explain)?;
-        let plan = Plan::undo(ensemble, &query.path, tree, Omissions::default(), &mut |_| {}).await?;
-        self.preview(plan, &format!("compared with zxid {zxid}; {reach}"))
+        let past = members.tree_at(moment).await.map_err(explain)?;
+        let detail = format!("compared with zxid {}, for {}; {}", past.zxid, moment.describe(), past.reach);
+        let plan =
+            Plan::undo(ensemble, members, &query.path, past, Omissions::default(), &mut |_| {}).await?;
+        self.preview(plan, &detail)
     }
 
     /// Keeps a plan, and returns its description. One without changes gets no number.
@@ -89,7 +91,7 @@ impl PendingPlan {
         self.number.set(self.number.get().wrapping_add(1));
         let reply = json!({
             "plan": (summary.total() > 0).then(|| self.number.get()),
-            "summary": totals(summary, ["create", "update", "delete"]),
+            "summary": totals(summary, ["create", "update", "delete", "advance"]),
             "detail": detail,
             "warnings": Vec::from_iter(ephemerals.chain(unreadable_remark(&summary.unreadable))),
             "risks": summary.risks(),
@@ -107,7 +109,7 @@ impl PendingPlan {
 
         let risks = if confirmation.accepts_risks { Risks::Accept } else { Risks::Refuse };
         plan.apply(risks, &mut |_| {}).await?;
-        Ok(json!({"summary": totals(&plan.summary, ["created", "updated", "deleted"])}))
+        Ok(json!({"summary": totals(&plan.summary, ["created", "updated", "deleted", "advanced"])}))
     }
 }
 
@@ -121,11 +123,12 @@ fn step_json(change: &Change) -> Value {
 }
 
 /// Formats the numbers of a plan with these verbs, as in `create 1 node, delete 2 nodes`.
-fn totals(summary: &PlanSummary, verbs: [&str; 3]) -> String {
-    let counts = verbs.into_iter().zip([summary.creates, summary.updates, summary.deletes]);
-    let part = |(verb, count)| {
-        format!("{verb} {} node{}", with_commas(count as u64), if count == 1 { "" } else { "s" })
+fn totals(summary: &PlanSummary, verbs: [&str; 4]) -> String {
+    let counts = [summary.creates, summary.updates, summary.deletes, summary.advances];
+    let words = verbs.into_iter().zip(["node", "node", "node", "sequence counter"]);
+    let part = |((verb, noun), count)| {
+        format!("{verb} {} {noun}{}", with_commas(count as u64), if count == 1 { "" } else { "s" })
     };
-    let parts: Vec<String> = counts.filter(|(_, count)| *count > 0).map(part).collect();
+    let parts: Vec<String> = words.zip(counts).filter(|(_, count)| *count > 0).map(part).collect();
     if parts.is_empty() { "no change".to_owned() } else { parts.join(", ") }
 }

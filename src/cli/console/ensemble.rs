@@ -17,6 +17,8 @@ use serde_json::{Value, json};
 
 use super::api::{CallError, NodePath};
 use super::counters;
+use crate::connection::Endpoint;
+use crate::subtree::{is_within, join};
 
 /// Maximum number of rows in a table.
 const ROWS_MAX: usize = 200;
@@ -46,7 +48,17 @@ pub async fn members(members: &Members) -> Value {
         member["id"] = member["id"].as_i64().map(|id| id.to_string()).into();
     }
 
-    // The remarks follow the first empty line, which ends the table.
+    reply["summary"] = table::summary(&overview).into();
+    reply["warnings"] = table::remarks(&overview).into();
+    reply["notes"] = table::notes(&overview).into();
+
+    // After two counts, a bare id would read like a third.
+    if let (Some(summary), Some(id)) = (reply["summary"].as_str(), reply["leader"].as_i64()) {
+        reply["summary"] =
+            summary.replace(&format!(", {id} leads"), &format!(". The leader is member {id}")).into();
+    }
+
+    // The remarks are all lines after the first empty one, which ends the table.
     let text = table::text(&overview);
     reply["remarks"] =
         text.lines().skip_while(|line| !line.is_empty()).filter(|line| !line.is_empty()).collect();
@@ -90,14 +102,15 @@ pub struct ChangeQuery {
 }
 
 /// Returns the newest changes, and how far back the history reaches.
-pub async fn history(members: &Members, query: ChangeQuery) -> Result<Value, CallError> {
+pub async fn history(endpoint: &Endpoint, query: ChangeQuery) -> Result<Value, CallError> {
     let query = HistoryQuery {
-        path: query.path.to_owned(),
+        path: endpoint.server_path(&query.path)?,
         recursive: query.is_recursive,
         since: None,
         limit: ROWS_MAX,
     };
-    let history = members.history(&query).await.map_err(explain)?;
+    let mut history = endpoint.members().history(&query).await.map_err(explain)?;
+    history.changes.iter_mut().for_each(|change| strip_chroot(endpoint, &mut change.path));
     Ok(json!({"changes": history.changes, "omitted": history.omitted, "reach": history.reach.to_string()}))
 }
 
@@ -111,14 +124,29 @@ pub struct TrafficQuery {
 }
 
 /// Samples the traffic of the members, and returns the tables of `quorate top`.
-pub async fn top(members: &Members, query: TrafficQuery) -> Result<Value, CallError> {
+pub async fn top(endpoint: &Endpoint, query: TrafficQuery) -> Result<Value, CallError> {
     let TrafficQuery { below, by, sort, client, user } = query;
+    let below = endpoint.server_path(&below)?;
     let traffic =
-        TrafficMeter::new(members.clone()).sample(&below, SAMPLE_INTERVAL).await.map_err(explain)?;
+        TrafficMeter::new(endpoint.members()).sample(&below, SAMPLE_INTERVAL).await.map_err(explain)?;
 
     let view = View { by, sort, client, user };
     let mut rows = traffic.rows(&view);
     let omitted = rows.len().saturating_sub(ROWS_MAX);
     rows.truncate(ROWS_MAX);
-    Ok(json!({"rows": rows, "omitted": omitted, "slowest": traffic.slowest(&view), "silent": traffic.silent}))
+
+    let mut slowest = traffic.slowest(&view);
+    slowest.iter_mut().for_each(|request| strip_chroot(endpoint, &mut request.path));
+    if matches!(view.by, Grouping::Path) {
+        rows.iter_mut().for_each(|row| strip_chroot(endpoint, &mut row.name));
+    }
+    Ok(json!({"rows": rows, "omitted": omitted, "slowest": slowest, "silent": traffic.silent}))
+}
+
+/// Turns a path from an admin port into the one that the page knows.
+fn strip_chroot(endpoint: &Endpoint, path: &mut String) {
+    let chroot = endpoint.servers.chroot.trim_end_matches('/');
+    if !chroot.is_empty() && is_within(path, chroot) {
+        *path = join("/", &path[chroot.len()..]);
+    }
 }

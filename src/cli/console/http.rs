@@ -42,8 +42,8 @@ macro_rules! files {
 /// The names and contents of the page's files.
 const FILES: &[(&str, &str)] = files!(
     "index.html" "icon.svg" "base.css" "views.css"
-    "api.js" "app.js" "branches.js" "changes.js" "chart.js" "data.js" "dom.js" "format.js" "history.js" "members.js"
-    "node.js" "sessions.js" "top.js" "tree.js"
+    "api.js" "app.js" "branches.js" "changes.js" "chart.js" "data.js" "dom.js" "format.js" "history.js" "lock.js"
+    "members.js" "node.js" "sessions.js" "top.js" "tree.js" "values.js"
 );
 
 type Reply = Response<Full<Bytes>>;

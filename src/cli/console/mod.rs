@@ -16,7 +16,9 @@ mod counters;
 mod ensemble;
 mod guard;
 mod http;
+mod locks;
 mod nodes;
+mod past_data;
 mod session;
 mod subtrees;
 mod undo_point;
@@ -25,11 +27,11 @@ use std::net::Ipv4Addr;
 use std::process::ExitCode;
 use std::rc::Rc;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use tokio::net::TcpListener;
 use tokio::task::LocalSet;
 
-use crate::members::MemberArgs;
+use crate::connection::ConnectionArgs;
 use crate::output::say;
 use crate::runtime::block_on;
 use crate::stop_signals::StopSignals;
@@ -38,10 +40,10 @@ use guard::Token;
 
 const NOTES: &str = "\
 Open the printed address in a browser. It contains a token, which gives your rights to anyone on this machine who knows it.
-With Apache ZooKeeper the page shows the members, the charts and the tree.
+With Apache ZooKeeper the page shows the members, the charts and the tree. With a chroot, its paths are below that node.
 
 Examples:
-  quorate console                                    the ensemble of the server at localhost:2181
+  quorate console                                    the current context, or else localhost:2181
   quorate console --server zk1:2181 --auth-file super
   quorate console --write                            can also edit, delete and undo
   quorate console --port 8765                        for a tunnel: ssh -L 8765:127.0.0.1:8765";
@@ -57,19 +59,14 @@ pub struct ConsoleArgs {
     #[arg(long)]
     port: Option<u16>,
     #[command(flatten)]
-    members: MemberArgs,
+    connection: ConnectionArgs,
 }
 
 /// Runs `quorate console`.
 pub fn run(args: &ConsoleArgs) -> anyhow::Result<ExitCode> {
-    let servers = &args.members.server;
-    ensure!(
-        servers.chroot.is_empty(),
-        "the console shows a whole ensemble, and takes no chroot; leave {} out, and go to that node in the page",
-        servers.chroot
-    );
+    let endpoint = args.connection.resolve()?;
     let access = if args.write { Access::ReadWrite } else { Access::ReadOnly };
-    let api = Rc::new(Api::new(servers, args.members.read()?, access));
+    let api = Rc::new(Api::new(endpoint.clone(), access));
 
     block_on(LocalSet::new().run_until(async {
         let mut signals = StopSignals::listen().context("cannot listen for signals")?;
@@ -81,7 +78,9 @@ pub fn run(args: &ConsoleArgs) -> anyhow::Result<ExitCode> {
         // Only the address goes to standard output, for scripts.
         say!("{}", token.url(listener.local_addr()?.port()))?;
         let mode = if args.write { "can change nodes" } else { "is read-only" };
-        eprintln!("Open this address in a browser. The console {mode}. Ctrl-C stops it.");
+        eprintln!(
+            "Open this address in a browser. The console shows {endpoint}, and {mode}. Ctrl-C stops it."
+        );
 
         tokio::select! {
             never = http::serve(listener, token, Rc::clone(&api)) => match never {},

@@ -14,6 +14,7 @@ use zookeeper_client::{Acl, Client, Error, Stat};
 
 use super::api::{CallError, NodePath};
 use crate::shell::zkcli_format::letters;
+use crate::subtree::unpack_gzip;
 
 /// New data for a node.
 #[derive(Deserialize)]
@@ -42,11 +43,19 @@ pub async fn read(client: &Client, path: &str) -> Result<Value, CallError> {
     // An edit depends on the stat, so it must be the one that came with the data.
     let stat = data.as_ref().map(|(_, stat)| stat).or(acl.as_ref().map(|(_, stat)| stat));
     let entry = |entry: &Acl| json!({"scheme": entry.scheme(), "id": entry.id(), "permissions": letters(entry.permission())});
-    Ok(json!({
-        "data": data.as_ref().map(|(data, _)| STANDARD.encode(data)),
-        "stat": stat.map(stat_json),
-        "acl": acl.as_ref().map(|(acl, _)| acl.iter().map(entry).collect::<Vec<_>>()),
-    }))
+    let mut reply = data_json(data.as_ref().map(|(data, _)| data.as_slice()));
+    reply["stat"] = stat.map(stat_json).into();
+    reply["acl"] = acl.as_ref().map(|(acl, _)| acl.iter().map(entry).collect::<Value>()).into();
+    Ok(reply)
+}
+
+/// Returns `data` in Base64, and also `unpacked` if it is gzip. A part is of no use: the editor would save it as the whole.
+pub fn data_json(data: Option<&[u8]>) -> Value {
+    let unpacked = data.and_then(unpack_gzip).filter(|unpacked| unpacked.is_complete);
+    json!({
+        "data": data.map(|data| STANDARD.encode(data)),
+        "unpacked": unpacked.map(|unpacked| STANDARD.encode(unpacked.data)),
+    })
 }
 
 fn if_permitted<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {

@@ -4,26 +4,25 @@
 //! * it is opened by the first call that needs it, so that the members can be shown without a quorum;
 //! * it is replaced after it has expired, as it does while a laptop sleeps.
 
-use anyhow::anyhow;
 use quorate_client::session_tunnel::SessionTunnel;
 use quorate_client::transport::close;
 use tokio::sync::Mutex;
 use zookeeper_client::Client;
 
 use super::api::CallError;
+use crate::connection::Endpoint;
 use crate::shell::connection::stays_disconnected;
-use crate::subtree::Ensemble;
 
 /// A session that is opened on demand.
 pub struct Session {
-    ensemble: Ensemble,
+    endpoint: Endpoint,
     /// Locked while a session is opened, so that concurrent calls share it.
     current: Mutex<Option<(Client, Option<SessionTunnel>)>>,
 }
 
 impl Session {
-    pub fn new(ensemble: Ensemble) -> Session {
-        Session { ensemble, current: Mutex::new(None) }
+    pub fn new(endpoint: Endpoint) -> Session {
+        Session { endpoint, current: Mutex::new(None) }
     }
 
     /// Runs requests. Fails if the session has no server for long, since the client would hold them until it expires.
@@ -49,13 +48,7 @@ impl Session {
             return Ok(client.clone());
         }
 
-        let Ensemble { servers, transport, auths } = &self.ensemble;
-        let mut connector = Client::connector().with_fail_eagerly();
-        for (scheme, secret) in auths {
-            connector = connector.with_auth(scheme, secret);
-        }
-        let opened = transport.open(connector, &servers.to_string()).await;
-        let opened = opened.map_err(|error| anyhow!("cannot open a session with {servers}: {error}"))?;
+        let opened = self.endpoint.connect(Client::connector().with_fail_eagerly()).await?;
         Ok(current.insert(opened).0.clone())
     }
 

@@ -39,11 +39,19 @@ pub async fn sizes(session: &Session, ensemble: &Ensemble, query: SizesQuery) ->
 
     let parts = SizeQuery { depth: 1, order: SizeOrder::Bytes, limit: SIZES_MAX };
     let sizes = subtree::sizes(ensemble, &query.path, parts, &mut |_| {}).await?;
-    let child =
-        |size: &Size| json!({"name": size.path.rsplit('/').next(), "nodes": size.nodes, "bytes": size.bytes});
+    let child = |size: &Size| {
+        json!({
+            "name": size.path.rsplit('/').next(),
+            "nodes": size.nodes,
+            "bytes": size.bytes,
+            "isPartial": size.is_incomplete,
+            "isUnreadable": size.is_incomplete && size.nodes == 1,
+        })
+    };
     Ok(json!({
         "nodes": sizes.total.nodes,
         "bytes": sizes.total.bytes,
+        "isPartial": sizes.total.is_incomplete,
         "children": sizes.largest.iter().map(child).collect::<Vec<_>>(),
         "remarks": Vec::from_iter(unreadable_remark(&sizes.unreadable)),
     }))

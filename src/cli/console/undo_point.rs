@@ -4,13 +4,14 @@
 //! as one change.
 
 use anyhow::Context as _;
-use quorate_admin::inspection::{Change, HistoryQuery, Members, Moment, parse_id};
+use quorate_admin::inspection::{Change, HistoryQuery, Moment, parse_id};
 use quorate_base::Zxid;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::api::{CallError, NodePath};
 use super::ensemble::explain;
+use crate::connection::Endpoint;
 
 /// The longest pause between two deletions that belong together.
 const PAUSE_MAX_MS: i64 = 10_000;
@@ -24,23 +25,27 @@ pub struct PointQuery {
 }
 
 /// Returns the moment as `to`, in the form that an undo takes.
-pub async fn find(members: &Members, query: PointQuery) -> Result<Value, CallError> {
+pub async fn find(endpoint: &Endpoint, query: PointQuery) -> Result<Value, CallError> {
     let zxid = parse_id(&query.zxid).ok_or_else(|| CallError::Invalid("expected a zxid".to_owned()))?;
     let limit = HistoryQuery::LIMIT_MAX;
-    let all = HistoryQuery { path: query.path.to_owned(), recursive: true, since: None, limit };
-    let history = members.history(&all).await.map_err(explain)?;
+    let all = HistoryQuery { path: endpoint.server_path(&query.path)?, recursive: true, since: None, limit };
+    let history = endpoint.members().history(&all).await.map_err(explain)?;
 
     // The oldest change in a list that is cut may not be the beginning.
     let start = start_of(&history.changes, zxid).filter(|start| *start > 0 || history.omitted == 0);
     let start = start.context("cannot find where this change began; press u, and enter a time before it")?;
 
-    // The first txn of an epoch has no predecessor by number.
     let first = &history.changes[start];
-    let moment = match Zxid(first.zxid).counter() {
-        0 | 1 => Moment::Time(first.time_ms - 1),
-        _ => Moment::Zxid(Zxid(first.zxid - 1)),
-    };
-    Ok(json!({"to": moment.to_string()}))
+    Ok(json!({"to": moment_before(Zxid(first.zxid), first.time_ms).to_string()}))
+}
+
+/// Returns the moment just before a txn.
+pub fn moment_before(zxid: Zxid, time_ms: i64) -> Moment {
+    // The first txn of an epoch has no predecessor by number.
+    match zxid.counter() {
+        0 | 1 => Moment::Time(time_ms.saturating_sub(1)),
+        _ => Moment::Zxid(Zxid(zxid.0 - 1)),
+    }
 }
 
 /// Returns the index of the txn `zxid`, or of the first of the deletions by the same session that lead up to it.

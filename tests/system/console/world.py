@@ -56,10 +56,15 @@ class World:
     def console(self, *flags):
         """Starts a console, and returns its URL."""
         admin = ",".join(f"{server.address}:{server.admin_port}" for server in self.ensemble)
-        command = [QUORATE, "console", "--server", self.ensemble.connect_string, "--admin", admin, *flags]
-        url = self.site.spawn("console", command, stdout=subprocess.PIPE).stdout.readline().strip()
-        assert url, "the console has exited"
-        return url
+        return start_console(self.site, "--server", self.ensemble.connect_string, "--admin", admin, *flags)
+
+    def contend(self, path):
+        """Adds a holder and a waiter with Curator's names, whose alphabetical order is the opposite."""
+        for number, (digit, name) in enumerate([("f", "web-1"), ("3", "web-2")]):
+            client = self.site.enter_context(self.client())
+            client.create(path)
+            child = f"{path}/_c_{digit}81d4fae-7dec-41d0-a765-00a0c91e6bf6-lock-{number:010}"
+            assert client.create(child, name.encode(), is_ephemeral=True) == 0
 
     def fill_queue(self):
         rest = buf(b"work") + vec([(31, "world", "anyone")], acl) + i32(0)
@@ -69,6 +74,14 @@ class World:
                     client.send("create", ustr(f"/queue/job-{number:05}") + rest)
                 assert [client.receive()[0] for _ in range(500)] == [0] * 500
         assert_served(self.ensemble.members, ["/queue"])
+
+
+def start_console(site, *flags, **options):
+    """Returns the URL of a new console."""
+    console = site.spawn("console", [QUORATE, "console", *flags], stdout=subprocess.PIPE, **options)
+    url = console.stdout.readline().strip()
+    assert url, "the console has exited"
+    return url
 
 
 def plant(client):

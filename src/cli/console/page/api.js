@@ -13,7 +13,7 @@ export async function call(name, parameters = {}) {
   return reply;
 }
 
-/** What the program was started with: `server` and `isWritable`. */
+/** What the program was started with: the name of the `ensemble`, its `chroot`, and `isWritable`. */
 export const about = await call("about");
 
 /** A sequence of requests of which only the last one counts, since replies may overtake each other. */

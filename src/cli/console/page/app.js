@@ -67,8 +67,9 @@ function onKey(event) {
   if (handler && handler() !== false) event.preventDefault();
 }
 
-document.title = `Quorate · ${about.server}`;
-byId("server").textContent = byId("server").title = about.server;
+document.title = `Quorate · ${about.ensemble}`;
+byId("server").textContent = about.ensemble;
+byId("chroot").textContent = about.chroot && `Paths below ${about.chroot}`;
 byId("mode").textContent = about.isWritable ? "Writable" : "Read-only";
 byId("mode").title = about.isWritable ? "Started with --write" : "Start the console with --write to edit, delete and undo";
 byId("mode").classList.add(about.isWritable ? "warning" : "muted");

@@ -36,8 +36,8 @@ async function measure(path, branch) {
 
 export function rememberSizes(path, sizes) {
   if (!sizes.children || !isOpen(path)) return;
-  branches.get(path).bytes = sizes.bytes;
-  branches.get(path).sizes = new Map(sizes.children.map((child) => [child.name, child.bytes]));
+  branches.get(path).size = sizes;
+  branches.get(path).sizes = new Map(sizes.children.map((child) => [child.name, child]));
   onChange();
 }
 
@@ -75,10 +75,10 @@ export function rows() {
   return nodeRows("/", root, 0, undefined);
 }
 
-function nodeRows(path, node, depth, subtreeBytes) {
+function nodeRows(path, node, depth, measured) {
   const branch = branches.get(path);
-  const bytes = node.children === 0 ? node.bytes : (branch?.bytes ?? subtreeBytes);
-  const row = { ...node, key: path, path, depth, bytes, parent: parentPath(path) };
+  const size = node.children === 0 || node.isUnreadable ? node : (branch?.size ?? measured);
+  const row = { ...node, key: path, path, depth, size, parent: parentPath(path) };
   return branch ? [row, ...branchRows(path, branch, depth + 1)] : [row];
 }
 

@@ -1,14 +1,14 @@
 // The dialogs that write: edit, delete and undo. Deleting and undoing apply a plan that the program has shown before.
 
-import { Latest, call } from "./api.js";
-import { asText, fromBase64, fromHex, toBase64, toHex } from "./data.js";
+import { Latest, about, call } from "./api.js";
+import { editable, toBase64 } from "./data.js";
 import { byId, element, fill, note, table, toast } from "./dom.js";
 import { capitalized, count, visible } from "./format.js";
 
 const dialog = byId("change");
 
 /** Opens the dialog. `submit` returns the message for its success; if it throws, the dialog stays open. */
-function open(title, content, confirm, submit) {
+function open(title, content, confirm, submit, hasEdits = () => false) {
   const error = element("p", { class: "bad", role: "alert" });
   const cancel = element("button", { type: "button", click: () => dialog.close() }, "Cancel");
   const onSubmit = async (event) => {
@@ -28,7 +28,17 @@ function open(title, content, confirm, submit) {
   };
 
   const heading = element("h1", { id: "change-title" }, visible(title));
-  const form = element("form", { submit: onSubmit }, heading, content, error, element("div", { class: "buttons" }, cancel, confirm));
+  const buttons = element("div", { class: "buttons" }, element("span", { class: "muted" }, visible(`On ${about.ensemble}`)), cancel, confirm);
+  const onInput = () => ([error.textContent, cancel.textContent] = ["", "Cancel"]);
+  const form = element("form", { submit: onSubmit, input: onInput }, heading, content, error, buttons);
+
+  // The key is intercepted, since browsers let a page refuse the event `cancel` only once.
+  dialog.onkeydown = (event) => {
+    if (event.key !== "Escape" || !hasEdits()) return;
+    event.preventDefault();
+    [error.textContent, cancel.textContent] = ["Your changes are not saved. Discard them?", "Discard"];
+    (document.activeElement === cancel ? form.querySelector("textarea") : cancel).focus();
+  };
   dialog.replaceChildren(form);
   dialog.showModal();
   // The focus begins in a field or on Cancel, so that a stray Enter deletes nothing.
@@ -40,21 +50,20 @@ export async function edit(path, format, onChange) {
   if (!node) return;
   if (node.data === null) return toast("You may not read this node");
 
-  // A text area would turn carriage returns into line feeds.
-  const data = fromBase64(node.data);
-  const text = asText(data);
-  const isHex = format === "hex" || text === undefined || text.includes("\r");
+  const { text, description, encode } = editable(node, format);
   const saveOnCtrlEnter = (event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && field.form.requestSubmit();
   const field = element("textarea", { "aria-label": "Data", spellcheck: "false", keydown: saveOnCtrlEnter });
-  field.value = isHex ? toHex(data) : text;
+  field.value = text;
 
-  const hint = `Version ${node.stat.version}, as ${isHex ? "hex" : "text"}. Ctrl+Enter saves, unless the node has changed meanwhile.`;
-  open(`Edit ${path}`, [field, element("p", { class: "muted" }, hint)], element("button", { class: "primary" }, "Save"), async () => {
-    const edited = isHex ? fromHex(field.value) : new TextEncoder().encode(field.value);
+  const hint = `Version ${node.stat.version}, as ${description}. Ctrl+Enter saves, unless the node has changed meanwhile.`;
+  const save = async () => {
+    const edited = await encode(field.value);
     const stat = await call("edit", { path, data: toBase64(edited), mzxid: node.stat.mzxid });
     onChange();
     return `Saved version ${stat.version} of ${path}`;
-  });
+  };
+  const content = [field, element("p", { class: "muted" }, hint)];
+  open(`Edit ${path}`, content, element("button", { class: "primary" }, "Save"), save, () => field.value !== text);
 }
 
 const STEP_COLUMNS = [

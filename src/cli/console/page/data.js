@@ -14,7 +14,7 @@ export const fromBase64 = (text) => Uint8Array.from(atob(text), (character) => c
 export const toBase64 = (data) => btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join(""));
 
 /** Returns the data as a string; `undefined` unless it is UTF-8 without control characters. */
-export function asText(data) {
+function asText(data) {
   try {
     const text = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(data);
     return /[\0-\x08\x0e-\x1f]/.test(text) ? undefined : text;
@@ -39,23 +39,43 @@ export function detectFormat(data) {
   return /^\s*[[{]/.test(text) && isJson(text) ? "json" : "text";
 }
 
-/** Indents valid JSON token by token. Parsing and printing it would round 64-bit numbers and drop repeated keys. */
-function indentJson(text) {
-  const tokens = text.match(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g);
+/** Splits valid JSON. Parsing and printing it would round 64-bit numbers and drop repeated keys. */
+const jsonTokens = (text) => text.match(/"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g);
+
+/** Returns the parts of indented JSON. `show` gets each key or value, and the token after it. */
+function indentedParts(text, show) {
   let depth = 0;
   const lineBreak = () => `\n${"  ".repeat(Math.min(depth, INDENT_MAX))}`;
 
-  const parts = tokens.map((token, index) => {
+  return jsonTokens(text).map((token, index, tokens) => {
     if (token === "{" || token === "[") depth++;
     if (token === "}" || token === "]") depth--;
     if ("{[,".includes(token)) return token + lineBreak();
     if ("}]".includes(token)) return lineBreak() + token;
-    if (token === ":") return ": ";
-
-    const style = tokens[index + 1] === ":" ? "key" : /^[-\w]/.test(token) && "literal";
-    return style && text.length <= COLORED_MAX ? element("span", { class: style }, visibleLines(token)) : visibleLines(token);
+    return token === ":" ? ": " : show(token, tokens[index + 1]);
   });
-  return text.length <= COLORED_MAX ? parts : parts.join("");
+}
+
+const indentJson = (text) => indentedParts(text, (token) => token).join("");
+
+function coloredJson(text) {
+  if (text.length > COLORED_MAX) return visibleLines(indentJson(text));
+  return indentedParts(text, (token, next) => {
+    const style = next === ":" ? "key" : /^[-\w]/.test(token) && "literal";
+    return style ? element("span", { class: style }, visibleLines(token)) : visibleLines(token);
+  });
+}
+
+/** Puts edited JSON on one line, with the spacing and the ending of the original. */
+function joinJson(edited, original) {
+  if (edited === indentJson(original)) return original;
+  try {
+    JSON.parse(edited);
+  } catch (error) {
+    throw new Error(`this is not JSON: ${error.message}. To save other data, choose Text before you edit`);
+  }
+  const join = (text, blank) => jsonTokens(text).map((token) => (token === "," || token === ":" ? token + blank : token)).join("");
+  return join(edited, join(original, "") === original.trim() ? "" : " ") + original.slice(original.trimEnd().length);
 }
 
 const hexBytes = (data) => Array.from(data, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
@@ -72,12 +92,41 @@ function hexDump(data) {
   return hexLines(data, line);
 }
 
-export const toHex = (data) => hexLines(data, hexBytes);
+const toHex = (data) => hexLines(data, hexBytes);
 
-export function fromHex(text) {
+function fromHex(text) {
   const digits = text.replace(/\s/g, "");
   if (/[^0-9a-f]/i.test(digits) || digits.length % 2 !== 0) throw new Error("expected pairs of hexadecimal digits");
   return Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
+}
+
+async function gzip(data) {
+  const packed = new Blob([data]).stream().pipeThrough(new CompressionStream("gzip"));
+  return new Uint8Array(await new Response(packed).arrayBuffer());
+}
+
+/** Returns the `text` for the editor, its `description`, and `encode`, which gives edited text the node's form again. */
+export function editable(node, format) {
+  const data = fromBase64(node.unpacked ?? node.data);
+  const text = asText(data);
+  // A text area would turn carriage returns into line feeds.
+  if (format === "hex" || text === undefined || text.includes("\r")) {
+    return { text: toHex(fromBase64(node.data)), description: "hex", encode: fromHex };
+  }
+
+  const [pack, packing] = node.unpacked === null ? [(plain) => plain, ""] : [gzip, ", packed with gzip again"];
+  const encode = (edited) => pack(new TextEncoder().encode(edited));
+  // JSON of several lines keeps the layout of its author.
+  if (format === "text" || detectFormat(data) !== "json" || text.trim().includes("\n")) {
+    return { text, description: `text${packing}`, encode };
+  }
+  return { text: indentJson(text), description: `JSON, saved on one line${packing}`, encode: (edited) => encode(joinJson(edited, text)) };
+}
+
+/** Returns the lines of the data in the format that suits it. */
+export function asLines(data) {
+  const show = { hex: toHex, text: asText, json: () => indentJson(asText(data)) }[detectFormat(data)];
+  return visibleLines(show(data)).split("\n");
 }
 
 /** Returns the element that shows the data. */
@@ -88,5 +137,5 @@ export function dataView(data, format) {
 
   const text = new TextDecoder("utf-8", { ignoreBOM: true }).decode(data);
   if (format === "text") return block("", visibleLines(text));
-  return isJson(text) ? block("", indentJson(text)) : block("muted", "The data is not JSON");
+  return isJson(text) ? block("", coloredJson(text)) : block("muted", "The data is not JSON");
 }

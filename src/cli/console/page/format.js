@@ -29,6 +29,13 @@ export function bytes(size) {
   return `${size.toFixed(size < 10 && unit > 0 ? 1 : 0)} ${units[unit]}`;
 }
 
+/** Formats the size of a subtree, of which ACLs may hide a part or all. */
+export function subtreeSize(size) {
+  if (size.isUnreadable) return "no access";
+  if (size.isPartial) return size.bytes > 0 ? `≥ ${bytes(size.bytes)}` : "unknown";
+  return bytes(size.bytes);
+}
+
 /** Formats milliseconds since 1970 in UTC, as the program's commands do. */
 export function time(wallMs) {
   const date = new Date(wallMs);

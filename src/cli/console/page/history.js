@@ -4,6 +4,7 @@ import { about, call } from "./api.js";
 import { element, linkButton, nodeLink, note, table, toast } from "./dom.js";
 import { bytes, capitalized, plural, time, visible } from "./format.js";
 import { sessionLink, userNames } from "./sessions.js";
+import { showValues } from "./values.js";
 
 /** A deleted node is found in the history of its parent, so descendants are included at first. */
 let isRecursive = true;
@@ -32,12 +33,16 @@ export async function historyPanel(path, { reload, undo }) {
     const point = await call("undo-point", { path: top, zxid: change.zxid }).catch((error) => toast(error.message));
     if (point) undo(top, point.to);
   };
+  const actions = (change) => [
+    change.operation !== "setAcl" && element("div", {}, linkButton("Values…", () => showValues(change), `values ${change.zxid}`)),
+    about.isWritable && element("div", {}, linkButton("Undo…", () => undoChange(change), change.zxid)),
+  ];
   const columns = [
     { title: "Time, UTC", cell: (change) => withDetail(time(change.time_ms), change.zxid) },
     { title: "Change", cell: (change) => withDetail(change.operation, change.bytes === null ? "" : bytes(change.bytes)) },
     { title: "Node", style: "mono wrap", cell: (change) => nodeLink(change.path) },
     { title: "By", cell: author },
-    about.isWritable && { title: "", cell: (change) => linkButton("Undo…", () => undoChange(change), change.zxid) },
+    { title: "", cell: actions },
   ];
 
   const toggle = (event) => {
@@ -48,7 +53,7 @@ export async function historyPanel(path, { reload, undo }) {
   const head = [element("label", {}, checkbox, " With descendants"), element("span", { class: "muted detail" }, capitalized(reach))];
   return [
     element("div", { class: "toolbar" }, head),
-    changes.length > 0 ? table(columns.filter(Boolean), changes.reverse()) : note("No change since then"),
+    changes.length > 0 ? table(columns, changes.reverse()) : note("No change since then"),
     omitted > 0 && note(`${plural(omitted, "older change")}: see quorate history`),
   ];
 }

@@ -3,7 +3,7 @@
 import { Poller, call } from "./api.js";
 import { SPANS_MS, drawChart } from "./chart.js";
 import { byId, element, failure, fill, table } from "./dom.js";
-import { bytes, capitalized, count, visible } from "./format.js";
+import { bytes, capitalized, count, plural, visible } from "./format.js";
 
 const POLL_MS = 2000;
 
@@ -34,18 +34,27 @@ function diskSpace({ freeBytes, usedBytes }) {
   return usedBytes === null ? null : `${bytes(usedBytes)} used`;
 }
 
-function verdict({ healthy, quorum, members }) {
+function verdict({ healthy, quorum, members, warnings }) {
   if (!healthy) return [quorum ? "Unhealthy" : "No quorum", "bad"];
   const isWhole = members.every((member) => member.serves && !refusal(member));
-  return isWhole ? ["Healthy", "good"] : ["Degraded", "warning"];
+  if (!isWhole) return ["Degraded", "warning"];
+  return warnings.length > 0 ? [`Serving, ${plural(warnings.length, "warning")}`, "warning"] : ["Healthy", "good"];
 }
 
-function showHealth(word, style, lines) {
+function showHealth(word, style, { summary, problems, warnings, notes, nextStep }) {
   // A status that is written again would be read out again.
   if (byId("health").textContent !== word) byId("health").textContent = word;
   byId("health").className = `badge ${style}`;
-  const paragraph = (line) => element("p", { class: "muted" }, visible(capitalized(line)));
-  fill(byId("verdict"), element("h1", { class: style }, word), lines.map(paragraph));
+  const paragraphs = (kind, lines = []) => lines.filter(Boolean).map((line) => element("p", { class: kind }, visible(capitalized(line))));
+  fill(
+    byId("verdict"),
+    element("h1", { class: style }, word),
+    paragraphs("muted", [summary]),
+    paragraphs("callout bad", problems),
+    paragraphs("callout warning", warnings),
+    paragraphs("muted", notes),
+    paragraphs("", [nextStep && `Next step: ${nextStep}`]),
+  );
 }
 
 const [rates, latencies] = [[], []];
@@ -83,13 +92,13 @@ function addPoints(counters) {
 async function update() {
   try {
     const overview = await call("members");
-    showHealth(...verdict(overview), overview.remarks);
+    showHealth(...verdict(overview), overview);
     fill(byId("member-table"), table(COLUMNS, overview.members));
     addPoints(overview.counters);
     const hadNone = Object.keys(overview.counters).length === 0 && rates.every((point) => point.reads === undefined);
     lacksCounters = hadNone && overview.members.some((member) => member.serves);
   } catch (error) {
-    showHealth("Unknown", "bad", [error.message]);
+    showHealth("Unknown", "bad", { problems: [error.message] });
     fill(byId("member-table"));
     addPoints({});
   }

@@ -5,8 +5,9 @@ import { rememberSizes } from "./branches.js";
 import * as changes from "./changes.js";
 import { FORMATS, dataView, detectFormat, fromBase64 } from "./data.js";
 import { bar, byId, choices, element, failure, fill, nodeLink, note, table, toast } from "./dom.js";
-import { bytes, childPath, count, plural, time, visible } from "./format.js";
+import { bytes, childPath, count, plural, subtreeSize, time, visible } from "./format.js";
 import { historyPanel } from "./history.js";
+import { lockSection } from "./lock.js";
 import { CLIENT_COLUMNS, sessionTable } from "./sessions.js";
 
 /** A held arrow key passes many nodes, of which only the last is worth a request. */
@@ -49,7 +50,9 @@ const aclEntry = ({ scheme, id, permissions }) => [
   [...permissions].map((letter) => PERMISSIONS[letter]).join(", ") || "nothing",
 ];
 
-function dataSection(data) {
+function dataSection(node) {
+  const stored = fromBase64(node.data);
+  const data = node.unpacked === null ? stored : fromBase64(node.unpacked);
   const section = element("section", { tabindex: -1 });
   const draw = (chosen) => {
     format = chosen;
@@ -57,19 +60,22 @@ function dataSection(data) {
     const names = Object.keys(FORMATS);
     cycleFormat = () => draw(names[(names.indexOf(shown) + 1) % names.length]);
 
-    const size = element("span", { class: "muted" }, bytes(data.length));
+    const packing = data !== stored && ` of gzip, ${shown === "hex" ? "as stored" : `unpacked to ${bytes(data.length)}`}`;
+    const size = element("span", { class: "muted" }, bytes(stored.length), packing);
+    const view = dataView(shown === "hex" ? stored : data, shown);
     const formats = element("span", { class: "actions" }, choices("Format", FORMATS, shown, draw));
-    fill(section, element("div", { class: "toolbar" }, element("h2", {}, "Data"), size, formats), dataView(data, shown));
+    fill(section, element("div", { class: "toolbar" }, element("h2", {}, "Data"), size, formats), view);
   };
   draw(format);
   return section;
 }
 
 async function nodePanel(of, isCurrent) {
-  const { data, stat, acl } = await call("node", { path: of });
+  const { data, unpacked, stat, acl } = await call("node", { path: of });
   if (!isCurrent()) return [];
   return [
-    data === null ? failure("No permission", new Error("the ACL hides the data; see --auth-file and --sasl-user")) : dataSection(fromBase64(data)),
+    lockSection(of, stat),
+    data === null ? failure("No permission", new Error("the ACL hides the data; see --auth-file and --sasl-user")) : dataSection({ data, unpacked }),
     element("div", { class: "facts" }, facts("Stat", "", stat && statEntries(stat)), facts("ACL", "acl", acl?.map(aclEntry))),
   ];
 }
@@ -84,12 +90,12 @@ async function sizesPanel(of, isCurrent, isConfirmed = false) {
   rememberSizes(of, sizes);
   const columns = [
     { title: "Largest children", style: "mono wrap", cell: (child) => nodeLink(childPath(of, child.name), child.name) },
-    { title: "Nodes", style: "number", cell: (child) => count(child.nodes) },
-    { title: "Data", style: "number", cell: (child) => bytes(child.bytes) },
+    { title: "Nodes", style: "number", cell: (child) => `${child.isPartial ? "≥ " : ""}${count(child.nodes)}` },
+    { title: "Data", style: "number", cell: subtreeSize },
     { title: "Share", cell: (child) => bar(child.bytes / sizes.bytes) },
   ];
-  const total = `${plural(sizes.nodes, "node")} with ${bytes(sizes.bytes)} of data`;
-  return [note([total, ...sizes.remarks].join("; ")), sizes.children.length > 0 && table(columns, sizes.children.slice(0, 100))];
+  const total = `${sizes.isPartial ? "At least " : ""}${plural(sizes.nodes, "node")} with ${bytes(sizes.bytes)} of data`;
+  return [note(visible([total, ...sizes.remarks].join("; "))), sizes.children.length > 0 && table(columns, sizes.children.slice(0, 100))];
 }
 
 async function watchersPanel(of) {

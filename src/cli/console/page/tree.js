@@ -3,7 +3,8 @@
 import { Latest, call } from "./api.js";
 import * as branches from "./branches.js";
 import { byId, element, fill, nodeAddress } from "./dom.js";
-import { baseName, bytes, count, parentPath, plural, visible } from "./format.js";
+import { baseName, count, parentPath, plural, subtreeSize, visible } from "./format.js";
+import { lockBadge } from "./lock.js";
 import * as node from "./node.js";
 
 /** Rows that Page Up and Page Down move. */
@@ -21,10 +22,18 @@ let results;
 let scope = "/";
 const searches = new Latest();
 
+/** Returns the parts of a node's name. A long one is cut before its sequence number, which tells siblings apart. */
+function nameParts({ name, lock, isEphemeral }) {
+  const number = name.match(/\d{10}$/)?.[0] ?? "";
+  const stem = element("span", { class: "stem" }, visible(name.slice(0, name.length - number.length)));
+  return [stem, number, lock ? lockBadge(lock) : isEphemeral && element("span", { class: "ephemeral" }, "ephemeral")];
+}
+
 function rowElement(row, index) {
   const isBranch = row.path !== undefined && !results && row.children !== 0;
-  const style = row.path === undefined ? `remark ${row.run ? "command" : ""}` : row.isEphemeral ? "ephemeral" : "";
-  const name = element("span", { class: row.path ? "name mono" : "name" }, element("span", { class: "toggle" }), visible(row.name ?? row.text));
+  const style = row.path === undefined ? `remark ${row.run ? "command" : ""}` : "";
+  const label = row.path ? nameParts(row) : visible(row.text);
+  const name = element("span", { class: row.path ? "name mono" : "name" }, element("span", { class: "toggle" }), label);
   name.style.setProperty("--depth", row.depth);
 
   const click = (event) => {
@@ -41,7 +50,7 @@ function rowElement(row, index) {
     "aria-expanded": isBranch && String(branches.isOpen(row.path)),
     click,
   };
-  const numbers = row.path && !results ? [row.children ? count(row.children) : "", row.bytes === undefined ? "" : bytes(row.bytes)] : [];
+  const numbers = row.path && !results ? [row.children ? count(row.children) : "", row.size ? subtreeSize(row.size) : ""] : [];
   return element("div", attributes, name, numbers.map((text) => element("span", { class: "number" }, text)));
 }
 
