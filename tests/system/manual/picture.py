@@ -32,7 +32,7 @@ def draw(printed):
         prompt = f'<tspan class="prompt">$</tspan> <tspan class="command">{html.escape(command)}</tspan>'
         lines += [prompt, *map(html.escape, output), ""]
     lines.pop()
-    longest = max(len(line) for _, output in printed for line in output)
+    longest = max(len(line) for command, output in printed for line in [f"$ {command}", *output])
     width, height = round(longest * CHARACTER + 2 * MARGIN), len(lines) * LINE + 2 * MARGIN
     rows = "".join(
         f'  <text x="{MARGIN}" y="{MARGIN + (number + 0.7) * LINE:g}">{line}</text>\n'
