@@ -131,7 +131,9 @@ def touch_value(site, flags) -> bool:
 
 
 def test_read_only_shell_moves_to_a_writable_server(site):
-    ensemble = Ensemble(site, settings={"readonlymode.enabled": "true", "4lw.commands.whitelist": "*"})
+    ensemble = Ensemble(
+        site, settings=OPEN | {"readonlymode.enabled": "true", "localSessionsEnabled": "true"}
+    )
     alone, *others = ensemble
     ensemble.start()
     kill(others)
