@@ -119,6 +119,10 @@ fn flags_beat_variables_which_beat_the_context() {
         assert_eq!(shown.join(" "), expected, "{line}: {stdout}");
     }
 
+    desk.succeed("context add below --server @closed,@two/name");
+    assert_eq!(desk.succeed("get / --context below --server @two"), "two\n");
+    desk.fail("QUORATE_CONTEXT=one QUORATE_SERVER=@two get /none", 1, "overrides QUORATE_CONTEXT=one");
+    desk.fail("QUORATE_SERVER=@closed ls /", 1, "@closed: connection refused");
     desk.fail("ls / --context one --server @two", 1, "is not of context one");
     desk.fail("ls / --admin @admin-two", 1, "not that of the current context");
     desk.fail("ls / --sasl-user dan", 1, "no terminal to ask on; pass --sasl-password-file");

@@ -52,7 +52,15 @@ impl ConnectionArgs {
         match self.context.as_deref() {
             Some(NO_CONTEXT) => open_without_context(&self.with_variables()?),
             Some(name) => self.open_named(name),
-            None => open_current(self.with_variables()?, ports),
+            None => {
+                let endpoint = open_current(self.with_variables()?, ports)?;
+                let is_by_flag = self.flags.server.is_some() || self.flags.admin.is_some();
+                let exported = parse_variable::<String>("QUORATE_CONTEXT")?.filter(|name| name != NO_CONTEXT);
+                if let Some(name) = exported.filter(|_| endpoint.context.is_none() && !is_by_flag) {
+                    eprintln!("warning: QUORATE_SERVER or QUORATE_ADMIN overrides QUORATE_CONTEXT={name}");
+                }
+                Ok(endpoint)
+            }
         }
     }
 
@@ -100,6 +108,13 @@ impl ConnectionArgs {
         let mut options = self.flags.clone();
         if exported.is_ok_and(|servers| servers.is_none_or(|servers| context.has_servers(&servers))) {
             options = options.or(ConnectionOptions::credentials_in_environment());
+        }
+
+        // Choosing one member must not move all paths out of the context's chroot.
+        if let (Some(given), Some(own)) = (&mut options.server, &context.options.server)
+            && given.chroot.is_empty()
+        {
+            given.chroot.clone_from(&own.chroot);
         }
         context.open(name, options)
     }

@@ -57,8 +57,10 @@ impl Shell {
         let code = screen.print_error(&failure);
 
         // If a server is merely down, scripts get only zkCli's output, unless they use options that zkCli lacks.
-        let is_wanted =
-            screen.reader() == Audience::Human || endpoint.transport.has_tls() || endpoint.context.is_some();
+        let is_wanted = screen.reader() == Audience::Human
+            || endpoint.transport.has_tls()
+            || endpoint.context.is_some()
+            || std::env::var_os("QUORATE_SERVER").is_some_and(|value| !value.is_empty());
         if let Some(diagnosis) = error.downcast_ref::<Diagnosis>()
             && failure.code.as_deref() != Some("AuthFailed")
             && (is_wanted || diagnosis.is_permanent())
