@@ -222,3 +222,9 @@ fn damaged_context_file_stops_only_the_commands_that_need_it() {
     desk.succeed("QUORATE_SERVER=, digest bob:sesame");
     desk.succeed("diff file:name.jsonl file:name.jsonl");
 }
+
+#[test]
+fn job_inherits_the_context_of_its_lock() {
+    let name = Desk::start().succeed("lock /job --context two -- printenv QUORATE_CONTEXT");
+    assert_eq!(name, "two\n");
+}

@@ -46,7 +46,9 @@ impl<'a> UserCommand<'a> {
         // Ctrl-Z would stop this process, but not the command.
         let _suspend =
             signal(SignalKind::from_raw(Signal::SIGTSTP as i32)).context("cannot listen for SIGTSTP")?;
-        let job = Job::prepare((self.variable.0, &self.variable.1), self.input.map(<[u8]>::to_vec))
+        let mut variables = vec![self.variable];
+        variables.extend(context.connection_context.clone().map(|name| ("QUORATE_CONTEXT", name)));
+        let job = Job::prepare(variables, self.input.map(<[u8]>::to_vec))
             .context("cannot start the process that supervises the command")?;
 
         // The reaper gets its first deadline together with the command.
@@ -103,9 +105,10 @@ async fn run_to_end(job: &Job, context: &mut Context) -> Exit {
     {
         let drained = forwarding_signals(job, context, timeout(grace, job.drained())).await;
         if !context.is_interrupted {
-            if drained.is_err() && job.has_group_members() {
+            if drained.is_err() {
+                let fate = if job.has_group_members() { "killing" } else { "no longer guarding" };
                 warn(format_args!(
-                    "killing the children that still run {grace:?} after the command; let it wait for them"
+                    "{fate} the children that still run {grace:?} after the command; let it wait for them"
                 ));
             }
             return exit;

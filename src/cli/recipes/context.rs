@@ -111,6 +111,8 @@ pub(super) struct Context {
     pub session: Session,
     pub path: String,
     pub is_json: bool,
+    /// The named context of the session, which the user's command inherits.
+    pub connection_context: Option<String>,
     pub signals: StopSignals,
     /// Whether the user's command was asked to end by a signal.
     pub is_interrupted: bool,
@@ -147,6 +149,7 @@ impl CommonArgs {
                 session,
                 path: self.path.clone(),
                 is_json: self.server.json,
+                connection_context: self.server.connection.context.clone().or(endpoint.context.clone()),
                 signals,
                 is_interrupted: false,
                 deadline,
@@ -290,7 +293,10 @@ pub(super) fn run_with_data(
     argument: Option<&OsString>,
     work: impl AsyncFnOnce(&mut Context, Vec<u8>) -> anyhow::Result<u8>,
 ) -> ExitCode {
-    let argument = argument.filter(|argument| *argument != "-");
+    // After `--`, a dash is data. clap does not tell on which side an argument was.
+    let mut options = std::env::args_os().take_while(|word| word != "--");
+    let is_dash_input = options.any(|word| word == "-" || word == "--data=-");
+    let argument = argument.filter(|argument| !(is_dash_input && *argument == "-"));
     let mut data = argument.cloned().unwrap_or_default().into_vec();
     if argument.is_none()
         && let Err(error) = std::io::stdin().read_to_end(&mut data).context("cannot read standard input")

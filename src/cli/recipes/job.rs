@@ -37,8 +37,8 @@ pub(super) struct Job {
 pub(super) struct Survivors(Vec<Pid>);
 
 impl Job {
-    /// Starts the reaper. The command will have this variable, and this input in place of the standard input.
-    pub fn prepare(variable: (&str, &str), input: Option<Vec<u8>>) -> io::Result<Job> {
+    /// Starts the reaper. The command will have these variables, and this input in place of the standard input.
+    pub fn prepare(variables: Vec<(&str, String)>, input: Option<Vec<u8>>) -> io::Result<Job> {
         // If SIGCHLD stayed ignored, as a caller may leave it, the system would discard exit statuses.
         drop(signal(SignalKind::child())?);
         adopt_orphans();
@@ -53,7 +53,7 @@ impl Job {
         let mut reaper = Command::new(program)
             .arg0(reaper::NAME)
             .process_group(0)
-            .env(variable.0, variable.1)
+            .envs(variables)
             .env(reaper::PIPES_VARIABLE, format!("{},{}", its_orders.as_raw_fd(), its_reports.as_raw_fd()))
             .stdin(if input.is_some() { Stdio::piped() } else { Stdio::inherit() })
             .spawn()?;

@@ -238,6 +238,9 @@ async fn dash_is_standard_input() {
     let script = "echo a | quorate queue push /q -; quorate queue take /q; echo b | quorate config set /c -
                   quorate config get /c; printf c | quorate group join /g --name m --data - -- quorate group list /g";
     assert_eq!(output_of(&servers, script).await, "a\nb\nm\tc\n");
+
+    let literal = "echo d | quorate config set /c -- -; quorate config get /c";
+    assert_eq!(output_of(&servers, literal).await.trim_end(), "-");
 }
 
 #[tokio::test]
