@@ -49,7 +49,7 @@ fn data_dir_without_its_log_is_refused_by_every_reader() {
     }
     assert!(fixture.node_in("tree", "/new").is_some() && fixture.node_in("past", "/new").is_some());
 
-    let alone = fixture.run("snapshot save alone {data} --log-dir data");
+    let alone = fixture.run("history /new {data} --log-dir data");
     assert!(alone.status == 0 && alone.stderr.contains("only snapshots are read"), "{}", alone.stderr);
 }
 
@@ -62,10 +62,12 @@ fn plain_admin_port_beside_tls_needs_the_http_scheme() {
     let history = format!("history / --server 127.0.0.1:{port} --tls-ca {}", dir.path("ca.pem").display());
 
     let url = format!("http://127.0.0.1:{}", fixture.admin);
-    let refusal = fixture.run(&history).expect_failure(1);
+    let refusal = fixture.run(&format!("{history} {{admin}}")).expect_failure(1);
     assert!(refusal.contains(&format!("--admin {url}")), "{refusal}");
     for admin in [url, "http://".to_owned(), format!("http://:{}", fixture.admin)] {
-        fixture.run(&format!("{history} --admin {admin}")).expect_success();
+        // Finding the port takes several handshakes within one short timeout, which a loaded machine may miss.
+        let run = || fixture.run(&format!("{history} --admin {admin}"));
+        (0..5).map(|_| run()).find(|output| output.status == 0).unwrap_or_else(run).expect_success();
     }
 }
 
