@@ -39,6 +39,14 @@ impl Line {
                 ensure!(validate(path).is_ok(), "invalid path {}", printable(path));
                 Line::Header(header)
             }
+            Err(_) if text.starts_with(br#"{"quorateExport""#) => {
+                bail!(
+                    r#"the header is invalid or truncated; expected {{"quorateExport":1,"path":"/…"}} alone on its line"#
+                )
+            }
+            Err(_) if text.starts_with(br#"{"end""#) => {
+                bail!(r#"the export is truncated, or its end line is not {{"end":NUMBER}}"#)
+            }
             Err(error) if error.is_eof() && !bytes.ends_with(b"\n") => bail!("the export is truncated"),
             Err(error) if error.is_eof() => {
                 bail!("each line needs a whole JSON object, as `jq -c` writes it")
