@@ -255,6 +255,9 @@ impl Locations<'_> {
                     part = printable(&part)
                 ),
                 None if wants_part => bail!("the export of {whole} does not contain {target}"),
+                None if is_within(path, export.top()) && self.command.has("-delete") => bail!(
+                    "the export of {whole} does not contain {target}; pass --whole to replace {target} by its {whole}"
+                ),
                 None if is_within(path, export.top()) => {
                     screen.note(&format!(
                         "the export does not contain {target}; taking its {whole} as {target}"

@@ -57,6 +57,7 @@ fn export_that_contains_the_target_needs_part_or_whole() {
     below_chroot.args(["import", "all", "/"]);
     assert_has(&super::run(below_chroot, "").expect_failure(1), "the export of / contains /app");
     assert_has(&site.shell("import --part all /new").expect_failure(1), "does not contain /new");
+    assert_has(&site.shell("import --delete all /new").expect_failure(1), "pass --whole");
 
     assert_eq!(site.ok("import --dry-run --part all /app"), "! /app/config: data 'bad' -> 'good'\n");
     site.prepare(&["import --whole all /app", "import all /new"]);
