@@ -1,9 +1,8 @@
 //! The commands of the program, as it lists them itself.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Command;
 
-use crate::testkit::process::{PROGRAM, ProgramOutput};
+use crate::testkit::process::{PROGRAM, ProgramOutput, isolated};
 
 /// Each command as `quorate log cut`, with its options.
 pub type Commands = BTreeMap<String, BTreeSet<String>>;
@@ -25,5 +24,5 @@ pub fn has_subcommands(commands: &Commands, command: &str) -> bool {
 
 /// Runs the program without variables, whose values a help would show.
 pub fn output(arguments: &[&str]) -> String {
-    ProgramOutput::new(Command::new(PROGRAM).args(arguments).env_clear().output().unwrap()).expect_success()
+    ProgramOutput::new(isolated(PROGRAM).args(arguments).env_clear().output().unwrap()).expect_success()
 }

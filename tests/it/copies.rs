@@ -14,7 +14,7 @@ use quorate::security::backup_token;
 use crate::server::http;
 use crate::testkit::client::{Client, query};
 use crate::testkit::files::{Peer, server_lines};
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, run_until_exit};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, run_until_exit};
 
 /// The digest of `super:test`.
 const SUPER: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
@@ -58,7 +58,7 @@ impl ServerFiles {
 }
 
 fn command(words: &[&str]) -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     command.args(words);
     command
 }

@@ -14,10 +14,9 @@
 
 use std::fs::{self, File};
 use std::path::Path;
-use std::process::Command;
 
 use crate::testkit::client::{Client, query};
-use crate::testkit::process::{Dir, PROGRAM, Server, free_port};
+use crate::testkit::process::{Dir, PROGRAM, Server, free_port, isolated};
 
 /// The client ports of the members, by number.
 const PORTS: [u16; 3] = [28_871, 28_872, 28_873];
@@ -128,7 +127,7 @@ fn mode(port: u16) -> String {
 
 /// Checks that `quorate log check` finds a whole disk with this tree.
 fn assert_whole(dir: &Dir, last: &str, nodes: u32, digest: &str) {
-    let mut check = Command::new(PROGRAM);
+    let mut check = isolated(PROGRAM);
     let output =
         check.args(["log", "check", "--json", "--config"]).arg(dir.path("zoo.cfg")).output().unwrap();
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -197,7 +196,7 @@ fn released_backup_and_export_open_whole() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/quorate-4e78c043");
     let expected = fs::read_to_string(folder.join("export.jsonl")).unwrap();
     for file in ["file:backup.gz", "file:export.jsonl"] {
-        let mut export = Command::new(PROGRAM);
+        let mut export = isolated(PROGRAM);
         let output = export.args(["shell", "export", file, "-"]).current_dir(&folder).output().unwrap();
         assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{file}");
     }
@@ -215,7 +214,7 @@ fn released_standby_promoted_restored_and_recovered_disks_serve() {
         let mut server = Server::spawn(&dir, &config, &expected_warnings);
         if folder.ends_with("standby") {
             server.wait_for("data loaded");
-            let mut promote = Command::new(PROGRAM);
+            let mut promote = isolated(PROGRAM);
             promote.args(["promote", "--force", "--admin", ADMIN]);
             server.retry_until_logged("to=Leading", || drop(promote.output().unwrap()));
         } else {

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::server::http;
 use crate::testkit::client::{Client, query};
 use crate::testkit::ensemble::spawn_members_with_admin_ports;
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated};
 
 /// A standalone server with an admin port.
 struct Fixture {
@@ -37,7 +37,7 @@ impl Fixture {
             .replace("{server}", &format!("--server 127.0.0.1:{}", self.port))
             .replace("{admin}", &format!("--admin 127.0.0.1:{}", self.admin))
             .replace("{data}", &format!("--data-dir {}", self.dir.data()));
-        let mut program = Command::new(PROGRAM);
+        let mut program = isolated(PROGRAM);
         program.args(arguments.split(' ')).current_dir(self.dir.path(""));
         program
     }

@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 use crate::testkit::client::Client;
 use crate::testkit::files::{EnsembleFiles, Peer};
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated};
 
 const DYNAMIC: &str = "reconfigEnabled=true\nstandaloneEnabled=false\nskipACL=yes\n";
 
@@ -64,7 +64,7 @@ impl Disks {
 }
 
 fn quorate() -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }

@@ -6,12 +6,12 @@
 //! See also: their single functions (`storage`, `cli`).
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated};
 
 fn quorate(dir: &Dir, arguments: &[&str]) -> ProgramOutput {
-    let mut command = Command::new(PROGRAM);
+    let mut command = isolated(PROGRAM);
     ProgramOutput::new(command.current_dir(dir.path("data")).args(arguments).output().unwrap())
 }
 
@@ -255,7 +255,7 @@ fn closed_stdout_does_not_panic() {
 
     for tool in tools {
         let run = |out: Stdio| {
-            let mut command = Command::new(PROGRAM);
+            let mut command = isolated(PROGRAM);
             command.current_dir(dir.path("data")).args(tool).stdout(out);
             let output = command.output().unwrap();
             (output.status.code(), String::from_utf8(output.stderr).unwrap())

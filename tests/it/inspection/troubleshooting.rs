@@ -1,12 +1,11 @@
 //! Answers the questions of `docs/operate/troubleshooting.md` by its commands, on an ensemble with a client that misbehaves.
 
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use crate::testkit::client::Client;
 use crate::testkit::ensemble::{Member, spawn_members_with_admin_ports};
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated};
 
 const PAGE: &str = include_str!("../../../docs/operate/troubleshooting.md");
 
@@ -43,7 +42,7 @@ impl Manual {
 
         let programs = Path::new(PROGRAM).parent().unwrap();
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
-        let mut shell = Command::new("sh");
+        let mut shell = isolated("sh");
         shell
             .args(["-ec", &script])
             .env("PATH", path)

@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use super::soon;
-use crate::testkit::process::PROGRAM;
+use crate::testkit::process::{PROGRAM, isolated};
 
 /// A command that prints a line, and ends with its input. Its child keeps the output open until it is killed.
 pub const HOLD: &str = "-- sh -c 'tail -f /dev/null & echo holding $QUORATE_TOKEN; cat; kill $!'";
@@ -22,7 +22,7 @@ impl Script {
     pub fn start(servers: &str, script: &str) -> Script {
         let program = std::path::Path::new(PROGRAM);
         let path = format!("{}:{}", program.parent().unwrap().display(), std::env::var("PATH").unwrap());
-        let mut command = Command::new("sh");
+        let mut command = Command::from(isolated("sh"));
         command.args(["-c", script]).env("PATH", path).env("QUORATE_SERVER", servers);
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
