@@ -127,7 +127,7 @@ fn flags_beat_variables_which_beat_the_context() {
     desk.fail("ls / --admin @admin-two", 1, "not that of the current context");
     desk.fail("ls / --sasl-user dan", 1, "no terminal to ask on; pass --sasl-password-file");
     desk.fail("QUORATE_SERVER=, ls /", 1, "invalid QUORATE_SERVER");
-    desk.fail("QUORATE_CONTEXT=three ls /", 1, "there are: one, two");
+    desk.fail("QUORATE_CONTEXT=three ls /", 1, "there are: below, one, two");
 
     // The admin address stays with its servers, and the credentials with both.
     desk.succeed("QUORATE_SERVER=@one QUORATE_ADMIN=@closed sessions --server @two");
