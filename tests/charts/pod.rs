@@ -37,6 +37,9 @@ pub fn check_settings(objects: &[Value]) -> anyhow::Result<()> {
     let program = std::env::var("QUORATE_BIN").unwrap_or_else(|_| env!("CARGO_BIN_EXE_quorate").to_owned());
     let mut server = Command::new(program);
     server.current_dir(&folder).env_clear().env("POD_NAME", format!("{}-0", text(&set["metadata"]["name"])));
+    for variable in items(&container["env"]) {
+        server.env(text(&variable["name"]), text(&variable["value"]));
+    }
     for argument in items(&container["args"]).map(text) {
         // Kubernetes replaces $(NAME).
         server.arg(relocate(argument.trim_start_matches('/')).replace("$(ZOO_MAX_CNXNS)", "5"));

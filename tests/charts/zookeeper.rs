@@ -2,9 +2,12 @@
 //!
 //! The server must accept the rendered settings.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
+use crate::ROOT;
 use crate::helm::{ZOOKEEPER, objects, paths};
 use crate::pod::check_settings;
 
@@ -111,6 +114,13 @@ const EXAMPLES: &str = r#"
 {sidecars: [{name: a, volumeMounts: [{name: empty-dir, mountPath: /tmp}]}], extraVolumes: [{name: empty-dir}]} - emptyDir
 {initContainers: [{name: a, volumeMounts: [{name: scripts, mountPath: /a}]}]} ! mounts the volume scripts
 {extraEnvVars: [{name: JMXPORT, value: "1"}]} ! JMXPORT cannot take effect
+{persistence: {accessMode: a}} ! add "persistence.accessMode" to the list `ignore`
+{persistence: {accessMode: a}, ignore: [persistence.accessMode]} + StatefulSet
+{persistence: {accessMode: null}} + StatefulSet
+{tls: {quorum: {enable: true}}, ignore: [persistence.accessMode]} ! tls.quorum.enable cannot take effect
+{extraEnvVars: [{name: _JAVA_OPTIONS, value: -Dzookeeper.skipACL=yes}]} - "skipACL=yes"
+{logLevel: FATAL} + quorate.log.level=error
+{extraEnvVars: [{name: ZOO_LOG_LEVEL, value: ALL}]} + quorate.log.level=trace
 {startupProbe: {enabled: true, periodSeconds: 10, failureThreshold: 360}} + failureThreshold: 1800
 "#;
 
@@ -175,10 +185,61 @@ fn each_value_has_an_effect() -> anyhow::Result<()> {
 
 #[test]
 fn notes_know_all_defaults() -> anyhow::Result<()> {
-    let notes = evaluate("include `zookeeper/templates/NOTES.txt` $")?;
+    let notes = notes(json!({}))?;
     ensure!(notes.contains("Clients connect to"), "these are not the notes: {notes}");
     ensure!(!notes.contains("have no effect"), "the chart rejects its own defaults: {notes}");
     Ok(())
+}
+
+#[test]
+fn notes_name_ignored_java_flags_without_their_values() -> anyhow::Result<()> {
+    let notes = notes(json!({"extraEnvVars": [
+        {"name": "JDK_JAVA_OPTIONS", "value": "-Xmx1g -Dzookeeper.ssl.keyStore.password='a b' -Djute.maxbuffer=5"},
+        {"name": "_JAVA_OPTIONS", "valueFrom": {}},
+    ]}))?;
+    let flags = "JDK_JAVA_OPTIONS have no effect: -Dzookeeper.ssl.keyStore.password, -Djute.maxbuffer. ";
+    ensure!(notes.contains(flags) && notes.contains(" _JAVA_OPTIONS have no effect"), "{notes}");
+    Ok(())
+}
+
+#[test]
+fn manual_and_notes_lead_to_the_image_despite_old_values() -> anyhow::Result<()> {
+    let manual = std::fs::read_to_string(format!("{ROOT}/docs/kubernetes/chart.md"))?;
+    let command =
+        manual.split_once("--reset-then-reuse-values").and_then(|(_, rest)| rest.split_once("kubectl"));
+    let options =
+        command.context("the manual has no takeover")?.0.replace("$REGISTRY", "own").replace('\\', "");
+    let old = "{global: {imageRegistry: mirror}, image: {digest: 'sha256:01'}}";
+    let rendered = ZOOKEEPER.render(old, &Vec::from_iter(options.split_whitespace()))?;
+    ensure!(rendered.contains("image: \"own/quorate:"), "{options} leads to another image: {rendered}");
+
+    let notes =
+        notes(json!({"global": {"imageRegistry": "mirror"}, "image": {"registry": "own", "tag": "a"}}))?;
+    ensure!(notes.contains("The image is mirror/quorate:a, because global.imageRegistry"), "{notes}");
+    Ok(())
+}
+
+#[test]
+fn closed_groups_have_the_keys_of_the_schema() -> anyhow::Result<()> {
+    let schema: Value =
+        serde_json::from_slice(&std::fs::read(format!("{ROOT}/charts/zookeeper/values.schema.json"))?)?;
+    let groups: BTreeMap<String, String> =
+        serde_yaml::from_str(&evaluate("include `quorate-zookeeper.closedGroups` $")?)?;
+    for (path, keys) in groups {
+        let group = path.split('.').fold(&schema, |parent, name| &parent["properties"][name]);
+        let group = group["$ref"].as_str().and_then(|link| schema.pointer(&link[1..])).unwrap_or(group);
+        let known = group["properties"].as_object().with_context(|| format!("the schema lacks {path}"))?;
+        assert_eq!(
+            BTreeSet::from_iter(keys.split(' ')),
+            known.keys().map(String::as_str).collect(),
+            "{path}"
+        );
+    }
+    Ok(())
+}
+
+fn notes(values: Value) -> anyhow::Result<String> {
+    evaluate_with(values, "include `zookeeper/templates/NOTES.txt` $")
 }
 
 /// Returns a value of the same type that differs.
@@ -199,7 +260,11 @@ fn render(values: &[&str]) -> anyhow::Result<Vec<Value>> {
 
 /// Returns the text of a template's expression, which the chart evaluates in `extraDeploy`.
 pub fn evaluate(expression: &str) -> anyhow::Result<String> {
-    let values = json!({"extraDeploy": [format!("result: {{{{ {expression} | toJson }}}}")]});
+    evaluate_with(json!({}), expression)
+}
+
+fn evaluate_with(mut values: Value, expression: &str) -> anyhow::Result<String> {
+    values["extraDeploy"] = json!([format!("result: {{{{ {expression} | toJson }}}}")]);
     let objects = objects(&ZOOKEEPER.render(&values.to_string(), &[])?)?;
     Ok(objects.iter().find_map(|object| object["result"].as_str()).context("no result")?.to_owned())
 }

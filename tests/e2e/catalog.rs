@@ -133,6 +133,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// `helm upgrade` replaces Apache ZooKeeper in a release of Bitnami's layout, and `helm rollback` brings it back; then 5
         /// and 3 members.
         "zookeeper-chart-takeover", Limited, needs [ApacheImage] => zookeeper_chart::taken_over(namespace, report);
+        /// A pod that is deleted during that takeover starts again, and the quorum holds; a wrong image reaches only one pod.
+        "zookeeper-chart-deletion", Limited, needs [ApacheImage] => zookeeper_chart::deleted_in_takeover(namespace, report);
         /// `charts/zookeeper` scales to 1, 3, 5, 3, 1 and 3 members without an operator, in an umbrella chart and with TLS.
         "zookeeper-chart", Limited => zookeeper_chart::scaled(namespace, report);
         /// The membership of that chart matches its pods after refused and atomic upgrades, rollbacks and `kubectl scale`.
@@ -140,7 +142,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// An ensemble of that chart continues with one of three disks, as its manual says; values that contradict its
         /// membership are refused.
         "zookeeper-chart-recovery", Limited => zookeeper_failures::recovered(namespace);
-        /// That chart refuses an unknown layout and changed volumes, and keeps the old chart's passwords and NetworkPolicy.
+        /// That chart refuses an unknown layout, changed volumes and ZooKeeper's digest, and keeps the old chart's passwords,
+        /// scripts and NetworkPolicy.
         "zookeeper-chart-refusals", Limited => zookeeper_failures::refused(namespace);
         /// kazoo clients with locks and watches migrate from Apache ZooKeeper in a chart, by promotion and by an exchange of
         /// members.

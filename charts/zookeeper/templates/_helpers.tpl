@@ -60,18 +60,24 @@ annotations:
 {{- define "quorate-zookeeper.liveContainers" -}}
 {{- range $spec := dig "spec" "template" "spec" "" .live | append .livePods | compact -}}
 {{- $server := dict -}}
-{{- range $spec.containers }}{{ if eq .name "zookeeper" }}{{ $server = pick . "args" "env" "volumeMounts" }}{{ end }}{{ end }}
+{{- range $spec.containers }}{{ if eq .name "zookeeper" }}{{ $server = pick . "args" "env" "image" "volumeMounts" }}{{ end }}{{ end }}
 - {{ toJson $server }}
+{{- end -}}
+{{- end }}
+
+{{- /* The list of the images of Apache ZooKeeper in those containers. Empty if all are of this chart. */}}
+{{- define "quorate-zookeeper.oldImages" -}}
+{{- range include "quorate-zookeeper.liveContainers" . | fromYamlArray -}}
+{{- if not (toJson .volumeMounts | contains "/etc/quorate/config") }}
+- {{ get . "image" | quote }}
+{{- end -}}
 {{- end -}}
 {{- end }}
 
 {{- /* Not empty while members of Apache ZooKeeper are replaced, which have to form an ensemble with the new ones. */}}
 {{- define "quorate-zookeeper.isTakeover" -}}
 {{- if gt (int .Values.replicaCount) 1 -}}
-{{- if .Values.takeover }}true{{ end -}}
-{{- range include "quorate-zookeeper.liveContainers" . | fromYamlArray -}}
-{{- if not (toJson .volumeMounts | contains "/etc/quorate/config") }}true{{ end -}}
-{{- end -}}
+{{- if or .Values.takeover (include "quorate-zookeeper.oldImages" .) }}true{{ end -}}
 {{- end -}}
 {{- end }}
 

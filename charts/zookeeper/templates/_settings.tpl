@@ -35,7 +35,20 @@ ZOO_SYNC_LIMIT: syncLimit
 ZOO_TICK_TIME: tickTime
 {{- end }}
 
-{{- /* The settings in `jvmFlags` and `extraEnvVars` as a map. */}}
+{{- /* The server's level that is nearest to one of Java. */}}
+{{- define "quorate-zookeeper.logLevel" -}}
+{{- get (dict "off" "error" "fatal" "error" "all" "trace") (lower .) | default (lower .) -}}
+{{- end }}
+
+{{- /* The pattern of the flags that cannot matter without Java. */}}
+{{- define "quorate-zookeeper.javaOnlyFlags" -}}
+^-(X|server$|verbose|[ed]a$|D(file\.encoding|user\.|java\.(net\.prefer|awt|io\.tmpdir)|networkaddress\.|sun\.net\.|log4j|logback))
+{{- end }}
+
+{{- /*
+The settings in `jvmFlags` and `extraEnvVars` as a map. JDK_JAVA_OPTIONS and _JAVA_OPTIONS are only reported, in the notes: releases
+run without their properties, and an upgrade must not switch on one such as skipACL.
+*/}}
 {{- define "quorate-zookeeper.javaSettings" -}}
 {{- $settings := dict -}}
 {{- $flags := .Values.jvmFlags | default "" -}}
@@ -54,7 +67,7 @@ ZOO_TICK_TIME: tickTime
 {{- /* Kubernetes replaces $(NAME) in the arguments. */ -}}
 {{- $value := ternary (toString .value) (printf "$(%s)" .name) (hasKey . "value") -}}
 {{- if has .name (list "ZOO_ENABLE_ADMIN_SERVER" "ZOO_RECONFIG_ENABLED") }}{{ $value = has (lower $value) (list "yes" "true" "1") | toString }}{{ end -}}
-{{- if and (eq .name "ZOO_LOG_LEVEL") .value }}{{ $value = lower $value }}{{ end -}}
+{{- if and (eq .name "ZOO_LOG_LEVEL") .value }}{{ $value = include "quorate-zookeeper.logLevel" $value }}{{ end -}}
 {{- $_ := set $settings $key $value -}}
 {{- else if and $isFlags (hasKey . "value") -}}
 {{- $flags = print $flags " " .value -}}
@@ -65,7 +78,7 @@ ZOO_TICK_TIME: tickTime
 {{- end -}}
 
 {{- $ofServer := "^-D(zookeeper\\.|jute\\.maxbuffer|znode\\.container\\.|readonlymode\\.enabled|fsync\\.|java\\.security\\.auth\\.login\\.config)[^=]*=" -}}
-{{- $ofJava := "^-(X|server$|verbose|[ed]a$|D(file\\.encoding|user\\.|java\\.(net\\.prefer|awt|io\\.tmpdir)|networkaddress\\.|sun\\.net\\.|log4j|logback))" -}}
+{{- $ofJava := include "quorate-zookeeper.javaOnlyFlags" . -}}
 {{- range $flag := regexSplit "\\s+" $flags -1 | compact -}}
 {{- $parts := regexSplit "=" $flag 2 -}}
 {{- if regexMatch $ofServer $flag -}}
@@ -117,7 +130,7 @@ superUser(\.[^=]*)?=.*
   "4lw.commands.whitelist" ($values.fourlwCommandsWhitelist | replace " " "")
   "autopurge.snapRetainCount" $values.autopurge.snapRetainCount
   "autopurge.purgeInterval" $values.autopurge.purgeInterval
-  "quorate.log.level" (lower $values.logLevel)
+  "quorate.log.level" (include "quorate-zookeeper.logLevel" $values.logLevel)
   "clientPort" $values.containerPorts.client
   "dataDir" "/bitnami/zookeeper/data"
 -}}

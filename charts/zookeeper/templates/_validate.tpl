@@ -1,8 +1,14 @@
 {{- /* Fails with the reason if the values, or the ensemble that runs, need a decision of the user. */}}
 {{- define "quorate-zookeeper.validate" -}}
+{{- include "quorate-zookeeper.refuseUnknown" . -}}
 {{- $image := .Values.image -}}
 {{- if or (eq (base $image.repository) "zookeeper") (contains "-debian-" (toString $image.tag)) -}}
 {{- fail (printf "\n\nimage: %s is Apache ZooKeeper, but this chart needs an image of Quorate. Set image.registry, image.repository and image.tag. (If you did not set the image, it comes from the chart before: use --reset-then-reuse-values instead of --reuse-values.)" (include "quorate-zookeeper.image" .)) -}}
+{{- end -}}
+{{- range include "quorate-zookeeper.oldImages" . | fromYamlArray -}}
+{{- if and $image.digest (hasSuffix (print "@" $image.digest) .) -}}
+{{- fail (printf "\n\nimage.digest is that of the running ZooKeeper, %s. Clear it with `--set image.digest=`, or set it to the digest of Quorate's image" .) -}}
+{{- end -}}
 {{- end -}}
 {{- if and .Values.persistence.enabled .Values.persistence.existingClaim (gt (int .Values.replicaCount) 1) -}}
 {{- fail "\n\npersistence.existingClaim: a volume holds the data of one member, so it needs replicaCount: 1" -}}
@@ -159,7 +165,10 @@ chart's ConfigMap, in the variables of the old chart's container, or in the Conf
 {{- end -}}
 {{- range include "quorate-zookeeper.liveContainers" . | fromYamlArray -}}
 {{- if not (has "quorate.autoReconfig=true" (.args | default list)) -}}
-{{- fail (printf "\n\nreplicaCount: the members that run cannot change their number yet. Upgrade with replicaCount: %d, and wait until all pods are replaced; after a takeover, do that twice. Then change the number" $previous) -}}
+{{- $first := "" -}}
+{{- if and (gt $previous 1) (include "quorate-zookeeper.oldImages" $) }}{{ $first = printf "Finish the takeover with replicaCount: %d. " $previous }}{{ end -}}
+{{- if $.Values.takeover }}{{ $first = print $first "Remove the value `takeover`. " }}{{ end -}}
+{{- fail (printf "\n\nreplicaCount: the members that run cannot change their number yet. %sUpgrade once more with replicaCount: %d, and wait until all pods are replaced. Then change the number" $first $previous) -}}
 {{- end -}}
 {{- end -}}
 {{- range .livePods -}}

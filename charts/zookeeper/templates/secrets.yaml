@@ -71,6 +71,8 @@ metadata:
   {{- include "quorate-zookeeper.metadata" (dict "context" $ "suffix" (printf "-%s-tls-pass" $port)) | nindent 2 }}
 stringData:
   keystore-password: {{ $tls.keystorePassword | quote }}
-  truststore-password: {{ $tls.truststorePassword | quote }}
+  {{- /* Pods of the old chart need the password that it has generated. */}}
+  {{- $stored := lookup "v1" "Secret" $namespace (printf "%s-%s-tls-pass" $fullname $port) | dig "data" "truststore-password" "" | b64dec }}
+  truststore-password: {{ $tls.truststorePassword | default (and (include "quorate-zookeeper.oldImages" $) $stored) | quote }}
 {{- end }}
 {{- end }}

@@ -130,11 +130,14 @@ pub async fn refused(namespace: &str) -> anyhow::Result<()> {
             "persistence.storageClass cannot take effect",
         ),
         ("log", "heapSize=1", "dataLogDir=/log", "without their log"),
+        ("digest", "image.digest=sha256:01", "", "`--set image.digest=`"),
     ] {
         let old = format!("--set=replicaCount=0,{old}");
         run("helm", &["install", release, APACHE_CHART, "-n", namespace, &old], "").await?;
         expect_refusal(namespace, release, &[&format!("--set=image.tag=dev,{new}")], reason).await?;
     }
+    upgrade(namespace, "digest", CHART, &["--set=image.digest=sha256:02", "--dry-run=server"]).await?;
+    upgrade(namespace, "digest", CHART, &["--set=image.digest="]).await?;
     upgrade(namespace, "size", CHART, &["--set=persistence.size=1024Mi"]).await?;
     upgrade(namespace, "size", CHART, &["--set=persistence.size=2Gi,ignore={persistence.size}"]).await?;
 
@@ -154,7 +157,29 @@ pub async fn refused(namespace: &str) -> anyhow::Result<()> {
         "the user has another password"
     );
     get("networkpolicy/zk-zookeeper", ".spec").await?;
+    expect_old_objects_until_next_upgrade(namespace).await?;
     expect_only_strict_repetitions(namespace).await
+}
+
+/// A takeover keeps what the old pods need, and the next upgrade deletes it. A Secret of the user is left alone.
+async fn expect_old_objects_until_next_upgrade(namespace: &str) -> anyhow::Result<()> {
+    let objects = ["configmap/old-zookeeper-scripts", "secret/old-zookeeper-client-tls-pass"];
+    let get = ["get", "--ignore-not-found", r"-o=jsonpath={..data.zoo\.cfg}{..data.truststore-password}"];
+    let contents = async || kubectl(namespace, &[&get[..], &objects].concat()).await;
+    kubectl(namespace, &["create", "secret", "generic", "old-zookeeper-auth"]).await?;
+    run("helm", &["install", "old", APACHE_CHART, "-n", namespace, "--set=replicaCount=0"], "").await?;
+    let before = contents().await?;
+    ensure!(before.contains("tickTime"), "these are not the old objects: {before}");
+
+    upgrade(namespace, "old", CHART, &["--set=tls.client.keystorePassword=own"]).await?;
+    ensure!(contents().await? == before, "a takeover with one password has changed {objects:?}");
+    run("helm", &["rollback", "old", "-n", namespace], "").await?;
+    upgrade(namespace, "old", CHART, &[]).await?;
+    ensure!(contents().await? == before, "the takeover has changed {objects:?}");
+
+    upgrade(namespace, "old", CHART, &[]).await?;
+    ensure!(contents().await?.is_empty(), "one of {objects:?} has outlasted the takeover");
+    kubectl(namespace, &["get", "secret/old-zookeeper-auth"]).await.map(drop)
 }
 
 /// A default that an existing ConfigMap repeats stays an argument, unless it would override a stricter line.

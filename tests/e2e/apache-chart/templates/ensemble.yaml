@@ -2,12 +2,21 @@
 {{- define "labels" -}}
 {app.kubernetes.io/name: zookeeper, app.kubernetes.io/instance: {{ .Release.Name }}, app.kubernetes.io/component: zookeeper}
 {{- end }}
-# The upgrade deletes this object while some pods still use it, like the scripts of the original.
+{{- $chartLabels := set (include "labels" . | fromYaml) "helm.sh/chart" (print "zookeeper-" .Chart.Version) | toJson }}
+# No pod starts without this Secret and the ConfigMap, as in the original with generated certificates.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ $name }}-client-tls-pass
+  labels: {{ $chartLabels }}
+data:
+  truststore-password: {{ b64enc "generated" }}
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-scripts
-  labels: {{ include "labels" . }}
+  labels: {{ $chartLabels }}
 data:
   zoo.cfg: |
     tickTime=2000
@@ -98,6 +107,8 @@ spec:
   replicas: {{ .Values.replicaCount }}
   podManagementPolicy: {{ .Values.podManagementPolicy }}
   serviceName: {{ $name }}-headless
+  # As in the original. A takeover removes `rollingUpdate` with its default partition, so a deleted pod returns with this template.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {}}
   selector:
     matchLabels: {{ include "labels" . }}
   template:
@@ -119,11 +130,14 @@ spec:
         - {name: data, mountPath: /bitnami/zookeeper}
       containers:
       - name: zookeeper
-        image: zookeeper:e2e
+        image: zookeeper{{ with (.Values.image).digest }}@{{ . }}{{ else }}:e2e{{ end }}
         imagePullPolicy: Never
         args: [/conf/zoo.cfg]
         env:
         - {name: JAVA_TOOL_OPTIONS, value: -Xmx{{ .Values.heapSize }}m}
+        - name: ZOO_TLS_CLIENT_TRUSTSTORE_PASSWORD
+          valueFrom:
+            secretKeyRef: {name: {{ $name }}-client-tls-pass, key: truststore-password}
         securityContext: {runAsUser: 1001}
         ports:
         - {name: client, containerPort: 2181}
