@@ -37,3 +37,19 @@ jobs:
             target
           key: tests-${{ hashFiles('Cargo.lock') }}
       - run: tests/run --omit e2e
+
+  # The tools of a laptop. Most other tests need Linux.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - name: local, shell, lock and quorate::testing
+        run: |
+          cargo test --locked --package quorate --test it -- laptop:: testing:: command_and_its_children_die_with_quorate
+          cargo test --locked --package quorate --doc
+      - name: the kubectl plugin starts
+        run: ln -s quorate target/debug/kubectl-quorate && target/debug/kubectl-quorate --help

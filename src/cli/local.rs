@@ -10,7 +10,7 @@
 
 mod processes;
 
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -121,7 +121,7 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
     for member in &members {
         let Ports { client, quorum, election, admin, metrics } = member.ports;
         for port in [client, quorum, election, admin, metrics] {
-            if let Err(error) = TcpListener::bind(("127.0.0.1", port)) {
+            if let Err(error) = check_port(port) {
                 eprintln!(
                     "quorate local: port {port} of member {} cannot be used: {error}; choose another --base-port",
                     member.id
@@ -140,6 +140,17 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start tokio")?;
     runtime.block_on(supervise(args, &members, keys.as_ref(), parent))
+}
+
+/// Fails if a port on loopback is in use.
+fn check_port(port: u16) -> std::io::Result<()> {
+    let address = SocketAddr::from(([127, 0, 0, 1], port));
+
+    // macOS would bind it beside a server that listens on all addresses, whose clients the member would then get.
+    if !cfg!(target_os = "linux") && TcpStream::connect_timeout(&address, LOOK_EVERY).is_ok() {
+        return Err(std::io::ErrorKind::AddrInUse.into());
+    }
+    TcpListener::bind(address).map(drop)
 }
 
 /// Returns the absolute data directory, since the members' configuration files contain it and may be used from any

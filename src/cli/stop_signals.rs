@@ -1,6 +1,8 @@
 //! The signals that make a command shut down gracefully.
 
 use std::io;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::Command;
 
 use nix::sys::signal::Signal;
 use tokio::signal::unix::{self, SignalKind};
@@ -31,8 +33,15 @@ impl StopSignals {
     }
 }
 
-/// Returns whether SIGHUP is known not to be ignored. It is the lowest bit of the mask.
+/// Returns whether SIGHUP is known not to be ignored.
 fn has_default_hangup() -> bool {
+    // Without `/proc`, a child shows it, since it inherits ignored signals.
+    if !cfg!(target_os = "linux") {
+        let status = Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).status();
+        return status.is_ok_and(|status| status.signal() == Some(Signal::SIGHUP as i32));
+    }
+
+    // SIGHUP is the lowest bit of the mask.
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored =
         status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());

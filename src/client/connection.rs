@@ -360,7 +360,10 @@ async fn connect_with_small_buffers(server: &str, transport: &Transport) -> anyh
     let connect = async |address: SocketAddr| -> std::io::Result<TcpStream> {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.set_recv_buffer_size(SMALL_BUFFER_BYTES)?;
-        SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES)?;
+        // Before the handshake, macOS refuses any size above 512 bytes.
+        if cfg!(target_os = "linux") {
+            SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES)?;
+        }
         socket.set_nodelay(true)?;
         socket.connect(address).await
     };

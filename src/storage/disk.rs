@@ -156,7 +156,11 @@ impl Disk for FileSystem {
     fn next_data(&self, path: &Path, offset: u64) -> io::Result<Option<Range<u64>>> {
         let file = File::open(path)?;
         let seek = |from: u64, whence| lseek(&file, from.cast_signed(), whence).map(i64::cast_unsigned);
-        match seek(offset, Whence::SeekData) {
+
+        // From an offset inside data, macOS may skip to the next part.
+        let start =
+            if cfg!(target_os = "linux") { seek(offset, Whence::SeekData) } else { Err(Errno::EINVAL) };
+        match start {
             Ok(start) => Ok(Some(start..seek(start, Whence::SeekHole)?)),
             // Only a hole follows the offset.
             Err(Errno::ENXIO) => Ok(None),
@@ -206,7 +210,8 @@ impl Disk for FileSystem {
 
     fn space(&self, dir: &Path) -> io::Result<Space> {
         let stat = nix::sys::statvfs::statvfs(dir)?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
+        #[allow(clippy::useless_conversion, reason = "block counts have 32 bits on macOS")]
+        let bytes = |blocks| u64::from(blocks).saturating_mul(stat.fragment_size());
         Ok(Space { free_bytes: bytes(stat.blocks_available()), total_bytes: bytes(stat.blocks()) })
     }
 

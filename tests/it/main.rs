@@ -16,6 +16,7 @@ mod guests;
 mod inspection;
 #[cfg(feature = "operator")]
 mod kubernetes_contexts;
+mod laptop;
 mod local;
 #[cfg(feature = "operator")]
 mod manifests;
@@ -41,4 +42,5 @@ mod tidy;
 mod tls;
 mod tools;
 mod traps;
+#[cfg(target_os = "linux")]
 mod watchdog;

@@ -85,7 +85,6 @@ impl Delays {
 }
 
 async fn build_library(dir: &Path, sync_ms: u64) -> anyhow::Result<PathBuf> {
-    ensure!(cfg!(target_os = "linux"), "--sync-ms and --round-trip-ms need Linux");
     let (source, library) = (dir.join("delays.c"), dir.join(LIBRARY));
     fs::write(&source, include_str!("delays.c"))
         .with_context(|| format!("cannot write {}", source.display()))?;

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use nix::sys::signal::{Signal, kill};
+#[cfg(target_os = "linux")]
 use nix::time::ClockId;
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
@@ -220,6 +221,7 @@ impl Running {
     }
 
     /// Returns the CPU time of all members so far.
+    #[cfg(target_os = "linux")]
     pub fn cpu(&self) -> anyhow::Result<Duration> {
         let mut sum = Duration::ZERO;
         for member in &self.members {
@@ -228,6 +230,11 @@ impl Running {
             sum += Duration::from(clock.now().context("cannot read a member's CPU clock")?);
         }
         Ok(sum)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    pub fn cpu(&self) -> anyhow::Result<Duration> {
+        anyhow::bail!("measuring a member's CPU time needs Linux")
     }
 
     /// Returns the resident memory of the largest member, in bytes.

@@ -79,6 +79,9 @@ pub struct CompareArgs {
 
 /// Runs `quorate bench compare`.
 pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
+    if !cfg!(target_os = "linux") {
+        bail!("a comparison needs Linux, to measure the servers' memory and CPU time");
+    }
     if args.members.is_multiple_of(2) {
         bail!("--members {} is an even number; choose 1, 3, 5 or 7", args.members);
     }

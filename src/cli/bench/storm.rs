@@ -48,6 +48,7 @@ pub async fn run(args: &StormArgs) -> anyhow::Result<ExitCode> {
     }
     let plan = args.sizes.plan(&[storm])?[0];
     for pid in &args.pids {
+        anyhow::ensure!(cfg!(target_os = "linux"), "--pids needs Linux");
         Memory::of(*pid).with_context(|| format!("--pids: {pid} is not a process on this machine"))?;
     }
 

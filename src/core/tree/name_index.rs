@@ -10,7 +10,7 @@
 
 use std::hash::Hasher;
 
-use memmap2::{Advice, MmapMut, MmapOptions};
+use memmap2::{MmapMut, MmapOptions};
 use rustc_hash::FxHasher;
 
 use quorate_base::prefetch::prefetch;
@@ -244,7 +244,8 @@ fn map(bytes: usize) -> MmapMut {
     let memory = MmapOptions::new().len(bytes).no_reserve_swap().map_anon();
     let memory = memory.expect("the system has memory for the name table");
     // A system without huge pages refuses the advice, and ordinary pages work, too.
-    drop(memory.advise(Advice::HugePage));
+    #[cfg(target_os = "linux")]
+    drop(memory.advise(memmap2::Advice::HugePage));
     memory
 }
 

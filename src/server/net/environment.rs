@@ -25,7 +25,7 @@ pub fn environment() -> Vec<(&'static str, String)> {
 
     vec![
         ("zookeeper.version", VERSION.to_owned()),
-        ("host.name", read("/proc/sys/kernel/hostname")),
+        ("host.name", nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()),
         ("java.version", not_java()),
         ("java.vendor", not_java()),
         ("java.home", not_java()),
@@ -33,7 +33,7 @@ pub fn environment() -> Vec<(&'static str, String)> {
         ("java.library.path", not_java()),
         ("java.io.tmpdir", std::env::temp_dir().display().to_string()),
         ("java.compiler", not_java()),
-        ("os.name", "Linux".to_owned()),
+        ("os.name", if cfg!(target_os = "macos") { "Mac OS X" } else { "Linux" }.to_owned()),
         ("os.arch", std::env::consts::ARCH.to_owned()),
         ("os.version", read("/proc/sys/kernel/osrelease")),
         ("user.name", user_name()),

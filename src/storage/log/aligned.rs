@@ -8,7 +8,7 @@
 
 use std::ops::Deref;
 
-use memmap2::{Advice, MmapMut};
+use memmap2::MmapMut;
 
 use crate::disk::BLOCK_BYTES;
 
@@ -40,7 +40,8 @@ impl AlignedBuffer {
             .expect("the system has memory for the write buffer");
         let start = memory.as_ptr().align_offset(HUGE_PAGE_BYTES);
         // A system without huge pages refuses the advice, and ordinary pages work, too.
-        drop(memory.advise_range(Advice::HugePage, start, capacity));
+        #[cfg(target_os = "linux")]
+        drop(memory.advise_range(memmap2::Advice::HugePage, start, capacity));
         AlignedBuffer { memory, start, len: 0 }
     }
 

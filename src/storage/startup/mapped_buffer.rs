@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use memmap2::{Advice, MmapMut};
+use memmap2::MmapMut;
 
 use crate::disk::Disk;
 use quorate_base::ByteChunks;
@@ -114,7 +114,8 @@ impl MappedBuffer {
         let map = MmapMut::map_anon(bytes.max(1))?;
         // With huge pages the system provides the memory in a quarter of the time. Without them, ordinary pages work,
         // too.
-        drop(map.advise(Advice::HugePage));
+        #[cfg(target_os = "linux")]
+        drop(map.advise(memmap2::Advice::HugePage));
         Ok(MappedBuffer { map, len: 0 })
     }
 

@@ -9,7 +9,7 @@ mod faults;
 mod outages;
 mod promises;
 mod proxy;
-mod script;
+pub mod script;
 mod workloads;
 
 use std::path::PathBuf;

@@ -38,6 +38,7 @@ const PROBE_EVERY: Duration = Duration::from_secs(1);
 /// Timeout for the acknowledgement of probes and data. The peer's system acknowledges them however busy the server is.
 /// Without an acknowledgement the machine or the network has failed, and the peer is dialed again, at any of its
 /// addresses.
+#[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A connection, and the bytes that were already read from it.
@@ -65,8 +66,9 @@ impl Socket {
     /// Lets the system close the connection if the peer's machine fails.
     pub(super) fn probe(&self) -> io::Result<()> {
         let socket = SockRef::from(self.stream.socket());
-        socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_EVERY).with_interval(PROBE_EVERY))?;
-        socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
+        #[cfg(target_os = "linux")]
+        socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
+        socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_EVERY).with_interval(PROBE_EVERY))
     }
 }
 
