@@ -11,7 +11,7 @@ COPY tests tests
 RUN cargo build --profile dist --locked --bin quorate
 # As in manifests/artifacts/image.py. Any user may write the directories.
 WORKDIR /image
-RUN cp /src/target/dist/quorate . && mkdir -p usr/local/bin \
+RUN strip --strip-debug -o quorate /src/target/dist/quorate && mkdir -p usr/local/bin \
  && for name in quorate zkCli.sh zkServer.sh; do ln -s /quorate usr/local/bin/$name; done \
  && mkdir -p -m 1777 tmp && mkdir -p -m 777 data datalog bitnami/zookeeper var/lib/zookeeper/data var/lib/zookeeper/log
 
