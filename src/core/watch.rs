@@ -41,11 +41,9 @@ const SHARDS: usize = 64;
 /// Number of watches of a closed connection that are removed at once: less than a millisecond of work.
 const REMOVAL_PORTION: usize = 2048;
 /// Watched paths above this size, in bytes, count as long. It is the limit of Linux for paths of files, and no client
-/// is known to come near.
+/// is known to come near. Thousands of paths of a megabyte would fill the memory, so long ones must fit into the
+/// connection's budget. Other watches have no limit, as in ZooKeeper.
 const LONG_PATH_BYTES: usize = 4 << 10;
-/// Maximum size of the long paths that one connection watches, in bytes. A request may have a path of a megabyte, and
-/// thousands of them would fill the memory. Other watches have no limit, as in ZooKeeper.
-const LONG_PATHS_BYTES_MAX: usize = 4 << 20;
 
 /// The events that a watch gets, and its lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +86,7 @@ pub struct Watches {
     recursive_count: AtomicUsize,
     meters: Meters,
     acl_check: AclCheck,
-    /// Maximum size of the events queued for one connection, in bytes. A slower client is disconnected.
+    /// Maximum size of the events queued for one connection, and of its long paths. Above it the connection is closed.
     mailbox_bytes_max: usize,
 }
 
@@ -197,7 +195,7 @@ impl Watches {
         self.change(index, |shard| {
             // A watch that is over the limit cannot be dropped silently, so the overflow closes the connection.
             let mut state = watcher.lock();
-            if state.long_paths_bytes + long_bytes(path) > LONG_PATHS_BYTES_MAX
+            if state.long_paths_bytes + long_bytes(path) > self.mailbox_bytes_max
                 && !shard.find(key, kind).is_some_and(|(_, entry)| entry.watchers.contains(watcher))
             {
                 watcher.overflow(&mut state);
@@ -421,8 +419,8 @@ impl Watcher {
 /// A connection has too many events in its queue, or watches too many long paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "watch limit exceeded: more unread events than twice quorate.clientOutstandingInKb, or {LONG_PATHS_BYTES_MAX} \
-     bytes of paths that are longer than {LONG_PATH_BYTES}"
+    "watch limit exceeded: unread events, or watched paths of more than {LONG_PATH_BYTES} bytes, take more than \
+     twice quorate.clientOutstandingInKb"
 )]
 pub struct Overflow;
 

@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 
-use super::multi::{MultiOp, create_op, decode_elements, decode_write};
+use super::multi::{MultiOp, create_op, decode_element, decode_elements, decode_write};
 use super::op::Op;
 use super::record::Stat;
 use super::reply_bytes::ReplyBytes;
@@ -56,6 +56,7 @@ pub enum KeeperRead {
     Standard(Request),
     /// Several reads of the same state. A read that fails keeps its type in the reply, and has no body.
     Multi(Vec<KeeperRead>),
+    Long(LongRead),
     List {
         read: ReadRequest,
         filter: ChildFilter,
@@ -69,6 +70,15 @@ pub enum KeeperRead {
     Check(KeeperCheck),
     /// The data of a node below `/keeper`, which is not in the tree.
     Setting(Bytes),
+}
+
+/// A multiRead that is decoded and executed in portions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LongRead {
+    /// The encoded reads that are left, with the final header.
+    pub rest: Bytes,
+    /// The encoded results of each earlier portion.
+    pub results: Vec<Bytes>,
 }
 
 /// The details that a list has for each child besides its name.
@@ -157,6 +167,16 @@ pub fn decode_multi(body: Bytes) -> Result<Vec<MultiOp>, DecodeError> {
     })
 }
 
+/// Decodes up to `count` reads of a multiRead. Returns the bytes after them, too, unless the request has ended.
+pub fn decode_portion(body: Bytes, count: usize) -> Result<(Vec<KeeperRead>, Option<Bytes>), DecodeError> {
+    let (mut reader, mut reads) = (Reader::new(body), Vec::with_capacity(count));
+    while reads.len() < count {
+        let Some(read) = decode_element(&mut reader, decode_read)? else { return Ok((reads, None)) };
+        reads.push(read);
+    }
+    Ok((reads, Some(reader.rest())))
+}
+
 /// Converts the body of a valid write to that of a multi.
 pub fn as_multi_body(code: i32, body: Bytes) -> Bytes {
     let Some(op) = KeeperOp::from_wire(code) else { return body };
@@ -232,7 +252,7 @@ impl KeeperRead {
     pub fn code(&self) -> i32 {
         match self {
             KeeperRead::Standard(request) => request.op().as_wire(),
-            KeeperRead::Multi(_) => Op::MultiRead.as_wire(),
+            KeeperRead::Multi(_) | KeeperRead::Long(_) => Op::MultiRead.as_wire(),
             KeeperRead::List { details: None, .. } => KeeperOp::FilteredList.as_wire(),
             KeeperRead::List { details: Some(_), .. } => KeeperOp::ListWithStatAndData.as_wire(),
             KeeperRead::ListRecursive { .. } => KeeperOp::ListRecursive.as_wire(),
@@ -249,8 +269,18 @@ impl KeeperRead {
             KeeperRead::ListRecursive { path, .. } | KeeperRead::Check(KeeperCheck { path, .. }) => {
                 Some(path)
             }
-            KeeperRead::Multi(_) | KeeperRead::Setting(_) => None,
+            KeeperRead::Multi(_) | KeeperRead::Long(_) | KeeperRead::Setting(_) => None,
         }
+    }
+
+    /// Returns whether this part of a multiRead sets a watch.
+    pub fn has_watch(&self) -> bool {
+        use Request::{Exists, GetChildren, GetChildren2, GetData};
+        matches!(
+            self,
+            KeeperRead::Standard(Exists(read) | GetData(read) | GetChildren(read) | GetChildren2(read))
+            | KeeperRead::List { read, .. } if read.watch
+        )
     }
 }
 
@@ -284,6 +314,14 @@ impl KeeperAction {
 /// The result of one operation in a multi or multiRead: its code, and its reply or its error.
 pub type KeeperResult = (i32, Result<Response, i32>);
 
+/// Encodes results into a buffer of exactly their size.
+pub fn encode_portion(results: &[KeeperResult]) -> Bytes {
+    let mut portion = ReplyBytes::default();
+    encode_results(results, &mut portion);
+    portion.parts().collect::<Vec<_>>().concat().into()
+}
+
+/// Appends results, without the final header.
 pub(super) fn encode_results(results: &[KeeperResult], replies: &mut ReplyBytes) {
     // Unlike in ZooKeeper, a failed operation keeps its type, and has no body.
     for (code, result) in results {
@@ -292,5 +330,4 @@ pub(super) fn encode_results(results: &[KeeperResult], replies: &mut ReplyBytes)
             response.encode(replies);
         }
     }
-    replies.own.i32(-1).bool(true).i32(-1);
 }

@@ -103,18 +103,27 @@ pub(super) fn decode_elements<T>(
     decode: impl Fn(i32, &mut Reader) -> Result<Option<T>, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
     let mut elements = Vec::new();
-    loop {
-        // There is no count: each element has a header, and one with `done` ends the list.
-        let code = reader.i32("multi type")?;
-        let is_end = reader.bool("multi done")?;
-        reader.i32("multi err")?;
-
-        if is_end {
-            return Ok(elements);
-        }
-        let element = decode(code, reader)?;
-        elements.push(element.ok_or(DecodeError::Unknown { field: "multi type", value: i64::from(code) })?);
+    while let Some(element) = decode_element(reader, &decode)? {
+        elements.push(element);
     }
+    Ok(elements)
+}
+
+/// Decodes the next element; `None` at the final header.
+pub(super) fn decode_element<T>(
+    reader: &mut Reader,
+    decode: impl Fn(i32, &mut Reader) -> Result<Option<T>, DecodeError>,
+) -> Result<Option<T>, DecodeError> {
+    // There is no count: each element has a header, and one with `done` ends the list.
+    let code = reader.i32("multi type")?;
+    let is_end = reader.bool("multi done")?;
+    reader.i32("multi err")?;
+
+    if is_end {
+        return Ok(None);
+    }
+    let element = decode(code, reader)?;
+    element.ok_or(DecodeError::Unknown { field: "multi type", value: i64::from(code) }).map(Some)
 }
 
 /// Decodes a create. In a multi its flags determine the kind, since Apache ZooKeeper's classes derive it while

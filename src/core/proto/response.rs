@@ -67,6 +67,8 @@ pub enum Response {
     MultiRead(Vec<MultiResult>),
     /// A multi or multiRead as ClickHouse Keeper replies to it.
     KeeperMulti(Vec<KeeperResult>),
+    /// The results of a long multiRead of ClickHouse, which are encoded already.
+    Portions(Vec<Bytes>),
     /// A body that is encoded already.
     Encoded(Bytes),
 }
@@ -189,6 +191,7 @@ impl Response {
             Response::Names(Names::Deferred(_)) | Response::Children { names: Names::Deferred(_), .. } => {
                 true
             }
+            Response::Portions(_) => true,
             Response::MultiRead(results) => results.iter().flatten().any(|(_, response)| response.is_large()),
             Response::KeeperMulti(results) => {
                 results.iter().any(|(_, result)| result.as_ref().is_ok_and(Response::is_large))
@@ -271,7 +274,14 @@ impl Response {
             Response::Sasl(token) => {
                 writer.buffer(token.as_deref());
             }
-            Response::KeeperMulti(results) => keeper::encode_results(results, replies),
+            Response::KeeperMulti(results) => {
+                keeper::encode_results(results, replies);
+                replies.own.i32(-1).bool(true).i32(-1);
+            }
+            Response::Portions(portions) => {
+                portions.iter().for_each(|portion| replies.append(portion));
+                replies.own.i32(-1).bool(true).i32(-1);
+            }
             Response::Encoded(bytes) => replies.append(bytes),
             Response::Multi(results) | Response::MultiRead(results) => {
                 for result in results {

@@ -145,7 +145,7 @@ fn connection_that_never_reads_overflows_its_mailbox() {
 
 #[test]
 fn long_watched_paths_cost_a_connection_bounded_memory() {
-    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
+    let watches = Watches::new(AclCheck::Enforced, 6 << 20);
     let (one, other) = (watcher(&watches, 1), watcher(&watches, 2));
     let path = |number: usize| format!("/{number}{}", "x".repeat(1_000_000));
     let watch = |watcher: &Arc<Watcher>, path: &str| {
@@ -157,10 +157,10 @@ fn long_watched_paths_cost_a_connection_bounded_memory() {
         assert_eq!(fire(&watches, 1, &path(number)).len(), 1);
         assert_eq!(one.drain(Zxid(1), &mut BytesMut::new()), Ok(1));
     }
-    assert!((0..4).all(|number| watch(&one, &path(number)).is_ok()));
+    assert!((0..6).all(|number| watch(&one, &path(number)).is_ok()));
     assert_eq!(watch(&one, &path(3)), Ok(0), "a watch that exists needs no room");
-    let refused = (4..200).find(|number| watch(&one, &path(*number)).is_err());
-    assert_eq!((refused, registered(&one)), (Some(4), 4));
+    let refused = (6..200).find(|number| watch(&one, &path(*number)).is_err());
+    assert_eq!((refused, registered(&one)), (Some(6), 6));
     assert_eq!(watch(&one, "/a"), Err(Overflow), "the connection must be closed");
     assert!((0..10_000).all(|number| watch(&other, &format!("/{number}{}", "x".repeat(900))).is_ok()));
 }

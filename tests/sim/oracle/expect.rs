@@ -206,7 +206,10 @@ impl WriteContext<'_> {
         }
 
         let (expected, tolerated): (_, &[i32]) = match write {
-            KeeperWrite::CreateIfNotExists(create) => (self.create(create, actual), &[code::NODE_EXISTS]),
+            KeeperWrite::CreateIfNotExists(create) if self.node(&create.path).is_some() => {
+                (self.create(create, actual), &[code::NODE_EXISTS, code::NO_AUTH])
+            }
+            KeeperWrite::CreateIfNotExists(create) => (self.create(create, actual), &[]),
             KeeperWrite::TryRemove { path, expected } => {
                 (self.delete(path, *expected), &[code::NO_NODE, code::BAD_VERSION, code::NOT_EMPTY])
             }

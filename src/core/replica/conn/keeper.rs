@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tracing::warn;
 
 use super::ConnectionCore;
-use crate::proto::keeper::{KeeperRead, KeeperRequest, as_multi_body};
+use crate::proto::keeper::{KeeperRead, KeeperRequest, LongRead, as_multi_body};
 use crate::proto::{ConnectRequest, ErrorCode, Op, Request};
 use crate::replica::event::RequestKind;
 use crate::replica::keeper::{FLAGS_PATH, KeeperOffer};
@@ -47,6 +47,12 @@ impl ConnectionCore {
                 warn!(from = %self.address, bytes, limit, suppressed, "request of ClickHouse is too large; raise jute.maxbuffer");
             }
             return Some(RequestKind::Local(LocalRequest::Error(ErrorCode::BadArguments)));
+        }
+
+        // No frame is read behind a request of this size, so no write can move it into the event loop.
+        if bytes > (limit as usize).max(self.service.settings.pending_high_watermark) {
+            let read = KeeperRead::Long(LongRead { rest: body.clone(), results: Vec::new() });
+            return Some(RequestKind::Local(LocalRequest::Keeper(Box::new(read))));
         }
 
         // Every write becomes a multi, which is the only form in which a leader accepts Keeper's operations.

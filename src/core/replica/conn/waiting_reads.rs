@@ -131,6 +131,10 @@ impl ConnectionCore {
     pub(super) fn answer_ready_reads(&mut self) {
         while self.has_ready_reads() && self.has_output_room() {
             self.answer_read_batch();
+            // Other connections get their turns between the portions.
+            if self.waiting_reads.front().is_some_and(|read| read.local.is_long_read()) {
+                break;
+            }
         }
     }
 
@@ -173,6 +177,11 @@ impl ConnectionCore {
                 break;
             }
 
+            if read.local.is_long_read() && self.advance(tree, &mut read) {
+                self.waiting_reads.push_front(read);
+                break;
+            }
+
             self.pending_bytes -= read.bytes as usize;
             let large = self.answer(tree, &read, hints.as_ref().and_then(|hints| hints.at(at)));
             if large.is_some() || !self.has_ready_reads() || !self.has_output_room() {
@@ -180,6 +189,15 @@ impl ConnectionCore {
             }
         }
         None
+    }
+
+    /// Executes a portion of a long multiRead. Returns `false` if its reply is next.
+    fn advance(&self, tree: &Tree, read: &mut WaitingRead) -> bool {
+        // The context borrows the rest of `read`.
+        let mut local = std::mem::replace(&mut read.local, LocalRequest::Read(Request::Ping));
+        let has_advanced = local.advance(tree, &self.read_context(read));
+        read.local = local;
+        has_advanced
     }
 
     fn read_context<'a>(&'a self, read: &'a WaitingRead) -> ReadContext<'a> {

@@ -9,6 +9,7 @@
 //! See also: the requests (`proto::keeper`), a connection's dialect (`conn::keeper`), preparing writes
 //! (`prepare::keeper`).
 
+mod long_read;
 pub(super) mod read;
 pub(super) mod reply;
 
@@ -77,7 +78,9 @@ impl Replica {
 
     pub(super) fn keeper_offer(&self) -> Option<KeeperOffer> {
         let (flags, write_bytes_max) = (self.keeper_flags()?, self.settings.keeper?.request_bytes_max);
-        let read_bytes_max = self.settings.clients.backlog_bytes_max().min(i32::MAX as usize) as u32;
+        // By default 128 MiB: a million entries of a replica's queue.
+        let read_bytes_max =
+            self.settings.clients.backlog_bytes_max().saturating_mul(8).min(i32::MAX as usize) as u32;
         Some(KeeperOffer { flags, write_bytes_max, request_bytes_max: write_bytes_max.max(read_bytes_max) })
     }
 }

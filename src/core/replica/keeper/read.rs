@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use tracing::warn;
 
-use crate::proto::keeper::{ChildFilter, KeeperRead, ListDetails};
+use crate::proto::keeper::{ChildFilter, KeeperRead, KeeperResult, ListDetails};
 use crate::proto::request::ReadRequest;
 use crate::proto::response::{NAME_BYTES, Names};
 use crate::proto::{ErrorCode, Response, Stat, perms};
@@ -37,8 +37,26 @@ pub(in crate::replica) fn execute(
     context: &ReadContext<'_>,
     read: &KeeperRead,
 ) -> Result<Response, ErrorCode> {
-    let room = context.service.settings.backlog_bytes_max().saturating_mul(4);
+    // This reply is copied under one hold of the lock, so its limit must not keep growing with the tree.
+    let at_once = context.service.settings.backlog_bytes_max().saturating_mul(16);
+    let room = reply_bytes_max(tree, context).min(at_once);
     Reading { tree, context, room, frame_room: FRAME_BYTES_MAX }.read(read)
+}
+
+/// Executes some reads of a long multiRead, whose results may have `room` bytes.
+pub(super) fn read_portion(
+    tree: &Tree,
+    context: &ReadContext<'_>,
+    reads: &[KeeperRead],
+    room: usize,
+) -> Result<Vec<KeeperResult>, ErrorCode> {
+    Reading { tree, context, room, frame_room: room }.read_all(reads)
+}
+
+/// Returns how many bytes may be copied into a reply: enough to read each node once.
+pub(super) fn reply_bytes_max(tree: &Tree, context: &ReadContext<'_>) -> usize {
+    let spare = context.service.settings.backlog_bytes_max().saturating_mul(4);
+    spare.saturating_add(tree.image_bytes() as usize).min(FRAME_BYTES_MAX)
 }
 
 /// Estimates the size of the reply, if an earlier write may leave `written_bytes` in a node.
@@ -50,6 +68,7 @@ pub(in crate::replica) fn estimate_bytes(tree: &Tree, read: &KeeperRead, written
         KeeperRead::Multi(reads) => reads.iter().map(|read| estimate_bytes(tree, read, written_bytes)).sum(),
         KeeperRead::List { details: None, .. } | KeeperRead::ListRecursive { .. } => children * NAME_BYTES,
         KeeperRead::List { details: Some(_), .. } => children * (NAME_BYTES + DETAILS_BYTES) + written_bytes,
+        KeeperRead::Long(long) => long.rest.len(),
         KeeperRead::Check(_) | KeeperRead::Setting(_) => 0,
     }
 }
@@ -62,15 +81,8 @@ impl<'a> Reading<'a> {
                 self.spend_on(request.read_path(), &response)?;
                 Ok(response)
             }
-            KeeperRead::Multi(reads) => {
-                // Each read has its own result. Only a marshalling error, as for a reply that is too large, fails them
-                // all.
-                let result = |read: &KeeperRead| match self.read(read) {
-                    Err(ErrorCode::MarshallingError) => Err(ErrorCode::MarshallingError),
-                    result => Ok((read.code(), result.map_err(ErrorCode::as_wire))),
-                };
-                reads.iter().map(result).collect::<Result<_, _>>().map(Response::KeeperMulti)
-            }
+            KeeperRead::Multi(reads) => self.read_all(reads).map(Response::KeeperMulti),
+            KeeperRead::Long(long) => long.clone().finish(self.tree, self.context),
             KeeperRead::List { read, filter, details } => self.list(read, *filter, *details),
             KeeperRead::ListRecursive { path, limit } => self.list_recursive(path, *limit as usize),
             KeeperRead::Check(check) => {
@@ -86,6 +98,15 @@ impl<'a> Reading<'a> {
                 Ok(Response::Data { data: Some(data.clone()), stat })
             }
         }
+    }
+
+    fn read_all(&mut self, reads: &[KeeperRead]) -> Result<Vec<KeeperResult>, ErrorCode> {
+        // Each read has its own result. Only a marshalling error, as for a reply that is too large, fails them all.
+        let result = |read: &KeeperRead| match self.read(read) {
+            Err(ErrorCode::MarshallingError) => Err(ErrorCode::MarshallingError),
+            result => Ok((read.code(), result.map_err(ErrorCode::as_wire))),
+        };
+        reads.iter().map(result).collect()
     }
 
     fn list(

@@ -45,7 +45,12 @@ impl TxnPreparer<'_> {
                 if CreateMode::from_wire(create.flags).is_some_and(CreateMode::is_sequential) {
                     return Err(ErrorCode::BadArguments);
                 }
-                unless(self.create(create), &[ErrorCode::NodeExists])?
+                // Unlike in Keeper, an existing node needs no permission: ClickHouse sends this for every ancestor, also
+                // below a closed root. Any client can learn from `exists` that the node is there.
+                match self.create(create) {
+                    Err(ErrorCode::NoAuth) if self.view.node(&path).is_some() => None,
+                    result => unless(result, &[ErrorCode::NodeExists])?,
+                }
             }
             KeeperAction::TryRemove { path, version } => {
                 let tolerated = [ErrorCode::NoNode, ErrorCode::BadVersion, ErrorCode::NotEmpty];
@@ -77,7 +82,7 @@ impl TxnPreparer<'_> {
             return Err(ErrorCode::BadArguments);
         }
 
-        // As in Keeper, the client needs the permission on the parent, and on every node that is removed.
+        // As for single deletes, the client needs the permission on each parent. Keeper asks it of the leaves, too.
         self.view
             .node(parent_of(&top))
             .iter()
@@ -92,7 +97,9 @@ impl TxnPreparer<'_> {
         while let Some(path) = paths.get(next).cloned() {
             next += 1;
             let node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
-            self.check_acl(&node.acl, perms::DELETE)?;
+            if node.children > 0 {
+                self.check_acl(&node.acl, perms::DELETE)?;
+            }
 
             // The limits are checked by the number of children, before a huge list of them is built.
             self.removal_cost.txn_bytes += DELETE_BYTES + path.len();

@@ -72,7 +72,7 @@ fn keeper_dialect_begins_with_the_read_of_the_feature_flags() {
     let (mut server, clickhouse) = server_with(&[]);
     assert_eq!(server.request_one(clickhouse, read_flags()).body[..6], *hex("00000002 fff6"), "all but TTL");
     let limit = server.request_one(clickhouse, read(1, Op::GetData, "/keeper/max_request_size", Watch::No));
-    assert_eq!(limit.path(), (16 << 20).to_string());
+    assert_eq!(limit.path(), (128 << 20).to_string());
 
     // Only a write is limited to the size of a txn.
     let reads = vec![read(1, Op::Exists, "/", Watch::No); 200];
@@ -202,7 +202,7 @@ fn keeper_requests_obey_acls() {
         with_number(KeeperOp::RemoveRecursive, "/a/hidden/missing", 100),
         with_number(KeeperOp::TryRemove, "/a/hidden/below", -1),
         with_number(KeeperOp::CheckNotExists, "/a/hidden", 7),
-        create_if_absent("/a/hidden/below", 0),
+        create_if_absent("/a/hidden/missing", 0),
         keeper(KeeperOp::FilteredList, "/a", |writer| writer.bool(false).u8(1)),
         keeper(KeeperOp::ListWithStatAndData, "/a", |writer| writer.bool(false).u8(0).bool(false).bool(true)),
     ] {
@@ -213,6 +213,16 @@ fn keeper_requests_obey_acls() {
 
     let listed = server.request_one(id, with_number(KeeperOp::ListRecursive, "/a", 100));
     assert_eq!(names(&mut Reader::new(listed.body)), ["/a/open"]);
+}
+
+#[test]
+fn keeper_writes_need_no_more_permissions_than_the_requests_that_they_replace() {
+    let (mut server, id) = server_with(&["/a", "/a/b", "/a/b/leaf"]);
+    for path in ["/", "/a/b/leaf"] {
+        assert_eq!(server.err(id, set_acl(1, path, &acl(perms::READ, "world", "anyone"), -1)), 0);
+    }
+    assert_eq!(server.err(id, create_if_absent("/a", 0)), 0);
+    assert_eq!(server.err(id, with_number(KeeperOp::RemoveRecursive, "/a/b", 100)), 0);
 }
 
 #[test]
