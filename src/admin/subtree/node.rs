@@ -35,7 +35,7 @@ pub struct Node {
     /// `None` if the node is not ephemeral and was read by the client protocol, which shows containers and TTL nodes as
     /// persistent ones.
     pub kind: Option<NodeKind>,
-    /// The number that the next sequential child gets.
+    /// The number that the next sequential child gets. From ClickHouse Keeper, an upper bound of it.
     pub counter: u32,
     /// All zero unless the node was read from a server.
     pub stat: Stat,
@@ -59,6 +59,11 @@ impl Node {
     pub fn name(&self) -> &str {
         self.path.rsplit('/').next().unwrap_or_default()
     }
+}
+
+/// Returns the sequence counter of a node in ZooKeeper, whose `cversion` counts creates and deletes.
+pub(super) fn counter_of(stat: &Stat) -> u32 {
+    stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2
 }
 
 /// Returns the path of a node, given the top of its subtree. An empty `top` is the root.

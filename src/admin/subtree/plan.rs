@@ -17,7 +17,7 @@ use super::OnProgress;
 use super::change::{Action, Change, ChangeList};
 use super::compare::{Comparison, NodePair, describe, has_other_acl, kind_name};
 use super::counters::{StepBudget, later_counters};
-use super::node::{Node, has_plain_password, is_system, is_within, join, sequence_number};
+use super::node::{Node, counter_of, has_plain_password, is_system, is_within, join, sequence_number};
 use super::session::{Batch, Ensemble, NodeError};
 use super::source::{Omissions, Source};
 use super::walk::Detail;
@@ -149,7 +149,10 @@ impl PlanSummary {
             self.restarts.iter().map(|CounterRestart { path, source, target, has_sequential_children }| {
                 let note = if *has_sequential_children { ", and it has sequential children" } else { "" };
                 let next = if target < source {
-                    format!("{source}{note}; advancing the counters would take more than a minute")
+                    format!(
+                        "{source}{note}; advancing the counters would take more than a minute (to move a whole tree, \
+                         use `quorate snapshot save --server`)"
+                    )
                 } else {
                     format!("a number that is not known{note}")
                 };
@@ -264,7 +267,10 @@ impl Planner {
         if new.take_if(|node| node.is_ephemeral()).is_some() {
             self.plan.summary.omitted_ephemerals += 1;
         }
-        let [target, mut source] = [&old, &new].map(|node| node.as_ref().map_or(0, |node| node.counter));
+
+        // An upper bound of the target's counter would leave a part of the gap open.
+        let target = old.as_ref().map_or(0, |node| counter_of(&node.stat));
+        let mut source = new.as_ref().map_or(0, |node| node.counter);
         if let Some(later) = self.later_counters.as_ref().filter(|later| !later.is_empty()) {
             source = source.max(later.get(&self.plan.ensemble.server_path(&path)).copied().unwrap_or(0));
         }

@@ -1,7 +1,7 @@
 //! The nodes of a subtree from a server, a tree in memory or an export, in one order.
 //!
 //! Invariants:
-//! * the servers' own nodes, below `/zookeeper`, are left out.
+//! * the servers' own nodes, below `/zookeeper` and in ClickHouse Keeper below `/keeper`, are left out.
 
 use anyhow::{bail, ensure};
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use quorate_core::proto::ErrorCode;
 use quorate_core::tree::Tree;
 
 use super::export_reader::ExportReader;
+use super::keeper::KEEPER_PATH;
 use super::node::{Node, is_masked, is_system, is_within, join};
 use super::session::{Ensemble, NodeError};
 use super::walk::{Detail, Walk};
@@ -30,8 +31,8 @@ pub struct Source {
     pub top: String,
     /// The chroot to which `top` is relative; empty for none.
     pub chroot: String,
-    /// The path of `/zookeeper` below the top, if the subtree contains it.
-    system: Option<&'static str>,
+    /// The servers' own subtrees below the top.
+    system: Vec<&'static str>,
     peeked: Option<Node>,
 }
 
@@ -47,7 +48,7 @@ impl Source {
     fn new(reader: SourceReader, chroot: &str, top: &str) -> anyhow::Result<Source> {
         let server_top = &join(chroot, top);
         ensure!(!is_system(server_top), "{} belongs to the servers, and is always left out", printable(top));
-        let system = (server_top == "/").then_some("/zookeeper");
+        let system = Vec::from_iter((server_top == "/").then_some("/zookeeper"));
         Ok(Source { reader, top: top.to_owned(), chroot: chroot.to_owned(), system, peeked: None })
     }
 
@@ -57,7 +58,7 @@ impl Source {
             reader: SourceReader::Empty,
             top: String::new(),
             chroot: String::new(),
-            system: None,
+            system: Vec::new(),
             peeked: None,
         }
     }
@@ -65,7 +66,14 @@ impl Source {
     /// Reads the subtree at `top` from an ensemble.
     pub async fn server(ensemble: &Ensemble, top: &str, detail: Detail) -> anyhow::Result<Source> {
         let mut source = Source::new(SourceReader::Empty, &ensemble.servers.chroot, top)?;
-        source.reader = SourceReader::Server(Box::new(Walk::open(ensemble, top, detail).await?));
+        let mut walk = Walk::open(ensemble, top, detail).await?;
+
+        // A copy of Keeper's feature flags would mislead ClickHouse. Unlike a user's nodes, no txn has created them.
+        let is_built_in = walk.detect_keeper().await?.is_some_and(|marker| marker.czxid.0 == 0);
+        if is_built_in && ensemble.server_path(top) == "/" {
+            source.system.push(KEEPER_PATH);
+        }
+        source.reader = SourceReader::Server(Box::new(walk));
         Ok(source)
     }
 
@@ -76,7 +84,13 @@ impl Source {
 
     pub fn export(reader: ExportReader) -> Source {
         let (top, chroot) = (reader.top().to_owned(), reader.chroot().to_owned());
-        Source { reader: SourceReader::Export(Box::new(reader)), top, chroot, system: None, peeked: None }
+        Source {
+            reader: SourceReader::Export(Box::new(reader)),
+            top,
+            chroot,
+            system: Vec::new(),
+            peeked: None,
+        }
     }
 
     pub(super) fn is_export(&self) -> bool {
@@ -106,7 +120,7 @@ impl Source {
                 SourceReader::Export(reader) => reader.next_node()?,
             };
             let Some(node) = node else { break };
-            if !self.system.is_some_and(|system| is_within(&node.path, system)) {
+            if !self.system.iter().any(|system| is_within(&node.path, system)) {
                 self.peeked = Some(node);
             }
         }

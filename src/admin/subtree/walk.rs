@@ -16,7 +16,8 @@ use quorate_base::wire::Reader;
 use quorate_core::proto::{Acl, ErrorCode, Op, Stat};
 use quorate_core::tree::NodeKind;
 
-use super::node::{Node, join};
+use super::keeper;
+use super::node::{Node, counter_of, join};
 use super::session::{Batch, Ensemble, NodeError, Reply, Session};
 
 /// Maximum number of nodes in a round.
@@ -78,6 +79,7 @@ pub struct Walk {
     stack: Vec<Slot>,
     /// The ACL of the previous node, which most nodes share, with its encoding.
     last_acl: (Bytes, Arc<[Acl]>),
+    is_keeper: bool,
     is_closed: bool,
 }
 
@@ -92,8 +94,16 @@ impl Walk {
             depth_max: usize::MAX,
             stack: vec![Slot::Node(PendingNode::new(Node::default()))],
             last_acl: Default::default(),
+            is_keeper: false,
             is_closed: false,
         })
+    }
+
+    /// Makes the counters safe to copy if the server is a ClickHouse Keeper. Returns the stat of the node that shows it.
+    pub async fn detect_keeper(&mut self) -> anyhow::Result<Option<Stat>> {
+        let marker = keeper::marker(&mut self.session).await?;
+        self.is_keeper = marker.is_some();
+        Ok(marker)
     }
 
     /// Limits the walk to this number of levels below the top.
@@ -216,7 +226,7 @@ impl Walk {
             if self.detail == Detail::All {
                 pending.node.acl = Some(self.decode_acl(&mut body)?);
             }
-            pending.set_stat(Stat::decode(&mut body)?);
+            pending.set_stat(Stat::decode(&mut body)?, self.is_keeper);
         }
         Ok(())
     }
@@ -293,11 +303,13 @@ impl Walk {
             let body = reply.map_err(|code| NodeError { path: self.top.clone(), code });
             let mut body = Reader::new(body.context("cannot read data with a multi-read")?);
             for pending in nodes.by_ref().take(count) {
-                let (op, _done, _error) = (body.i32("type")?, body.bool("done")?, body.i32("err")?);
-                if op == Op::GetData.as_wire() {
+                let (op, _done, error) = (body.i32("type")?, body.bool("done")?, body.i32("err")?);
+                if op == Op::GetData.as_wire() && error == 0 {
                     pending.set_data(body.buffer("data")?, Stat::decode(&mut body)?);
                 } else {
-                    pending.accept(Err(body.i32("err")?), &self.top)?;
+                    // ZooKeeper repeats the code as a body. Keeper keeps the type, and sends none.
+                    let error = if op == Op::Error.as_wire() { body.i32("err")? } else { error };
+                    pending.accept(Err(error), &self.top)?;
                 }
             }
         }
@@ -346,9 +358,8 @@ impl PendingNode {
         Ok(None)
     }
 
-    fn set_stat(&mut self, stat: Stat) {
-        // A client's `cversion` counts creates and deletes, but sequence numbers count only the creates.
-        self.node.counter = stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2;
+    fn set_stat(&mut self, stat: Stat, is_keeper: bool) {
+        self.node.counter = if is_keeper { stat.cversion.cast_unsigned() } else { counter_of(&stat) };
         self.node.kind =
             (stat.ephemeral_owner != 0).then_some(NodeKind::Ephemeral(SessionId(stat.ephemeral_owner)));
         self.node.stat = stat;

@@ -22,7 +22,7 @@ use quorate_base::Epoch;
 use quorate_server::check::check_writable;
 use serde_json::json;
 
-use super::protocol_copy;
+use super::protocol_copy::{self, Counters};
 use crate::admin_target::{AdminTarget, NamedBy, peer_transport};
 use crate::confirm::ConfirmArgs;
 use crate::connection::{ConnectionArgs, Endpoint};
@@ -44,6 +44,9 @@ pub struct SaveArgs {
     /// Save the tree as it was at a time (03:00 in UTC, 2026-11-22T03:00:00+01:00), an age (10m, 2h, 1d) or a zxid (0x1f).
     #[arg(long, value_name = "TIME|ZXID", conflicts_with = "keep")]
     at: Option<Moment>,
+    /// With --server: find the sequence counters of ClickHouse Keeper by writing a temporary child below each parent.
+    #[arg(long, requires = "server", conflicts_with_all = ["admin", "at", "stopped"])]
+    probe_counters: bool,
     /// Replace the file if it exists, without a question.
     #[arg(long)]
     force: bool,
@@ -92,7 +95,7 @@ pub struct RestoreArgs {
 
 /// Returns the flags for a stopped server, which exclude those for a running one.
 fn stopped_server_group() -> clap::ArgGroup {
-    clap::ArgGroup::new("stopped").args(["config", "data_dir"]).conflicts_with_all([
+    clap::ArgGroup::new("stopped").args(["config", "container", "data_dir"]).conflicts_with_all([
         "server",
         "admin",
         "auth_file",
@@ -104,7 +107,7 @@ enum BackupSource {
     Files(Box<DataDir>),
     AdminPorts(AdminTarget, Vec<AdminPort>),
     /// The client protocol, which does not show everything. So only a flag selects it.
-    ClientPort(Endpoint),
+    ClientPort(Endpoint, Counters),
 }
 
 impl BackupSource {
@@ -114,7 +117,8 @@ impl BackupSource {
         }
         let (target, flags) = (AdminTarget::resolve(&args.connection)?, &args.connection.flags);
         if flags.server.is_some() && flags.admin.is_none() && args.at.is_none() {
-            return Ok(BackupSource::ClientPort(target.endpoint));
+            let counters = if args.probe_counters { Counters::Probed } else { Counters::FromStats };
+            return Ok(BackupSource::ClientPort(target.endpoint, counters));
         }
 
         let ports = call(target.ports())?;
@@ -128,7 +132,7 @@ impl BackupSource {
         match self {
             BackupSource::Files(files) => describe(&files.server.layout),
             BackupSource::AdminPorts(target, ports) => target.describe(ports),
-            BackupSource::ClientPort(endpoint) => endpoint.to_string(),
+            BackupSource::ClientPort(endpoint, _) => endpoint.to_string(),
         }
     }
 
@@ -147,8 +151,8 @@ impl BackupSource {
             (BackupSource::AdminPorts(_, items), Some(moment)) => {
                 read_past(call(Replies { items, silent: Vec::new() }.tree_at(moment))?, moment)
             }
-            (BackupSource::ClientPort(endpoint), _) => {
-                let tree = call(protocol_copy::read(&endpoint.ensemble()))?;
+            (BackupSource::ClientPort(endpoint, counters), _) => {
+                let tree = call(protocol_copy::read(&endpoint.ensemble(), counters))?;
                 let largest = nodes(&tree).map(|node| node.data().map_or(0, <[u8]>::len)).max().unwrap_or(0);
                 say!("the largest node has {largest} bytes of data; jute.maxbuffer must be above that")?;
                 backup.read_tree(tree)
@@ -256,7 +260,8 @@ fn restore_stopped(args: &RestoreArgs) -> anyhow::Result<()> {
     server.add_peers(&mut peers);
     if !server.has_config() && peers.memberships.is_empty() {
         say!(
-            "no other server is checked: this directory lists no members. For a member of an ensemble, use --config"
+            "no other server is checked: this directory lists no members. For a member of an ensemble, use --config or \
+             --container"
         )?;
     }
     let transport = peer_transport(&args.connection)?;
@@ -295,7 +300,7 @@ fn restore_running(args: &RestoreArgs) -> anyhow::Result<RestoreOutcome> {
     let loaded = backup.load(&Terminal::Full)?;
     ensure!(
         !args.end_sessions,
-        "--end-sessions needs the directories of a stopped server: --config or --data-dir"
+        "--end-sessions needs the directories of a stopped server: --config or --data-dir, or --container"
     );
 
     let target = AdminTarget::resolve(&args.connection)?;

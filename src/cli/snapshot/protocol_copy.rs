@@ -17,7 +17,7 @@ use quorate_core::proto::{Acl, Stat, StatPersisted};
 use quorate_core::tree::Tree;
 
 use crate::output::printable;
-use crate::subtree::{Detail, Ensemble, Node, Walk, is_within, join};
+use crate::subtree::{Detail, Ensemble, KEEPER_PATH, Node, Walk, is_within, join, probe_counters};
 
 /// The owner of a container in a snapshot, and in the stats of ClickHouse Keeper.
 const CONTAINER: i64 = i64::MIN;
@@ -25,21 +25,42 @@ const CONTAINER: i64 = i64::MIN;
 const OPEN_ACL: i64 = -1;
 /// The nodes that every tree has.
 const SYSTEM_PATHS: [&str; 3] = ["/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
+/// The highest upper bound that is taken for a counter. It leaves 147 million numbers before they turn negative.
+const BOUND_MAX: u32 = 2_000_000_000;
+/// Number of parents that one session probes.
+const PROBES_AT_ONCE: usize = 2_000;
+
+/// How the sequence counters of ClickHouse Keeper are found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counters {
+    FromStats,
+    /// By writing to the source.
+    Probed,
+}
+
+/// The number that a sequential child got, and the `cversion` of its parent before that.
+struct Probe {
+    number: u32,
+    cversion: i32,
+}
 
 /// Reads the tree of an ensemble whose application is stopped.
-pub async fn read(ensemble: &Ensemble) -> anyhow::Result<Tree> {
+pub async fn read(ensemble: &Ensemble, method: Counters) -> anyhow::Result<Tree> {
     ensure!(
         ensemble.server_path("/") == "/",
         "a backup has the whole tree: remove the path from --server, or use the shell's export"
     );
 
-    // Keeper describes itself below /keeper. On any other server that is data.
-    let mut probe = Walk::open(ensemble, "/keeper/api_version", Detail::Stat).await?;
-    let left_out = probe.next().await?.map(|_| "/keeper");
-    probe.close().await;
+    let mut walk = Walk::open(ensemble, "/", Detail::Stat).await?;
+    let left_out = walk.detect_keeper().await?.map(|_| KEEPER_PATH);
+    walk.close().await;
     left_out
         .iter()
         .for_each(|path| eprintln!("quorate: leaving out {path}, which belongs to ClickHouse Keeper"));
+
+    let is_keeper = left_out.is_some();
+    let probes =
+        if is_keeper && method == Counters::Probed { probe(ensemble).await? } else { HashMap::new() };
 
     // A parent precedes its children in a snapshot, but its counter depends on their names.
     let mut counters: HashMap<String, u32> = HashMap::new();
@@ -52,7 +73,7 @@ pub async fn read(ensemble: &Ensemble) -> anyhow::Result<Tree> {
     });
     let first = first.await?;
 
-    let mut body = SnapshotBody { counters, ..SnapshotBody::default() };
+    let mut body = SnapshotBody { counters, is_keeper, probes, ..SnapshotBody::default() };
     let second = visit(ensemble, left_out, Detail::All, |node| body.add(node)).await?;
 
     // A walk reads each node at another moment. Two equal passes show that the tree was at rest.
@@ -64,6 +85,32 @@ pub async fn read(ensemble: &Ensemble) -> anyhow::Result<Tree> {
         .context("cannot build the tree")
 }
 
+/// Probes each node of a Keeper that has had children. The walk refuses a tree that is in use before the first write.
+async fn probe(ensemble: &Ensemble) -> anyhow::Result<HashMap<String, Probe>> {
+    let mut parents = Vec::new();
+    let walk = visit(ensemble, Some(KEEPER_PATH), Detail::Stat, |node| {
+        if node.stat.cversion != 0 && !SYSTEM_PATHS.contains(&node.path.as_str()) {
+            parents.push((node.path.clone(), node.stat.cversion));
+        }
+        Ok(())
+    });
+    walk.await?;
+
+    let mut probes = HashMap::new();
+    for chunk in parents.chunks(PROBES_AT_ONCE) {
+        let paths: Vec<&str> = chunk.iter().map(|(path, _)| path.as_str()).collect();
+        for ((path, cversion), number) in chunk.iter().zip(probe_counters(ensemble, &paths).await?) {
+            let Some(number) = number else {
+                eprintln!("quorate: cannot probe {}; taking its cversion", printable(&join("/", path)));
+                continue;
+            };
+            let number = u32::try_from(number).unwrap_or(u32::MAX);
+            probes.insert(path.clone(), Probe { number, cversion: *cversion });
+        }
+    }
+    Ok(probes)
+}
+
 /// Passes each node to `add`. Returns a hash of their paths and stats.
 async fn visit(
     ensemble: &Ensemble,
@@ -73,6 +120,7 @@ async fn visit(
 ) -> anyhow::Result<u64> {
     let (mut walk, mut hasher) = (Walk::open(ensemble, "/", detail).await?, DefaultHasher::new());
     let all = async {
+        walk.detect_keeper().await?;
         while let Some(node) = walk.next().await? {
             // The membership is that of the source.
             if left_out.is_some_and(|top| is_within(&node.path, top)) || node.path == SYSTEM_PATHS[2] {
@@ -113,6 +161,8 @@ fn sequence_number(name: &str) -> Option<u32> {
 struct SnapshotBody {
     /// The lowest counter that the children of each parent allow.
     counters: HashMap<String, u32>,
+    is_keeper: bool,
+    probes: HashMap<String, Probe>,
     acls: HashMap<Arc<[Acl]>, i64>,
     nodes: Writer,
     system_paths: Vec<String>,
@@ -138,8 +188,11 @@ impl SnapshotBody {
 
         // The servers' own nodes have children that no create has counted.
         let is_system = SYSTEM_PATHS.contains(&node.path.as_str());
-        let counter =
-            if is_system { 0 } else { node.counter.max(self.counters.remove(&node.path).unwrap_or(0)) };
+        let counter = if is_system {
+            0
+        } else {
+            self.counter(node)?.max(self.counters.remove(&node.path).unwrap_or(0))
+        };
         self.system_paths.extend(is_system.then(|| node.path.clone()));
 
         let Stat { czxid, mzxid, ctime, mtime, version, aversion, ephemeral_owner, pzxid, .. } = node.stat;
@@ -150,6 +203,23 @@ impl SnapshotBody {
         StatPersisted { czxid, mzxid, ctime, mtime, version, cversion, aversion, ephemeral_owner, pzxid }
             .encode(&mut self.nodes);
         Ok(())
+    }
+
+    /// Returns a number above all that the node has given out.
+    fn counter(&self, node: &Node) -> anyhow::Result<u32> {
+        if let Some(Probe { number, cversion }) = self.probes.get(&node.path) {
+            // Each change since then may have been a create.
+            return Ok(number.saturating_add(node.stat.cversion.wrapping_sub(*cversion).cast_unsigned()));
+        }
+        ensure!(
+            !self.is_keeper || node.counter <= BOUND_MAX,
+            "the sequence counter of {} may be as high as {}, and counters end at {}; pass --probe-counters, which \
+             needs the permission to create a child there",
+            printable(&join("/", &node.path)),
+            node.counter,
+            i32::MAX
+        );
+        Ok(node.counter)
     }
 
     fn finish(mut self) -> Writer {
