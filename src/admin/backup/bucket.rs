@@ -31,6 +31,7 @@ const PART_BYTES: u64 = 8 << 20;
 const PARTS_MAX: u64 = 10_000;
 /// Size of the allocations of a part. Small ones fit into the memory that the tree has freed.
 const BLOCK_BYTES: usize = 32 << 10;
+const CHECKSUM_VARIABLE: &str = "AWS_CHECKSUM_ALGORITHM";
 const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(500),
@@ -145,10 +146,17 @@ impl Bucket {
         let mut sent = self.upload(file, name).await;
 
         // A bucket with Object Lock demands a checksum. It is not sent at once, since some other stores refuse its header.
-        if sent.as_ref().is_err_and(|error| error.to_string().to_lowercase().contains("content-md5")) {
+        // Any failure may be that demand: a store that closes the connection during the upload can lose its reply.
+        if let Err(first) = &sent
+            && matches!(split_url(&self.url), Some((Cloud::Aws, ..)))
+            && !self.variables.contains_key(CHECKSUM_VARIABLE)
+        {
             let mut variables = self.variables.clone();
-            variables.insert("AWS_CHECKSUM_ALGORITHM".to_owned(), "sha256".to_owned());
-            sent = Bucket::with(&self.url, variables)?.upload(file, name).await;
+            variables.insert(CHECKSUM_VARIABLE.to_owned(), "sha256".to_owned());
+            sent = Bucket::with(&self.url, variables)?.upload(file, name).await.map_err(|second| {
+                let is_same = second.to_string() == first.to_string();
+                if is_same { second } else { anyhow!("{first}; with a checksum: {second}") }
+            });
         }
         sent.with_context(|| format!("cannot write {}/{name}", self.url))?;
 

@@ -7,6 +7,7 @@
 
 mod aws_settings;
 mod bucket;
+mod early_reply;
 pub mod folder;
 pub mod name;
 pub mod restore;

@@ -30,6 +30,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::early_reply;
 use quorate_api::http::{self, AnyStream, Reply};
 use quorate_client::transport::Transport;
 
@@ -86,7 +87,7 @@ impl HttpService for StoreClient {
         let (mut head, body) = request.into_parts();
         let proxy = self.proxies.intercept(&head.uri);
         let stream = self.connect(&head.uri, proxy.as_ref()).await;
-        let stream = stream.map_err(|error| failure(HttpErrorKind::Connect, error))?;
+        let stream = early_reply::allow(stream.map_err(|error| failure(HttpErrorKind::Connect, error))?);
 
         if let Some(host) = head.uri.authority().and_then(|authority| authority.as_str().parse().ok()) {
             head.headers.entry(HOST).or_insert(host);

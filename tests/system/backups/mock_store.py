@@ -18,11 +18,15 @@ DATE = "Thu, 24 Dec 2026 18:18:43 GMT"
 
 
 class MockStore:
-    """Keeps objects by `/BUCKET/KEY`. Each of `faults` gets a request, and returns True if it has replied."""
+    """Keeps objects by `/BUCKET/KEY`. Each of `faults` gets a request, and returns True if it has replied.
+
+    Each of `early_faults` does so before the body is read.
+    """
 
     def __init__(self, site):
         self.certificate, key = self_signed_certificate(site, site.directory)
         self.objects, self.parts, self.requests, self.faults = {}, {}, [], []
+        self.early_faults = []
         plain, secure = servers = [
             http.server.ThreadingHTTPServer(("127.0.0.1", 0), Request) for _ in range(2)
         ]
@@ -57,6 +61,9 @@ class MockStore:
 
 
 class Request(http.server.BaseHTTPRequestHandler):
+    # Closing with an unread body discards the part of a reply that is not sent yet.
+    disable_nagle_algorithm = True
+
     def log_message(self, *_):
         pass
 
@@ -82,6 +89,8 @@ class Request(http.server.BaseHTTPRequestHandler):
         self.key = urllib.parse.unquote(self.url.path)
         if self.headers["Host"].startswith("backups."):
             self.key = ("/backups" + self.key).rstrip("/")
+        if any(fault(self) for fault in self.store.early_faults):
+            return
         self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.store.requests.append(self)
 

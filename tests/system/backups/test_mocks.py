@@ -101,6 +101,29 @@ def test_locked_bucket_gets_a_checksum_and_keeps_old_backups(store, program):
     assert "it is locked" in program.run("snapshot", "prune", FOLDER, "--keep", "1", status=1)
 
 
+def test_checksum_is_tried_if_the_refusal_is_lost(store, program):
+    store.early_faults.append(
+        lambda request: request.command == "PUT" and "x-amz-checksum-sha256" not in request.headers
+    )
+    program.save(FOLDER)
+    assert len(store.objects) == 1
+
+
+def test_refusal_during_the_upload_is_reported(store, program, server):
+    def refuse(request):
+        if request.command != "PUT":
+            return False
+        attempts.append(request)
+        return request.refuse(403, "AccessDenied")
+
+    grow(server, 8)
+    store.early_faults.append(refuse)
+    attempts = []
+    error = program.but(AWS_ENDPOINT_URL=store.secure_url).save(FOLDER, status=1)
+    assert "AccessDenied" in error, error
+    assert len(attempts) == 2, "one without a checksum, and one with it"
+
+
 def test_encryption_is_requested(store, program):
     program.but(AWS_SERVER_SIDE_ENCRYPTION="aws:kms", AWS_SSE_KMS_KEY_ID="key").save(FOLDER)
     assert store.seen("PUT")[0].headers["x-amz-server-side-encryption-aws-kms-key-id"] == "key"
@@ -236,7 +259,7 @@ def test_slow_upload_and_passing_errors(store, program, server):
     assert numbers[:3] == ["1", "2", "2"], numbers
     assert len(store.seen("POST")) == 3, numbers
 
-    store.fail("PUT", lambda request: request.refuse(403, "AccessDenied"), query="partNumber=2")
+    store.fail("PUT", lambda request: request.refuse(403, "AccessDenied"), times=2, query="partNumber=2")
     program.save(FOLDER, status=1)
     assert len(store.objects) == 1, "a refused upload is aborted"
     assert not store.parts, "a refused upload is aborted"
