@@ -4,6 +4,7 @@ x-member: &member
   restart: unless-stopped
 x-servers: &servers
   ZOO_SERVERS: server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181 server.3=zk3:2888:3888;2181
+  ZOO_DATA_DIR: /data
 
 services:
   zk1:

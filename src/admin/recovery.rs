@@ -26,12 +26,30 @@ pub struct StoppedMember<F> {
     pub reached: Zxid,
     /// What is damaged or missing.
     pub damage: Vec<String>,
+    /// Empty if the variables of a container configure it.
     pub config_file: PathBuf,
     /// The lines that its configuration lacks for a membership with one voter.
     pub missing_lines: Vec<&'static str>,
     /// Whether its configuration has no user who may send a `reconfig`.
     pub lacks_super: bool,
     pub files: F,
+}
+
+impl<F> StoppedMember<F> {
+    /// Returns where its settings are, for messages.
+    fn settings_place(&self) -> String {
+        match self.config_file.as_os_str().is_empty() {
+            true => "the variable ZOO_CFG_EXTRA".to_owned(),
+            false => self.config_file.display().to_string(),
+        }
+    }
+
+    fn start_command(&self) -> String {
+        match self.config_file.as_os_str().is_empty() {
+            true => "docker compose up -d SERVICE  # or however you start its container".to_owned(),
+            false => format!("quorate server {}", self.config_file.display()),
+        }
+    }
 }
 
 /// The changes that a recovery makes to the files of a stopped member. None of them deletes a file.
@@ -144,7 +162,7 @@ pub fn recover(
         return accept(kept, epoch, mode, console);
     }
 
-    let (file, lines) = (kept.config_file.display(), kept.missing_lines.join(" and "));
+    let (file, lines) = (kept.settings_place(), kept.missing_lines.join(" and "));
     ensure!(
         lines.is_empty(),
         "not recovered: one voter needs {lines}; add that to {file}, and to the other members"
@@ -211,7 +229,7 @@ fn accept(
         "{name} continues in epoch {epoch}; its old files are kept in version-2, as replaced-N.*"
     ))?;
 
-    let start = format!("\nStart it:\n\n     quorate server {}", kept.config_file.display());
+    let start = format!("\nStart it:\n\n     {}", kept.start_command());
     if members.voters().all(|voter| voter.id == *id) {
         return console.print(&start);
     }
@@ -242,11 +260,11 @@ fn next_steps(kept: &StoppedMember<impl MemberFiles>, mut members: EnsembleConfi
         false => "Start it",
     };
     format!(
-        "\n1. {first}:\n\n     quorate server {}\n\n\
+        "\n1. {first}:\n\n     {}\n\n\
          2. Start the other members, on new machines if need be. They observe, and get its data.\n\n\
          3. Give them their votes: run `quorate shell` on its machine, and there `addauth digest super:PASSWORD`, and then\n\n     \
          reconfig -add '{lines}'",
-        kept.config_file.display()
+        kept.start_command()
     )
 }
 

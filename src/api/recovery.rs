@@ -139,7 +139,10 @@ pub fn choose(disks: &[DiskEvidence]) -> Result<&DiskEvidence, String> {
 
     let best = best_remains(&disks.iter().map(|disk| (disk.id, disk.summary())).collect());
     let best = disks.iter().find(|disk| Some(disk.id) == best);
-    let best = best.ok_or("no disk with data is left: restore a backup")?;
+    let best = best.ok_or(
+        "none of these disks has data: start the other members, or restore a backup. Only if the ensemble is new, a majority \
+         can begin alone: start its members with db.autocreate=true, and remove that once they serve",
+    )?;
 
     // A recovery is needless if these disks can elect a leader, which loses nothing.
     let complete = disks.iter().filter(|disk| disk.condition.is_whole()).map(|disk| disk.id).collect();

@@ -1,7 +1,7 @@
 //! `quorate purge` and `quorate init`, and what all commands on data files share: directories, the output format,
 //! checks.
 //!
-//! In: a `zoo.cfg` or directories. Out: changed directories of a stopped server, an exit status.
+//! In: a `zoo.cfg`, a container or directories. Out: changed directories of a stopped server, an exit status.
 //!
 //! Invariants:
 //! * only a stopped server's directories are changed;
@@ -22,11 +22,12 @@ use super::stopped_server::{StoppedServer, is_same_dir};
 use quorate_admin::backup::stopped_server::{DataDirs, find, find_below};
 use quorate_admin::inspection::LocalHistory;
 use quorate_admin::snapshot::replay;
-use quorate_base::{ServerId, properties};
+use quorate_base::ServerId;
 use quorate_core::tree::Tree;
 use quorate_server::Failure;
 use quorate_server::check::check_writable;
 use quorate_server::config::{ConfigError, HostInputs, RawConfig, check};
+use quorate_server::config_pointer::ConfigSource;
 use quorate_storage::inspect::preview_recovery;
 use quorate_storage::offline::{ExistingData, initialize, purge};
 use quorate_storage::{Error, FileSystem, LOCK_FILE, Layout, Options, lock_dirs};
@@ -44,11 +45,14 @@ pub fn given_or_default(given: Option<&Path>, name: &str) -> anyhow::Result<Path
 }
 
 /// The data directories of a server.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub struct DataDirArgs {
     /// Configuration file of the server (zoo.cfg), which sets the directories.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["data_dir", "data_log_dir"])]
     config: Option<PathBuf>,
+    /// Take the directories from the variables and volumes of this container, as the server does.
+    #[arg(long, conflicts_with_all = ["config", "data_dir", "data_log_dir"])]
+    container: bool,
     /// Data directory of the server (dataDir).
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
@@ -91,8 +95,12 @@ impl DataDir {
 
 /// Opens a directory that an operand names, to read it.
 pub fn open(dir: &Path, log_dir: Option<&Path>) -> anyhow::Result<DataDir> {
-    DataDirArgs { config: None, data_dir: Some(dir.to_owned()), data_log_dir: log_dir.map(Path::to_owned) }
-        .open(Purpose::Read)
+    DataDirArgs {
+        data_dir: Some(dir.to_owned()),
+        data_log_dir: log_dir.map(Path::to_owned),
+        ..DataDirArgs::default()
+    }
+    .open(Purpose::Read)
 }
 
 /// Returns the one or two directories of a server in words.
@@ -155,7 +163,11 @@ pub struct InitArgs {
 impl DataDirArgs {
     /// Returns whether the command line has any of these arguments.
     pub fn are_given(&self) -> bool {
-        self.config.is_some() || self.data_dir.is_some()
+        self.source().is_some() || self.data_dir.is_some()
+    }
+
+    fn source(&self) -> Option<ConfigSource> {
+        self.config.clone().map(ConfigSource::File).or(self.container.then_some(ConfigSource::Container))
     }
 
     /// Finds the directories of the server, and its configuration if they record it.
@@ -169,7 +181,7 @@ impl DataDirArgs {
         let (dirs, options) = args.read()?;
 
         // A server has no log before its first write, but only its configuration or the user can tell that.
-        if purpose == Purpose::Read && args.config.is_none() {
+        if purpose == Purpose::Read && args.source().is_none() {
             dirs.require_log(
                 "name the dataLogDir with --data-log-dir, or this directory again if there is none",
             )?;
@@ -179,7 +191,7 @@ impl DataDirArgs {
             eprintln!("quorate: {log_dir} has no log, so only snapshots are read");
         }
         Ok(DataDir {
-            server: StoppedServer::new(dirs.layout(&Terminal::Full), args.config.as_deref()),
+            server: StoppedServer::new(dirs.layout(&Terminal::Full), args.source().as_ref()),
             options,
         })
     }
@@ -197,18 +209,21 @@ impl DataDirArgs {
         Ok(self)
     }
 
-    /// Replaces `--data-dir` by `--config`, if the directory records its server's configuration file. Refuses a
+    /// Replaces `--data-dir` by `--config` or `--container`, if the directory records its server's source. Refuses a
     /// directory that is only near a `dataDir`, such as its `version-2` or its parent.
     fn with_config(&self) -> anyhow::Result<DataDirArgs> {
         let Some(data) = &self.data_dir else { return Ok(self.clone()) };
         let named = data.display();
 
         // Prefer the configuration, since it also has the `dataLogDir` and the peers.
-        if let Some((server, file)) = StoppedServer::of_dir(data) {
+        if let Some((server, source)) = StoppedServer::of_dir(data) {
             let Layout { data_dir, log_dir, .. } = &server.layout;
-            ensure!(is_same_dir(data, data_dir), "{named} is a dataLogDir: use --config {}", file.display());
+            ensure!(is_same_dir(data, data_dir), "{named} is a dataLogDir: use {}", source.to_option());
             if self.data_log_dir.as_ref().is_none_or(|log| is_same_dir(log, log_dir)) {
-                return Ok(DataDirArgs { config: Some(file), data_dir: None, data_log_dir: None });
+                return Ok(match source {
+                    ConfigSource::File(file) => DataDirArgs { config: Some(file), ..DataDirArgs::default() },
+                    ConfigSource::Container => DataDirArgs { container: true, ..DataDirArgs::default() },
+                });
             }
         }
 
@@ -233,12 +248,9 @@ impl DataDirArgs {
     /// Returns the data directories, and the options for reading them, from the configuration or by default.
     fn read(&self) -> Result<(DataDirs, Options), Failure> {
         let mut options = Options::default();
-        let (data, log) = match (&self.config, &self.data_dir) {
-            (Some(path), _) => {
-                let text =
-                    std::fs::read(path).map_err(|source| Failure::File { path: path.clone(), source })?;
-                let raw = RawConfig::parse(&path.display().to_string(), &properties::decode_text(text));
-                let raw = raw.map_err(|problem| Failure::Config(vec![problem]))?;
+        let (data, log) = match (self.source(), &self.data_dir) {
+            (Some(source), _) => {
+                let raw = source.read()?;
 
                 // Only this setting is validated: the others may be valid only on the server's machine.
                 let mut alone = RawConfig::default();
@@ -254,7 +266,11 @@ impl DataDirArgs {
             }
             (None, Some(data)) => (data.clone(), self.data_log_dir.clone()),
             (None, None) => {
-                return Err(missing("command line", "--data-dir", "a directory, or --config with a zoo.cfg"));
+                return Err(missing(
+                    "command line",
+                    "--data-dir",
+                    "a directory, or --config with a zoo.cfg, or --container",
+                ));
             }
         };
 

@@ -97,7 +97,7 @@ struct DumpArgs {
 #[derive(Debug, clap::Args)]
 struct CheckArgs {
     /// Log files to check one by one. Without them, the data directories of a server are checked as a whole.
-    #[arg(value_name = "FILE", conflicts_with_all = ["config", "data_dir", "data_log_dir"])]
+    #[arg(value_name = "FILE", conflicts_with_all = ["config", "container", "data_dir", "data_log_dir"])]
     files: Vec<PathBuf>,
     #[command(flatten)]
     directories: DataDirArgs,

@@ -14,6 +14,7 @@ use quorate_admin::admin_port::Login;
 use quorate_admin::peers::KnownPeers;
 use quorate_admin::recovery::recover;
 use quorate_admin::status::query::AdminPortChoice;
+use quorate_server::config_pointer::ConfigSource;
 use quorate_server::recovery::read_member;
 
 use super::admin_target::peer_transport;
@@ -38,11 +39,15 @@ standalone server, and without reconfigEnabled=true: the membership then stays a
 
 Examples:
   quorate recover /etc/zookeeper/zoo.cfg --dry-run
-  quorate recover /etc/zookeeper/zoo.cfg")]
+  quorate recover /etc/zookeeper/zoo.cfg
+  quorate recover --container                        with the variables and volumes of the stopped container")]
 pub struct RecoverArgs {
     /// Configuration files of the stopped members whose disks are on this machine.
-    #[arg(value_name = "FILE", required = true)]
+    #[arg(value_name = "FILE", required_unless_present = "container")]
     files: Vec<PathBuf>,
+    /// Take the member from the variables and volumes of this container, as the server does.
+    #[arg(long, conflicts_with = "files")]
+    container: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -56,7 +61,9 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
         flags.server.is_none(),
         "the files name the members, not --server; name further ones with --admin"
     );
-    let stopped = args.files.iter().map(|file| read_member(file)).collect::<Result<Vec<_>, _>>()?;
+    let files = args.files.iter().cloned().map(ConfigSource::File);
+    let sources = Vec::from_iter(files.chain(args.container.then_some(ConfigSource::Container)));
+    let stopped = sources.iter().map(read_member).collect::<Result<Vec<_>, _>>()?;
     let transport = peer_transport(&args.connection)?;
 
     let (mut running, mut known) = (Vec::new(), KnownPeers::default());
@@ -72,10 +79,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
 
     // Collect the peers from the configurations and from the disks. A member that a reconfig has added may be named
     // only on a disk, and the others may have committed a membership that is only proposed there.
-    args.files
-        .iter()
-        .filter_map(|file| StoppedServer::of_config(file))
-        .for_each(|server| server.add_peers(&mut known));
+    sources.iter().filter_map(StoppedServer::of_config).for_each(|server| server.add_peers(&mut known));
     for disk in stopped.iter().map(|member| &member.disk) {
         known.own.push(disk.id);
         known.memberships.extend([Some(disk.members.clone()), disk.proposed.clone()].into_iter().flatten());

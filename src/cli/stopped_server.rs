@@ -8,9 +8,9 @@
 use std::path::{Path, PathBuf};
 
 use quorate_admin::peers::KnownPeers;
-use quorate_base::{Address, EnsembleConfig, ServerId, SourceRecord, properties};
+use quorate_base::{Address, EnsembleConfig, ServerId, SourceRecord};
 use quorate_server::config::RawConfig;
-use quorate_server::config_pointer;
+use quorate_server::config_pointer::{self, ConfigSource};
 use quorate_storage::stopped::stored_membership;
 use quorate_storage::{Error, FileSystem, Layout, source_record};
 
@@ -36,13 +36,13 @@ pub struct StoppedServer {
 }
 
 impl StoppedServer {
-    pub fn new(layout: Layout, config: Option<&Path>) -> StoppedServer {
-        StoppedServer { layout, config: config.and_then(read_config) }
+    pub fn new(layout: Layout, config: Option<&ConfigSource>) -> StoppedServer {
+        StoppedServer { layout, config: config.and_then(|source| source.read().ok()) }
     }
 
     /// Returns the server with this configuration; `None` if that is unreadable or has no `dataDir`.
-    pub fn of_config(file: &Path) -> Option<StoppedServer> {
-        let config = read_config(file)?;
+    pub fn of_config(source: &ConfigSource) -> Option<StoppedServer> {
+        let config = source.read().ok()?;
         let data = PathBuf::from(config.value("dataDir")?);
         let log_dir = config.value("dataLogDir").map_or(data.clone(), PathBuf::from);
         Some(StoppedServer {
@@ -51,12 +51,12 @@ impl StoppedServer {
         })
     }
 
-    /// Returns the server that has last used this directory as `dataDir` or `dataLogDir`, and its configuration file.
-    pub fn of_dir(dir: &Path) -> Option<(StoppedServer, PathBuf)> {
-        let file = config_pointer::read(dir)?;
-        let server = StoppedServer::of_config(&file)?;
+    /// Returns the server that has last used this directory as `dataDir` or `dataLogDir`, and its configuration.
+    pub fn of_dir(dir: &Path) -> Option<(StoppedServer, ConfigSource)> {
+        let source = config_pointer::read(dir)?;
+        let server = StoppedServer::of_config(&source)?;
         let is_named = is_same_dir(dir, &server.layout.data_dir) || is_same_dir(dir, &server.layout.log_dir);
-        is_named.then_some((server, file))
+        is_named.then_some((server, source))
     }
 
     /// Returns the server to which a file in `version-2` belongs.
@@ -113,7 +113,8 @@ impl StoppedServer {
 
     /// Returns the configured membership, and then the stored one.
     fn memberships(&self) -> Vec<EnsembleConfig> {
-        let dynamic = self.value("dynamicConfigFile").and_then(|file| read_config(Path::new(file)));
+        let dynamic =
+            self.value("dynamicConfigFile").and_then(|file| ConfigSource::File(file.into()).read().ok());
         let settings = dynamic.as_ref().or(self.config.as_ref()).into_iter().flat_map(RawConfig::settings);
         let lines = settings.filter(|line| line.key.starts_with("server."));
         let configured: String = lines.map(|line| format!("{}={}\n", line.key, line.value)).collect();
@@ -174,9 +175,4 @@ impl StoppedServer {
 
 pub fn is_same_dir(one: &Path, other: &Path) -> bool {
     matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
-}
-
-fn read_config(path: &Path) -> Option<RawConfig> {
-    let text = properties::decode_text(std::fs::read(path).ok()?);
-    RawConfig::parse(&path.display().to_string(), &text).ok()
 }

@@ -3,11 +3,10 @@
 //! See also: its disk (`admin::member_disk`), the choice of the disk (`api::recovery`), the operator's orders
 //! (`identity`).
 
-use std::path::Path;
-
 use super::exit::Failure;
 use crate::config::{ConfigError, ServerMode};
 use crate::startup::check::check_writable;
+use crate::startup::config_pointer::ConfigSource;
 use crate::startup::load::load;
 use crate::startup::loaded_data::options_of;
 use crate::startup::membership::{disk_of, layout_of};
@@ -17,8 +16,18 @@ use quorate_admin::member_disk::ReadFiles;
 use quorate_admin::recovery::StoppedMember;
 
 /// Reads the configuration of a stopped server, and its disk, which this user must be allowed to change.
-pub fn read_member(file: &Path) -> Result<StoppedMember<ReadFiles>, Failure> {
-    let loaded = load(&ServerArgs { config: Some(file.to_owned()), ..ServerArgs::default() })?;
+pub fn read_member(source: &ConfigSource) -> Result<StoppedMember<ReadFiles>, Failure> {
+    let (config, place) = match source {
+        ConfigSource::File(file) => (Some(file.clone()), file.display().to_string()),
+        ConfigSource::Container => {
+            // Fails if the variables are not those of the server that has used the volume.
+            source.read()?;
+            (None, "container".to_owned())
+        }
+    };
+    let loaded =
+        load(&ServerArgs { container: config.is_none(), config: config.clone(), ..ServerArgs::default() })?;
+    let file = config.as_ref().unwrap_or(&loaded.config.file);
     let (settings, options) = (settings::of_replica(&loaded, None, None), options_of(&loaded.config));
     let member = disk_of(&layout_of(&loaded)).read(&settings, &options, file, clock::now().wall_ms / 1000);
 
@@ -32,7 +41,7 @@ pub fn read_member(file: &Path) -> Result<StoppedMember<ReadFiles>, Failure> {
             return Err(error.into());
         }
         let expected = "the server.N lines of an ensemble: a standalone server needs no quorum";
-        return Err(ConfigError::new(file.display().to_string(), "", None, expected).into());
+        return Err(ConfigError::new(place, "", None, expected).into());
     }
 
     let mut member = member?;

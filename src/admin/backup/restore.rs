@@ -185,7 +185,7 @@ impl Backup {
         let content = content.with_context(|| format!("cannot read {}", file.display()))?;
         ensure!(
             content.len() as u64 <= UNCOMPRESSED_BYTES_MAX,
-            "{} is too large for a running server; stop the server, and restore with --config",
+            "{} is too large for a running server; stop the server, and restore with --config or --container",
             file.display()
         );
 

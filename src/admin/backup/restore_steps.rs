@@ -48,7 +48,7 @@ impl RestoreSteps {
         let (mut ensemble, mut clients, mut admin) = (RestoreSteps::default(), Vec::new(), Vec::new());
         for port in ports {
             let stats = port.ask("stats").await.context(
-                "cannot restore a server that is not serving; if it is stopped, use --config or --data-dir",
+                "cannot restore a server that is not serving; if it is stopped, use --config or --data-dir, or --container",
             )?;
             if stats["server_stats"]["server_state"] == "standalone" {
                 return Ok(None);
@@ -160,7 +160,7 @@ impl RestoreSteps {
 
         if self.members.values().any(|member| member.directories.is_none()) {
             text += "\n   zoo.cfg: the configuration file of that member. With the admin ports of all members, --admin A:8080,B:8080,…,\n   \
-                     this list contains their data directories.\n";
+                     this list contains their data directories. In a container, write --container for --config zoo.cfg.\n";
         }
         text += "\n   The old data is kept in version-2, as replaced-N.*.\n\n\
                  3. Start every member. Observers need no restore: they sync from the leader.\n";

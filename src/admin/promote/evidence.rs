@@ -221,7 +221,7 @@ impl Evidence {
         ensure!(
             found >= needed,
             "only {found} of {} standbys are reachable and have data on a whole disk, and {needed} are needed. If the others are \
-             lost for good, stop the standbys, and run `quorate recover` with their zoo.cfg",
+             lost for good, stop the standbys, and run `quorate recover` with their zoo.cfg or --container",
             voters.len().max(1)
         );
 

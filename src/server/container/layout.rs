@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! * data in two places stops the start, since either may be the one that is wanted;
-//! * a new server uses a volume of the user rather than an anonymous one, and the log is never on a worse one than the
-//!   data.
+//! * a new server uses a volume of the user rather than an anonymous one, and a new log is never on a worse one than
+//!   the data.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -11,12 +11,13 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{AccessFlags, access};
 
+use super::mounts::Mounts;
 use super::variables::Environment;
 use crate::config::{ConfigError, Setting};
 use crate::exit::Failure;
 
 /// The directories for data and log: of Docker's library, of Bitnami, of Confluent.
-const LAYOUTS: [(&str, &str); 3] = [
+pub(super) const LAYOUTS: [(&str, &str); 3] = [
     ("data", "datalog"),
     ("bitnami/zookeeper/data", "bitnami/zookeeper/dataLog"),
     ("var/lib/zookeeper/data", "var/lib/zookeeper/log"),
@@ -34,12 +35,18 @@ pub(super) fn config_dirs(environment: &mut Environment, root: &Path) -> Vec<Pat
 
 /// Returns the settings `dataDir` and `dataLogDir`.
 pub(super) fn data_dirs(environment: &mut Environment, root: &Path) -> Result<(Setting, Setting), Failure> {
-    let mounts = user_mounts(root);
-    let is_mounted = |dir: &Path| mounts.iter().any(|mount| dir.starts_with(mount));
+    let mounts = Mounts::read(root);
     let layouts = LAYOUTS.map(|(data, log)| (root.join(data), root.join(log)));
 
     let (data_dir, log_dir) = match environment.take("ZOO_DATA_DIR") {
-        Some(dir) => (PathBuf::from(dir), layouts[0].1.clone()),
+        Some(dir) => {
+            // The log is in the place of the same layout, unless that of Docker's library has it.
+            let own = layouts.iter().find(|(data, log)| {
+                data == Path::new(&dir) && (has_files(log, "log.") || mounts.is_user_mount(log))
+            });
+            let own = own.filter(|_| !has_files(&layouts[0].1, "log."));
+            (PathBuf::from(dir), own.unwrap_or(&layouts[0]).1.clone())
+        }
         None => {
             // Existing data decides the layout. For a new server a mounted volume does.
             let in_use = Vec::from_iter(
@@ -54,14 +61,14 @@ pub(super) fn data_dirs(environment: &mut Environment, root: &Path) -> Result<(S
                 return Err(ConfigError::new("environment", "ZOO_DATA_DIR", None, expected).into());
             }
 
-            let mounted = layouts.iter().find(|(data, _)| is_mounted(data));
+            let mounted = layouts.iter().find(|(data, _)| mounts.is_persistent(data));
             in_use.first().copied().or(mounted).unwrap_or(&layouts[0]).clone()
         }
     };
 
     // The log stays where it is. A new one gets a directory of its own only if that is a volume of the user.
-    let is_apart =
-        !has_files(&data_dir, "log.") && (has_files(&log_dir, "log.") || mounts.contains(&log_dir));
+    let has_volume = mounts.is_user_mount(&log_dir) && !mounts.is_opaque;
+    let is_apart = !has_files(&data_dir, "log.") && (has_files(&log_dir, "log.") || has_volume);
     let usual = || if is_apart { log_dir.clone() } else { data_dir.clone() };
     let log_dir = environment.take("ZOO_DATA_LOG_DIR").map_or_else(usual, PathBuf::from);
 
@@ -71,29 +78,16 @@ pub(super) fn data_dirs(environment: &mut Environment, root: &Path) -> Result<(S
 
 /// Returns whether a server has left files in a directory whose names begin with `prefix`. Files that this user may not
 /// list count.
-fn has_files(dir: &Path, prefix: &str) -> bool {
-    match fs::read_dir(dir.join("version-2")) {
-        Ok(entries) => entries.flatten().any(|entry| entry.file_name().to_string_lossy().starts_with(prefix)),
-        Err(error) => error.kind() == std::io::ErrorKind::PermissionDenied,
-    }
+pub(super) fn has_files(dir: &Path, prefix: &str) -> bool {
+    has_file(dir, |name| name.starts_with(prefix))
 }
 
-/// Returns the mount points, without the root and the anonymous volumes that a runtime creates for the image.
-fn user_mounts(root: &Path) -> Vec<PathBuf> {
-    // A runtime names an anonymous volume by 64 hexadecimal digits.
-    let is_random = |name: &str| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let mount = |line: &str| {
-        // The fourth and fifth fields of `mountinfo` are the source's directory and the mount point.
-        let mut fields = line.split(' ').skip(3);
-        let (source, target) = (fields.next()?, fields.next()?);
-        let name = source.rsplit_once("/volumes/").and_then(|(_, rest)| rest.split('/').next());
-        (target != "/" && !name.is_some_and(is_random)).then(|| root.join(target.trim_start_matches('/')))
-    };
-    fs::read_to_string(root.join("proc/self/mountinfo"))
-        .unwrap_or_default()
-        .lines()
-        .filter_map(mount)
-        .collect()
+/// Like [`has_files`], for any condition on the name.
+pub(super) fn has_file(dir: &Path, is_meant: impl Fn(&str) -> bool) -> bool {
+    match fs::read_dir(dir.join("version-2")) {
+        Ok(entries) => entries.flatten().any(|entry| is_meant(&entry.file_name().to_string_lossy())),
+        Err(error) => error.kind() == std::io::ErrorKind::PermissionDenied,
+    }
 }
 
 /// Creates a directory if it is missing. Fails with the remedy if this user cannot write it, or its `version-2`.

@@ -9,9 +9,12 @@
 //! See also: the tables of variables (`variables`), the directories (`layout`), Java properties (`jvm_flags`).
 
 mod authentication;
+mod harmless;
 mod java_env;
 pub mod jvm_flags;
 mod layout;
+mod mounts;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod variables;
@@ -22,6 +25,8 @@ use std::path::{Path, PathBuf};
 
 use crate::config::{ConfigError, RawConfig, Setting, is_known};
 use crate::exit::{Failure, in_file};
+use jvm_flags::JavaFlags;
+pub(crate) use survey::Survey;
 use variables::Environment;
 
 /// Parts of names by which a variable or a key is about authentication, ACLs or TLS.
@@ -39,6 +44,7 @@ pub struct Container {
     settings: Vec<Setting>,
     /// Settings for keys that are not set otherwise, the most important first.
     defaults: Vec<Setting>,
+    java_flags: JavaFlags,
     /// The variable with the id of a new server, and that id.
     pub id: (String, String),
     /// What was taken from where.
@@ -49,10 +55,7 @@ pub struct Container {
 impl Container {
     /// Reads the variables of this process.
     pub fn of_process() -> Result<Container, Failure> {
-        let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
-            (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned())
-        };
-        Container::read(std::env::vars_os().map(text).collect(), Path::new("/"))
+        Container::read(process_variables(), Path::new("/"))
     }
 
     /// Reads variables, and the file system below `root`.
@@ -63,9 +66,8 @@ impl Container {
         container.file = config_dirs.iter().map(|dir| dir.join("zoo.cfg")).find(|file| file.is_file());
 
         // As in ZooKeeper, a Java property counts only if the configuration does not have its key.
-        let java_env = config_dirs.iter().map(|dir| dir.join("java.env")).find(|file| file.is_file());
-        container.defaults =
-            jvm_flags::of_container(&mut environment, java_env.as_deref(), &mut container.warnings)?;
+        container.java_flags = JavaFlags::of_container(&mut environment, &config_dirs)?;
+        container.defaults = container.java_flags.applicable();
 
         // The variables apply only without a mounted `zoo.cfg`, which replaces them.
         let mut sources =
@@ -76,7 +78,7 @@ impl Container {
             container.settings = authentication::settings(&mut environment, &data_dir.value)?;
             container.settings.extend([data_dir, log_dir]);
             container.settings.extend(variables::settings(&mut environment)?);
-            container.add_defaults();
+            container.add_defaults(&environment);
         }
         sources.extend(environment.used().map(|names| format!("variables {names}")));
         container.summary = format!("container: {}", sources.join("; "));
@@ -85,14 +87,20 @@ impl Container {
         Ok(container)
     }
 
-    fn add_defaults(&mut self) {
+    fn add_defaults(&mut self, environment: &Environment) {
         // A plain port must not appear beside a secure one that was meant to be the only one.
         let has_port = |setting: &Setting| {
             setting.key.starts_with("server.") && setting.value.contains(';')
                 || setting.key == "secureClientPort"
         };
         let port = (!self.settings.iter().any(has_port)).then_some(("clientPort", "2181"));
-        let defaults = DEFAULTS.into_iter().chain(port);
+
+        // Monitoring agents rely on the words that Bitnami's image allows.
+        let is_its_volume = |it: &Setting| it.key == "dataDir" && it.value.contains("/bitnami/");
+        let is_bitnami = environment.is_for_bitnami() || self.settings.iter().any(is_its_volume);
+        let words = is_bitnami.then_some(("4lw.commands.whitelist", "srvr, mntr"));
+
+        let defaults = DEFAULTS.into_iter().chain(port).chain(words);
         self.defaults.extend(defaults.map(|(key, value)| Setting::without_line("default", key, value)));
     }
 
@@ -106,12 +114,14 @@ impl Container {
 
         let unknown = self.settings.iter().chain(&self.defaults).filter(|setting| !is_known(&setting.key));
         let unknown = unknown.filter(|setting| is_about_security(&setting.key));
+        let unknown = unknown.filter(|setting| !harmless::opens_nothing(&setting.key, &setting.value));
         let mut problems: Vec<ConfigError> =
             unknown.map(|setting| refusal(&setting.file, &setting.key)).collect();
 
         for name in environment.unused() {
+            let may_protect = is_about_security(name) && !environment.opens_nothing(name);
             match &self.file {
-                Some(file) if is_about_security(name) && !environment.is_off(name) => {
+                Some(file) if may_protect && !environment.is_off(name) => {
                     let text = format!(
                         "{name} cannot take effect, since {} exists: remove one of them",
                         file.display()
@@ -121,7 +131,7 @@ impl Container {
                 Some(file) => {
                     self.warnings.push(format!("{name} has no effect, since {} exists", file.display()))
                 }
-                None if is_about_security(name) => problems.push(refusal("environment", name)),
+                None if may_protect => problems.push(refusal("environment", name)),
                 None => self.warnings.push(format!("{name} is unknown, and has no effect")),
             }
         }
@@ -136,6 +146,7 @@ impl Container {
                 raw.add(setting.clone());
             }
         }
+        self.java_flags.report_in_container(raw);
     }
 
     /// Checks that this user can write the directories, and writes `myid` into a new one.
@@ -158,6 +169,13 @@ impl Container {
             Ok(_) | Err(_) => Ok(()),
         }
     }
+}
+
+fn process_variables() -> BTreeMap<String, String> {
+    let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
+        (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned())
+    };
+    std::env::vars_os().map(text).collect()
 }
 
 fn is_about_security(name: &str) -> bool {

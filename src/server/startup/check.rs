@@ -14,7 +14,7 @@ use crate::ServerArgs;
 use crate::config::ConfigError;
 use crate::exit::Failure;
 use crate::runtime::listeners;
-use crate::startup::load::{LoadedConfig, load};
+use crate::startup::load::{LoadedConfig, load_for_start};
 use crate::startup::membership::layout_of;
 use quorate_base::{EnsembleConfig, ServerId, SourceRecord};
 use quorate_storage::inspect::check_dirs;
@@ -24,7 +24,7 @@ use quorate_zab::NO_SOURCE;
 
 /// Checks the configuration, and prints notes and warnings if it can be used.
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {
-    let loaded = load(args)?;
+    let loaded = load_for_start(args)?;
     let layout = layout_of(&loaded);
     check_directories(&loaded, &layout).map_err(|failure| failure.with_setting(&loaded.raw, ServerId(0)))?;
 

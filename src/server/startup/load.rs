@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::ServerArgs;
 use crate::clock;
 use crate::config::{AdminSettings, Config, ConfigError, HostInputs, RawConfig, ServerMode, check};
-use crate::container::{Container, jvm_flags};
+use crate::container::{Container, Survey, jvm_flags};
 use crate::exit::{Failure, if_exists, in_file};
 use crate::net::admin::commands::Commands;
 use crate::net::admin::commands::authorization::CommandLimits;
@@ -102,6 +102,15 @@ fn read_snapshot(content: &Bytes) -> Result<(Zxid, Bytes), String> {
     Ok((last.ok_or("the snapshot does not contain its last zxid")?, body))
 }
 
+/// Like [`load`], and compares the configuration of a container with its mounts and variables.
+pub fn load_for_start(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
+    let mut loaded = load(args)?;
+    let survey = Survey::of_process(&loaded.raw);
+    let warnings = if loaded.container.is_some() { survey.check()? } else { survey.check_named()? };
+    loaded.warnings.extend(warnings);
+    Ok(loaded)
+}
+
 /// Reads the configuration that the arguments name.
 pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
     // A configuration file among the arguments switches off the variables of the container.
@@ -142,7 +151,8 @@ pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
         notes = set_defaults(&mut raw)?;
     }
 
-    load_beside(&raw, notes, container).map_err(|failure| failure.with_setting(&raw, ServerId(0))) // only errors about ports need the id
+    // Only errors about ports need the id.
+    load_beside(&raw, notes, container).map_err(|failure| failure.with_setting(&raw, ServerId(0)))
 }
 
 /// Reads the files that settings name, and checks the configuration.

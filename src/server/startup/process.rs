@@ -8,7 +8,7 @@ use crate::exit::Failure;
 use crate::net::workers;
 use crate::runtime::signals;
 use crate::startup::credentials;
-use crate::startup::load::load;
+use crate::startup::load::load_for_start;
 use crate::startup::start::{self, Host};
 use crate::{ServerArgs, logs};
 
@@ -18,7 +18,7 @@ const WORKERS_MAX: usize = 8;
 
 /// Runs one server until a stop signal.
 pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
-    let loaded = load(args)?;
+    let loaded = load_for_start(args)?;
     credentials::name_key_tab(loaded.credentials.sasl.as_ref())?; // may re-execute the program, so nothing is started yet
 
     logs::start(&loaded.config.log);

@@ -227,7 +227,7 @@ impl Startup {
         }
 
         let opened = self.open(identity.as_ref()).await?;
-        config_pointer::write(&self.loaded.config);
+        config_pointer::write(&self.loaded);
         self.build(opened, identity, health, ports).await.map(Some)
     }
 

@@ -202,17 +202,15 @@ impl ZabContext {
             }
             RecoveryPhase::AwaitingVoters(ids) => {
                 let ids: Vec<String> = ids.iter().map(|id| format!("server {id}")).collect();
-                format!(
-                    "waiting for {}, which may have the data. If it is permanently lost, see `quorate recover`",
-                    ids.join(", ")
-                )
+                format!("waiting for {}, which may have the data. {}", ids.join(", "), self.absence_remedy())
             }
             RecoveryPhase::AwaitingObservers(_) => {
                 "waiting for the observers, which may have later txns".to_owned()
             }
             RecoveryPhase::AwaitingCommand(Some(best)) => format!(
                 "no voter has a whole disk with the latest txns ({}). Correct the cause that the logs name, or accept the data \
-                 that is left: stop server {best}, and run `quorate recover` with its zoo.cfg, and with the others in --admin",
+                 that is left: stop server {best}, and run `quorate recover` with its zoo.cfg or --container, and with the \
+                 others in --admin",
                 describe(&self.reported_disks())
             ),
             RecoveryPhase::AwaitingCommand(None) => {
@@ -221,6 +219,16 @@ impl ZabContext {
             }
         };
         Some(format!("{own}: {rest}"))
+    }
+
+    /// How to continue without the missing voters. A recovery needs a disk with data.
+    fn absence_remedy(&self) -> &'static str {
+        if best_remains(&self.reported_disks()).is_some() {
+            return "If it is permanently lost, see `quorate recover`";
+        }
+        "Start it, or restore a backup if its data is lost. Only if the ensemble is new, a majority can begin alone: restart \
+         its members with db.autocreate=true (in a container, ZOO_CFG_EXTRA=db.autocreate=true), and remove that once they \
+         serve"
     }
 
     /// The disks that their own servers have reported recently, and this one.

@@ -158,8 +158,8 @@ impl ZabContext {
         let others = others.iter().map(|id| format!("server {id} has reported another ensemble id"));
         Some(format!(
             "no quorum with one history: {}. Check the server lines, and start the missing voters. If they are lost, stop the \
-             members, move version-2 aside on those whose data you do not want, and run `quorate recover` with the zoo.cfg of \
-             another one",
+             members, move version-2 aside on those whose data you do not want, and run `quorate recover` on another one, with \
+             its zoo.cfg or --container",
             named.chain(others).collect::<Vec<_>>().join(", ")
         ))
     }
