@@ -119,7 +119,7 @@ fn translate_script(args: &[OsString]) -> Option<Vec<OsString>> {
         .filter_map(script)
         .find(|(_, name)| name.starts_with("zk") && name.ends_with(".sh"))?;
     let (words, replaced): (&[&str], _) = match (name, args.get(index + 1).and_then(|word| word.to_str())) {
-        ("zkCli.sh", _) => (&["quorate", "shell", "--context", NO_CONTEXT], index + 1),
+        ("zkCli.sh", _) => (&["quorate", "shell", "--container", "--context", NO_CONTEXT], index + 1),
         ("zkServer.sh", Some("start-foreground")) => (&["quorate", "server", "--container"], index + 2),
         ("zkServer.sh", Some("status")) => (&["quorate", "server", "--container", "--status"], index + 2),
         // Left to the usage error, which lists the commands.
@@ -174,7 +174,7 @@ mod tests {
         );
         assert_eq!(
             adopted("zkCli.sh -server zk:2181 ls /"),
-            ["shell", "--context", "none", "--server", "zk:2181", "ls", "/"]
+            ["shell", "--container", "--context", "none", "--server", "zk:2181", "ls", "/"]
         );
     }
 
@@ -191,7 +191,7 @@ mod tests {
             ("ls / --help", "ls --help"),
             ("help ls", "ls --help"),
             ("--json statsu", "statsu"),
-            ("zkCli.sh create /a --json", "shell --context none create /a --json"),
+            ("zkCli.sh create /a --json", "shell --container --context none create /a --json"),
         ] {
             assert_eq!(adopted(&format!("quorate {line}")), own.split(' ').collect::<Vec<_>>());
         }

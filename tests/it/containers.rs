@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use crate::testkit::client::Client;
 use crate::testkit::files::Peer;
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, command, free_port, isolated};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated};
 
 /// Returns a command of the program with only these variables, and with directories and ports for a test.
 fn container(dir: &Dir, variables: &[(&str, String)], arguments: &str) -> Command {
@@ -47,7 +47,7 @@ fn three_containers_form_an_ensemble_and_report_their_modes() {
 #[test]
 fn users_in_variables_are_the_only_clients() {
     let (dir, port) = (Dir::new(), free_port());
-    dir.write("passwords", "one,t\"w\\o\n");
+    dir.write("passwords", "one,t\"w\\o\r\n");
     dir.write("bob", "t\"w\\o\n");
     let variables = [
         ("ZOO_PORT_NUMBER", port.to_string()),
@@ -63,14 +63,99 @@ fn users_in_variables_are_the_only_clients() {
     let login = format!("--sasl-user bob --sasl-password-file {}", dir.path("bob").display());
     let shell = container(&dir, &[], &format!("zkCli.sh -server 127.0.0.1:{port} {login} whoami")).output();
     assert!(ProgramOutput::new(shell.unwrap()).expect_success().contains("sasl: bob"));
+
+    // zkCli.sh logs in as the container's user, unless its options name another.
+    let whoami = |user: &str, password: (&str, String), options: &str| {
+        let variables =
+            [("ZOO_ENABLE_AUTH", "yes".to_owned()), ("ZOO_CLIENT_USER", user.to_owned()), password];
+        let shell =
+            container(&dir, &variables, &format!("zkCli.sh -server 127.0.0.1:{port} {options}whoami"))
+                .output();
+        ProgramOutput::new(shell.unwrap()).expect_success()
+    };
+    let password = ("ZOO_CLIENT_PASSWORD", "one".to_owned());
+    assert!(whoami("alice", password.clone(), "").contains("sasl: alice"));
+    assert!(whoami("alice", password, &format!("{login} ")).contains("sasl: bob"));
+    let file = ("ZOO_CLIENT_PASSWORD_FILE", dir.path("bob").display().to_string());
+    assert!(whoami("bob", file, "").contains("sasl: bob"));
+}
+
+/// Runs `--check` for a machine or a container that has `flags` in a variable, or in a file relative to `zoo.cfg`.
+fn check_flags(is_container: bool, place: &str, flags: &str, settings: &str) -> ProgramOutput {
+    let dir = Dir::new();
+    let conf = dir.path("etc/zookeeper");
+    std::fs::create_dir_all(&conf).unwrap();
+    std::fs::create_dir_all(dir.path("etc/default")).unwrap();
+    let config =
+        format!("dataDir={}\nclientPort={}\nadmin.enableServer=false\n{settings}", dir.data(), free_port());
+    std::fs::write(conf.join("zoo.cfg"), config).unwrap();
+
+    let mut command = isolated(PROGRAM);
+    command.env_clear().env("ZOO_CONF_DIR", &conf).current_dir(&conf);
+    command.args(["server", "--check", if is_container { "--container" } else { "zoo.cfg" }]);
+    if place.contains('_') {
+        command.env(place, flags);
+    } else {
+        // The comment is not UTF-8.
+        let script = [b"# \xe4\nexport JAVA_OPTS=\"-Xmx1g ", flags.as_bytes(), b"\"\n"].concat();
+        std::fs::write(conf.join(place), script).unwrap();
+    }
+    ProgramOutput::new(command.output().unwrap())
 }
 
 #[test]
-fn java_env_that_requires_sasl_fails_the_check() {
-    let dir = Dir::new();
-    dir.write("java.env", "SERVER_JVMFLAGS=\"-Xmx1g -Dzookeeper.sessionRequireClientSASLAuth=true\"\n");
-    let config = format!("dataDir={}\nclientPort={}\nadmin.enableServer=false\n", dir.data(), free_port());
-    let output = command(&dir, &config).arg("--check").output().unwrap();
-    let error = ProgramOutput::new(output).expect_failure(2);
-    assert!(error.contains("java.env: sessionRequireClientSASLAuth=true"), "{error}");
+fn ignored_java_property_warns_unless_it_is_about_security() {
+    let reported = ["zookeeper-env.sh", "environment", "../default/zookeeper", "KAFKA_HEAP_OPTS"];
+    let on_machines = reported.into_iter().chain(["java.env", "KAFKA_OPTS", "JAVA_TOOL_OPTIONS"]);
+    for (is_container, place) in on_machines.map(|it| (false, it)).chain(reported.map(|it| (true, it))) {
+        let check = |flags: &str, settings| check_flags(is_container, place, flags, settings);
+        let required = "sessionRequireClientSASLAuth=true";
+        let error = check(&format!("-Dzookeeper.{required}"), "").expect_failure(2);
+        assert!(error.contains(&format!("{}: {required}", place.trim_start_matches('.'))), "{error}");
+        check(&format!("-Dzookeeper.{required}"), required).expect_success();
+
+        let others = [
+            "jute.maxbuffer=9",
+            "znode.container.maxPerMinute=9",
+            "fsync.warningthresholdms=9",
+            "jdk.tls.a=9",
+            "javax.net.ssl.keyStore=/a",
+        ];
+        let text = check(&format!("-D{}", others.join(" -D")), "jute.maxbuffer=4000000").expect_success();
+        assert!(others.iter().all(|property| text.contains(property)), "{place}: {text}");
+    }
+}
+
+#[test]
+fn only_java_env_can_loosen_the_security_of_a_container() {
+    for (place, is_applied) in [("java.env", true), ("zookeeper-env.sh", false), ("KAFKA_JMX_OPTS", false)] {
+        let text = check_flags(true, place, "-Dzookeeper.skipACL=yes", "").expect_success();
+        assert!(text.contains("skipACL") && text.contains("no ACL is checked") == is_applied, "{text}");
+    }
+}
+
+#[test]
+fn variables_that_open_nothing_do_not_stop_the_start() {
+    let check = |name, value: &str| {
+        let dir = Dir::new();
+        let variables = [(name, value.to_owned()), ("ZOO_PORT", free_port().to_string())];
+        ProgramOutput::new(container(&dir, &variables, "server --container --check").output().unwrap())
+    };
+    let provider = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+    for (name, value, part) in [
+        ("ZOOKEEPER_SSL_ENABLED", "false", "has no effect"),
+        ("ZOOKEEPER_JAAS_LOGIN_RENEW", "3600000", "has no effect"),
+        ("ZOOKEEPER_REQUIRE_CLIENT_AUTH_SCHEME", "sasl", "has no effect"),
+        ("ZOOKEEPER_AUTH_PROVIDER_1", provider, "SASL is off"),
+        ("ZOOKEEPER_TCP_KEEP_ALIVE", "true", "variables ZOOKEEPER_TCP_KEEP_ALIVE"),
+        ("ZOOKEEPER_TLS_PORT_2281_TCP_PORT", "2281", "is valid"),
+        ("ZOO_LOG_LEVEL", "FATAL", "is valid"),
+        ("ZOO_LOG_LEVEL", "OFF", "is valid"),
+        ("ZOO_LOG_LEVEL", "ALL", "is valid"),
+    ] {
+        let text = check(name, value).expect_success();
+        assert!(text.contains(part), "{name}: {text}");
+    }
+    check("ZOOKEEPER_SSL_ENABLED", "true").expect_failure(2);
+    check("ZOOKEEPER_DISABLE_AUTH", "false").expect_failure(2);
 }

@@ -214,7 +214,7 @@ fn required_sasl_without_users_starts_and_rejects_requests() {
          enforce.auth.schemes=sasl\nsessionRequireClientSASLAuth=true\n",
         dir.data()
     );
-    let mut server = Server::start(&dir, &config, &["every client is refused"]);
+    let mut server = Server::start(&dir, &config, &["every client is refused", "SASL is off"]);
     let mut client = Client::connect(port);
     assert_eq!(client.create("/a", b""), -124, "the connection is accepted, and its first write is not");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

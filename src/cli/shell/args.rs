@@ -9,6 +9,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use clap::Args as _;
 use zookeeper_client::{Client, Connector};
 
@@ -19,6 +20,7 @@ use crate::command_line::option_length;
 use crate::connect_string::ConnectString;
 use crate::connection::{ConnectionArgs, ConnectionOptions};
 use crate::time::{parse_duration, parse_duration_ms};
+use quorate_security::Secret;
 
 /// Arguments of `quorate shell`.
 #[derive(Clone, Debug, clap::Args)]
@@ -53,6 +55,9 @@ pub struct ShellArgs {
     /// Read the TLS and SASL settings from this client configuration of zkCli, instead of the flags above.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["tls_ca", "tls_cert", "sasl_user"], help_heading = "Connection")]
     pub client_configuration: Option<PathBuf>,
+    /// Log in as the user in the variables of Bitnami's image, as its zkCli.sh does.
+    #[arg(long, hide = true)]
+    pub container: bool,
 }
 
 const EXAMPLES: &str = "\
@@ -101,12 +106,33 @@ impl ShellArgs {
             },
             ..self.connection.clone()
         };
-        let endpoint = args.resolve()?;
+        let mut endpoint = args.resolve()?;
+        if self.container && self.client_configuration.is_none() && endpoint.transport.user().is_none() {
+            endpoint.transport = endpoint.transport.with_user(user_of_container()?);
+        }
         if stdin_use != StdinUse::Data {
             screen.greet(&format!("Connecting to {endpoint}"));
         }
         Ok(Connection::new(args, endpoint, connector, screen, stdin_use))
     }
+}
+
+/// Returns `ZOO_CLIENT_USER` and its password, if `ZOO_ENABLE_AUTH` is on.
+fn user_of_container() -> anyhow::Result<Option<(String, Secret)>> {
+    let plain = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let variable = |name: &str| -> anyhow::Result<Option<String>> {
+        let read = |file: String| {
+            std::fs::read_to_string(&file).with_context(|| format!("cannot read {name}_FILE={file}"))
+        };
+        let text = plain(&format!("{name}_FILE")).map(read).transpose()?.or_else(|| plain(name));
+        Ok(text.map(|text| text.trim_end_matches(['\r', '\n']).to_owned()))
+    };
+
+    let switch = variable("ZOO_ENABLE_AUTH")?.unwrap_or_default().to_ascii_lowercase();
+    if !["yes", "true", "1"].contains(&switch.trim()) {
+        return Ok(None);
+    }
+    Ok(variable("ZOO_CLIENT_USER")?.zip(variable("ZOO_CLIENT_PASSWORD")?.map(Secret::new)))
 }
 
 fn definition() -> clap::Command {

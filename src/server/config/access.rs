@@ -57,15 +57,15 @@ impl ConfigValidator<'_> {
         }
     }
 
-    /// Returns whether an `authProvider.N` names this class.
-    fn names_provider(&self, class: &str) -> bool {
-        self.raw.settings().any(|setting| setting.key.starts_with("authProvider.") && setting.value == class)
+    /// Returns the `authProvider.N` that names this class.
+    fn provider(&self, class: &str) -> Option<Setting> {
+        self.raw.settings().find(|it| it.key.starts_with("authProvider.") && it.value == class).cloned()
     }
 
     /// Returns the names for the scheme `ensemble`, or `None` if the scheme is disabled. ZooKeeper enables it only if
     /// its class is named. For Quorate `ensembleAuthName` is enough.
     fn ensemble_names(&self) -> Option<Vec<String>> {
-        let is_provided = self.names_provider(ENSEMBLE_PROVIDER);
+        let is_provided = self.provider(ENSEMBLE_PROVIDER).is_some();
         let Some(setting) = self.raw.setting("ensembleAuthName") else {
             return is_provided.then(Vec::new);
         };
@@ -110,7 +110,7 @@ impl ConfigValidator<'_> {
             match *scheme {
                 "ip" => {}
                 "digest" if has_digest => {}
-                "sasl" if self.raw.value(JAAS_FILE).is_some() || self.names_provider(SASL_PROVIDER) => {}
+                "sasl" if self.raw.value(JAAS_FILE).is_some() || self.provider(SASL_PROVIDER).is_some() => {}
                 "x509" if has_tls => {}
                 _ => self.problems.push(setting.problem("enabled schemes, such as digest")),
             }
@@ -119,7 +119,13 @@ impl ConfigValidator<'_> {
     }
 
     pub(super) fn sasl(&mut self) -> Option<Sasl> {
-        let file = PathBuf::from(self.raw.value(JAAS_FILE)?);
+        let Some(file) = self.raw.value(JAAS_FILE).map(PathBuf::from) else {
+            // ZooKeeper probably got the file by a flag in a place that Quorate cannot see, such as a systemd unit.
+            if let Some(setting) = self.provider(SASL_PROVIDER) {
+                self.warn(&setting, &format!("SASL is off, since {JAAS_FILE} does not name a JAAS file"));
+            }
+            return None;
+        };
 
         if let Some(setting) = self.raw.setting("security.auth_to_local").filter(|it| it.value != "DEFAULT") {
             self.problems.push(setting.problem("DEFAULT, the only supported rule"));

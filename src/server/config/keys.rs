@@ -320,7 +320,7 @@ const LOOSENING_TLS: &[(&str, &[&str])] = &[
 ];
 
 /// Returns whether a setting loosens security.
-pub(super) fn loosens_security(key: &str, value: &str) -> bool {
+pub fn loosens_security(key: &str, value: &str) -> bool {
     let key = if key.starts_with("superUser.") { "superUser" } else { key };
     let plain = LOOSENING.iter().filter(|(name, _)| *name == key);
     let of_tls = LOOSENING_TLS.iter().filter(|(end, _)| tls::is_key(key) && key.ends_with(end));

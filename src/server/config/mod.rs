@@ -28,7 +28,7 @@ mod tests;
 mod tls;
 mod validate;
 
-pub use keys::{is_known, is_supported, plain_name};
+pub use keys::{is_known, is_supported, loosens_security, plain_name};
 pub use pods::Pods;
 pub use raw::{ConfigError, RawConfig, Setting};
 pub use security::{AcceptedTls, MemberSasl, PortSecurity, Sasl, SecuritySettings, SourceSecurity, X509};

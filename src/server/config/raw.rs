@@ -140,6 +140,16 @@ impl RawConfig {
         self.doubts.push((problem, outcome));
     }
 
+    /// Adds a problem that stops every start.
+    pub fn add_problem(&mut self, problem: ConfigError) {
+        self.problems.push(problem);
+    }
+
+    /// Adds a warning that stays one in strict mode.
+    pub fn add_warning(&mut self, text: &str) {
+        self.warnings.push(one_line(text));
+    }
+
     /// Enables strict mode: warnings about unknown keys and invalid values become problems.
     pub fn be_strict(&mut self) {
         self.is_strict = true;

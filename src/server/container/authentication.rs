@@ -84,8 +84,12 @@ fn missing(name: &str, expected: &str) -> Failure {
 }
 
 fn section(name: &str, options: &[(String, String)]) -> String {
-    let quoted =
-        |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
+    let quoted = |text: &str| {
+        format!(
+            "\"{}\"",
+            text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").replace('\r', "\\r")
+        )
+    };
     let options: Vec<String> =
         options.iter().map(|(key, value)| format!("{}={}", quoted(key), quoted(value))).collect();
     format!("{name} {{ {DIGEST_MODULE} required {}; }};\n", options.join(" "))

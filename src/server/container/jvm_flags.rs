@@ -1,15 +1,19 @@
-//! Java properties in `JVMFLAGS`, its relatives and `java.env`, as settings.
+//! Java properties in `JVMFLAGS`, `java.env` and their relatives, as settings.
 //!
 //! Invariants:
-//! * outside of a container they have no effect, and those about security are reported.
+//! * containers and machines search the same places, and each property is either applied or reported;
+//! * only a container applies properties, and only those of `VARIABLES` and `java.env`. Running servers may have
+//!   forgotten flags elsewhere, which must not loosen their security in an upgrade.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::variables::Environment;
-use super::{is_about_security, java_env};
-use crate::config::{ConfigError, RawConfig, Setting, is_known};
+use super::{harmless, is_about_security, java_env};
+use crate::config::{ConfigError, RawConfig, Setting, is_known, is_supported, loosens_security, plain_name};
 use crate::exit::{Failure, in_file};
 
+/// The scripts beside `zoo.cfg` that set flags: two of ZooKeeper's start script, and that of Debian's package.
+const FILES: [&str; 3] = ["java.env", "zookeeper-env.sh", "environment"];
 /// The variables with flags for Java. Of two properties with the same name, Java takes the one that comes first here.
 const VARIABLES: [&str; 8] = [
     "_JAVA_OPTIONS",
@@ -21,9 +25,38 @@ const VARIABLES: [&str; 8] = [
     "JDK_JAVA_OPTIONS",
     "JAVA_TOOL_OPTIONS",
 ];
+/// Variables for other purposes that Kafka's start script also passes to Java. Their properties are never applied.
+const REPORTED_VARIABLES: [&str; 5] = [
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_LOG4J_OPTS",
+];
 /// Beginnings of the properties that concern a server, besides `zookeeper.`.
-const UNPREFIXED: [&str; 5] =
-    ["java.security.auth.", "java.security.krb5.", "javax.net.ssl.", "jute.maxbuffer", "readonlymode."];
+const UNPREFIXED: [&str; 7] = [
+    "fsync.warningthresholdms",
+    "java.security.auth.",
+    "java.security.krb5.",
+    "javax.net.ssl.",
+    "jute.maxbuffer",
+    "readonlymode.",
+    "znode.container.",
+];
+/// Beginnings of further properties of ZooKeeper and Java, which have no equivalent and only get a warning.
+const REPORTED_PROPERTIES: [&str; 11] = [
+    "com.sun.net.ssl.",
+    "com.sun.security.",
+    "follower.nodelay",
+    "java.security.properties",
+    "jdk.tls.",
+    "leader.closeSocketAsync",
+    "leader.nodelay",
+    "learner.asyncSending",
+    "learner.closeSocketAsync",
+    "requestTraceFile",
+    "sun.security.jgss.",
+];
 /// Beginnings of properties that are often set, and that ZooKeeper's server does not read.
 const IRRELEVANT: [&str; 8] = [
     "client.secure",
@@ -36,53 +69,172 @@ const IRRELEVANT: [&str; 8] = [
     "sasl.quorum",
 ];
 
-/// Returns the properties of a container, the most important first.
-pub(super) fn of_container(
-    environment: &mut Environment,
-    java_env: Option<&Path>,
-    warnings: &mut Vec<String>,
-) -> Result<Vec<Setting>, Failure> {
-    let mut settings = Vec::new();
+/// The Java properties that ZooKeeper would have been started with.
+#[derive(Clone, Debug, Default)]
+pub(super) struct JavaFlags {
+    /// The most important one comes first.
+    properties: Vec<(Setting, Origin)>,
+    /// Warnings about scripts that cannot be read.
+    unreadable: Vec<String>,
+}
 
-    // A property that depends on the shell cannot be evaluated. Ignoring it is safe only if it is not about security.
-    if let Some(file) = java_env {
-        for (setting, is_certain) in of_script(file, &std::fs::read_to_string(file).map_err(in_file(file))?) {
-            let text = format!(
-                "{} depends on a shell, which Quorate does not run: use a setting of zoo.cfg",
-                setting.key
-            );
-            match is_certain {
-                true => settings.push(setting),
-                false if is_about_security(&setting.key) => {
-                    return Err(ConfigError::new(&setting.file, "", None, text).into());
+/// The kind of place that a property is from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    /// One of `VARIABLES`, or a plain assignment in `java.env`.
+    Applicable,
+    /// A command in `java.env` that only a shell can evaluate.
+    Shell,
+    Other,
+}
+
+impl JavaFlags {
+    /// Searches the scripts in `dirs`, and the variables.
+    fn find(dirs: &[PathBuf], mut variable: impl FnMut(&str) -> Option<String>) -> JavaFlags {
+        let (mut flags, java_env) = (JavaFlags::default(), first_java_env(dirs));
+        for file in dirs.iter().flat_map(|dir| scripts(dir)) {
+            let script = std::fs::read(&file).unwrap_or_else(|error| {
+                flags
+                    .unreadable
+                    .push(format!("cannot search {} for Java properties: {error}", file.display()));
+                Vec::new()
+            });
+            for (setting, is_certain) in of_script(&file, &String::from_utf8_lossy(&script)) {
+                let origin = match (java_env.as_ref() == Some(&file), is_certain) {
+                    (true, true) => Origin::Applicable,
+                    (true, false) => Origin::Shell,
+                    (false, _) => Origin::Other,
+                };
+                flags.add(setting, origin);
+            }
+        }
+
+        for (names, origin) in
+            [(&VARIABLES[..], Origin::Applicable), (&REPORTED_VARIABLES[..], Origin::Other)]
+        {
+            for name in names {
+                for setting in properties(name, &variable(name).unwrap_or_default()) {
+                    flags.add(setting, origin);
                 }
-                false => warnings.push(format!("{}: {text}", file.display())),
+            }
+        }
+        flags
+    }
+
+    fn add(&mut self, setting: Setting, origin: Origin) {
+        let origin = if is_only_reported(&setting.key) { Origin::Other } else { origin };
+        self.properties.push((setting, origin));
+    }
+
+    /// Finds the properties of a container. Fails if `java.env` may have a security setting that cannot be evaluated.
+    pub(super) fn of_container(
+        environment: &mut Environment,
+        dirs: &[PathBuf],
+    ) -> Result<JavaFlags, Failure> {
+        if let Some(file) = first_java_env(dirs) {
+            std::fs::File::open(&file).map_err(in_file(&file))?;
+        }
+        let flags = JavaFlags::find(dirs, |name| environment.take(name));
+
+        for (Setting { key, value, file, .. }, origin) in &flags.properties {
+            if *origin == Origin::Shell && is_about_security(key) && !harmless::is_inert(key, value) {
+                let text =
+                    format!("{key} depends on a shell, which Quorate does not run: use a setting of zoo.cfg");
+                return Err(ConfigError::new(file, "", None, text).into());
+            }
+        }
+        Ok(flags)
+    }
+
+    /// Returns the properties that a container applies, the most important first.
+    pub(super) fn applicable(&self) -> Vec<Setting> {
+        let applicable = self.properties.iter().filter(|(_, origin)| *origin == Origin::Applicable);
+        applicable.map(|(setting, _)| setting.clone()).collect()
+    }
+
+    /// Reports the properties that a container has not applied. The loss of a protection stops the start.
+    pub(super) fn report_in_container(&self, raw: &mut RawConfig) {
+        for setting in self.missing_from(raw) {
+            let Setting { key, value, .. } = setting;
+            let problem = problem(setting, "zoo.cfg or in the variable JVMFLAGS");
+            if is_protection(key) && !harmless::opens_nothing(key, value) && !loosens_security(key, value) {
+                raw.add_problem(problem);
+            } else {
+                raw.add_warning(&format!("{problem}; the property has no effect"));
             }
         }
     }
 
-    for name in VARIABLES {
-        settings.extend(properties(name, &environment.take(name).unwrap_or_default()));
+    /// Returns the properties whose keys `raw` lacks. Warns of those that it overrides, and of unreadable scripts.
+    fn missing_from(&self, raw: &mut RawConfig) -> Vec<&Setting> {
+        self.unreadable.iter().for_each(|warning| raw.add_warning(warning));
+        let mut missing = Vec::new();
+        for (setting, _) in &self.properties {
+            let Setting { key, value, file, .. } = setting;
+            let own = raw.settings().find(|own| plain_name(&own.key) == plain_name(key)).cloned();
+            match own {
+                None => missing.push(setting),
+                Some(own) if own.value == *value || own.file == *file => {}
+                // A default does not show that the user has moved the property.
+                Some(own) if own.file == "default" => missing.push(setting),
+                Some(_) if value.contains(['$', '`']) => {}
+                Some(own) => raw.add_warning(&format!(
+                    "{file}: {key}={} has no effect, since {} sets another value",
+                    setting.shown(),
+                    own.location()
+                )),
+            }
+        }
+        missing
     }
-    Ok(settings)
 }
 
-/// Reports the properties about security that ZooKeeper's start script would pass on, and that the configuration lacks.
+/// Reports the properties that the configuration of a machine lacks. Those about security fail in strict mode.
 pub fn report_ignored(raw: &mut RawConfig, config: &Path) {
-    let java_env = config.with_file_name("java.env");
-    let script = of_script(&java_env, &std::fs::read_to_string(&java_env).unwrap_or_default());
-    let mut settings = Vec::from_iter(script.into_iter().map(|(setting, _)| setting));
-    for name in ["SERVER_JVMFLAGS", "JVMFLAGS"] {
-        settings.extend(properties(name, &std::env::var(name).unwrap_or_default()));
-    }
+    const OUTCOME: &str = "Quorate reads no Java properties, so it has no effect";
+    let variable = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
+    let flags = JavaFlags::find(&[config.with_file_name("")], variable);
 
-    for setting in settings.iter().filter(|setting| is_known(&setting.key) && is_about_security(&setting.key))
-    {
-        if raw.setting(&setting.key).is_none() {
-            let problem = setting.problem(&format!("this setting in {}", config.display()));
-            raw.add_doubt(problem, "Quorate reads no Java properties, so it has no effect");
+    for setting in flags.missing_from(raw) {
+        let Setting { key, value, .. } = setting;
+        let problem = problem(setting, &config.to_string_lossy());
+        if is_protection(key) && (is_supported(key) || !harmless::opens_nothing(key, value)) {
+            raw.add_doubt(problem, OUTCOME);
+        } else {
+            raw.add_warning(&format!("{problem}; {OUTCOME}"));
         }
     }
+}
+
+/// Returns the advice for a property without effect: to move it to `place`, if it is a setting.
+fn problem(setting: &Setting, place: &str) -> ConfigError {
+    if is_known(&setting.key) {
+        setting.problem(&format!("this setting in {place}"))
+    } else {
+        setting.problem("a property that Quorate knows: remove it")
+    }
+}
+
+fn is_protection(key: &str) -> bool {
+    // Java's default stores are usually set for JMX, or for all programs of a machine.
+    let is_of_java = is_only_reported(key) || key.starts_with("javax.net.ssl.");
+    is_about_security(key) && !is_of_java || ["admin.forceHttps", "fips-mode"].contains(&key)
+}
+
+fn is_only_reported(key: &str) -> bool {
+    REPORTED_PROPERTIES.iter().any(|prefix| key.starts_with(prefix))
+}
+
+fn first_java_env(dirs: &[PathBuf]) -> Option<PathBuf> {
+    dirs.iter().map(|dir| dir.join(FILES[0])).find(|file| file.is_file())
+}
+
+/// Returns the scripts that may set flags for a configuration in `dir`. Debian has one more in `/etc/default`.
+fn scripts(dir: &Path) -> Vec<PathBuf> {
+    let absolute = std::path::absolute(dir.join(".")).unwrap_or_default();
+    let of_package = absolute.ancestors().find(|dir| dir.ends_with("etc/zookeeper"));
+    let defaults = of_package.map(|dir| dir.with_file_name("default").join("zookeeper"));
+    FILES.iter().map(|name| dir.join(name)).chain(defaults).filter(|file| file.is_file()).collect()
 }
 
 /// Returns the properties that a script may give to a server, the last one first, each with whether that is certain.
@@ -109,7 +261,8 @@ fn properties(place: &str, text: &str) -> Vec<Setting> {
         // In a script the first flag follows the name of the variable.
         let flag = word.strip_prefix("-D").or_else(|| word.split_once('=')?.1.strip_prefix("-D"))?;
         let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
-        let is_unprefixed = UNPREFIXED.iter().any(|prefix| name.starts_with(prefix));
+        let is_unprefixed =
+            UNPREFIXED.iter().chain(&REPORTED_PROPERTIES).any(|prefix| name.starts_with(prefix));
         let key = name.strip_prefix("zookeeper.").or(is_unprefixed.then_some(name))?;
         (!IRRELEVANT.iter().any(|prefix| key.starts_with(prefix)))
             .then(|| Setting::without_line(place, key, value))

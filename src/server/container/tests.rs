@@ -135,6 +135,22 @@ fn java_env_takes_effect_only_where_no_shell_is_needed() {
 }
 
 #[test]
+fn mntr_is_a_default_of_bitnami_only() {
+    let (root, words) = (Root::with(&[]), ["4lw.commands.whitelist=srvr, mntr"]);
+    root.assert_has("ALLOW_ANONYMOUS_LOGIN=yes", &words);
+    Root::with(&[("bitnami/zookeeper/data/version-2/log.1", "")]).assert_has("", &words);
+    let own = "ZOO_SERVER_ID=1\nJVMFLAGS=-Dzookeeper.4lw.commands.whitelist=ruok";
+    root.assert_has(own, &["4lw.commands.whitelist=ruok"]);
+    assert!(root.settings("ZOO_MY_ID=1").is_ok_and(|settings| !settings.contains("mntr")));
+}
+
+#[test]
+fn unprefixed_properties_are_applied() {
+    let settings = ["znode.container.checkIntervalMs=500", "fsync.warningthresholdms=50"];
+    Root::with(&[]).assert_has(&format!("JVMFLAGS=-D{}", settings.join(" -D")), &settings);
+}
+
+#[test]
 fn secure_port_alone_opens_no_plain_one() {
     let stores = "ZOOKEEPER_SSL_KEYSTORE_LOCATION=/k.jks\nZOOKEEPER_SSL_TRUSTSTORE_LOCATION=/t.jks";
     let settings = Root::with(&[])

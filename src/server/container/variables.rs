@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use super::harmless;
 use crate::config::{ConfigError, Setting};
 use crate::exit::{Failure, in_file};
 
@@ -54,10 +55,14 @@ const CONFLUENT: &str = "4lw.commands.whitelist X509AuthenticationProvider.super
     autopurge.snapRetainCount client.portUnification clientPort clientPortAddress cnxTimeout electionAlg forceSync \
     fsync.warningthresholdms globalOutstandingLimit initLimit jute.maxbuffer leaderServes maxClientCnxns maxSessionTimeout \
     minSessionTimeout preAllocSize quorumListenOnAllIPs secureClientPort serverCnxnFactory skipACL snapCount ssl.authProvider \
-    sslQuorum syncEnabled syncLimit tickTime";
+    sslQuorum syncEnabled syncLimit tcpKeepAlive tickTime";
 /// The ends of its keys after `ssl.` and `ssl.quorum.`.
 const CONFLUENT_TLS: &str = "ciphersuites clientAuth crl enabledProtocols handshakeDetectionTimeoutMillis hostnameVerification \
     keyStore.location keyStore.password keyStore.type trustStore.location trustStore.password trustStore.type";
+/// Beginnings of the variables that only Bitnami's image has.
+const ONLY_BITNAMI: &str = "ALLOW_ANONYMOUS_LOGIN BITNAMI_ ZOO_ADMIN_SERVER_ ZOO_AUTOPURGE_INTERVAL \
+    ZOO_AUTOPURGE_RETAIN_COUNT ZOO_CLIENT_USER ZOO_ENABLE_ ZOO_HEAP_SIZE ZOO_LISTEN_ALLIPS_ENABLED ZOO_LOG_LEVEL \
+    ZOO_PEER_TYPE ZOO_PORT_NUMBER ZOO_SERVER_ ZOO_TLS_";
 /// Beginnings of variables for Java, its logs, or the clients and scripts in those images.
 const IRRELEVANT: &[&str] = &[
     "ZOOKEEPER_CLIENT_CNXN_SOCKET",
@@ -81,10 +86,15 @@ pub(super) struct Environment {
 impl Environment {
     /// Keeps the variables that are not empty, without Kubernetes' links to Services.
     pub(super) fn new(mut values: BTreeMap<String, String>) -> Result<Environment, Failure> {
+        // A file of variables may have been written on Windows.
+        values.values_mut().for_each(|value| value.truncate(value.trim_end_matches('\r').len()));
+
         // Kubernetes sets variables for each Service, so one named `zookeeper` would look like settings.
         let is_link = |name: &str, value: &str| {
+            let ends_with_port = |start: &str| start.trim_end_matches(char::is_numeric).ends_with("_PORT_");
             value.starts_with("tcp://")
-                || ["_SERVICE_HOST", "_SERVICE_PORT", "_TCP_"].iter().any(|part| name.contains(part))
+                || name.rsplit_once("_TCP_").is_some_and(|(start, _)| ends_with_port(start))
+                || ["_SERVICE_HOST", "_SERVICE_PORT"].iter().any(|part| name.contains(part))
         };
         values.retain(|name, value| !value.is_empty() && !is_link(name, value));
 
@@ -97,7 +107,7 @@ impl Environment {
             let text = std::fs::read_to_string(&file).map_err(in_file(Path::new(&file)))?;
             values.insert(
                 name[..name.len() - "_FILE".len()].to_owned(),
-                text.trim_end_matches('\n').to_owned(),
+                text.trim_end_matches(['\r', '\n']).replace("\r\n", "\n"),
             );
         }
         Ok(Environment { values, used: BTreeSet::new() })
@@ -141,6 +151,15 @@ impl Environment {
             .is_some_and(|value| ["no", "false", "0"].contains(&&*value.to_ascii_lowercase()))
     }
 
+    /// Returns whether a server is no less protected without this variable.
+    pub(super) fn opens_nothing(&self, name: &str) -> bool {
+        self.values.get(name).is_none_or(|value| harmless::opens_nothing(name, value))
+    }
+
+    pub(super) fn is_for_bitnami(&self) -> bool {
+        self.values.keys().any(|name| ONLY_BITNAMI.split(' ').any(|start| name.starts_with(start)))
+    }
+
     fn setting(&mut self, name: &str, key: &str) -> Option<Setting> {
         self.take(name).map(|value| Setting::without_line(name, key, &value))
     }
@@ -177,7 +196,7 @@ pub(super) fn settings(environment: &mut Environment) -> Result<Vec<Setting>, Fa
         );
     }
 
-    let level = environment.take("ZOO_LOG_LEVEL").map(|level| level.to_ascii_lowercase());
+    let level = environment.take("ZOO_LOG_LEVEL").map(|level| nearest_log_level(&level));
     settings.extend(level.map(|level| Setting::without_line("ZOO_LOG_LEVEL", "quorate.log.level", &level)));
     settings.extend(bitnami_ports(environment)?);
     settings.extend(servers(environment)?);
@@ -191,6 +210,16 @@ pub(super) fn settings(environment: &mut Environment) -> Result<Vec<Setting>, Fa
         settings.extend(key.and_then(|key| environment.setting(&name, &key)));
     }
     Ok(settings)
+}
+
+/// Translates a level of Log4j, which has three more than Quorate.
+fn nearest_log_level(level: &str) -> String {
+    match level.trim().to_ascii_lowercase().as_str() {
+        "fatal" | "off" => "error",
+        "all" => "trace",
+        other => other,
+    }
+    .to_owned()
 }
 
 fn key_and_value(name: &str, entry: &str) -> Result<Setting, Failure> {
@@ -210,7 +239,8 @@ fn confluent(environment: &mut Environment) -> Vec<Setting> {
     let mut settings = Vec::new();
     for name in Vec::from_iter(environment.unused().cloned()) {
         let key = name.strip_prefix("ZOOKEEPER_").and_then(|rest| keys.get(&letters(rest)));
-        settings.extend(key.and_then(|key| environment.setting(&name, key)));
+        let provider = name.strip_prefix("ZOOKEEPER_AUTH_PROVIDER_").map(|end| format!("authProvider.{end}"));
+        settings.extend(key.or(provider.as_ref()).and_then(|key| environment.setting(&name, key)));
     }
 
     // The entries of these lists are numbered from 1.
