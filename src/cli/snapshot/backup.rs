@@ -45,7 +45,7 @@ pub struct SaveArgs {
     #[arg(long, value_name = "TIME|ZXID", conflicts_with = "keep")]
     at: Option<Moment>,
     /// With --server: find the sequence counters of ClickHouse Keeper by writing a temporary child below each parent.
-    #[arg(long, requires = "server", conflicts_with_all = ["admin", "at", "stopped"])]
+    #[arg(long, requires = "server", conflicts_with_all = ["admin", "at", "config", "container", "data_dir"])]
     probe_counters: bool,
     /// Replace the file if it exists, without a question.
     #[arg(long)]

@@ -245,6 +245,8 @@ impl Connection {
             let wants_frames = self.wants_frames(&clients);
             if (self.input.may_have_frames && wants_frames) || self.conn.has_ready_reads() {
                 if turn_started.get_or_insert_with(Instant::now).elapsed() >= TURN {
+                    // The client's pings may be behind a long read.
+                    self.conn.on_activity((clients.context.clock)());
                     yield_now().await;
                     turn_started = None;
                 }
