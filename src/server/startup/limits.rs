@@ -4,14 +4,17 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// Number of open files reserved for everything except clients. If the limit is low, half of it is reserved.
 const OTHER_FILES: u64 = 128;
-/// The highest soft limit to ask for. macOS reports no hard limit, but may refuse more than its `OPEN_MAX`.
-const FILES_MAX: u64 = if cfg!(target_os = "macos") { 10_240 } else { u64::MAX };
+
+/// Returns the highest soft limit to ask for. macOS reports no hard limit, but may refuse more than its `OPEN_MAX`.
+fn files_max(hard: u64) -> u64 {
+    if cfg!(target_os = "macos") { hard.min(10_240) } else { hard }
+}
 
 /// Raises the soft limit of open files to the hard limit, as a JVM does at its start. Each connection is an open file,
 /// and the soft limit of many systems is 1,024.
 pub fn raise_open_files() {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return };
-    let wanted = FILES_MAX.min(hard);
+    let wanted = files_max(hard);
     if soft < wanted && setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).is_err() {
         eprintln!("quorate: cannot raise the limit of open files; it stays at {soft}");
     }
@@ -31,7 +34,7 @@ mod tests {
     fn open_file_limit_is_raised_to_the_maximum() {
         raise_open_files();
         let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
-        assert!(soft >= FILES_MAX.min(hard));
+        assert!(soft >= files_max(hard));
         assert!(clients_max() > 0 && u64::from(clients_max()) < soft);
     }
 }
