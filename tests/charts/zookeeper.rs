@@ -127,6 +127,7 @@ const EXAMPLES: &str = r#"
 /// Parts of examples and changed values that are the user's mistakes, and a part of the server's message for each.
 const MISTAKES: &[(&str, &str)] = &[
     ("zookeeper.sessionRequireClientSASLAuth=false", "expected the key sessionRequireClientSASLAuth"),
+    ("_JAVA_OPTIONS", "skipACL=yes: expected this setting in"),
     ("location=/a.pem", "a.pem (PEM): No such file"),
     ("login.config=/opt", "expected a valid JAAS file; No such file"),
     ("storePassword", "the password is wrong"),
