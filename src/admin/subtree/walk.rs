@@ -226,7 +226,9 @@ impl Walk {
             if self.detail == Detail::All {
                 pending.node.acl = Some(self.decode_acl(&mut body)?);
             }
-            pending.set_stat(Stat::decode(&mut body)?, self.is_keeper);
+            let stat = Stat::decode(&mut body)?;
+            let counter = if self.is_keeper { stat.cversion.cast_unsigned() } else { counter_of(&stat) };
+            pending.set_stat(stat, counter);
         }
         Ok(())
     }
@@ -358,8 +360,8 @@ impl PendingNode {
         Ok(None)
     }
 
-    fn set_stat(&mut self, stat: Stat, is_keeper: bool) {
-        self.node.counter = if is_keeper { stat.cversion.cast_unsigned() } else { counter_of(&stat) };
+    fn set_stat(&mut self, stat: Stat, counter: u32) {
+        self.node.counter = counter;
         self.node.kind =
             (stat.ephemeral_owner != 0).then_some(NodeKind::Ephemeral(SessionId(stat.ephemeral_owner)));
         self.node.stat = stat;
