@@ -39,6 +39,12 @@ pub async fn survey(named: &[Address], admin: &Admin, transport: &Transport) -> 
     let named = all_of(once, |address| ask(address, admin_port, transport.clone()));
     let (mut named, reports) =
         tokio::join!(named, all_of(admin_addresses, |address| ask_admin(address, transport.clone())));
+    if named.len() == reports.len() {
+        for (answer, report) in named.iter_mut().zip(&reports) {
+            let forwarded = report.as_ref().filter(|report| is_forwarded(answer, report));
+            answer.info.id = answer.info.id.or(forwarded.and_then(|report| report.id));
+        }
+    }
     let reports: Vec<ServerInfo> = reports.into_iter().flatten().collect();
     named.iter_mut().for_each(|answer| add_report(answer, &reports));
 
@@ -76,6 +82,20 @@ fn choose_ensemble(infos: &[&ServerInfo]) -> (Option<EnsembleConfig>, Vec<Addres
             (reported.max_by_key(|ensemble| ensemble.version), Vec::new())
         }
     }
+}
+
+/// Returns whether a local port leads to the remote member whose admin port was given in the same position. A server
+/// that enforces authentication does not tell its id, and the number of a forwarded port is not in the membership.
+fn is_forwarded(answer: &ServerReply, report: &ServerInfo) -> bool {
+    let Some(ensemble) = &report.ensemble else { return false };
+    let is_local = |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let is_unrelated = |member: &Member| {
+        !member.hosts().into_iter().any(is_local)
+            && member.client.as_ref().is_none_or(|client| client.port != answer.address.port)
+    };
+    let is_alike = answer.info.is_quorate() && answer.info.role == report.role
+        || matches!(answer.fault, Some(UnavailableReason::NoQuorum | UnavailableReason::Silent));
+    is_local(&answer.address.host) && ensemble.members.values().all(is_unrelated) && is_alike
 }
 
 /// Adds the report of the server's admin port, if it is among these.
@@ -358,6 +378,23 @@ mod tests {
         identify_by_host(&mut named, &places).await;
         let ids = named.map(|answer| answer.info.id.map(|id| id.0));
         assert_eq!(ids, [Some(3), Some(1), Some(2), None, None]);
+    }
+
+    #[test]
+    fn only_a_local_port_with_the_role_of_a_remote_member_is_forwarded() {
+        let check = |address: &str, role, members: &str| {
+            let version = Some("quorate 0.3.0".to_owned());
+            let info = ServerInfo { role: Some(role), version, ..ServerInfo::default() };
+            let report =
+                ServerInfo { role: Some(Role::Leader), ensemble: read_membership(members), ..info.clone() };
+            let address = Address::parse(address).expect("it is an address");
+            is_forwarded(&ServerReply { address, sockets: Vec::new(), info, fault: None }, &report)
+        };
+        assert!(check("localhost:7", Role::Leader, "server.1=a:1:2;2181"));
+        assert!(!check("localhost:7", Role::Follower, "server.1=a:1:2;2181"));
+        assert!(!check("b:7", Role::Leader, "server.1=a:1:2;2181"));
+        assert!(!check("localhost:7", Role::Leader, "server.1=127.0.0.1:1:2;2181"));
+        assert!(!check("localhost:7", Role::Leader, "server.1=a:1:2;7"));
     }
 
     #[test]

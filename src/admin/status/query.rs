@@ -7,7 +7,7 @@
 //!
 //! See also: parsing the responses (`server_info`), finding the members (`members`).
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use quorate_client::words::{self, TLS_ALERT};
 use quorate_security::HandshakeError;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout_at};
 
@@ -187,13 +188,27 @@ impl Target<'_> {
         })
     }
 
+    /// Like [`words::send`], but closes the sending half once a local port begins to reply. The port may be forwarded by
+    /// kubectl, and containerd passes the server's close on only after that of the client, or after a second.
+    async fn send(&self, mut stream: AnyStream, request: &[u8], reply: &mut Vec<u8>) -> io::Result<()> {
+        if !self.sockets.iter().all(|socket| socket.ip().is_loopback()) {
+            return words::send(stream, request, ANSWER_BYTES_MAX, reply).await;
+        }
+        let written = stream.write_all(request).await;
+        stream.read_buf(reply).await?;
+
+        // The server may have closed the connection already.
+        let _ = stream.shutdown().await;
+        stream.take(ANSWER_BYTES_MAX as u64).read_to_end(reply).await.and(written)
+    }
+
     /// Sends a four-letter word, and returns everything received until the connection is closed.
     async fn exchange(&self, request: &[u8]) -> Result<String, UnavailableReason> {
         let exchange = async {
             let (stream, mut silence) = self.open().await?;
 
             let mut answer = Vec::new();
-            if let Err(error) = words::send(stream, request, ANSWER_BYTES_MAX, &mut answer).await
+            if let Err(error) = self.send(stream, request, &mut answer).await
                 && error.kind() == ErrorKind::InvalidData
             {
                 // Servers with TLS 1.3 check a client's certificate after the client's end of the handshake.
