@@ -6,9 +6,10 @@
 use crate::scenarios::losses::OperatorNode;
 use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
-    access, apache, application, backups, cert_manager, charts, crashes, drift, edits, faults, injection,
-    losses, manifests, monitoring, operator_faults, outages, plugin, recovery, restores, rollouts, rules,
-    sidecars, sizes, standbys, tls, versions, volume_restores, volumes, zookeeper_chart, zookeeper_failures,
+    access, apache, application, backups, cert_manager, charts, contexts, crashes, drift, edits, faults,
+    injection, losses, manifests, monitoring, operator_faults, outages, plugin, recovery, restores, rollouts,
+    rules, sidecars, sizes, standbys, tls, versions, volume_restores, volumes, zookeeper_chart,
+    zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -210,6 +211,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "all-disks-lost", Limited, needs [SeaweedFs] => manifests::all_disks_lost(namespace, report);
         /// Every command of `kubectl quorate` works.
         "plugin", Limited => plugin::every_command(namespace);
+        /// The tools reach a secured ensemble by a context, and a lock outlasts a rollout.
+        "contexts", Limited => contexts::commands_and_lock(namespace);
     }
 
     // Installation of the operator, and faults of the operator and of the API server.

@@ -1,4 +1,4 @@
-//! Steps of other scenarios that reach the ensemble `main` by a context of `quorate`.
+//! Commands that reach an ensemble by a context of `quorate`.
 //!
 //! See also: the same with a mock of the cluster (`tests/it/kubernetes_contexts.rs`).
 
@@ -11,17 +11,32 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use crate::scenarios::CHANGE_TIMEOUT;
 use crate::scenarios::plugin::plugin;
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT};
+use crate::support::cluster::{ensemble, settled};
+
+/// The commands work with TLS and required SASL, and a lock outlasts the restart of every pod.
+pub async fn commands_and_lock(namespace: &str) -> anyhow::Result<()> {
+    let security = "tls: {client: Required}, auth: {clientSasl: Required}";
+    ensemble(namespace, &format!("{{replicas: 3, {security}, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
+    let contexts = Contexts::add(namespace).await?;
+    contexts.check_commands(namespace).await?;
+
+    let holder = contexts.hold_lock().await?;
+    plugin(namespace, "rollout restart main").await?;
+    settled(namespace, ROLLOUT_TIMEOUT).await?;
+    holder.release().await
+}
 
 /// A file with the contexts `main`, which is in use, and `root`, whose user is `super`.
-pub struct Contexts(TempDir);
+struct Contexts(TempDir);
 
 /// A `quorate lock` whose command waits for a line.
-pub struct LockHolder(Child);
+struct LockHolder(Child);
 
 impl Contexts {
-    pub async fn add(namespace: &str) -> anyhow::Result<Contexts> {
+    async fn add(namespace: &str) -> anyhow::Result<Contexts> {
         let contexts = Contexts(TempDir::create()?);
         contexts.run(&format!("context add main --kubernetes main -n {namespace}")).await?;
         contexts.run(&format!("context add root --kubernetes main -n {namespace} --super")).await?;
@@ -30,7 +45,7 @@ impl Contexts {
     }
 
     /// Commands reach all three members, and `cp` has a context at each end.
-    pub async fn check_commands(&self, namespace: &str) -> anyhow::Result<()> {
+    async fn check_commands(&self, namespace: &str) -> anyhow::Result<()> {
         let status = self.run("status").await?;
         ensure!(status.contains("3 of 3 voters up"), "status: {status}");
         let top: Value = serde_json::from_str(&self.run("top --once --json").await?)?;
@@ -55,7 +70,7 @@ impl Contexts {
         Ok(())
     }
 
-    pub async fn hold_lock(&self) -> anyhow::Result<LockHolder> {
+    async fn hold_lock(&self) -> anyhow::Result<LockHolder> {
         let mut command = self.command("lock /held --session-timeout 40s -- sh -c");
         let mut process = command.arg("echo held; read -r line").stdin(Stdio::piped()).spawn()?;
         let mut output = BufReader::new(process.stdout.as_mut().context("stdout is not a pipe")?).lines();
@@ -82,7 +97,7 @@ impl Contexts {
 
 impl LockHolder {
     /// Ends the command. Fails if the lock was lost.
-    pub async fn release(mut self) -> anyhow::Result<()> {
+    async fn release(mut self) -> anyhow::Result<()> {
         // If the command was stopped, the output below has the reason.
         let _ = self.0.stdin.take().context("stdin is not a pipe")?.write_all(b"\n").await;
         let output = timeout(CHANGE_TIMEOUT, self.0.wait_with_output()).await??;

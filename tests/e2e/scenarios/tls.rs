@@ -12,7 +12,6 @@ use serde_json::Value;
 use zookeeper_client::{Client, TlsOptions};
 
 use crate::scenarios::chaos::{Frozen, freeze};
-use crate::scenarios::contexts::Contexts;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 use crate::support::checker::Checker;
 use crate::support::cluster::{
@@ -23,7 +22,7 @@ use crate::support::report::{Disruption, Report};
 /// How long a CA rotation is observed to wait for a frozen member.
 const OBSERVATION_TIME: Duration = Duration::from_secs(15);
 
-/// TLS is enabled and disabled again while clients write. A lock that is held by a context outlasts the restart of every pod.
+/// TLS is enabled and disabled again while clients write.
 pub async fn enabled_and_disabled(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(
         namespace,
@@ -31,10 +30,6 @@ pub async fn enabled_and_disabled(namespace: &str, report: &Report) -> anyhow::R
     )
     .await?;
     settled(namespace, READY_TIMEOUT).await?;
-    let contexts = Contexts::add(namespace).await?;
-    contexts.check_commands(namespace).await?;
-    let holder = contexts.hold_lock().await?;
-
     let checker = Checker::start(&address(namespace).await?).await?;
     let host = service_ip(namespace, "main-client").await?;
     // This machine does not use the cluster's DNS, so the certificate needs the Service's IP address.
@@ -42,7 +37,6 @@ pub async fn enabled_and_disabled(namespace: &str, report: &Report) -> anyhow::R
         .await?;
     let time = settled(namespace, ROLLOUT_TIMEOUT).await?;
     report.log(format!("TLS on every port after {:.0} s", time.as_secs_f64()));
-    holder.release().await?;
     ensure_phase(namespace, "Required").await?;
     for pod in pods(namespace).await? {
         let certificates = certificates(namespace, &pod).await?;
