@@ -19,6 +19,7 @@ pub mod sasl;
 mod settings;
 mod tls;
 mod tls_configs;
+pub mod trust_store;
 mod trust_verifier;
 mod version_1;
 
