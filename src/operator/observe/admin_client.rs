@@ -16,6 +16,7 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 
 use crate::api::http::{self, AnyStream};
+use crate::api::tenant::TenantsReport;
 use crate::apply::certificates::Certificates;
 use crate::desired_state::DesiredState;
 use crate::observe::member_report::MemberReport;
@@ -30,6 +31,10 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum size of a reply. A report has a line for each of at most 255 members.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The same for the list of tenants, each of which takes about 400 bytes.
+const TENANTS_BYTES_MAX: usize = 16 << 20;
+const REPORT_PATH: &str = "/v1/member";
+const TENANTS_PATH: &str = "/v1/tenants";
 
 /// The error of a call.
 #[derive(Debug, thiserror::Error)]
@@ -94,7 +99,7 @@ impl AdminClient {
 
 /// Reads the report of a server.
 pub async fn report(access: AdminClient) -> Result<MemberReport, Error> {
-    let answer = call(access, Method::GET, "/v1/member", Bytes::new(), REPORT_TIMEOUT).await?;
+    let answer = call(access, Method::GET, REPORT_PATH, Bytes::new(), REPORT_TIMEOUT).await?;
     MemberReport::parse(&answer).map_err(Error::Report)
 }
 
@@ -104,6 +109,23 @@ pub async fn command(access: AdminClient, path: &str, body: Value) -> Result<(),
     call(access, Method::POST, path, body, COMMAND_TIMEOUT).await.map(drop)
 }
 
+/// Reads the tenants and logins of a server.
+pub async fn tenants(access: AdminClient) -> Result<TenantsReport, Error> {
+    let answer = call(access, Method::GET, TENANTS_PATH, Bytes::new(), REPORT_TIMEOUT).await?;
+    serde_json::from_slice(&answer).map_err(|error| Error::Report(error.to_string()))
+}
+
+/// Writes or deletes the entry of a tenant.
+pub async fn change_tenant(
+    access: AdminClient,
+    method: Method,
+    name: &str,
+    body: Value,
+) -> Result<(), Error> {
+    let (path, body) = (format!("{TENANTS_PATH}/{name}"), Bytes::from(body.to_string()));
+    call(access, method, &path, body, COMMAND_TIMEOUT).await.map(drop)
+}
+
 async fn call(
     access: AdminClient,
     method: Method,
@@ -111,7 +133,8 @@ async fn call(
     body: Bytes,
     limit: Duration,
 ) -> Result<Bytes, Error> {
-    let needs_credential = method != Method::GET;
+    let needs_credential = path != REPORT_PATH;
+    let bytes_max = if path == TENANTS_PATH { TENANTS_BYTES_MAX } else { ANSWER_BYTES_MAX };
     let mut request = Request::builder()
         .method(method)
         .uri(path)
@@ -125,7 +148,7 @@ async fn call(
         let request = request.body(body).map_err(connection_error)?;
         let reply = http::send(connect(&access).await?, request).await.map_err(connection_error)?;
         let status = reply.head.status;
-        let body = reply.bytes(ANSWER_BYTES_MAX).await.map_err(connection_error)?;
+        let body = reply.bytes(bytes_max).await.map_err(connection_error)?;
         if !status.is_success() {
             return Err(Error::Refused(status, String::from_utf8_lossy(&body).trim().to_owned()));
         }

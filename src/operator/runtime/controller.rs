@@ -236,6 +236,9 @@ async fn run_with_lease(context: Arc<ReconcileContext>, stop: CancellationToken)
     context.health.set_active();
     let controller = controller(context.clone(), stop.clone());
     let mut controller = std::pin::pin!(controller.fuse());
+    // In a task, so that no fault in it reaches the ensembles or the lease.
+    let mut tenants = tokio::task::JoinSet::new();
+    tenants.spawn(crate::tenant::run(context.clone(), context.clients.clone()));
 
     tokio::select! {
         () = &mut controller => {}
@@ -243,6 +246,7 @@ async fn run_with_lease(context: Arc<ReconcileContext>, stop: CancellationToken)
         () = terminated() => {}
     };
     stop.cancel();
+    tenants.abort_all();
 
     // Running reconciles may end while the lease is still renewed; no new one starts. Only then may another operator take over.
     tokio::select! {

@@ -10,7 +10,7 @@
 //!
 //! See also: objects and the rules for writing them (`store`), merging (`merge`).
 
-mod merge;
+pub mod merge;
 mod store;
 mod target;
 

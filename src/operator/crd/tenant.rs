@@ -1,0 +1,146 @@
+//! The custom resource `CoordinationTenant`.
+//!
+//! Invariants:
+//! * the ensemble and the path cannot change, since the data would stay behind;
+//! * every string that a rule reads has a size limit, which keeps the rules within the API server's budget.
+//!
+//! See also: what an ensemble allows its tenants (`tenancy`), their controller (`crate::tenant`).
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::CustomResource;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::tenancy::TenantQuotaSpec;
+
+/// An application's part of an ensemble: a fenced path, a login, and a Secret with all that a client needs.
+#[derive(CustomResource, Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[kube(
+    group = "quorate.dev",
+    version = "v1alpha1",
+    kind = "CoordinationTenant",
+    plural = "coordinationtenants",
+    singular = "coordinationtenant",
+    shortname = "cten",
+    category = "quorate",
+    namespaced,
+    status = "TenantStatus",
+    derive = "PartialEq",
+    doc = "An application's part of a CoordinationEnsemble.",
+    printcolumn(name = "Ensemble", type_ = "string", json_path = ".spec.ensemble.name"),
+    printcolumn(name = "Path", type_ = "string", json_path = ".status.path"),
+    printcolumn(name = "Secret", type_ = "string", json_path = ".status.secretName"),
+    printcolumn(
+        name = "Ready",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Ready\")].status"
+    ),
+    printcolumn(
+        name = "Reason",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Ready\")].reason"
+    ),
+    printcolumn(
+        name = "Isolated",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Isolated\")].status"
+    ),
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(
+        name = "Message",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"Ready\")].message",
+        priority = 1
+    )
+)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [
+    {
+        "rule": "self.ensemble == oldSelf.ensemble",
+        "message": "ensemble is fixed for the life of the tenant; create another tenant and copy the data"
+    },
+    {
+        "rule": "has(self.path) == has(oldSelf.path) && (!has(self.path) || self.path == oldSelf.path)",
+        "message": "path is fixed for the life of the tenant; create another tenant and copy the data"
+    }
+]))]
+pub struct CoordinationTenantSpec {
+    /// The ensemble, whose spec.tenants must allow this namespace. Cannot be changed.
+    pub ensemble: EnsembleReference,
+    /// The tenant's path. Any other than the default needs a grant in the ensemble. Cannot be changed. Default:
+    /// /tenants/NAMESPACE/NAME.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 2, max = 512), regex(pattern = r"^(/[^/]+)+$"))]
+    pub path: Option<String>,
+    /// Limits for the nodes at and below the path. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<TenantQuotaSpec>,
+    /// Enforce refuses other clients at the path; Report only counts and logs them. Default: Enforce.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<FenceMode>,
+    /// Name of the Secret that the operator creates for the application. Default: NAME-zookeeper.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        length(min = 1, max = 253),
+        regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
+    )]
+    pub secret_name: Option<String>,
+    /// Whether the data stays when the tenant is deleted: Retain or Delete. Default: Retain.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub when_deleted: Option<DataRetention>,
+}
+
+/// A reference to a CoordinationEnsemble.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+pub struct EnsembleReference {
+    /// Name of the ensemble.
+    #[schemars(length(min = 1, max = 40), regex(pattern = r"^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
+    pub name: String,
+    /// Namespace of the ensemble. Default: that of the tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63), regex(pattern = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"))]
+    pub namespace: Option<String>,
+}
+
+/// Enforce refuses other clients at the path; Report only counts and logs them. Default: Enforce.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+pub enum FenceMode {
+    /// Other clients are refused.
+    Enforce,
+    /// Refusals are only counted and logged.
+    Report,
+}
+
+/// Whether the data stays when the tenant is deleted: Retain or Delete. Default: Retain.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+pub enum DataRetention {
+    /// The data stays behind its fence.
+    Retain,
+    /// The data is deleted.
+    Delete,
+}
+
+/// The observed state of a tenant.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TenantStatus {
+    /// The generation of the spec that this status is based on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub observed_generation: Option<i64>,
+    /// The tenant's path, once the tenant is admitted.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
+    /// The SASL user.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub user: String,
+    /// Name of the Secret for the application.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub secret_name: String,
+    /// Settings of the ensemble that may keep the application out.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// The conditions Ready and Isolated.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
+    pub conditions: Vec<Condition>,
+}

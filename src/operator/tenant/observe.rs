@@ -1,0 +1,219 @@
+//! Reads the tenants of an ensemble, their Secrets, and the members' entries and logins.
+//!
+//! Invariants:
+//! * tenants, grants and logins never come from a cache;
+//! * unreachable members are part of the result, so that they delay no revocation;
+//! * the admin token goes only to pods that report this ensemble's id and are in sync with its leader.
+//!
+//! See also: the result (`state`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read as _;
+
+use futures_util::future::join_all;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt as _;
+use kube::api::{Api, ListParams};
+use kube::core::DeserializeGuard;
+
+use super::secrets;
+use super::state::{ClientEndpoints, EnsembleKey, MemberReplies, TenancyState, TenantListing};
+use crate::crd::{CoordinationEnsemble, CoordinationTenant};
+use crate::identity::GeneratedSecrets;
+use crate::object::{ObjectKey, ObjectKind};
+use crate::observe::admin_client::{self, AdminClient};
+use crate::observe::observed_state::PlanState;
+use crate::plan::{EnsembleView, effective_state};
+use crate::render;
+use crate::runtime::controller::{ReconcileContext, ReconcileError};
+use crate::runtime::kube_clients::KubeClients;
+use crate::status::tenants::holes;
+use crate::validate::validate;
+
+/// A tenant, or the error that occurred when it was parsed.
+pub type GuardedTenant = DeserializeGuard<CoordinationTenant>;
+
+/// The ways to an ensemble's members.
+#[derive(Default)]
+pub struct MemberAccess {
+    pub leader: Option<AdminClient>,
+    /// Names of all their pods.
+    pub pods: Vec<String>,
+}
+
+/// Lists the tenants of an ensemble in all watched namespaces that allow it.
+pub async fn list(clients: &KubeClients, key: &EnsembleKey) -> TenantListing {
+    let calls = KubeClients { watches: clients.calls.clone(), ..clients.clone() };
+    let apis = calls.watched(Api::<GuardedTenant>::all, Api::namespaced);
+    let mut listing = TenantListing::default();
+    for (namespace, api) in apis {
+        let tenants = match api.list(&ListParams::default()).await {
+            Ok(tenants) => tenants,
+            Err(error) => {
+                tracing::debug!(?namespace, %error, "cannot list the tenants; leaving them as they are");
+                continue;
+            }
+        };
+        listing.namespaces.insert(namespace);
+        for guarded in tenants {
+            let owner = format!("{}/{}", guarded.namespace().unwrap_or_default(), guarded.name_any());
+            match guarded.0 {
+                Ok(tenant) if tenant.ensemble_key() == *key => listing.tenants.push(tenant),
+                Ok(_) => {}
+                Err(_) => drop(listing.unreadable.insert(owner)),
+            }
+        }
+    }
+    listing
+}
+
+/// Returns the state of an ensemble's tenants; `None` if the operator of another installation manages the ensemble.
+pub async fn observe(
+    context: &ReconcileContext,
+    clients: &KubeClients,
+    key: &EnsembleKey,
+    listing: TenantListing,
+) -> Result<Option<(TenancyState, MemberAccess)>, ReconcileError> {
+    let mut access = MemberAccess::default();
+    let mut state = TenancyState {
+        key: key.clone(),
+        ensemble: None,
+        listing,
+        users: None,
+        ordinary_users: BTreeSet::new(),
+        secrets: BTreeMap::new(),
+        endpoints: None,
+        members: Err("tenants are off".to_owned()),
+        seed: [0; 32],
+    };
+    let random = std::fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut state.seed));
+    random.map_err(ReconcileError::new)?;
+
+    // An operator that watches both namespaces may serve these tenants, so only those without a status get one.
+    if !clients.namespaces.is_empty() && !clients.namespaces.contains(&key.namespace) {
+        state.listing.tenants.retain(|tenant| {
+            !tenant.has_finalizer()
+                && tenant.status.as_ref().is_none_or(|status| status.conditions.is_empty())
+        });
+        return Ok(Some((state, access)));
+    }
+
+    let ensembles = Api::<CoordinationEnsemble>::namespaced(context.client.clone(), &key.namespace);
+    let ensemble = ensembles.get_opt(&key.name).await.map_err(ReconcileError::new)?;
+    let operator = ensemble.as_ref().and_then(|ensemble| Some(&ensemble.status.as_ref()?.operator.namespace));
+    if operator.is_some_and(|operator| !operator.is_empty() && *operator != context.defaults.namespace) {
+        return Ok(None);
+    }
+    state.ensemble = ensemble.filter(|ensemble| ensemble.metadata.deletion_timestamp.is_none());
+    let secrets = Api::<Secret>::namespaced(context.client.clone(), &key.namespace);
+    state.users = secrets.get_opt(&key.users_name()).await.map_err(ReconcileError::new)?;
+
+    if let Some(ensemble) = state.ensemble.clone().filter(|ensemble| ensemble.spec.has_tenants()) {
+        for tenant in &state.listing.tenants {
+            let secret = read_secret(context, tenant).await.transpose();
+            state.secrets.extend(secret.map(|secret| (tenant.user(), secret)));
+        }
+        state.members = Box::pin(read_ensemble(context, &ensemble, &mut state, &mut access)).await;
+    }
+    Ok(Some((state, access)))
+}
+
+/// Reads the Secret that a tenant names. Only its own stays cached, since it may wait for the deletion of another.
+async fn read_secret(
+    context: &ReconcileContext,
+    tenant: &CoordinationTenant,
+) -> Result<Option<Secret>, String> {
+    let (reader, key) =
+        (context.cache.reader(), ObjectKey { kind: ObjectKind::Secret, name: tenant.secret_name() });
+    let object = reader.get(tenant.own_namespace(), &key).await.map_err(|error| error.to_string())?;
+    let secret =
+        object.map(|object| object.try_parse::<Secret>()).transpose().map_err(|error| error.to_string())?;
+    if secret.as_ref().is_some_and(|secret| !secrets::belongs_to(secret, tenant)) {
+        reader.forget(tenant.own_namespace(), &key);
+    }
+    Ok(secret)
+}
+
+/// Adds the ensemble's users and endpoints to `state`, and queries its members.
+async fn read_ensemble(
+    context: &ReconcileContext,
+    ensemble: &CoordinationEnsemble,
+    state: &mut TenancyState,
+    access: &mut MemberAccess,
+) -> Result<MemberReplies, String> {
+    let unreadable = |error: kube::Error| format!("cannot read the objects of the ensemble: {error}");
+    let desired = validate(ensemble, &context.defaults).map_err(|_| "the ensemble's spec is invalid")?;
+    let (memory, generated) = (PlanState::default(), GeneratedSecrets::default());
+    let observed =
+        crate::observe::observe(context.cache.reader(), ensemble, &desired, memory, generated).await;
+    let observed = observed.map_err(unreadable)?;
+    access.pods = observed.pods.iter().map(|pod| pod.name.clone()).collect();
+
+    let secrets = Api::<Secret>::namespaced(context.client.clone(), &desired.namespace);
+    let users = secrets.get_opt(&render::users_name(&desired)).await.map_err(unreadable)?;
+    state.ordinary_users = users.and_then(|users| users.data).unwrap_or_default().into_keys().collect();
+
+    let (desired, _) = effective_state(&desired, &observed);
+    let view = observed
+        .identity
+        .present()
+        .and_then(|_| EnsembleView::new(&desired, &observed, Timestamp::now().as_millisecond()));
+    let view = view.ok_or("the ensemble has no identity yet")?;
+
+    // A certificate that is missing for a moment must not take the CA out of the tenants' Secrets.
+    let endpoints = render::endpoints(&desired, &view.members);
+    let trusted = observed.certificates.pair().map(|pair| pair.trusted.clone());
+    let has_tls = !endpoints.secure_client.is_empty() || observed.pods.iter().any(|pod| pod.has_certificates);
+    if has_tls && trusted.is_none() {
+        return Err("the members' certificate is missing".to_owned());
+    }
+    let trusted = trusted.unwrap_or_default();
+    state.endpoints =
+        Some(ClientEndpoints { plain: endpoints.client, secure: endpoints.secure_client, trusted });
+    query_members(&view, access).await
+}
+
+/// Reads the entries and logins of all members in sync, in parallel.
+async fn query_members(view: &EnsembleView<'_>, access: &mut MemberAccess) -> Result<MemberReplies, String> {
+    let (desired, observed) = (view.desired, view.observed);
+    if observed.orders.pause.is_some() {
+        return Err("the ensemble is paused".to_owned());
+    }
+    if view.follows() {
+        return Err("the ensemble is a standby".to_owned());
+    }
+    let leader = view.leader.ok_or("the ensemble has no leader")?;
+
+    let mut requests = Vec::new();
+    for pod in &observed.pods {
+        let id = view.id_of(pod);
+        if id != leader.id && !view.is_in_sync(id) {
+            continue;
+        }
+        let client = view.reports.get(&id).filter(|report| report.fence.is_some()).and_then(|_| {
+            AdminClient::to_pod(desired, pod, &view.identity.admin_token, &observed.certificates).ok()
+        });
+        if id == leader.id {
+            access.leader = client.clone();
+        }
+        requests.push(async move {
+            let reply = match client {
+                Some(client) => admin_client::tenants(client).await.map_err(|error| error.to_string()),
+                None => Err("the rollout that enables them has not reached it".to_owned()),
+            };
+            (id, pod.name.clone(), reply)
+        });
+    }
+
+    let mut replies = MemberReplies { holes: holes(desired, observed), ..MemberReplies::default() };
+    for (id, pod, reply) in join_all(requests).await {
+        if id == leader.id {
+            let report =
+                reply.as_ref().map_err(|error| format!("cannot read the leader's tenants: {error}"))?;
+            replies.entries = report.tenants.clone();
+        }
+        replies.in_sync.insert(pod, reply.ok());
+    }
+    Ok(replies)
+}

@@ -1,0 +1,324 @@
+//! Plans the next writes for the tenants of one ensemble, as a pure function.
+//!
+//! Invariants:
+//! * a tenant gets its finalizer, then its entry, then its login, then its Secret;
+//! * data is deleted only by a tenant that is being deleted, asks for it, owns the entry and still has its grant;
+//! * logins and entries that no tenant claims are closed, but only if a listing would have shown their tenant.
+//!
+//! See also: the ensemble's rules (`admission`), the writes (`apply`).
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::core::v1::Secret;
+use serde_json::json;
+
+use super::admission::{self, Allowance, Reservations};
+use super::secrets::{self, SecretWrite, Texts};
+use super::state::{MemberReplies, TenancyState, is_open};
+use super::status::{Readiness, ReadyReason};
+use crate::api::tenant::{TenantChange, TenantMode, TenantRemoval, TenantReport, TenantSpec, TenantsReport};
+use crate::crd::{CoordinationTenant, DataRetention, FenceMode};
+use crate::object;
+
+/// The writes of one reconcile, in their order.
+pub struct TenancyPlan<'a> {
+    /// The change of the logins.
+    pub users: Option<SecretWrite>,
+    /// Pods whose members have other logins than they should.
+    pub stale_pods: Vec<String>,
+    /// Entries that lose their identities, by name. Their data stays fenced.
+    pub closures: Vec<(String, TenantChange)>,
+    pub tenants: Vec<TenantPlan<'a>>,
+}
+
+/// The writes for one tenant, each of which depends on those before it.
+pub struct TenantPlan<'a> {
+    pub tenant: &'a CoordinationTenant,
+    pub actions: Vec<TenantAction>,
+    /// The condition `Ready` if all actions succeed.
+    pub readiness: Readiness,
+}
+
+#[derive(PartialEq)]
+pub enum TenantAction {
+    AddFinalizer,
+    PutEntry(String, TenantChange),
+    WriteSecret(SecretWrite),
+    DeleteData(String, TenantRemoval),
+    RemoveFinalizer,
+}
+
+struct Planner<'a> {
+    state: &'a TenancyState,
+    reservations: Reservations,
+    /// Passwords by user; `None` if their Secret is foreign.
+    logins: Option<Texts>,
+    /// Users whose logins stay.
+    claimed_users: BTreeSet<String>,
+    /// Names of the entries that are not closed.
+    claimed_entries: BTreeSet<String>,
+    /// Actions for the current tenant.
+    actions: Vec<TenantAction>,
+}
+
+impl TenancyPlan<'_> {
+    /// Returns whether nothing is to be written or waited for.
+    pub fn is_settled(&self) -> bool {
+        self.users.is_none()
+            && self.stale_pods.is_empty()
+            && self.closures.is_empty()
+            && self
+                .tenants
+                .iter()
+                .all(|plan| plan.actions.is_empty() && plan.readiness.reason == ReadyReason::LoginWorks)
+    }
+}
+
+/// Returns the next writes.
+pub fn plan(state: &TenancyState) -> TenancyPlan<'_> {
+    let mut planner = Planner {
+        state,
+        reservations: Reservations::of(state.entries()),
+        logins: secrets::logins(state),
+        claimed_users: BTreeSet::new(),
+        claimed_entries: BTreeSet::new(),
+        actions: Vec::new(),
+    };
+
+    // Tenants that were admitted once come first, also if the ensemble has lost their entries. Those that the members
+    // refuse come last, so that they reserve nothing against others.
+    let listed = state.listing.tenants.iter();
+    let mut tenants: Vec<_> =
+        listed.filter(|tenant| !tenant.is_deleted() || tenant.has_finalizer()).collect();
+    tenants.sort_by_cached_key(|tenant| {
+        let is_new = tenant.status.as_ref().is_none_or(|status| status.path.is_empty());
+        let is_stuck = [ReadyReason::PathHasData, ReadyReason::Invalid]
+            .iter()
+            .any(|reason| reason.is_reported_by(tenant));
+        (is_new, is_stuck, tenant.metadata.creation_timestamp.as_ref().map(|time| time.0), tenant.owner())
+    });
+    let tenants = tenants.into_iter().map(|tenant| planner.plan_tenant(tenant)).collect();
+
+    let Planner { mut logins, claimed_users, claimed_entries, .. } = planner;
+    if let Some(logins) = &mut logins {
+        logins.retain(|user, _| {
+            claimed_users.contains(user) || !state.listing.covers(&user.replacen('_', "/", 1))
+        });
+    }
+    let unclaimed = state.entries().iter().filter(|entry| {
+        let is_listed = entry.spec.owner.as_ref().is_some_and(|owner| state.listing.covers(owner));
+        is_listed && is_open(entry) && !claimed_entries.contains(&entry.name)
+    });
+    TenancyPlan {
+        users: logins.as_ref().and_then(|logins| secrets::users_write(state, logins)),
+        stale_pods: logins.map(|logins| stale_pods(state, &logins)).unwrap_or_default(),
+        closures: unclaimed.map(closure).collect(),
+        tenants,
+    }
+}
+
+impl<'a> Planner<'a> {
+    fn plan_tenant(&mut self, tenant: &'a CoordinationTenant) -> TenantPlan<'a> {
+        let readiness = if tenant.is_deleted() {
+            self.delete(tenant)
+        } else {
+            let ready = || ReadyReason::LoginWorks.because("the login works on all members in sync");
+            self.serve(tenant).err().unwrap_or_else(ready)
+        };
+        TenantPlan { tenant, actions: std::mem::take(&mut self.actions), readiness }
+    }
+
+    /// Plans a deletion. The tenant claims no login, which is therefore revoked whatever else has to wait.
+    fn delete(&mut self, tenant: &CoordinationTenant) -> Readiness {
+        let state = self.state;
+        let deletes_data = tenant.spec.when_deleted == Some(DataRetention::Delete)
+            && check_ensemble(state).is_ok()
+            && Allowance::of(state, tenant).is_ok();
+        if deletes_data {
+            if let Err(problem) = &state.members {
+                return ReadyReason::Deleting.because(format!(
+                    "cannot delete the data yet: {problem}; set spec.whenDeleted to Retain to keep it instead"
+                ));
+            }
+            if let Some(entry) = state.entry_of(tenant) {
+                let removal = TenantRemoval { version: entry.version, deletes_data };
+                self.claimed_entries.insert(entry.name.clone());
+                self.actions.push(TenantAction::DeleteData(entry.name.clone(), removal));
+            }
+        }
+        self.actions.push(TenantAction::RemoveFinalizer);
+        ReadyReason::Deleting.because("the login is revoked")
+    }
+
+    /// Plans for a tenant that is not being deleted. The error is the reason why it is not ready.
+    fn serve(&mut self, tenant: &CoordinationTenant) -> Result<(), Readiness> {
+        let (state, user) = (self.state, tenant.user());
+        if let Err(problem) = check_ensemble(state) {
+            self.claimed_users.insert(user);
+            return Err(problem);
+        }
+
+        // These refusals also shut out a tenant that was admitted. After the later ones it keeps what it has.
+        let allowance = Allowance::of(state, tenant)?;
+        if state.ordinary_users.contains(&user) {
+            return Err(ReadyReason::UserExists
+                .because(format!("the ensemble has a user {user}; give the tenant another name")));
+        }
+        let admitted = state.entry_of(tenant).filter(|entry| is_open(entry));
+        self.claimed_users.insert(user.clone());
+        self.claimed_entries.extend(admitted.map(|entry| entry.name.clone()));
+
+        let secret = own_secret(state, tenant)?;
+        let Some(logins) = &mut self.logins else {
+            return Err(foreign_secret(&state.key.namespace, &state.key.users_name(), "rename that Secret"));
+        };
+        if admitted.is_some() {
+            logins.entry(user.clone()).or_insert_with(|| secrets::password(state, tenant, secret));
+        }
+        let password = logins.get(&user).cloned();
+        if let (Some(password), Some(endpoints)) = (&password, &state.endpoints) {
+            self.add_finalizer(tenant);
+            let write =
+                secrets::tenant_write(tenant, secret, &secrets::client_texts(tenant, endpoints, password));
+            self.actions.extend(write.map(TenantAction::WriteSecret));
+        }
+
+        let members =
+            state.members.as_ref().map_err(|problem| ReadyReason::EnsembleUnavailable.because(problem))?;
+        self.admit(tenant, &allowance)?;
+        match admitted.zip(password) {
+            Some((entry, password)) => check_login(members, entry, &user, &password),
+            None => Err(ReadyReason::LoginPending.because("the tenant is admitted; its login is next")),
+        }
+    }
+
+    /// Plans the tenant's entry.
+    fn admit(&mut self, tenant: &CoordinationTenant, allowance: &Allowance<'_>) -> Result<(), Readiness> {
+        allowance.check_mode(tenant)?;
+        let path = tenant.path();
+        let entry = self
+            .state
+            .entry_of(tenant)
+            .or_else(|| self.abandoned_entry(&path).filter(|_| allowance.names(&path)));
+        if entry.is_none() {
+            self.reservations.check_path(&path)?;
+        }
+
+        let held = entry.filter(|entry| is_open(entry)).map(|entry| entry.spec.quota);
+        let verdict = self.reservations.check_quota(tenant, held.unwrap_or_default(), allowance.bound);
+        let quota = match (&verdict, held) {
+            (Ok(()), _) => admission::quota(tenant.spec.quota.as_ref()),
+            (Err(_), Some(held)) => held,
+            (Err(_), None) => return verdict,
+        };
+        self.reservations.reserve(tenant, quota);
+        self.add_finalizer(tenant);
+
+        let adopts_data = allowance.covers(&path);
+        let mode = match tenant.spec.mode {
+            Some(FenceMode::Enforce) | None => TenantMode::Enforce,
+            Some(FenceMode::Report) => TenantMode::Report,
+        };
+        let writers = vec![format!("sasl:{}", tenant.user())];
+        let spec =
+            TenantSpec { path, mode, writers, readers: Vec::new(), quota, owner: Some(tenant.owner()) };
+        if entry.is_none_or(|entry| entry.spec != spec) {
+            let name = entry.map_or_else(|| free_name(self.state, tenant), |entry| entry.name.clone());
+            let change = TenantChange { spec, version: entry.map(|entry| entry.version), adopts_data };
+            self.claimed_entries.insert(name.clone());
+            self.actions.push(TenantAction::PutEntry(name, change));
+        }
+        verdict
+    }
+
+    /// Returns the entry that a deleted tenant left at a path. A successor takes it over, so that the fence has no gap.
+    fn abandoned_entry(&self, path: &str) -> Option<&'a TenantReport> {
+        let listing = &self.state.listing;
+        let entry = self.state.entries().iter().find(|entry| entry.spec.path == path)?;
+        let owner = entry.spec.owner.as_ref()?;
+        let exists = listing.tenants.iter().any(|tenant| tenant.owner() == *owner && tenant.path() == path);
+        (listing.covers(owner) && !exists && !is_open(entry) && !self.claimed_entries.contains(&entry.name))
+            .then_some(entry)
+    }
+
+    fn add_finalizer(&mut self, tenant: &CoordinationTenant) {
+        if !tenant.has_finalizer() && !self.actions.contains(&TenantAction::AddFinalizer) {
+            self.actions.push(TenantAction::AddFinalizer);
+        }
+    }
+}
+
+/// Checks that the ensemble exists and has tenants.
+fn check_ensemble(state: &TenancyState) -> Result<(), Readiness> {
+    let key = &state.key;
+    match &state.ensemble {
+        Some(ensemble) if ensemble.spec.has_tenants() => Ok(()),
+        Some(_) => {
+            Err(ReadyReason::TenantsDisabled
+                .because(format!("set spec.tenants.enabled in the ensemble {key}")))
+        }
+        None => Err(ReadyReason::EnsembleNotFound
+            .because(format!("there is no ensemble {key} in the namespaces that the operator watches"))),
+    }
+}
+
+/// Returns the tenant's Secret; `None` if it can be created.
+fn own_secret<'a>(
+    state: &'a TenancyState,
+    tenant: &CoordinationTenant,
+) -> Result<Option<&'a Secret>, Readiness> {
+    match state.secrets.get(&tenant.user()) {
+        None if !secrets::has_reserved_name(tenant) => Ok(None),
+        Some(Ok(secret)) if secrets::belongs_to(secret, tenant) => Ok(Some(secret)),
+        Some(Err(error)) => Err(ReadyReason::WriteFailed.because(format!("cannot read the Secret: {error}"))),
+        Some(Ok(_)) | None => {
+            Err(foreign_secret(tenant.own_namespace(), &tenant.secret_name(), "set another spec.secretName"))
+        }
+    }
+}
+
+fn foreign_secret(namespace: &str, name: &str, remedy: &str) -> Readiness {
+    ReadyReason::ForeignSecret.because(format!("the Secret {namespace}/{name} has another purpose; {remedy}"))
+}
+
+/// Returns the name for a new entry: the user's, unless an entry for another path has it.
+fn free_name(state: &TenancyState, tenant: &CoordinationTenant) -> String {
+    let user = tenant.user();
+    let is_taken = state.entries().iter().any(|entry| entry.name == user);
+    if is_taken { format!("{user}_{}", object::hash(&json!(tenant.path()))) } else { user }
+}
+
+/// Checks that all members in sync have a tenant's entry and password.
+fn check_login(
+    members: &MemberReplies,
+    entry: &TenantReport,
+    user: &str,
+    password: &str,
+) -> Result<(), Readiness> {
+    let fingerprint = secrets::fingerprint(user, password);
+    let works = |report: &TenantsReport| {
+        report.logins.get(user) == Some(&fingerprint)
+            && report.tenants.iter().any(|known| known.name == entry.name && is_open(known))
+    };
+    let pending = members.in_sync.iter().filter(|(_, report)| !report.as_ref().is_some_and(works));
+    let pending: Vec<&str> = pending.map(|(pod, _)| pod.as_str()).collect();
+    if pending.is_empty() {
+        return Ok(());
+    }
+    Err(ReadyReason::LoginPending
+        .because(format!("the login is not confirmed yet by {}", pending.join(", "))))
+}
+
+/// Returns the change that removes an entry's identities. The mode stays: with `report`, others may still use the path.
+fn closure(entry: &TenantReport) -> (String, TenantChange) {
+    let spec = TenantSpec { writers: Vec::new(), readers: Vec::new(), ..entry.spec.clone() };
+    (entry.name.clone(), TenantChange { spec, version: Some(entry.version), adopts_data: false })
+}
+
+fn stale_pods(state: &TenancyState, logins: &Texts) -> Vec<String> {
+    let wanted: Texts =
+        logins.iter().map(|(user, password)| (user.clone(), secrets::fingerprint(user, password))).collect();
+    let members = state.members.iter().flat_map(|members| &members.in_sync);
+    let stale = members.filter(|(_, report)| report.as_ref().is_some_and(|report| report.logins != wanted));
+    stale.map(|(pod, _)| pod.clone()).collect()
+}

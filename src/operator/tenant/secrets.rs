@@ -1,0 +1,202 @@
+//! Builds and recognizes the Secret of a tenant, and the ensemble's Secret with all tenants' passwords.
+//!
+//! Invariants:
+//! * a Secret is ours only with a mark that names it and its purpose, and without another controller;
+//! * a write has the `resourceVersion` of the Secret that was recognized, or creates a new one;
+//! * a trust store has a random salt, so it is rewritten only with `ca.crt`.
+//!
+//! See also: who gets a login (`plan`).
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use kube::{Resource as _, ResourceExt as _};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use super::state::{ClientEndpoints, TenancyState};
+use crate::crd::CoordinationTenant;
+use crate::object::CustomMetadata;
+use crate::render::SERVICE_LABEL;
+use crate::security::hex;
+
+/// Annotation: name and purpose of a Secret. Unlike an owner's uid, it survives the restore of a namespace.
+const PURPOSE: &str = "quorate.dev/purpose";
+pub const TRUST_STORE: &str = "truststore.p12";
+/// Java reads no certificate without a password. It protects nothing, since certificates are public.
+pub const TRUST_STORE_PASSWORD: &str = "changeit";
+/// Keys that exist only while the ensemble has TLS for clients.
+const TLS_KEYS: [&str; 4] = ["secureConnectString", "ca.crt", "truststore.password", TRUST_STORE];
+/// Suffixes of the Secrets that an ensemble has, or may get later.
+const ENSEMBLE_SECRETS: [&str; 7] =
+    ["-identity", "-ca", "-tls", "-guest", "-backup", "-users", "-tenant-users"];
+const PASSWORD_BYTES: usize = 16;
+
+/// Texts by their keys in a Secret.
+pub type Texts = BTreeMap<String, String>;
+
+/// A change of a Secret.
+#[derive(Clone, PartialEq)]
+pub struct SecretWrite {
+    pub namespace: String,
+    pub name: String,
+    /// A merge patch; without a `resourceVersion`, a new Secret.
+    pub patch: Value,
+    /// The CAs of a trust store that is to be added, as PEM text.
+    pub trusted: Option<String>,
+}
+
+/// Returns the passwords by user; `None` if their Secret is foreign.
+pub fn logins(state: &TenancyState) -> Option<Texts> {
+    let Some(secret) = &state.users else { return Some(Texts::new()) };
+    let uid = state.ensemble.as_ref().and_then(|ensemble| ensemble.uid());
+    is_marked(secret, &users_purpose(state), uid).then(|| texts(secret))
+}
+
+/// Returns whether the operator created a Secret for this tenant.
+pub fn belongs_to(secret: &Secret, tenant: &CoordinationTenant) -> bool {
+    is_marked(secret, &tenant_purpose(tenant), tenant.uid())
+}
+
+/// Returns whether a tenant names a Secret that its ensemble needs.
+pub fn has_reserved_name(tenant: &CoordinationTenant) -> bool {
+    let (key, name) = (tenant.ensemble_key(), tenant.secret_name());
+    key.namespace == tenant.own_namespace()
+        && name.strip_prefix(&key.name).is_some_and(|suffix| ENSEMBLE_SECRETS.contains(&suffix))
+}
+
+/// Returns the password for a new login: the one that the application has, or else a new one. `own` is the tenant's
+/// Secret. If that has no owner, a deleted tenant may have left it, whose password must stay revoked.
+pub fn password(state: &TenancyState, tenant: &CoordinationTenant, own: Option<&Secret>) -> String {
+    let known =
+        own.filter(|secret| has_controller(secret)).and_then(|secret| texts(secret).remove("password"));
+    known
+        .filter(|text| text.len() == 2 * PASSWORD_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        .unwrap_or_else(|| {
+            hex(&Sha256::digest([&state.seed[..], tenant.user().as_bytes()].concat())[..PASSWORD_BYTES])
+        })
+}
+
+/// Returns the fingerprint by which members report a login.
+pub fn fingerprint(user: &str, password: &str) -> String {
+    hex(&Sha256::digest(format!("{user}:{password}")))
+}
+
+/// Returns the write after which exactly these logins exist; `None` if they do, or if the Secret is foreign.
+pub fn users_write(state: &TenancyState, wanted: &Texts) -> Option<SecretWrite> {
+    let old = logins(state).filter(|old| old != wanted)?;
+    let mut metadata = metadata(state.users.as_ref(), &users_purpose(state));
+    if let Some(ensemble) = &state.ensemble {
+        metadata = CustomMetadata::for_secrets(&ensemble.spec).add_to(metadata);
+        metadata["ownerReferences"] = owners(ensemble);
+    }
+    let patch = json!({"metadata": metadata, "data": data(wanted, old.keys().map(String::as_str))});
+    Some(SecretWrite {
+        namespace: state.key.namespace.clone(),
+        name: state.key.users_name(),
+        patch,
+        trusted: None,
+    })
+}
+
+/// Returns the write that gives a tenant's Secret `own` these texts; `None` if it has them. Keys of others stay.
+pub fn tenant_write(
+    tenant: &CoordinationTenant,
+    own: Option<&Secret>,
+    wanted: &Texts,
+) -> Option<SecretWrite> {
+    let old = own.map(texts).unwrap_or_default();
+    let authorities = wanted.get("ca.crt");
+    let trusted = authorities.filter(|_| old.get("ca.crt") != authorities || !old.contains_key(TRUST_STORE));
+    let outdated: Vec<&str> =
+        TLS_KEYS.into_iter().filter(|key| authorities.is_none() && old.contains_key(*key)).collect();
+    let has_texts = wanted.iter().all(|(key, text)| old.get(key) == Some(text));
+    if has_texts && trusted.is_none() && outdated.is_empty() && own.is_some_and(has_controller) {
+        return None;
+    }
+
+    let mut metadata = metadata(own, &tenant_purpose(tenant));
+    metadata["ownerReferences"] = owners(tenant);
+    Some(SecretWrite {
+        namespace: tenant.own_namespace().to_owned(),
+        name: tenant.secret_name(),
+        patch: json!({"metadata": metadata, "data": data(wanted, outdated.into_iter())}),
+        trusted: trusted.cloned(),
+    })
+}
+
+/// Returns all that a client needs, except the trust store.
+pub fn client_texts(tenant: &CoordinationTenant, endpoints: &ClientEndpoints, password: &str) -> Texts {
+    let (user, path) = (tenant.user(), tenant.path());
+    let ClientEndpoints { plain, secure, trusted } = endpoints;
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
+    let jaas =
+        format!("Client {{\n  {module} required\n  username=\"{user}\"\n  password=\"{password}\";\n}};\n");
+    let mut texts = vec![
+        ("connectString", format!("{}{path}", if plain.is_empty() { secure } else { plain })),
+        ("username", user),
+        ("password", password.to_owned()),
+        ("jaas.conf", jaas),
+    ];
+    if !secure.is_empty() {
+        texts.extend([
+            ("secureConnectString", format!("{secure}{path}")),
+            ("ca.crt", trusted.clone()),
+            ("truststore.password", TRUST_STORE_PASSWORD.to_owned()),
+        ]);
+    }
+    texts.into_iter().map(|(key, text)| (key.to_owned(), text)).collect()
+}
+
+/// Returns the data of a Secret as texts.
+pub fn texts(secret: &Secret) -> Texts {
+    let data = secret.data.iter().flatten();
+    data.map(|(key, bytes)| (key.clone(), String::from_utf8_lossy(&bytes.0).into_owned())).collect()
+}
+
+fn users_purpose(state: &TenancyState) -> String {
+    format!("{} has the logins of tenants", state.key.users_name())
+}
+
+fn tenant_purpose(tenant: &CoordinationTenant) -> String {
+    format!("{} is for the tenant {}", tenant.secret_name(), tenant.name_any())
+}
+
+/// Returns whether a Secret has this purpose, and no other controller than `uid`. That of a predecessor with the same name
+/// is foreign, since the garbage collector is about to delete it.
+fn is_marked(secret: &Secret, purpose: &str, uid: Option<String>) -> bool {
+    let mut controllers = secret.owner_references().iter().filter(|owner| owner.controller == Some(true));
+    secret.annotations().get(PURPOSE).is_some_and(|mark| mark == purpose)
+        && controllers.all(|owner| Some(&owner.uid) == uid.as_ref())
+}
+
+fn has_controller(secret: &Secret) -> bool {
+    secret.owner_references().iter().any(|owner| owner.controller == Some(true))
+}
+
+/// Returns metadata without the label of the ensemble, by which an ensemble would adopt the Secret.
+fn metadata(old: Option<&Secret>, purpose: &str) -> Value {
+    json!({
+        "resourceVersion": old.and_then(|old| old.meta().resource_version.as_ref()),
+        "labels": {(SERVICE_LABEL.0): SERVICE_LABEL.1},
+        "annotations": {PURPOSE: purpose},
+    })
+}
+
+/// Returns owner references without `blockOwnerDeletion`, which needs a further right on some clusters.
+fn owners<K: kube::Resource<DynamicType = ()>>(owner: &K) -> Value {
+    json!([{
+        "apiVersion": K::api_version(&()),
+        "kind": K::kind(&()),
+        "name": owner.name_any(),
+        "uid": owner.uid(),
+        "controller": true,
+    }])
+}
+
+/// Returns a merge patch of a Secret's data that sets `wanted`, and removes the other keys of `old`.
+fn data<'a>(wanted: &Texts, old: impl Iterator<Item = &'a str>) -> Value {
+    let set = wanted.iter().map(|(key, text)| (key.clone(), json!(ByteString(text.clone().into_bytes()))));
+    Value::Object(old.map(|key| (key.to_owned(), Value::Null)).chain(set).collect())
+}

@@ -1,0 +1,157 @@
+//! The observed state of an ensemble's tenants, and the names that follow from a tenant's manifest.
+//!
+//! Invariants:
+//! * users are unique, since neither a namespace nor a name has an underscore.
+//!
+//! See also: reading the state (`observe`), decisions (`plan`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt as _;
+
+use crate::api::tenant::{TenantReport, TenantsReport};
+use crate::crd::{CoordinationEnsemble, CoordinationTenant};
+
+/// Finalizer of a tenant that may have an entry or a login.
+pub const FINALIZER: &str = "quorate.dev/tenant";
+/// The node above all default paths.
+pub const DEFAULT_ROOT: &str = "/tenants";
+
+/// Namespace and name of an ensemble, which need not exist.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EnsembleKey {
+    pub namespace: String,
+    pub name: String,
+}
+
+/// All that a plan depends on.
+#[derive(Clone)]
+pub struct TenancyState {
+    pub key: EnsembleKey,
+    /// `None` if the ensemble is missing or being deleted.
+    pub ensemble: Option<CoordinationEnsemble>,
+    pub listing: TenantListing,
+    /// The Secret with the name `ENSEMBLE-tenant-users`, which may be foreign.
+    pub users: Option<Secret>,
+    /// The ensemble's SASL users that are no tenants.
+    pub ordinary_users: BTreeSet<String>,
+    /// The existing Secrets that tenants name, or the errors of their reads, by the tenant's user.
+    pub secrets: BTreeMap<String, Result<Secret, String>>,
+    /// `None` while the ensemble's identity or certificate is missing.
+    pub endpoints: Option<ClientEndpoints>,
+    /// The members' replies, or the reason why entries cannot be read.
+    pub members: Result<MemberReplies, String>,
+    /// Random bytes from which new passwords are derived.
+    pub seed: [u8; 32],
+}
+
+/// The result of listing the tenants of an ensemble.
+#[derive(Clone, Default)]
+pub struct TenantListing {
+    pub tenants: Vec<CoordinationTenant>,
+    /// The namespaces whose listing succeeded; `None` stands for all.
+    pub namespaces: BTreeSet<Option<String>>,
+    /// `NAMESPACE/NAME` of the resources that cannot be parsed.
+    pub unreadable: BTreeSet<String>,
+}
+
+/// How clients reach an ensemble. Fields that do not apply are empty.
+#[derive(Clone)]
+pub struct ClientEndpoints {
+    pub plain: String,
+    pub secure: String,
+    /// The CAs of the members' certificate, as PEM text.
+    pub trusted: String,
+}
+
+/// What the members know about tenants.
+#[derive(Clone, Default)]
+pub struct MemberReplies {
+    /// The leader's entries.
+    pub entries: Vec<TenantReport>,
+    /// The members in sync by pod name; `None` for one that gave no list.
+    pub in_sync: BTreeMap<String, Option<TenantsReport>>,
+    /// The servers that have the data but no fence.
+    pub holes: Vec<String>,
+}
+
+impl EnsembleKey {
+    /// Returns the name of the Secret with the tenants' passwords.
+    pub fn users_name(&self) -> String {
+        crate::render::tenant_users_of(&self.name)
+    }
+}
+
+impl std::fmt::Display for EnsembleKey {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+impl TenantListing {
+    /// Returns whether the listing would have the tenant `NAMESPACE/NAME` if it existed.
+    pub fn covers(&self, owner: &str) -> bool {
+        let namespace = owner.split_once('/').map(|(namespace, _)| namespace.to_owned());
+        (self.namespaces.contains(&None) || self.namespaces.contains(&namespace))
+            && !self.unreadable.contains(owner)
+    }
+}
+
+impl TenancyState {
+    /// Returns the leader's entries; none if they cannot be read.
+    pub fn entries(&self) -> &[TenantReport] {
+        self.members.as_ref().map_or(&[], |members| &members.entries)
+    }
+
+    /// Returns a tenant's own entry. Its name proves nothing: an administrator may have chosen the same.
+    pub fn entry_of(&self, tenant: &CoordinationTenant) -> Option<&TenantReport> {
+        let (owner, path) = (Some(tenant.owner()), tenant.path());
+        self.entries().iter().find(|entry| entry.spec.owner == owner && entry.spec.path == path)
+    }
+}
+
+/// Returns whether an entry admits anybody. Otherwise it only fences retained data.
+pub fn is_open(entry: &TenantReport) -> bool {
+    !entry.spec.writers.is_empty() || !entry.spec.readers.is_empty()
+}
+
+impl CoordinationTenant {
+    pub(super) fn own_namespace(&self) -> &str {
+        self.metadata.namespace.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn ensemble_key(&self) -> EnsembleKey {
+        let namespace = self.spec.ensemble.namespace.as_deref().unwrap_or(self.own_namespace());
+        EnsembleKey { namespace: namespace.to_owned(), name: self.spec.ensemble.name.clone() }
+    }
+
+    /// Returns the owner in the tenant's entry. It has no uid, so that the same manifest gets its data back.
+    pub(super) fn owner(&self) -> String {
+        format!("{}/{}", self.own_namespace(), self.name_any())
+    }
+
+    pub(super) fn user(&self) -> String {
+        format!("{}_{}", self.own_namespace(), self.name_any())
+    }
+
+    pub(super) fn default_path(&self) -> String {
+        format!("{DEFAULT_ROOT}/{}", self.owner())
+    }
+
+    pub(super) fn path(&self) -> String {
+        self.spec.path.clone().unwrap_or_else(|| self.default_path())
+    }
+
+    pub(super) fn secret_name(&self) -> String {
+        self.spec.secret_name.clone().unwrap_or_else(|| format!("{}-zookeeper", self.name_any()))
+    }
+
+    pub(super) fn has_finalizer(&self) -> bool {
+        self.finalizers().iter().any(|finalizer| finalizer == FINALIZER)
+    }
+
+    pub(super) fn is_deleted(&self) -> bool {
+        self.metadata.deletion_timestamp.is_some()
+    }
+}

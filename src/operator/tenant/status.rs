@@ -1,0 +1,128 @@
+//! Computes the status of a tenant.
+//!
+//! Invariants:
+//! * a status has no value that changes with the tenant's traffic, so an idle operator writes nothing;
+//! * `Isolated` is true only for an entry that enforces, in an ensemble without holes.
+//!
+//! See also: who gets which reason (`plan`, `admission`).
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+
+use super::state::{TenancyState, is_open};
+use crate::api::tenant::TenantMode;
+use crate::crd::{AuthScheme, ClientAuth, ClientTls, CoordinationEnsemble, CoordinationTenant, TenantStatus};
+use crate::status::now;
+
+/// The reason of the condition `Ready`, which is true only for the first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadyReason {
+    LoginWorks,
+    LoginPending,
+    EnsembleNotFound,
+    TenantsDisabled,
+    EnsembleUnavailable,
+    NamespaceNotAllowed,
+    PathNotGranted,
+    PathOverlaps,
+    PathHasData,
+    UserExists,
+    QuotaRequired,
+    QuotaExceeded,
+    ForeignSecret,
+    Invalid,
+    WriteFailed,
+    Deleting,
+}
+
+/// Reason and message of the condition `Ready`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Readiness {
+    pub reason: ReadyReason,
+    pub message: String,
+}
+
+impl ReadyReason {
+    pub fn because(self, message: impl Into<String>) -> Readiness {
+        Readiness { reason: self, message: message.into() }
+    }
+
+    /// Returns whether the tenant's last status has this reason.
+    pub fn is_reported_by(self, tenant: &CoordinationTenant) -> bool {
+        let mut conditions = tenant.status.iter().flat_map(|status| &status.conditions);
+        conditions.any(|condition| condition.type_ == "Ready" && condition.reason == format!("{self:?}"))
+    }
+}
+
+/// Returns the status of a tenant.
+pub fn status(
+    state: &TenancyState,
+    tenant: &CoordinationTenant,
+    ready: &Readiness,
+    now_ms: i64,
+) -> TenantStatus {
+    let old = tenant.status.clone().unwrap_or_default();
+    let condition = |kind: &str, (status, reason, message): (&str, &str, String)| {
+        let same = old.conditions.iter().find(|old| old.type_ == kind && old.status == status);
+        Condition {
+            type_: kind.to_owned(),
+            status: status.to_owned(),
+            reason: reason.to_owned(),
+            message,
+            observed_generation: tenant.metadata.generation,
+            last_transition_time: same.map_or_else(|| now(now_ms), |old| old.last_transition_time.clone()),
+        }
+    };
+
+    let is_ready = if ready.reason == ReadyReason::LoginWorks { "True" } else { "False" };
+    TenantStatus {
+        observed_generation: tenant.metadata.generation,
+        path: if state.entry_of(tenant).is_some_and(is_open) { tenant.path() } else { old.path.clone() },
+        user: tenant.user(),
+        secret_name: tenant.secret_name(),
+        warnings: match &state.ensemble {
+            Some(ensemble) if ready.reason != ReadyReason::NamespaceNotAllowed => warnings(ensemble),
+            Some(_) | None => Vec::new(),
+        },
+        conditions: vec![
+            condition("Ready", (is_ready, &format!("{:?}", ready.reason), ready.message.clone())),
+            condition("Isolated", isolation(state, tenant)),
+        ],
+    }
+}
+
+/// Returns status, reason and message of the condition `Isolated`.
+fn isolation(state: &TenancyState, tenant: &CoordinationTenant) -> (&'static str, &'static str, String) {
+    let has_tenants = state.ensemble.as_ref().is_some_and(|ensemble| ensemble.spec.has_tenants());
+    match (&state.members, state.entry_of(tenant)) {
+        (Err(problem), _) if has_tenants => ("Unknown", "EnsembleUnavailable", problem.clone()),
+        (Err(_), _) | (_, None) => {
+            ("False", "NoFence", "the ensemble has no fence for this tenant".to_owned())
+        }
+        (Ok(_), Some(entry)) if entry.spec.mode == TenantMode::Report => {
+            ("False", "ReportOnly", "other clients are only counted and logged".to_owned())
+        }
+        (Ok(members), _) if !members.holes.is_empty() => ("False", "Holes", members.holes.join("; ")),
+        (Ok(_), Some(_)) => ("True", "Enforced", "the members refuse other clients at the path".to_owned()),
+    }
+}
+
+/// Returns the settings that may keep out a client that has nothing but its Secret.
+fn warnings(ensemble: &CoordinationEnsemble) -> Vec<String> {
+    let (spec, name) = (&ensemble.spec, ensemble.metadata.name.as_deref().unwrap_or_default());
+    let (policy, schemes) = (&spec.network.policy, &spec.auth.enforce_schemes);
+    let mut warnings = Vec::new();
+    if policy.enabled == Some(true) && !policy.allow_clients_from.is_empty() {
+        warnings.push(format!(
+            "the NetworkPolicy {name} admits only the clients in the ensemble's network.policy.allowClientsFrom"
+        ));
+    }
+    if spec.tls.client_auth == Some(ClientAuth::Need) && spec.tls.client != Some(ClientTls::Disabled) {
+        warnings.push(
+            "the ensemble has tls.clientAuth: Need, but the Secret has no client certificate".to_owned(),
+        );
+    }
+    if !schemes.is_empty() && !schemes.contains(&AuthScheme::Sasl) {
+        warnings.push("the ensemble's auth.enforceSchemes lacks sasl".to_owned());
+    }
+    warnings
+}

@@ -1,0 +1,203 @@
+//! Whole reconciles of tenants, with mocks of the API server and of a member.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use http_body_util::{BodyExt as _, Full};
+use hyper::body::{Bytes, Incoming};
+use hyper::{Request, Response};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+use super::*;
+use crate::observe::member_report::tests::SAMPLE;
+use crate::runtime::controller::ReconcileContext;
+use crate::runtime::kube_clients::KubeClients;
+use crate::runtime::{http_server, reconcile};
+use crate::tenant::controller::{self, Outcome};
+use crate::tests::mock::{ApiStatus, Fault, Mock};
+use crate::tests::{ENSEMBLE, ensemble, operator};
+
+const TENANT: &str = "/apis/quorate.dev/v1alpha1/namespaces/shop/coordinationtenants/app";
+const SECRET: &str = "/api/v1/namespaces/shop/secrets/app-zookeeper";
+const USERS: &str = "/api/v1/namespaces/shop/secrets/zk-tenant-users";
+const POD: &str = "/api/v1/namespaces/shop/pods/zk-0";
+
+/// The ensemble `shop/zk` with one member, which has data at the default path of the tenant `old`.
+struct Cluster {
+    mock: Mock,
+    context: ReconcileContext,
+    clients: KubeClients,
+    member: Arc<Mutex<TenantsReport>>,
+    _server: JoinSet<()>,
+}
+
+async fn reply(member: &Mutex<TenantsReport>, request: Request<Incoming>) -> Response<Full<Bytes>> {
+    let (head, body) = request.into_parts();
+    let body = body.collect().await.unwrap().to_bytes();
+    let mut member = member.lock().unwrap();
+    let (code, reply) = match (head.method.as_str(), head.uri.path().rsplit('/').next().unwrap()) {
+        (_, "member") => {
+            let mut report: Value = serde_json::from_str(SAMPLE).unwrap();
+            (report["ensembleId"], report["fence"]) = (Value::Null, json!({}));
+            (200, report)
+        }
+        _ if !head.headers.contains_key("authorization") => (401, json!({})),
+        ("GET", _) => (200, json!(*member)),
+        ("PUT", name) => match serde_json::from_slice::<TenantChange>(&body).unwrap() {
+            change if name == "shop_old" && !change.adopts_data => {
+                (409, json!({"error": "/tenants/shop/old exists already"}))
+            }
+            change => {
+                put_entry(&mut member.tenants, name, &change);
+                (200, json!({}))
+            }
+        },
+        (_, name) => {
+            member.tenants.retain(|entry| entry.name != name);
+            (200, json!({}))
+        }
+    };
+    Response::builder().status(code).body(reply.to_string().into()).unwrap()
+}
+
+fn manifest() -> Value {
+    yaml(
+        "{apiVersion: quorate.dev/v1alpha1, kind: CoordinationTenant, spec: {ensemble: {name: zk}, whenDeleted: Delete}}",
+    )
+}
+
+fn edit(mock: &Mock, path: &str, patch: &str) {
+    let mut object = mock.object(path).unwrap();
+    merge(&mut object, &yaml(patch));
+    mock.put(path, object);
+}
+
+fn reason(mock: &Mock, path: &str) -> Value {
+    mock.object(path).unwrap()["status"]["conditions"][0]["reason"].clone()
+}
+
+fn forbid(mock: &Mock, verb: &str, path: &str) {
+    mock.plant(verb, path, Fault::Refuse(ApiStatus::new(403, "Forbidden", "no role allows it")));
+}
+
+impl Cluster {
+    async fn start() -> Cluster {
+        let mock = Mock::start().await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let ports = json!({"admin": listener.local_addr().unwrap().port()});
+        let spec = json!({"replicas": 1, "version": "0.3.0", "tenants": {"enabled": true}, "network": {"ports": ports}});
+        let (context, resource) = (operator(&mock).await, ensemble(&mock, spec));
+        for _ in 0..3 {
+            reconcile::run(&context, &resource, reconcile::ReconcileState::default()).await.1.unwrap();
+        }
+
+        let labels = "{quorate.dev/ensemble: zk, quorate.dev/pool: voters}";
+        mock.put(
+            POD,
+            yaml(&format!(
+                "{{apiVersion: v1, kind: Pod, metadata: {{labels: {labels}}}, status: {{podIP: 127.0.0.1}}}}"
+            )),
+        );
+        while context.cache.reader().pods("shop", crate::render::ENSEMBLE, "zk").await.unwrap().is_empty() {
+            tokio::task::yield_now().await;
+        }
+
+        let (member, mut server) = (Arc::new(Mutex::default()), JoinSet::new());
+        let shared = member.clone();
+        server.spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let _ = http_server::serve(stream, |request| reply(&shared, request)).await;
+            }
+        });
+        let clients = KubeClients::new(&mock.config()).unwrap();
+        Cluster { mock, context, clients, member, _server: server }
+    }
+
+    /// Reconciles once. The member gets the current logins only if its pod was annotated.
+    async fn reconcile(&self) -> Outcome {
+        let key = EnsembleKey { namespace: "shop".to_owned(), name: "zk".to_owned() };
+        let pod = self.mock.object(POD);
+        let outcome = Box::pin(controller::reconcile(&self.context, &self.clients, &key)).await.unwrap();
+        if self.mock.object(POD) != pod {
+            let users = self.mock.object(USERS).map(|users| serde_json::from_value(users).unwrap());
+            self.member.lock().unwrap().logins = fingerprints(users.as_ref());
+        }
+        outcome
+    }
+}
+
+#[tokio::test]
+async fn tenant_gets_ready_then_causes_no_write_until_its_deletion() {
+    let cluster = Cluster::start().await;
+    let mock = &cluster.mock;
+    mock.put(TENANT, manifest());
+    for expected in ["LoginPending", "LoginPending", "LoginWorks"] {
+        cluster.reconcile().await;
+        assert_eq!(reason(mock, TENANT), expected, "{:?}", mock.object(TENANT));
+    }
+    let data = &mock.object(SECRET).unwrap()["data"];
+    assert_eq!(data["password"], mock.object(USERS).unwrap()["data"]["shop_app"]);
+    assert!(data[TRUST_STORE].is_string(), "{data}");
+
+    mock.take_requests();
+    assert_eq!(cluster.reconcile().await, Outcome::Settled);
+    forbid(mock, "list", "coordinationtenants");
+    assert_eq!(cluster.reconcile().await, Outcome::Pending);
+    for request in mock.take_requests() {
+        assert!(["get", "list", "watch"].contains(&request.verb.as_str()), "{request:?}");
+    }
+    mock.heal();
+
+    let finalizers = || mock.object(TENANT).unwrap()["metadata"]["finalizers"].clone();
+    edit(mock, TENANT, "metadata: {deletionTimestamp: '2026-01-01T00:00:00Z'}");
+    forbid(mock, "patch", USERS);
+    cluster.reconcile().await;
+    assert_eq!((reason(mock, TENANT), finalizers()), (json!("WriteFailed"), json!([FINALIZER])));
+    mock.heal();
+    cluster.reconcile().await;
+    assert_eq!(finalizers(), json!([]));
+    assert_eq!(*cluster.member.lock().unwrap(), TenantsReport::default());
+    mock.remove(TENANT);
+    assert_eq!(cluster.reconcile().await, Outcome::Unused);
+}
+
+#[tokio::test]
+async fn existing_data_needs_a_grant() {
+    let cluster = Cluster::start().await;
+    let (mock, tenant) = (&cluster.mock, TENANT.replace("/app", "/old"));
+    mock.put(&tenant, manifest());
+    for _ in 0..2 {
+        cluster.reconcile().await;
+        assert_eq!((reason(mock, &tenant), mock.object(USERS)), (json!("PathHasData"), None));
+    }
+    edit(mock, ENSEMBLE, "spec: {tenants: {namespaces: [{name: shop, paths: [/tenants/shop/old]}]}}");
+    cluster.reconcile().await;
+    assert_eq!(reason(mock, &tenant), "LoginPending");
+}
+
+#[tokio::test]
+async fn controller_starts_once_it_has_its_rights() {
+    let mock = Mock::start().await;
+    let context = Arc::new(operator(&mock).await);
+    let clients =
+        KubeClients { namespaces: vec!["shop".to_owned()], ..KubeClients::new(&mock.config()).unwrap() };
+    let unwatched = TENANT.replace("/shop/", "/bank/");
+    mock.put(TENANT, manifest());
+    mock.put(&unwatched, manifest());
+    forbid(&mock, "*", "coordinationtenants");
+
+    let mut tasks = JoinSet::new();
+    tasks.spawn(controller::run(context, clients));
+    let served = async {
+        while !mock.take_requests().iter().any(|request| request.path.contains("coordinationtenants")) {
+            tokio::task::yield_now().await;
+        }
+        mock.heal();
+        while reason(&mock, TENANT) != "EnsembleNotFound" {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), served).await.unwrap();
+    assert_eq!(reason(&mock, &unwatched), Value::Null);
+}
