@@ -11,5 +11,6 @@ pub mod http;
 pub mod recovery;
 pub mod report;
 mod table;
+pub mod tenant;
 
 pub use table::table;

@@ -90,6 +90,9 @@ pub struct MemberDocument {
     pub admin_port: Option<u16>,
     /// A sentence for each node that approaches the end of its sequence counter, or `jute.maxbuffer`.
     pub near_limits: Vec<String>,
+    /// `None` unless the server enforces tenants.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fence: Option<crate::tenant::FenceReport>,
     pub pending_syncs: usize,
     pub connections: u64,
     pub version: String,

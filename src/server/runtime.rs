@@ -14,4 +14,5 @@ pub(crate) mod peer_transports;
 pub(crate) mod reload;
 pub(crate) mod signals;
 pub(crate) mod stop;
+mod tenant_logins;
 pub(crate) mod write_scheduler;

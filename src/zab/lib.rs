@@ -63,7 +63,9 @@ pub use machine::{Input, Zab};
 pub use membership::Reconfig;
 pub use settings::{PINNED_BYTES_MAX, PORTION_TXNS, Settings, Standing, ZabRecovered};
 pub use standby::role::NO_SOURCE;
-pub use standby::{PROMOTION_PATH, PromotionError, PromotionStep, StandbyStatus};
+pub use standby::{
+    ID_OFFSET as STANDBY_ID_OFFSET, PROMOTION_PATH, PromotionError, PromotionStep, StandbyStatus,
+};
 
 #[cfg(test)]
 mod tests;

@@ -57,7 +57,7 @@ const EPOCHS_APART: u32 = 1 << 16;
 /// Pause after all members of the source were tried.
 pub(super) const SEARCH_PAUSE: Millis = Millis(100);
 /// Added to the id of a standby in its first packet. ZooKeeper reads ids from 0 to 255.
-const ID_OFFSET: i64 = 1 << 32;
+pub const ID_OFFSET: i64 = 1 << 32;
 /// Ticks before a standby with the id of a member tries again.
 const WRONG_ID_PAUSE_TICKS: u64 = 5;
 /// How long a standby waits for the replies to its first inquiry, before it connects to the source.

@@ -92,9 +92,34 @@ impl Users {
         self.0.contains_key(name)
     }
 
+    pub fn remove(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
     /// Adds a user, or replaces the password.
     pub fn add(&mut self, name: &str, password: Secret) {
         self.0.insert(name.to_owned(), password);
+    }
+}
+
+/// The users that a server accepts. An ordinary user hides a tenant's user of the same name.
+#[derive(Debug)]
+struct AcceptedUsers {
+    ordinary: Users,
+    tenants: Users,
+}
+
+impl AcceptedUsers {
+    fn password(&self, user: &str) -> Option<&Secret> {
+        self.ordinary.0.get(user).or_else(|| self.tenants.0.get(user))
+    }
+
+    /// Returns the users of tenants that can log in.
+    fn tenant_logins(&self) -> impl Iterator<Item = (&String, &Secret)> {
+        self.tenants
+            .0
+            .iter()
+            .filter(|(user, password)| !self.ordinary.has(user) && !password.reveal().is_empty())
     }
 }
 
@@ -102,27 +127,53 @@ impl Users {
 #[derive(Debug)]
 pub struct DigestMd5 {
     scope: SaslService,
-    users: RwLock<Arc<Users>>,
+    users: Arc<RwLock<AcceptedUsers>>,
 }
 
 impl DigestMd5 {
     pub fn new(scope: SaslService, users: Users) -> DigestMd5 {
-        DigestMd5 { scope, users: RwLock::new(Arc::new(users)) }
+        let users = AcceptedUsers { ordinary: users, tenants: Users::default() };
+        DigestMd5 { scope, users: Arc::new(RwLock::new(users)) }
     }
 
-    /// Replaces the accepted users. Returns whether they differ from the previous ones.
+    /// Replaces the ordinary users. Returns whether they differ from the previous ones.
     pub fn replace(&self, users: Users) -> bool {
         let mut current = self.users.write().unwrap_or_else(PoisonError::into_inner);
-        let differ = **current != users;
-        *current = Arc::new(users);
+        let differ = current.ordinary != users;
+        current.ordinary = users;
         differ
+    }
+
+    /// Replaces the users of tenants. Returns those whose password is no longer valid, or `None` if nothing has changed.
+    pub fn replace_tenant_users(&self, users: Users) -> Option<Vec<String>> {
+        let mut current = self.users.write().unwrap_or_else(PoisonError::into_inner);
+        if current.tenants == users {
+            return None;
+        }
+        let revoked =
+            current.tenant_logins().filter(|(user, password)| users.0.get(*user) != Some(*password));
+        let revoked = revoked.map(|(user, _)| user.clone()).collect();
+        current.tenants = users;
+        Some(revoked)
+    }
+
+    /// Returns the users of tenants that can log in, each with the SHA-256 of `USER:PASSWORD` in hex.
+    pub fn tenant_fingerprints(&self) -> BTreeMap<String, String> {
+        let fingerprint = |(user, password): (&String, &Secret)| {
+            let login = format!("{user}:{}", password.reveal());
+            (user.clone(), hex(&<sha2::Sha256 as sha2::Digest>::digest(login)))
+        };
+        self.users.read().unwrap_or_else(PoisonError::into_inner).tenant_logins().map(fingerprint).collect()
+    }
+
+    pub fn has_user(&self, user: &str) -> bool {
+        self.users.read().unwrap_or_else(PoisonError::into_inner).password(user).is_some()
     }
 }
 
 impl Mechanism for DigestMd5 {
     fn begin(&self) -> Box<dyn Exchange> {
-        let users = Arc::clone(&self.users.read().unwrap_or_else(PoisonError::into_inner));
-        Box::new(Server { scope: self.scope, users, nonce: None })
+        Box::new(Server { scope: self.scope, users: Arc::clone(&self.users), nonce: None })
     }
 }
 
@@ -130,7 +181,8 @@ impl Mechanism for DigestMd5 {
 #[derive(Debug)]
 struct Server {
     scope: SaslService,
-    users: Arc<Users>,
+    /// Not a copy, or a removed user could still finish an exchange that has begun earlier.
+    users: Arc<RwLock<AcceptedUsers>>,
     /// The nonce of the pending challenge; `None` before the challenge and after the response.
     nonce: Option<String>,
 }
@@ -170,8 +222,8 @@ impl Exchange for Server {
         };
 
         // An empty password is a template that was not filled in, and everybody knows it.
-        let password =
-            self.users.0.get(proof.user).map(Secret::reveal).filter(|password| !password.is_empty());
+        let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
+        let password = users.password(proof.user).map(Secret::reveal).filter(|password| !password.is_empty());
 
         // Computed for an unknown user, too, so that the time does not show whether the user exists.
         // Some clients, such as the library of our own tools, hash UTF-8 where the RFC asks for Latin-1.

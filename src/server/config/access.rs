@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use super::raw::Setting;
 use super::security::{MemberSasl, Sasl};
-use super::settings::AuthSettings;
+use super::settings::{AuthSettings, Config};
 use super::validate::ConfigValidator;
 use quorate_base::DigestAlgorithm;
 use quorate_security::Secret;
@@ -48,12 +48,43 @@ impl ConfigValidator<'_> {
         }
         AuthSettings {
             skip_acl,
+            tenants: self.is_on("quorate.tenants"),
             digest_enabled: self.flag(DIGEST_ENABLED).unwrap_or(true),
             digest_algorithm: self.digest_algorithm(),
             required_schemes: self.required_schemes(),
             super_digest: self.raw.value("DigestAuthenticationProvider.superDigest").map(str::to_owned),
             ensemble_names: self.ensemble_names(),
             super_password_file: self.raw.value("quorate.superPasswordFile").map(PathBuf::from),
+        }
+    }
+
+    /// Refuses tenants that nobody could administer, and their users without a fence.
+    pub(super) fn tenants(&mut self, config: &Config) {
+        let (access, security) = (&config.access, &config.security);
+        if let Some(setting) =
+            self.raw.setting("quorate.tenantUsers").filter(|it| !it.value.is_empty() && !access.tenants)
+        {
+            self.problems.push(setting.problem("quorate.tenants to be true too"));
+        }
+
+        let has_password = access.super_digest.is_some() || access.super_password_file.is_some();
+        let has_administrator = (access.digest_enabled && has_password)
+            || security.x509.super_user.is_some()
+            || security.sasl.as_ref().is_some_and(|sasl| !sasl.super_users.is_empty())
+            || config
+                .admin
+                .as_ref()
+                .is_some_and(|admin| admin.token_file.is_some() || security.admin_trusts_members);
+
+        // A guest is administered through its ensemble.
+        if access.tenants
+            && !has_administrator
+            && config.guest.is_none()
+            && let Some(setting) = self.raw.setting("quorate.tenants")
+        {
+            let expected =
+                "quorate.superPasswordFile or quorate.adminTokenFile too, or nobody could administer";
+            self.problems.push(setting.problem(expected));
         }
     }
 
@@ -139,6 +170,7 @@ impl ConfigValidator<'_> {
             super_users: self.raw.settings().filter(is_super).map(|setting| setting.value.clone()).collect(),
             super_password: self.raw.value("SASLAuthenticationProvider.superPassword").map(Secret::new),
             super_password_file: self.raw.value("quorate.superPasswordFile").map(PathBuf::from),
+            tenant_users: self.raw.value("quorate.tenantUsers").map(PathBuf::from),
             mapping: PrincipalMapping {
                 removes_host: self.is_on("kerberos.removeHostFromPrincipal"),
                 removes_realm: self.is_on("kerberos.removeRealmFromPrincipal"),

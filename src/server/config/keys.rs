@@ -104,6 +104,8 @@ const USED: &[&str] = &[
     "quorate.startupWaitInMs",
     "quorate.superPasswordFile",
     "quorate.temporaryLog",
+    "quorate.tenantUsers",
+    "quorate.tenants",
     "quorum.auth.enableSasl",
     "quorum.auth.learner.saslLoginContext",
     "quorum.auth.learnerRequireSasl",

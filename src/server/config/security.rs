@@ -98,6 +98,8 @@ pub struct Sasl {
     pub super_password: Option<Secret>,
     /// `quorate.superPasswordFile`: a file with that password, used if neither the setting nor the JAAS file has it.
     pub super_password_file: Option<PathBuf>,
+    /// `quorate.tenantUsers`: a directory with a file for each further user; `None` for none.
+    pub tenant_users: Option<PathBuf>,
     /// `kerberos.removeHostFromPrincipal`, `kerberos.removeRealmFromPrincipal`: how a principal is mapped to an id.
     pub mapping: PrincipalMapping,
     /// `allowSaslFailedClients`: whether a client that fails stays connected without an identity. Default false.

@@ -342,6 +342,8 @@ pub struct AuthSettings {
     pub required_schemes: Vec<String>,
     /// `quorate.superPasswordFile`: a file whose first line is the password of the user `super`; `None` for none.
     pub super_password_file: Option<PathBuf>,
+    /// `quorate.tenants`: whether the fences of tenants are enforced. Default false.
+    pub tenants: bool,
 }
 
 /// Reconfig, quotas, and the removal of containers and TTL nodes.

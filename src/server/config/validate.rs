@@ -112,6 +112,7 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
     // Conflicts between ports show only in the complete configuration.
     ports::unify_metrics(&mut config);
     checker.ports(&config);
+    checker.tenants(&config);
 
     let warnings = checker.warnings.iter().map(|warning| one_line(warning)).collect();
     if checker.problems.is_empty() { Ok((config, warnings)) } else { Err(checker.problems) }

@@ -1,6 +1,7 @@
 //! Collects the status for four-letter words, commands and metrics. `net::status_report` has its type.
 
 use crate::net::client::port::ClientPort;
+use crate::net::fence;
 use crate::net::status_report::StatusReport;
 use crate::runtime::peer_transports::PeerTransports;
 use quorate_base::{Millis, ServerId};
@@ -20,6 +21,7 @@ pub fn collect(
     let link = |learner: &LearnerProgress| {
         Some((learner.link, between.and_then(|between| between.quorum.traffic(learner.link))?))
     };
+    let near_limits = clients.near_limits.borrow().clone();
     let is_lost = replica_status.zab.standby.as_ref().is_some_and(|standby| !standby.is_connected);
 
     StatusReport {
@@ -31,7 +33,7 @@ pub fn collect(
         links: replica_status.zab.peers.iter().filter_map(link).collect(),
         replica: replica_status,
         source: clients.source.borrow().clone(),
-        near_limits: clients.near_limits.borrow().clone(),
+        near_limits: fence::mask_near_limits(near_limits, &clients.context.service),
         source_errors: between
             .filter(|_| is_lost)
             .map(|between| between.quorum.source_errors())

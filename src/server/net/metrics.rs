@@ -10,6 +10,7 @@ mod always_zero;
 mod near_limits;
 pub mod process;
 mod source;
+mod tenants;
 
 use std::fmt::Write as _;
 
@@ -160,6 +161,7 @@ pub fn of_server(report: &StatusReport, clients: &ClientPortMetrics<'_>) -> Vec<
     let mut metrics = gauges(report, stats, connections);
     metrics.extend(of_leader(report, stats).into_iter().chain(of_namespaces(report)));
     metrics.push(of_tallies("read_per_namespace", &service.meters.reads()));
+    metrics.extend(tenants::metrics(service));
 
     // A proposal that is no longer outstanding counts as committed.
     let commits = stats.proposals.count().saturating_sub(report.replica.zab.outstanding as u64);

@@ -10,6 +10,7 @@
 //! See also: handling events (`replica`), performing effects (`server`).
 
 pub mod environment;
+pub mod fence;
 pub mod incoming;
 mod readiness;
 pub mod stats;

@@ -53,6 +53,7 @@ pub struct StatusReport {
     /// The traffic of the links to learners.
     pub links: BTreeMap<LinkId, Arc<LinkStats>>,
     pub source: SourceFindings,
+    /// Without the paths behind a fence.
     pub near_limits: Vec<NearLimit>,
     /// On a standby that does not serve: why its last connection to each member of the source has failed.
     pub source_errors: Vec<String>,

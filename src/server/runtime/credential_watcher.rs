@@ -19,7 +19,9 @@ use tracing::{info, warn};
 
 use crate::config;
 use crate::net::admin::AdminToken;
+use crate::net::admin::health::Health;
 use crate::net::tls::{PortTls, ServerTls};
+use crate::runtime::tenant_logins::TenantLogins;
 use crate::startup::credentials::{Accounts, Authenticator, read_accounts};
 use crate::startup::load::LoadedConfig;
 use crate::startup::super_user::SuperUser;
@@ -33,6 +35,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub struct CredentialWatcher {
     ports: ServerTls,
     sasl: Option<(config::Sasl, Authenticator)>,
+    tenant_logins: TenantLogins,
+    health: Arc<Health>,
     admin_token: Option<Arc<AdminToken>>,
     super_user: Option<Arc<SuperUser>>,
     /// Why the SASL users could not be read at the last check, to warn once.
@@ -46,10 +50,13 @@ impl CredentialWatcher {
         ports: ServerTls,
         loaded: &LoadedConfig,
         authenticator: Option<Authenticator>,
+        health: Arc<Health>,
     ) -> CredentialWatcher {
         CredentialWatcher {
             ports,
             sasl: loaded.config.security.sasl.clone().zip(authenticator),
+            tenant_logins: TenantLogins::default(),
+            health,
             admin_token: loaded.admin_token.clone(),
             super_user: loaded.super_user.clone(),
             last_error: String::new(),
@@ -111,6 +118,7 @@ impl CredentialWatcher {
 
     fn reload_users(&mut self) {
         let Some((sasl, Authenticator { users: Some(current), .. })) = &self.sasl else { return };
+        self.tenant_logins.reload(sasl, current, self.health.clients().as_deref());
 
         let accounts = read_accounts(sasl, None)
             .and_then(|accounts| accounts.ok_or_else(|| format!("it has no section {}", sasl.section)));

@@ -16,6 +16,7 @@ use tracing::{error, info};
 
 use crate::config::{AcceptedTls, Config};
 use crate::net::client::port::ClientPort;
+use crate::net::fence;
 use crate::net::status_report::Admission;
 use crate::source::probe::{PROBE_TIMEOUT, SourceState, connect, in_parallel, source_membership, state_of};
 use quorate_api::report::WEAKER_AUTH;
@@ -79,13 +80,14 @@ pub async fn run(config: &Config, clients: &ClientPort) {
         let is_current = |(checked_epoch, at): (Epoch, Instant)| {
             checked_epoch == epoch && (known == Admission::Open || at.elapsed() < RETRY_PAUSE)
         };
-        if checked.is_some_and(is_current) {
+        let admission = if fence::is_missing(&clients.context.service) {
+            refusal("has tenants, which keep other clients out", "Set quorate.tenants=true")
+        } else if checked.is_some_and(is_current) {
             continue;
-        }
-
-        let finding = check_source(config, clients).await;
+        } else {
+            admission(check_source(config, clients).await, own_demand(config), &known)
+        };
         checked = Some((epoch, Instant::now()));
-        let admission = admission(finding, own_demand(config), &known);
         clients.source.send_modify(|findings| findings.admission = admission.clone());
 
         // Only a change is logged. A refusal also disconnects the clients that were admitted before it.

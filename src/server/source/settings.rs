@@ -43,6 +43,8 @@ pub fn differences_in_tree(image: &TreeSnapshot, settings: &Settings, frame_byte
     for scheme in features.ids.iter().map(|id| &*id.scheme).collect::<BTreeSet<&str>>() {
         let state = match scheme {
             "world" | "ip" | "auth" => SchemeState::Enabled,
+            // The seal of tenants' entries. `source::auth` compares that setting.
+            "super" => SchemeState::Enabled,
             "digest" => schemes.digest,
             "sasl" => schemes.sasl,
             "x509" => schemes.x509,

@@ -36,6 +36,8 @@ pub struct Credentials {
     pub metrics: TransportSecurity,
     /// Accounts of SASL clients; `None` without a JAAS file.
     pub sasl: Option<Accounts>,
+    /// The users in `quorate.tenantUsers`.
+    pub tenant_users: Users,
 }
 
 /// Accounts of clients that authenticate by SASL.
@@ -78,6 +80,7 @@ impl Credentials {
             source,
             admin,
             metrics,
+            tenant_users: load_tenant_users(config, raw, accounts.as_ref())?,
             sasl: accounts,
         })
     }
@@ -182,6 +185,33 @@ pub(crate) fn read_accounts(sasl: &config::Sasl, is_fips: Option<bool>) -> Resul
     with_super(users, sasl, is_fips).map(Some)
 }
 
+fn load_tenant_users(
+    config: &Config,
+    raw: &RawConfig,
+    accounts: Option<&Accounts>,
+) -> Result<Users, Failure> {
+    let Some(setting) = raw.setting("quorate.tenantUsers").filter(|setting| !setting.value.is_empty()) else {
+        return Ok(Users::default());
+    };
+    let (Some(sasl), Some(Accounts::Users(_))) = (&config.security.sasl, accounts) else {
+        let expected = format!("{JAAS_FILE} to name users for DIGEST-MD5 too, or an empty directory");
+        return Err(setting.problem(&expected).into());
+    };
+    read_tenant_users(sasl)
+        .map_err(|reason| setting.problem(&format!("a directory with a file for each user; {reason}")).into())
+}
+
+/// Reads `quorate.tenantUsers`, without the names that would administer. A missing directory has no users.
+pub(crate) fn read_tenant_users(sasl: &config::Sasl) -> Result<Users, String> {
+    let Some(dir) = sasl.tenant_users.as_ref().filter(|dir| dir.try_exists().unwrap_or(true)) else {
+        return Ok(Users::default());
+    };
+    let mut users = Users::in_dir(dir).map_err(|error| error.to_string())?;
+    users.remove("super");
+    sasl.super_users.iter().for_each(|name| users.remove(name));
+    Ok(users)
+}
+
 /// Adds the user `super`, whose password may come from a setting or from another file.
 fn with_super(mut users: Users, sasl: &config::Sasl, is_fips: Option<bool>) -> Result<Accounts, String> {
     if is_fips == Some(true) {
@@ -238,10 +268,15 @@ pub struct Authenticator {
 
 impl Authenticator {
     /// Creates the mechanism for these accounts.
-    pub fn new(accounts: Accounts, mapping: PrincipalMapping) -> Result<Authenticator, Failure> {
+    pub fn new(
+        accounts: Accounts,
+        tenant_users: Users,
+        mapping: PrincipalMapping,
+    ) -> Result<Authenticator, Failure> {
         match accounts {
             Accounts::Users(users) => {
                 let users = Arc::new(DigestMd5::new(SaslService::Clients, users));
+                users.replace_tenant_users(tenant_users);
                 Ok(Authenticator { mechanism: Arc::<DigestMd5>::clone(&users), users: Some(users) })
             }
             Accounts::Kerberos { principal, .. } => kerberos(&principal, mapping),

@@ -100,6 +100,7 @@ fn of_clients(loaded: &LoadedConfig, authenticator: Option<&Authenticator>) -> C
         pending_high_watermark: config.connections.client_bytes_enough as usize,
         schemes: schemes(loaded, authenticator),
         sasl: authenticator.and_then(|authenticator| sasl(config, authenticator)),
+        tenants: if config.access.tenants { Switch::On } else { Switch::Off },
         acl_check: if config.access.skip_acl { AclCheck::Skipped } else { AclCheck::Enforced },
     }
 }

@@ -85,8 +85,9 @@ pub fn serve(args: &ServerArgs, loaded: LoadedConfig, host: Host) -> Result<(), 
 
     let live = Arc::new(RuntimeConfig::new(logs::set_level, loaded.raw.clone(), loaded.found.clone()));
     let sasl = loaded.config.security.sasl.as_ref().zip(loaded.credentials.sasl.clone());
+    let tenant_users = loaded.credentials.tenant_users.clone();
     let authenticator =
-        sasl.map(|(sasl, accounts)| Authenticator::new(accounts, sasl.mapping)).transpose()?;
+        sasl.map(|(sasl, accounts)| Authenticator::new(accounts, tenant_users, sasl.mapping)).transpose()?;
     let (tls, tasks) = (ServerTls::plain(), TaskTracker::new());
     let start = Startup {
         loaded,
@@ -147,7 +148,12 @@ impl Startup {
             tls: self.tls.clone(),
             follows_file: self.loaded.config.reload_on_change,
         };
-        let watcher = CredentialWatcher::new(self.tls.clone(), &self.loaded, self.authenticator.clone());
+        let watcher = CredentialWatcher::new(
+            self.tls.clone(),
+            &self.loaded,
+            self.authenticator.clone(),
+            Arc::clone(&health),
+        );
         self.tasks.spawn(watcher.run(self.shutdown.clone()));
         self.tasks.spawn(reload.run(reload_signal, self.shutdown.clone()));
         self.tasks.spawn(memory::trim_periodically(Arc::clone(&health), self.shutdown.clone()));
@@ -239,6 +245,8 @@ impl Startup {
             Arc::clone(clients),
             self.loaded.config.connections.frame_bytes_max,
         );
+        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
+        let monitor = crate::monitors::fence_monitor::run(Arc::clone(clients));
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
         let log = SessionLog::in_dir(&self.loaded.config.data_dir);
         self.tasks.spawn(crate::monitors::session_recorder::run(log, Arc::clone(clients)));
@@ -423,6 +431,7 @@ impl Startup {
             disk: Arc::clone(disk),
             scope: self.loaded.admin_scope(),
             token: self.loaded.admin_token.clone(),
+            sasl_users: self.authenticator.as_ref().and_then(|authenticator| authenticator.users.clone()),
             trusts_members: config.security.admin_trusts_members,
             commands: Arc::new(self.loaded.commands()),
             live: Arc::clone(&self.live),

@@ -33,6 +33,7 @@ use super::http_body::{HttpBody, HttpResponse, text_response};
 use crate::net::client::connection_lists::Detail;
 use crate::net::client::four_letter::NOT_SERVING;
 use crate::net::client::port::ClientPort;
+use crate::net::fence::Audience;
 use crate::net::status_report::StatusReport;
 use quorate_base::Zxid;
 
@@ -187,11 +188,20 @@ impl Commands {
         {
             return refusal;
         }
-        self.open(name, command.request.uri().query(), clients).await
+        let audience = clients.as_ref().map_or(Audience::Everybody, |clients| {
+            authorization::audience(command.access, command.request.headers(), command.from, clients)
+        });
+        self.open(name, command.request.uri().query(), audience, clients).await
     }
 
     /// Runs a command whose access is already checked.
-    async fn open(&self, name: &str, query: Option<&str>, clients: Option<Arc<ClientPort>>) -> HttpResponse {
+    async fn open(
+        &self,
+        name: &str,
+        query: Option<&str>,
+        audience: Audience,
+        clients: Option<Arc<ClientPort>>,
+    ) -> HttpResponse {
         // The commands are ordered by what they need. These two work even while the data is loaded.
         let needs_no_server = match name {
             "environment" => Some(answers::environment()),
@@ -238,7 +248,7 @@ impl Commands {
         if !report.is_serving() && !report.replica.is_read_only {
             return not_serving();
         }
-        outcome_in_json(name, self.of_server(name, &report, &clients).await)
+        outcome_in_json(name, self.of_server(name, &report, audience, &clients).await)
     }
 
     /// Runs a command that only a serving server supports.
@@ -246,6 +256,7 @@ impl Commands {
         &self,
         name: &str,
         report: &StatusReport,
+        audience: Audience,
         clients: &ClientPort,
     ) -> answers::CommandResult {
         let four_letter = &clients.context.four_letter;
@@ -257,7 +268,7 @@ impl Commands {
             }
             "connections" => Ok(answers::connections(clients, Detail::Full)),
             "dirs" => Ok(answers::dirs(four_letter)),
-            "dump" => answers::dump(clients, clients.context.loop_handle.expiries().await),
+            "dump" => answers::dump(clients, clients.context.loop_handle.expiries().await, audience),
             "hash" => Ok(answers::hash(report)),
             "initial_configuration" => Ok(answers::initial_configuration(report, &self.written)),
             "is_read_only" => Ok(json!({"read_only": report.replica.is_read_only})),
@@ -275,8 +286,8 @@ impl Commands {
             "stats" => Ok(answers::stats(report, clients)),
             "voting_view" => Ok(answers::voting_view(report)),
             "watch_summary" => Ok(answers::watch_summary(clients)),
-            "watches" => answers::watches(clients),
-            "watches_by_path" => answers::watches_by_path(clients),
+            "watches" => answers::watches(clients, audience),
+            "watches_by_path" => answers::watches_by_path(clients, audience),
             name => unreachable!("{name} is in the table of names, but has no handler"),
         }
     }

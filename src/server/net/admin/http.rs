@@ -15,10 +15,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Bytes, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, StatusCode};
+use hyper::{HeaderMap, Method, Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
@@ -28,22 +28,27 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use super::access::{Access, AdminScope, Caller};
-use super::commands::{CommandRequest, Commands};
+use super::commands::{CommandRequest, Commands, authorization};
 use super::health::Health;
 use super::http_body::{HttpResponse, text_response};
 use super::report::admin_report;
 use super::runtime_config::RuntimeConfig;
+use super::tenants;
 use super::token::AdminToken;
 use crate::config::AcceptedTls;
+use crate::monitors::limit_monitor;
 use crate::net::client::connection_lists;
 use crate::net::client::port::ClientPort;
 use crate::net::dial::human_duration;
+use crate::net::fence::Audience;
 use crate::net::incoming;
 use crate::net::metrics;
 use crate::net::peer_monitor::{Outage, PeerStatus};
 use crate::net::status_report::StatusReport;
 use crate::net::tls::{Accepted, HANDSHAKE_TIMEOUT, PortTls, ServerTls};
 use quorate_base::{DiskSpace, ServerId};
+use quorate_core::tree::tenant::is_within;
+use quorate_security::sasl::DigestMd5;
 
 /// Maximum number of connections, not counting file transfers. A further one replaces an older one.
 const CONNECTIONS_MAX: usize = 64;
@@ -76,6 +81,8 @@ pub struct AdminContext {
     pub token: Option<Arc<AdminToken>>,
     /// Whether a certificate that names a member replaces the token.
     pub trusts_members: bool,
+    /// The users of clients; `None` without DIGEST-MD5.
+    pub sasl_users: Option<Arc<DigestMd5>>,
     /// ZooKeeper's commands.
     pub commands: Arc<Commands>,
     /// The settings that can change at runtime.
@@ -265,7 +272,7 @@ async fn serve(
 }
 
 /// The status and the text of an error.
-type Refusal = (StatusCode, String);
+pub(super) type Refusal = (StatusCode, String);
 
 /// Routes a request to its handler.
 async fn answer(
@@ -292,7 +299,10 @@ async fn answer(
         (HttpPort::Admin, "/livez") if is_reading => Ok(probe(context.health.is_alive())),
         (HttpPort::Admin, "/startupz") if is_reading => Ok(probe(context.health.has_started())),
         (HttpPort::Admin, "/readyz") if is_reading => Ok(ready(context).await),
-        (HttpPort::Admin, "/v1/member") if is_reading => member(context).await,
+        (HttpPort::Admin, "/v1/member") if is_reading => member(context, request.headers(), caller).await,
+        (HttpPort::Admin, path) if is_within(path, tenants::ROUTE) => {
+            tenants::answer(context, request, caller).await.map(|reply| json_answer(StatusCode::OK, &reply))
+        }
         (HttpPort::Admin, "/v1/config") if is_reading => match context.live.values() {
             Ok(values) => Ok(json_answer(StatusCode::OK, &Value::Object(values))),
             Err(reason) => Err((StatusCode::INTERNAL_SERVER_ERROR, reason)),
@@ -325,13 +335,8 @@ async fn change(
         checked.map_err(|(status, reason)| (status, reason.to_owned()))?;
     }
 
-    // The body is read only for an authorized caller, and is limited in size and time.
-    let body = Limited::new(request.into_body(), BODY_BYTES_MAX).collect();
-    let body = timeout(context.timeouts.body, body)
-        .await
-        .map_err(|_| (StatusCode::REQUEST_TIMEOUT, "timeout reading the request body".to_owned()))?;
     let invalid = |reason: &str| (StatusCode::BAD_REQUEST, reason.to_owned());
-    let order = match body.map_err(|_| invalid("invalid request body"))?.to_bytes() {
+    let order = match read_body(context, request, BODY_BYTES_MAX).await? {
         bytes if bytes.is_empty() => json!({}),
         bytes => serde_json::from_slice(&bytes).map_err(|_| invalid("request body is not valid JSON"))?,
     };
@@ -343,8 +348,20 @@ async fn change(
     }
 }
 
+/// Reads the body of an authorized caller, which is limited in size and time.
+pub(super) async fn read_body(
+    context: &AdminContext,
+    request: Request<Incoming>,
+    bytes_max: usize,
+) -> Result<Bytes, Refusal> {
+    let body = timeout(context.timeouts.body, Limited::new(request.into_body(), bytes_max).collect())
+        .await
+        .map_err(|_| (StatusCode::REQUEST_TIMEOUT, "timeout reading the request body".to_owned()))?;
+    Ok(body.map_err(|_| (StatusCode::BAD_REQUEST, "invalid request body".to_owned()))?.to_bytes())
+}
+
 /// Returns the client port, or an error until the server has started.
-fn started(context: &AdminContext) -> Result<Arc<ClientPort>, Refusal> {
+pub(super) fn started(context: &AdminContext) -> Result<Arc<ClientPort>, Refusal> {
     context.health.clients().ok_or((StatusCode::SERVICE_UNAVAILABLE, "server is starting".to_owned()))
 }
 
@@ -406,10 +423,20 @@ async fn metrics(context: &AdminContext) -> HttpResponse {
 }
 
 /// Serves `GET /v1/member`.
-async fn member(context: &AdminContext) -> Result<HttpResponse, Refusal> {
+async fn member(
+    context: &AdminContext,
+    headers: &HeaderMap,
+    caller: Caller,
+) -> Result<HttpResponse, Refusal> {
     let clients = started(context)?;
     let report = clients.context.loop_handle.status().await.ok_or_else(loop_stalled)?;
-    Ok(json_answer(StatusCode::OK, &json!(admin_report(context, &report, &clients))))
+    let mut document = admin_report(context, &report, &clients);
+
+    let access = Access::for_caller(caller, context.scope, headers, context.token.as_deref());
+    if authorization::audience(access, headers, caller.address, &clients) == Audience::Administrator {
+        document.near_limits = clients.near_limits.borrow().iter().map(limit_monitor::describe).collect();
+    }
+    Ok(json_answer(StatusCode::OK, &json!(document)))
 }
 
 /// Serves `POST /v1/transfer`: transfers leadership, and replies with the new leader.
@@ -490,6 +517,7 @@ mod tests {
             scope: AdminScope::Machine,
             token: Some(Arc::new(AdminToken::of("secret"))),
             trusts_members: false,
+            sasl_users: None,
             commands: Arc::new(Commands {
                 url: "/commands".to_owned(),
                 written: Vec::new(),

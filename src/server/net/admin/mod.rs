@@ -13,6 +13,7 @@ mod http;
 mod http_body;
 pub mod report;
 pub mod runtime_config;
+mod tenants;
 mod token;
 
 pub use access::AdminScope;

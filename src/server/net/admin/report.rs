@@ -12,13 +12,15 @@ use quorate_api::report::{
 
 use super::http::AdminContext;
 use crate::net::client::port::ClientPort;
+use crate::net::fence;
 use crate::net::peer_monitor::PeerStatus;
 use crate::net::status_report::{OldEnsemble, StatusReport};
 use crate::net::tls::PortTls;
 use quorate_admin::date::compact;
+use quorate_api::tenant::{FenceReport, TenantMode};
 use quorate_base::{Lineage, MemberRole, Origin, ServerId};
-use quorate_zab::RefusedMember;
 use quorate_zab::effects::ServerState;
+use quorate_zab::{LearnerProgress, RefusedMember, STANDBY_ID_OFFSET};
 
 /// Returns the document of `GET /v1/member`.
 pub fn admin_report(context: &AdminContext, report: &StatusReport, clients: &ClientPort) -> MemberDocument {
@@ -97,12 +99,36 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
             content: standby.members.lines().join("\n"),
             source_clients: config.source_clients().iter().map(ToString::to_string).collect(),
         }),
+        fence: fence::is_enabled(&clients.context.service).then(|| fence_report(report, clients)),
         admin_port: config.admin_port(),
         pending_syncs: zab.pending_syncs,
         connections: clients.count() as u64,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ..MemberDocument::default()
     }
+}
+
+fn fence_report(report: &StatusReport, clients: &ClientPort) -> FenceReport {
+    let describe = |learner: &LearnerProgress| {
+        let kind = match learner.id.0 {
+            id @ STANDBY_ID_OFFSET.. => format!("standby {}", id - STANDBY_ID_OFFSET),
+            id @ 0.. => format!("server {id}"),
+            _ if learner.quorate => "sidecar".to_owned(),
+            _ => "observer".to_owned(),
+        };
+        match report.links.get(&learner.link).and_then(|link| link.from) {
+            Some(address) => format!("{kind} at {}", address.ip().to_canonical()),
+            None => kind,
+        }
+    };
+    let is_outsider = |learner: &&LearnerProgress| !report.replica.ensemble.members.contains_key(&learner.id);
+    let outsiders = report.replica.zab.peers.iter().filter(is_outsider).map(describe).collect();
+
+    clients.context.service.tree.read(|tree| FenceReport {
+        tenants: tree.tenants().specs().count(),
+        reporting: tree.tenants().specs().filter(|(_, spec)| spec.mode == TenantMode::Report).count(),
+        outsiders,
+    })
 }
 
 fn disk_report(report: &StatusReport, clients: &ClientPort) -> DiskReport {

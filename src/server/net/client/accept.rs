@@ -6,7 +6,7 @@
 //!
 //! See also: the limits (`port`), the task (`connection`), TLS (`net::tls`).
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -35,6 +35,28 @@ impl ClientPort {
                 clients.accept_connection(stream, from, port);
             }
         });
+    }
+
+    /// Returns a connection to this server with the identity `super`, whatever its ports demand of clients.
+    pub async fn connect_as_super(self: &Arc<Self>) -> std::io::Result<TcpStream> {
+        // A connection needs a TCP socket. Another process may reach the listener, but not from the address of `own`.
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let own = TcpStream::connect(listener.local_addr()?).await?;
+        own.set_nodelay(true)?;
+        let address = own.local_addr()?;
+        let served = loop {
+            let (stream, from) = listener.accept().await?;
+            if from == address {
+                break stream;
+            }
+        };
+
+        // Even `super` must have one of the required schemes. Every connection has `ip`.
+        let required = self.context.service.settings.schemes.required.iter().filter(|scheme| *scheme != "ip");
+        let identities =
+            required.map(|scheme| Id::new(scheme, "super")).chain([Id::new("super", "")]).collect();
+        self.context.tasks.spawn(connection::run(Box::new(served), identities, self.admit_own(address)));
+        Ok(own)
     }
 
     /// Serves an accepted connection, unless a limit is reached.

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! * a list that would exceed its limit is refused, and never cut off;
+//! * only administrators see the paths behind a fence;
 //! * nothing is kept between two requests.
 //!
 //! See also: the texts (`four_letter`) and the JSON (`commands`).
@@ -12,6 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::connection_stats::{ConnectionActivity, ConnectionKind};
 use super::port::ClientPort;
+use crate::net::fence::Audience;
 use crate::net::metrics::ClientPortMetrics;
 use quorate_base::{Millis, Now, SessionId};
 
@@ -78,14 +80,18 @@ pub fn connections(clients: &ClientPort) -> Vec<ConnectionInfo> {
 }
 
 /// Returns the paths with data watches, by session.
-pub fn watched_by_session(clients: &ClientPort) -> Result<BTreeMap<SessionId, Vec<Arc<str>>>, ListTooLong> {
+pub fn watched_by_session(
+    clients: &ClientPort,
+    audience: Audience,
+) -> Result<BTreeMap<SessionId, Vec<Arc<str>>>, ListTooLong> {
     let watches = &clients.context.service.watches;
     let (mut listed, mut capacity) = (BTreeMap::new(), LISTED_MAX);
     for (conn, entry) in clients.entries() {
         let Some(session) = entry.connection_stats.activity().session() else { continue };
         // One path above the limit is enough to notice that the list is too long.
-        let paths = watches.data_paths(conn, capacity + 1);
+        let mut paths = watches.data_paths(conn, capacity + 1);
         capacity = capacity.checked_sub(paths.len()).ok_or(ListTooLong)?;
+        paths.retain(|path| audience.can_see(path, &clients.context.service));
         if !paths.is_empty() {
             listed.insert(session, paths);
         }
@@ -94,9 +100,12 @@ pub fn watched_by_session(clients: &ClientPort) -> Result<BTreeMap<SessionId, Ve
 }
 
 /// Returns the sessions with data watches, by path.
-pub fn watched_by_path(clients: &ClientPort) -> Result<BTreeMap<Arc<str>, Vec<SessionId>>, ListTooLong> {
+pub fn watched_by_path(
+    clients: &ClientPort,
+    audience: Audience,
+) -> Result<BTreeMap<Arc<str>, Vec<SessionId>>, ListTooLong> {
     let mut listed: BTreeMap<Arc<str>, Vec<SessionId>> = BTreeMap::new();
-    for (session, paths) in watched_by_session(clients)? {
+    for (session, paths) in watched_by_session(clients, audience)? {
         for path in paths {
             listed.entry(path).or_default().push(session);
         }
@@ -105,14 +114,25 @@ pub fn watched_by_path(clients: &ClientPort) -> Result<BTreeMap<Arc<str>, Vec<Se
 }
 
 /// Returns the ephemeral nodes of each session.
-pub fn ephemerals(clients: &ClientPort) -> Result<BTreeMap<SessionId, Vec<String>>, ListTooLong> {
-    clients.context.service.tree.read(|tree| {
+pub fn ephemerals(
+    clients: &ClientPort,
+    audience: Audience,
+) -> Result<BTreeMap<SessionId, Vec<String>>, ListTooLong> {
+    let service = &clients.context.service;
+    let mut listed: BTreeMap<SessionId, Vec<String>> = service.tree.read(|tree| {
         let owners: Vec<(SessionId, usize)> = tree.ephemeral_owners().collect();
         if owners.iter().map(|(_, count)| count).sum::<usize>() > LISTED_MAX {
             return Err(ListTooLong);
         }
         Ok(owners.into_iter().map(|(session, _)| (session, tree.ephemerals(session))).collect())
-    })
+    })?;
+
+    listed.retain(|_, paths| {
+        let count = paths.len();
+        paths.retain(|path| audience.can_see(path, service));
+        count == 0 || !paths.is_empty()
+    });
+    Ok(listed)
 }
 
 /// Returns how many connections without a client certificate come from other machines, and how many from this one.

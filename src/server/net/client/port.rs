@@ -6,7 +6,7 @@
 //!
 //! See also: accepting (`accept`), the task of one connection (`connection`).
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -137,6 +137,8 @@ pub struct ConnectionEntry {
     pub queued: AtomicU32,
     pub connection_stats: ConnectionStats,
     client: Mutex<Option<Arc<Client>>>,
+    /// Every user that has logged in by SASL. `client` has only the first few, shortened.
+    pub(super) sasl_users: Mutex<Vec<String>>,
 }
 
 impl ClientPort {
@@ -300,6 +302,15 @@ impl ClientPort {
         count
     }
 
+    /// Closes the connections on which one of `users` has logged in by SASL.
+    pub fn close_sasl_users(&self, users: &BTreeSet<String>) {
+        for (_, entry) in self.entries() {
+            if lock(&entry.sasl_users).iter().any(|user| users.contains(user)) {
+                entry.abort.cancel();
+            }
+        }
+    }
+
     /// Stops reading requests. Those already read still get their replies.
     pub fn stop_reading(&self) {
         self.is_reading_stopped.store(true, Relaxed);
@@ -418,6 +429,16 @@ impl ClientPort {
         }
 
         *count += 1;
+        Ok(self.register(address))
+    }
+
+    /// Adds a connection of this server to itself. No limit applies, so that clients cannot lock out an administrator.
+    pub(super) fn admit_own(self: &Arc<Self>, address: SocketAddr) -> ConnectionGuard {
+        *lock(&self.per_address).entry(address.ip()).or_default() += 1;
+        self.register(address)
+    }
+
+    fn register(self: &Arc<Self>, address: SocketAddr) -> ConnectionGuard {
         let id = ConnId(self.next.fetch_add(1, Relaxed));
         let entry = Arc::new(ConnectionEntry {
             from: address,
@@ -429,10 +450,11 @@ impl ClientPort {
             queued: AtomicU32::new(0),
             connection_stats: ConnectionStats::new((self.context.now)()),
             client: Mutex::default(),
+            sasl_users: Mutex::default(),
         });
 
         lock(&self.connections).insert(id, Arc::clone(&entry));
-        Ok(ConnectionGuard { id, entry, clients: Arc::clone(self) })
+        ConnectionGuard { id, entry, clients: Arc::clone(self) }
     }
 }
 

@@ -16,6 +16,7 @@ use crate::net::client::connection_stats::ConnectionKind;
 use crate::net::client::four_letter::config::FourLetterConfig;
 use crate::net::client::port::ClientPort;
 use crate::net::environment::{self, VERSION};
+use crate::net::fence::Audience;
 use crate::net::metrics;
 use crate::net::quorum::link_stats::LinkStats;
 use crate::net::status_report::{Expiries, StatusReport};
@@ -99,12 +100,12 @@ pub(super) fn dirs(four_letter: &FourLetterConfig) -> Value {
     json!({"datadir_size": data, "logdir_size": log})
 }
 
-pub(super) fn dump(clients: &ClientPort, expiries: Option<Expiries>) -> CommandResult {
+pub(super) fn dump(clients: &ClientPort, expiries: Option<Expiries>, audience: Audience) -> CommandResult {
     let ids = |sessions: Vec<SessionId>| sessions.into_iter().map(|session| session.0).collect::<Vec<i64>>();
     let expiries = expiries.unwrap_or_default().into_iter();
     let expiries: Map<String, Value> =
         expiries.map(|(at, sessions)| (at.0.to_string(), json!(ids(sessions)))).collect();
-    let ephemerals = connection_lists::ephemerals(clients).map_err(|error| error.to_string())?;
+    let ephemerals = connection_lists::ephemerals(clients, audience).map_err(|error| error.to_string())?;
     let ephemerals: Map<String, Value> =
         ephemerals.into_iter().map(|(session, paths)| (session.0.to_string(), json!(paths))).collect();
     Ok(json!({
@@ -262,16 +263,17 @@ pub(super) fn watch_summary(clients: &ClientPort) -> Value {
     json!({"num_connections": connections, "num_paths": paths, "num_total_watches": watches})
 }
 
-pub(super) fn watches(clients: &ClientPort) -> CommandResult {
-    let listed = connection_lists::watched_by_session(clients).map_err(|error| error.to_string())?;
+pub(super) fn watches(clients: &ClientPort, audience: Audience) -> CommandResult {
+    let listed =
+        connection_lists::watched_by_session(clients, audience).map_err(|error| error.to_string())?;
     let texts = |paths: Vec<Arc<str>>| paths.iter().map(ToString::to_string).collect::<Vec<String>>();
     let listed: Map<String, Value> =
         listed.into_iter().map(|(session, paths)| (session.0.to_string(), json!(texts(paths)))).collect();
     Ok(json!({ "session_id_to_watched_paths": listed }))
 }
 
-pub(super) fn watches_by_path(clients: &ClientPort) -> CommandResult {
-    let listed = connection_lists::watched_by_path(clients).map_err(|error| error.to_string())?;
+pub(super) fn watches_by_path(clients: &ClientPort, audience: Audience) -> CommandResult {
+    let listed = connection_lists::watched_by_path(clients, audience).map_err(|error| error.to_string())?;
     let ids = |sessions: Vec<SessionId>| sessions.into_iter().map(|session| session.0).collect::<Vec<i64>>();
     let listed: Map<String, Value> =
         listed.into_iter().map(|(path, sessions)| (path.to_string(), json!(ids(sessions)))).collect();

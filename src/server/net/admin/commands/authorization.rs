@@ -7,6 +7,7 @@
 //!   backups is enough for snapshots;
 //! * on this machine, the permissions of `world:anyone` count, as for clients; elsewhere only those of named users;
 //! * a named user counts only while no anonymous client could have added its entry;
+//! * with tenants, neither the ACL of `/` nor the caller's machine counts;
 //! * a disabled command is refused before it uses up a permit.
 //!
 //! See also: the copy of the tree (`snapshot_transfer`).
@@ -18,7 +19,7 @@ use std::time::{Duration, Instant};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::header::AUTHORIZATION;
-use hyper::{Request, StatusCode};
+use hyper::{HeaderMap, Request, StatusCode};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use tracing::{info, warn};
@@ -27,6 +28,7 @@ use super::{CommandRequest, Commands, HttpResponse, NOT_SERVING, refused, succes
 use crate::net::admin::access::Access;
 use crate::net::client::port::ClientPort;
 use crate::net::dial::human_duration;
+use crate::net::fence::{self, Audience};
 use quorate_api::report::{EMPTY_RESTORE, OPEN_ROOT};
 use quorate_base::{LogThrottle, Millis};
 use quorate_core::proto::{Acl, Id, perms};
@@ -63,6 +65,9 @@ type Refusal = (StatusCode, &'static str);
 const NO_USER: &str = "in pods and from other machines this command requires the admin token, or the password of super or \
                        of a user with all permissions in the ACL of /; world:anyone and addresses do not count. Pass it \
                        to `quorate` with --auth-file, to curl in the header Authorization";
+/// The refusal of a server with tenants.
+const NO_ADMINISTRATOR: &str = "with tenants this command requires the admin token or the password of super; the ACL of / \
+                                does not count. Pass it to `quorate` with --auth-file, to curl in the header Authorization";
 
 impl CommandLimits {
     /// Returns the reply to a request over the rate limit.
@@ -179,7 +184,13 @@ pub(super) fn check_word(
     word: &str,
     clients: &ClientPort,
 ) -> Option<HttpResponse> {
-    if matches!(command.access, Access::Full | Access::Local) || clients.context.four_letter.allows(word) {
+    // The caller chooses the path of these two, so even their numbers would show what is behind a fence.
+    let has_tenants = fence::is_enabled(&clients.context.service);
+    if has_tenants && ["traffic", "watchers"].contains(&command.name) {
+        return authorize(command, clients).err().map(|refusal| refuse(command, refusal, clients));
+    }
+
+    if (command.access == Access::Local && !has_tenants) || clients.context.four_letter.allows(word) {
         return None;
     }
     let (status, error) = authorize(command, clients).err()?;
@@ -198,31 +209,63 @@ fn refuse(
     refused(status, command.name, error)
 }
 
-/// Checks that the caller has all permissions on the root. The error is the refusal.
-fn authorize(command: &CommandRequest<'_>, clients: &ClientPort) -> Result<(), Refusal> {
-    // A local caller gets ZooKeeper's texts. Any other one gets a text that explains the stricter rules.
-    let (missing, not_authenticated, not_authorized) = match command.access {
-        Access::Full => return Ok(()),
-        Access::Backup if command.name == "snapshot" => return Ok(()),
-        Access::Local => ("Auth info is missing for the command", "Not authenticated", "Not authorized"),
-        Access::Backup | Access::Remote => (NO_USER, NO_USER, NO_USER),
-    };
+/// Checks that the caller has the admin token, a member's certificate or the password of `super`.
+pub(in crate::net::admin) fn check_administrator(
+    access: Access,
+    headers: &HeaderMap,
+    from: IpAddr,
+    clients: &ClientPort,
+) -> Result<(), Refusal> {
+    if access == Access::Full {
+        return Ok(());
+    }
+    match authenticate(headers, from, clients) {
+        Some(identities) if identities.iter().any(|id| id.scheme == "super") => Ok(()),
+        Some(_) => Err((StatusCode::FORBIDDEN, NO_ADMINISTRATOR)),
+        None => Err((StatusCode::UNAUTHORIZED, NO_ADMINISTRATOR)),
+    }
+}
 
-    // The header is `SCHEME CREDENTIAL`, and is checked like a client's `addauth`.
-    let service = &clients.context.service;
-    let Some(header) = command.request.headers().get(AUTHORIZATION) else {
-        return Err((StatusCode::UNAUTHORIZED, missing));
-    };
-    let not_authenticated = (StatusCode::UNAUTHORIZED, not_authenticated);
-    let header = header.to_str().map_err(|_| not_authenticated)?;
+pub(in crate::net::admin) fn audience(
+    access: Access,
+    headers: &HeaderMap,
+    from: IpAddr,
+    clients: &ClientPort,
+) -> Audience {
+    check_administrator(access, headers, from, clients)
+        .map_or(Audience::Everybody, |()| Audience::Administrator)
+}
+
+/// Returns the identities in `Authorization: SCHEME CREDENTIAL`, which is checked like a client's `addauth`.
+fn authenticate(headers: &HeaderMap, from: IpAddr, clients: &ClientPort) -> Option<Vec<Id>> {
+    let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, credential) = match header.split_once(' ') {
         Some((scheme, credential)) => (scheme, Some(credential.as_bytes())),
         None => (header, None),
     };
+    clients.context.service.settings.schemes.authenticate(Some(scheme), credential, from).ok()
+}
 
-    let schemes = &service.settings.schemes;
-    let identities = schemes.authenticate(Some(scheme), credential, command.from);
-    let identities = identities.map_err(|_| not_authenticated)?;
+/// Checks that the caller has all permissions on the root. The error is the refusal.
+fn authorize(command: &CommandRequest<'_>, clients: &ClientPort) -> Result<(), Refusal> {
+    let (service, headers) = (&clients.context.service, command.request.headers());
+
+    // A local caller gets ZooKeeper's texts. Any other one gets a text that explains the stricter rules.
+    let (missing, not_authenticated, not_authorized) = match command.access {
+        Access::Full => return Ok(()),
+        Access::Backup if command.name == "snapshot" => return Ok(()),
+        access if fence::is_enabled(service) => {
+            return check_administrator(access, headers, command.from, clients);
+        }
+        Access::Local => ("Auth info is missing for the command", "Not authenticated", "Not authorized"),
+        Access::Backup | Access::Remote => (NO_USER, NO_USER, NO_USER),
+    };
+
+    if !headers.contains_key(AUTHORIZATION) {
+        return Err((StatusCode::UNAUTHORIZED, missing));
+    }
+    let identities =
+        authenticate(headers, command.from, clients).ok_or((StatusCode::UNAUTHORIZED, not_authenticated))?;
 
     // The user `super` always passes. So does a local caller, if the ACL of `/` grants everything to its address or to
     // everybody.

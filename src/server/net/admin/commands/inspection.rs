@@ -205,7 +205,7 @@ impl Inspection {
 }
 
 /// Waits until the tree has every txn that is committed by now, and returns its last one.
-async fn current_zxid(clients: &ClientPort) -> Outcome<Zxid> {
+pub(in crate::net::admin) async fn current_zxid(clients: &ClientPort) -> Outcome<Zxid> {
     let ClientPortContext { service, inbox, clock, .. } = &clients.context;
     let asked = clock();
 

@@ -14,6 +14,7 @@ use quorate_admin::inspection::Client;
 use super::Connection;
 use crate::net::client::connection_stats::Latency;
 use crate::net::client::port::ClientPort;
+use crate::net::lock;
 use quorate_base::Millis;
 use quorate_base::metrics::SizeStats;
 use quorate_core::replica::event::ConnectionMessage;
@@ -103,6 +104,8 @@ impl Connection {
             return;
         };
         self.published_identities = identities.len();
+        let logins = identities.iter().filter(|id| id.scheme == "sasl");
+        *lock(&self.admitted.entry.sasl_users) = logins.map(|id| id.id.to_string()).collect();
 
         let infos = acl::client_infos(identities).into_iter();
         let named = infos.filter(|info| info.scheme != "ip" && !info.user.is_empty()).take(USERS_MAX);

@@ -45,6 +45,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         schemes: Schemes::default(),
         sasl: None,
         acl_check: AclCheck::Enforced,
+        tenants: quorate_core::replica::prepare::Switch::Off,
     };
     let service = ServerContext {
         tree: SharedTree::new(Tree::new()),

@@ -5,6 +5,7 @@ use std::fmt::{Display, Write as _};
 
 use crate::net::client::connection_lists::{self, ConnectionInfo, Detail, ListTooLong};
 use crate::net::client::port::ClientPort;
+use crate::net::fence::Audience;
 use crate::net::status_report::Expiries;
 use quorate_admin::date;
 use quorate_base::{Millis, Now};
@@ -78,7 +79,7 @@ pub fn dump(clients: &ClientPort, expiries: Option<Expiries>, now: Now) -> Strin
     }
 
     text.push_str("ephemeral nodes dump:\n");
-    match connection_lists::ephemerals(clients) {
+    match connection_lists::ephemerals(clients, Audience::Everybody) {
         Ok(ephemerals) => {
             writeln!(text, "Sessions with Ephemerals ({}):", ephemerals.len()).expect(TAKES);
             for (session, paths) in ephemerals {
@@ -120,7 +121,7 @@ fn write_list(text: &mut String, title: &str, entries: &[impl Display]) {
 /// Returns the reply to `wchc`: the watched paths of each session.
 pub fn watches_by_session(clients: &ClientPort) -> Result<String, ListTooLong> {
     let mut text = String::new();
-    for (session, paths) in connection_lists::watched_by_session(clients)? {
+    for (session, paths) in connection_lists::watched_by_session(clients, Audience::Everybody)? {
         write_list(&mut text, &format!("0x{:x}", session.0), &paths);
     }
     Ok(text)
@@ -129,7 +130,7 @@ pub fn watches_by_session(clients: &ClientPort) -> Result<String, ListTooLong> {
 /// Returns the reply to `wchp`: the sessions that watch each path.
 pub fn watches_by_path(clients: &ClientPort) -> Result<String, ListTooLong> {
     let mut text = String::new();
-    for (path, sessions) in connection_lists::watched_by_path(clients)? {
+    for (path, sessions) in connection_lists::watched_by_path(clients, Audience::Everybody)? {
         let sessions: Vec<String> = sessions.iter().map(|session| format!("0x{:x}", session.0)).collect();
         write_list(&mut text, &path, &sessions);
     }

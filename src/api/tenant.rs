@@ -1,0 +1,102 @@
+//! Tenants on the admin port. Only an administrator may use these routes; an error is `{"error": TEXT}`.
+//!
+//! | Request | Body | Reply |
+//! | --- | --- | --- |
+//! | `GET /v1/tenants` | | [`TenantsReport`] |
+//! | `PUT /v1/tenants/NAME` | [`TenantChange`] | 400 if it is invalid, 409 for a conflict, 503 to try again |
+//! | `DELETE /v1/tenants/NAME` | [`TenantRemoval`] | the same, or 404 |
+//!
+//! See also: `docs/internals/tenants.md`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The data of a tenant's entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TenantSpec {
+    pub path: String,
+    pub mode: TenantMode,
+    /// The identities that may read and write, as `SCHEME:ID`.
+    pub writers: Vec<String>,
+    /// The identities that may only read.
+    pub readers: Vec<String>,
+    pub quota: TenantQuota,
+    /// `NAMESPACE/NAME` of the resource, if the operator manages the tenant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TenantMode {
+    #[default]
+    Enforce,
+    /// Refusals are only counted and logged.
+    Report,
+}
+
+/// Limits for the nodes at and below a tenant's path; `None` is no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TenantQuota {
+    pub nodes: Option<u64>,
+    /// Size of their data.
+    pub bytes: Option<u64>,
+}
+
+/// The order to add or change a tenant. Its path cannot change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TenantChange {
+    pub spec: TenantSpec,
+    /// The version that the entry must have; `None` if there must be no such tenant.
+    pub version: Option<i32>,
+    /// Whether a new tenant may have a path that exists.
+    pub adopts_data: bool,
+}
+
+/// The order to remove a tenant.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TenantRemoval {
+    /// The version that the entry must have.
+    pub version: i32,
+    pub deletes_data: bool,
+}
+
+/// The tenants as one member sees them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TenantsReport {
+    pub tenants: Vec<TenantReport>,
+    /// The users of `quorate.tenantUsers` that can log in, each with the SHA-256 of `USER:PASSWORD` in hex.
+    pub logins: BTreeMap<String, String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TenantReport {
+    pub name: String,
+    pub version: i32,
+    #[serde(flatten)]
+    pub spec: TenantSpec,
+    pub nodes: u64,
+    pub bytes: u64,
+    /// Requests that this member has refused at the fence since its start, or in the mode `report` would have.
+    pub refusals: u64,
+    /// The same for the quota.
+    pub quota_refusals: u64,
+}
+
+/// What a member with tenants tells everybody in its own report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct FenceReport {
+    pub tenants: usize,
+    /// How many of them have the mode `report`.
+    pub reporting: usize,
+    /// The servers outside the membership that get all data from this one, such as "sidecar at 10.0.0.7".
+    pub outsiders: Vec<String>,
+}

@@ -1,0 +1,271 @@
+//! A server with tenants: who administers, what reports hide, planted entries, and the tenants' logins.
+//!
+//! See also: the routes through the commands (`tenants`).
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::testkit::client::{Client, query};
+use crate::testkit::ensemble::authenticate;
+use crate::testkit::process::{Dir, Server, free_port, run_until_exit};
+
+const ON: &str = "quorate.tenants=true\n";
+const TOKEN: &str = "Bearer secret";
+const SUPER: &str = "digest super:secret";
+const NO_NODE: i32 = -101;
+const NO_AUTH: i32 = -102;
+
+/// The files and ports of one server.
+struct Site {
+    dir: Dir,
+    port: u16,
+    admin: u16,
+}
+
+impl Site {
+    fn new() -> Site {
+        let dir = Dir::new();
+        dir.write("secret", "secret");
+        std::fs::create_dir(dir.path("users")).unwrap();
+        dir.write("users/alice", "a");
+        Site { dir, port: free_port(), admin: free_port() }
+    }
+
+    fn bare_config(&self) -> String {
+        format!(
+            "dataDir={}\nclientPort={}\nclientPortAddress=127.0.0.1\nadmin.serverPort={}\nadmin.serverAddress=127.0.0.1\n",
+            self.dir.data(),
+            self.port,
+            self.admin
+        )
+    }
+
+    fn spawn(&self, more: &str) -> Server {
+        let files = [
+            ("quorate.adminTokenFile", "secret"),
+            ("quorate.superPasswordFile", "secret"),
+            ("java.security.auth.login.config", "users"),
+        ];
+        let files = files.map(|(key, name)| format!("{key}={}\n", self.dir.path(name).display())).concat();
+        Server::spawn(&self.dir, &(self.bare_config() + &files + more), &[])
+    }
+
+    fn start(&self, more: &str) -> Server {
+        let mut server = self.spawn(more);
+        server.wait_until_serving();
+        until(|| self.get("/readyz", "ip").0 == 200);
+        server
+    }
+
+    fn request(&self, line: &str, credential: &str, body: &str) -> (u16, String) {
+        let head = format!("Host: x\r\nAuthorization: {credential}\r\nContent-Length: {}", body.len());
+        let reply = query(self.admin, format!("{line} HTTP/1.1\r\n{head}\r\n\r\n{body}"));
+        (reply[9..12].parse().unwrap(), reply.split_once("\r\n\r\n").unwrap().1.to_owned())
+    }
+
+    fn get(&self, path: &str, credential: &str) -> (u16, String) {
+        self.request(&format!("GET {path}"), credential, "")
+    }
+
+    fn report(&self) -> Value {
+        serde_json::from_str(&self.get("/v1/tenants", SUPER).1).unwrap()
+    }
+
+    /// Adds or changes a tenant of alice, and returns the status.
+    fn put(&self, name: &str, path: &str, version: Option<i32>) -> u16 {
+        let change = json!({"spec": {"path": path, "writers": ["sasl:alice"], "quota": {"nodes": 5000}}, "version": version});
+        let (status, text) = self.request(&format!("PUT /v1/tenants/{name}"), TOKEN, &change.to_string());
+        println!("{name} at {path}: {text}");
+        status
+    }
+
+    fn login(&self, user: &str, password: &str) -> Client {
+        let mut client = Client::connect(self.port);
+        assert_eq!(authenticate(&mut client, user, password), 0, "{user}");
+        client
+    }
+}
+
+#[track_caller]
+fn until(mut is_done: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !is_done() {
+        assert!(started.elapsed() < Duration::from_secs(30), "timeout");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+#[test]
+fn incomplete_tenant_settings_stop_the_start() {
+    let site = Site::new();
+    let without_sasl =
+        format!("{ON}quorate.tenantUsers=u\nDigestAuthenticationProvider.superDigest=super:x\n");
+    for (more, expected) in [
+        (ON, "nobody could administer"),
+        ("quorate.tenantUsers=u\n", "quorate.tenants to be true"),
+        (&without_sasl, "DIGEST-MD5"),
+    ] {
+        let (status, text) = run_until_exit(&site.dir, &(site.bare_config() + more));
+        assert!(status != Some(0) && text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn only_administrators_see_behind_a_fence() {
+    let site = Site::new();
+    let _server = site
+        .start(&format!("{ON}4lw.commands.whitelist=dump,wchc,wchp,cons,mntr,memb\njute.maxbuffer=10000\n"));
+    assert_eq!(site.put("a", "/apps/a", None), 200);
+    let mut alice = site.login("alice", "a");
+    assert_eq!(alice.create("/apps/b", b""), NO_AUTH);
+    assert_eq!(alice.create("/apps/a/hidden-large", &[0; 9000]), 0);
+    for path in ["/apps/a/hidden", "/public"] {
+        assert_eq!(alice.create_ephemeral(path), 0);
+        alice.watch(path);
+    }
+
+    for word in ["dump", "wchc", "wchp"] {
+        let command = format!("/commands/{word}");
+        for text in [query(site.port, word), site.get(&command, "ip").1] {
+            assert!(text.contains("/public") && !text.contains("hidden"), "{text}");
+        }
+        assert!(site.get(&command, SUPER).1.contains("/apps/a/hidden"));
+    }
+
+    // Neither this machine counts, nor the owner of `/`.
+    let mut owner = Client::connect(site.port);
+    assert_eq!(owner.data("/apps/a/hidden"), Err(NO_AUTH));
+    let commands = ["snapshot?streaming=false", "history?path=/", "traffic?ms=1", "watchers?path=/a", "srst"];
+    let paths = Vec::from_iter(
+        commands.map(|name| format!("/commands/{name}")).into_iter().chain(["/v1/tenants".to_owned()]),
+    );
+    paths.iter().for_each(|path| assert_eq!(site.get(path, "ip").0, 403, "{path}"));
+    assert_eq!(owner.restrict("/", "digest", "bob:LcrmCNs/wfVD+i5a5yaz89GyjIM="), 0);
+    for path in &paths {
+        assert_eq!(["digest bob:b", SUPER, TOKEN].map(|it| site.get(path, it).0), [403, 200, 200], "{path}");
+    }
+    let backup = "Bearer f1fe1c60cce2a19d9fa136f0c441efd8e50a13719d2e1f0840c64ce140d307d2";
+    assert_eq!((site.get(&paths[0], backup).0, site.get("/v1/tenants", backup).0), (200, 401));
+
+    until(|| site.get("/v1/member", TOKEN).1.contains("hidden-large"));
+    let metrics = query(site.port, "mntr");
+    for text in [&site.get("/v1/member", "ip").1, &query(site.port, "memb"), &metrics] {
+        assert!(text.contains("tenant:a") && !text.contains("hidden"), "{text}");
+    }
+    for line in ["bytes\t9000", "nodes_limit\t5000", "refusals\t1"] {
+        assert!(metrics.contains(&format!("zk_a_quorate_tenant_{line}\n")), "{line}: {metrics}");
+    }
+}
+
+#[test]
+fn planted_entries_neither_count_nor_block() {
+    let plants: [fn(&mut Client); 2] = [
+        |client| assert_eq!(client.create_ephemeral("/zookeeper/tenants"), 0),
+        |client| {
+            for path in ["", "/a", "/a/x", "/a/x/y", "/other"] {
+                assert_eq!(client.create(&format!("/zookeeper/tenants{path}"), br#"{"path":"/a"}"#), 0);
+            }
+            assert_eq!(client.create_ephemeral("/zookeeper/tenants/b"), 0);
+        },
+    ];
+    for plant in plants {
+        let site = Site::new();
+        let mut server = site.start("");
+        assert_eq!(site.get("/v1/tenants", TOKEN).0, 409);
+        plant(&mut Client::connect(site.port));
+        server.kill();
+
+        let mut server = site.start(ON);
+        assert_eq!(site.report()["tenants"], json!([]));
+        assert_eq!((site.put("a", "/a", None), site.put("b", "/b", None)), (200, 200));
+        assert_eq!(site.report()["tenants"].as_array().unwrap().len(), 2);
+        server.kill();
+
+        site.spawn("").wait_for("tenants are not enforced");
+    }
+}
+
+#[test]
+fn concurrent_tenants_never_overlap_and_data_is_deleted_in_batches() {
+    let site = &Site::new();
+    let _server = site
+        .start(&format!("{ON}jute.maxbuffer=2000\nsessionRequireClientSASLAuth=true\nmaxClientCnxns=1\n"));
+    let mut alice = site.login("alice", "a");
+    let mut statuses = std::thread::scope(|scope| {
+        let add = |depth| scope.spawn(move || site.put(&format!("n{depth}"), &"/n".repeat(depth), None));
+        [1, 2, 3, 4].map(add).map(|thread| thread.join().unwrap())
+    });
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 409, 409, 409]);
+
+    assert_eq!(alice.create_ephemeral("/e"), 0);
+    let statuses = ["/", "/zookeeper/a", "/e", "/e/a", "/a"].map(|path| site.put("a", path, None));
+    assert_eq!(statuses, [400, 400, 409, 409, 200]);
+    assert_eq!((site.put("a", "/a", Some(7)), site.put("a", "/b", Some(0))), (409, 400));
+
+    assert_eq!(alice.create("/a/x", b""), 0);
+    assert_eq!(alice.create(&format!("/a/{}", "l".repeat(1945)), b""), 0);
+    alice.begin_creates("/a/x/n", 300);
+    assert_eq!(alice.wait_for_replies(300), [0; 300]);
+    let remove = |version: i32| {
+        let removal = json!({"version": version, "deletesData": true});
+        site.request("DELETE /v1/tenants/a", TOKEN, &removal.to_string()).0
+    };
+    assert_eq!([7, 0, 0].map(remove), [409, 200, 404]);
+    assert_eq!(alice.data("/a"), Err(NO_NODE));
+}
+
+#[test]
+fn removed_tenant_user_is_disconnected_and_no_other() {
+    let site = Site::new();
+    let logins = site.dir.path("logins");
+    let _server = site.start(&format!("{ON}superUser=root\nquorate.tenantUsers={}\n", logins.display()));
+    std::fs::create_dir(site.dir.path("new")).unwrap();
+    for user in ["solr", "alice", "super", "root"] {
+        site.dir.write(&format!("new/{user}"), "t\n");
+    }
+    std::fs::rename(site.dir.path("new"), &logins).unwrap();
+    let fingerprint = "fb62f97ed10f0f8973d1d24026f953a381c3352863661d4c56a096a8cf016d7f";
+    until(|| site.report()["logins"] == json!({"solr": fingerprint}));
+    let is_refused = |user| authenticate(&mut Client::connect(site.port), user, "t") != 0;
+    assert!(["alice", "super", "root"].into_iter().all(is_refused));
+
+    // More identities than a report of sessions shows.
+    let (mut solr, mut alice) = (site.login("solr", "t"), site.login("alice", "a"));
+    (0..50).for_each(|user| assert_eq!(solr.authenticate("digest", &format!("{user}:x")).unwrap(), 0));
+    site.dir.remove("logins");
+
+    // Requests keep the sessions from expiring, which would close the connections, too.
+    until(|| {
+        alice.sync("/");
+        solr.try_create("/a", b"").is_err()
+    });
+    assert!(is_refused("solr") && alice.data("/").is_ok());
+}
+
+#[test]
+fn standby_without_tenants_refuses_the_clients_of_a_source_with_them() {
+    let limits = "tickTime=2000\ninitLimit=10\nsyncLimit=5\n";
+    let (source, standby) = (Site::new(), Site::new());
+    let quorum = free_port();
+    source.dir.write("data/myid", "1");
+    let member = format!("standaloneEnabled=false\nserver.1=127.0.0.1:{quorum}:{}\n", free_port());
+    let _source = source.start(&format!("{ON}{limits}{member}"));
+    assert_eq!(source.put("a", "/a", None), 200);
+
+    standby.dir.write("data/myid", "100");
+    let follow = format!(
+        "{limits}quorate.follow=127.0.0.1:{quorum}\nquorate.follow.clients=127.0.0.1:{}\n",
+        source.port
+    );
+    let mut server = standby.spawn(&follow);
+    server.wait_for("the followed ensemble has tenants");
+    assert_eq!(standby.get("/readyz", "ip").0, 503);
+    server.kill();
+
+    let _standby = standby.start(&format!("{ON}{follow}"));
+    assert_eq!(Client::connect(standby.port).data("/a"), Err(NO_AUTH));
+    let report = source.get("/v1/member", "ip").1;
+    assert!(report.contains("standby 100 at 127.0.0.1"), "{report}");
+}
