@@ -257,7 +257,14 @@ impl Watches {
     }
 
     /// Queues the events of a change, in ZooKeeper's order, and adds the connections that get one to `notified`.
-    pub fn fire(&self, zxid: Zxid, change: NodeChange<'_>, notified: &mut BTreeSet<ConnId>) {
+    /// `passes_fence` decides for the path of an event and the identities of a connection.
+    pub fn fire(
+        &self,
+        zxid: Zxid,
+        change: NodeChange<'_>,
+        passes_fence: impl Fn(&str, &[Id]) -> bool,
+        notified: &mut BTreeSet<ConnId>,
+    ) {
         if self.entry_count.load(Ordering::Relaxed) == 0 {
             return;
         }
@@ -268,9 +275,13 @@ impl Watches {
             }
             self.meters.of(kind).observe(fired.len() as u64);
             let frame = encode(kind, path, zxid); // once for all connections
+            let may_read = |watcher: &Watcher| {
+                let identities = &watcher.lock().identities;
+                acl::allows(self.acl_check, acl, perms::READ, identities) && passes_fence(path, identities)
+            };
             for watcher in fired {
                 let is_excluded = excluded.binary_search_by_key(&watcher.conn, |other| other.conn).is_ok();
-                if !is_excluded && watcher.may_read(self.acl_check, acl) && watcher.deliver(zxid, &frame) {
+                if !is_excluded && may_read(watcher) && watcher.deliver(zxid, &frame) {
                     self.meters.bytes.add(frame.len() as u64);
                     notified.insert(watcher.conn);
                 }
@@ -405,10 +416,6 @@ impl Watcher {
             state.data_count -= usize::from(kind.is_data());
         }
         was_registered
-    }
-
-    fn may_read(&self, check: AclCheck, acl: &[Acl]) -> bool {
-        acl::allows(check, acl, perms::READ, &self.lock().identities)
     }
 
     fn lock(&self) -> MutexGuard<'_, WatcherState> {

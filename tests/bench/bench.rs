@@ -187,6 +187,7 @@ fn settings() -> Settings {
             schemes: Schemes::default(),
             sasl: None,
             acl_check: AclCheck::Enforced,
+            tenants: Switch::Off,
         },
         ttl_nodes: Switch::On,
         quotas: Switch::Off,

@@ -287,6 +287,7 @@ impl Setup {
             },
             sasl: None,
             acl_check: AclCheck::Enforced,
+            tenants: Switch::Off,
         };
 
         Settings {

@@ -12,9 +12,10 @@ use tracing::error;
 
 use super::event::{CloseMode, Effect};
 use super::machine::{Replica, ReplyTo};
+use super::prepare::Switch;
 use super::role::ServingRole;
 use super::snapshot_scheduler::SnapshotTrigger;
-use crate::proto::Op;
+use crate::proto::{Id, Op};
 use crate::tree::{
     ApplyResult, DigestMismatch, Hints, NodeChange, NodeLocation, PrefetchDepth, Tree, Txn, TxnBody,
 };
@@ -83,6 +84,7 @@ impl Replica {
     fn apply(&mut self, now: Now, batch: &[PendingTxn]) {
         let (watches, conns_to_notify) = (&self.service.watches, self.clients.pending_notifications());
         let (is_audited, mut deleted) = (self.service.is_audited.load(Relaxed), Vec::new());
+        let has_tenants = self.service.settings.tenants == Switch::On;
 
         // Watches fire under the write lock, so that no client can read a change before its event is in the mailbox.
         let (applied, image_bytes) = self.service.tree.write(|tree| {
@@ -98,11 +100,15 @@ impl Replica {
             let mut apply = |PendingTxn { txn, found, .. }: &PendingTxn| {
                 let zxid = txn.header.zxid;
                 let is_logged = is_audited && matches!(txn.body, TxnBody::CloseSession { .. });
+                let tenants = has_tenants.then(|| tree.share_tenants());
+                let passes_fence = |path: &str, identities: &[Id]| {
+                    tenants.as_ref().is_none_or(|tenants| tenants.admit_read(now.mono, path, identities))
+                };
                 tree.apply_with_listener(*found, txn, &mut |change| {
                     if let (true, NodeChange::Deleted { path, .. }) = (is_logged, change) {
                         deleted.push((txn.header.session, path.to_owned()));
                     }
-                    watches.fire(zxid, change, conns_to_notify);
+                    watches.fire(zxid, change, passes_fence, conns_to_notify);
                 })
             };
             let applied: Vec<ApplyResult> = batch.iter().map(&mut apply).collect();

@@ -102,7 +102,10 @@ impl Replica {
     /// Replaces the tree with one that is being written as a snapshot.
     pub(super) fn replace_tree(&mut self, tree: Tree) {
         self.snapshots.on_replaced(tree.image_bytes());
-        let old = self.service.tree.write(|current| std::mem::replace(current, tree));
+        let old = self.service.tree.write(|current| {
+            tree.tenants().inherit_counts(current.tenants());
+            std::mem::replace(current, tree)
+        });
 
         // The image outlives `old`, so the nodes are freed outside of this step.
         self.effects.push(Effect::Release(old.image()));

@@ -396,7 +396,7 @@ impl Replica {
                 growth: &leading.growth,
                 check_reconfig: &check_reconfig,
                 zxid,
-                time: now.wall_ms,
+                now,
             };
             prepare(ground, requester, prep)
         });

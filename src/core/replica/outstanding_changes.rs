@@ -7,6 +7,8 @@
 //!
 //! See also: checks of requests (`prepare`), pending requests of clients (`clients`).
 
+mod tenants;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hasher;
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use rustc_hash::FxHasher;
 
+use self::tenants::PendingTenants;
 use crate::proto::record::DerivedStat;
 use crate::proto::{Acl, Stat, StatPersisted};
 use crate::tree::digest::NodeChecksums;
@@ -56,6 +59,7 @@ pub struct OutstandingChanges {
     undo_log: Vec<(usize, Option<PendingChange>)>,
     /// The digest before that request.
     digest_before: u64,
+    tenants: PendingTenants,
 }
 
 /// The outstanding change of a path. A free record keeps the memory of its path.
@@ -116,6 +120,7 @@ impl OutstandingChanges {
     pub fn commit(&mut self) {
         self.undo_log.clear();
         self.digest_before = self.digest;
+        self.tenants.commit();
     }
 
     /// Undoes the changes of the last request.
@@ -129,6 +134,7 @@ impl OutstandingChanges {
             }
         }
         self.digest = self.digest_before;
+        self.tenants.rollback();
     }
 
     /// Frees the records whose last txn is applied.

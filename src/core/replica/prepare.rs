@@ -10,9 +10,11 @@
 //! See also: applying the txn (`tree`), proposing it (`lead`), checking a new membership (`zab`).
 
 mod checks;
+mod fence;
 mod keeper;
 
 use std::fmt::Write as _;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -28,10 +30,11 @@ use crate::proto::request::{CreateMode, CreateRequest, ReconfigRequest};
 use crate::proto::{Acl, ErrorCode, Id, Op, Request, StatPersisted, perms};
 use crate::session::{LocalSessions, SessionTracker};
 use crate::tree::digest::{self, NodeChecksums};
+use crate::tree::tenant::Access;
 use crate::tree::txn::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn};
 use crate::tree::{AclCheck, ExceededLimit, NodeKind, NodeLocation, Schemes, Tree, TxnBody, UsageDelta};
 use quorate_base::path::parent_of;
-use quorate_base::{ServerId, SessionId, Zxid};
+use quorate_base::{Millis, Now, ServerId, SessionId, Zxid};
 
 /// Node with the text of the membership.
 pub(super) const CONFIG_PATH: &str = "/zookeeper/config";
@@ -49,6 +52,7 @@ pub struct Rules {
     /// Whether nodes may have a time to live.
     pub ttl_nodes: Switch,
     pub quotas: Switch,
+    pub tenants: Switch,
     /// Limit for the list of a session's ephemeral nodes, which must fit into the txn that closes the session.
     pub ephemeral_list_bytes_max: usize,
     pub keeper: Option<KeeperSettings>,
@@ -108,8 +112,8 @@ pub struct PrepContext<'a> {
     pub check_reconfig: CheckReconfig<'a>,
     /// The zxid of the new txn.
     pub zxid: Zxid,
-    /// The time of the new txn, in ms since 1970.
-    pub time: i64,
+    /// The time of the new txn.
+    pub now: Now,
 }
 
 /// A txn without its header.
@@ -143,7 +147,8 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
         locals: context.locals,
         check_reconfig: context.check_reconfig,
         zxid: context.zxid,
-        time: context.time,
+        now: context.now.mono,
+        time: context.now.wall_ms,
         requester,
         view: in_flight.view(context.tree, context.zxid),
         lookup: None,
@@ -153,6 +158,7 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
         growth_bytes: 0,
         acl_entries: 0,
         removal_cost: RemovalCost::default(),
+        refusing_tenant: None,
     };
 
     let decided = match request {
@@ -201,6 +207,7 @@ struct TxnPreparer<'a> {
     locals: &'a LocalSessions,
     check_reconfig: CheckReconfig<'a>,
     zxid: Zxid,
+    now: Millis,
     time: i64,
     requester: Requester<'a>,
     view: PendingView<'a>,
@@ -216,14 +223,20 @@ struct TxnPreparer<'a> {
     /// Number of ACL entries so far: in each node of a multi, `auth` may expand to thousands.
     acl_entries: usize,
     removal_cost: RemovalCost,
+    /// The path of the tenant that has counted this request as refused. In the mode `report`, the request goes on.
+    refusing_tenant: Option<Arc<str>>,
 }
 
 impl TxnPreparer<'_> {
     fn write(&mut self, request: Request) -> Checked<TxnBody> {
         match request {
-            Request::Create(create) => self.create(create),
+            Request::Create(create) => {
+                self.create(create).and_then(|body| self.check_tenant_quotas().map(|()| body))
+            }
             Request::Delete { path, version } => self.delete(path, version),
-            Request::SetData { path, data, version } => self.set_data(path, data, version),
+            Request::SetData { path, data, version } => {
+                self.set_data(path, data, version).and_then(|body| self.check_tenant_quotas().map(|()| body))
+            }
             Request::SetAcl { path, acl, version } => self.set_acl(path, acl, version),
             Request::Multi(ops) => self.multi(ops),
             Request::Reconfig(request) => self.reconfig(&request),
@@ -260,7 +273,11 @@ impl TxnPreparer<'_> {
         let count = ops.len();
         let mut bodies = Vec::with_capacity(count);
         for (index, op) in ops.into_iter().enumerate() {
-            let Err(err) = self.multi_op(op, &mut bodies) else { continue };
+            let mut result = self.multi_op(op, &mut bodies);
+            if result.is_ok() && index + 1 == count {
+                result = self.check_tenant_quotas();
+            }
+            let Err(err) = result else { continue };
             if err == ErrorCode::MarshallingError {
                 return Err(err);
             }
@@ -305,8 +322,9 @@ impl TxnPreparer<'_> {
         let parent_end = if is_valid { parent_of(&path) } else { weak_parent(&path)? }.len();
 
         // An invalid ACL is reported before a missing parent.
-        let acl = self.rules.schemes.fix_up(create.acl, self.requester.identities)?;
+        let acl = self.fix_up_acl(&path, create.acl)?;
         self.acl_entries = check_acl_count(self.acl_entries + acl.len())?;
+        self.check_create_fence(&path, mode)?;
 
         // As in ZooKeeper, `NoAuth` for the parent comes before `NodeExists`.
         let mut parent = self.view.node(&path[..parent_end]).ok_or(ErrorCode::NoNode)?;
@@ -329,7 +347,8 @@ impl TxnPreparer<'_> {
         }
 
         let data_bytes = byte_count(create.data.as_ref());
-        self.check_quota(&path, UsageDelta { count: 1, bytes: i64::from(data_bytes) })?;
+        let growth = UsageDelta { count: 1, bytes: i64::from(data_bytes) };
+        self.check_quota(&path, growth)?;
 
         // The operation decides the kind: `createContainer` ignores an ephemeral flag, and `create` a container flag.
         let ephemeral = mode.is_ephemeral();
@@ -363,6 +382,8 @@ impl TxnPreparer<'_> {
         };
         self.view.put(&path, node);
         self.growth_bytes += node_bytes(&path, data_bytes);
+        self.charge_tenant(&path, growth);
+        self.update_entry(&path, create.data.as_deref())?;
         Ok(TxnBody::Create(CreateTxn { path, data: create.data, acl, kind, parent_cversion }))
     }
 
@@ -390,6 +411,7 @@ impl TxnPreparer<'_> {
         if KEPT.contains(&&*path) {
             return Err(ErrorCode::BadArguments);
         }
+        self.check_fence(&path, Access::Delete)?;
 
         // ZooKeeper's order: without the permission even a missing node gives `NoAuth`, and `BadVersion` comes before
         // `NotEmpty`.
@@ -428,6 +450,7 @@ impl TxnPreparer<'_> {
 
         // A path that the connection has found in the tree needs no validation.
         let path = if self.lookup.is_some() { path.ok_or(ErrorCode::BadArguments)? } else { valid(path)? };
+        self.check_fence(&path, Access::Write)?;
         let mut node = self.view.node_seen(&path, self.lookup).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&node.acl, perms::WRITE)?;
 
@@ -447,6 +470,8 @@ impl TxnPreparer<'_> {
         self.found = node.found(node.sums.prefix);
         self.view.put(&path, node);
         self.growth_bytes += growth;
+        self.charge_tenant(&path, UsageDelta { count: 0, bytes: growth });
+        self.update_entry(&path, data.as_deref())?;
 
         let reason = SetDataReason::Client;
         Ok(TxnBody::SetData(SetDataTxn { path, data, version, reason }))
@@ -457,10 +482,12 @@ impl TxnPreparer<'_> {
         let path = valid(path)?;
 
         // As in ZooKeeper, an invalid ACL is reported before a missing node.
-        let acl = self.rules.schemes.fix_up(acl, self.requester.identities)?;
+        let acl = self.fix_up_acl(&path, acl)?;
+        self.check_fence(&path, Access::Write)?;
         let mut node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&node.acl, perms::ADMIN)?;
         let version = next_version(version, node.stat.aversion)?;
+        self.check_seal_change(&path, &node.acl, &acl)?;
 
         node.acl = self.view.tree().share_acl(&acl);
         node.stat.aversion = version;
@@ -471,6 +498,7 @@ impl TxnPreparer<'_> {
     fn check(&mut self, path: Option<String>, version: i32) -> Checked<TxnBody> {
         self.check_session()?;
         let path = valid(path)?;
+        self.check_fence(&path, Access::Read)?;
         let node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
         self.check_acl(&node.acl, perms::READ)?;
         expect_version(version, node.stat.version)?;
@@ -484,6 +512,7 @@ impl TxnPreparer<'_> {
             return Err(ErrorCode::ReconfigDisabled);
         }
         self.check_session()?;
+        self.check_fence(CONFIG_PATH, Access::Write)?;
         let text = text?;
 
         // The permission comes last, as in ZooKeeper.
@@ -518,7 +547,11 @@ impl TxnPreparer<'_> {
 
     /// Removes a node, and updates the child count and pzxid of its parent.
     fn remove(&mut self, path: &str) {
-        self.growth_bytes -= node_bytes(path, self.view.remove(path));
+        let data_bytes = self.view.remove(path);
+        self.growth_bytes -= node_bytes(path, data_bytes);
+        self.charge_tenant(path, UsageDelta { count: -1, bytes: -i64::from(data_bytes) });
+        self.remove_entry(path);
+
         let parent_path = parent_of(path);
         if let Some(mut parent) = self.view.node(parent_path) {
             parent.remove_child(self.zxid);

@@ -6,6 +6,7 @@
 //!
 //! See also: locking the tree (`conn`, `clients`), the order of replies (`conn`).
 
+mod fence;
 mod set_watches;
 
 use std::sync::Arc;
@@ -247,14 +248,15 @@ pub(super) fn read(
             context.register_watch(read, WatchKind::Child);
             Ok(Response::Children { names: node.children_for_reply(), stat: node.stat() })
         }
-        Request::CheckWatches(check) => {
-            watcher_request(check, |path| context.service.watches.has(context.watcher, path, check.kind))
-        }
-        Request::RemoveWatches(check) => {
-            watcher_request(check, |path| context.service.watches.remove(context.watcher, path, check.kind))
-        }
+        Request::CheckWatches(check) => watcher_request(tree, context, check, |path| {
+            context.service.watches.has(context.watcher, path, check.kind)
+        }),
+        Request::RemoveWatches(check) => watcher_request(tree, context, check, |path| {
+            context.service.watches.remove(context.watcher, path, check.kind)
+        }),
         Request::AddWatch { path, mode } => {
             let path = path.as_deref().ok_or(ErrorCode::MarshallingError)?;
+            context.check_fence(tree, path)?;
             context.add_watch(path, *mode);
             Ok(Response::WatchAdded)
         }
@@ -269,7 +271,9 @@ pub(super) fn read(
 
             // As in ZooKeeper, the root counts itself if it is requested by the empty path.
             let root_count = u64::from(path.as_deref() == Some(""));
-            Ok(Response::Count(i32::try_from(node.descendant_count() + root_count).unwrap_or(i32::MAX)))
+            let hidden = context.hidden_count(tree, path.as_deref().unwrap_or_default());
+            let count = node.descendant_count().saturating_sub(hidden) + root_count;
+            Ok(Response::Count(i32::try_from(count).unwrap_or(i32::MAX)))
         }
         // A sync gets here only once it is complete, and its reply repeats the path.
         Request::Sync { path } => Ok(Response::Path(path.clone())),
@@ -308,6 +312,7 @@ pub(super) fn readable<'a>(
     hint: Option<Hint<'a>>,
 ) -> Result<NodeRef<'a>, ErrorCode> {
     let path = path.ok_or(ErrorCode::MarshallingError)?;
+    context.check_fence(tree, path)?;
     let node = tree.node_by(path, hint).ok_or(ErrorCode::NoNode)?;
     match context.has_permission(&node, perms::READ) {
         true => Ok(node),
@@ -333,6 +338,7 @@ fn exists(
     }
 
     // Without the permission no watch is registered.
+    context.check_fence(tree, path)?;
     let node = tree.node_by(path, hint);
     if node.as_ref().is_some_and(|node| !context.has_permission(node, perms::READ)) {
         return Err(ErrorCode::NoAuth);
@@ -344,7 +350,9 @@ fn exists(
 }
 
 fn read_acl(tree: &Tree, context: &ReadContext<'_>, path: Option<&str>) -> Result<Response, ErrorCode> {
-    let node = find(tree, path.ok_or(ErrorCode::MarshallingError)?).ok_or(ErrorCode::NoNode)?;
+    let path = path.ok_or(ErrorCode::MarshallingError)?;
+    context.check_fence(tree, path)?;
+    let node = find(tree, path).ok_or(ErrorCode::NoNode)?;
     if !context.has_permission(&node, perms::READ | perms::ADMIN) {
         return Err(ErrorCode::NoAuth);
     }
@@ -399,11 +407,18 @@ fn multi_read(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32,
 }
 
 fn watcher_request(
+    tree: &Tree,
+    context: &ReadContext<'_>,
     request: &WatcherRequest,
     found: impl FnOnce(&str) -> bool,
 ) -> Result<Response, ErrorCode> {
     // A null path has no watches.
-    if request.path.as_deref().is_some_and(found) { Ok(Response::Empty) } else { Err(ErrorCode::NoWatcher) }
+    let path = request.path.as_deref().ok_or(ErrorCode::NoWatcher)?;
+    let is_found = found(path);
+
+    // A watch behind a fence can be removed, but the reply would reveal whether a change has triggered it.
+    context.check_fence(tree, path)?;
+    if is_found { Ok(Response::Empty) } else { Err(ErrorCode::NoWatcher) }
 }
 
 fn ephemerals(tree: &Tree, context: &ReadContext<'_>, prefix: Option<&str>) -> Vec<String> {
@@ -411,7 +426,7 @@ fn ephemerals(tree: &Tree, context: &ReadContext<'_>, prefix: Option<&str>) -> V
     let prefix = prefix.map(|prefix| prefix.trim_matches(|letter| letter <= ' '));
     let prefix = prefix.filter(|prefix| *prefix != "/").unwrap_or_default();
     let all = tree.ephemerals(context.session).into_iter();
-    all.filter(|path| path.starts_with(prefix)).collect()
+    all.filter(|path| path.starts_with(prefix) && context.check_fence(tree, path).is_ok()).collect()
 }
 
 impl ReadContext<'_> {

@@ -75,6 +75,7 @@ impl Settings {
             acl_check: self.clients.acl_check,
             ttl_nodes: self.ttl_nodes,
             quotas: self.quotas,
+            tenants: self.clients.tenants,
             keeper: self.keeper,
             // The rest is for the header and the digest of that txn.
             ephemeral_list_bytes_max: (self.txn_bytes_max as usize).saturating_sub(128),

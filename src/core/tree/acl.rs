@@ -206,7 +206,7 @@ impl Schemes {
     }
 
     /// Returns whether an identity is valid in a stored ACL.
-    fn is_valid(&self, id: &Id) -> bool {
+    pub(super) fn is_valid(&self, id: &Id) -> bool {
         match id.scheme.as_ref() {
             "world" => id.id == "anyone",
             "ip" => Network::parse(&id.id).is_some(),

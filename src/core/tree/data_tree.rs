@@ -19,8 +19,9 @@ use super::name_index::{ChildKey, NameIndex};
 use super::node::{Node, NodeFields, NodeKind, pack_into};
 use super::node_ref::NodeRef;
 use super::paths::{path_by, split};
-use super::quota::Quotas;
+use super::quota::{Quotas, UsageDelta, data_bytes};
 use super::slots::Slots;
+use super::tenant::index::TenantIndex;
 use crate::proto::record::DerivedStat;
 use crate::proto::{Acl, Stat, StatPersisted};
 use quorate_base::{SessionId, Zxid};
@@ -44,6 +45,7 @@ pub struct Tree {
     containers: BTreeSet<u32>,
     ttls: BTreeSet<u32>,
     pub(super) quotas: Quotas,
+    pub(super) tenant_index: TenantIndex,
     pub(super) zxid: Zxid,
     /// Time of the last applied txn; `None` if there was none after the snapshot.
     pub(super) last_txn_ms: Option<i64>,
@@ -129,6 +131,7 @@ impl Tree {
             containers: BTreeSet::new(),
             ttls: BTreeSet::new(),
             quotas: Quotas::default(),
+            tenant_index: TenantIndex::default(),
             zxid: Zxid::ZERO,
             last_txn_ms: None,
             apply_state: ApplyState::default(),
@@ -378,6 +381,7 @@ impl Tree {
         // The digest is a sum over all nodes, so it is updated without visiting any other.
         self.digest = self.digest.wrapping_add(u64::from(sums.part));
         self.size_bytes += byte_count(path, data);
+        self.update_tenants(path, UsageDelta { count: 1, bytes: data_bytes(data) });
         number
     }
 
@@ -414,6 +418,7 @@ impl Tree {
         self.size_bytes -= byte_count(path, parts.data);
         self.freed_bytes += node.allocated_bytes() as u64;
         self.nodes.remove(number);
+        self.update_tenants(path, UsageDelta { count: -1, bytes: -data_bytes(parts.data) });
     }
 
     /// Updates a node after a child was created or deleted. `change` gets the old stat, and returns the new pzxid and
@@ -467,6 +472,10 @@ impl Tree {
         }
 
         self.recount(old_sums, new);
+        self.update_tenants(
+            path,
+            UsageDelta { count: 0, bytes: data_bytes(data) - replaced.data_bytes as i64 },
+        );
         replaced
     }
 
@@ -487,6 +496,7 @@ impl Tree {
         self.freed_bytes += node.allocated_bytes() as u64;
         *self.nodes.at_mut(number).expect("the node was read above") = node;
         self.acls.release(old_acl);
+        self.update_tenants(path, UsageDelta::default());
     }
 
     pub(super) fn insert_at(&mut self, path: &str, acl: u32, data: Option<&[u8]>, stat: &StatPersisted) {

@@ -21,6 +21,7 @@ mod paths;
 pub mod quota;
 pub mod shared;
 pub mod snapshot;
+pub mod tenant;
 pub mod txn;
 
 mod acl_table;

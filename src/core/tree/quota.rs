@@ -43,7 +43,7 @@ pub struct StatsTrack {
 }
 
 /// The change of a subtree's size; negative if it shrinks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UsageDelta {
     /// Number of nodes.
     pub count: i64,
@@ -214,7 +214,7 @@ impl UsageDelta {
         }
     }
 
-    fn plus(self, other: UsageDelta) -> UsageDelta {
+    pub(crate) fn plus(self, other: UsageDelta) -> UsageDelta {
         UsageDelta {
             count: self.count.wrapping_add(other.count),
             bytes: self.bytes.wrapping_add(other.bytes),
@@ -332,6 +332,11 @@ impl Tree {
 
     /// Recomputes the usage of the quota on a path.
     fn recount_usage(&mut self, path: &str) {
+        self.put_amounts(path, &StatsTrack::of_usage(self.subtree_usage(path)));
+    }
+
+    /// Returns the size of the subtree at a path, by walking it.
+    pub(crate) fn subtree_usage(&self, path: &str) -> UsageDelta {
         let mut waiting: Vec<u32> = self.find(path).into_iter().collect();
         let mut used = UsageDelta { count: 0, bytes: 0 };
         while let Some(number) = waiting.pop() {
@@ -339,7 +344,7 @@ impl Tree {
             used.bytes += data_bytes(self.node_at(number).data());
             waiting.extend(self.links.children(number));
         }
-        self.put_amounts(path, &StatsTrack::of_usage(used));
+        used
     }
 
     fn amounts(&self, quota: &str, name: &str) -> Result<Option<StatsTrack>, ErrorCode> {
@@ -381,7 +386,7 @@ fn quota_node(path: &str) -> Option<(&str, &str)> {
 }
 
 /// Removes path components that consist only of spaces, which Apache ZooKeeper ignores when it looks up a path's quota.
-fn without_blanks(path: &str) -> Cow<'_, str> {
+pub(super) fn without_blanks(path: &str) -> Cow<'_, str> {
     if !path.contains("/ ") {
         return Cow::Borrowed(path);
     }

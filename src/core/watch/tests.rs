@@ -12,7 +12,7 @@ fn watcher(watches: &Watches, conn: u64) -> Arc<Watcher> {
 
 fn fire(watches: &Watches, zxid: i64, path: &str) -> Vec<ConnId> {
     let mut notified = BTreeSet::new();
-    watches.fire(Zxid(zxid), NodeChange::DataChanged { path, acl: &Acl::open() }, &mut notified);
+    watches.fire(Zxid(zxid), NodeChange::DataChanged { path, acl: &Acl::open() }, |_, _| true, &mut notified);
     notified.into_iter().collect()
 }
 

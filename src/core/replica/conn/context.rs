@@ -6,6 +6,7 @@ use super::sasl::Sasl;
 use super::unsent::UnsentBytes;
 use crate::replica::lease::ServerLease;
 use crate::replica::meters::Meters;
+use crate::replica::prepare::Switch;
 use crate::tree::{AclCheck, Schemes, SharedTree};
 use crate::watch::Watches;
 use quorate_base::{LogThrottle, Millis};
@@ -44,6 +45,8 @@ pub struct ClientSettings {
     /// `None` if SASL is not configured.
     pub sasl: Option<Sasl>,
     pub acl_check: AclCheck,
+    /// `quorate.tenants`: whether the fences and quotas of tenants apply, whatever `acl_check` is.
+    pub tenants: Switch,
 }
 
 impl ClientSettings {

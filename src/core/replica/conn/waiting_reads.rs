@@ -215,8 +215,10 @@ impl ConnectionCore {
         let context = self.read_context(read);
 
         // Most reads are `getData`, whose data is encoded straight from the tree.
+        let mut failure = None;
         if let LocalRequest::Read(Request::GetData(request)) = &read.local
             && let Ok(node) = read::data(tree, &context, request, hint)
+                .map_err(|code| failure = Some(LocalRequest::Error(code)))
         {
             let header = ReplyHeader { xid: read.xid, zxid: tree.last_processed(), err: 0 };
             self.begin_reply(header.zxid, read.arrived);
@@ -237,8 +239,8 @@ impl ConnectionCore {
             return None;
         }
 
-        // A `getData` that has failed above is repeated here for its error. It has registered no watch.
-        let reply = read::execute(tree, &context, read.xid, &read.local, hint);
+        // A `getData` that has failed above is not repeated, since a fence would count it twice.
+        let reply = read::execute(tree, &context, read.xid, failure.as_ref().unwrap_or(&read.local), hint);
         self.begin_reply(tree.last_processed(), read.arrived);
         read::count(tree, &read.local, &reply, &mut self.counts.namespaces);
         if reply.response.is_large() {

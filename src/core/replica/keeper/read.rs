@@ -183,6 +183,9 @@ impl<'a> Reading<'a> {
 
                 let path = child_path(&parent_path, name);
                 self.spend(path.len() + DETAILS_BYTES)?;
+                if self.context.check_fence(self.tree, &path).is_err() {
+                    continue;
+                }
                 if let Some(child) =
                     self.tree.node(&path).filter(|child| self.context.has_permission(child, perms::READ))
                 {

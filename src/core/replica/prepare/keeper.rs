@@ -13,6 +13,7 @@ use crate::proto::keeper::KeeperAction;
 use crate::proto::{CreateMode, ErrorCode, perms};
 use crate::replica::keeper::read::child_path;
 use crate::tree::TxnBody;
+use crate::tree::tenant::Access;
 use quorate_base::path::parent_of;
 
 /// Size of a delete in a multi, without its path.
@@ -35,6 +36,7 @@ impl TxnPreparer<'_> {
 
         let change = match action {
             KeeperAction::Check(check) => {
+                self.check_fence(&path, Access::Read)?;
                 let node = self.view.node(&path);
                 node.iter().try_for_each(|node| self.check_acl(&node.acl, perms::READ))?;
                 check.verify(node.map(|node| node.visible_stat()))?;
@@ -46,9 +48,9 @@ impl TxnPreparer<'_> {
                     return Err(ErrorCode::BadArguments);
                 }
                 // Unlike in Keeper, an existing node needs no permission: ClickHouse sends this for every ancestor, also
-                // below a closed root. Any client can learn from `exists` that the node is there.
+                // below a closed root. Unless a fence hides it, any client can learn from `exists` that it is there.
                 match self.create(create) {
-                    Err(ErrorCode::NoAuth) if self.view.node(&path).is_some() => None,
+                    Err(ErrorCode::NoAuth) if self.is_visible(&path) => None,
                     result => unless(result, &[ErrorCode::NodeExists])?,
                 }
             }
@@ -81,6 +83,7 @@ impl TxnPreparer<'_> {
         if super::KEPT.contains(&&*top) {
             return Err(ErrorCode::BadArguments);
         }
+        self.check_fence(&top, Access::Delete)?;
 
         // As for single deletes, the client needs the permission on each parent. Keeper asks it of the leaves, too.
         self.view
@@ -96,6 +99,9 @@ impl TxnPreparer<'_> {
         let mut next = 0;
         while let Some(path) = paths.get(next).cloned() {
             next += 1;
+
+            // Before the limits, which would reveal the size of a tenant.
+            self.check_fence(&path, Access::Delete)?;
             let node = self.view.node(&path).ok_or(ErrorCode::NoNode)?;
             if node.children > 0 {
                 self.check_acl(&node.acl, perms::DELETE)?;

@@ -38,10 +38,15 @@ pub(super) fn set_watches(
     let notify = |kind, path: &str| context.watcher.queue_missed_event(tree.zxid(), kind, path);
     let register = |path: &str, kind| context.service.watches.register(context.watcher, path, kind);
 
+    // A watch behind a fence is registered whatever its node is, since the client's credential may still follow. Each
+    // later event is checked by itself.
+    let is_hidden = |path: &str| context.check_fence(tree, path).is_err();
+
     // `relative_zxid` is the last zxid that the client has seen, so a later `mzxid` or `pzxid` is a change that it
     // missed.
     for (path, node) in find_all(tree, require_list(&set.data)?) {
         match node {
+            _ if is_hidden(path) => register(path, WatchKind::Data),
             None => notify(EventKind::Deleted, path),
             Some(node) if node.stat().mzxid > set.relative_zxid => notify(EventKind::DataChanged, path),
             Some(_) => register(path, WatchKind::Data),
@@ -51,6 +56,7 @@ pub(super) fn set_watches(
     // The client holds an exist watch only for a node that was missing.
     for (path, node) in find_all(tree, require_list(&set.exist)?) {
         match node {
+            _ if is_hidden(path) => register(path, WatchKind::Data),
             None => register(path, WatchKind::Data),
             Some(_) => notify(EventKind::Created, path),
         }
@@ -58,6 +64,7 @@ pub(super) fn set_watches(
 
     for (path, node) in find_all(tree, require_list(&set.child)?) {
         match node {
+            _ if is_hidden(path) => register(path, WatchKind::Child),
             None => notify(EventKind::Deleted, path),
             Some(node) if node.stat().pzxid > set.relative_zxid => notify(EventKind::ChildrenChanged, path),
             Some(_) => register(path, WatchKind::Child),

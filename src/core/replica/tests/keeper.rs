@@ -11,9 +11,9 @@ use crate::replica::keeper::{FLAGS_PATH, KeeperSettings};
 use crate::tree::TxnBody;
 use quorate_zab::Standing;
 
-const KEEPER: Option<KeeperSettings> = Some(KeeperSettings { request_bytes_max: 1_000 });
+pub(super) const KEEPER: Option<KeeperSettings> = Some(KeeperSettings { request_bytes_max: 1_000 });
 
-fn read_flags() -> Bytes {
+pub(super) fn read_flags() -> Bytes {
     read(1, Op::GetData, FLAGS_PATH, Watch::No)
 }
 
@@ -29,25 +29,25 @@ fn server_with(paths: &[&str]) -> (TestServer, ConnId) {
     (server, id)
 }
 
-fn keeper(op: KeeperOp, path: &str, fill: impl FnOnce(&mut Writer) -> &mut Writer) -> Bytes {
+pub(super) fn keeper(op: KeeperOp, path: &str, fill: impl FnOnce(&mut Writer) -> &mut Writer) -> Bytes {
     let mut request = Writer::new();
     fill(request.i32(1).i32(op.as_wire()).string(path));
     request.finish()
 }
 
 /// Returns a request whose only argument after the path is a version or a limit.
-fn with_number(op: KeeperOp, path: &str, number: i32) -> Bytes {
+pub(super) fn with_number(op: KeeperOp, path: &str, number: i32) -> Bytes {
     keeper(op, path, |writer| writer.i32(number))
 }
 
-fn create_if_absent(path: &str, flags: i32) -> Bytes {
+pub(super) fn create_if_absent(path: &str, flags: i32) -> Bytes {
     let mut request = Writer::new();
     write_create(request.i32(1).i32(KeeperOp::CreateIfNotExists.as_wire()), path, flags, &open_acl());
     request.finish()
 }
 
 /// Returns a multi or a multiRead of whole requests.
-fn batch(op: Op, parts: &[Bytes]) -> Bytes {
+pub(super) fn batch(op: Op, parts: &[Bytes]) -> Bytes {
     request(1, op, |writer| {
         for part in parts {
             writer.raw(&part[4..8]).bool(false).i32(-1).raw(&part[8..]);
@@ -56,7 +56,7 @@ fn batch(op: Op, parts: &[Bytes]) -> Bytes {
     })
 }
 
-fn names(reader: &mut Reader) -> Vec<String> {
+pub(super) fn names(reader: &mut Reader) -> Vec<String> {
     let mut names: Vec<String> =
         (0..reader.i32("count").unwrap()).map(|_| reader.string("name").unwrap().unwrap()).collect();
     names.sort();

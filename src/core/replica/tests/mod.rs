@@ -23,6 +23,8 @@ mod sessions;
 mod slow_disks;
 mod storms;
 mod successor;
+mod tenant_isolation;
+mod tenants;
 mod test_ensemble;
 mod traps;
 mod watches;
@@ -109,6 +111,7 @@ pub(super) fn settings() -> Settings {
             },
             sasl: None,
             acl_check: AclCheck::Enforced,
+            tenants: Switch::Off,
         },
         ttl_nodes: Switch::On,
         quotas: Switch::On,
