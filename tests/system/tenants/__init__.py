@@ -1,0 +1,1 @@
+"""Tenants with real applications, under load, and with servers that do not know them."""

@@ -1,0 +1,53 @@
+"""Servers without tenants keep sealed entries, and let nobody forge one. $QUORATE_OLD_BIN replaces 0.2."""
+
+import os
+
+import pytest
+
+from system.kit.client import ALL_PERMISSIONS, NO_AUTH, OK, Client
+from system.kit.clock import LIMIT_SECONDS
+from system.kit.ensemble import serve
+from system.kit.jute import ERR
+from system.kit.programs import QUORATE, Product, released
+from system.tenants.entries import TENANTS_ON, add_tenant, tenants
+
+SEAL = [(ALL_PERMISSIONS, "super", "")]
+ENTRY = "/zookeeper/tenants/app"
+
+
+@pytest.mark.parametrize("product", [Product.QUORATE, Product.ZOOKEEPER], ids=["last-release", "apache"])
+def test_older_server_loads_the_seal_and_refuses_to_create_it(ensemble, product):
+    (server,) = ensemble(size=1, first_port=25300, settings=TENANTS_ON)
+    add_tenant(server, "app", "/app")
+    server.stop()
+
+    server.product = product
+    if product == Product.QUORATE:
+        server.program = os.environ.get("QUORATE_OLD_BIN") or released()
+        earlier = server.output()
+        server.start()
+        assert server.process.wait(LIMIT_SECONDS) != 0
+        assert "quorate.tenants" in server.output().removeprefix(earlier)
+    del server.settings["quorate.tenants"]
+    server.start()
+    serve([server])
+
+    with Client(server) as stranger, Client(server) as admin:
+        admin.authenticate("super:test")
+        assert b"sasl:app" in admin.get(ENTRY)
+        assert stranger.set(ENTRY, b"{}") == NO_AUTH
+        assert stranger.delete(ENTRY) == NO_AUTH
+        assert stranger.create("/app/node") == OK
+        for client in stranger, admin:
+            assert ERR[client.create("/forged", acls=SEAL)] == "InvalidACL"
+            assert ERR[client.set_acl("/app/node", SEAL)] == "InvalidACL"
+        assert ERR[admin.create("/zookeeper/tenants/forged", acls=SEAL)] == "InvalidACL"
+
+    # The fence is back with the setting, also for what was written meanwhile.
+    server.product, server.program = Product.QUORATE, QUORATE
+    server.settings |= TENANTS_ON
+    server.restart()
+    serve([server])
+    assert tenants(server)["app"]["nodes"] == 2
+    with Client(server) as stranger:
+        assert stranger.set("/app/node", b"") == NO_AUTH
