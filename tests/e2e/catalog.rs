@@ -8,7 +8,7 @@ use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, drift, edits, faults,
     injection, losses, manifests, monitoring, operator_faults, outages, plugin, recovery, restores, rollouts,
-    rules, sidecars, sizes, standbys, tls, versions, volume_restores, volumes, zookeeper_chart,
+    rules, sidecars, sizes, standbys, tenants, tls, versions, volume_restores, volumes, zookeeper_chart,
     zookeeper_failures,
 };
 
@@ -165,6 +165,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "external-access", Limited => access::external_addresses(namespace);
         /// Clients need a user name and a password; a new user, and labels of PVCs and Secrets, need no restart.
         "users", Limited => access::users(namespace);
+        /// A tenant in another namespace writes with its Secret alone, also after the leader is killed. Its deletion revokes
+        /// the login, and keeps or deletes the data as specified.
+        "tenants", Limited, needs [Keytool] => tenants::lifecycle(namespace, report);
         /// Sidecars serve a Job and a Deployment on loopback and end with their pods; the membership does not change.
         "sidecars", Limited => sidecars::injected(namespace, report);
         /// An ensemble that requires TLS and a Deployment with sidecars start from one manifest, in either order.

@@ -27,6 +27,7 @@ pub mod rules;
 pub mod sidecars;
 pub mod sizes;
 pub mod standbys;
+pub mod tenants;
 pub mod tls;
 pub mod versions;
 pub mod volume_restores;
@@ -80,6 +81,8 @@ pub enum Requirement {
     CertManager,
     /// kazoo and Apache ZooKeeper on this machine.
     Kazoo,
+    /// Java's `keytool` on this machine.
+    Keytool,
     /// The image `quorate:0.2.0`, with the real program of that release.
     LastRelease,
     /// The program `prometheus` on this machine.

@@ -49,6 +49,7 @@ const CASES: &[(&str, &str, &str)] = &[
         "{storage: {data: {type: Ephemeral}}, bootstrap: {restore: {from: {volume: {claimName: old}}}}}",
     ),
     ("R42", "", "{deployment: {mode: Sidecar, statefulSet: shop}, network: {policy: {enabled: true}}}"),
+    ("R48", "", "{tenants: {enabled: true}, auth: {clientSasl: Disabled}}"),
 ];
 
 /// Every rule rejects its invalid object, with its own message.

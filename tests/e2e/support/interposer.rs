@@ -167,8 +167,12 @@ async fn handle(request: Request<Incoming>, route: &Route) -> Response<Body> {
 
 /// Returns the path with which a list or watch of all namespaces is limited to one. Other paths are not changed.
 fn limit_to_namespace(uri: &Uri, namespace: &str) -> anyhow::Result<Uri> {
-    let all =
-        ["/apis/quorate.dev/v1alpha1/coordinationensembles", "/apis/apps/v1/statefulsets", "/api/v1/pods"];
+    let all = [
+        "/apis/quorate.dev/v1alpha1/coordinationensembles",
+        "/apis/quorate.dev/v1alpha1/coordinationtenants",
+        "/apis/apps/v1/statefulsets",
+        "/api/v1/pods",
+    ];
     let Some((group, kind)) =
         all.iter().find(|path| **path == uri.path()).and_then(|path| path.rsplit_once('/'))
     else {
