@@ -371,7 +371,8 @@ impl ActionExecutor<'_> {
         let leader = leader.ok_or_else(|| Error::Server("no leader is known".to_owned()))?.id;
 
         let pod = self.pod(leader)?;
-        let has_sasl = render::has_sasl(&self.desired.spec.auth);
+        // The spec may differ from the leader, which restarts last.
+        let has_sasl = pod.has_sasl;
         let server = match (pod.secure_client, self.observed.certificates.pair()) {
             (Some(port), Some(pair)) => {
                 // The certificate has no IP addresses, so connect by host name.

@@ -12,6 +12,7 @@ use super::crd::{
     RolloutMode, Spread, UnhealthyPodEvictionPolicy, VolumeSpec,
 };
 use super::identity::Identity;
+use super::plan::supports_tenants;
 use crate::base::{Address, Member, MemberRole, Millis, PeerAddress, ServerId};
 
 /// Maximum size of the voters' pool.
@@ -337,6 +338,11 @@ impl DesiredState {
     /// Returns the type of the members' external Services; `None` if they have none.
     pub fn external_mode(&self) -> Option<ExternalMode> {
         self.spec.network.external.mode.filter(|mode| *mode != ExternalMode::None)
+    }
+
+    /// Returns whether the servers get the setting for tenants. Those of 0.2 never do, since they could not start.
+    pub fn has_tenants(&self) -> bool {
+        self.spec.has_tenants() && supports_tenants(&self.version, &self.image)
     }
 
     /// Returns the client ports that the members open.

@@ -25,6 +25,7 @@ pub mod render;
 mod runtime;
 pub mod secret;
 pub mod status;
+mod tenant;
 pub mod validate;
 
 pub use apply::{certificates, reconfig_client, revalidate};
@@ -42,9 +43,9 @@ use quorate_api as api;
 use quorate_base as base;
 use quorate_security as security;
 
-/// Returns the CRD as YAML.
+/// Returns the CRDs as YAML documents.
 pub fn crds() -> String {
-    crd::yaml()
+    crd::files().map(|(_, text)| text).join("---\n")
 }
 
 #[cfg(test)]

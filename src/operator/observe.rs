@@ -192,7 +192,9 @@ impl ObjectCollector<'_> {
             }
         }
 
-        if render::has_sasl(&desired.spec.auth) && desired.spec.auth.credentials_secret.is_none() {
+        // Whatever version the spec names: the plan may refuse it, and keep the tenants.
+        let has_users = render::has_sasl(&desired.spec.auth) || desired.spec.has_tenants();
+        if has_users && desired.spec.auth.credentials_secret.is_none() {
             self.read::<Secret>(ObjectKind::Secret, render::users_name(desired)).await?;
         }
         Ok(())

@@ -17,6 +17,7 @@ mod ready;
 mod restore;
 mod source;
 mod spec;
+pub mod tenants;
 #[cfg(test)]
 mod tests;
 mod version;
@@ -111,6 +112,7 @@ pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now
     status.conditions = conditions::all(&view, unpaused_plan.as_ref().unwrap_or(plan), quorum)
         .into_iter()
         .chain(exposure::condition(&view))
+        .chain(tenants::condition(&view))
         .map(|condition| condition.into_condition(&old.conditions, desired.generation, now_ms))
         .collect();
     status
@@ -175,6 +177,9 @@ pub fn invalid_status(
 ) -> EnsembleStatus {
     let mut status = old.clone();
     status.observed_generation = Some(generation);
+
+    // Nobody looks for holes until the spec is valid again.
+    status.conditions.retain(|existing| existing.type_ != tenants::ISOLATED || existing.status != "True");
 
     // A running ensemble keeps its phase: its members still serve with the last valid spec.
     if status.phase.is_empty() || status.phase == EnsemblePhase::Pending {

@@ -7,6 +7,7 @@
 //! See also: rules that the API server checks (`crd`), checks that need other objects (`status`).
 
 mod metadata;
+mod tenants;
 
 use super::crd::{
     AuthScheme, ClientTls, CoordinationEnsemble, DurationString, EnsembleSpec, EvenReplicas, ExternalMode,
@@ -92,6 +93,7 @@ pub fn validate(
     check_auth(&spec)?;
     check_external(&spec)?;
     metadata::check(&spec)?;
+    tenants::check(resource)?;
     check_additional_keys(&spec)?;
 
     let pin = pinned(resource, defaults);

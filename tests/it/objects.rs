@@ -52,7 +52,7 @@ fn server_accepts_rendered_config() {
         config: {tickTime: 1000, initLimit: 20, syncLimit: 8, minSessionTimeout: 3000, maxSessionTimeout: 90000,
             maxClientConnections: 0, maxTotalConnections: 500, snapshotEveryTransactions: 5000, snapshotRetainCount: 5,
             purgeInterval: 0h, fourLetterWords: ['*'], additional: {globalOutstandingLimit: '2000'}},
-        logging: {level: debug, format: text}, storage: {dataLog: {size: 1Gi}},
+        logging: {level: debug, format: text}, storage: {dataLog: {size: 1Gi}}, tenants: {enabled: true},
         network: {ports: {client: 2182, admin: 8081, metrics: 7001}}}";
 
     for spec in ["{}", "{replicas: 1}", "{replicas: 5, observers: {replicas: 2}}", every_field] {

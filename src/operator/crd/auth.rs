@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthSpec {
-    /// Users with passwords by SASL (DIGEST-MD5): Disabled, Optional or Required. Default: Disabled.
+    /// Users with passwords by SASL (DIGEST-MD5): Disabled, Optional or Required. Default: Disabled, with tenants Optional.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_sasl: Option<ClientSasl>,
     /// Name of a Secret whose keys are users, and whose values are their passwords. Default: NAME-users, which the operator
@@ -26,7 +26,7 @@ pub struct AuthSpec {
     pub enforce_schemes: Vec<AuthScheme>,
 }
 
-/// Whether clients authenticate with user and password by SASL (DIGEST-MD5). Default: Disabled.
+/// Whether clients authenticate with user and password by SASL (DIGEST-MD5). Default: Disabled, with tenants Optional.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 pub enum ClientSasl {
     /// Clients cannot use SASL.

@@ -1,4 +1,4 @@
-//! The custom resource `CoordinationEnsemble`: spec, status, schema, validation rules, printed columns.
+//! The custom resources `CoordinationEnsemble` and `CoordinationTenant`: spec, status, schema, validation rules, printed columns.
 //!
 //! Invariants:
 //! * the YAML is byte-identical in every run, and stored in `crds/`;
@@ -21,6 +21,9 @@ mod status;
 mod status_enums;
 mod storage;
 mod store;
+mod tenancy;
+#[allow(clippy::duplicated_attributes, reason = "each printed column is one attribute")]
+mod tenant;
 mod tls;
 
 pub use auth::{AuthScheme, AuthSpec, ClientSasl};
@@ -48,20 +51,44 @@ pub use status_enums::{
 };
 pub use storage::{Retention, RetentionSpec, StorageSpec, VolumeSpec, VolumeType};
 pub use store::{AzureSpec, BucketSpec, GcsSpec, StoreSpec};
+pub use tenancy::{TenantNamespace, TenantQuotaSpec, TenantsSpec};
+pub use tenant::{
+    CoordinationTenant, CoordinationTenantSpec, DataRetention, EnsembleReference, FenceMode, TenantStatus,
+};
 pub use tls::{
     CertManagerIssuer, ClientAuth, ClientTls, IssuerSpec, IssuerType, QuorumTls, TlsSpec, TlsStatus,
 };
 
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::CustomResourceExt;
 use serde_json::{Value, json};
 
-/// Returns the CRD as YAML, with the same bytes in every run.
+/// Returns the CRD of ensembles as YAML.
 pub fn yaml() -> String {
-    let mut crd = serde_json::to_value(CoordinationEnsemble::crd()).expect("the CRD serializes to JSON");
+    to_yaml(&CoordinationEnsemble::crd(), |schema| {
+        rules::add_to(schema);
+        // The key of a list of type `map` is required.
+        schema["properties"]["status"]["properties"]["members"]["items"]["required"] = json!(["id"]);
+    })
+}
+
+/// Returns the CRD of tenants as YAML.
+pub fn tenant_yaml() -> String {
+    to_yaml(&CoordinationTenant::crd(), |_| {})
+}
+
+/// Returns the name and the content of each file in `crds/`.
+pub fn files() -> [(&'static str, String); 2] {
+    [("coordinationensembles.yaml", yaml()), ("coordinationtenants.yaml", tenant_yaml())]
+}
+
+/// Serializes a derived CRD. `complete` adds to its schema what cannot be derived.
+fn to_yaml(crd: &CustomResourceDefinition, complete: impl FnOnce(&mut Value)) -> String {
+    let mut crd = serde_json::to_value(crd).expect("the CRD serializes to JSON");
     let schema = crd
         .pointer_mut("/spec/versions/0/schema/openAPIV3Schema")
         .expect("a CRD with one version has a schema");
-    rules::add_to(schema);
+    complete(schema);
 
     change_all(schema, &|schema| {
         let description = schema.get("description").and_then(Value::as_str).unwrap_or_default();
@@ -84,8 +111,6 @@ pub fn yaml() -> String {
     // Tools that wait for an ensemble treat a resource without a status as done. With this default, an ensemble that no
     // operator has seen counts as in progress.
     status["default"] = json!({"observedGeneration": -1});
-    // The key of a list of type `map` is required.
-    status["properties"]["members"]["items"]["required"] = json!(["id"]);
 
     format!(
         "# Written by `quorate crds`. Do not edit.\n{}",
@@ -115,11 +140,17 @@ mod tests {
 
     #[test]
     fn generated_crd_is_up_to_date() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crds/coordinationensembles.yaml");
-        if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-            std::fs::write(path, yaml()).expect("crds/ can be written");
+        for (name, text) in files() {
+            let path = format!("{}/../../crds/{name}", env!("CARGO_MANIFEST_DIR"));
+            if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+                std::fs::write(&path, &text).expect("crds/ can be written");
+            }
+            assert_eq!(
+                std::fs::read_to_string(path).expect("crds/ holds it"),
+                text,
+                "set UPDATE_GOLDENFILES=1"
+            );
         }
-        assert_eq!(std::fs::read_to_string(path).expect("crds/ holds it"), yaml(), "run `quorate crds`");
     }
 
     #[test]

@@ -92,6 +92,12 @@ pub const RULES: &[Rule] = &[
         message: "bootstrap.follow can't be removed while the members follow; run `kubectl quorate promote` first",
     },
     Rule {
+        id: "R48",
+        at: "spec",
+        rule: "!has(self.tenants) || !self.tenants.enabled || !has(self.auth) || !has(self.auth.clientSasl) || self.auth.clientSasl != 'Disabled'",
+        message: "tenants log in by SASL; remove auth.clientSasl, or set it to Optional or Required",
+    },
+    Rule {
         id: "R08",
         at: "spec.membership",
         rule: "self.myidOffset == oldSelf.myidOffset",

@@ -23,6 +23,7 @@ use super::placement::MemberPodSpec;
 use super::settings::{ConfigSpec, LoggingSpec};
 use super::status::EnsembleStatus;
 use super::storage::StorageSpec;
+use super::tenancy::TenantsSpec;
 use super::tls::TlsSpec;
 
 /// An ensemble of coordination servers compatible with ZooKeeper's clients: its size, storage, settings and rollout.
@@ -120,6 +121,9 @@ pub struct EnsembleSpec {
     /// Authentication of clients.
     #[serde(default, skip_serializing_if = "is_default")]
     pub auth: AuthSpec,
+    /// Tenants: applications with their own path, login and quota. Default: disabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenants: Option<TenantsSpec>,
     /// Format and level of the servers' logs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub logging: LoggingSpec,
@@ -297,6 +301,13 @@ pub enum UnhealthyPodEvictionPolicy {
 pub struct DurationString(
     #[schemars(regex(pattern = "^([0-9]{1,6}(ms|s|m|h))+$"), length(max = 32))] pub String,
 );
+
+impl EnsembleSpec {
+    /// Returns whether the spec enables tenants.
+    pub fn has_tenants(&self) -> bool {
+        self.tenants.as_ref().is_some_and(|tenants| tenants.enabled)
+    }
+}
 
 impl Default for MembershipSpec {
     fn default() -> Self {

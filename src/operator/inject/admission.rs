@@ -242,6 +242,7 @@ fn sidecar(desired: &DesiredState, setup: &MemberSetup) -> Result<Sidecar, Strin
         // With the voters in its arguments, the sidecar need not ask the ensemble for them when it starts.
         members: setup.members.voters().map(|member| format!("server.{}={member}", member.id)).collect(),
         certificate: if has_certificate { render::guests_name(desired) } else { String::new() },
+        has_tenants: setup.setting(render::TENANTS) == "true",
         ..Sidecar::default()
     })
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::application_pod::{add_container, add_pull_secrets, add_volumes, spare_probe_port};
 use super::resources::SidecarResources;
-use crate::render::ServerImage;
+use crate::render::{ServerImage, TENANTS};
 
 /// Name of the sidecar's container and data volume.
 const NAME: &str = "quorate-sidecar";
@@ -47,6 +47,8 @@ pub struct Sidecar {
     /// Port for the application.
     pub port: u16,
     pub metrics: MetricsPort,
+    /// Whether the sidecar enforces tenants. It supports no SASL, so it never gets their passwords.
+    pub has_tenants: bool,
 }
 
 /// The port on which a sidecar serves `/metrics`.
@@ -75,6 +77,7 @@ impl Sidecar {
             "autopurge.purgeInterval=10s".to_owned(),
         ];
         args.extend(self.members.iter().cloned());
+        args.extend(self.has_tenants.then(|| format!("{TENANTS}=true")));
         if let Some(port) = metrics_port {
             args.extend([
                 "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::api::report::{MemberDocument, MemoryReport, PortCertificate, SourceReport, parse_zxid};
+use crate::api::tenant::FenceReport;
 use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, HistoryId, ServerId, Zxid};
 use crate::desired_state::PeerTlsMode;
 
@@ -65,6 +66,8 @@ pub struct MemberReport {
     pub history: Option<HistoryId>,
     /// Id and epoch of its history, if that began without a quorum of whole disks.
     pub recovered_history: Option<(String, Epoch)>,
+    /// `None` unless the server enforces tenants.
+    pub fence: Option<FenceReport>,
 }
 
 /// Whether the disk of a server has all transactions that the server has acknowledged.
@@ -164,6 +167,7 @@ impl MemberReport {
             version: document.version,
             certificates: document.certificates,
             source: document.source,
+            fence: document.fence,
         })
     }
 

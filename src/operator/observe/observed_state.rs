@@ -122,6 +122,8 @@ pub struct PodSummary {
     /// IP address of its node; empty until it is scheduled.
     pub node_address: String,
     pub has_certificates: bool,
+    /// Whether clients can authenticate to its server by SASL.
+    pub has_sasl: bool,
     /// Whether the pod has a PVC for the transaction log.
     pub has_log_claim: bool,
     /// Port for TLS clients, if any.

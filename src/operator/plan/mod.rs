@@ -44,7 +44,7 @@ pub use repair::failure_reason;
 pub use server_list::Servers;
 pub use stranded::ACCEPT_OUTAGE;
 pub use upgrade_slot::{UpgradeSlot, UpgradeState, unpin_version};
-pub use version::{current_version, supports_tls, unsupported_field};
+pub use version::{current_version, supports_tenants, supports_tls, unsupported_field};
 pub use view::{EnsembleView, PoolTemplates, annotation};
 
 use std::time::Duration;

@@ -65,7 +65,7 @@ fn users(view: &EnsembleView<'_>) -> Option<PlanAction> {
     let auth = &view.desired.spec.auth;
     let key = ObjectKey { kind: ObjectKind::Secret, name: render::users_name(view.desired) };
     let is_missing = !view.observed.objects.contains_key(&key) && !view.observed.foreign.contains_key(&key);
-    let is_ours = render::has_sasl(auth) && auth.credentials_secret.is_none();
+    let is_ours = render::needs_users(view.desired) && auth.credentials_secret.is_none();
     let password = &view.observed.generated.client_password;
     (is_ours && is_missing).then(|| PlanAction::Create(Box::new(render::users(view.desired, password))))
 }

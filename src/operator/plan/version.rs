@@ -1,7 +1,8 @@
 //! Decides which upgrades and rollbacks are allowed.
 //!
 //! Invariants:
-//! * only versions that the spec sets are checked; otherwise the operator chooses the version itself;
+//! * only versions that the spec sets are checked; otherwise the operator chooses the version itself. With tenants, the pin
+//!   and the tag of the image are checked too;
 //! * no template has a refused version, so that it reaches no pod by a repair or after hibernation either.
 //!
 //! See also: the image of a version (`validate`).
@@ -19,6 +20,8 @@ use crate::render::MEMBER_VERSION;
 pub const FIRST_WITH_TLS: &str = "0.2.0";
 /// The first version whose servers accept `quorate.refuseGrowth`.
 const FIRST_WITH_GROWTH_REFUSAL: (u32, u32) = (0, 3);
+/// The first version whose servers accept `quorate.tenants`.
+const FIRST_WITH_TENANTS: (u32, u32) = (0, 3);
 /// The oldest version that opens the files of the next one.
 const OLDEST_ROLLBACK: (u32, u32) = (0, 2);
 
@@ -34,6 +37,7 @@ pub(super) fn effective_version(mut desired: DesiredState, observed: &ObservedSt
     if check_spec(&desired, observed).is_none() {
         return desired;
     }
+    let stable = version_with_tenants(&desired, observed).unwrap_or(stable);
     DesiredState {
         settings: if supports_tls(&stable.version) { ConfigReload::Live } else { ConfigReload::OnRestart },
         version: stable.version,
@@ -96,7 +100,42 @@ fn stable_version(observed: &ObservedState) -> PinnedStatus {
     of_template().unwrap_or_else(|| observed.status.effective.pinned.clone())
 }
 
+/// Returns the version and image that the members keep for their tenants; `None` if they have no such version, or need none.
+fn version_with_tenants(desired: &DesiredState, observed: &ObservedState) -> Option<PinnedStatus> {
+    // If one edit upgrades and enables tenants, members enforce them before their template is the stable one.
+    let effective = &observed.status.effective;
+    let is_enforced = observed.reports.values().any(|report| report.fence.is_some());
+    let upgrade = is_enforced
+        .then(|| PinnedStatus { version: effective.version.clone(), image: effective.image.clone() });
+
+    let mut known = std::iter::once(stable_version(observed)).chain(upgrade);
+    known
+        .find(|pin| !pin.version.is_empty() && supports_tenants(&pin.version, &pin.image))
+        .filter(|_| desired.spec.has_tenants())
+}
+
+/// Returns why tenants prevent a rollback. It reads the spec, since `desired` may already have the version that is kept.
+fn check_tenants(desired: &DesiredState, observed: &ObservedState) -> Option<String> {
+    let (spec, kept) = (&desired.spec, version_with_tenants(desired, observed)?);
+    let version = spec.version.as_ref().unwrap_or(&desired.pinned.version);
+    let named = spec.image.digest.as_ref().or(spec.image.tag.as_ref()).or(spec.version.as_ref());
+    let image = named.unwrap_or(&desired.pinned.image);
+
+    let target = if supports_tenants(version, "") { image } else { version };
+    (!supports_tenants(version, image)).then(|| {
+        format!(
+            "cannot roll back from {} to {target}: spec.tenants needs version 0.3; revert the change, or disable tenants, \
+             which leaves their data protected only by its ACLs",
+            kept.version
+        )
+    })
+}
+
 fn check_spec(desired: &DesiredState, observed: &ObservedState) -> Option<(RolloutStage, String)> {
+    if let Some(text) = check_tenants(desired, observed) {
+        return Some((RolloutStage::DowngradeRefused, text));
+    }
+
     let (current, target) = (current_version(observed), desired.spec.version.as_ref()?);
     if let Some(field) = unsupported_field(desired, target).filter(|_| read(target) < read(&current)) {
         let text = format!("cannot roll back from {current} to {target}: {field}; remove that field first");
@@ -136,6 +175,14 @@ fn check_step(current: &str, target: &str) -> Option<(RolloutStage, String)> {
 /// Returns whether servers of a version support TLS and reload their settings.
 pub fn supports_tls(version: &str) -> bool {
     read(version).is_none_or(|version| Some(version) >= read(FIRST_WITH_TLS))
+}
+
+/// Returns whether servers accept the setting for tenants, judged by their version and by the tag of their image.
+pub fn supports_tenants(version: &str, image: &str) -> bool {
+    let tag = image.rsplit(':').next().unwrap_or_default().trim_start_matches('v');
+    // Private builds have tags such as 0.0.0-dev, which name no release.
+    let of_tag = tag.split('-').next().and_then(read).filter(|release| *release != (0, 0));
+    read(version).into_iter().chain(of_tag).all(|release| release >= FIRST_WITH_TENANTS)
 }
 
 fn read(version: &str) -> Option<(u32, u32)> {

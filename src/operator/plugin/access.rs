@@ -168,6 +168,7 @@ async fn credentials(
     }
     Ok(Credentials {
         auth_line: (!given.auth_file).then(|| format!("digest super:{secret}")),
+        // Tenants alone leave SASL optional, and the digest also works on members that their rollout has not reached.
         sasl_password: (has_sasl(auth) && !has_own_sasl).then_some(secret),
         refusal: None,
     })

@@ -26,7 +26,7 @@ use crate::crd::{CoordinationEnsemble, EvenReplicas};
 use crate::desired_state::voters_of;
 use crate::inject::member::template_of;
 use crate::observe::pod_summary;
-use crate::render::{IDENTITY_PATH, SECURE_CLIENT, TLS_PATH, has_certificates, has_sasl};
+use crate::render::{IDENTITY_PATH, SECURE_CLIENT, TLS_PATH, has_certificates, has_sasl, has_users};
 
 /// The StatefulSet of a followed ensemble, as far as the names of its servers show it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,11 +134,12 @@ async fn access_flags(
     let is_given = |flag: &str| flags.arguments.iter().any(|argument| argument.contains(flag));
     let has_tls = pods.iter().all(|pod| has_certificates(&template_of(pod)));
     let has_client_tls = pods.iter().all(|pod| pod_summary::port(pod, SECURE_CLIENT).is_some());
+    let accepts_sasl = has_sasl(&ensemble.spec.auth) || pods.iter().all(|pod| has_users(&template_of(pod)));
     let wanted = [
         (has_tls && !is_given("tls-ca"), "--admin-tls-ca", format!("{TLS_PATH}/ca.crt")),
         (has_client_tls, "--standby-tls-dir", TLS_PATH.to_owned()),
         (
-            has_sasl(&ensemble.spec.auth) && !is_given("--sasl-user"),
+            accepts_sasl && !is_given("--sasl-user"),
             "--standby-super-file",
             format!("{IDENTITY_PATH}/superPassword"),
         ),

@@ -35,10 +35,14 @@ pub(super) const CONFIG_PATH: &str = "/etc/quorate/config";
 pub const IDENTITY_PATH: &str = "/etc/quorate/identity";
 /// Mount path of the SASL users.
 pub(super) const USERS_PATH: &str = "/etc/quorate/users";
+/// Mount path of the tenants' SASL users.
+pub(super) const TENANT_USERS_PATH: &str = "/etc/quorate/tenant-users";
 /// Mount path of the certificates.
 pub const TLS_PATH: &str = "/etc/quorate/tls";
 /// The setting with which a leader refuses growth near the memory limit.
 pub const REFUSE_GROWTH: &str = "quorate.refuseGrowth";
+/// The setting that enables tenants.
+pub const TENANTS: &str = "quorate.tenants";
 /// Settings that running servers reload from their file.
 pub const LIVE_SETTINGS: &[&str] = &[
     "4lw.commands.whitelist",
@@ -135,7 +139,7 @@ pub fn settings_text(desired: &DesiredState) -> String {
     if let Some(tls) = &desired.tls {
         lines.extend(tls_lines(desired, tls));
     }
-    lines.extend(auth_lines(&desired.spec.auth));
+    lines.extend(auth_lines(desired));
     lines.extend(spec.additional.iter().map(|(key, value)| (key.as_str(), value.clone())));
 
     let mut text = String::new();
@@ -150,14 +154,24 @@ fn name_in_spec(choice: impl Serialize) -> String {
     json!(choice).as_str().expect("a choice serializes to its name").to_owned()
 }
 
-/// Reports whether clients can authenticate by SASL.
+/// Reports whether the spec asks for SASL, regardless of tenants.
 pub fn has_sasl(auth: &AuthSpec) -> bool {
     matches!(auth.client_sasl, Some(ClientSasl::Optional | ClientSasl::Required))
 }
 
-fn auth_lines(auth: &AuthSpec) -> Vec<(&'static str, String)> {
+/// Reports whether the servers get SASL users.
+pub fn needs_users(desired: &DesiredState) -> bool {
+    has_sasl(&desired.spec.auth) || desired.has_tenants()
+}
+
+fn auth_lines(desired: &DesiredState) -> Vec<(&'static str, String)> {
+    let auth = &desired.spec.auth;
     let mut lines = Vec::new();
-    if has_sasl(auth) {
+    if desired.has_tenants() {
+        lines.push((TENANTS, "true".to_owned()));
+        lines.push(("quorate.tenantUsers", TENANT_USERS_PATH.to_owned()));
+    }
+    if needs_users(desired) {
         lines.push(("java.security.auth.login.config", USERS_PATH.to_owned()));
         // The operator authenticates as this user.
         lines.push(("superUser", "super".to_owned()));

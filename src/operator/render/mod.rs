@@ -28,8 +28,8 @@ pub use backup::{
 pub use bootstrap::{RESTORE_SETTING, has_restore_volume, has_source_volume, restore_location};
 pub use certificates::{certificate, certificate_spec, issuer, tls_secret};
 pub use config::{
-    IDENTITY_PATH, InjectedTemplates, LIVE_SETTINGS, REFUSE_GROWTH, TLS_PATH, config_map, has_sasl,
-    member_template, next_member_template, peer_tls_mode, settings_of, settings_text,
+    IDENTITY_PATH, InjectedTemplates, LIVE_SETTINGS, REFUSE_GROWTH, TENANTS, TLS_PATH, config_map, has_sasl,
+    member_template, needs_users, next_member_template, peer_tls_mode, settings_of, settings_text,
 };
 pub use default_limits::DefaultLimits;
 pub use discovery::{discovery, endpoints, external_addresses};
@@ -39,11 +39,11 @@ pub use names::{
     MOVING_VOLUMES, PINNED, POOL, RECOVER, RESTART_AT, RESTORE, SERVICE_LABEL, STABLE_TEMPLATE,
     TEMPLATE_HASH, account_name, backup_name, budget_name, ca_secret_name, client_name, config_name,
     discovery_name, external_name, guests_name, identity_name, identity_name_of, is_optional, peers_name,
-    selector, selector_text, tls_secret_name, users_name,
+    selector, selector_text, tenant_users, tenant_users_of, tls_secret_name, users_name,
 };
 pub use pod::{
-    CERTIFICATES, SECURE_CLIENT, has_certificates, has_log_claim, image_group, matches_spec, taken_name,
-    template,
+    CERTIFICATES, SECURE_CLIENT, TENANT_USERS, has_certificates, has_log_claim, has_users, image_group,
+    matches_spec, taken_name, template,
 };
 pub use services::{EXTERNAL, client, external, member, peers};
 pub use statefulset::{StatefulSetParams, member_claims, stateful_set};

@@ -122,6 +122,16 @@ pub fn users_name(desired: &DesiredState) -> String {
     desired.spec.auth.credentials_secret.clone().unwrap_or_else(|| format!("{}-users", desired.name))
 }
 
+/// Returns the name of the Secret with the tenants' SASL users.
+pub fn tenant_users(desired: &DesiredState) -> String {
+    tenant_users_of(&desired.name)
+}
+
+/// The same for an ensemble with this name.
+pub fn tenant_users_of(ensemble: &str) -> String {
+    format!("{ensemble}-tenant-users")
+}
+
 /// Returns the name of the pods' ServiceAccount.
 pub fn account_name(desired: &DesiredState) -> String {
     format!("{}-server", desired.name)

@@ -15,8 +15,8 @@ use serde::{Deserialize as _, Serialize};
 use serde_json::{Value, json};
 
 use super::config::{
-    CONFIG_PATH, DATA_PATH, IDENTITY_PATH, LOG_PATH, TLS_PATH, USERS_PATH, has_sasl, reload_mode,
-    settings_key, settings_of,
+    CONFIG_PATH, DATA_PATH, IDENTITY_PATH, LOG_PATH, TENANT_USERS_PATH, TLS_PATH, USERS_PATH, needs_users,
+    reload_mode, settings_key, settings_of,
 };
 use super::names::{self, EVICTABLE_VOLUMES, MEMBER_VERSION, RESTART_AT, TEMPLATE_HASH, non_empty};
 use super::{bootstrap, store};
@@ -44,6 +44,8 @@ const IDENTITY: &str = "identity";
 pub const CERTIFICATES: &str = "certificates";
 /// Name of the volume with the SASL users.
 const USERS: &str = "users";
+/// Name of the volume with the tenants' SASL users.
+pub const TENANT_USERS: &str = "tenant-users";
 /// Name of the port for clients with TLS.
 pub const SECURE_CLIENT: &str = "secure-client";
 /// Name of the server's container.
@@ -252,8 +254,11 @@ fn mounts(desired: &DesiredState) -> Vec<Value> {
     if desired.tls.is_some() {
         mounts.push(read_only(CERTIFICATES, TLS_PATH));
     }
-    if has_sasl(&desired.spec.auth) {
+    if needs_users(desired) {
         mounts.push(read_only(USERS, USERS_PATH));
+    }
+    if desired.has_tenants() {
+        mounts.push(read_only(TENANT_USERS, TENANT_USERS_PATH));
     }
     for (volume, path) in bootstrap::volumes(&desired.bootstrap) {
         mounts.push(read_only(volume["name"].as_str().expect("every volume has a name"), path));
@@ -274,8 +279,14 @@ fn volumes(desired: &DesiredState, pool: Pool) -> Vec<Value> {
         ephemeral.map(|(name, volume)| json!({"name": name, "emptyDir": {"sizeLimit": volume.size}})),
     );
     volumes.extend(desired.tls.map(|_| certificates(desired)));
-    if has_sasl(&desired.spec.auth) {
+    if needs_users(desired) {
         volumes.push(secret(USERS, names::users_name(desired)));
+    }
+    if desired.has_tenants() {
+        // Only the controller of tenants writes this Secret, and it may not run.
+        let mut volume = secret(TENANT_USERS, names::tenant_users(desired));
+        volume["secret"]["optional"] = json!(true);
+        volumes.push(volume);
     }
     volumes.extend(bootstrap::volumes(&desired.bootstrap).into_iter().map(|(volume, _)| volume));
     volumes
@@ -301,6 +312,11 @@ pub fn image_group(desired: &DesiredState) -> Option<i64> {
 pub fn has_certificates(template: &PodTemplateSpec) -> bool {
     let volumes = template.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.into_iter().any(|volume| volume.name == CERTIFICATES)
+}
+
+/// Reports whether the pods of a template have SASL users.
+pub fn has_users(template: &PodTemplateSpec) -> bool {
+    template.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()).any(|volume| volume.name == USERS)
 }
 
 /// Returns the name of the Secret with the members' certificate in a template; `None` without certificates.

@@ -18,7 +18,7 @@ const LEASE_WAIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns the state of the operator with its lease in this namespace. Fails if no operator is active, or the
-/// CRD is incompatible.
+/// CRD of ensembles is incompatible.
 pub async fn run(client: &Client, namespace: &str) -> Result<String, String> {
     let begun = Instant::now();
     let holder = loop {
@@ -36,7 +36,11 @@ pub async fn run(client: &Client, namespace: &str) -> Result<String, String> {
         CrdState::Unknown(error) => format!("not checked: {error}"),
         CrdState::Incompatible(problem) => return Err(problem),
     };
-    Ok(format!("operator: {holder} is active\nCustomResourceDefinition: {definition}\n"))
+    let tenants = match crd_update::check_tenants(client, CrdMode::CheckOnly).await {
+        CrdState::Incompatible(problem) => format!("tenants: {problem}\n"),
+        CrdState::UpToDate | CrdState::Updated | CrdState::Unknown(_) => String::new(),
+    };
+    Ok(format!("operator: {holder} is active\nCustomResourceDefinition: {definition}\n{tenants}"))
 }
 
 #[cfg(test)]
@@ -44,7 +48,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::crds;
+    use crate::crd;
     use crate::tests::mock::Mock;
     use crate::tests::operator;
 
@@ -54,10 +58,14 @@ mod tests {
         let operator = operator(&mock).await;
         let check = async || run(&operator.client, "quorate-system").await;
         assert!(check().await.expect_err("there is no definition").contains("is missing; install it"));
-        let definition: Value = serde_yaml::from_str(&crds()).expect("it is YAML");
+        let definition: Value = serde_yaml::from_str(&crd::yaml()).expect("it is YAML");
         let path =
             "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/coordinationensembles.quorate.dev";
         mock.put(path, definition);
+        let text = check().await.expect("tenants are optional");
+        assert!(text.contains("coordinationtenants.quorate.dev is missing"), "{text}");
+        let definition: Value = serde_yaml::from_str(&crd::tenant_yaml()).expect("it is YAML");
+        mock.put(&path.replace("ensembles", "tenants"), definition);
         let wanted = "operator: operator-1 is active\nCustomResourceDefinition: up to date\n";
         assert_eq!(check().await.as_deref(), Ok(wanted));
         // The holder has stopped without releasing the lease.

@@ -1,10 +1,11 @@
-//! Updates the installed CRD to the operator's version. `helm upgrade` never changes it, and `helm install` of Helm 4 may
+//! Updates the installed CRDs to the operator's version. `helm upgrade` never changes or adds one, and `helm install` of Helm 4 may
 //! replace it by an older one.
 //!
 //! Invariants:
 //! * a CRD with fields that this operator does not know is a newer one, and stays unchanged, unless its annotation names an older
 //!   operator;
-//! * a missing CRD is never created, only waited for.
+//! * the CRD of ensembles is never created, only waited for;
+//! * that of tenants is created beside it, and never affects readiness.
 //!
 //! See also: the content of the CRD (`crd`).
 
@@ -23,8 +24,10 @@ use crate::object::difference;
 use crate::runtime::health::{Health, ReadinessCheck};
 use crate::{crd, event};
 
-/// Name of the CRD.
+/// Name of the CRD of ensembles.
 const NAME: &str = "coordinationensembles.quorate.dev";
+/// Name of the CRD of tenants.
+const TENANTS_NAME: &str = "coordinationtenants.quorate.dev";
 /// Annotation: the version of the operator that applied the CRD.
 const VERSION: &str = "quorate.dev/operator-version";
 /// Interval of the checks while the CRD is up to date.
@@ -54,17 +57,45 @@ pub(crate) enum CrdState {
     Unknown(String),
 }
 
-/// Checks, updates and reports the CRD in a loop that never ends.
+impl CrdState {
+    fn is_usable(&self) -> bool {
+        matches!(self, CrdState::UpToDate | CrdState::Updated)
+    }
+}
+
+/// Checks, updates and reports the CRDs in a loop that never ends.
 pub async fn maintain_crd(client: &Client, health: &Health, recorder: &Recorder, mode: CrdMode) {
-    let mut last_state = None;
+    let (mut last_state, mut last_of_tenants) = (None, None);
     loop {
         let state = check(client, mode).await;
         if last_state.as_ref() != Some(&state) {
             report_state(&state, health, recorder).await;
         }
-        let pause = if matches!(state, CrdState::UpToDate | CrdState::Updated) { REFRESH } else { RETRY };
+
+        // Without the CRD of ensembles, someone may be uninstalling both.
+        let mut pause = RETRY;
+        if state.is_usable() {
+            let tenants = check_tenants(client, mode).await;
+            if last_of_tenants.as_ref() != Some(&tenants) {
+                log_tenants_state(&tenants);
+            }
+            if tenants.is_usable() || mode == CrdMode::CheckOnly {
+                pause = REFRESH;
+            }
+            last_of_tenants = Some(tenants);
+        }
         last_state = Some(state);
         tokio::time::sleep(pause).await;
+    }
+}
+
+fn log_tenants_state(state: &CrdState) {
+    match state {
+        CrdState::UpToDate => {}
+        CrdState::Updated => tracing::info!(name = TENANTS_NAME, "CustomResourceDefinition applied"),
+        CrdState::Incompatible(problem) | CrdState::Unknown(problem) => {
+            tracing::warn!(%problem, "cannot verify the CustomResourceDefinition of tenants; ensembles are not affected");
+        }
     }
 }
 
@@ -96,28 +127,46 @@ async fn report_state(state: &CrdState, health: &Health, recorder: &Recorder) {
     event::publish(recorder, &about, kind, reason, note).await;
 }
 
-/// Compares the installed CRD with the operator's, and updates an older one if `mode` allows it.
+/// Compares the installed CRD of ensembles with the operator's, and updates an older one if `mode` allows it.
 pub(crate) async fn check(client: &Client, mode: CrdMode) -> CrdState {
+    check_named(client, mode, NAME, bundled_crd()).await
+}
+
+/// The same for the CRD of tenants, which is also created if `mode` allows it.
+pub(crate) async fn check_tenants(client: &Client, mode: CrdMode) -> CrdState {
+    let own = serde_yaml::from_str(&crd::tenant_yaml()).expect("the bundled CRD is YAML");
+    check_named(client, mode, TENANTS_NAME, own).await
+}
+
+async fn check_named(client: &Client, mode: CrdMode, name: &str, own: Value) -> CrdState {
+    let failure = |error: kube::Error| format!(" (the operator's own attempt failed: {error})");
     let kind = ApiResource::erase::<CustomResourceDefinition>(&());
     let api = Api::<DynamicObject>::all_with(client.clone(), &kind);
-    let installed = match api.get_opt(NAME).await {
+    let installed = match api.get_opt(name).await {
         Ok(Some(installed)) => serde_json::to_value(installed).expect("objects serialize to JSON"),
         Ok(None) => {
+            let mut refusal = String::new();
+            if name == TENANTS_NAME && mode == CrdMode::Apply {
+                // An apply has the name in its URL, unlike a POST, so the right to create is limited to this CRD.
+                match apply(&api, name, &Value::Null, own).await {
+                    Ok(_) => return CrdState::Updated,
+                    Err(error) => refusal = failure(error),
+                }
+            }
             return CrdState::Incompatible(format!(
-                "the CustomResourceDefinition {NAME} is missing; install it: quorate crds | kubectl apply --server-side -f -"
+                "the CustomResourceDefinition {name} is missing; install it: quorate crds | kubectl apply --server-side -f -{refusal}"
             ));
         }
         Err(error) => return CrdState::Unknown(error.to_string()),
     };
 
-    let own = bundled_crd();
     let refusal = match (compare(&installed, &own), mode) {
         (Ordering::Equal, _) => return CrdState::UpToDate,
-        (Ordering::Less, CrdMode::Apply) => match apply(&api, &installed, own.clone()).await {
+        (Ordering::Less, CrdMode::Apply) => match apply(&api, name, &installed, own.clone()).await {
             // The version stays the same if the apply has changed nothing.
             Ok(version) if installed["metadata"]["resourceVersion"] == version => return CrdState::UpToDate,
             Ok(_) => return CrdState::Updated,
-            Err(error) => format!(" (the operator's own attempt failed: {error})"),
+            Err(error) => failure(error),
         },
         (Ordering::Less, CrdMode::CheckOnly) | (Ordering::Greater, _) => String::new(),
     };
@@ -130,17 +179,24 @@ pub(crate) async fn check(client: &Client, mode: CrdMode) -> CrdState {
 
     let fields = lacks.iter().take(5).cloned().collect::<Vec<_>>().join(", ");
     CrdState::Incompatible(format!(
-        "the CustomResourceDefinition {NAME} belongs to another version and lacks {} fields, among them {fields}; install the one of this operator: quorate crds | kubectl apply --server-side --force-conflicts -f -{refusal}",
+        "the CustomResourceDefinition {name} belongs to another version and lacks {} fields, among them {fields}; install the one of this operator: quorate crds | kubectl apply --server-side --force-conflicts -f -{refusal}",
         lacks.len()
     ))
 }
 
 /// Applies the operator's CRD, unless the installed one has changed since it was compared. Returns the new `resourceVersion`.
-async fn apply(api: &Api<DynamicObject>, installed: &Value, mut own: Value) -> Result<Value, kube::Error> {
-    own["metadata"]["uid"] = installed["metadata"]["uid"].clone();
-    own["metadata"]["resourceVersion"] = installed["metadata"]["resourceVersion"].clone();
+async fn apply(
+    api: &Api<DynamicObject>,
+    name: &str,
+    installed: &Value,
+    mut own: Value,
+) -> Result<Value, kube::Error> {
+    if !installed.is_null() {
+        own["metadata"]["uid"] = installed["metadata"]["uid"].clone();
+        own["metadata"]["resourceVersion"] = installed["metadata"]["resourceVersion"].clone();
+    }
     own["metadata"]["annotations"][VERSION] = json!(env!("CARGO_PKG_VERSION"));
-    let applied = api.patch(NAME, &PatchParams::apply(MANAGER).force(), &Patch::Apply(&own)).await?;
+    let applied = api.patch(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(&own)).await?;
     Ok(json!(applied.metadata.resource_version))
 }
 
@@ -226,6 +282,24 @@ mod tests {
         assert_allowed(&mock);
         assert_eq!(check(&mock.client(), CrdMode::Apply).await, CrdState::UpToDate);
         assert_eq!(mock.take_requests().len(), 1);
+    }
+
+    #[tokio::test]
+    async fn missing_crd_of_tenants_is_created_if_allowed() {
+        let mock = Mock::start().await;
+        assert!(!check_tenants(&mock.client(), CrdMode::CheckOnly).await.is_usable());
+        assert_eq!(check_tenants(&mock.client(), CrdMode::Apply).await, CrdState::Updated);
+        assert_eq!(check_tenants(&mock.client(), CrdMode::Apply).await, CrdState::UpToDate);
+        assert_allowed(&mock);
+
+        let mock = Mock::start().await;
+        mock.plant(
+            "patch",
+            "customresourcedefinitions",
+            Fault::Refuse(ApiStatus::new(403, "Forbidden", "no")),
+        );
+        let state = check_tenants(&mock.client(), CrdMode::Apply).await;
+        assert!(matches!(&state, CrdState::Incompatible(text) if text.contains("own attempt")), "{state:?}");
     }
 
     #[tokio::test]

@@ -1,7 +1,7 @@
 //! The condition `SpecAccepted`: what prevents the spec from being applied, and warnings about it.
 
 use super::conditions::{NewCondition, REFUSED, UNFIT};
-use super::{messages, restore};
+use super::{messages, restore, tenants};
 use crate::crd::RolloutMode;
 use crate::plan::{EnsembleView, Reason};
 
@@ -15,6 +15,7 @@ pub(super) fn blocker(view: &EnsembleView<'_>) -> Option<Reason> {
         ("CopiedIdentity", messages::copied_identity(view)),
         ("ForeignObjects", messages::foreign_objects(view)),
         ("StorageClassMissing", class),
+        ("TenantsUnsupported", tenants::unsupported(view.desired)),
         (UNFIT, messages::list(observed.application.blockers.iter().cloned())),
         (REFUSED, messages::refusals(observed)),
     ];

@@ -7,6 +7,7 @@ mod degraded;
 mod disks;
 mod exposure;
 mod scene;
+mod tenants;
 
 use scene::StatusFixture;
 

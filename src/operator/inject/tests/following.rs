@@ -180,3 +180,29 @@ async fn default_requests_yield_to_a_later_limit_range_without_a_restart() {
         "the user's request stays"
     );
 }
+
+#[tokio::test]
+async fn sidecar_enforces_tenants_without_their_passwords() {
+    for enabled in [false, true] {
+        let mock = Mock::start().await;
+        apply(&mock, json!({"version": "0.3.0", "tenants": {"enabled": enabled}})).await;
+        let [application, backup] = followers(&mock).await.map(|pod| pod.to_string());
+        assert_eq!(application.contains("quorate.tenants=true"), enabled);
+        assert!(!application.contains("-users") && !backup.contains("-users"));
+    }
+}
+
+#[tokio::test]
+async fn member_in_an_application_starts_without_the_secret_of_the_tenants() {
+    let mock = Mock::start().await;
+    application(&mock, "Parallel");
+    let deployment = json!({"mode": "Sidecar", "statefulSet": "shop"});
+    apply(&mock, json!({"version": "0.3.0", "deployment": deployment, "tenants": {"enabled": true}})).await;
+    assert!(mock.take_requests().iter().all(|request| !request.path.contains("tenant-users")));
+
+    let pod = created(&mock, pod("shop-1", MEMBER)).await.expect("the members have a template");
+    let mut volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
+    let users = volumes.find(|volume| volume["secret"]["secretName"] == "zk-tenant-users");
+    assert_eq!(users.expect("the member mounts it")["secret"]["optional"], true);
+    assert!(pod["spec"]["containers"][0]["volumeMounts"].is_null());
+}

@@ -235,6 +235,7 @@ impl World {
             node: String::new(),
             address: String::new(),
             node_address: String::new(),
+            has_sasl: crate::render::has_users(&set.template),
             has_certificates: crate::render::has_certificates(&set.template),
             has_log_claim: crate::render::has_log_claim(&set.template),
             secure_client: None,

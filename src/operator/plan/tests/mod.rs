@@ -20,6 +20,7 @@ mod hostile;
 mod manifests;
 mod recoveries;
 mod rollouts;
+mod tenants;
 mod versions;
 mod volumes;
 mod world;

@@ -204,6 +204,7 @@ impl StatusFixture {
             node: "node-1".to_owned(),
             address: "10.0.0.1".to_owned(),
             node_address: String::new(),
+            has_sasl: render::has_users(&templates.target),
             has_certificates: render::has_certificates(&templates.target),
             has_log_claim: render::has_log_claim(&templates.target),
             secure_client: None,
@@ -242,6 +243,7 @@ impl StatusFixture {
             certificates: self.certificates(&pod.settings),
             disk: DiskState::Complete,
             source: None,
+            fence: None,
         };
 
         self.observed.pods.retain(|pod| pod.name != name);

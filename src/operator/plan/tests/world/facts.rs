@@ -110,6 +110,11 @@ impl World {
                 synced,
                 connections: 0,
                 source: None,
+                fence: self
+                    .files
+                    .get(&pod.uid)
+                    .filter(|files| files.settings.contains("quorate.tenants=true"))
+                    .map(|_| crate::api::tenant::FenceReport::default()),
                 version: self.placements[&pod.uid].version.clone(),
                 certificates: self.files.get(&pod.uid).map_or_else(Vec::new, |files| {
                     crate::tests::tls::reported(&files.settings, files.pair.as_ref())

@@ -1,0 +1,83 @@
+//! The condition `Isolated`: whether every server with the ensemble's data enforces its tenants.
+//!
+//! Invariants:
+//! * isolation is claimed by the servers' reports, never by the spec;
+//! * the condition only warns: it affects neither `Ready` nor the plan.
+//!
+//! See also: `docs/internals/tenants.md`.
+
+use std::collections::BTreeSet;
+
+use super::conditions::NewCondition;
+use super::messages;
+use crate::desired_state::DesiredState;
+use crate::observe::observed_state::{ObservedState, PodState};
+use crate::plan::{EnsembleView, Reason};
+
+/// Type of the condition.
+pub const ISOLATED: &str = "Isolated";
+
+/// Describes each way to the tenants' data that bypasses their fences, or may do so.
+pub fn holes(desired: &DesiredState, observed: &ObservedState) -> Vec<String> {
+    let mut holes = BTreeSet::new();
+    if observed.reports.is_empty() {
+        holes.insert("no member has reported that it enforces tenants".to_owned());
+    }
+    for pod in observed.pods.iter().filter(|pod| pod.condition == PodState::Running) {
+        if !observed.reports.contains_key(&pod.name) {
+            holes.insert(format!("pod {} has not reported whether it enforces tenants", pod.name));
+        }
+    }
+
+    for (pod, report) in &observed.reports {
+        if report.fence.is_none() {
+            holes.insert(format!("pod {pod} does not enforce tenants"));
+        }
+        let outsiders = report.fence.iter().flat_map(|fence| &fence.outsiders);
+        holes.extend(outsiders.map(|outsider| format!("{} has all data", messages::head(outsider))));
+        if report.is_standby {
+            holes.insert("the ensemble that the members follow has all data".to_owned());
+            continue;
+        }
+
+        // A server that someone else has added may have an id from the operator's ranges.
+        for member in report.members.members.values() {
+            let host = desired.locate(member.id).map(|(pool, ordinal)| desired.host(pool, ordinal));
+            if !member.addresses.iter().any(|address| Some(&address.host) == host.as_ref()) {
+                holes.insert(format!("server {} is external, and may not enforce tenants", member.id));
+            }
+        }
+    }
+
+    // A sidecar keeps its copy while it is not connected to any member.
+    holes.extend(observed.sidecars.iter().map(|(pod, _)| format!("pod {pod} has a sidecar with all data")));
+    holes
+        .extend(desired.application.iter().map(|set| format!("the pods of StatefulSet {set} have all data")));
+    holes.into_iter().collect()
+}
+
+/// Returns the condition; `None` unless the spec enables tenants.
+pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
+    if !view.desired.spec.has_tenants() {
+        return None;
+    }
+
+    let fences = view.reports.values().filter_map(|report| report.fence.as_ref());
+    let text = match fences.map(|fence| fence.reporting).max().unwrap_or(0) {
+        0 => "all members enforce tenants".to_owned(),
+        count => format!("all members enforce tenants, except {count} in the mode Report"),
+    };
+    let problem = messages::list(holes(view.desired, view.observed).into_iter());
+    Some(NewCondition::unless(ISOLATED, problem.map(|text| Reason::new("Holes", text)), "Enforced", text))
+}
+
+/// Returns why the members do not get the tenants that the spec enables.
+pub(super) fn unsupported(desired: &DesiredState) -> Option<String> {
+    (desired.spec.has_tenants() && !desired.has_tenants()).then(|| {
+        format!(
+            "spec.tenants needs version 0.3, but the members have version {} and image {}; upgrade them by spec.version and \
+             spec.image, or disable tenants",
+            desired.version, desired.image
+        )
+    })
+}

@@ -1,0 +1,50 @@
+//! Tests of the condition `Isolated`.
+
+use super::{StatusFixture, condition, invalid_status, pair};
+use crate::api::tenant::FenceReport;
+use crate::base::ServerId;
+use crate::observe::member_report::MemberReport;
+
+fn enforcing() -> StatusFixture {
+    let mut scene = StatusFixture::settled();
+    assert_eq!(condition(&scene.tell(), "Isolated"), None);
+    scene.apply("{tenants: {enabled: true}}");
+    scene.observed.reports.values_mut().for_each(|report| report.fence = Some(FenceReport::default()));
+    assert_eq!(scene.says("Isolated"), pair("True", "Enforced"));
+    scene
+}
+
+fn report(scene: &mut StatusFixture) -> &mut MemberReport {
+    scene.observed.reports.get_mut("main-1").expect("its server reports")
+}
+
+fn assert_hole(text: &str, change: impl Fn(&mut StatusFixture)) {
+    let mut scene = enforcing();
+    change(&mut scene);
+    let isolated = scene.condition("Isolated");
+    assert!(isolated.status == "False" && isolated.message.contains(text), "{isolated:?}");
+}
+
+#[test]
+fn every_hole_is_named() {
+    assert_hole("pod main-1 does not enforce", |scene| report(scene).fence = None);
+    assert_hole("pod main-1 has not reported", |scene| scene.cut_off("main-1"));
+    assert_hole("no member has reported", |scene| scene.observed.reports.clear());
+    assert_hole("members follow", |scene| report(scene).is_standby = true);
+    assert_hole("pod web has a sidecar", |scene| {
+        scene.observed.sidecars.push(("web".into(), "0.3.0".into()))
+    });
+    assert_hole("sidecar at 10.0.0.7", |scene| {
+        report(scene).fence.get_or_insert_default().outsiders.push("sidecar at 10.0.0.7".to_owned());
+    });
+    assert_hole("server 1 is external", |scene| {
+        let member = report(scene).members.members.get_mut(&ServerId(1)).expect("it is a member");
+        member.addresses[0].host = "apache".to_owned();
+    });
+}
+
+#[test]
+fn invalid_spec_ends_the_claim_of_isolation() {
+    let status = invalid_status(&enforcing().tell(), 3, "InvalidSpec", "a typo", 0);
+    assert!(condition(&status, "Isolated").is_none_or(|isolated| isolated.status != "True"));
+}

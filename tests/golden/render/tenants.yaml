@@ -1,0 +1,394 @@
+# Tenants add SASL, two settings and an optional volume. Their namespaces appear in no object.
+replicas: 1
+tls: {quorum: Disabled, client: Disabled}
+tenants: {enabled: true, namespaces: [{name: search, paths: [/solr], quota: {nodes: 1000, bytes: 1000000}}]}
+---
+apiVersion: v1
+data:
+  adminToken: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDE=
+  bootstrapToken: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEgMQ==
+  ensemble: Y29vcmQvbWFpbg==
+  ensembleId: MDEwMTAxMDEtMDEwMS00MTAxLTgxMDEtMDEwMTAxMDEwMTAx
+  externalPlaintext: b2ZmIGJ5IGRlZmF1bHQ=
+  members: c2VydmVyLjE9bWFpbi0wLm1haW4tcGVlcnMuY29vcmQuc3ZjLmNsdXN0ZXIubG9jYWw6Mjg4ODozODg4OnBhcnRpY2lwYW50OzAuMC4wLjA6MjE4MQp2ZXJzaW9uPTA=
+  refuseGrowth: b24gYnkgZGVmYXVsdA==
+  superPassword: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDE=
+  tls: b24gYnkgZGVmYXVsdA==
+kind: Secret
+metadata:
+  annotations:
+    quorate.dev/pinned: '{"version":"1.0.0","image":"quorate:1"}'
+  labels:
+    app.kubernetes.io/managed-by: quorate-operator
+    app.kubernetes.io/name: quorate
+    quorate.dev/ensemble: main
+  name: main-identity
+  namespace: coord
+type: Opaque
+---
+apiVersion: v1
+automountServiceAccountToken: false
+kind: ServiceAccount
+metadata:
+  annotations:
+    quorate.dev/applied-hash: 31d0254f25
+  labels:
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/managed-by: quorate-operator
+    app.kubernetes.io/name: quorate
+    quorate.dev/ensemble: main
+  name: main-server
+  namespace: coord
+  ownerReferences:
+  - apiVersion: quorate.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: CoordinationEnsemble
+    name: main
+    uid: 0b7e6d7c-0000-4000-8000-000000000000
+---
+apiVersion: v1
+kind: Service
+metadata:
+  annotations:
+    quorate.dev/applied-hash: 18cf7c66cf
+  labels:
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/managed-by: quorate-operator
+    app.kubernetes.io/name: quorate
+    quorate.dev/ensemble: main
+  name: main-peers
+  namespace: coord
+  ownerReferences:
+  - apiVersion: quorate.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: CoordinationEnsemble
+    name: main
+    uid: 0b7e6d7c-0000-4000-8000-000000000000
+spec:
+  clusterIP: None
+  ports:
+  - appProtocol: tcp
+    name: tcp-client
+    port: 2181
+    targetPort: 2181
+  - appProtocol: tcp
+    name: tcp-peer
+    port: 2888
+    targetPort: 2888
+  - appProtocol: tcp
+    name: tcp-election
+    port: 3888
+    targetPort: 3888
+  - appProtocol: tcp
+    name: http-admin
+    port: 8080
+    targetPort: 8080
+  - name: http-metrics
+    port: 7000
+    targetPort: 7000
+  publishNotReadyAddresses: true
+  selector:
+    quorate.dev/ensemble: main
+  type: ClusterIP
+---
+apiVersion: v1
+kind: Service
+metadata:
+  annotations:
+    quorate.dev/applied-hash: 843cd4e187
+  labels:
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/managed-by: quorate-operator
+    app.kubernetes.io/name: quorate
+    quorate.dev/ensemble: main
+  name: main-client
+  namespace: coord
+  ownerReferences:
+  - apiVersion: quorate.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: CoordinationEnsemble
+    name: main
+    uid: 0b7e6d7c-0000-4000-8000-000000000000
+spec:
+  ports:
+  - appProtocol: tcp
+    name: tcp-client
+    port: 2181
+    targetPort: 2181
+  selector:
+    app.kubernetes.io/managed-by: quorate-operator
+    quorate.dev/ensemble: main
+  type: ClusterIP
+---
+apiVersion: v1
+data:
+  live-a672518bf1.cfg: |
+    tickTime=2000
+    initLimit=10
+    syncLimit=5
+    minSessionTimeout=4000
+    maxSessionTimeout=40000
+    maxClientCnxns=60
+    maxCnxns=0
+    snapCount=100000
+    autopurge.snapRetainCount=3
+    autopurge.purgeInterval=1
+    4lw.commands.whitelist=srvr,mntr,ruok
+    dataDir=/var/lib/quorate/data
+    dataLogDir=/var/lib/quorate/data
+    clientPort=2181
+    quorumListenOnAllIPs=true
+    reconfigEnabled=true
+    standaloneEnabled=false
+    admin.enableServer=true
+    admin.serverPort=8080
+    metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
+    metricsProvider.httpPort=7000
+    quorate.ensembleIdFile=/etc/quorate/identity/ensembleId
+    quorate.bootstrapTokenFile=/etc/quorate/identity/bootstrapToken
+    quorate.retiredFile=/etc/quorate/identity/retired
+    quorate.adminTokenFile=/etc/quorate/identity/adminToken
+    quorate.superPasswordFile=/etc/quorate/identity/superPassword
+    quorate.log.level=info
+    quorate.log.format=json
+    quorate.reloadOnChange=true
+    quorate.refuseGrowth=true
+    quorate.tenants=true
+    quorate.tenantUsers=/etc/quorate/tenant-users
+    java.security.auth.login.config=/etc/quorate/users
+    superUser=super
+    # The members to start from; what a server has on its disk wins.
+    server.1=main-0.main-peers.coord.svc.cluster.local:2888:3888:participant;0.0.0.0:2181
+kind: ConfigMap
+metadata:
+  annotations:
+    quorate.dev/applied-hash: ff7c39111e
+  labels:
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/managed-by: quorate-operator
+    app.kubernetes.io/name: quorate
+    quorate.dev/ensemble: main
+  name: main-config
+  namespace: coord
+  ownerReferences:
+  - apiVersion: quorate.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: CoordinationEnsemble
+    name: main
+    uid: 0b7e6d7c-0000-4000-8000-000000000000
+---
+apiVersion: v1
+data:
+  client: main-client.coord.svc:2181
+  connectString: main-0.main-peers.coord.svc.cluster.local:2181
+kind: ConfigMap
+metadata:
+  annotations:
+    quorate.dev/applied-hash: 21d99fde93
+  labels:
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/managed-by: quorate-operator
+    app.kubernetes.io/name: quorate
+    quorate.dev/ensemble: main
+  name: main-discovery
+  namespace: coord
+  ownerReferences:
+  - apiVersion: quorate.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: CoordinationEnsemble
+    name: main
+    uid: 0b7e6d7c-0000-4000-8000-000000000000
+---
+apiVersion: v1
+data:
+  client: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDE=
+kind: Secret
+metadata:
+  labels:
+    app.kubernetes.io/managed-by: quorate-operator
+    app.kubernetes.io/name: quorate
+    quorate.dev/ensemble: main
+  name: main-users
+  namespace: coord
+type: Opaque
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  annotations:
+    quorate.dev/applied-hash: 452edf67a3
+    quorate.dev/stable-template: '{"metadata":{"annotations":{"quorate.dev/template-hash":"ef0c47e35a","quorate.dev/version":"1.0.0"},"labels":{"app.kubernetes.io/instance":"main","app.kubernetes.io/managed-by":"quorate-operator","app.kubernetes.io/name":"quorate","quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"spec":{"automountServiceAccountToken":false,"containers":[{"args":["server","--config","/etc/quorate/config/live-a672518bf1.cfg","quorate.myid.offset=1"],"env":[{"name":"POD_NAME","valueFrom":{"fieldRef":{"fieldPath":"metadata.name"}}}],"image":"quorate:1","livenessProbe":{"failureThreshold":6,"httpGet":{"path":"/livez","port":8080},"periodSeconds":10,"timeoutSeconds":3},"name":"server","ports":[{"containerPort":2181,"name":"client"},{"containerPort":2888,"name":"peer"},{"containerPort":3888,"name":"election"},{"containerPort":8080,"name":"admin"},{"containerPort":7000,"name":"metrics"}],"readinessProbe":{"failureThreshold":2,"httpGet":{"path":"/readyz","port":8080},"periodSeconds":2,"timeoutSeconds":3},"resources":{"requests":{"cpu":"100m","memory":"256Mi"}},"securityContext":{"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true},"startupProbe":{"failureThreshold":600,"httpGet":{"path":"/startupz","port":8080},"periodSeconds":2,"timeoutSeconds":3},"volumeMounts":[{"mountPath":"/etc/quorate/config","name":"config","readOnly":true},{"mountPath":"/etc/quorate/identity","name":"identity","readOnly":true},{"mountPath":"/var/lib/quorate/data","name":"data"},{"mountPath":"/etc/quorate/users","name":"users","readOnly":true},{"mountPath":"/etc/quorate/tenant-users","name":"tenant-users","readOnly":true}]}],"enableServiceLinks":false,"securityContext":{"fsGroup":65532,"fsGroupChangePolicy":"OnRootMismatch","runAsNonRoot":true,"seccompProfile":{"type":"RuntimeDefault"}},"serviceAccountName":"main-server","terminationGracePeriodSeconds":30,"topologySpreadConstraints":[{"labelSelector":{"matchLabels":{"quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"maxSkew":1,"topologyKey":"kubernetes.io/hostname","whenUnsatisfiable":"ScheduleAnyway"},{"labelSelector":{"matchLabels":{"quorate.dev/ensemble":"main","quorate.dev/pool":"voters"}},"maxSkew":1,"topologyKey":"topology.kubernetes.io/zone","whenUnsatisfiable":"ScheduleAnyway"}],"volumes":[{"configMap":{"name":"main-config"},"name":"config"},{"name":"identity","secret":{"defaultMode":292,"secretName":"main-identity"}},{"name":"users","secret":{"defaultMode":292,"secretName":"main-users"}},{"name":"tenant-users","secret":{"defaultMode":292,"optional":true,"secretName":"main-tenant-users"}}]}}'
+  labels:
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/managed-by: quorate-operator
+    app.kubernetes.io/name: quorate
+    quorate.dev/ensemble: main
+    quorate.dev/pool: voters
+  name: main
+  namespace: coord
+  ownerReferences:
+  - apiVersion: quorate.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: CoordinationEnsemble
+    name: main
+    uid: 0b7e6d7c-0000-4000-8000-000000000000
+spec:
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
+  podManagementPolicy: Parallel
+  replicas: 1
+  selector:
+    matchLabels:
+      quorate.dev/ensemble: main
+      quorate.dev/pool: voters
+  serviceName: main-peers
+  template:
+    metadata:
+      annotations:
+        quorate.dev/template-hash: ef0c47e35a
+        quorate.dev/version: 1.0.0
+      labels:
+        app.kubernetes.io/instance: main
+        app.kubernetes.io/managed-by: quorate-operator
+        app.kubernetes.io/name: quorate
+        quorate.dev/ensemble: main
+        quorate.dev/pool: voters
+    spec:
+      automountServiceAccountToken: false
+      containers:
+      - args:
+        - server
+        - --config
+        - /etc/quorate/config/live-a672518bf1.cfg
+        - quorate.myid.offset=1
+        env:
+        - name: POD_NAME
+          valueFrom:
+            fieldRef:
+              fieldPath: metadata.name
+        image: quorate:1
+        livenessProbe:
+          failureThreshold: 6
+          httpGet:
+            path: /livez
+            port: 8080
+          periodSeconds: 10
+          timeoutSeconds: 3
+        name: server
+        ports:
+        - containerPort: 2181
+          name: client
+        - containerPort: 2888
+          name: peer
+        - containerPort: 3888
+          name: election
+        - containerPort: 8080
+          name: admin
+        - containerPort: 7000
+          name: metrics
+        readinessProbe:
+          failureThreshold: 2
+          httpGet:
+            path: /readyz
+            port: 8080
+          periodSeconds: 2
+          timeoutSeconds: 3
+        resources:
+          requests:
+            cpu: 100m
+            memory: 256Mi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+        startupProbe:
+          failureThreshold: 600
+          httpGet:
+            path: /startupz
+            port: 8080
+          periodSeconds: 2
+          timeoutSeconds: 3
+        volumeMounts:
+        - mountPath: /etc/quorate/config
+          name: config
+          readOnly: true
+        - mountPath: /etc/quorate/identity
+          name: identity
+          readOnly: true
+        - mountPath: /var/lib/quorate/data
+          name: data
+        - mountPath: /etc/quorate/users
+          name: users
+          readOnly: true
+        - mountPath: /etc/quorate/tenant-users
+          name: tenant-users
+          readOnly: true
+      enableServiceLinks: false
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: main-server
+      terminationGracePeriodSeconds: 30
+      topologySpreadConstraints:
+      - labelSelector:
+          matchLabels:
+            quorate.dev/ensemble: main
+            quorate.dev/pool: voters
+        maxSkew: 1
+        topologyKey: kubernetes.io/hostname
+        whenUnsatisfiable: ScheduleAnyway
+      - labelSelector:
+          matchLabels:
+            quorate.dev/ensemble: main
+            quorate.dev/pool: voters
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
+      volumes:
+      - configMap:
+          name: main-config
+        name: config
+      - name: identity
+        secret:
+          defaultMode: 292
+          secretName: main-identity
+      - name: users
+        secret:
+          defaultMode: 292
+          secretName: main-users
+      - name: tenant-users
+        secret:
+          defaultMode: 292
+          optional: true
+          secretName: main-tenant-users
+  updateStrategy:
+    type: OnDelete
+  volumeClaimTemplates:
+  - apiVersion: v1
+    kind: PersistentVolumeClaim
+    metadata:
+      labels:
+        app.kubernetes.io/instance: main
+        app.kubernetes.io/managed-by: quorate-operator
+        app.kubernetes.io/name: quorate
+        quorate.dev/ensemble: main
+        quorate.dev/pool: voters
+      name: data
+    spec:
+      accessModes:
+      - ReadWriteOnce
+      resources:
+        requests:
+          storage: 10Gi
