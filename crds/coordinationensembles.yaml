@@ -73,7 +73,7 @@ spec:
                 description: Authentication of clients.
                 properties:
                   clientSasl:
-                    description: 'Whether clients authenticate with user and password by SASL (DIGEST-MD5). Default: Disabled.'
+                    description: 'Whether clients authenticate with user and password by SASL (DIGEST-MD5). Default: Disabled, with tenants Optional.'
                     enum:
                     - Disabled
                     - Optional
@@ -2347,6 +2347,57 @@ spec:
                   rule: self.data.type != 'Ephemeral' || self.allowEphemeralVoters
                 - message: dataLog can't be removed; set it again, or copy the data to a new ensemble without it
                   rule: '!has(oldSelf.dataLog) || has(self.dataLog)'
+              tenants:
+                description: 'Tenants: applications with their own path, login and quota. Default: disabled.'
+                nullable: true
+                properties:
+                  enabled:
+                    description: Whether the members enforce tenants. Also enables SASL, and needs version 0.3. A change restarts each member once.
+                    type: boolean
+                  namespaces:
+                    description: 'The namespaces that may have tenants. Default: only that of the ensemble.'
+                    items:
+                      description: A namespace that may have tenants.
+                      properties:
+                        name:
+                          description: Name of the namespace.
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        paths:
+                          description: 'Grants: paths that its tenants may have besides their default ones, with any data that is there.'
+                          items:
+                            maxLength: 1024
+                            pattern: ^(/[^/]+)+$
+                            type: string
+                          maxItems: 64
+                          type: array
+                        quota:
+                          description: 'Limits for the sum of the quotas of its tenants. Default: none.'
+                          nullable: true
+                          properties:
+                            bytes:
+                              description: 'Maximum size of their data, such as 256Mi. Default: no limit.'
+                              nullable: true
+                              pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                              x-kubernetes-int-or-string: true
+                            nodes:
+                              description: 'Maximum number of nodes. Default: no limit.'
+                              minimum: 1.0
+                              nullable: true
+                              type: integer
+                          type: object
+                      required:
+                      - name
+                      type: object
+                    maxItems: 1024
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                required:
+                - enabled
+                type: object
               tls:
                 description: TLS between members and for clients, and the certificates.
                 properties:
@@ -2486,6 +2537,8 @@ spec:
               rule: '!has(self.deployment) || !has(self.network.policy) || !has(self.network.policy.enabled) || !self.network.policy.enabled'
             - message: a restore from a volume needs members with their own pods and persistent storage; restore from s3 instead
               rule: '!has(self.bootstrap) || !has(self.bootstrap.restore) || !has(self.bootstrap.restore.from.volume) || !has(self.deployment) && self.storage.data.type == ''Persistent'' && (!has(self.storage.dataLog) || self.storage.dataLog.type == ''Persistent'')'
+            - message: tenants log in by SASL; remove auth.clientSasl, or set it to Optional or Required
+              rule: '!has(self.tenants) || !self.tenants.enabled || !has(self.auth) || !has(self.auth.clientSasl) || self.auth.clientSasl != ''Disabled'''
           status:
             default:
               observedGeneration: -1

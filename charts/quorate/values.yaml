@@ -7,9 +7,9 @@ image:
   # Names of Secrets in the release's namespace, for the operator's pods. For ensembles set spec.image.pullSecrets.
   pullSecrets: []
 
-# The CustomResourceDefinition. helm upgrade and helm uninstall leave it alone. If it exists, install with --skip-crds.
+# The CustomResourceDefinitions. helm upgrade and helm uninstall leave them alone. If they exist, install with --skip-crds.
 crd:
-  # Whether the operator updates an older CustomResourceDefinition. With false it only reports missing fields: in its log, its
+  # Whether the operator updates older ones, and adds that of tenants. With false it only reports missing fields: in its log, its
   # readiness, an event and the metric quorate_operator_crd_current.
   apply: true
 

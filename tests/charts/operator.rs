@@ -75,6 +75,27 @@ fn each_value_has_its_effect() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[test]
+fn every_installation_manages_tenants_and_creates_at_most_their_crd() -> anyhow::Result<()> {
+    let has = |list: &Value, item: &str| list.as_array().is_some_and(|list| list.contains(&item.into()));
+    for (setting, kind, creatable) in [
+        ("crd.apply=true", "ClusterRole", r#"["coordinationtenants.quorate.dev"]"#),
+        ("crd.apply=false", "ClusterRole", ""),
+        ("watchNamespaces={a}", "Role", ""),
+    ] {
+        let rules = find(&["--set", setting], kind, "/rules")?.context("the role is missing")?;
+        let names = |resource: &str, verb: &str| -> Vec<String> {
+            let rules = rules.as_array().into_iter().flatten();
+            let allowing =
+                rules.filter(|rule| has(&rule["resources"], resource) && has(&rule["verbs"], verb));
+            allowing.map(|rule| rule["resourceNames"].to_string()).collect()
+        };
+        ensure!(names("coordinationtenants", "watch").len() == 1, "{setting}");
+        ensure!(names("customresourcedefinitions", "create").concat() == creatable, "{setting}");
+    }
+    Ok(())
+}
+
 /// The part of the first object of a kind.
 fn find(options: &[&str], kind: &str, pointer: &str) -> anyhow::Result<Option<Value>> {
     let options = [&["--api-versions", "monitoring.coreos.com/v1"], options].concat();

@@ -38,7 +38,7 @@ const OF_KUBERNETES: &[&str] = &[
 
 /// The text of the reference before its tables.
 const REFERENCE_INTRODUCTION: &str = "\
-# Fields of a CoordinationEnsemble
+# Fields of ensembles and tenants
 
 <!-- Generated from the CRD by `UPDATE_GOLDENFILES=1 cargo test`. To change a text, edit src/operator/crd. -->
 
@@ -287,9 +287,9 @@ fn unknown_arguments(pages: &[Page]) -> Vec<String> {
     unknown
 }
 
-/// Returns the schema of the resource's `spec` or `status`.
-fn schema(part: &str) -> Value {
-    let crd: Value = serde_yaml::from_str(&source("crds/coordinationensembles.yaml")).unwrap();
+/// Returns the schema of a resource's `spec` or `status`.
+fn schema(plural: &str, part: &str) -> Value {
+    let crd: Value = serde_yaml::from_str(&source(&format!("crds/coordination{plural}.yaml"))).unwrap();
     crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"][part].clone()
 }
 
@@ -350,7 +350,7 @@ fn field_table(fields: &[(String, &Value)]) -> String {
 
 /// Returns the text of the reference: a table of the spec's simple fields, one for each of its groups, and the status.
 fn reference() -> String {
-    let (spec, status) = (schema("spec"), schema("status"));
+    let (spec, status) = (schema("ensembles", "spec"), schema("ensembles", "status"));
     let top_level = fields(&spec, "").into_iter().filter(|(path, _)| !path.contains('.'));
     let (simple, groups): (Vec<_>, Vec<_>) =
         top_level.partition(|(path, field)| fields(field, path).is_empty());
@@ -360,7 +360,12 @@ fn reference() -> String {
         page +=
             &format!("\n### `{path}`\n\n{}\n\n{}", description(group), field_table(&fields(group, &path)));
     }
-    page + &format!("\n## Status\n\n{}", field_table(&fields(&status, "")))
+    page += &format!("\n## Status\n\n{}", field_table(&fields(&status, "")));
+
+    let [spec, status] = ["spec", "status"].map(|part| field_table(&fields(&schema("tenants", part), "")));
+    page + &format!(
+        "\n## Spec of a CoordinationTenant\n\n{spec}\n## Status of a CoordinationTenant\n\n{status}"
+    )
 }
 
 fn assert_generated(path: &str, expected: &str) {
@@ -436,7 +441,7 @@ fn table_of_changes_covers_every_spec_field() {
     let page = Page::read("docs/reference/operator.md");
     let table = page.text.lines().skip_while(|line| !line.starts_with("| A change |"));
     let names: Vec<&str> = table.take_while(|line| line.starts_with('|')).flat_map(quoted).collect();
-    let spec = schema("spec");
+    let spec = schema("ensembles", "spec");
     let all = fields(&spec, "");
     assert!(all.len() > 100, "{} fields", all.len());
 

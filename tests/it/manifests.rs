@@ -18,12 +18,18 @@ fn read(path: &Path) -> String {
 
 #[test]
 fn chart_has_the_current_crd() {
-    let path = root().join("charts/quorate/crds/coordinationensembles.yaml");
-    let crd = quorate::operator::crds();
-    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        fs::write(&path, &crd).expect("the chart is writable");
+    for (name, crd) in quorate::operator::crd::files() {
+        assert!(quorate::operator::crds().contains(&crd), "`quorate crds` lacks {name}");
+        let path = root().join("charts/quorate/crds").join(name);
+        if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
+            fs::write(&path, &crd).expect("the chart is writable");
+        }
+        assert!(
+            read(&path) == crd,
+            "{} is out of date: run the tests with UPDATE_GOLDENFILES=1",
+            path.display()
+        );
     }
-    assert!(read(&path) == crd, "{} is out of date: run the tests with UPDATE_GOLDENFILES=1", path.display());
 }
 
 /// Helm also passes the field that enables a dependency to the dependency itself.

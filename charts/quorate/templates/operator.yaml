@@ -36,7 +36,14 @@ rules:
 - apiGroups: [quorate.dev]
   resources: [coordinationensembles/finalizers]
   verbs: [update]
-# Identities and certificates, which are read by name and never listed.
+# Tenants. The patch sets the finalizer with which a login is revoked.
+- apiGroups: [quorate.dev]
+  resources: [coordinationtenants]
+  verbs: [get, list, patch, watch]
+- apiGroups: [quorate.dev]
+  resources: [coordinationtenants/status]
+  verbs: [patch]
+# Identities, certificates and logins, which are read by name and never listed.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [create, get, patch]
@@ -102,10 +109,10 @@ rules:
 - apiGroups: [storage.k8s.io]
   resources: [storageclasses]
   verbs: [get, list, watch]
-# The CustomResourceDefinition, which the operator checks and updates, since helm upgrade does not.
+# The CustomResourceDefinitions, which the operator checks and updates, since helm upgrade does not.
 - apiGroups: [apiextensions.k8s.io]
   resources: [customresourcedefinitions]
-  resourceNames: [coordinationensembles.quorate.dev]
+  resourceNames: [coordinationensembles.quorate.dev, coordinationtenants.quorate.dev]
   verbs: [get]
 # The CA of the webhook's certificate, for the API server.
 - apiGroups: [admissionregistration.k8s.io]
@@ -118,6 +125,11 @@ rules:
   resources: [customresourcedefinitions]
   resourceNames: [coordinationensembles.quorate.dev]
   verbs: [patch]
+# An upgraded installation lacks this one. With resourceNames, create allows only a server-side apply of that name.
+- apiGroups: [apiextensions.k8s.io]
+  resources: [customresourcedefinitions]
+  resourceNames: [coordinationtenants.quorate.dev]
+  verbs: [create, patch]
 {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -149,7 +161,7 @@ subjects:
 {{- end }}
 {{- if not .Values.watchNamespaces }}
 ---
-# Users who can view or edit a namespace can do the same with its ensembles.
+# Users who can view or edit a namespace can do the same with its ensembles and tenants.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -161,7 +173,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [quorate.dev]
-  resources: [coordinationensembles, coordinationensembles/scale, coordinationensembles/status]
+  resources: [coordinationensembles, coordinationensembles/scale, coordinationensembles/status, coordinationtenants, coordinationtenants/status]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -174,7 +186,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [quorate.dev]
-  resources: [coordinationensembles, coordinationensembles/scale]
+  resources: [coordinationensembles, coordinationensembles/scale, coordinationtenants]
   verbs: [create, delete, deletecollection, patch, update]
 {{- end }}
 ---

@@ -1,0 +1,193 @@
+# Written by `quorate crds`. Do not edit.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: coordinationtenants.quorate.dev
+spec:
+  group: quorate.dev
+  names:
+    categories:
+    - quorate
+    kind: CoordinationTenant
+    plural: coordinationtenants
+    shortNames:
+    - cten
+    singular: coordinationtenant
+  scope: Namespaced
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.ensemble.name
+      name: Ensemble
+      type: string
+    - jsonPath: .status.path
+      name: Path
+      type: string
+    - jsonPath: .status.secretName
+      name: Secret
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].status
+      name: Ready
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
+      name: Reason
+      type: string
+    - jsonPath: .status.conditions[?(@.type=="Isolated")].status
+      name: Isolated
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    - jsonPath: .status.conditions[?(@.type=="Ready")].message
+      name: Message
+      priority: 1
+      type: string
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: An application's part of a CoordinationEnsemble.
+        properties:
+          spec:
+            description: 'An application''s part of an ensemble: a fenced path, a login, and a Secret with all that a client needs.'
+            properties:
+              ensemble:
+                description: The ensemble, whose spec.tenants must allow this namespace. Cannot be changed.
+                properties:
+                  name:
+                    description: Name of the ensemble.
+                    maxLength: 40
+                    minLength: 1
+                    pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                  namespace:
+                    description: 'Namespace of the ensemble. Default: that of the tenant.'
+                    maxLength: 63
+                    minLength: 1
+                    nullable: true
+                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                required:
+                - name
+                type: object
+              mode:
+                description: 'Enforce refuses other clients at the path; Report only counts and logs them. Default: Enforce.'
+                enum:
+                - Enforce
+                - Report
+                nullable: true
+                type: string
+              path:
+                description: |-
+                  The tenant's path. Any other than the default needs a grant in the ensemble. Cannot be changed. Default:
+                  /tenants/NAMESPACE/NAME.
+                maxLength: 512
+                minLength: 2
+                nullable: true
+                pattern: ^(/[^/]+)+$
+                type: string
+              quota:
+                description: 'Limits for the nodes at and below the path. Default: none.'
+                nullable: true
+                properties:
+                  bytes:
+                    description: 'Maximum size of their data, such as 256Mi. Default: no limit.'
+                    nullable: true
+                    pattern: ^\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]{1,2})?$
+                    x-kubernetes-int-or-string: true
+                  nodes:
+                    description: 'Maximum number of nodes. Default: no limit.'
+                    minimum: 1.0
+                    nullable: true
+                    type: integer
+                type: object
+              secretName:
+                description: 'Name of the Secret that the operator creates for the application. Default: NAME-zookeeper.'
+                maxLength: 253
+                minLength: 1
+                nullable: true
+                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                type: string
+              whenDeleted:
+                description: 'Whether the data stays when the tenant is deleted: Retain or Delete. Default: Retain.'
+                enum:
+                - Retain
+                - Delete
+                nullable: true
+                type: string
+            required:
+            - ensemble
+            type: object
+            x-kubernetes-validations:
+            - message: ensemble is fixed for the life of the tenant; create another tenant and copy the data
+              rule: self.ensemble == oldSelf.ensemble
+            - message: path is fixed for the life of the tenant; create another tenant and copy the data
+              rule: has(self.path) == has(oldSelf.path) && (!has(self.path) || self.path == oldSelf.path)
+          status:
+            default:
+              observedGeneration: -1
+            description: The observed state of a tenant.
+            nullable: true
+            properties:
+              conditions:
+                description: The conditions Ready and Isolated.
+                items:
+                  description: Condition contains details for one aspect of the current state of this API Resource.
+                  properties:
+                    lastTransitionTime:
+                      description: lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
+                      format: date-time
+                      type: string
+                    message:
+                      description: message is a human readable message indicating details about the transition. This may be an empty string.
+                      type: string
+                    observedGeneration:
+                      description: observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.
+                      format: int64
+                      type: integer
+                    reason:
+                      description: reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.
+                      type: string
+                    status:
+                      description: status of the condition, one of True, False, Unknown.
+                      type: string
+                    type:
+                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              observedGeneration:
+                description: The generation of the spec that this status is based on.
+                format: int64
+                nullable: true
+                type: integer
+              path:
+                description: The tenant's path, once the tenant is admitted.
+                type: string
+              secretName:
+                description: Name of the Secret for the application.
+                type: string
+              user:
+                description: The SASL user.
+                type: string
+              warnings:
+                description: Settings of the ensemble that may keep the application out.
+                items:
+                  type: string
+                type: array
+            type: object
+        required:
+        - spec
+        title: CoordinationTenant
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
