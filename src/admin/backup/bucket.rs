@@ -146,8 +146,9 @@ impl Bucket {
         let mut sent = self.upload(file, name).await;
 
         // A bucket with Object Lock demands a checksum. It is not sent at once, since some other stores refuse its header.
-        // Any failure may be that demand: a store that closes the connection during the upload can lose its reply.
+        // Any failure but a 5xx may be that demand: a store that closes the connection during the upload can lose its reply.
         if let Err(first) = &sent
+            && !first.to_string().contains("replied 5")
             && matches!(split_url(&self.url), Some((Cloud::Aws, ..)))
             && !self.variables.contains_key(CHECKSUM_VARIABLE)
         {

@@ -110,7 +110,8 @@ def test_failing_store(proxy):
     before = [save()]
     error = PROGRAM.but(AWS_ACCESS_KEY_ID="reader").save(FOLDER, status=1)
     assert "AccessDenied" in error, error
-    proxy.broken, proxy.target = 4, b"PUT"
+    # Four attempts without a checksum, and four with one.
+    proxy.broken, proxy.target = 8, b"PUT"
     error = save(status=1)
     assert proxy.broken == 0, error
     assert "write " + FOLDER in error, error
