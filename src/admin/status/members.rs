@@ -38,15 +38,18 @@ pub async fn survey(named: &[Address], admin: &Admin, transport: &Transport) -> 
 
     let named = all_of(once, |address| ask(address, admin_port, transport.clone()));
     let (mut named, reports) =
-        tokio::join!(named, all_of(admin_addresses, |address| ask_admin(address, transport.clone())));
+        tokio::join!(named, all_of(admin_addresses.clone(), |address| ask_admin(address, transport.clone())));
     if named.len() == reports.len() {
         for (answer, report) in named.iter_mut().zip(&reports) {
             let forwarded = report.as_ref().filter(|report| is_forwarded(answer, report));
             answer.info.id = answer.info.id.or(forwarded.and_then(|report| report.id));
         }
     }
+    for answer in &mut named {
+        let candidates = reports_of_host(&answer.address.host, &admin_addresses, &reports);
+        add_report(answer, &candidates);
+    }
     let reports: Vec<ServerInfo> = reports.into_iter().flatten().collect();
-    named.iter_mut().for_each(|answer| add_report(answer, &reports));
 
     let infos: Vec<&ServerInfo> = named.iter().map(|answer| &answer.info).chain(&reports).collect();
     let (ensemble, source) = choose_ensemble(&infos);
@@ -96,6 +99,21 @@ fn is_forwarded(answer: &ServerReply, report: &ServerInfo) -> bool {
     let is_alike = answer.info.is_quorate() && answer.info.role == report.role
         || matches!(answer.fault, Some(UnavailableReason::NoQuorum | UnavailableReason::Silent));
     is_local(&answer.address.host) && ensemble.members.values().all(is_unrelated) && is_alike
+}
+
+/// Returns the reports of the admin ports that may be on `host`. A server that is down tells no id, and members usually
+/// have the same client port, so it would otherwise get the report of another one.
+fn reports_of_host(host: &str, ports: &[Address], reports: &[Option<ServerInfo>]) -> Vec<ServerInfo> {
+    let has_port = ports.iter().any(|port| port.host == host);
+    let may_be_on_host = |port: &Address, report: &ServerInfo| {
+        let members = report.ensemble.iter().flat_map(|ensemble| ensemble.members.values());
+        let ids = Vec::from_iter(
+            members.filter(|member| member.hosts().contains(&host)).map(|member| Some(member.id)),
+        );
+        port.host == host || ids.contains(&report.id) || ids.is_empty() && !has_port
+    };
+    let pairs = ports.iter().zip(reports);
+    pairs.filter_map(|(port, report)| report.clone().filter(|report| may_be_on_host(port, report))).collect()
 }
 
 /// Adds the report of the server's admin port, if it is among these.
