@@ -142,8 +142,12 @@ impl AdminPort {
         })
     }
 
-    async fn ask_member(&self) -> anyhow::Result<Value> {
+    pub(crate) async fn ask_member(&self) -> anyhow::Result<Value> {
         AdminPort { url: "/v1".to_owned(), ..self.clone() }.ask("member").await
+    }
+
+    async fn has_tenants(&self) -> bool {
+        self.member().await.is_some_and(|document| document.fence.is_some())
     }
 
     /// Returns the admin port of another server, with the settings of this one.
@@ -175,6 +179,13 @@ impl AdminPort {
         // The query may have the id of a promotion, which is a secret.
         let name = name.split('?').next().unwrap_or_default();
         order.await.with_context(|| format!("cannot run {name} on {}", self.host))
+    }
+
+    /// Sends a request with a credential to a route below `/v1`. `body` is JSON, or empty.
+    pub(crate) async fn call(&self, method: Method, route: &str, body: Vec<u8>) -> anyhow::Result<Value> {
+        let request = self.request(method, route).uri(format!("/v1/{route}"));
+        let request = request.header(CONTENT_TYPE, "application/json").body(Bytes::from(body))?;
+        result_of(route, self.send_authorized(request).await?).await
     }
 
     /// Downloads a new snapshot, and passes each chunk to `take`. Returns its history, if the server names one.
@@ -257,6 +268,12 @@ impl AdminPort {
                     json_of(reply).await.ok().and_then(|fields| Some(fields["error"].as_str()?.to_owned()));
                 ensure!(error.as_deref() != Some(OPEN_ROOT), OPEN_ROOT);
                 let sasl = self.transport.user().map(|_| "; a SASL user does not count on the admin port");
+                ensure!(
+                    !self.has_tenants().await,
+                    "with tenants on, only super and the admin token administer: use --auth-file with a file that \
+                     contains digest super:PASSWORD, or Bearer TOKEN{}",
+                    sasl.unwrap_or_default()
+                );
                 bail!(
                     "all permissions on / are required: use --auth-file with a file that contains digest USER:PASSWORD, or \
                      Bearer TOKEN with the admin token{}",

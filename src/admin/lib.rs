@@ -33,3 +33,5 @@ pub mod snapshot;
 pub mod status;
 #[cfg(feature = "tools")]
 pub mod subtree;
+#[cfg(feature = "tools")]
+pub mod tenants;

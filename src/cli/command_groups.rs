@@ -9,7 +9,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Coordinate scripts", &["lock", "elect", "barrier", "queue", "group", "config"]),
     (
         "Inspect and manage",
-        &["context", "shell", "status", "top", "sessions", "history", "console", "bench", "kubectl"],
+        &[
+            "context", "shell", "status", "top", "sessions", "history", "console", "tenant", "bench",
+            "kubectl",
+        ],
     ),
     ("Keep and move data", &["snapshot", "undo", "log", "promote", "recover", "purge", "init"]),
     ("Install", &["crds", "completions", "man"]),

@@ -1,4 +1,4 @@
-//! The subcommands for Kubernetes: the kubectl plugin, and the operator's CustomResourceDefinition.
+//! The subcommands for Kubernetes: the kubectl plugin, and the operator's CustomResourceDefinitions.
 //!
 //! In: arguments. Out: text on standard output.
 //!
@@ -38,7 +38,7 @@ pub fn run(args: PluginArgs) -> anyhow::Result<ExitCode> {
     plugin::run(args, &|text| Ok(output::print(text.as_bytes())?))
 }
 
-/// Prints the operator's CustomResourceDefinition.
+/// Prints the operator's CustomResourceDefinitions.
 pub fn print_definition() -> anyhow::Result<ExitCode> {
     output::print(quorate_operator::crds().as_bytes())?;
     Ok(ExitCode::SUCCESS)

@@ -42,6 +42,7 @@ pub mod snapshot_diff;
 pub mod status;
 mod stop_signals;
 mod stopped_server;
+mod tenant;
 pub mod time;
 mod top;
 mod undo;

@@ -9,7 +9,7 @@ use quorate_server as server;
 use crate::kubernetes;
 use crate::{
     bench, command_line, connection, console, context, data_dirs, history, local, log, manual, output,
-    promote, recipes, recover, sessions, shell, sidecar, snapshot, status, top, undo,
+    promote, recipes, recover, sessions, shell, sidecar, snapshot, status, tenant, top, undo,
 };
 
 /// A coordination service compatible with ZooKeeper's clients and servers.
@@ -64,6 +64,8 @@ Examples:
     Sessions(sessions::SessionsArgs),
     /// Show who has changed a node, and when.
     History(history::HistoryArgs),
+    /// Give applications their own paths, which no other client can use.
+    Tenant(tenant::TenantArgs),
     /// Measure throughput and latency of an ensemble.
     Bench(bench::BenchArgs),
     /// Print, check, truncate and repair transaction logs.
@@ -104,7 +106,7 @@ Examples:
   quorate kubectl status main --watch                the same as `kubectl quorate status main --watch`
   quorate kubectl rollout restart main")]
     Kubectl(quorate_operator::plugin::PluginArgs),
-    /// Print the operator's CustomResourceDefinition.
+    /// Print the operator's CustomResourceDefinitions.
     #[cfg(feature = "operator")]
     #[command(after_help = "\
 Examples:
@@ -153,6 +155,7 @@ pub fn main() -> ExitCode {
         Command::Top(args) => top::run(&args),
         Command::Sessions(args) => sessions::run(&args),
         Command::History(args) => history::run(&args),
+        Command::Tenant(args) => tenant::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Log(args) => log::run(&args),
         Command::Snapshot(args) => snapshot::run(&args),

@@ -35,6 +35,8 @@ mod standbys;
 mod start;
 mod status;
 mod storms;
+mod tenant_admin;
+mod tenants;
 mod testing;
 #[path = "../testkit/mod.rs"]
 mod testkit;

@@ -71,6 +71,8 @@ const TABLE: &[(&str, &str)] = &[
     ("quorate bench --connections 2 --keys 2 --warm-up 0 --duration 1 --json", r#"…"errors":{}…"#),
     ("quorate bench lock --waiters 2 --duration 1 --json", "…handOversPerSecond…"),
     ("quorate bench storm close --sessions 3 --json", "{…}"),
+    // The rows with tenants are in `tenants`, since those change who administers.
+    ("! quorate tenant list 2>&1", "…tenants are off; set quorate.tenants=true…"),
     // Keeping and moving data.
     ("quorate stat /app | sed -n 's/mZxid = //p' >zxid; quorate deleteall /app", ""),
     ("quorate undo /app --to $(cat zxid) --yes; quorate get /app/a", "…leaf"),
@@ -113,7 +115,7 @@ call() {
 
 /// Three secured members, and the home directory of their administrator.
 pub struct Site {
-    _servers: Vec<Server>,
+    pub servers: Vec<Server>,
     settings: String,
     pub files: EnsembleFiles,
     pub home: Dir,
@@ -154,11 +156,11 @@ impl Site {
         let mut owner = Client::connect(tunnel.port);
         assert_eq!(authenticate(&mut owner, OWNER, PASSWORD), 0);
         assert_eq!(owner.restrict("/", "sasl", OWNER), 0);
-        Site { _servers: servers, settings, files, home }
+        Site { servers, settings, files, home }
     }
 
     /// Starts a standby of the members, with the same protection.
-    fn start_standby(&self) -> (Server, EnsembleFiles) {
+    pub fn start_standby(&self) -> (Server, EnsembleFiles) {
         let addresses = |port: fn(&Peer) -> u16| {
             Vec::from_iter(self.files.peers.iter().map(|peer| format!("127.0.0.1:{}", port(peer)))).join(",")
         };
@@ -202,13 +204,13 @@ impl Site {
 }
 
 /// Starts a member as in a pod, where its admin port grants nothing to the loopback address.
-fn spawn(files: &EnsembleFiles, at: usize) -> Server {
+pub fn spawn(files: &EnsembleFiles, at: usize) -> Server {
     let config = format!("{}secureClientPort={}\n", files.config(at), files.peers[at].client);
     Server::spawn_in_pod(&files.dirs[at], &config, &[])
 }
 
 /// Returns the command that adds a context for these members.
-fn add_context(name: &str, files: &EnsembleFiles) -> String {
+pub fn add_context(name: &str, files: &EnsembleFiles) -> String {
     let servers = Vec::from_iter(files.peers.iter().map(|peer| format!("localhost:{}", peer.client)));
     let admin = Vec::from_iter(files.admin_ports.iter().map(|port| format!("http://localhost:{port}")));
     format!(
@@ -251,7 +253,8 @@ fn every_command_works_by_a_context_alone() {
     let standby = site.start_standby();
     site.check(&[(&add_context("standby", &standby.1), "…"), PROMOTION]);
 
-    let missing = missing_commands(&[TABLE, &[PROMOTION]].concat());
+    let missing =
+        missing_commands(&[TABLE, &[PROMOTION], crate::tenants::SETUP, crate::tenants::CHANGES].concat());
     assert_eq!(missing, [""; 0], "these need a row in TABLE, or belong in WITHOUT_CONTEXT");
     let without_rows = missing_commands(&[]);
     assert!(["quorate ls", "quorate queue push"].iter().all(|name| without_rows.iter().any(|it| it == name)));

@@ -1,5 +1,6 @@
 //! The state of an ensemble of Quorate or Apache ZooKeeper, from four-letter words and admin ports.
 
+pub mod isolation;
 #[cfg(feature = "tools")]
 pub mod members;
 pub mod overview;

@@ -12,6 +12,7 @@ use quorate_api::recovery::condition_name;
 use quorate_base::{DiskCondition, MemberRole};
 use serde_json::{Value, json};
 
+use super::isolation::Isolation;
 use super::overview::{EnsembleOverview, Row};
 use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
 use quorate_api::table;
@@ -44,9 +45,12 @@ pub fn text(survey: &EnsembleOverview) -> String {
 
     let problems = survey.problems().into_iter().map(|problem| problem.text);
     let next_step = survey.next_step().map(|step| format!("next step: {step}"));
+    let isolation = Isolation::of(survey);
     let lines = summary(survey)
         .into_iter()
         .chain(problems)
+        .chain(isolation.iter().map(Isolation::summary))
+        .chain(isolation.iter().flat_map(Isolation::warnings))
         .chain(remarks(survey))
         .chain(notes(survey))
         .chain(next_step);
@@ -74,7 +78,7 @@ fn cells(row: &Row, lag: Option<u64>, state: String) -> [String; 11] {
 }
 
 /// Returns the address of a server; only its host if the port is unknown.
-fn address(row: &Row) -> String {
+pub(super) fn address(row: &Row) -> String {
     let address = &row.answer.address;
     if address.port == 0 { address.host.clone() } else { address.to_string() }
 }
@@ -86,7 +90,7 @@ pub fn disk(info: &ServerInfo) -> Option<String> {
 }
 
 /// Formats bytes in the largest suitable unit, with one decimal below 10.
-fn size(bytes: u64) -> String {
+pub fn size(bytes: u64) -> String {
     let mut size = bytes as f64;
     let mut units = ["B", "KiB", "MiB", "GiB", "TiB"].into_iter();
     let mut unit = units.next().unwrap_or_default();
@@ -269,7 +273,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
         })
     };
 
-    json!({
+    let mut fields = json!({
         "healthy": survey.is_healthy(),
         "problems": survey.problems().into_iter().map(|problem| problem.text).collect::<Vec<_>>(),
         "nextStep": survey.next_step(),
@@ -277,7 +281,11 @@ pub fn json(survey: &EnsembleOverview) -> Value {
         "quorum": survey.has_quorum(),
         "leader": survey.leader().and_then(|leader| leader.id).map(|id| id.0),
         "members": survey.rows.iter().map(member).collect::<Vec<_>>(),
-    })
+    });
+    if let Some(isolation) = Isolation::of(survey) {
+        fields["isolation"] = isolation.to_json();
+    }
+    fields
 }
 
 #[cfg(test)]

@@ -34,6 +34,8 @@ pub struct Source {
     /// The servers' own subtrees below the top.
     system: Vec<&'static str>,
     peeked: Option<Node>,
+    /// Whether this is a whole tree, whose tenants are left out with `/zookeeper`.
+    pub omits_tenants: bool,
 }
 
 enum SourceReader {
@@ -49,7 +51,14 @@ impl Source {
         let server_top = &join(chroot, top);
         ensure!(!is_system(server_top), "{} belongs to the servers, and is always left out", printable(top));
         let system = Vec::from_iter((server_top == "/").then_some("/zookeeper"));
-        Ok(Source { reader, top: top.to_owned(), chroot: chroot.to_owned(), system, peeked: None })
+        Ok(Source {
+            reader,
+            top: top.to_owned(),
+            chroot: chroot.to_owned(),
+            system,
+            peeked: None,
+            omits_tenants: false,
+        })
     }
 
     /// Returns a source without nodes.
@@ -60,6 +69,7 @@ impl Source {
             chroot: String::new(),
             system: Vec::new(),
             peeked: None,
+            omits_tenants: false,
         }
     }
 
@@ -73,13 +83,16 @@ impl Source {
         if is_built_in && ensemble.server_path(top) == "/" {
             source.system.push(KEEPER_PATH);
         }
+        source.omits_tenants = ensemble.server_path(top) == "/" && walk.has_tenants().await?;
         source.reader = SourceReader::Server(Box::new(walk));
         Ok(source)
     }
 
     /// Reads the subtree at `top` below a chroot, which may be empty, from a backup or a tree of the past.
     pub fn tree(tree: Tree, chroot: &str, top: &str) -> anyhow::Result<Source> {
-        Source::new(SourceReader::Tree(Box::new(tree), join(chroot, top), vec![String::new()]), chroot, top)
+        let omits_tenants = join(chroot, top) == "/" && tree.tenants().specs().next().is_some();
+        let reader = SourceReader::Tree(Box::new(tree), join(chroot, top), vec![String::new()]);
+        Ok(Source { omits_tenants, ..Source::new(reader, chroot, top)? })
     }
 
     pub fn export(reader: ExportReader) -> Source {
@@ -90,6 +103,7 @@ impl Source {
             chroot,
             system: Vec::new(),
             peeked: None,
+            omits_tenants: false,
         }
     }
 

@@ -15,6 +15,7 @@ use quorate_base::SessionId;
 use quorate_base::wire::Reader;
 use quorate_core::proto::{Acl, ErrorCode, Op, Stat};
 use quorate_core::tree::NodeKind;
+use quorate_core::tree::tenant::TENANTS_PATH;
 
 use super::keeper;
 use super::node::{Node, counter_of, join};
@@ -104,6 +105,16 @@ impl Walk {
         let marker = keeper::marker(&mut self.session).await?;
         self.is_keeper = marker.is_some();
         Ok(marker)
+    }
+
+    /// Returns whether the ensemble has entries of tenants, or hides them from this client.
+    pub(super) async fn has_tenants(&mut self) -> anyhow::Result<bool> {
+        let mut batch = Batch::default();
+        batch.push(Op::Exists, |body| body.string(TENANTS_PATH).bool(false));
+        Ok(match self.session.read(&batch).await?.pop().context("the server has not replied")? {
+            Ok(body) => Stat::decode(&mut Reader::new(body))?.num_children > 0,
+            Err(code) => ErrorCode::from_wire(code) == Some(ErrorCode::NoAuth),
+        })
     }
 
     /// Limits the walk to this number of levels below the top.

@@ -8,6 +8,7 @@
 //! See also: their transport (`http`), their callers (`page/api.js`).
 
 use anyhow::anyhow;
+use quorate_admin::tenants::TenantList;
 use quorate_client::transport::is_without_reply;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -48,7 +49,9 @@ impl From<Error> for CallError {
     fn from(error: Error) -> CallError {
         CallError::Failed(match error {
             Error::NoNode => anyhow!("the node does not exist; if it was deleted, see its history"),
-            Error::NoAuth => anyhow!("the node's ACL does not permit this; see --auth-file and --sasl-user"),
+            Error::NoAuth => anyhow!(
+                "the node's ACL does not permit this, or it belongs to a tenant; see --auth-file and --sasl-user"
+            ),
             error if is_without_reply(&error) => {
                 anyhow!("no reply ({error}); a write may still have been applied")
             }
@@ -117,6 +120,7 @@ impl Api {
                 "isWritable": is_writable,
             })),
             "members" => Ok(ensemble::members(members).await),
+            "tenants" => Ok(TenantList::fetch(members).await?.to_json()),
             "sessions" => ensemble::sessions(members, parse(body)?).await,
             "watchers" => ensemble::watchers(members, &endpoint.server_path(&path()?)?).await,
             "history" => ensemble::history(endpoint, parse(body)?).await,

@@ -11,6 +11,7 @@ use anyhow::anyhow;
 use quorate_admin::inspection::{
     Grouping, HistoryQuery, Members, Replies, Session, SortKey, TrafficMeter, View,
 };
+use quorate_admin::status::isolation::Isolation;
 use quorate_admin::status::table;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -49,7 +50,9 @@ pub async fn members(members: &Members) -> Value {
     }
 
     reply["summary"] = table::summary(&overview).into();
-    reply["warnings"] = table::remarks(&overview).into();
+    let isolation = Isolation::of(&overview);
+    reply["warnings"] =
+        isolation.iter().flat_map(Isolation::warnings).chain(table::remarks(&overview)).collect();
     reply["notes"] = table::notes(&overview).into();
 
     // After two counts, a bare id would read like a third.

@@ -43,7 +43,7 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files!(
     "index.html" "icon.svg" "base.css" "views.css"
     "api.js" "app.js" "branches.js" "changes.js" "chart.js" "data.js" "dom.js" "format.js" "history.js" "lock.js"
-    "members.js" "node.js" "sessions.js" "top.js" "tree.js" "values.js"
+    "members.js" "node.js" "sessions.js" "tenants.js" "top.js" "tree.js" "values.js"
 );
 
 type Reply = Response<Full<Bytes>>;

@@ -114,6 +114,11 @@ impl<'a> Transfer<'a> {
             "the file has another chroot than this shell; name the target"
         );
         let target = target.unwrap_or_else(|| Location::Own(source.top.clone()));
+        if source.omits_tenants {
+            eprintln!(
+                "warning: the tenants are left out, so the copy has no fences; `quorate snapshot save` keeps them"
+            );
+        }
 
         let output = match &target {
             Location::File { name, path: None } if !is_url(Path::new(name)) => {

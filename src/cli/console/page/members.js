@@ -4,6 +4,7 @@ import { Poller, call } from "./api.js";
 import { SPANS_MS, drawChart } from "./chart.js";
 import { byId, element, failure, fill, table } from "./dom.js";
 import { bytes, capitalized, count, plural, visible } from "./format.js";
+import { showTenants } from "./tenants.js";
 
 const POLL_MS = 2000;
 
@@ -41,15 +42,16 @@ function verdict({ healthy, quorum, members, warnings }) {
   return warnings.length > 0 ? [`Serving, ${plural(warnings.length, "warning")}`, "warning"] : ["Healthy", "good"];
 }
 
-function showHealth(word, style, { summary, problems, warnings, notes, nextStep }) {
+function showHealth(word, style, { summary, isolation, problems, warnings, notes, nextStep }) {
   // A status that is written again would be read out again.
   if (byId("health").textContent !== word) byId("health").textContent = word;
+  showTenants(isolation);
   byId("health").className = `badge ${style}`;
   const paragraphs = (kind, lines = []) => lines.filter(Boolean).map((line) => element("p", { class: kind }, visible(capitalized(line))));
   fill(
     byId("verdict"),
     element("h1", { class: style }, word),
-    paragraphs("muted", [summary]),
+    paragraphs("muted", [summary, isolation?.summary]),
     paragraphs("callout bad", problems),
     paragraphs("callout warning", warnings),
     paragraphs("muted", notes),

@@ -1,0 +1,146 @@
+//! Whether the fences of tenants hold on every server that has the data.
+//!
+//! Invariants:
+//! * a member is a hole unless its own report shows that it enforces;
+//! * isolation is claimed only without holes, and without a tenant in the mode `report`.
+
+use std::collections::BTreeSet;
+
+use quorate_api::tenant::FenceReport;
+use quorate_base::text::printable;
+use serde_json::{Value, json};
+
+use super::overview::{EnsembleOverview, Row};
+use super::server_info::Role;
+use super::table::address;
+
+/// The state of all fences of an ensemble.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Isolation {
+    pub tenants: usize,
+    /// Number of tenants in the mode `report`.
+    pub reporting: usize,
+    /// A sentence for each server at which a client may get around the fences.
+    pub holes: Vec<String>,
+}
+
+impl Isolation {
+    /// Returns `None` if no server reports that tenants are on.
+    pub fn of(overview: &EnsembleOverview) -> Option<Isolation> {
+        // A member that lags may have other numbers. The highest ones claim the least.
+        Some(Isolation {
+            tenants: fences(overview).map(|fence| fence.tenants).max()?,
+            reporting: fences(overview).map(|fence| fence.reporting).max()?,
+            holes: holes(overview),
+        })
+    }
+
+    pub fn is_isolated(&self) -> bool {
+        self.tenants > 0 && self.reporting == 0 && self.holes.is_empty()
+    }
+
+    pub fn summary(&self) -> String {
+        match (self.tenants, self.reporting) {
+            (0, _) => "tenants: none".to_owned(),
+            (all, _) if self.is_isolated() => format!("tenants: {all}, isolated"),
+            (all, 0) => format!("tenants: {all}, not isolated"),
+            (all, open) => format!("tenants: {all}, not isolated: the mode report leaves {open} open"),
+        }
+    }
+
+    /// Returns a line for each hole.
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
+        self.holes.iter().map(|hole| format!("hole: {}", printable(hole)))
+    }
+
+    pub fn to_json(&self) -> Value {
+        json!({
+            "isolated": self.is_isolated(),
+            "tenants": self.tenants,
+            "reporting": self.reporting,
+            "holes": self.holes,
+            "summary": self.summary(),
+        })
+    }
+}
+
+fn fences(overview: &EnsembleOverview) -> impl Iterator<Item = &FenceReport> {
+    overview
+        .members()
+        .chain(&overview.source)
+        .filter_map(|row| row.answer.info.report.as_ref()?.fence.as_ref())
+}
+
+/// Returns the servers that may not enforce, and those that hold all data outside the membership.
+pub fn holes(overview: &EnsembleOverview) -> Vec<String> {
+    let members = overview.members().chain(&overview.source).filter_map(|row| {
+        let name = row.id.map_or("server".to_owned(), |id| format!("member {id}"));
+        Some(format!("{name} at {} {}", address(row), flaw(row)?))
+    });
+
+    let outsiders: BTreeSet<&String> = fences(overview).flat_map(|fence| &fence.outsiders).collect();
+    let outsiders = outsiders.into_iter().map(|outsider| format!("{outsider} holds all data"));
+
+    let is_alone = overview.rows.iter().all(|row| row.answer.info.role == Some(Role::Standalone));
+    let unlisted = (overview.ensemble.is_none() && !is_alone)
+        .then(|| "the membership is unknown, so there may be servers that do not enforce".to_owned());
+    members.chain(outsiders).chain(unlisted).collect()
+}
+
+/// Returns why a server is a hole; `None` if it is not.
+fn flaw(row: &Row) -> Option<String> {
+    let info = &row.answer.info;
+    let is_old = |version: &str| ["quorate 0.1.", "quorate 0.2."].iter().any(|old| version.starts_with(old));
+    Some(match (&info.report, &info.version, &row.answer.fault) {
+        _ if row.is_standby() => "is a standby, which holds all data".to_owned(),
+        (Some(report), ..) if report.fence.is_some() => return None,
+        (_, Some(version), _) if !info.is_quorate() || is_old(version) => {
+            format!("runs {version}, which cannot enforce")
+        }
+        (Some(_), ..) => "does not enforce: it lacks quorate.tenants=true".to_owned(),
+        (None, _, Some(fault)) => format!("is not known to enforce: {fault}"),
+        (None, _, None) => "is not known to enforce: name its admin port with --admin".to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_api::report::MemberDocument;
+
+    use super::*;
+    use crate::status::overview::tests::survey;
+
+    fn with_fence(fence: &FenceReport) -> EnsembleOverview {
+        let mut overview = survey([Ok(1), Ok(1), Ok(1)]);
+        for row in &mut overview.rows {
+            row.answer.info.report =
+                Some(MemberDocument { fence: Some(fence.clone()), ..Default::default() });
+        }
+        overview
+    }
+
+    #[test]
+    fn member_without_a_fence_report_is_a_hole() {
+        let mut overview = with_fence(&FenceReport { tenants: 1, ..Default::default() });
+        assert!(Isolation::of(&overview).unwrap().is_isolated());
+        for (version, report, flaw) in [
+            ("zookeeper 3.9.5", None, "runs zookeeper 3.9.5, which cannot enforce"),
+            ("quorate 0.2.0", Some(MemberDocument::default()), "runs quorate 0.2.0, which cannot enforce"),
+            ("quorate 0.3.0", Some(MemberDocument::default()), "does not enforce"),
+            ("quorate 0.3.0", None, "is not known to enforce"),
+        ] {
+            let info = &mut overview.rows[0].answer.info;
+            (info.version, info.report) = (Some(version.to_owned()), report);
+            let isolation = Isolation::of(&overview).unwrap();
+            assert!(!isolation.is_isolated());
+            assert!(isolation.holes[0].starts_with(&format!("member 1 at a:2181 {flaw}")), "{isolation:?}");
+        }
+    }
+
+    #[test]
+    fn sidecar_is_named_once() {
+        let fence = FenceReport { tenants: 1, reporting: 0, outsiders: vec!["sidecar at d".to_owned()] };
+        assert_eq!(holes(&with_fence(&fence)), ["sidecar at d holds all data"]);
+        assert_eq!(Isolation::of(&survey([Ok(1), Ok(1), Ok(1)])), None);
+    }
+}

@@ -1,0 +1,154 @@
+//! Lists and changes the tenants of an ensemble, on the admin ports of its members.
+//!
+//! Invariants:
+//! * a change names the version that was listed, so it never overwrites a concurrent one;
+//! * refusals are summed over the members that reply, and the others are reported.
+//!
+//! See also: the routes (`api::tenant`), the holes (`status::isolation`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use futures_util::future::join_all;
+use hyper::Method;
+use quorate_api::report::MemberDocument;
+use quorate_api::tenant::{TenantChange, TenantMode, TenantRemoval, TenantReport, TenantsReport};
+use quorate_base::Address;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::admin_address::Admin;
+use crate::admin_port::AdminPort;
+use crate::inspection::{Members, Replies};
+use crate::status::isolation::{Isolation, holes};
+use crate::status::members::survey;
+use crate::status::overview::EnsembleOverview;
+use crate::status::server_info::ServerInfo;
+
+/// Timeout for the list of one member.
+const REPLY_WAIT: Duration = Duration::from_secs(10);
+
+/// The tenants of an ensemble.
+#[derive(Debug)]
+pub struct TenantList {
+    /// By name, with the refusals of all members that have replied.
+    pub tenants: BTreeMap<String, TenantReport>,
+    /// The members that have not, each with the reason.
+    pub silent: Vec<String>,
+    holes: Vec<String>,
+    /// The member whose entries these are. It also takes the changes.
+    pub port: AdminPort,
+}
+
+/// The reply of one member.
+struct MemberTenants {
+    port: AdminPort,
+    document: MemberDocument,
+    tenants: Vec<TenantReport>,
+}
+
+impl TenantList {
+    /// Queries all members. `members.servers` may be empty if `members.admin` lists ports.
+    pub async fn fetch(members: &Members) -> anyhow::Result<TenantList> {
+        let Replies { items: ports, mut silent } = members.admin_ports().await?;
+        let mut replies = Vec::new();
+        let results = join_all(ports.iter().map(|port| timeout(REPLY_WAIT, ask(port)))).await;
+        for (port, result) in ports.iter().zip(results) {
+            match result.unwrap_or_else(|_| Err(anyhow!("response timed out"))) {
+                Ok(reply) => replies.push(reply),
+                Err(error) if error.to_string().contains(&port.host) => silent.push(format!("{error:#}")),
+                Err(error) => silent.push(format!("{}: {error:#}", port.host)),
+            }
+        }
+
+        // The leader comes first, since a follower may lack the last change.
+        replies.sort_by_key(|reply| (reply.document.role != "Leader", reply.document.id));
+        let Some(first) = replies.first() else { bail!("{}", silent.join("\n")) };
+        let (overview, port) = (overview(members, &first.document).await, first.port.clone());
+        check_same_ensemble(&overview, &replies)?;
+
+        replies.dedup_by_key(|reply| reply.document.id);
+        if silent.is_empty() {
+            let ids = overview.rows.iter().filter_map(|row| row.id);
+            let unasked = ids.filter(|id| replies.iter().all(|reply| reply.document.id != id.0));
+            silent.extend(unasked.map(|id| format!("member {id}: --admin does not name it")));
+        }
+        Ok(TenantList { tenants: sum_refusals(replies), silent, holes: holes(&overview), port })
+    }
+
+    pub fn isolation(&self) -> Isolation {
+        let reporting = self.tenants.values().filter(|tenant| tenant.spec.mode == TenantMode::Report).count();
+        Isolation { tenants: self.tenants.len(), reporting, holes: self.holes.clone() }
+    }
+
+    pub fn to_json(&self) -> Value {
+        let tenants = Vec::from_iter(self.tenants.values());
+        json!({"tenants": tenants, "isolation": self.isolation().to_json(), "silent": self.silent})
+    }
+
+    /// Adds or changes a tenant, also in this list.
+    pub async fn put(&mut self, name: &str, change: &TenantChange) -> anyhow::Result<()> {
+        self.port.call(Method::PUT, &format!("tenants/{name}"), serde_json::to_vec(change)?).await?;
+        let tenant = self.tenants.entry(name.to_owned()).or_default();
+        (tenant.name, tenant.spec) = (name.to_owned(), change.spec.clone());
+        Ok(())
+    }
+
+    /// Removes a tenant, also from this list.
+    pub async fn remove(&mut self, name: &str, removal: TenantRemoval) -> anyhow::Result<()> {
+        self.port.call(Method::DELETE, &format!("tenants/{name}"), serde_json::to_vec(&removal)?).await?;
+        self.tenants.remove(name);
+        Ok(())
+    }
+}
+
+async fn ask(port: &AdminPort) -> anyhow::Result<MemberTenants> {
+    let document: MemberDocument =
+        serde_json::from_value(port.ask_member().await?).context("not an admin port of Quorate")?;
+    ensure!(document.fence.is_some(), "tenants are off; set quorate.tenants=true, and restart the server");
+    let report: TenantsReport = serde_json::from_value(port.call(Method::GET, "tenants", Vec::new()).await?)?;
+    ensure!(document.serving, "the server has no leader");
+    Ok(MemberTenants { port: port.clone(), document, tenants: report.tenants })
+}
+
+/// Surveys the ensemble. Without client ports, it finds the members from the admin ports.
+async fn overview(members: &Members, document: &MemberDocument) -> EnsembleOverview {
+    let (Admin::At(ports), []) = (&members.admin, members.servers.as_slice()) else {
+        return members.overview().await;
+    };
+    let hosts = Vec::from_iter(ports.iter().map(|at| Address { port: 0, ..at.address.clone() }));
+    let mut overview = survey(&hosts, &members.admin, &members.transport).await;
+
+    // A standalone server has no id by which the survey could assign its report.
+    if let (None, [row]) = (&overview.ensemble, overview.rows.as_mut_slice()) {
+        row.answer.info = ServerInfo::of_report(document).unwrap_or_default();
+    }
+    overview
+}
+
+/// Fails if the ports lead to several ensembles, so that a change might reach the wrong one.
+fn check_same_ensemble(overview: &EnsembleOverview, replies: &[MemberTenants]) -> anyhow::Result<()> {
+    let surveyed = overview.rows.iter().filter_map(|row| row.answer.info.report.as_ref());
+    let serving = surveyed.chain(replies.iter().map(|reply| &reply.document)).filter(|report| report.serving);
+    let histories = BTreeSet::from_iter(serving.filter_map(|report| Some(&report.history.as_ref()?.id)));
+    ensure!(
+        histories.len() <= 1,
+        "these servers and admin ports belong to several ensembles; see quorate status"
+    );
+    Ok(())
+}
+
+/// Returns the tenants of the first reply, with the refusals of all.
+fn sum_refusals(replies: Vec<MemberTenants>) -> BTreeMap<String, TenantReport> {
+    let mut lists = replies.into_iter().map(|reply| reply.tenants);
+    let first = lists.next().unwrap_or_default();
+    let mut sums = BTreeMap::from_iter(first.into_iter().map(|tenant| (tenant.name.clone(), tenant)));
+    for tenant in lists.flatten() {
+        if let Some(sum) = sums.get_mut(&tenant.name) {
+            sum.refusals += tenant.refusals;
+            sum.quota_refusals += tenant.quota_refusals;
+        }
+    }
+    sums
+}

@@ -1,0 +1,192 @@
+//! `quorate tenant`, and the other tools behind fences, on a secured ensemble.
+//!
+//! The context `prod` has the admin token and the user alice, who owns the root but is no tenant. `solr` is that of the
+//! tenant: the user bob, below a chroot.
+
+use crate::secured_commands::{Site, add_context, spawn};
+use crate::testkit::process::Server;
+
+const SETTING: &str = "quorate.tenants=true\n";
+
+pub const SETUP: &[(&str, &str)] = &[
+    (
+        "quorate tenant add solr --writer sasl:bob --dry-run",
+        "tenant solr would be added at /solr\ntenants: none",
+    ),
+    (
+        "quorate tenant add solr --path /apps/solr --writer sasl:bob --nodes 20 --bytes 1Ki",
+        "tenant solr added at /apps/solr\ntenants: 1, isolated",
+    ),
+    ("quorate create /a secret --context solr; quorate get /a --context solr", "secret"),
+];
+
+const USAGE: &[(&str, &str)] = &[
+    // One refusal on each member.
+    ("for at in $(<servers); do quorate get /apps/solr/a --server $at || echo no; done", "no\nno\nno"),
+    ("! quorate set /a $(printf %2000d 1 | tr ' ' x) --context solr 2>&1", "…Quota…"),
+    (
+        "quorate tenant list | tr -s ' '",
+        "NAME…\nsolr /apps/solr enforce 2 of 20 6 B of 1.0 KiB 3 1 sasl:bob -\n…",
+    ),
+    ("call tenants {} quorate console", "HTTP/1.1 200…\"refusals\":3…"),
+    ("quorate status", "…\ntenants: 1, isolated…"),
+    // Admin ports are enough, but one of them does not speak for the others.
+    ("quorate tenant list --context none --admin $(<admin) --auth-file root", "…tenants: 1, isolated"),
+    (
+        "quorate tenant list --context none --admin $(cut -d, -f1 admin) --auth-file root 2>&1",
+        "…member 2: --admin does not name it…not isolated\nhole: member 2…",
+    ),
+];
+
+const MISTAKES: &[(&str, &str)] = &[
+    (
+        "! quorate tenant add a --writer digest:a:hunter2 2>&1",
+        "quorate: a digest identity has a plain password…",
+    ),
+    ("! quorate tenant add a --writer bob 2>&1", "…sasl…"),
+    ("! quorate tenant add a 2>&1", "…needs an identity…"),
+    ("! quorate tenant add a --writer sasl:a --bytes 1m 2>&1", "…256Mi…"),
+    ("! quorate tenant add apps --writer sasl:a --dry-run 2>&1", "…overlaps /apps/solr of tenant solr"),
+    ("! quorate tenant add solr --writer sasl:a 2>&1", "…tenant solr exists…"),
+    ("! quorate tenant set slor --nodes 5 2>&1", "…there is no tenant slor…"),
+    ("! quorate tenant set solr --revoke sasl:bbo 2>&1", "…it has [sasl:bob]"),
+    (
+        "! quorate tenant list --context solr 2>&1",
+        "…only super and the admin token administer: use --auth-file…",
+    ),
+];
+
+const OTHER_TOOLS: &[(&str, &str)] = &[
+    // The tenant's own.
+    ("quorate lock --context solr /locks/a -- echo held", "held"),
+    ("export QUORATE_CONTEXT=solr; quorate queue push /q job >&2; quorate queue take /q", "job"),
+    (
+        "export QUORATE_CONTEXT=solr; quorate export /a a.json; quorate import a.json /b; quorate get /b",
+        "…secret",
+    ),
+    ("export QUORATE_CONTEXT=solr; quorate deleteall /b; quorate du /", "…/a…"),
+    // Those of an outsider say what they cannot read.
+    ("quorate du /apps 2>&1 >/dev/null || true", "…/apps/solr…"),
+    ("! quorate export /apps apps.json 2>&1", "…/apps/solr…"),
+    ("! quorate snapshot save copy.gz $(<client-port) 2>&1", "…no permission to read /apps/solr…super…"),
+    (
+        "quorate export / all.json --auth-file root 2>&1; grep -c secret all.json",
+        "…the copy has no fences…\n1",
+    ),
+];
+
+pub const CHANGES: &[(&str, &str)] = &[
+    ("quorate tenant set solr --reader sasl:alice --bytes none --json", "{…\"bytes\":null…}"),
+    ("quorate get /apps/solr/a; ! quorate set /apps/solr/a mine", "secret"),
+    ("quorate tenant set solr --revoke sasl:alice; ! quorate get /apps/solr/a", "tenant solr changed…"),
+    ("! quorate tenant set solr --mode report 2>&1", "…nothing was changed…opens /apps/solr…--yes"),
+    (
+        "quorate tenant set solr --mode report -y; quorate get /apps/solr/a",
+        "…not isolated: the mode report…secret",
+    ),
+    ("quorate status --json", "…\"isolated\":false…"),
+    ("quorate tenant remove solr --yes; quorate get /apps/solr/a", "…opens /apps/solr…tenants: none\nsecret"),
+    ("! quorate tenant add solr --path /apps/solr --writer sasl:bob 2>&1", "…--adopt…"),
+    ("quorate tenant add solr --path /apps/solr --writer sasl:bob --adopt; ! quorate get /apps/solr/a", "…"),
+    ("! quorate tenant remove solr --delete-data 2>&1", "…nothing was changed…deletes /apps/solr…"),
+    ("quorate tenant remove solr --delete-data --dry-run; quorate get /a --context solr", "…would be…secret"),
+    // The entry becomes one of the operator.
+    (
+        r#"quorate set /zookeeper/tenants/solr '{"path":"/apps/solr","owner":"search/solr"}' --auth-file root"#,
+        "",
+    ),
+    ("! quorate tenant set solr --nodes 5 2>&1", "…the CoordinationTenant search/solr…"),
+    ("! quorate tenant remove solr --yes 2>&1", "…the CoordinationTenant search/solr…"),
+    ("quorate tenant remove solr --delete-data --yes --force; quorate ls /apps", "…tenants: none\n[]"),
+];
+
+/// Shows that the tenant of [`SETUP`] has its data, its usage and its fence.
+const IS_FENCED: (&str, &str) = (
+    "quorate tenant list; quorate get /a --context solr; ! quorate get /apps/solr/a 2>&1",
+    "…2 of 20  6 B of 1.0 KiB…tenants: 1, isolated\nsecret\nInsufficient permission…",
+);
+
+fn start() -> Site {
+    let site = Site::start(SETTING);
+    let servers = Vec::from_iter(site.files.peers.iter().map(|peer| format!("localhost:{}", peer.client)));
+    let admin = Vec::from_iter(site.files.admin_ports.iter().map(|port| format!("localhost:{port}")));
+    site.home.write("servers", &servers.join(" "));
+    site.home.write("admin", &admin.join(","));
+
+    let login = "--tls-ca ca.pem --tls-cert client.pem --sasl-password-file password --sasl-user";
+    site.home.write("client-port", &format!("--context none --server {} {login} alice", servers[0]));
+    let solr = format!(
+        "quorate context add solr --server {}/apps/solr --admin http://{} {login} bob",
+        servers.join(","),
+        admin[0]
+    );
+    site.check(&[(&add_context("prod", &site.files), "…"), (&solr, "…")]);
+    site.check(&[("quorate context use prod; echo super:$(<super) >root", "…")]);
+    site.check(SETUP);
+    site
+}
+
+fn start_members(site: &mut Site) {
+    site.servers = Vec::from_iter((0..3).map(|at| spawn(&site.files, at)));
+    site.servers.iter_mut().for_each(Server::wait_until_serving);
+}
+
+#[test]
+fn tenant_is_added_used_changed_and_removed() {
+    start().check(&[USAGE, MISTAKES, OTHER_TOOLS, CHANGES].concat());
+}
+
+#[test]
+fn fence_survives_a_restart_and_the_restore_of_both_kinds_of_backup() {
+    let mut site = start();
+    site.check(&[
+        ("quorate snapshot save copy.gz $(<client-port) --auth-file root", "…"),
+        ("quorate snapshot save tree.gz", "…"),
+    ]);
+    site.servers.clear();
+    start_members(&mut site);
+    site.check(&[IS_FENCED]);
+
+    for (backup, epoch) in [("tree.gz", 1000), ("copy.gz", 2000)] {
+        site.check(&[("quorate tenant remove solr --delete-data --yes", "…tenants: none")]);
+        site.servers.clear();
+        for dir in &site.files.dirs {
+            let config = dir.path("zoo.cfg");
+            let restore =
+                format!("quorate snapshot restore {backup} --epoch {epoch} --config {}", config.display());
+            site.check(&[(&restore, "…")]);
+        }
+        start_members(&mut site);
+        site.check(&[IS_FENCED]);
+    }
+}
+
+#[test]
+fn every_command_names_the_holes() {
+    let mut site = start();
+    let check = |site: &Site, hole: &str| {
+        let text = format!("…tenants: 1, not isolated\n…hole: {hole}…");
+        site.check(&[
+            // The member that was stopped may have led.
+            ("until quorate status && quorate tenant set solr --nodes 30; do sleep 0.1; done", "…"),
+            ("quorate status", &text),
+            ("quorate tenant list", &text),
+            ("quorate tenant set solr --nodes 40", &text),
+            ("quorate tenant remove solr --dry-run", &text),
+            ("quorate tenant add b --writer sasl:b --dry-run --json", "…\"isolated\":false…"),
+            ("call members {} quorate console", &format!("…\"warnings\":[…\"hole: {hole}…")),
+        ]);
+    };
+
+    let standby = site.start_standby();
+    check(&site, "…holds all data");
+    drop(standby);
+
+    site.servers[0].kill();
+    check(&site, "member 1 at … is not known to enforce: connection refused");
+
+    let dir = &site.files.dirs[0];
+    let config = std::fs::read_to_string(dir.path("zoo.cfg")).unwrap().replace(SETTING, "");
+    site.servers[0] = Server::start(dir, &config, &[]);
+    check(&site, "member 1 at … does not enforce: it lacks quorate.tenants=true");
+}
