@@ -12,7 +12,7 @@ def test_usage_refusals_and_holes(site, ensemble, browser, tmp_path):
     servers = ensemble(Product.QUORATE, size=3, settings=settings)
     admin = ",".join(f"{server.address}:{server.admin_port}" for server in servers)
     flags = ["--server", servers.connect_string, "--admin", admin, "--auth-file", token]
-    site.run([QUORATE, "tenant", "add", "solr", "--writer", "sasl:solr", "--bytes", "256Mi", *flags])
+    site.run([QUORATE, "tenant", "add", "solr", "--writer", "ip:127.0.0.9", "--bytes", "256Mi", *flags])
     site.run([QUORATE, "tenant", "add", "kafka", "--writer", "ip:10.0.0.0/8", "--nodes", "2", *flags])
     with Client(servers.members[0], wait_seconds=60) as client:
         created = [client.create(path, b"data") == 0 for path in ["/solr/a", "/kafka/a", "/kafka/b"]]

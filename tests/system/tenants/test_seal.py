@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from system.kit import security
 from system.kit.client import ALL_PERMISSIONS, NO_AUTH, OK, Client
 from system.kit.clock import LIMIT_SECONDS
 from system.kit.ensemble import serve
@@ -16,8 +17,10 @@ ENTRY = "/zookeeper/tenants/app"
 
 
 @pytest.mark.parametrize("product", [Product.QUORATE, Product.ZOOKEEPER], ids=["last-release", "apache"])
-def test_older_server_loads_the_seal_and_refuses_to_create_it(ensemble, product):
-    (server,) = ensemble(size=1, first_port=25300, settings=TENANTS_ON)
+def test_older_server_loads_the_seal_and_refuses_to_create_it(tmp_path, ensemble, product):
+    jaas = tmp_path / "jaas.conf"
+    jaas.write_text(security.JAAS)
+    (server,) = ensemble(size=1, first_port=25300, jaas=jaas, settings=TENANTS_ON)
     add_tenant(server, "app", "/app")
     server.stop()
 

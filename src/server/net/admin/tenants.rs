@@ -29,6 +29,7 @@ use crate::net::fence;
 use quorate_api::tenant::TenantsReport;
 use quorate_client::connection::name_of;
 use quorate_core::proto::ErrorCode;
+use quorate_core::tree::acl::{SchemeState, Schemes};
 
 pub(super) const ROUTE: &str = "/v1/tenants";
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -66,12 +67,29 @@ pub(super) async fn answer(
     let method = request.method().clone();
     let body = read_body(context, request, BODY_BYTES_MAX).await?;
     let order = parse(&body).map_err(|error| invalid(format!("invalid request body: {error}")))?;
+    if let Order::Change(change) = &order {
+        check_writers(&change.spec.writers, &clients.context.service.settings.schemes)?;
+    }
     let planner = Planner::new(&name, order, clients.context.limits.frame_bytes_max as usize)?;
 
     let outcome = timeout(ORDER_WAIT, execute(planner, &clients)).await;
     outcome.map_err(|_| unavailable("the change is not finished yet; repeat it to continue"))??;
     info!(name, %method, from = %caller.address, "tenant changed");
     Ok(json!({ "name": name }))
+}
+
+/// Refuses writers of which none can log in, since the fence would shut their application out.
+fn check_writers(writers: &[String], schemes: &Schemes) -> Result<(), Refusal> {
+    let states = [("sasl:", schemes.sasl), ("x509:", schemes.x509), ("digest:", schemes.digest)];
+    let is_disabled = |writer: &String| {
+        states.iter().any(|(prefix, state)| writer.starts_with(prefix) && *state == SchemeState::Disabled)
+    };
+    match writers.first().filter(|_| writers.iter().all(is_disabled)) {
+        Some(writer) => {
+            Err(invalid(format!("{writer} cannot log in; enable its scheme on the servers first")))
+        }
+        None => Ok(()),
+    }
 }
 
 async fn list(context: &AdminContext, clients: &ClientPort) -> Result<Value, Refusal> {
@@ -143,4 +161,16 @@ fn conflict(reason: impl Into<String>) -> Refusal {
 
 fn unavailable(reason: impl Into<String>) -> Refusal {
     (StatusCode::SERVICE_UNAVAILABLE, reason.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_writer_needs_an_enabled_scheme() {
+        let writers = ["sasl:solr", "ip:10.0.0.1"].map(str::to_owned);
+        let is_valid = |count: usize| check_writers(&writers[..count], &Schemes::default()).is_ok();
+        assert_eq!([0, 1, 2].map(is_valid), [true, false, true]);
+    }
 }
