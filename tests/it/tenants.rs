@@ -11,7 +11,7 @@ const SETTING: &str = "quorate.tenants=true\n";
 pub const SETUP: &[(&str, &str)] = &[
     (
         "quorate tenant add solr --writer sasl:bob --dry-run",
-        "tenant solr would be added at /solr\ntenants: none",
+        "tenant solr would be added at /solr, unless that path exists\ntenants: none",
     ),
     (
         "quorate tenant add solr --path /apps/solr --writer sasl:bob --nodes 20 --bytes 1Ki",
@@ -98,6 +98,7 @@ pub const CHANGES: &[(&str, &str)] = &[
     ("! quorate tenant set solr --nodes 5 2>&1", "…the CoordinationTenant search/solr…"),
     ("! quorate tenant remove solr --yes 2>&1", "…the CoordinationTenant search/solr…"),
     ("quorate tenant remove solr --delete-data --yes --force; quorate ls /apps", "…tenants: none\n[]"),
+    ("quorate tenant add slor --writer sasl:bob --adopt 2>&1", "warning: /slor had no data…(1 node, 0 B)…"),
 ];
 
 /// Shows that the tenant of [`SETUP`] has its data, its usage and its fence.
@@ -164,9 +165,10 @@ fn fence_survives_a_restart_and_the_restore_of_both_kinds_of_backup() {
 #[test]
 fn every_command_names_the_holes() {
     let mut site = start();
-    let check = |site: &Site, hole: &str| {
+    let check = |site: &Site, hole: &str, rows: usize| {
         let text = format!("…tenants: 1, not isolated\n…hole: {hole}…");
-        site.check(&[
+        let console = format!("…\"warnings\":[…\"hole: {hole}…");
+        let table: &[(&str, &str)] = &[
             // The member that was stopped may have led.
             ("until quorate status && quorate tenant set solr --nodes 30; do sleep 0.1; done", "…"),
             ("quorate status", &text),
@@ -174,19 +176,21 @@ fn every_command_names_the_holes() {
             ("quorate tenant set solr --nodes 40", &text),
             ("quorate tenant remove solr --dry-run", &text),
             ("quorate tenant add b --writer sasl:b --dry-run --json", "…\"isolated\":false…"),
-            ("call members {} quorate console", &format!("…\"warnings\":[…\"hole: {hole}…")),
-        ]);
+            ("call members {} quorate console", &console),
+        ];
+        site.check(&table[..rows]);
     };
 
     let standby = site.start_standby();
-    check(&site, "…holds all data");
+    check(&site, "…holds all data", 3);
     drop(standby);
 
+    // All commands share their lines, so one kind of hole is enough for the later rows.
     site.servers[0].kill();
-    check(&site, "member 1 at … is not known to enforce: connection refused");
+    check(&site, "member 1 at … is not known to enforce: connection refused", 7);
 
     let dir = &site.files.dirs[0];
     let config = std::fs::read_to_string(dir.path("zoo.cfg")).unwrap().replace(SETTING, "");
     site.servers[0] = Server::start(dir, &config, &[]);
-    check(&site, "member 1 at … does not enforce: it lacks quorate.tenants=true");
+    check(&site, "member 1 at … does not enforce: it lacks quorate.tenants=true", 3);
 }

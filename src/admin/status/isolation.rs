@@ -75,7 +75,8 @@ fn fences(overview: &EnsembleOverview) -> impl Iterator<Item = &FenceReport> {
 pub fn holes(overview: &EnsembleOverview) -> Vec<String> {
     let members = overview.members().chain(&overview.source).filter_map(|row| {
         let name = row.id.map_or("server".to_owned(), |id| format!("member {id}"));
-        Some(format!("{name} at {} {}", address(row), flaw(row)?))
+        let reach = if row.leads() { "; as the leader, it decides on the writes of all members" } else { "" };
+        Some(format!("{name} at {} {}{reach}", address(row), flaw(row)?))
     });
 
     let outsiders: BTreeSet<&String> = fences(overview).flat_map(|fence| &fence.outsiders).collect();

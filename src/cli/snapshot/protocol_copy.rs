@@ -131,7 +131,8 @@ async fn visit(
                 (node.stat, || printable(&join("/", &node.path)));
             ensure!(
                 !node.is_unreadable,
-                "no permission to read {}; pass the application's credential with --auth-file, or that of super if there are tenants",
+                "no permission to read {}; pass the application's credential with --auth-file. With tenants, pass \
+                 that of super, or use --admin",
                 path()
             );
             ensure!(

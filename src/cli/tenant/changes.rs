@@ -46,7 +46,19 @@ pub fn add(args: &AddArgs) -> anyhow::Result<()> {
             _ => error,
         })?;
     }
-    print_result(&args.change, &list, &change.spec, &format!("added at {}", change.spec.path))
+
+    let mut done = format!("added at {}", change.spec.path);
+    if confirm.dry_run && !args.adopt {
+        done.push_str(", unless that path exists");
+    } else if !confirm.dry_run && args.adopt {
+        // A mistyped path is created, while the intended one stays open.
+        let tenant = find(&fetch(&endpoint).context("the tenant was added, but cannot be listed")?, name)?;
+        if tenant.nodes <= 1 && tenant.bytes == 0 {
+            eprintln!("warning: {} had no data to adopt; is it the right path?", change.spec.path);
+        }
+        done = format!("added at {}", data_of(&tenant));
+    }
+    print_result(&args.change, &list, &change.spec, &done)
 }
 
 pub fn set(args: &SetArgs) -> anyhow::Result<()> {
