@@ -67,7 +67,7 @@ impl TenantExecutor<'_> {
 
         for (entry, change) in &plan.closures {
             match self.change_entry(Method::PUT, entry, json!(change)).await {
-                Ok(()) => tracing::info!(%ensemble, entry, "tenant shut out; its data stays"),
+                Ok(()) => tracing::info!(%ensemble, entry, "identities of a tenant removed; its data stays"),
                 Err(error) => tracing::warn!(%ensemble, entry, %error, "cannot shut out a tenant; retrying"),
             }
         }

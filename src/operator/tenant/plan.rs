@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::admission::{self, Allowance, Reservations};
 use super::secrets::{self, SecretWrite, Texts};
-use super::state::{MemberReplies, TenancyState, is_open};
+use super::state::{DEFAULT_ROOT, MemberReplies, TenancyState, is_open};
 use super::status::{Readiness, ReadyReason};
 use crate::api::tenant::{TenantChange, TenantMode, TenantRemoval, TenantReport, TenantSpec, TenantsReport};
 use crate::crd::{CoordinationTenant, DataRetention, FenceMode};
@@ -195,6 +195,12 @@ impl<'a> Planner<'a> {
     /// Plans the tenant's entry.
     fn admit(&mut self, tenant: &CoordinationTenant, allowance: &Allowance<'_>) -> Result<(), Readiness> {
         allowance.check_mode(tenant)?;
+        if admission::quota(tenant.spec.quota.as_ref()).bytes == Some(0) {
+            return Err(
+                ReadyReason::Invalid.because("spec.quota.bytes is below one byte; use a unit such as Mi")
+            );
+        }
+
         let path = tenant.path();
         let entry = self
             .state
@@ -309,9 +315,13 @@ fn check_login(
         .because(format!("the login is not confirmed yet by {}", pending.join(", "))))
 }
 
-/// Returns the change that removes an entry's identities. The mode stays: with `report`, others may still use the path.
+/// Returns the change that removes an entry's identities. At a granted path the mode `report` stays, since other
+/// applications may still use it.
 fn closure(entry: &TenantReport) -> (String, TenantChange) {
-    let spec = TenantSpec { writers: Vec::new(), readers: Vec::new(), ..entry.spec.clone() };
+    let default_path = entry.spec.owner.as_ref().map(|owner| format!("{DEFAULT_ROOT}/{owner}"));
+    let mode =
+        if default_path.as_ref() == Some(&entry.spec.path) { TenantMode::Enforce } else { entry.spec.mode };
+    let spec = TenantSpec { mode, writers: Vec::new(), readers: Vec::new(), ..entry.spec.clone() };
     (entry.name.clone(), TenantChange { spec, version: Some(entry.version), adopts_data: false })
 }
 

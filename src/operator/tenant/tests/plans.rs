@@ -35,6 +35,7 @@ fn admission_checks_namespace_path_and_quota() {
         (GRANTS, "a/taken", "", "UserExists||"),
         ("{name: a, paths: [/tenants]}", "a/x", "path: /tenants", "Invalid||"),
         ("{name: a, paths: [/tenants]}", "a/x", "path: /tenants/b/y", "PathNotGranted||"),
+        (GRANTS, "a/x", "quota: {bytes: 256m}", "Invalid||"),
         (BOUNDED, "a/x", "", "QuotaRequired||"),
         (BOUNDED, "a/x", "quota: {nodes: 1}, mode: Report", "QuotaRequired||"),
         (BOUNDED, "a/x", "quota: {nodes: 10}", "LoginWorks|a_x|/tenants/a/x"),
@@ -253,4 +254,12 @@ fn status_names_holes_and_what_may_keep_clients_out() {
             "{status}"
         );
     }
+}
+
+#[test]
+fn retained_data_at_a_default_path_is_fenced_after_the_mode_report() {
+    let mut world = World::new(GRANTS);
+    world.apply("a/x", "mode: Report").settle();
+    world.delete("a/x").settle();
+    assert_eq!(world.entries[0].spec.mode, crate::api::tenant::TenantMode::Enforce);
 }
