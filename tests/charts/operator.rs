@@ -78,20 +78,23 @@ fn each_value_has_its_effect() -> anyhow::Result<()> {
 #[test]
 fn every_installation_manages_tenants_and_creates_at_most_their_crd() -> anyhow::Result<()> {
     let has = |list: &Value, item: &str| list.as_array().is_some_and(|list| list.contains(&item.into()));
+    let names = |rules: &Value, resource: &str, verb: &str| -> Vec<String> {
+        let rules = rules.as_array().into_iter().flatten();
+        let allowing = rules.filter(|rule| has(&rule["resources"], resource) && has(&rule["verbs"], verb));
+        allowing.map(|rule| rule["resourceNames"].to_string()).collect()
+    };
     for (setting, kind, creatable) in [
         ("crd.apply=true", "ClusterRole", r#"["coordinationtenants.quorate.dev"]"#),
         ("crd.apply=false", "ClusterRole", ""),
         ("watchNamespaces={a}", "Role", ""),
     ] {
         let rules = find(&["--set", setting], kind, "/rules")?.context("the role is missing")?;
-        let names = |resource: &str, verb: &str| -> Vec<String> {
-            let rules = rules.as_array().into_iter().flatten();
-            let allowing =
-                rules.filter(|rule| has(&rule["resources"], resource) && has(&rule["verbs"], verb));
-            allowing.map(|rule| rule["resourceNames"].to_string()).collect()
-        };
-        ensure!(names("coordinationtenants", "watch").len() == 1, "{setting}");
-        ensure!(names("customresourcedefinitions", "create").concat() == creatable, "{setting}");
+        ensure!(names(&rules, "coordinationtenants", "watch").len() == 1, "{setting}");
+
+        let all = objects(&OPERATOR.render("{}", &["--set", setting])?)?;
+        let created =
+            all.iter().flat_map(|role| names(&role["rules"], "customresourcedefinitions", "create"));
+        ensure!(created.collect::<String>() == creatable, "{setting}");
     }
     Ok(())
 }
