@@ -88,10 +88,14 @@ fn every_installation_manages_tenants_and_creates_at_most_their_crd() -> anyhow:
         ("crd.apply=false", "ClusterRole", ""),
         ("watchNamespaces={a}", "Role", ""),
     ] {
-        let rules = find(&["--set", setting], kind, "/rules")?.context("the role is missing")?;
-        ensure!(names(&rules, "coordinationtenants", "watch").len() == 1, "{setting}");
+        let all = objects(&OPERATOR.render("", &["--set", setting])?)?;
+        let manages_tenants = |role: &Value| {
+            ["watch", "patch"]
+                .iter()
+                .all(|verb| !names(&role["rules"], "coordinationtenants", verb).is_empty())
+        };
+        ensure!(all.iter().any(|role| role["kind"] == kind && manages_tenants(role)), "{setting}");
 
-        let all = objects(&OPERATOR.render("{}", &["--set", setting])?)?;
         let created =
             all.iter().flat_map(|role| names(&role["rules"], "customresourcedefinitions", "create"));
         ensure!(created.collect::<String>() == creatable, "{setting}");
