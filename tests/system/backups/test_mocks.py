@@ -276,9 +276,12 @@ def test_parts_in_each_store(store, program, token_file, server):
 
 
 def peak_memory(pid):
-    """Returns the most memory that a process has used, in MiB; 0 if it has ended."""
-    found = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())
-    return int(found[1]) // 1024 if found else 0
+    """Returns the most memory that a process has used, in MiB; 0 if it has ended.
+
+    Pages of the program's file do not count: the kernel can drop them, and their number depends on the build.
+    """
+    found = re.search(r"VmHWM:\s+(\d+).*RssFile:\s+(\d+)", Path(f"/proc/{pid}/status").read_text(), re.DOTALL)
+    return (int(found[1]) - int(found[2])) // 1024 if found else 0
 
 
 def test_peak_memory(store, program, server):
