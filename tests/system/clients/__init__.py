@@ -1,0 +1,1 @@
+"""The examples of docs/develop/connecting.md, built and run as printed."""
