@@ -7,9 +7,9 @@ use crate::scenarios::losses::OperatorNode;
 use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, drift, edits, faults,
-    injection, losses, manifests, monitoring, operator_faults, outages, plugin, recovery, restores, rollouts,
-    rules, sidecars, sizes, standbys, tenants, tls, versions, volume_restores, volumes, zookeeper_chart,
-    zookeeper_failures,
+    injection, losses, manifests, monitoring, operator_faults, outages, plugin, quick_start, recovery,
+    restores, rollouts, rules, sidecars, sizes, standbys, tenants, tls, versions, volume_restores, volumes,
+    zookeeper_chart, zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -228,6 +228,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "frozen-operator", Exclusive => outages::frozen_operator(namespace, report);
         /// A rollout completes although the API server is down for a minute.
         "api-outage", Exclusive => outages::api_outage(namespace, report);
+        /// The manual's quick start works as printed: its application keeps writing after the leader's pod is deleted.
+        "quick-start", Exclusive => quick_start::as_printed(namespace, report);
         /// The manual's first steps work; Prometheus has data for every panel of the dashboard, and alerts only when the quorum
         /// is lost.
         "first-steps", Exclusive, needs [Prometheus] => monitoring::first_steps(namespace, report);

@@ -20,6 +20,7 @@ pub mod monitoring;
 pub mod operator_faults;
 pub mod outages;
 pub mod plugin;
+pub mod quick_start;
 pub mod recovery;
 pub mod restores;
 pub mod rollouts;

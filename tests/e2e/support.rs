@@ -2,6 +2,7 @@
 
 pub mod checker;
 pub mod cluster;
+pub mod guide;
 pub mod interposer;
 pub mod report;
 pub mod sessions;

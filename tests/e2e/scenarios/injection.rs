@@ -129,7 +129,7 @@ pub async fn start_pod(namespace: &str, name: &str) -> anyhow::Result<Value> {
 }
 
 /// Uninstalls the chart for the time of `steps`. Installs it again even after a failure, since later scenarios need it.
-async fn without_operator(steps: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+pub async fn without_operator(steps: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     let uninstall = ["uninstall", "quorate", "--namespace=quorate-system", "--wait", "--cascade=foreground"];
     run("helm", &uninstall, "").await?;
     let outcome = steps.await;

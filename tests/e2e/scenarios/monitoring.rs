@@ -68,9 +68,7 @@ async fn monitored(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let folder = std::env::temp_dir().join(format!("quorate-e2e-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
     let started = Instant::now();
-    follow_the_manual(namespace, &folder)
-        .await
-        .context("the first steps of docs/kubernetes/installation.md")?;
+    crate::scenarios::quick_start::install_and_connect(namespace).await?;
     crate::scenarios::injection::start_pod(namespace, "reader").await?;
     let _prometheus = prometheus(&folder).await?;
     let targets_up =
@@ -101,28 +99,6 @@ async fn monitored(namespace: &str, report: &Report) -> anyhow::Result<()> {
     }
     report.log(format!("alerts after the loss of the quorum: {}", alerted?.join(", ")));
     std::fs::remove_dir_all(&folder)?;
-    Ok(())
-}
-
-/// Runs the commands from the manual, with this cluster's image and namespace, and with its files in `folder`.
-async fn follow_the_manual(namespace: &str, folder: &Path) -> anyhow::Result<()> {
-    let root = env!("CARGO_MANIFEST_DIR");
-    let page = std::fs::read_to_string(format!("{root}/docs/kubernetes/installation.md"))?;
-    let steps = page.split("## First steps").nth(1).and_then(|rest| rest.split("```sh\n").nth(1));
-    let steps = steps.and_then(|rest| rest.split("```").next()).context("the manual has no first steps")?;
-    let steps = steps.replace("$REGISTRY/quorate", "quorate").replace(">ca.pem", ">\"$OUT/ca.pem\"");
-    let steps = steps.replace("--tls-ca ca.pem", "--tls-ca \"$OUT/ca.pem\"");
-    let steps = steps.replace(">forward.log", ">\"$OUT/forward.log\"");
-    let config = folder.join("kubeconfig");
-    std::fs::write(&config, kubectl(namespace, &["config", "view", "--raw", "--flatten"]).await?)?;
-    let program = std::env::var("QUORATE_BIN").unwrap_or_else(|_| env!("CARGO_BIN_EXE_quorate").to_owned());
-    let script = format!(
-        "set -euo pipefail; cd {root:?}; export KUBECONFIG={config:?} OUT={folder:?}\n\
-         trap 'kill $(jobs -p)' EXIT\nquorate() {{ {program:?} \"$@\"; }}\n\
-         kubectl config set-context --current --namespace={namespace} >/dev/null\n{steps}"
-    );
-    let output = run("bash", &["-c", &script], "").await?;
-    ensure!(output.contains("zookeeper"), "the shell printed {output:?}");
     Ok(())
 }
 
