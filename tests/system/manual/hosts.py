@@ -125,10 +125,10 @@ class Host:
         if number is not None:
             self.write(f"{self.data_dir}/myid", number)
 
-    def edit_config(self, *lines, without=None):
-        kept = read_config(self.path(CONFIG))
+    def edit_config(self, *lines, without=None, file=CONFIG):
+        kept = read_config(self.path(file))
         kept.pop(without, None)
-        write_config(self.path(CONFIG), kept | dict(line.split("=", 1) for line in lines if "=" in line))
+        write_config(self.path(file), kept | dict(line.split("=", 1) for line in lines if "=" in line))
 
     def start(self, command=f"quorate server {CONFIG}"):
         self.run(f"{{ {command} {IN_BACKGROUND}; }}")
