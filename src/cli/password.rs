@@ -14,13 +14,14 @@ use quorate_security::Secret;
 /// The byte that a terminal sends for Ctrl-C.
 const INTERRUPT: u8 = 3;
 
-/// Returns the first line of a file with a password, without a byte order mark and blanks at its end. A password that does
-/// end in a blank is written in double quotes.
+/// Returns the first line of a file with a password, without a byte order mark.
 pub fn first_line(file: &Path) -> anyhow::Result<Secret> {
     let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let line = text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default().trim_ascii_end();
-    let quoted = line.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
-    Ok(Secret::new(quoted.filter(|inner| inner.ends_with([' ', '\t'])).unwrap_or(line)))
+    let line = text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default();
+    if line.ends_with([' ', '\t']) {
+        eprintln!("quorate: the password in {} ends in a blank, which counts as part of it", file.display());
+    }
+    Ok(Secret::new(line))
 }
 
 pub fn prompt_sasl_password(user: &str) -> anyhow::Result<Secret> {

@@ -167,12 +167,13 @@ fn options_work_in_any_position_and_data_stays_data() {
 #[test]
 fn password_file_may_come_from_any_editor() {
     let desk = Desk::start();
-    for (user, text) in [("bob", "\u{feff}sesame \t\r\nremark"), ("dan", "\"sesame \"\n")] {
+    for (user, text) in [("bob", "\u{feff}sesame\r\nremark"), ("dan", "sesame \n")] {
         desk.home.write("edited", text);
         assert!(
             desk.succeed(&format!("whoami --sasl-user {user} --sasl-password-file edited")).contains(user)
         );
     }
+    desk.fail("whoami --sasl-user bob --sasl-password-file edited", 1, "ends in a blank");
 }
 
 #[test]
