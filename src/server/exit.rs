@@ -119,8 +119,16 @@ impl Failure {
     pub fn with_setting(self, raw: &RawConfig, id: ServerId) -> Failure {
         // Find the setting behind the port or the path, and what is expected of it.
         let found = match &self {
-            Failure::Port { kind, at, .. } => {
-                Some((port_setting(raw, *kind, at, id), "a port that can be listened on", self.status()))
+            Failure::Port { kind, at, source } => {
+                let setting = port_setting(raw, *kind, at, id);
+                let expected = if source.kind() == io::ErrorKind::AddrNotAvailable
+                    && setting.key.starts_with("server.")
+                {
+                    "an address of this machine, since myid selects this line"
+                } else {
+                    "a port that can be listened on"
+                };
+                Some((setting, expected, self.status()))
             }
             Failure::File { path, .. } => {
                 match raw.settings().find(|setting| Path::new(&setting.value) == path) {
@@ -237,16 +245,22 @@ mod tests {
     fn startup_error_names_its_setting() {
         let text = "clientPort=1\ndataDir=/d\ndataLogDir=/d/log\ndynamicConfigFile=/c/dynamic\n";
         let raw = RawConfig::parse("zoo.cfg", text).expect("it is a properties file");
-        let port = |kind| Failure::Port {
+        let listen = |kind, error: io::ErrorKind| Failure::Port {
             kind,
             at: Address { host: "h".to_owned(), port: 7 },
-            source: io::ErrorKind::AddrInUse.into(),
+            source: error.into(),
         };
+        let port = |kind| listen(kind, io::ErrorKind::AddrInUse);
         let file = |path: &str| Failure::File { path: path.into(), source: io::ErrorKind::NotFound.into() };
         let locked = |path: &str| Failure::Storage(storage::Error::Locked { path: path.into() });
         for (failure, start, status) in [
             (port(PortKind::Client), "zoo.cfg:1: clientPort=1: expected a port", 20),
             (port(PortKind::Election), "/c/dynamic: server.3=h:7: expected a port", 14),
+            (
+                listen(PortKind::Election, io::ErrorKind::AddrNotAvailable),
+                "/c/dynamic: server.3=h:7: expected an address of this machine, since myid",
+                14,
+            ),
             (port(PortKind::Admin), "default: admin.serverPort=7: expected a port", 4),
             (file("/c/dynamic"), "zoo.cfg:4: dynamicConfigFile=/c/dynamic: expected a readable file", 2),
             (file("/d/myid"), "zoo.cfg:2: dataDir=/d: expected a directory", 3),
