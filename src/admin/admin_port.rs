@@ -274,6 +274,11 @@ impl AdminPort {
                      contains digest super:PASSWORD, or Bearer TOKEN{}",
                     sasl.unwrap_or_default()
                 );
+                ensure!(
+                    !credential.0.starts_with("digest super:"),
+                    "all permissions on / are required, and the server does not accept this password of super; the admin port \
+                     knows only the one of quorate.superPasswordFile or the super digest, not that of a JAAS file"
+                );
                 bail!(
                     "all permissions on / are required: use --auth-file with a file that contains digest USER:PASSWORD, or \
                      Bearer TOKEN with the admin token{}",

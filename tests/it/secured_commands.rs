@@ -1,6 +1,6 @@
 //! Every command that connects, on a secured ensemble that only a context names.
 //!
-//! The ensemble is that of `docs/operate/security.md`: mutual TLS, required SASL, a closed root, and plain admin ports.
+//! The ensemble has mutual TLS, required SASL, a closed root, and plain admin ports.
 //!
 //! Invariants:
 //! * a new command of the program fails the test until it has a row in [`TABLE`], or is in [`WITHOUT_CONTEXT`].

@@ -19,7 +19,7 @@ use crate::admin_address::Admin;
 use crate::admin_port::AdminPort;
 use crate::environment::Console;
 use crate::status::members::survey;
-use crate::status::server_info::ServerReply;
+use crate::status::server_info::{ServerReply, UnavailableReason};
 
 /// An ensemble, as reported by some of its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl RestoreSteps {
         let (mut ensemble, mut clients, mut admin) = (RestoreSteps::default(), Vec::new(), Vec::new());
         for port in ports {
             let stats = port.ask("stats").await.context(
-                "cannot restore a server that is not serving; if it is stopped, use --config or --data-dir, or --container",
+                "cannot ask the server for its ensemble; if it is stopped, use --config, --data-dir or --container",
             )?;
             if stats["server_stats"]["server_state"] == "standalone" {
                 return Ok(None);
@@ -68,8 +68,15 @@ impl RestoreSteps {
         let overview = survey(&clients, &Admin::at(admin, named.scheme), &named.transport).await;
         ensemble.add_observers(&overview.ensemble.unwrap_or_default());
         for (id, reply) in overview.rows.iter().filter_map(|row| Some((row.id?, &row.answer))) {
-            if let Some(fault) = reply.fault.as_ref().filter(|_| !reply.has_replied()) {
-                console.warn(&format!("server {id} at {} does not reply: {fault}", reply.address));
+            match reply.fault.as_ref().filter(|_| !reply.has_replied()) {
+                Some(UnavailableReason::PortUnknown) => {
+                    console
+                        .warn(&format!("cannot find a port of server {id}; if it runs, add it to --admin"));
+                }
+                Some(fault) => {
+                    console.warn(&format!("server {id} at {} does not reply: {fault}", reply.address))
+                }
+                None => {}
             }
             ensemble.add_member(id.0, reply, named).await;
         }

@@ -169,7 +169,7 @@ def test_restore_takes_effect_or_fails(network):
     desk.write("wrong", "digest super:wrong")
     desk.run(
         restore + " --admin zk1:8080 --auth-file wrong --dry-run",
-        "all permissions on / are required",
+        "does not accept this password of super",
         status=1,
     )
     desk.run(restore + " --admin zk1:8080 --auth-file super --dry-run", "ready: ")
