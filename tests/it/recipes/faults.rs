@@ -184,15 +184,14 @@ async fn expired_session_is_an_error_for_waiters_and_later_calls() {
     let (calls, _guards) = calls(&session, &other).await;
     let (path, closed) = (new_path(), new_path());
     Barrier::new(&other, &closed).close().await.unwrap();
+    let mut leaders = Election::new(&session, &path).observe();
+    assert!(leaders.next().await.unwrap().unwrap().is_none());
 
     let mut waiters = Vec::from_iter(calls[..5].iter().map(|call| call()));
     waiters.push(async { Barrier::new(&session, &closed).wait().await }.boxed_local());
     waiters
         .push(async { Group::new(&session, &path).changes().next().await.unwrap().map(drop) }.boxed_local());
-    waiters.push(
-        async { Election::new(&session, &path).observe().skip(1).next().await.unwrap().map(drop) }
-            .boxed_local(),
-    );
+    waiters.push(async { leaders.next().await.unwrap().map(drop) }.boxed_local());
     let mut waiters = pin!(join_all(waiters));
     super::assert_pending(&mut waiters).await;
 
