@@ -25,8 +25,9 @@ const CONTAINER: i64 = i64::MIN;
 const OPEN_ACL: i64 = -1;
 /// The nodes that every tree has.
 const SYSTEM_PATHS: [&str; 3] = ["/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
-/// The highest upper bound that is taken for a counter. It leaves 147 million numbers before they turn negative.
-const BOUND_MAX: u32 = 2_000_000_000;
+/// The highest upper bound that is taken for a counter. It leaves half of ClickHouse's block numbers, which end at
+/// 999,999,999: beyond that, version 18.16 reports mutations as done too early, and crashes.
+const BOUND_MAX: u32 = 500_000_000;
 /// Number of parents that one session probes.
 const PROBES_AT_ONCE: usize = 2_000;
 
@@ -214,11 +215,10 @@ impl SnapshotBody {
         }
         ensure!(
             !self.is_keeper || node.counter <= BOUND_MAX,
-            "the sequence counter of {} may be as high as {}, and counters end at {}; pass --probe-counters, which \
-             needs the permission to create a child there",
+            "the sequence counter of {} may be as high as {}, which is too high for ClickHouse to continue from; pass \
+             --probe-counters, which needs the permission to create a child there",
             printable(&join("/", &node.path)),
-            node.counter,
-            i32::MAX
+            node.counter
         );
         Ok(node.counter)
     }

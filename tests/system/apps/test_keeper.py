@@ -61,15 +61,15 @@ def import_tree(site, *flags: str):
     return target
 
 
-@pytest.mark.parametrize("lead", [0, 1_900_000_000])
+@pytest.mark.parametrize("lead", [0, 490_000_000])
 def test_import_repeats_no_number_and_does_not_write(site, keeper, lead):
     source = keeper(lead)
     assert take_number(import_tree(site)) == 20 + lead
     assert take_number(source) == 20
 
 
-@pytest.mark.parametrize("lead", [2**31 - 21, 2**31 + 5])
-def test_cversion_near_the_overflow_needs_a_probe(site, keeper, lead):
+@pytest.mark.parametrize("lead", [500_000_000, 2**31 - 21, 2**31 + 5])
+def test_high_cversion_needs_a_probe(site, keeper, lead):
     source = keeper(lead)
     with pytest.raises(AssertionError, match="pass --probe-counters"):
         import_tree(site)
