@@ -80,7 +80,7 @@ Examples:
   quorate snapshot save tree.gz
   quorate snapshot save s3://backups/zookeeper --keep 7                or gs://…, az://…
   quorate snapshot save tree --admin zk1:8080 --auth-file /etc/quorate/super
-  quorate snapshot save before.gz --at 03:00                           the tree as it was then
+  quorate snapshot save before.gz --at 10m                             the tree as it was then
   quorate snapshot save tree.gz --server keeper1:9181                  the application is stopped
   quorate snapshot save tree.gz --data-dir /var/lib/zookeeper          the server is stopped")]
     Save(Box<SaveArgs>),

@@ -29,7 +29,7 @@ use crate::subtree::{Omissions, Plan, Risks};
 Prints the difference (+ created, ! updated, - deleted), asks, and writes it. Ephemeral nodes stay as they are.
 
 Examples:
-  quorate undo /app --to 03:00
+  quorate undo /app --to 10m
   quorate undo /app --to 10m --dry-run               as it was ten minutes ago
   quorate undo /app --to 0x10000002a --yes --server zk1:2181 --auth-file /etc/quorate/super")]
 pub struct UndoArgs {

@@ -70,7 +70,7 @@ Examples:
   quorate shell ls -lo /locks/job                    holder and waiters of a lock, with their addresses
   quorate shell set /app --file app.json
   quorate shell cp /solr zk://other:2181/solr
-  quorate shell export --at 03:00 /app app.jsonl
+  quorate shell export --at 10m /app app.jsonl
   quorate shell --json -e 'get /app' | jq -r .data
   quorate shell < script                             the exit code is that of the last command
   quorate shell -server zk1:2181 get /app            with the options of zkCli.sh";

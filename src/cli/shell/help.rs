@@ -56,7 +56,7 @@ fn example(verb: Verb) -> &'static str {
         Verb::Digest => "digest bob:secret",
         Verb::Du => "du --depth 2 --nodes /",
         Verb::Edit => "edit /app/config",
-        Verb::Export => "export --at 03:00 /app app.jsonl",
+        Verb::Export => "export --at 10m /app app.jsonl",
         Verb::Find => "find /app --name 'job-*' --older 7d",
         Verb::Get => "get -s /app",
         Verb::GetAcl => "getAcl /app",

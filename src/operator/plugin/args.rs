@@ -116,7 +116,7 @@ Examples:
     #[command(after_help = "Examples:\n  quorate kubectl history main /app --recursive")]
     History(LocalArgs),
     /// Put a subtree back as it was
-    #[command(after_help = "Examples:\n  quorate kubectl undo main /app --to 03:00")]
+    #[command(after_help = "Examples:\n  quorate kubectl undo main /app --to 10m")]
     Undo(LocalArgs),
     /// Serve a page on this machine that shows the ensemble and its data
     #[command(after_help = "\
@@ -168,7 +168,7 @@ pub(super) enum RolloutCommand {
 #[derive(Clone, Debug, clap::Subcommand)]
 pub(super) enum SnapshotCommand {
     /// Write a backup to a file: of the present, or with --at of the past
-    #[command(after_help = "Examples:\n  quorate kubectl snapshot save main tree.gz --at 03:00")]
+    #[command(after_help = "Examples:\n  quorate kubectl snapshot save main tree.gz --at 10m")]
     Save(LocalArgs),
 }
 
