@@ -367,10 +367,7 @@ def by_role(servers: Sequence[Server]) -> list[Server]:
 def kill(servers: Iterable[Server]) -> None:
     """Kills the servers, so that none of them sees another one end."""
     servers = [server for server in servers if server.process]
-    _signal(servers, signal.SIGSTOP)
-    # Threads run on until they notice the signal.
-    for server in filter(Server.is_running, servers):
-        os.waitid(os.P_PID, server.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+    _freeze(servers)
     _signal(servers, signal.SIGKILL)
     for server in servers:
         server.process.wait()
@@ -383,7 +380,7 @@ def cut_off(servers: Sequence[Server], peers: Sequence[Server]):
 
 @contextlib.contextmanager
 def paused(servers: Sequence[Server]):
-    _signal(servers, signal.SIGSTOP)
+    _freeze(servers)
     yield
     _signal(servers, signal.SIGCONT)
 
@@ -416,6 +413,13 @@ def _symlinks(targets: dict[Path, str]):
     yield
     for path in targets:
         path.unlink()
+
+
+def _freeze(servers: Sequence[Server]) -> None:
+    _signal(servers, signal.SIGSTOP)
+    # Threads run on until they notice the signal.
+    for server in filter(Server.is_running, servers):
+        os.waitid(os.P_PID, server.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
 
 def _signal(servers: Sequence[Server], number: int) -> None:
