@@ -27,6 +27,11 @@ impl SmallFileSystem {
         assert!(output.status.success(), "cannot mount: {}", String::from_utf8_lossy(&output.stderr));
         SmallFileSystem(at)
     }
+
+    fn enlarge(&self) {
+        let status = Command::new("mount").args(["-o", "remount,size=32m"]).arg(&self.0).status().unwrap();
+        assert!(status.success());
+    }
 }
 
 impl Drop for SmallFileSystem {
@@ -139,7 +144,7 @@ fn backup_is_taken_from_a_full_disk() {
 #[ignore = "needs root: tests/run full-disk"]
 fn full_disk_stops_the_server_without_data_loss() {
     let dir = Dir::new();
-    let _mounted = SmallFileSystem::mount(&dir);
+    let mounted = SmallFileSystem::mount(&dir);
     let ports = [free_port(), free_port()];
     let config = config(&dir, ports, "quorate.diskReserveInKb=0\n");
     dir.write("data/other", &"x".repeat(3 << 20));
@@ -154,8 +159,9 @@ fn full_disk_stops_the_server_without_data_loss() {
     server.wait_for("disk failure; stopping the server");
     assert_eq!(server.wait_for_exit().code(), Some(23));
 
-    dir.remove("data/other");
-    let expected_warnings = ["incomplete write at the end of the log", NO_SNAPSHOT, NO_PURGE];
+    // The start writes a snapshot. Without a reserve, one that does not fit would fill the disk again.
+    mounted.enlarge();
+    let expected_warnings = ["incomplete write at the end of the log", NO_PURGE];
     let mut server = Server::start(&dir, &config, &expected_warnings);
     let mut client = Client::connect(ports[0]);
     check(&mut client, nodes);
