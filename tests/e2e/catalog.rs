@@ -177,7 +177,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// A killed sidecar restarts without its application; pods that start while the ensemble is hibernated are served later.
         "sidecar-faults", Limited => sidecars::faults(namespace, report);
         /// Fifty pods with sidecars start at once and terminate; reads on loopback are compared with reads through the Service.
-        "sidecars-many", Limited => sidecars::mass_start(namespace, report);
+        "sidecars-many", Exclusive => sidecars::mass_start(namespace, report);
         /// An application's StatefulSet with a member in each pod starts, is rolled out again, and loses no data.
         "members-inside", Limited => sidecars::members_inside(namespace, report);
         /// The operator manages members in an application's StatefulSet through a rollout, scaling to 5, 3, 0 and 3, a deleted

@@ -60,7 +60,7 @@ pub enum Concurrency {
     Unlimited,
     /// Runs beside a limited number of others, because it loads the machine. It changes only its own namespaces.
     Limited,
-    /// Runs alone, because it disturbs the operator, nodes, the API server or DNS.
+    /// Runs alone, because it needs the whole machine, or disturbs the operator, nodes, the API server or DNS.
     Exclusive,
 }
 

@@ -44,10 +44,9 @@ pub async fn recreated(namespace: &str) -> anyhow::Result<()> {
     .await?;
     let claims = kubectl(namespace, &["get", "pvc", "-o", "name"]).await?;
     ensure!(claims.lines().count() == 3, "not three PVCs: {claims}");
-    // Restores the Secret, as the condition's message recommends.
-    let identity: String =
-        identity.lines().filter(|line| !line.contains("resourceVersion:")).collect::<Vec<_>>().join("\n");
-    kubectl(namespace, &["delete", "secret/main-identity"]).await?;
+    // The new Secret is overwritten. If it were deleted first, the operator could be the one to create it again.
+    let is_portable = |line: &&str| !line.starts_with("  resourceVersion:") && !line.starts_with("  uid:");
+    let identity = identity.lines().filter(is_portable).collect::<Vec<_>>().join("\n");
     cluster::apply(namespace, &identity).await?;
     settled(namespace, CHANGE_TIMEOUT).await?;
     has_data(namespace).await.context("after its identity was restored")
