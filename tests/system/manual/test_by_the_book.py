@@ -50,6 +50,7 @@ def test_leave_the_source_and_go_back_without_a_reconfig(network):
             number, *BASICS, "dataDir=/var/lib/back", "reconfigEnabled=true", "peerType=observer", *lines
         )
         host.start_apache()
+    serve(old)
     writer.move(old)
     paths = writer.end()
 
@@ -97,7 +98,7 @@ def test_replace_zookeeper_on_the_same_machines(network):
     hosts[0].run(command("operate/migration", "save tree.gz --admin localhost:8080"), "tree.gz holds")
 
     # With its default words, only the admin port of ZooKeeper has the membership.
-    desk.run("quorate status zk1", "3 of 3 voters up")
+    desk.run_until("quorate status zk1", "3 of 3 voters up")
     status = command("operate/migration", "--server zk1:2181,zk2:2181,zk3:2181")
     for host in sorted(hosts, key=lambda host: host.mode() == "leader"):
         desk.run_until(status, "3 of 3 voters up")
@@ -196,7 +197,7 @@ def test_back_up_to_s3(network):
     desk.run("quorate snapshot stat " + url, "nodes:")
 
     later = write(host, "later")
-    desk.run(command("operate/backup", "restore s3://backups/zookeeper --admin zk1:8080 --auth-file super"))
+    desk.run(command("operate/restore", "restore s3://backups/zookeeper --admin zk1:8080 --auth-file super"))
     desk.run(command("operate/backup", "--keep 7 s3://backups/zookeeper"))
     assert_served([host], kept)
     assert not root_paths(host) & set(later)
@@ -219,6 +220,21 @@ def test_restore_an_ensemble(network):
     desk.run_until(*printed(steps, "quorate shell"), "kept-0")
     assert_served(hosts, kept)
     assert not root_paths(hosts[0]) & set(later)
+
+
+def test_read_the_data_of_one_member(network):
+    member, *_ = hosts = start_ensemble(network)
+    kept = write(member, "kept")
+    member.stop()
+    member.run(command("operate/disks", " copy"))
+    member.run(command("operate/disks", ">alone.cfg"))
+    member.start(command("operate/disks", "--config alone.cfg"))
+    member.run_until("quorate ls / --server localhost:12181", "kept-0")
+    assert not member.mode(), "applications can reach the copy"
+
+    member.stop()
+    member.start()
+    assert_served(hosts, kept)
 
 
 def test_restore_copies_of_running_directories(network):

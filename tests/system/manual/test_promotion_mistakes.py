@@ -51,6 +51,7 @@ def test_old_containers_that_forget_the_exchange_are_noticed(network):
         host.configure(number, *BASICS, "reconfigEnabled=true", *server_lines(old))
     for host in old:
         host.start_apache()
+    serve(old)
     desk.run_until(
         "quorate status new1",
         "two leaders: the old ensemble is led by zk",
