@@ -19,6 +19,11 @@ use tokio::time::{Instant, interval, sleep};
 /// Interval of polling for conditions that no watch reports.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The path of the program that the cluster's images contain.
+pub fn tested_program() -> String {
+    std::env::var("QUORATE_BIN").unwrap_or_else(|_| env!("CARGO_BIN_EXE_quorate").to_owned())
+}
+
 /// Runs a program with `input` as its stdin, and returns its stdout.
 pub async fn run(program: &str, arguments: &[&str], input: &str) -> anyhow::Result<String> {
     let mut child = Command::new(program)

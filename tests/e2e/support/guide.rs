@@ -12,7 +12,7 @@ use quorate::server::temp_dir::TempDir;
 use tokio::time::timeout;
 
 use crate::scenarios::ROLLOUT_TIMEOUT;
-use crate::support::cluster::{kubectl, run};
+use crate::support::cluster::{kubectl, run, tested_program};
 
 /// A page of the manual, and a directory that stands in for the reader's clone.
 pub struct Guide {
@@ -30,9 +30,7 @@ impl Guide {
         for name in ["charts", "manifests"] {
             symlink(root.join(name), folder.path().join(name))?;
         }
-        let program =
-            std::env::var("QUORATE_BIN").unwrap_or_else(|_| env!("CARGO_BIN_EXE_quorate").to_owned());
-        symlink(std::fs::canonicalize(program)?, folder.path().join("quorate"))?;
+        symlink(std::fs::canonicalize(tested_program())?, folder.path().join("quorate"))?;
 
         let config = kubectl(namespace, &["config", "view", "--raw", "--flatten"]).await?;
         std::fs::write(folder.path().join("kubeconfig"), config)?;

@@ -29,6 +29,8 @@ use tokio::process::{Child, Command};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
+use crate::support::cluster::tested_program;
+
 /// The number of the fatal write for an operator that is not killed.
 pub const NEVER: u32 = u32::MAX;
 /// The Service of the cluster's DNS server, which this machine reaches, too.
@@ -97,7 +99,7 @@ impl Interposer {
         Command::new("unshare")
             .args(["--mount", "sh", "-c", "mount --bind \"$0\" /etc/resolv.conf && exec \"$@\""])
             .arg(&resolver)
-            .arg(env!("CARGO_BIN_EXE_quorate"))
+            .arg(tested_program())
             .args(["operator", "--image", "quorate:dev", "--identity", "e2e", "--health-port", "0"])
             // Several of these operators run at once on this machine, so they cannot all have the webhook's port.
             .args(["--lease-namespace", &self.namespace, "--webhook-port", "0"])
