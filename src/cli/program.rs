@@ -97,7 +97,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   quorate operator                                   inside a cluster, or with $KUBECONFIG
-  quorate operator --image registry.example/quorate:0.3.0 --log-level debug")]
+  quorate operator --image registry.example/quorate:0.4.0 --log-level debug")]
     Operator(quorate_operator::OperatorArgs),
     /// Manage the ensembles of a Kubernetes cluster; also a kubectl plugin, if installed as kubectl-quorate.
     #[cfg(feature = "operator")]
