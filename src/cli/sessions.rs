@@ -49,7 +49,17 @@ pub fn run(args: &SessionsArgs) -> anyhow::Result<ExitCode> {
             say!("{}", printable_json(&output::with_camel_case(serde_json::to_value(session)?).to_string()))?;
         }
     } else {
-        let head = ["SESSION", "MEMBER", "ADDRESS", "USER", "TIMEOUT", "EPHEMERALS", "REQUESTS", "CONNECTED"];
+        let head = [
+            "SESSION",
+            "MEMBER",
+            "ADDRESS",
+            "USER",
+            "TIMEOUT",
+            "EPHEMERALS",
+            "REQUESTS",
+            "WATCHES",
+            "CONNECTED",
+        ];
         let lines: Vec<_> =
             [head.map(str::to_owned)].into_iter().chain(sessions.items.iter().map(row)).collect();
         output::print(table(&lines).as_bytes())?;
@@ -57,7 +67,7 @@ pub fn run(args: &SessionsArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn row(session: &Session) -> [String; 8] {
+fn row(session: &Session) -> [String; 9] {
     [
         format!("{:#x}", session.id),
         session.member.clone(),
@@ -66,6 +76,7 @@ fn row(session: &Session) -> [String; 8] {
         format!("{} s", session.timeout_ms as f64 / 1_000.0),
         with_commas(session.ephemerals),
         with_commas(session.requests),
+        session.watches.map_or("-".to_owned(), with_commas),
         session.connected_ms.map_or("-".to_owned(), date::precise),
     ]
 }

@@ -5,6 +5,7 @@
 //! | [`proto`] | the client protocol, bytes to values and back |
 //! | [`tree`] | the data tree, its txns, ACLs, digest and snapshots |
 //! | [`session`], [`watch`] | session expiry; watches and their events |
+//! | [`memory_gauge`] | the free memory, and what clients may take of it |
 //! | [`replica`] | all of them together with `zab`: `step(now, event) -> effects` |
 //!
 //! Invariants:
@@ -12,6 +13,7 @@
 //! * the tree holds only txns that are committed, and logged on this server's own disk;
 //! * this crate uses no clock, entropy, thread, file, socket or `async`.
 
+pub mod memory_gauge;
 pub mod proto;
 pub mod replica;
 pub mod session;

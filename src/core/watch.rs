@@ -23,12 +23,16 @@ pub mod list;
 mod mailbox;
 pub mod meters;
 mod shard;
+mod slab;
+pub mod usage;
 
 use bytes::Bytes;
 use rustc_hash::FxHashSet;
 
 use self::meters::Meters;
 use self::shard::{Entry, HashedPath, Shard};
+use self::usage::UsageMeter;
+use crate::memory_gauge::MemoryGauge;
 use crate::proto::request::WatcherKind;
 use crate::proto::response::encode_notification;
 use crate::proto::{Acl, EventKind, Id, WatchedEvent, perms};
@@ -42,7 +46,7 @@ const SHARDS: usize = 64;
 const REMOVAL_PORTION: usize = 2048;
 /// Watched paths above this size, in bytes, count as long. It is the limit of Linux for paths of files, and no client
 /// is known to come near. Thousands of paths of a megabyte would fill the memory, so long ones must fit into the
-/// connection's budget. Other watches have no limit, as in ZooKeeper.
+/// connection's budget. Other watches are limited only by the memory (`usage`).
 const LONG_PATH_BYTES: usize = 4 << 10;
 
 /// The events that a watch gets, and its lifetime.
@@ -88,6 +92,7 @@ pub struct Watches {
     acl_check: AclCheck,
     /// Maximum size of the events queued for one connection, and of its long paths. Above it the connection is closed.
     mailbox_bytes_max: usize,
+    memory: Arc<MemoryGauge>,
 }
 
 /// The shard of an entry and its number there, in four bytes.
@@ -137,6 +142,7 @@ struct WatcherState {
     data_count: usize,
     /// Size of the long paths among them, in bytes.
     long_paths_bytes: usize,
+    meter: UsageMeter,
     mailbox: VecDeque<(Zxid, Bytes)>,
     mailbox_bytes: usize,
     phase: QueueState,
@@ -147,7 +153,7 @@ enum QueueState {
     #[default]
     Open,
     /// A limit was exceeded, and events or a watch were dropped: the connection must be closed.
-    Overflowed,
+    Overflowed(Overflow),
     Closed,
 }
 
@@ -166,7 +172,13 @@ impl Watches {
             meters: Meters::default(),
             acl_check,
             mailbox_bytes_max,
+            memory: Arc::default(),
         }
+    }
+
+    /// Sets the gauge by which a connection with too many watches is evicted.
+    pub fn with_memory(self, memory: Arc<MemoryGauge>) -> Watches {
+        Watches { memory, ..self }
     }
 
     /// Adds a connection. Its identities are checked against the ACLs of changed nodes.
@@ -191,14 +203,14 @@ impl Watches {
     /// Registers a watch. Repeated registrations and closed connections are ignored.
     pub fn register(&self, watcher: &Arc<Watcher>, path: &str, kind: WatchKind) {
         let key = HashedPath::new(path);
-        let index = shard_of(key);
+        let (index, mut is_check_due) = (shard_of(key), false);
         self.change(index, |shard| {
             // A watch that is over the limit cannot be dropped silently, so the overflow closes the connection.
             let mut state = watcher.lock();
             if state.long_paths_bytes + long_bytes(path) > self.mailbox_bytes_max
                 && !shard.find(key, kind).is_some_and(|(_, entry)| entry.watchers.contains(watcher))
             {
-                watcher.overflow(&mut state);
+                watcher.overflow(&mut state, Overflow::Budget);
             }
             if state.phase != QueueState::Open {
                 return;
@@ -208,10 +220,16 @@ impl Watches {
             state.registered.insert(EntryId::new(index, number));
             state.long_paths_bytes += long_bytes(path);
             state.data_count += usize::from(kind.is_data());
+            state.meter.add(path, kind);
+            is_check_due = state.meter.take_check();
             if kind == WatchKind::Recursive {
                 self.recursive_count.fetch_add(1, Ordering::Relaxed);
             }
         });
+
+        if is_check_due {
+            self.check_memory(watcher);
+        }
     }
 
     /// Returns whether this connection has a watch of the kind on exactly this path.
@@ -251,7 +269,10 @@ impl Watches {
     pub fn remove_portion(&self, closed: &mut ClosedWatches) -> bool {
         // An entry may have fired since, and its number may be that of another path. The connection is not in that one.
         for id in closed.entries.by_ref().take(REMOVAL_PORTION) {
-            self.change(id.shard(), |shard| self.unlist(shard, id.number(), &closed.watcher));
+            self.change(id.shard(), |shard| {
+                self.unlist(shard, id.number(), &closed.watcher);
+                shard.shrink_if_sparse();
+            });
         }
         closed.entries.len() > 0 || (closed.watcher.is_discarded() && self.free_discarded_shard())
     }
@@ -414,6 +435,7 @@ impl Watcher {
         if was_registered {
             state.long_paths_bytes -= long_bytes(path);
             state.data_count -= usize::from(kind.is_data());
+            state.meter.subtract(path, kind);
         }
         was_registered
     }
@@ -423,13 +445,19 @@ impl Watcher {
     }
 }
 
-/// A connection has too many events in its queue, or watches too many long paths.
+/// Why a connection has lost events or watches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "watch limit exceeded: unread events, or watched paths of more than {LONG_PATH_BYTES} bytes, take more than \
-     twice quorate.clientOutstandingInKb"
-)]
-pub struct Overflow;
+pub enum Overflow {
+    /// It has too many events in its queue, or watches too many long paths.
+    #[error(
+        "watch limit exceeded: unread events, or watched paths of more than {LONG_PATH_BYTES} bytes, take more than \
+         twice quorate.clientOutstandingInKb"
+    )]
+    Budget,
+    /// It is evicted.
+    #[error("memory is short, and its watches take much of it")]
+    Memory,
+}
 
 /// Returns the kinds of watches that a kind in `checkWatches` and `removeWatches` covers, as in Apache ZooKeeper.
 fn kinds_of(kind: WatcherKind) -> &'static [WatchKind] {

@@ -43,6 +43,8 @@ pub struct Session {
     /// Number of requests on this connection.
     pub requests: u64,
     pub ephemerals: u64,
+    /// Number of watches on this connection; `None` without a connection, and from servers before 0.4.
+    pub watches: Option<u64>,
 }
 
 impl Session {

@@ -41,6 +41,8 @@ pub struct ClientTraffic {
     pub client: Client,
     /// By the node that was asked for, or its child. The empty path has the rest: further children, and requests without a path.
     pub paths: BTreeMap<String, Counts>,
+    /// Number of its watches on any path at the end of the sample; `None` from servers before 0.4.
+    pub watches: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +94,8 @@ pub enum SortKey {
     Events,
     Errors,
     Slowest,
+    /// Only clients and users have watches. Their tables then include those without traffic.
+    Watches,
 }
 
 /// A table of the traffic.
@@ -105,7 +109,7 @@ pub struct View {
     pub user: Option<String>,
 }
 
-/// A row of a table. Its numbers are rates a second.
+/// A row of a table. Its counts of requests and events are rates a second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct TrafficRow {
     /// A path, an address or the names of a user.
@@ -119,6 +123,9 @@ pub struct TrafficRow {
     pub events: f64,
     pub errors: f64,
     pub slowest_ms: f64,
+    /// In the tables of clients and users, if their servers report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watches: Option<u64>,
 }
 
 impl TrafficRow {
@@ -144,6 +151,7 @@ impl TrafficRow {
             SortKey::Events => self.events,
             SortKey::Errors => self.errors,
             SortKey::Slowest => self.slowest_ms,
+            SortKey::Watches => self.watches.unwrap_or(0) as f64,
         }
     }
 }
@@ -153,6 +161,29 @@ fn user_name(client: &Client) -> String {
 }
 
 impl View {
+    /// Sets the order. A table of paths has no watches, so sorting by those makes it one of clients.
+    pub fn sort_by(&mut self, sort: SortKey) {
+        self.sort = sort;
+        if (self.by, sort) == (Grouping::Path, SortKey::Watches) {
+            self.by = Grouping::Client;
+        }
+    }
+
+    /// Returns the name of the row for a client's requests for a path.
+    fn row_name(&self, client: &Client, path: &str) -> String {
+        let name = match self.by {
+            Grouping::Path => path.to_owned(),
+            Grouping::Client => client.address.clone(),
+            Grouping::User => user_name(client),
+        };
+        if name.is_empty() { TrafficRow::OTHER.to_owned() } else { name }
+    }
+
+    fn empty_row(&self, name: &str, client: &Client) -> TrafficRow {
+        let client = (self.by == Grouping::Client).then(|| client.clone());
+        TrafficRow { name: name.to_owned(), client, ..TrafficRow::default() }
+    }
+
     fn includes(&self, client: &Client) -> bool {
         let host = client.address.rsplit_once(':').map_or("", |(host, _)| host);
         let is_user = |user: &String| {
@@ -170,25 +201,27 @@ impl Traffic {
     pub fn rows(&self, view: &View) -> Vec<TrafficRow> {
         let mut rows: BTreeMap<String, TrafficRow> = BTreeMap::new();
         for sample in &self.samples {
-            for ClientTraffic { client, paths } in
+            for ClientTraffic { client, paths, .. } in
                 sample.clients.iter().filter(|one| view.includes(&one.client))
             {
                 for (path, counts) in paths {
-                    let name = match view.by {
-                        Grouping::Path => path.clone(),
-                        Grouping::Client => client.address.clone(),
-                        Grouping::User => user_name(client),
-                    };
-                    let name = if name.is_empty() { TrafficRow::OTHER.to_owned() } else { name };
-                    let row = rows.entry(name).or_insert_with_key(|name| TrafficRow {
-                        name: name.clone(),
-                        client: (view.by == Grouping::Client).then(|| client.clone()),
-                        ..TrafficRow::default()
-                    });
+                    let row = rows
+                        .entry(view.row_name(client, path))
+                        .or_insert_with_key(|name| view.empty_row(name, client));
 
                     // The counts are added as rates, since each sample has its own interval.
                     row.add(counts, sample.interval_ms);
                 }
+            }
+        }
+
+        let clients = self.samples.iter().flat_map(|sample| &sample.clients);
+        for ClientTraffic { client, watches, .. } in clients.filter(|one| view.includes(&one.client)) {
+            let Some(watches) = watches.filter(|_| view.by != Grouping::Path) else { continue };
+            let name = view.row_name(client, "");
+            if view.sort == SortKey::Watches || rows.contains_key(&name) {
+                let row = rows.entry(name).or_insert_with_key(|name| view.empty_row(name, client));
+                *row.watches.get_or_insert(0) += watches;
             }
         }
 
@@ -216,7 +249,8 @@ mod tests {
         let counts = |&(path, reads, writes): &(&str, _, _)| {
             (path.to_owned(), Counts { reads, writes, ..Counts::default() })
         };
-        let clients = vec![ClientTraffic { client, paths: paths.iter().map(counts).collect() }];
+        let clients =
+            vec![ClientTraffic { client, paths: paths.iter().map(counts).collect(), watches: None }];
         TrafficSample { interval_ms, clients, slowest: Vec::new() }
     }
 
@@ -241,5 +275,35 @@ mod tests {
         assert_eq!(rows(View { client: Some("a".to_owned()), ..View::default() }), ["/x 10 0", "/y 0 3"]);
         let of_bob = View { by: Grouping::Client, user: Some("bob".to_owned()), ..View::default() };
         assert_eq!(rows(of_bob), ["b:2 4 2"]);
+    }
+
+    #[test]
+    fn idle_clients_are_listed_by_their_watches_beside_those_of_older_servers() {
+        let of = |client: &str| {
+            format!(
+                r#"{{"interval_ms":1000,"slowest":[],"clients":[{{"session":"0x1","users":[],{client}}}]}}"#
+            )
+        };
+        let paths =
+            r#""paths":{"/x":{"reads":1,"writes":0,"bytes":0,"events":0,"errors":0,"slowest_micros":0}}"#;
+        let samples = [
+            of(&format!(r#""address":"old:1",{paths}"#)),
+            of(&format!(r#""address":"busy:1","watches":2,{paths}"#)),
+            of(r#""address":"idle:1","watches":7,"paths":{}"#),
+        ];
+        let samples = samples.iter().map(|sample| serde_json::from_str(sample).unwrap()).collect();
+        let traffic = Traffic { samples, ..Traffic::default() };
+        let rows = |by, sort| -> Vec<String> {
+            let rows = traffic.rows(&View { by, sort, ..View::default() });
+            rows.iter().map(|row| format!("{} {:?}", row.name, row.watches)).collect()
+        };
+
+        assert_eq!(
+            rows(Grouping::Client, SortKey::Watches),
+            ["idle:1 Some(7)", "busy:1 Some(2)", "old:1 None"]
+        );
+        assert_eq!(rows(Grouping::Client, SortKey::Reads), ["busy:1 Some(2)", "old:1 None"]);
+        assert_eq!(rows(Grouping::User, SortKey::Reads), ["(anonymous) Some(9)"]);
+        assert_eq!(rows(Grouping::Path, SortKey::Reads), ["/x None"]);
     }
 }

@@ -11,20 +11,24 @@ use crate::output::{printable, with_commas};
 const REPORT_ROWS: usize = 20;
 /// Number of slowest requests below the table.
 const SLOWEST_SHOWN: usize = 5;
-const COLUMNS: [(&str, SortKey); 6] = [
+/// Width of a terminal from which the column of watches leaves room for the names.
+const WATCHES_WIDTH_MIN: usize = 100;
+const COLUMNS: [(&str, SortKey); 7] = [
     ("READS/S", SortKey::Reads),
     ("WRITES/S", SortKey::Writes),
     ("BYTES/S", SortKey::Bytes),
     ("EVENTS/S", SortKey::Events),
     ("ERRORS/S", SortKey::Errors),
     ("SLOWEST", SortKey::Slowest),
+    ("WATCHES", SortKey::Watches),
 ];
 
 /// Returns a sample as plain text.
 pub(super) fn report(traffic: &Traffic, page: &Page) -> String {
     let rows = traffic.rows(&page.view);
-    let mut lines = vec![title(traffic, page, &rows), heading(page)];
-    lines.extend(rows.iter().take(REPORT_ROWS).map(row_line));
+    let columns = column_count(page, usize::MAX);
+    let mut lines = vec![title(traffic, page, &rows), heading(page, columns)];
+    lines.extend(rows.iter().take(REPORT_ROWS).map(|row| row_line(row, columns)));
     if rows.len() > REPORT_ROWS {
         lines.push(format!("and {} more, which --json prints", rows.len() - REPORT_ROWS));
     }
@@ -41,12 +45,13 @@ pub(super) fn screen(traffic: &Traffic, page: &Page, (width, height): (usize, us
 
     // The table scrolls only as far as the cursor requires.
     let (cursor, room) = (page.cursor(&rows), height.saturating_sub(below.len() + 4).max(1));
-    let first = (cursor + 1).saturating_sub(room);
-    let mut lines = vec![("1", title(traffic, page, &rows)), ("0", String::new()), ("1", heading(page))];
+    let (first, columns) = ((cursor + 1).saturating_sub(room), column_count(page, width));
+    let mut lines =
+        vec![("1", title(traffic, page, &rows)), ("0", String::new()), ("1", heading(page, columns))];
     for index in first..first + room {
         let row = rows.get(index);
         let style = if row.is_some() && index == cursor { "7" } else { "0" };
-        lines.push((style, row.map(row_line).unwrap_or_default()));
+        lines.push((style, row.map(|row| row_line(row, columns)).unwrap_or_default()));
     }
     lines.extend(below.into_iter().map(|line| ("0", line)).chain([("2", LEGEND.to_owned())]));
 
@@ -70,7 +75,13 @@ fn title(traffic: &Traffic, page: &Page, rows: &[TrafficRow]) -> String {
     }
 }
 
-fn heading(page: &Page) -> String {
+/// Returns how many of the [`COLUMNS`] are shown. Paths have no watches.
+fn column_count(page: &Page, width: usize) -> usize {
+    let has_room = width >= WATCHES_WIDTH_MIN || page.view.sort == SortKey::Watches;
+    COLUMNS.len() - usize::from(page.view.by == Grouping::Path || !has_room)
+}
+
+fn heading(page: &Page, columns: usize) -> String {
     let column = |(name, key): (&str, SortKey)| {
         if key == page.view.sort { format!("▼{name}") } else { name.to_owned() }
     };
@@ -79,21 +90,29 @@ fn heading(page: &Page) -> String {
         Grouping::Client => "CLIENT",
         Grouping::User => "USER",
     };
-    line(COLUMNS.map(column), name)
+    line(&COLUMNS.map(column)[..columns], name)
 }
 
-fn row_line(row: &TrafficRow) -> String {
+fn row_line(row: &TrafficRow, columns: usize) -> String {
     let slowest = format!("{:.1} ms", row.slowest_ms);
-    let numbers =
-        [rate(row.reads), rate(row.writes), size(row.bytes), rate(row.events), rate(row.errors), slowest];
+    let watches = row.watches.map_or("-".to_owned(), with_commas);
+    let numbers = [
+        rate(row.reads),
+        rate(row.writes),
+        size(row.bytes),
+        rate(row.events),
+        rate(row.errors),
+        slowest,
+        watches,
+    ];
     let details =
         row.client.as_ref().map(|client| format!("  {}  {:#x}", users_cell(&client.users), client.session));
-    line(numbers, &(printable(&row.name) + &details.unwrap_or_default()))
+    line(&numbers[..columns], &(printable(&row.name) + &details.unwrap_or_default()))
 }
 
 /// The numbers come first and have a fixed width, so that they stay in place from one sample to the next.
-fn line(numbers: [String; 6], name: &str) -> String {
-    format!("{} {name}", numbers.map(|number| format!("{number:>9} ")).concat())
+fn line(numbers: &[String], name: &str) -> String {
+    format!("{} {name}", numbers.iter().map(|number| format!("{number:>9} ")).collect::<Vec<_>>().concat())
 }
 
 fn slowest_lines(requests: &[SlowRequest]) -> Vec<String> {

@@ -30,6 +30,7 @@ table is live, and its last line names the keys. Otherwise one table follows the
 Examples:
   quorate top --server zk1:2181
   quorate top --by client --sort writes --once       which client writes the most?
+  quorate top --sort watches --once                  which client holds the most watches?
   quorate top /kafka --user alice                    what alice does below /kafka
   quorate top --json --once | jq '.rows[0]'")]
 pub struct TopArgs {
@@ -43,7 +44,7 @@ pub struct TopArgs {
     by: Grouping,
     /// The column to sort by.
     #[arg(long, default_value = "requests")]
-    #[arg(value_parser = PossibleValuesParser::new(["requests", "reads", "writes", "bytes", "events", "errors", "slowest"])
+    #[arg(value_parser = PossibleValuesParser::new(["requests", "reads", "writes", "bytes", "events", "errors", "slowest", "watches"])
         .try_map(|name| serde_json::from_value::<SortKey>(json!(name))))]
     sort: SortKey,
     /// Only the clients on this host, or the one with this `host:port`.
@@ -75,7 +76,9 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 /// Runs `quorate top`.
 pub fn run(args: &TopArgs) -> anyhow::Result<ExitCode> {
     let endpoint = args.connection.resolve_admin()?;
-    let view = View { by: args.by, sort: args.sort, client: args.client.clone(), user: args.user.clone() };
+    let mut view =
+        View { by: args.by, client: args.client.clone(), user: args.user.clone(), ..View::default() };
+    view.sort_by(args.sort);
     let page = Page { below: endpoint.server_path(&args.path)?, view, selected: None };
     let (mut meter, interval) = (TrafficMeter::new(endpoint.members()), args.interval);
 

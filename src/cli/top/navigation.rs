@@ -23,7 +23,7 @@ pub(super) enum Key {
 }
 
 /// The keys, as the last line of the screen names them.
-pub(super) const LEGEND: &str = "↑↓ select  → descend  ← back  by: p c u  sort: a r w b v e s  q quit";
+pub(super) const LEGEND: &str = "↑↓ select  → descend  ← back  by: p c u  sort: a r w b v e s t  q quit";
 
 /// Decodes the bytes that a terminal has sent.
 pub(super) fn keys(mut bytes: &[u8]) -> Vec<Key> {
@@ -52,6 +52,7 @@ pub(super) fn keys(mut bytes: &[u8]) -> Vec<Key> {
             b'v' => Key::Sort(SortKey::Events),
             b'e' => Key::Sort(SortKey::Errors),
             b's' => Key::Sort(SortKey::Slowest),
+            b't' => Key::Sort(SortKey::Watches),
             // Ctrl-C and Ctrl-D.
             b'q' | 3 | 4 => Key::Quit,
             _ => continue,
@@ -109,7 +110,10 @@ impl Navigation {
                 None => self.page.below.truncate(self.page.below.rfind('/').unwrap_or(0).max(1)),
             },
             Key::Group(by) => (self.page.view.by, self.page.selected) = (by, None),
-            Key::Sort(sort) => (self.page.view.sort, self.page.selected) = (sort, None),
+            Key::Sort(sort) => {
+                self.page.view.sort_by(sort);
+                self.page.selected = None;
+            }
             Key::Quit => {}
         }
     }

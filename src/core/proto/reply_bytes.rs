@@ -11,6 +11,8 @@ use quorate_base::wire::Writer;
 
 /// Size from which bytes are shared. A copy of fewer costs less than another part in the write to the socket.
 pub const SHARED_BYTES_MIN: usize = 16 << 10;
+/// The same for a long multiRead, where the memory matters more, and the time under the tree's lock.
+pub const PORTION_SHARED_BYTES_MIN: usize = 1 << 10;
 
 /// Frames for one client.
 #[derive(Debug, Default)]
@@ -39,7 +41,13 @@ impl ReplyBytes {
 
     /// Appends bytes: by reference if they are many.
     pub fn append(&mut self, bytes: &Bytes) {
-        if bytes.len() < SHARED_BYTES_MIN {
+        self.append_shared_from(SHARED_BYTES_MIN, bytes);
+    }
+
+    /// Appends bytes: by reference if they are at least `bytes_min`.
+    #[inline]
+    pub(super) fn append_shared_from(&mut self, bytes_min: usize, bytes: &Bytes) {
+        if bytes.len() < bytes_min {
             self.own.raw(bytes);
         } else {
             self.shared.push((self.own.bytes.len(), bytes.clone()));
@@ -90,6 +98,16 @@ impl ReplyBytes {
             }
             Some((size, self.own.bytes.get(content..start)?))
         })
+    }
+
+    /// Returns all bytes in order, without a copy.
+    pub(super) fn into_parts(self) -> Vec<Bytes> {
+        let (own, mut start, mut parts) = (self.own.finish(), 0, Vec::new());
+        for (at, shared) in self.shared {
+            parts.extend([own.slice(std::mem::replace(&mut start, at)..at), shared]);
+        }
+        parts.push(own.slice(start..));
+        parts
     }
 
     /// Returns all bytes in one buffer, into which shared parts are copied.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::keeper::{self, KeeperResult};
 use super::op::Op;
 use super::record::{Acl, ClientInfo, Stat, WatchedEvent};
-use super::reply_bytes::{ReplyBytes, SHARED_BYTES_MIN};
+use super::reply_bytes::{PORTION_SHARED_BYTES_MIN, ReplyBytes, SHARED_BYTES_MIN};
 use quorate_base::Zxid;
 use quorate_base::wire::{FixedRecord, Writer};
 
@@ -67,10 +67,12 @@ pub enum Response {
     MultiRead(Vec<MultiResult>),
     /// A multi or multiRead as ClickHouse Keeper replies to it.
     KeeperMulti(Vec<KeeperResult>),
-    /// The results of a long multiRead of ClickHouse, which are encoded already.
+    /// The results of a long multiRead, which are encoded already.
     Portions(Vec<Bytes>),
     /// A body that is encoded already.
     Encoded(Bytes),
+    /// A reply that is too large to be sent. It has no frame, and its connection is closed instead.
+    Withheld,
 }
 
 /// A list of names or paths.
@@ -154,12 +156,40 @@ impl ReplyHeader {
 /// Appends a reply frame. As in ZooKeeper, a failed reply has no body, except that a multiRead has the results before
 /// the failure, and SASL a null token.
 pub fn encode_reply(header: ReplyHeader, response: &Response, replies: &mut ReplyBytes) {
+    if matches!(response, Response::Withheld) {
+        return;
+    }
     replies.frame(|replies| {
         header.encode(&mut replies.own);
-        if header.err == 0 || matches!(response, Response::MultiRead(_) | Response::Sasl(_)) {
+        if header.err == 0
+            || matches!(response, Response::MultiRead(_) | Response::Portions(_) | Response::Sasl(_))
+        {
             response.encode(replies);
         }
     });
+}
+
+/// Encodes some results of a multiRead, for [`Response::Portions`].
+pub fn encode_portion(results: &[MultiResult]) -> Vec<Bytes> {
+    let mut portion = ReplyBytes::default();
+    encode_results(results, PORTION_SHARED_BYTES_MIN, &mut portion);
+    portion.into_parts()
+}
+
+/// Appends results of a multi or multiRead. Data and lists of at least `shared_min` bytes are not copied.
+fn encode_results(results: &[MultiResult], shared_min: usize, replies: &mut ReplyBytes) {
+    for result in results {
+        match result {
+            Ok((op, response)) => {
+                replies.own.i32(op.as_wire()).bool(false).i32(0);
+                response.encode_shared_from(shared_min, replies);
+            }
+            // The code occurs twice: in the header, and as the body.
+            Err(code) => {
+                replies.own.i32(Op::Error.as_wire()).bool(false).i32(*code).i32(*code);
+            }
+        }
+    }
 }
 
 /// Appends a reply frame whose body is written by `fill`, so that reads are encoded directly from the tree.
@@ -191,7 +221,7 @@ impl Response {
             Response::Names(Names::Deferred(_)) | Response::Children { names: Names::Deferred(_), .. } => {
                 true
             }
-            Response::Portions(_) => true,
+            Response::Portions(_) | Response::Withheld => true,
             Response::MultiRead(results) => results.iter().flatten().any(|(_, response)| response.is_large()),
             Response::KeeperMulti(results) => {
                 results.iter().any(|(_, result)| result.as_ref().is_ok_and(Response::is_large))
@@ -211,6 +241,7 @@ impl Response {
             {
                 visit(bytes)
             }
+            Response::Portions(parts) => parts.iter().for_each(visit),
             Response::MultiRead(results) => {
                 results.iter().flatten().for_each(|(_, response)| response.visit_shared(visit));
             }
@@ -233,9 +264,13 @@ impl Response {
 
     /// Appends the bytes after the reply header.
     pub(super) fn encode(&self, replies: &mut ReplyBytes) {
+        self.encode_shared_from(SHARED_BYTES_MIN, replies);
+    }
+
+    fn encode_shared_from(&self, shared_min: usize, replies: &mut ReplyBytes) {
         let writer = &mut replies.own;
         match self {
-            Response::Empty => {}
+            Response::Empty | Response::Withheld => {}
             Response::Path(path) => {
                 writer.buffer(path.as_ref().map(|path| path.as_bytes()));
             }
@@ -247,14 +282,14 @@ impl Response {
             Response::Data { data: None, stat } => stat.encode(writer.buffer(None)),
             Response::Data { data: Some(data), stat } => {
                 writer.count(data.len());
-                replies.append(data);
+                replies.append_shared_from(shared_min, data);
                 stat.encode(&mut replies.own);
             }
             Response::Acl { acl, stat } => {
                 Acl::encode_list(acl, writer);
                 stat.encode(writer);
             }
-            Response::Names(names) => replies.append(&names.to_bytes()),
+            Response::Names(names) => replies.append_shared_from(shared_min, &names.to_bytes()),
             Response::Children { names, stat } => {
                 replies.append(&names.to_bytes());
                 stat.encode(&mut replies.own);
@@ -279,23 +314,13 @@ impl Response {
                 replies.own.i32(-1).bool(true).i32(-1);
             }
             Response::Portions(portions) => {
-                portions.iter().for_each(|portion| replies.append(portion));
+                // Even short ones are not copied, so that the reply needs no more memory than it has.
+                portions.iter().for_each(|portion| replies.append_shared_from(1, portion));
                 replies.own.i32(-1).bool(true).i32(-1);
             }
             Response::Encoded(bytes) => replies.append(bytes),
             Response::Multi(results) | Response::MultiRead(results) => {
-                for result in results {
-                    match result {
-                        Ok((op, response)) => {
-                            replies.own.i32(op.as_wire()).bool(false).i32(0);
-                            response.encode(replies);
-                        }
-                        // The code occurs twice: in the header, and as the body.
-                        Err(code) => {
-                            replies.own.i32(Op::Error.as_wire()).bool(false).i32(*code).i32(*code);
-                        }
-                    }
-                }
+                encode_results(results, shared_min, replies);
 
                 // The final header, with `done` set.
                 replies.own.i32(-1).bool(true).i32(-1);

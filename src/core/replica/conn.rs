@@ -59,6 +59,8 @@ pub struct ConnectionCore {
     id: ConnId,
     service: Arc<ServerContext>,
     watcher: Arc<Watcher>,
+    /// Whether a limit has dropped events or watches. No further reply is sent then.
+    has_overflowed: bool,
     auth_info: AuthInfo,
     /// The schemes of the ensemble, which replace the settings on a guest; `None` on other servers.
     schemes: Option<Arc<Schemes>>,
@@ -130,6 +132,7 @@ impl ConnectionCore {
             id,
             service,
             watcher,
+            has_overflowed: false,
             auth_info,
             schemes: None,
             is_admitted,
@@ -256,6 +259,11 @@ impl ConnectionCore {
                     self.refusals.copy(frames, &mut self.output.own);
                     if let Some(reply) = &run.large {
                         encode_reply(reply.header, &reply.response, &mut self.output);
+
+                        // The reply is withheld, so the client would take the next one for it.
+                        if reply.then == AfterReply::Close {
+                            return self.after_reply(reply.then);
+                        }
                     }
                     remaining = rest;
                 }
@@ -353,7 +361,7 @@ impl ConnectionCore {
         self.answer_ready_reads();
 
         let bytes = std::mem::take(&mut self.output);
-        if self.watcher.is_discarded() {
+        if self.has_overflowed || self.watcher.is_discarded() {
             // The replies may show changes whose events are missing.
             self.state = ConnectionPhase::Closed(CloseMode::Immediate);
             return ReplyBytes::default();
@@ -449,11 +457,13 @@ impl ConnectionCore {
     fn drain(&mut self, zxid: Zxid) {
         match self.watcher.drain(zxid, &mut self.output.own.bytes) {
             Ok(count) => self.counts.events += count,
-            Err(error @ Overflow) => {
-                // Without a rate limit: each connection logs this once, after megabytes of requests or events.
-                if self.closing().is_none() {
+            Err(error) => {
+                // Without a rate limit: each connection logs this once, after megabytes of requests or events. An
+                // eviction is logged by the server, which knows the client's port and users.
+                if error == Overflow::Budget && self.closing().is_none() {
                     info!(conn = %self.id, %error, "closing client connection");
                 }
+                self.has_overflowed = true;
                 self.state = ConnectionPhase::Closed(CloseMode::Immediate);
             }
         }

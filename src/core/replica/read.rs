@@ -7,12 +7,12 @@
 //! See also: locking the tree (`conn`, `clients`), the order of replies (`conn`).
 
 mod fence;
+mod multi_read;
 mod set_watches;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tracing::warn;
 
 use self::set_watches::{set_watches, take_first_watches};
 use super::ServerContext;
@@ -22,7 +22,7 @@ use super::namespace_stats::NamespaceTallies;
 use crate::proto::keeper::KeeperRead;
 use crate::proto::request::{AddWatchMode, ReadRequest, WatcherRequest};
 use crate::proto::response::{NAME_BYTES, Names};
-use crate::proto::{ErrorCode, Id, Op, ReadOp, ReplyHeader, Request, Response, perms};
+use crate::proto::{ErrorCode, Id, ReadOp, ReplyHeader, Request, Response, perms};
 use crate::tree::{Hint, NodeRef, Tree, acl};
 use crate::watch::{WatchKind, Watcher};
 use quorate_base::{Millis, SessionId, Zxid};
@@ -133,8 +133,10 @@ pub fn execute(
         },
         // Not `from_tree`, since a multiRead that fails may still have a body.
         LocalRequest::Read(Request::MultiRead(reads)) => {
-            let (err, response) = multi_read(tree, context, reads);
-            Reply { header: ReplyHeader { xid, zxid, err }, response, then: AfterReply::KeepOpen }
+            let (err, response) = multi_read::execute(tree, context, reads);
+            let then =
+                if matches!(response, Response::Withheld) { AfterReply::Close } else { AfterReply::KeepOpen };
+            Reply { header: ReplyHeader { xid, zxid, err }, response, then }
         }
         LocalRequest::Read(request) => from_tree(xid, read(tree, context, request, hint)),
         LocalRequest::Keeper(read) => from_tree(xid, keeper::read::execute(tree, context, read)),
@@ -161,9 +163,7 @@ pub fn count(tree: &Tree, local: &LocalRequest, reply: &Reply, tallies: &mut Nam
     match (local, &reply.response) {
         _ if reply.header.err != 0 => {}
         (LocalRequest::Read(Request::MultiRead(reads)), Response::MultiRead(results)) => {
-            for (ReadOp::GetData(path) | ReadOp::GetChildren(path), result) in reads.iter().zip(results) {
-                result.iter().for_each(|(_, response)| add(path.as_deref(), response));
-            }
+            multi_read::count(tree, reads, results, tallies);
         }
         (LocalRequest::Keeper(read), Response::KeeperMulti(results)) => {
             let KeeperRead::Multi(reads) = &**read else { return };
@@ -358,52 +358,6 @@ fn read_acl(tree: &Tree, context: &ReadContext<'_>, path: Option<&str>) -> Resul
     }
     let acl = acl::visible(context.service.settings.acl_check, node.acl(), context.identities);
     Ok(Response::Acl { acl, stat: node.stat() })
-}
-
-/// Returns the results of all reads, each with its own error. A null path fails the whole request, after the results
-/// before it.
-fn multi_read(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32, Response) {
-    let mut results = Vec::with_capacity(reads.len());
-    let (mut bytes, limit) = (0, context.service.settings.backlog_bytes_max());
-    for read in reads {
-        let (ReadOp::GetData(path) | ReadOp::GetChildren(path)) = read;
-        let outcome = readable(tree, context, path.as_deref(), None).map(|node| match read {
-            ReadOp::GetData(_) => {
-                let response = Response::Data { data: node.data_for_reply(), stat: node.stat() };
-                (data_bytes(&node), (Op::GetData, response))
-            }
-            ReadOp::GetChildren(_) => {
-                // A few long names are far above the estimate, and a request may list them thousands of times.
-                let names = node.children_for_reply();
-                (
-                    names_bytes(&node).max(names.text_bytes().unwrap_or(0)),
-                    (Op::GetChildren, Response::Names(names)),
-                )
-            }
-        });
-
-        // The error of one read is only its result, but a marshalling error fails the whole request.
-        match outcome {
-            Ok((more, result)) => {
-                // A small request can name one large node many times, so the size of the reply is limited.
-                bytes += more;
-                if bytes > limit {
-                    if let Some(suppressed) = context.service.rejections.record(context.now) {
-                        let session = context.session;
-                        warn!(%session, limit, suppressed, "reply to a multiRead is too large; raise quorate.clientOutstandingInKb");
-                    }
-                    return (ErrorCode::MarshallingError.as_wire(), Response::Empty);
-                }
-                results.push(Ok(result));
-            }
-            Err(code @ ErrorCode::MarshallingError) => {
-                return (code.as_wire(), Response::MultiRead(results));
-            }
-            Err(code) => results.push(Err(code.as_wire())),
-        }
-    }
-
-    (0, Response::MultiRead(results))
 }
 
 fn watcher_request(

@@ -50,9 +50,17 @@ impl<'a> NodeRef<'a> {
 
     /// Returns the data for a reply. Large data is shared with the tree, and with all other replies.
     pub fn data_for_reply(&self) -> Option<Bytes> {
-        self.parts.data.map(|data| match data.len() {
-            ..SHARED_BYTES_MIN => Bytes::copy_from_slice(data),
-            _ => self.tree.at(self.number).share_data(),
+        self.data_shared_from(SHARED_BYTES_MIN)
+    }
+
+    /// Returns the data: a copy if it has less than `bytes_min`, and otherwise shared with the tree.
+    pub fn data_shared_from(&self, bytes_min: usize) -> Option<Bytes> {
+        self.parts.data.map(|data| {
+            if data.len() < bytes_min {
+                Bytes::copy_from_slice(data)
+            } else {
+                self.tree.at(self.number).share_data()
+            }
         })
     }
 

@@ -35,13 +35,13 @@ impl Watcher {
             output.extend_from_slice(&frame);
             count += 1;
         }
-        if state.phase == QueueState::Overflowed { Err(Overflow) } else { Ok(count) }
+        if let QueueState::Overflowed(cause) = state.phase { Err(cause) } else { Ok(count) }
     }
 
     /// Records that a limit was exceeded.
-    pub(super) fn overflow(&self, state: &mut WatcherState) {
+    pub(super) fn overflow(&self, state: &mut WatcherState, cause: Overflow) {
         if state.phase == QueueState::Open {
-            state.phase = QueueState::Overflowed;
+            state.phase = QueueState::Overflowed(cause);
             // Without this `drain` would return early, and not report the overflow.
             self.waiting.fetch_add(1, Ordering::Release);
         }
@@ -57,7 +57,7 @@ impl Watcher {
 
         // The event loop cannot wait for a slow client, and a client that misses an event must not stay connected.
         if state.mailbox_bytes + frame.len() > self.mailbox_bytes_max {
-            self.overflow(&mut state);
+            self.overflow(&mut state, Overflow::Budget);
             return true;
         }
 

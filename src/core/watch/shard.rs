@@ -12,10 +12,13 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 use rustc_hash::FxBuildHasher;
 
+use super::slab::Slab;
 use super::{WatchKind, Watcher};
 
 /// Maximum number of watchers of a path that are searched one by one.
 const FEW_MAX: usize = 16;
+/// Capacity of a shard's index up to which it is not worth shrinking: a few KiB.
+const INDEX_KEPT_MAX: usize = 1024;
 
 /// A path with its hash, which is the same for all kinds of watches.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +37,7 @@ impl HashedPath<'_> {
 pub(super) struct Shard {
     /// The numbers of the used `entries`.
     by_path: HashTable<u32>,
-    entries: Vec<Option<Entry>>,
-    free: Vec<u32>,
+    entries: Slab<Entry>,
     /// Paths with a data watch of any kind.
     pub(super) data_paths: usize,
     /// Pairs of such a path and a connection.
@@ -58,7 +60,7 @@ impl Shard {
 
     /// Returns the entry with this number, unless it is free.
     pub(super) fn entry(&self, number: u32) -> Option<&Entry> {
-        self.entries.get(number as usize)?.as_ref()
+        self.entries.at(number)
     }
 
     /// Returns the entry of a path, and its number.
@@ -109,30 +111,21 @@ impl Shard {
         // As in ZooKeeper, several kinds of data watches of one connection on one path count once.
         self.data_watches += usize::from(kind.is_data() && !has_data_watch);
         let number = found.unwrap_or_else(|| self.add_entry(key, kind));
-        self.entries[number as usize].as_mut().expect("the entry is used").watchers.insert(watcher);
+        self.entries.at_mut(number).expect("the entry is used").watchers.insert(watcher);
         Some(number)
     }
 
     fn add_entry(&mut self, key: HashedPath<'_>, kind: WatchKind) -> u32 {
         self.data_paths += usize::from(kind.is_data() && !self.has_data_watch(key));
-        let number = self.free.pop().unwrap_or_else(|| {
-            self.entries.push(None);
-            u32::try_from(self.entries.len() - 1).expect("the watched path count fits in a u32")
-        });
-        self.entries[number as usize] =
-            Some(Entry { path: key.path.into(), kind, watchers: WatcherSet::default() });
-
-        let entries = &self.entries;
-        let hash_of = |number: &u32| {
-            entries[*number as usize].as_ref().map_or(0, |entry| HashedPath::new(&entry.path).hash)
-        };
-        self.by_path.insert_unique(key.hash, number, hash_of);
+        let number =
+            self.entries.insert(Entry { path: key.path.into(), kind, watchers: WatcherSet::default() });
+        self.by_path.insert_unique(key.hash, number, path_hash_in(&self.entries));
         number
     }
 
     /// Removes a connection from an entry. Does nothing unless it is there.
     pub(super) fn remove(&mut self, number: u32, watcher: &Watcher) {
-        let Some(Some(entry)) = self.entries.get_mut(number as usize) else { return };
+        let Some(entry) = self.entries.at_mut(number) else { return };
         if !entry.watchers.remove(watcher) {
             return;
         }
@@ -147,13 +140,12 @@ impl Shard {
 
     /// Removes a used entry with all of its watchers.
     pub(super) fn take(&mut self, number: u32) -> WatcherSet {
-        let Entry { path, kind, watchers } = self.entries[number as usize].take().expect("the entry is used");
+        let Entry { path, kind, watchers } = self.entries.remove(number).expect("the entry is used");
         let key = HashedPath::new(&path);
         self.by_path
             .find_entry(key.hash, |other| *other == number)
             .expect("a used entry is indexed")
             .remove();
-        self.free.push(number);
 
         // The path and its connections still count if they have another kind of data watch.
         if kind.is_data() {
@@ -162,6 +154,24 @@ impl Shard {
         }
         watchers
     }
+
+    /// Frees most of an index that is nearly empty.
+    pub(super) fn shrink_if_sparse(&mut self) {
+        if self.by_path.capacity() > INDEX_KEPT_MAX.max(8 * self.count()) {
+            self.by_path.shrink_to(2 * self.count(), path_hash_in(&self.entries));
+        }
+    }
+
+    /// Returns the numbers of allocated slots for entries, and in the index.
+    #[cfg(test)]
+    pub(super) fn capacities(&self) -> [usize; 2] {
+        [self.entries.capacity(), self.by_path.capacity()]
+    }
+}
+
+/// Returns the function by which the index finds the hash of an entry.
+fn path_hash_in(entries: &Slab<Entry>) -> impl Fn(&u32) -> u64 {
+    |number| entries.at(*number).map_or(0, |entry| HashedPath::new(&entry.path).hash)
 }
 
 /// A set of connections in no particular order. Most paths have few, which cost only their pointers.

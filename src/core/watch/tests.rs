@@ -3,6 +3,7 @@
 use bytes::BytesMut;
 
 use super::*;
+use crate::memory_gauge::Capacity;
 
 const MAILBOX_BYTES_MAX: usize = 16 << 20;
 
@@ -138,7 +139,7 @@ fn connection_that_never_reads_overflows_its_mailbox() {
     watches.register(&one, &path, WatchKind::PersistentData);
     (0..400).for_each(|zxid| drop(fire(&watches, zxid, &path)));
     let mut out = BytesMut::new();
-    assert_eq!(one.drain(Zxid(400), &mut out), Err(Overflow));
+    assert_eq!(one.drain(Zxid(400), &mut out), Err(Overflow::Budget));
     assert!(out.len() <= MAILBOX_BYTES_MAX);
     assert!(one.lock().mailbox.is_empty());
 }
@@ -161,7 +162,7 @@ fn long_watched_paths_cost_a_connection_bounded_memory() {
     assert_eq!(watch(&one, &path(3)), Ok(0), "a watch that exists needs no room");
     let refused = (6..200).find(|number| watch(&one, &path(*number)).is_err());
     assert_eq!((refused, registered(&one)), (Some(6), 6));
-    assert_eq!(watch(&one, "/a"), Err(Overflow), "the connection must be closed");
+    assert_eq!(watch(&one, "/a"), Err(Overflow::Budget), "the connection must be closed");
     assert!((0..10_000).all(|number| watch(&other, &format!("/{number}{}", "x".repeat(900))).is_ok()));
 }
 
@@ -199,4 +200,71 @@ fn discarded_table_is_freed_by_its_connections_and_spares_later_watches() {
     assert_eq!(Arc::strong_count(&old), 1, "the old table is freed");
     assert_eq!(fire(&watches, 1, "/a/b"), [ConnId(3)]);
     assert_eq!(watches.recursive_count.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn memory_of_a_closed_connection_returns_while_other_watches_stay() {
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
+    let (leaker, other) = (watcher(&watches, 1), watcher(&watches, 2));
+    for number in 1..=200_000 {
+        let owner = if number % 2_000 == 0 { &other } else { &leaker };
+        watches.register(owner, &format!("/{number}"), WatchKind::Data);
+    }
+
+    close(&watches, &leaker);
+    let capacity =
+        |part: usize| watches.shards.iter().map(|shard| lock(shard).capacities()[part]).sum::<usize>();
+    assert!(
+        capacity(0) < 20_000 && capacity(1) <= 65_536,
+        "{} entries, {} indexed",
+        capacity(0),
+        capacity(1)
+    );
+    assert!((1..=100).all(|number| fire(&watches, 1, &format!("/{}", number * 2_000)) == [ConnId(2)]));
+}
+
+#[test]
+fn usage_counts_the_watches_that_a_client_holds() {
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX);
+    let one = watcher(&watches, 1);
+    for kind in [
+        WatchKind::Data,
+        WatchKind::Data,
+        WatchKind::Child,
+        WatchKind::PersistentData,
+        WatchKind::PersistentChild,
+    ] {
+        watches.register(&one, "/a", kind);
+    }
+    assert_eq!(one.usage().count, 3);
+    fire(&watches, 1, "/a");
+    assert_eq!(one.usage().count, 2);
+    assert!(watches.remove(&one, "/a", WatcherKind::Any));
+    assert_eq!(one.usage(), usage::WatchUsage::default());
+}
+
+#[test]
+fn only_a_large_connection_that_grows_in_a_shortage_is_evicted() {
+    let (memory, free) = (Arc::new(MemoryGauge::default()), Arc::new(AtomicUsize::new(4 << 20)));
+    let measured = Arc::clone(&free);
+    memory.attach(Capacity::Limit(16 << 20), move || measured.load(Ordering::Relaxed) as u64);
+    let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX).with_memory(memory);
+    let [leaker, cache, small] = [1, 2, 3].map(|conn| watcher(&watches, conn));
+    let watch = |watcher: &Arc<Watcher>, numbers: std::ops::Range<usize>| {
+        numbers.for_each(|number| {
+            watches.register(watcher, &format!("/{}/{number:900}", watcher.conn), WatchKind::Data)
+        });
+        watcher.drain(Zxid(0), &mut BytesMut::new())
+    };
+    assert_eq!([watch(&leaker, 0..6_000), watch(&cache, 0..4_000)], [Ok(0); 2], "there is room to spare");
+
+    free.store(2 << 20, Ordering::Relaxed);
+    assert_eq!(watch(&small, 0..1_500), Ok(0));
+    for number in 0..1_000 {
+        fire(&watches, 1, &format!("/{}/{number:900}", cache.conn));
+        assert_eq!(watch(&cache, number..number + 1), Ok(0), "a watch that fires and returns is no growth");
+    }
+
+    assert_eq!(watch(&leaker, 6_000..9_000), Err(Overflow::Memory));
+    assert!(leaker.is_evicted() && leaker.usage().count < 6_300, "{:?}", leaker.usage());
 }

@@ -58,6 +58,10 @@ named {
     connection_requests: Counter = "connection_request_count",
     /// Connections refused by a limit.
     connections_rejected: Counter = "connection_rejected",
+    /// Connect requests refused because the sessions of their address fill the memory.
+    sessions_refused_for_memory: Counter = "quorate_sessions_refused_for_memory",
+    /// Connections closed because their watches fill the memory.
+    closed_for_watches: Counter = "quorate_connections_closed_for_watches",
     /// Connections that this server closed.
     connections_dropped: Counter = "connection_drop_count",
     /// Connections closed because no session was opened.

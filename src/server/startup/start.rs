@@ -248,6 +248,9 @@ impl Startup {
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
         let monitor = crate::monitors::fence_monitor::run(Arc::clone(clients));
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
+        crate::monitors::leak_monitor::attach_gauge(clients, self.loaded.config.memory_limit_bytes);
+        let monitor = crate::monitors::leak_monitor::run(Arc::clone(clients));
+        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
         let log = SessionLog::in_dir(&self.loaded.config.data_dir);
         self.tasks.spawn(crate::monitors::session_recorder::run(log, Arc::clone(clients)));
     }

@@ -93,10 +93,16 @@ fn every_question_of_the_troubleshooting_page_is_answered_by_its_command() {
     assert_eq!(owner.create_ephemeral("/locks/job/x-0000000000"), 0);
     let holders = manual.answer("Who holds this lock?", "");
     assert!(holders.contains("digest:ann") && holders.contains("127.0.0.1:"), "{holders}");
+    ["/app", "/solr", "/spam"].into_iter().for_each(|path| owner.watch(path));
+    let holders = manual.answer("Who holds the watches?", "");
+    let row: Vec<&str> = first_row(&holders, "WATCHES").split_whitespace().collect();
+    assert!(row.contains(&"digest:ann") && row[row.len() - 4] == "3", "{holders}");
+    owner.sync("/");
     let sessions = manual.answer("Who is connected?", "");
     let row =
         sessions.lines().find(|line| line.starts_with(&format!("{:#x} ", owner.session))).expect(&sessions);
     assert_eq!(row.split_whitespace().nth(1), Some("2"), "{sessions}");
+    assert_eq!(row.split_whitespace().nth(8), Some("3"), "its watches: {sessions}");
 
     let mut vandal = Client::connect(port);
     assert_eq!(vandal.authenticate("digest", "mallory:secret").unwrap(), 0);

@@ -1,13 +1,15 @@
 //! What all connections of a server share.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::sasl::Sasl;
 use super::unsent::UnsentBytes;
+use crate::memory_gauge::MemoryGauge;
 use crate::replica::lease::ServerLease;
 use crate::replica::meters::Meters;
 use crate::replica::prepare::Switch;
-use crate::tree::{AclCheck, Schemes, SharedTree};
+use crate::tree::{AclCheck, Schemes, SharedTree, Tree};
 use crate::watch::Watches;
 use quorate_base::{LogThrottle, Millis};
 
@@ -19,6 +21,7 @@ pub struct ServerContext {
     pub settings: ClientSettings,
     pub lease: ServerLease,
     pub unsent: UnsentBytes,
+    pub memory: Arc<MemoryGauge>,
     /// Whether this server orders writes itself, as a leader or standalone. Others forward them to their leader.
     pub is_leading: AtomicBool,
     /// Whether the event loop reports ephemeral nodes that are deleted with their sessions.
@@ -26,6 +29,25 @@ pub struct ServerContext {
     pub meters: Meters,
     /// Limits the log lines that any client can cause.
     pub rejections: LogThrottle,
+}
+
+impl ServerContext {
+    pub fn new(tree: Tree, settings: ClientSettings) -> ServerContext {
+        let memory = Arc::default();
+        ServerContext {
+            tree: SharedTree::new(tree),
+            watches: Watches::new(settings.acl_check, settings.backlog_bytes_max())
+                .with_memory(Arc::clone(&memory)),
+            settings,
+            lease: ServerLease::default(),
+            unsent: UnsentBytes::default(),
+            memory,
+            is_leading: AtomicBool::new(false),
+            is_audited: AtomicBool::new(false),
+            meters: Meters::default(),
+            rejections: LogThrottle::default(),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,9 +72,7 @@ pub struct ClientSettings {
 }
 
 impl ClientSettings {
-    /// Returns the limit, in bytes, for the reply to a multiRead, which may name one node many times, and for a
-    /// client's unread events. ZooKeeper has no limit, but its clients accept replies of 1 MiB, unless configured
-    /// otherwise.
+    /// Returns the limit, in bytes, for a client's unread events. The limits of its unread replies are multiples of it.
     pub fn backlog_bytes_max(&self) -> usize {
         self.pending_high_watermark.saturating_mul(2).max(16 << 20)
     }

@@ -1,25 +1,21 @@
 //! Builds a [`Replica`] from what its disk holds: the tree, the membership, and the state of the protocol.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use super::Replica;
 use crate::replica::ServerContext;
 use crate::replica::clients::Clients;
-use crate::replica::conn::unsent::UnsentBytes;
 use crate::replica::guests::Guests;
-use crate::replica::lease::{LeaseRenewer, ServerLease};
+use crate::replica::lease::LeaseRenewer;
 use crate::replica::membership::{EffectiveMembership, MembershipSource};
-use crate::replica::meters::Meters;
 use crate::replica::namespace_stats::Namespaces;
 use crate::replica::role::{ServingRole, StatusTracker};
 use crate::replica::settings::{RecoverError, Settings};
 use crate::replica::snapshot_scheduler::SnapshotScheduler;
 use crate::replica::transfer::Transfer;
 use crate::session::{LocalSessions, SessionIds, SessionMode};
-use crate::tree::{SharedTree, Tree, Txn};
-use crate::watch::Watches;
-use quorate_base::{DiskCondition, Epoch, LogThrottle, Millis, Now, Recovered, Zxid};
+use crate::tree::{Tree, Txn};
+use quorate_base::{DiskCondition, Epoch, Millis, Now, Recovered, Zxid};
 use quorate_zab::{Reconfig, Zab, ZabRecovered};
 
 impl Replica {
@@ -72,17 +68,7 @@ impl Replica {
         }
 
         zab.set_retained_bytes(settings.diff_bytes(tree.image_bytes()));
-        let service = Arc::new(ServerContext {
-            tree: SharedTree::new(tree),
-            watches: Watches::new(settings.clients.acl_check, settings.clients.backlog_bytes_max()),
-            settings: settings.clients.clone(),
-            lease: ServerLease::default(),
-            unsent: UnsentBytes::default(),
-            is_leading: AtomicBool::new(false),
-            is_audited: AtomicBool::new(false),
-            meters: Meters::default(),
-            rejections: LogThrottle::default(),
-        });
+        let service = Arc::new(ServerContext::new(tree, settings.clients.clone()));
 
         Ok(Replica {
             lease: LeaseRenewer::new(Millis(settings.zab.tick.0 * settings.zab.sync_limit_ticks)),

@@ -138,10 +138,8 @@ fn multi_read_of_a_few_long_names_is_limited_in_both_dialects() {
     let other = server.client();
     assert_eq!(server.err(other, create(1, &format!("/a/{}", "n".repeat(900_000)), 0)), 0);
     let lists = batch(Op::MultiRead, &vec![read(1, Op::GetChildren, "/a", Watch::No); 3_000]);
-    assert_eq!(
-        [other, clickhouse].map(|id| server.err(id, lists.clone())),
-        [ErrorCode::MarshallingError.as_wire(); 2]
-    );
+    assert_eq!(server.err(clickhouse, lists.clone()), ErrorCode::MarshallingError.as_wire());
+    assert!(server.request(other, lists).is_empty() && server.closed(other).is_some());
 }
 
 #[test]

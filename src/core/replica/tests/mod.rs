@@ -8,6 +8,7 @@ mod free_space;
 mod golden;
 mod guests;
 mod keeper;
+mod large_replies;
 mod lease;
 mod local;
 mod memory;

@@ -416,29 +416,6 @@ fn multi_read_results_are_independent() {
     assert_eq!(header(&mut reader), (Ok(-1), Ok(true), Ok(-1)));
 }
 
-#[test]
-fn oversized_multi_read_is_rejected() {
-    let mut server = TestServer::new();
-    let id = server.client();
-    let large = request(1, Op::Create, |writer| {
-        writer.string("/large").buffer(Some(&[7; 900_000]));
-        Acl::encode_list(&open_acl(), writer);
-        writer.i32(0);
-    });
-    assert_eq!(server.err(id, large), 0);
-    let reads = |count| {
-        request(1, Op::MultiRead, |writer| {
-            for _ in 0..count {
-                writer.i32(Op::GetData.as_wire()).bool(false).i32(-1).string("/large").bool(false);
-            }
-            writer.i32(-1).bool(true).i32(-1);
-        })
-    };
-    assert_eq!(server.err(id, reads(18)), 0);
-    let refused = server.request_one(id, reads(50_000));
-    assert_eq!((refused.err, refused.body.len()), (MARSHALLING, 0));
-}
-
 /// Behaviour 117: an invalid path in a multi gets BadArguments (-8) in the operation's result, not in the
 /// reply header.
 #[test]

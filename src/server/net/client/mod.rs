@@ -25,6 +25,7 @@ pub mod audit;
 pub mod connection_lists;
 pub mod connection_stats;
 pub mod four_letter;
+pub mod leaks;
 pub mod port;
 mod request_budget;
 pub mod token_bucket;

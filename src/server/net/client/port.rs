@@ -21,6 +21,7 @@ use tracing::{info, warn};
 
 use super::connection_stats::ConnectionStats;
 use super::four_letter::config::FourLetterConfig;
+use super::leaks::SessionRefusals;
 use super::mailbox::{Mailbox, MailboxFull};
 use super::request_budget::RequestBudget;
 use super::request_throttler::RequestThrottler;
@@ -86,6 +87,7 @@ pub struct ClientPort {
     pub near_limits: watch::Sender<Vec<NearLimit>>,
     pub(super) request_budget: RequestBudget,
     pub(super) shared_parts: SharedParts,
+    pub(super) refusals: SessionRefusals,
     pub traffic: TrafficProbes,
     pub recorder: SessionRecorder,
     is_serving: AtomicBool,
@@ -158,6 +160,7 @@ impl ClientPort {
             source: watch::Sender::default(),
             near_limits: watch::Sender::default(),
             shared_parts: SharedParts::default(),
+            refusals: SessionRefusals::default(),
             traffic: TrafficProbes::default(),
             recorder: SessionRecorder::default(),
             is_serving: AtomicBool::new(false),
@@ -300,6 +303,13 @@ impl ClientPort {
             entry.abort.cancel();
         }
         count
+    }
+
+    /// Closes a connection at once.
+    pub fn abort(&self, conn: ConnId) {
+        if let Some(entry) = lock(&self.connections).get(&conn) {
+            entry.abort.cancel();
+        }
     }
 
     /// Closes the connections on which one of `users` has logged in by SASL.

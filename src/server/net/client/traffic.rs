@@ -15,6 +15,7 @@ use quorate_admin::inspection::{
     Client, ClientTraffic, Counts, SLOWEST_MAX, SlowRequest, TrafficSample, path_below,
 };
 
+use super::port::ClientPort;
 use crate::net::lock;
 use quorate_base::Millis;
 use quorate_core::proto::Op;
@@ -105,6 +106,31 @@ impl TrafficProbes {
     }
 }
 
+/// Adds the watches of each client to a sample. Of the clients without traffic, those with the most watches are added.
+pub fn add_watches(sample: &mut TrafficSample, clients: &ClientPort) {
+    let watches = &clients.context.service.watches;
+    let mut holders: HashMap<String, (Arc<Client>, u64)> = HashMap::new();
+    for (conn, entry) in clients.entries() {
+        if let (count @ 1.., Some(client)) = (watches.usage(conn).count, entry.client()) {
+            holders.insert(client.address.clone(), (client, count));
+        }
+    }
+
+    for traffic in &mut sample.clients {
+        if let Some((_, count)) = holders.remove(&traffic.client.address) {
+            traffic.watches = Some(count);
+        }
+    }
+
+    let mut idle: Vec<(Arc<Client>, u64)> = holders.into_values().collect();
+    idle.sort_unstable_by_key(|(_, count)| std::cmp::Reverse(*count));
+    sample.clients.extend(idle.into_iter().take(PATHS_MAX).map(|(client, count)| ClientTraffic {
+        client: Client::clone(&client),
+        watches: Some(count),
+        ..ClientTraffic::default()
+    }));
+}
+
 impl Probe {
     fn record(&self, client: &Arc<Client>, exchanges: &[Exchange<'_>]) {
         // Summed before the lock that all connections share. Consecutive requests mostly belong to one row.
@@ -188,7 +214,11 @@ impl ClientRows {
             .into_iter()
             .map(|(path, counts)| (String::from_utf8_lossy(&path).into_owned(), counts));
         let rest = (self.rest != Counts::default()).then(|| (String::new(), self.rest));
-        ClientTraffic { client: Client::clone(&self.client), paths: paths.chain(rest).collect() }
+        ClientTraffic {
+            client: Client::clone(&self.client),
+            paths: paths.chain(rest).collect(),
+            watches: Some(0),
+        }
     }
 }
 

@@ -22,7 +22,8 @@ use tokio::sync::Semaphore;
 use super::{HttpResponse, parameter, refused, snapshot_transfer, success};
 use crate::monitors::session_recorder;
 use crate::net::client::port::{ClientPort, ClientPortContext, ConnectionEntry};
-use quorate_base::{ServerId, SessionId, Zxid};
+use crate::net::client::traffic::add_watches;
+use quorate_base::{ConnId, ServerId, SessionId, Zxid};
 use quorate_core::proto::request::WatcherKind;
 use quorate_core::replica::Event;
 
@@ -164,7 +165,8 @@ impl Inspection {
 
         // Every global session is in the tree. A connection to this server replaces its entry by one with the details.
         let all = tree.read(|tree| tree.sessions().clone());
-        let connected = clients.entries().into_iter().filter_map(|(_, entry)| self.session(&entry));
+        let connected =
+            clients.entries().into_iter().filter_map(|(conn, entry)| self.session(conn, &entry, clients));
         let mut sessions: BTreeMap<i64, Session> =
             all.iter().map(absent).chain(connected).map(|session| (session.id, session)).collect();
 
@@ -174,7 +176,7 @@ impl Inspection {
         sessions.into_values().collect()
     }
 
-    fn session(&self, entry: &ConnectionEntry) -> Option<Session> {
+    fn session(&self, conn: ConnId, entry: &ConnectionEntry, clients: &ClientPort) -> Option<Session> {
         let client = entry.client()?;
         Some(Session {
             id: client.session,
@@ -185,6 +187,7 @@ impl Inspection {
             connected_ms: Some(entry.connection_stats.accepted_at.wall_ms),
             requests: entry.received.load(Relaxed),
             ephemerals: 0,
+            watches: Some(clients.context.service.watches.usage(conn).count),
         })
     }
 
@@ -200,7 +203,7 @@ impl Inspection {
                         .any(|above| watches.has(&watcher, above, WatcherKind::PersistentRecursive))
             })
         });
-        watching.filter_map(|(_, entry)| self.session(&entry)).collect()
+        watching.filter_map(|(conn, entry)| self.session(conn, &entry, clients)).collect()
     }
 }
 
@@ -225,5 +228,7 @@ async fn traffic(parameters: Parameters<'_>, clients: &ClientPort) -> Outcome<Va
     let below = parameters.optional("below")?.unwrap_or_else(|| "/".to_owned());
     let interval = Duration::from_millis(parameters.optional("ms")?.unwrap_or(SAMPLE_MS).min(SAMPLE_MS_MAX));
     let sample = clients.traffic.sample(below, (clients.context.clock)(), interval).await;
-    Ok(json!(sample.ok_or("too many concurrent traffic samples on this server; try again later")?))
+    let mut sample = sample.ok_or("too many concurrent traffic samples on this server; try again later")?;
+    add_watches(&mut sample, clients);
+    Ok(json!(sample))
 }

@@ -86,7 +86,9 @@ impl LoopRequests {
         for event in events.drain(..) {
             match &event {
                 Event::ClientConnected(_, request) => {
-                    if !clients.try_admit_session(request.session) {
+                    if !admitted.has_memory_for(request.session, conn.identities())
+                        || !clients.try_admit_session(request.session)
+                    {
                         stats.connections_rejected.add(1);
                         return Err(CloseMode::Immediate); // without a reply, as in ZooKeeper
                     }
@@ -217,6 +219,7 @@ impl LoopRequests {
         admitted: &ConnectionGuard,
     ) {
         admitted.clients.gate.update(&mut self.share, 0, 0);
+        admitted.log_if_evicted();
         let watches = conn.on_disconnect(now).map(Box::new); // boxed, so that the task stays small
 
         // The event loop knows only the connections whose connect request it has received.

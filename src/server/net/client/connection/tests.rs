@@ -53,6 +53,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         settings,
         lease: ServerLease::default(),
         unsent: Default::default(),
+        memory: Arc::default(),
         is_leading: AtomicBool::new(true),
         is_audited: AtomicBool::new(false),
         meters: Meters::default(),

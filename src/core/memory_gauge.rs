@@ -1,0 +1,101 @@
+//! How much memory is left, and what clients may still take of it.
+//!
+//! Invariants:
+//! * while a fifth of the limit is free, no client counts as a leak, whatever it holds;
+//! * without a limit, none ever does.
+//!
+//! See also: the measurement, and what happens to a leak (`quorate-server`), the limit of the tree (`replica::memory`).
+
+use std::fmt;
+use std::sync::OnceLock;
+
+/// Memory is short if less than one part in this many is free. A hash table that doubles needs most of that at once.
+const SHORT_DIVISOR: u64 = 5;
+/// A client that holds less than one part in this many of the limit is not the cause of a shortage.
+const SHARE_DIVISOR: u64 = 16;
+/// Long replies leave one part in this many free, for the requests of other clients.
+const REPLY_RESERVE_DIVISOR: u64 = 10;
+
+/// The memory that the process may use, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Capacity {
+    /// The limit of the process.
+    Limit(u64),
+    /// The memory of the machine, which other processes use, too.
+    Machine(u64),
+}
+
+/// The free memory of the server. Until [`MemoryGauge::attach`] is called, there is always enough.
+#[derive(Default)]
+pub struct MemoryGauge(OnceLock<(Capacity, FreeBytes)>);
+
+type FreeBytes = Box<dyn Fn() -> u64 + Send + Sync>;
+
+/// A measurement in which little of the limit was free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Shortage {
+    pub limit_bytes: u64,
+    pub free_bytes: u64,
+}
+
+impl MemoryGauge {
+    /// Sets the source of measurements, unless there is one. `free_bytes` may take microseconds, and must not block.
+    pub fn attach(&self, capacity: Capacity, free_bytes: impl Fn() -> u64 + Send + Sync + 'static) {
+        self.0.get_or_init(|| (capacity, Box::new(free_bytes)));
+    }
+
+    pub fn limit_bytes(&self) -> Option<u64> {
+        match self.0.get()?.0 {
+            Capacity::Limit(bytes) => Some(bytes),
+            Capacity::Machine(_) => None,
+        }
+    }
+
+    /// Measures the memory. Returns `None` if it is not short, or has no limit.
+    pub fn shortage(&self) -> Option<Shortage> {
+        let (limit_bytes, (_, free_bytes)) = (self.limit_bytes()?, self.0.get()?);
+        let free_bytes = free_bytes();
+        (free_bytes < limit_bytes / SHORT_DIVISOR).then_some(Shortage { limit_bytes, free_bytes })
+    }
+
+    /// Measures the memory, and returns whether a long reply may grow further.
+    pub fn has_room_for_reply(&self) -> bool {
+        self.0.get().is_none_or(|(Capacity::Limit(bytes) | Capacity::Machine(bytes), free_bytes)| {
+            free_bytes() >= bytes / REPLY_RESERVE_DIVISOR
+        })
+    }
+}
+
+impl fmt::Debug for MemoryGauge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("MemoryGauge").field(&self.0.get().map(|(capacity, _)| capacity)).finish()
+    }
+}
+
+impl Shortage {
+    /// Returns whether a client that holds `bytes` counts as a leak: it has a large share, and more than is left.
+    pub fn is_caused_by(self, bytes: u64) -> bool {
+        bytes > self.free_bytes.max(self.limit_bytes / SHARE_DIVISOR)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_leak(capacity: Capacity, free_bytes: u64, bytes: u64) -> bool {
+        let gauge = MemoryGauge::default();
+        gauge.attach(capacity, move || free_bytes);
+        gauge.shortage().is_some_and(|shortage| shortage.is_caused_by(bytes))
+    }
+
+    #[test]
+    fn leak_needs_a_limit_a_shortage_and_a_large_share() {
+        let limit = Capacity::Limit(100);
+        assert!(is_leak(limit, 19, 20) && is_leak(limit, 5, 7));
+        assert!(!is_leak(limit, 20, 75), "there is room to spare");
+        assert!(!is_leak(limit, 19, 15), "the client could take as much again");
+        assert!(!is_leak(limit, 0, 6), "something else has filled the memory");
+        assert!(!is_leak(Capacity::Machine(100), 0, 90));
+    }
+}

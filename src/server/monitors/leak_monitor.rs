@@ -1,0 +1,171 @@
+//! Measures the memory, warns of clients and addresses that take much of it, and evicts a client whose watches no longer
+//! grow.
+//!
+//! Invariants:
+//! * only a shortage that lasts evicts a client here, since the allocator needs seconds to return freed memory;
+//! * a warning is repeated only when the usage has doubled.
+//!
+//! See also: clients whose watches grow (`watch::usage`), sessions (`net::client::leaks`).
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::hash::Hash;
+use std::net::IpAddr;
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::warn;
+
+use crate::net::client::port::ClientPort;
+use crate::net::environment::word_after;
+use quorate_base::ConnId;
+use quorate_core::memory_gauge::Capacity;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of checks in a row that must find a shortage, with no eviction between them.
+const SHORT_CHECKS: u32 = 4;
+/// Number of checks between two scans of all connections for warnings.
+const CHECKS_PER_SCAN: u32 = 5;
+/// The kernel's memory for a socket, which counts against the limit, but not as resident.
+const SOCKET_BYTES: u64 = 5 << 10;
+
+/// Connects the server's gauge to the system's figures. A system without `/proc` leaves it unconnected.
+pub fn attach_gauge(clients: &Arc<ClientPort>, limit_bytes: Option<u64>) {
+    // The file stays open, since a leak of sessions may use up the descriptors.
+    let path = if limit_bytes.is_some() { "/proc/self/status" } else { "/proc/meminfo" };
+    let Ok(file) = File::open(path) else { return };
+
+    let gauge = &clients.context.service.memory;
+    if let Some(limit) = limit_bytes {
+        let clients = Arc::downgrade(clients);
+        gauge.attach(Capacity::Limit(limit), move || {
+            let sockets = clients.upgrade().map_or(0, |clients| clients.count() as u64);
+            limit.saturating_sub(read_bytes(&file, "VmRSS:").unwrap_or(0) + sockets * SOCKET_BYTES)
+        });
+    } else if let Some(total) = read_bytes(&file, "MemTotal:") {
+        gauge.attach(Capacity::Machine(total), move || read_bytes(&file, "MemAvailable:").unwrap_or(total));
+    }
+}
+
+/// Reads the current value of a line in KiB, near the start of a file below `/proc`.
+fn read_bytes(file: &File, name: &str) -> Option<u64> {
+    let mut text = [0; 4096];
+    let count = file.read_at(&mut text, 0).ok()?;
+    Some(word_after(&String::from_utf8_lossy(&text[..count]), name)?.parse::<u64>().ok()? << 10)
+}
+
+/// Checks the clients regularly. Never returns.
+pub async fn run(clients: Arc<ClientPort>) {
+    let mut monitor = LeakMonitor::default();
+    loop {
+        for _ in 0..CHECKS_PER_SCAN {
+            sleep(CHECK_INTERVAL).await;
+            monitor.check(&clients);
+        }
+        monitor.scan(&clients);
+    }
+}
+
+#[derive(Default)]
+struct LeakMonitor {
+    short_checks: u32,
+    /// The number of evictions at the last check.
+    evictions: u64,
+    clients: Warnings<ConnId>,
+    addresses: Warnings<IpAddr>,
+}
+
+impl LeakMonitor {
+    /// Evicts the client with the most watches, if they are the cause of a lasting shortage.
+    fn check(&mut self, clients: &ClientPort) {
+        let (service, evictions) =
+            (&clients.context.service, clients.context.stats.closed_for_watches.count());
+        let is_calm = std::mem::replace(&mut self.evictions, evictions) == evictions;
+        let Some(shortage) = service.memory.shortage().filter(|_| is_calm) else {
+            self.short_checks = 0;
+            return;
+        };
+
+        self.short_checks = self.short_checks.saturating_add(1);
+        let Some(largest) = service.watches.largest() else { return };
+        if self.short_checks >= SHORT_CHECKS {
+            largest.evict_if_cause_of(shortage);
+        }
+
+        // A connection that is idle, or waits for a slow client, does not notice its eviction.
+        if largest.is_evicted() {
+            clients.abort(largest.conn());
+        }
+    }
+
+    fn scan(&mut self, clients: &ClientPort) {
+        let (watches, threshold) = (&clients.context.service.watches, clients.warning_bytes());
+        for (conn, entry) in clients.entries() {
+            let usage = watches.usage(conn);
+            if self.clients.is_due(conn, usage.bytes, threshold) {
+                entry.warn_of_watches(
+                    usage,
+                    "a client's watches take much memory; see `quorate top --sort watches`",
+                );
+            }
+        }
+        self.clients.end_scan();
+
+        for (address, usage) in clients.usage_by_address() {
+            if self.addresses.is_due(address, usage.bytes, threshold) {
+                let (connections, mib) = (usage.connections, usage.bytes >> 20);
+                warn!(%address, connections, mib, "the sessions of one address take much memory; see `quorate sessions`");
+            }
+        }
+        self.addresses.end_scan();
+    }
+}
+
+/// The usage of each client or address at its last warning.
+struct Warnings<K> {
+    previous: HashMap<K, u64>,
+    current: HashMap<K, u64>,
+}
+
+impl<K> Default for Warnings<K> {
+    fn default() -> Warnings<K> {
+        Warnings { previous: HashMap::new(), current: HashMap::new() }
+    }
+}
+
+impl<K: Eq + Hash> Warnings<K> {
+    /// Records a usage, and returns whether it needs a warning.
+    fn is_due(&mut self, key: K, bytes: u64, threshold: u64) -> bool {
+        let warned = self.previous.get(&key).copied();
+        let is_due = bytes >= warned.map_or(threshold, |warned| 2 * warned);
+
+        // A usage that varies around the threshold is remembered, so that it is not reported again and again.
+        if let Some(warned) = if is_due { Some(bytes) } else { warned.filter(|_| bytes >= threshold / 2) } {
+            self.current.insert(key, warned);
+        }
+        is_due
+    }
+
+    /// Forgets the keys that the scan has not recorded.
+    fn end_scan(&mut self) {
+        self.previous = std::mem::take(&mut self.current);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warning_is_repeated_when_the_usage_doubles_or_returns() {
+        let mut warnings = Warnings::default();
+        let due = [99, 100, 199, 60, 110, 200, 10, 100].into_iter().filter(|bytes| {
+            let is_due = warnings.is_due((), *bytes, 100);
+            warnings.end_scan();
+            is_due
+        });
+        assert_eq!(due.collect::<Vec<_>>(), [100, 200, 100]);
+    }
+}
