@@ -166,9 +166,9 @@ pub enum DiskSpace {
     /// Enough for all operations.
     #[default]
     Enough,
-    /// Only for accepted writes and for sessions: writes of clients are refused.
+    /// Only for accepted writes, sessions and locks: if a quorum is at this level, other writes are refused.
     Low,
-    /// Only for accepted writes: sessions are neither opened nor closed.
+    /// Only for accepted writes: if a quorum is at this level, sessions are neither opened nor closed.
     Scarce,
 }
 

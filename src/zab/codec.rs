@@ -14,7 +14,7 @@ pub(crate) mod snapshot_scanner;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use self::extension::{SNAPSHOT_REQUEST, mark, memory_limit_of, space_of, with_identities};
+use self::extension::{SNAPSHOT_REQUEST, mark, memory_limit_of, room_of, space_of, with_identities};
 use crate::codec::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal};
 use crate::codec::snapshot_scanner::SnapshotScanner;
 use quorate_base::wire::{DecodeError, Reader};
@@ -311,7 +311,7 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             check_txn(record.zxid, &txn)?;
             Packet::InformAndActivate { leader, proposal: Proposal { zxid: record.zxid, txn } }
         }
-        PING => Packet::Ping(record.zxid),
+        PING => record.identities.iter().find_map(room_of).map_or(Packet::Ping(record.zxid), Packet::Room),
         REVALIDATE => {
             let mut reader = record.reader("session")?;
             Packet::Revalidated { session: SessionId(reader.i64("session")?), valid: reader.bool("valid")? }

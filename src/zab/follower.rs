@@ -34,7 +34,7 @@ use super::inspect::ZabStatus;
 use super::leader::Leader;
 use super::machine::ZabRole;
 use super::membership::membership_of;
-use crate::codec::packet::{Packet, Proposal, QuorateExtension};
+use crate::codec::packet::{Packet, Proposal, QuorateExtension, WriteRoom};
 use crate::election::vote::{Notification, PeerState, Vote};
 use crate::standby::source_lag::SourcePhase;
 use quorate_base::{
@@ -58,6 +58,8 @@ pub(super) struct Follower {
     quorate: bool,
     /// Whether the lease is renewed by [`Packet::Renew`].
     sends_renewals: bool,
+    /// The last room that the leader has announced.
+    room: Option<WriteRoom>,
     /// The leader's history; `None` if it has no id.
     lineage: Option<Lineage>,
     ancestors: Ancestors,
@@ -132,6 +134,7 @@ impl Follower {
             epoch: Epoch(0),
             quorate: false,
             sends_renewals: false,
+            room: None,
             lineage: None,
             ancestors: Ancestors::default(),
             last_received: now,

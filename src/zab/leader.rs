@@ -88,6 +88,8 @@ pub(super) struct Leader {
     /// The earliest time of the next transfer to a fitter voter. Each attempt stops proposals, so failed ones must leave
     /// gaps.
     next_fitness_transfer: Millis,
+    /// From when on the followers' reports can be compared with this server's free space.
+    space_comparable_at: Millis,
     pinged: Millis,
     pinged_quorate: Millis,
     checked: Millis,
@@ -144,6 +146,7 @@ impl Leader {
             confirmed_round: 0,
             transfer: None,
             next_fitness_transfer: now,
+            space_comparable_at: now,
             pinged: now,
             pinged_quorate: now,
             checked: now,

@@ -50,7 +50,7 @@ mod standalone;
 mod standby;
 
 pub use codec::packet;
-pub use codec::packet::{AuthId, ForwardedRequest, Packet, Proposal};
+pub use codec::packet::{AuthId, ForwardedRequest, Packet, Proposal, WriteRoom};
 pub use disk::LeaderEpoch;
 pub use effects::{Effect, SendOrder, ServerState, ZabEvent};
 pub use election::vote;

@@ -88,7 +88,7 @@ fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
     let (nodes, err) = fill(&mut client, 0);
     assert_eq!(err, -127, "THROTTLEDOP: not executed");
     assert!((40..100).contains(&nodes), "{nodes}");
-    assert_eq!(client.create("/small", b""), -127);
+    assert_eq!(client.create("/small", b"x"), -127);
 
     let address = format!("127.0.0.1:{}", ports[0]);
     let (output, _) = Terminal::open(&["shell", "--server", &address, "create", "/small", "x"]).end();
@@ -108,7 +108,7 @@ fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
     let mut server = Server::start(&dir, &config, &expected_warnings);
     let mut client = Client::connect(ports[0]);
     check(&mut client, nodes);
-    assert_eq!(client.create("/small", b""), -127);
+    assert_eq!(client.create("/small", b"x"), -127);
 
     dir.remove("data/other");
     server.wait_for("disk space recovered");

@@ -295,6 +295,7 @@ impl Server {
         }
         let replica = Replica::new(now, settings, recovered, seed);
         let mut replica = replica.unwrap_or_else(|err| panic!("server {} cannot start: {err}", self.id));
+        replica.set_disk_reserve(crate::files::RESERVE_BYTES);
         if self.empty_disk == EmptyDisk::AsksPeers {
             replica.defer_bootstrap_vote(None);
         }

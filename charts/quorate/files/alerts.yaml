@@ -95,7 +95,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The disk of {{ $labels.namespace }}/{{ $labels.pod }} is full
-      description: The member refuses writes, even deletes. So does the whole ensemble if no quorum has free space. Increase the size of the volume in spec.storage. Without a PVC, free up space on the node.
+      description: Unless a quorum has free space, the ensemble refuses writes, even deletes. Increase the size of the volume in spec.storage. Without a PVC, free up space on the node.
   - alert: QuorateDiskNearlyFull
     expr: disk_free_bytes < 4 * disk_reserve_bytes
     for: 10m

@@ -120,7 +120,7 @@ pub struct ServerInfo {
     pub disk_free_bytes: Option<u64>,
     /// Size of its snapshots and logs in bytes.
     pub disk_used_bytes: Option<u64>,
-    /// Whether it refuses writes since its disk is nearly full.
+    /// Whether its disk is nearly full.
     pub disk_is_low: bool,
     /// The size of the data that it has set aside, in bytes.
     pub set_aside_bytes: Option<u64>,

@@ -130,7 +130,7 @@ fn error(survey: &EnsembleOverview, row: &Row) -> Option<String> {
 fn state(survey: &EnsembleOverview, row: &Row) -> String {
     match error(survey, row) {
         Some(error) => error,
-        None if row.answer.info.disk_is_low => "disk nearly full, refuses writes".to_owned(),
+        None if row.answer.info.disk_is_low => "serves, disk nearly full".to_owned(),
         None if row.id.is_none() && survey.ensemble.is_some() => "serves, but is not a member".to_owned(),
         None => "serves".to_owned(),
     }

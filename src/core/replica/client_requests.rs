@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! * a refused request keeps its place among the replies of its client;
+//! * the refusal of a lock's write for want of disk space or memory closes the connection (`lock_writes`);
 //! * a client whose session has moved to another server loses its connection at its next write.
 //!
 //! See also: ordering writes (`lead`), forwarding them (`learn`), the queue of a client (`clients`).
@@ -16,7 +17,11 @@ use super::role::ServingRole;
 use super::session_closes::close_cost;
 use crate::proto::{ErrorCode, Op, ReplyHeader, Request, Response};
 use crate::tree::{ApplyResult, Txn, TxnBody};
-use quorate_base::{ConnId, DiskSpace, Now};
+use quorate_base::{ConnId, Now};
+use quorate_zab::WriteRoom;
+
+/// The code for "not executed at all, try again later".
+const REFUSED: LocalRequest = LocalRequest::Error(ErrorCode::ThrottledOp);
 
 impl Replica {
     pub(super) fn on_requests(&mut self, now: Now, conn: ConnId, requests: Vec<ClientRequest>) {
@@ -48,8 +53,8 @@ impl Replica {
             request.kind = RequestKind::Local(LocalRequest::Error(ErrorCode::NotReadOnly));
         }
 
-        if self.is_disk_too_full_for(&request.kind) {
-            request.kind = RequestKind::Local(LocalRequest::Error(ErrorCode::ThrottledOp));
+        if let Some(refusal) = self.refusal_for_space(&request.kind) {
+            request.kind = RequestKind::Local(refusal);
         }
 
         if let Some(start) = self.clients.push(conn, request) {
@@ -57,15 +62,16 @@ impl Replica {
         }
     }
 
-    /// Returns whether a request is refused because the disk is too full. Only new work is refused: the remaining space
-    /// is reserved for accepted requests. The client gets the code for "not executed at all, try again later".
-    fn is_disk_too_full_for(&self, kind: &RequestKind) -> bool {
+    /// Returns the replacement of a request for which the disks have no room. Only new work is refused: the remaining
+    /// space is reserved for accepted requests.
+    fn refusal_for_space(&self, kind: &RequestKind) -> Option<LocalRequest> {
         match kind {
-            RequestKind::Write { op: Op::CloseSession, .. } => self.free_space() == DiskSpace::Scarce,
-            RequestKind::Write { .. } | RequestKind::MalformedMulti { .. } => {
-                self.free_space() != DiskSpace::Enough
+            RequestKind::Write { request, .. } => {
+                let is_of_lock = self.missing_room(request)? != WriteRoom::All && !ends_session(kind);
+                Some(if is_of_lock { LocalRequest::RefusedLockWrite } else { REFUSED })
             }
-            RequestKind::Sync(_) | RequestKind::Local(_) => false,
+            RequestKind::MalformedMulti { .. } => (self.disk_room() != WriteRoom::All).then_some(REFUSED),
+            RequestKind::Sync(_) | RequestKind::Local(_) => None,
         }
     }
 
@@ -144,6 +150,8 @@ impl Replica {
             let NextRequest::Read { xid, identities, local } = next else { continue };
             if local == LocalRequest::CloseSession {
                 self.end_local(conn);
+            } else if local == LocalRequest::RefusedLockWrite {
+                self.send_to_client(conn, ConnectionMessage::LockWriteRefused);
             }
 
             // The reads run here, on the event loop, so that no later write of the client is applied before them.
@@ -194,6 +202,10 @@ impl Replica {
             return self.drop_client(conn, CloseMode::Graceful);
         }
 
+        if err == ErrorCode::ThrottledOp.as_wire() {
+            self.on_refused_by_leader(now, conn);
+        }
+
         let after = match txn.body {
             TxnBody::CloseSession { .. } => AfterReply::Close,
             TxnBody::CreateSession { .. }
@@ -219,6 +231,16 @@ impl Replica {
         });
         if has_more {
             self.flush(now, conn);
+        }
+    }
+
+    /// Handles the leader's refusal of a client's oldest pending write, before its reply.
+    fn on_refused_by_leader(&mut self, now: Now, conn: ConnId) {
+        if let ServingRole::Learning(learning) = &mut self.role {
+            learning.on_refused(now.mono);
+        }
+        if self.clients.is_next_write_of_lock(conn) {
+            self.send_to_client(conn, ConnectionMessage::LockWriteRefused);
         }
     }
 

@@ -20,8 +20,8 @@ use crate::proto::request::{CreateMode, CreateRequest};
 use crate::proto::{ConnectRequest, ConnectResponse, Op, Request};
 use crate::session::{self, SessionMode};
 use crate::tree::{ApplyResult, Outcome, Tree};
-use quorate_base::{ConnId, DiskSpace, Millis, Now, SessionId};
-use quorate_zab::Standing;
+use quorate_base::{ConnId, Millis, Now, SessionId};
+use quorate_zab::{Standing, WriteRoom};
 
 /// How long a client waits for a renewal of the lease, or on a guest for the txns that it has seen. A server that is in
 /// sync needs a fraction of this.
@@ -115,8 +115,8 @@ impl Replica {
         }
         let new_client = |session, kind| Client::new(session, kind, timeout, request.read_only, lease);
 
-        // Like other new work, a new session is refused if the disk is full.
-        if request.session == SessionId::NONE && self.free_space() == DiskSpace::Scarce {
+        // Like other new work, a new session is refused if the disks are full.
+        if request.session == SessionId::NONE && self.disk_room() == WriteRoom::Nothing {
             return self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
         }
 
@@ -178,7 +178,9 @@ impl Replica {
     fn may_serve(&self, request: &ConnectRequest) -> bool {
         match self.role {
             ServingRole::Idle => false,
-            ServingRole::Leading(_) | ServingRole::Learning(_) => !self.is_paused(),
+            ServingRole::Leading(_) | ServingRole::Learning(_) => {
+                !self.is_paused() && !self.is_sending_clients_away()
+            }
             ServingRole::ReadOnly(_) => {
                 let is_replicated =
                     || self.service.tree.read(|tree| tree.sessions().contains_key(&request.session));

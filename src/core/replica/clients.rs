@@ -18,6 +18,7 @@ use self::reply_buffer::ReplyBuffer;
 use super::event::{AfterReply, ClientRequest, CloseMode, ConnectionMessage, Effect, RequestKind};
 use super::keeper::reply::ReplyShape;
 use super::lease::SessionLease;
+use super::lock_writes::may_be_of_lock;
 use super::read::{LocalRequest, Reply};
 use super::session_closes::SessionCloses;
 use crate::proto::{ConnectRequest, Id, Request};
@@ -87,6 +88,8 @@ pub enum SessionKind {
 struct PendingRequest {
     xid: i32,
     pending_bytes: u32,
+    /// Whether it is a write that may be a lock's.
+    is_of_lock: bool,
     state: RequestState,
 }
 
@@ -155,6 +158,11 @@ impl Clients {
         self.by_conn.get(&conn)
     }
 
+    /// Returns all connections, sorted, so that their order does not depend on the hash table.
+    pub fn conns(&self) -> BTreeSet<ConnId> {
+        self.by_conn.keys().copied().collect()
+    }
+
     /// Returns the connection to which a session is granted.
     pub fn conn_of(&self, session: SessionId) -> Option<ConnId> {
         self.by_session.get(&session).copied()
@@ -214,6 +222,7 @@ impl Clients {
     pub fn push(&mut self, conn: ConnId, request: ClientRequest) -> Option<RunnableRequest> {
         let client = self.by_conn.get_mut(&conn)?;
         let ClientRequest { xid, bytes: _, pending_bytes, kind, identities } = request;
+        let is_of_lock = matches!(&kind, RequestKind::Write { request, .. } if may_be_of_lock(request));
         let is_blocked = client.blocked > 0 || client.must_await_syncs(&kind);
         let (state, start) = match kind {
             RequestKind::Local(local) => (RequestState::Ready(local, identities), None),
@@ -226,7 +235,7 @@ impl Clients {
         }
 
         client.count(&state);
-        client.pending.push_back(PendingRequest { xid, pending_bytes, state });
+        client.pending.push_back(PendingRequest { xid, pending_bytes, is_of_lock, state });
         start
     }
 
@@ -256,6 +265,12 @@ impl Clients {
         let request = request.expect("a completed write has a pending request");
         request.state = RequestState::Answered(state, Box::new(answer(request.xid, request.state.shape())));
         false
+    }
+
+    /// Returns whether the client's oldest pending write may be a lock's.
+    pub fn is_next_write_of_lock(&self, conn: ConnId) -> bool {
+        let mut pending = self.by_conn.get(&conn).into_iter().flat_map(|client| &client.pending);
+        pending.find(|it| matches!(it.state, RequestState::Writing(_))).is_some_and(|write| write.is_of_lock)
     }
 
     /// Buffers the reply to the client's oldest request.
@@ -327,7 +342,7 @@ impl Clients {
     /// Takes the client's oldest request if it can be answered.
     pub fn take_ready(&mut self, conn: ConnId) -> Option<NextRequest> {
         let client = self.by_conn.get_mut(&conn)?;
-        let PendingRequest { xid, pending_bytes, state } =
+        let PendingRequest { xid, pending_bytes, state, .. } =
             client.pending.pop_front_if(|request| request.is_ready())?;
         client.replies.release(pending_bytes);
 

@@ -278,6 +278,7 @@ impl ConnectionCore {
                 self.answer_ready_reads();
             }
             ConnectionMessage::Notify(zxid) => self.drain(zxid),
+            ConnectionMessage::LockWriteRefused => self.on_lock_write_refused(),
             ConnectionMessage::Close(closing) => self.state = ConnectionPhase::Closed(closing),
         }
     }

@@ -168,6 +168,8 @@ pub enum ConnectionMessage {
     Replies(Replies),
     /// The mailbox has events of txns up to this one.
     Notify(Zxid),
+    /// The next write is a lock's, and is refused for want of disk space or memory. Its reply follows.
+    LockWriteRefused,
     /// Close the connection.
     Close(CloseMode),
 }
@@ -177,6 +179,8 @@ pub enum ConnectionMessage {
 pub enum CloseMode {
     /// After every queued reply is written.
     Graceful,
+    /// Like `Graceful`, but the client sees the end only after this time, so that it does not return at once.
+    Delayed(Millis),
     /// At once.
     Immediate,
 }

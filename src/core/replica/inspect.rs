@@ -9,6 +9,7 @@ use super::namespace_stats::Namespaces;
 use super::role::ServingRole;
 use crate::tree::Tree;
 use quorate_base::{DiskSpace, EnsembleConfig, Epochs, Millis, SessionId, Zxid};
+use quorate_zab::WriteRoom;
 use quorate_zab::{ServerState, ZabStatus};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +55,10 @@ pub struct ReplicaStatus {
     pub outstanding_count: usize,
     /// Free space of this server's disk.
     pub disk_space: DiskSpace,
+    /// The writes that this server accepts, by the free space of a quorum.
+    pub disk_room: WriteRoom,
+    /// Whether this server refuses all clients, since its disk is full and a quorum has space.
+    pub is_sending_clients_away: bool,
     pub memory: MemoryStatus,
     /// Writes by top-level node since the start.
     pub written: Namespaces,
@@ -116,6 +121,8 @@ impl Replica {
             request_count: self.clients.pending_count(),
             outstanding_count,
             disk_space: self.disk_space(),
+            disk_room: self.disk_room(),
+            is_sending_clients_away: self.is_sending_clients_away(),
             memory: MemoryStatus {
                 tree_bytes: tree_bytes(tree),
                 tree_limit_bytes: self.settings.memory.limit_bytes.map(tree_limit_bytes),

@@ -5,7 +5,7 @@
 //! Invariants:
 //! * every write gets its own zxid and exactly one proposal, even if it fails or cannot be decoded;
 //! * a session ends only by a proposal, and however many expire at once, a write waits for one portion of them;
-//! * no write of a client is accepted while this server's disk or those of a quorum are nearly full.
+//! * a write is accepted only if the disks of a quorum have room for it (`space`).
 //!
 //! See also: turning writes into txns (`prepare`), the replication of proposals (`zab`).
 
@@ -25,15 +25,16 @@ use super::reap::Reaper;
 use super::role::ServingRole;
 use super::session_closes::{CLOSE_PORTION, close_cost};
 use super::settings::Settings;
+use super::space::QuorumSpace;
 use crate::proto::request::ReconfigRequest;
 use crate::proto::{ErrorCode, Id, Op, Request, keeper};
 use crate::session::SessionTracker;
 use crate::tree::{ApplyResult, LimitKind, NodeLocation, Outcome, Tree, Txn, TxnBody, TxnHeader};
 use quorate_base::wire::{Reader, Writer};
-use quorate_base::{ConnId, DiskSpace, LinkId, Millis, Now, ServerId, SessionId, Zxid};
+use quorate_base::{ConnId, LinkId, Millis, Now, ServerId, SessionId, Zxid};
 use quorate_zab::effects::ServerState;
 use quorate_zab::packet::{ForwardedRequest, Proposal};
-use quorate_zab::{ReconfigError, Zab};
+use quorate_zab::{ReconfigError, WriteRoom, Zab};
 
 /// Size of a buffer that many txns share, which costs less than a buffer for each.
 const TXNS_BYTES: usize = 64 << 10;
@@ -52,8 +53,7 @@ pub(super) struct Leading {
     expiry_portion_end: Zxid,
     /// Owners of ephemeral nodes that were no sessions when this leader began, and are not closed yet. Ordered by id.
     orphans: VecDeque<SessionId>,
-    /// The free space of a quorum of the voters.
-    quorum_space: DiskSpace,
+    pub space: QuorumSpace,
     pub growth: GrowthLimit,
     /// The settings that requests are checked against.
     rules: Rules,
@@ -113,7 +113,7 @@ impl Leading {
             last_tick: now,
             expiry_portion_end: Zxid::ZERO,
             orphans: owners.filter(|session| !tree.sessions().contains_key(session)).collect(),
-            quorum_space: DiskSpace::Enough,
+            space: QuorumSpace::default(),
             growth: GrowthLimit::default(),
             rules: settings.rules(),
             in_flight: OutstandingChanges::new(tree),
@@ -151,6 +151,24 @@ impl Leading {
     pub fn outstanding_count(&self) -> usize {
         self.proposed.len()
     }
+
+    /// Opens or closes the session of a proposed txn. Later requests must see that before the txn is applied.
+    fn track_session(&mut self, now: Millis, requester: Requester<'_>, txn: &TxnBody) {
+        match txn {
+            TxnBody::CreateSession { timeout_ms } => {
+                let timeout = Millis(u64::try_from(*timeout_ms).unwrap_or(0));
+                self.tracker.open(now, requester.session, timeout, requester.server);
+            }
+            TxnBody::CloseSession { .. } => self.tracker.close(requester.session),
+            TxnBody::Error { .. }
+            | TxnBody::Create(_)
+            | TxnBody::Delete { .. }
+            | TxnBody::SetData(_)
+            | TxnBody::SetAcl { .. }
+            | TxnBody::Check { .. }
+            | TxnBody::Multi(_) => {}
+        }
+    }
 }
 
 impl Replica {
@@ -158,6 +176,7 @@ impl Replica {
     pub(super) fn start_leading(&mut self, now: Now) {
         let leading = self.service.tree.read(|tree| Leading::new(now.mono, &self.settings, tree));
         self.role = ServingRole::Leading(Box::new(leading));
+        self.update_quorum_space();
         self.update_growth_limit();
 
         // As in ZooKeeper, replies carry the zxid at which the epoch begins until its first txn is applied.
@@ -169,14 +188,13 @@ impl Replica {
 
     /// Closes expired sessions, and deletes containers and TTL nodes that are due.
     pub(super) fn on_leading_tick(&mut self, now: Now) {
-        self.update_quorum_space();
         self.update_growth_limit();
         let ServingRole::Leading(leading) = &mut self.role else { return };
         leading.last_tick = now.mono;
         self.close_expired(now);
 
         // Reaping can wait, so it neither uses the last free space nor adds to the deferred proposals.
-        let may_reap = self.free_space() == DiskSpace::Enough && self.zab.next_zxid().is_some();
+        let may_reap = self.disk_room() == WriteRoom::All && self.zab.next_zxid().is_some();
         let (ServingRole::Leading(leading), true) = (&mut self.role, may_reap) else { return };
         for path in leading.reaper.poll(now, &self.service.tree) {
             self.submit(now, PendingProposal::DeleteExpired(path));
@@ -189,7 +207,7 @@ impl Replica {
         let ServingRole::Leading(leading) = &self.role else { return };
         let is_pending =
             leading.proposed.front().is_some_and(|due| due.txn.header.zxid <= leading.expiry_portion_end);
-        if is_pending || self.free_space() == DiskSpace::Scarce {
+        if is_pending || self.disk_room() == WriteRoom::Nothing {
             return; // with a full disk, sessions expire once there is space for their txns
         }
 
@@ -209,31 +227,6 @@ impl Replica {
             let requester = Requester { session, server: self.settings.zab.id, identities: &[] };
             let (request, origin) = (PrepRequest::CloseSession, ReplyTo::Nobody);
             self.propose(now, ProposalRequest { requester, cxid: 0, request, origin });
-        }
-    }
-
-    /// Returns the free space that limits clients: that of this server, and on a leader also that of a quorum, since
-    /// txns are written there.
-    pub(super) fn free_space(&self) -> DiskSpace {
-        match &self.role {
-            ServingRole::Leading(leading) => self.disk_space().max(leading.quorum_space),
-            ServingRole::Idle | ServingRole::Learning(_) | ServingRole::ReadOnly(_) => self.disk_space(),
-        }
-    }
-
-    /// Updates the free space of a quorum from the followers' reports, and logs a change.
-    pub(super) fn update_quorum_space(&mut self) {
-        let ServingRole::Leading(leading) = &mut self.role else { return };
-        let previous = std::mem::replace(&mut leading.quorum_space, self.zab.quorum_space());
-        match leading.quorum_space {
-            space if space == previous => {}
-            DiskSpace::Enough => info!("a quorum has disk space again: accepting writes"),
-            DiskSpace::Low => {
-                warn!("disks of other voters nearly full: refusing client writes, serving reads")
-            }
-            DiskSpace::Scarce => {
-                warn!("disks of other voters full: refusing writes and session changes, serving reads");
-            }
         }
     }
 
@@ -311,8 +304,6 @@ impl Replica {
         let identities: Vec<Id> =
             identities.into_iter().map(|identity| Id::new(identity.scheme, identity.id)).collect();
 
-        let is_of_session = [Op::CreateSession.as_wire(), Op::CloseSession.as_wire()].contains(&op);
-
         // Every forwarded request must become a txn, even a refused one, since the learner matches txns with its writes
         // by order.
         let prep = if op == Op::SetData.as_wire() && body == MOVED_BODY {
@@ -320,10 +311,6 @@ impl Replica {
             let is_alive =
                 matches!(&self.role, ServingRole::Leading(leading) if leading.tracker.is_alive(session));
             PrepRequest::Rejected(if is_alive { ErrorCode::SessionMoved } else { ErrorCode::SessionExpired })
-        } else if self.free_space() != DiskSpace::Enough && !is_of_session {
-            // The learner needs a txn to complete the write, and an error txn is the smallest. Txns that open or close
-            // a session are exempt.
-            PrepRequest::Rejected(ErrorCode::ThrottledOp)
         } else if op == Op::CreateSession.as_wire() {
             match Reader::new(body).i32("timeOut") {
                 Ok(timeout_ms) => PrepRequest::CreateSession(timeout_ms),
@@ -334,7 +321,17 @@ impl Replica {
                 true => keeper::decode_multi(body).ok().map(Request::Multi),
                 false => Request::decode(op, body).ok(),
             };
-            request.map_or(PrepRequest::Malformed, |request| PrepRequest::Write(request, None))
+            match request {
+                None => PrepRequest::Malformed,
+                // A learner that knows the room refuses by itself. Any other needs a txn to complete the write, and an
+                // error txn is the smallest. Txns that open or close a session are exempt.
+                Some(request)
+                    if request != Request::CloseSession && self.missing_room(&request).is_some() =>
+                {
+                    PrepRequest::Rejected(ErrorCode::ThrottledOp)
+                }
+                Some(request) => PrepRequest::Write(request, None),
+            }
         };
 
         let requester = Requester { session, server, identities: &identities };
@@ -436,23 +433,10 @@ impl Replica {
         // The encoded txn has the data, too. Dropping it here frees the request's receive buffer early.
         let data_bytes = txn.detach_data();
         leading.in_flight.commit();
+        leading.space.on_proposed(bytes.len());
         leading.growth.on_proposed(zxid, if is_too_long { 0 } else { decided.growth_bytes });
 
-        // Sessions change now and not when the txn is applied, since later requests must already see the change.
-        match &txn.body {
-            TxnBody::CreateSession { timeout_ms } => {
-                let timeout = Millis(u64::try_from(*timeout_ms).unwrap_or(0));
-                leading.tracker.open(now.mono, requester.session, timeout, requester.server);
-            }
-            TxnBody::CloseSession { .. } => leading.tracker.close(requester.session),
-            TxnBody::Error { .. }
-            | TxnBody::Create(_)
-            | TxnBody::Delete { .. }
-            | TxnBody::SetData(_)
-            | TxnBody::SetAcl { .. }
-            | TxnBody::Check { .. }
-            | TxnBody::Multi(_) => {}
-        }
+        leading.track_session(now.mono, requester, &txn.body);
 
         // The decoded txn is kept until its commit, which saves decoding it and looking up its node again.
         leading.proposed.push_back(PendingTxn {

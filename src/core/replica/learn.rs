@@ -29,6 +29,9 @@ use quorate_zab::packet::{AuthId, ForwardedRequest, Proposal};
 /// it: it has no path, and too few bytes of data. A Quorate leader recognizes it, and replies with `SessionMoved`.
 pub(super) const MOVED_BODY: &[u8] = b"\xff\xff\xff\xffmoved";
 
+/// How long a refusal by the leader counts as recent. Then the next write finds out whether it still refuses.
+const REFUSAL_MEMORY: Millis = Millis(1_000);
+
 /// The state of a learner, besides the tree.
 #[derive(Debug)]
 pub(super) struct Learning {
@@ -47,6 +50,8 @@ pub(super) struct Learning {
     is_standby: bool,
     /// When this standby was promoted; `None` unless its clients wait for the leader of its own ensemble.
     paused_at: Option<Millis>,
+    /// When the leader has refused a write of this server's clients for want of room, if that is recent.
+    refused_at: Option<Millis>,
 }
 
 /// The connection to which a client has presented its session.
@@ -80,6 +85,7 @@ impl Learning {
             presented: BTreeMap::new(),
             is_standby: zab.is_following(),
             paused_at: None,
+            refused_at: None,
         }
     }
 
@@ -104,6 +110,18 @@ impl Learning {
 
     pub fn is_paused(&self) -> bool {
         self.paused_at.is_some()
+    }
+
+    pub fn on_refused(&mut self, now: Millis) {
+        self.refused_at.get_or_insert(now);
+    }
+
+    pub fn expire_refusal(&mut self, now: Millis) {
+        self.refused_at.take_if(|at| now.since(*at) >= REFUSAL_MEMORY);
+    }
+
+    pub fn is_refused_recently(&self) -> bool {
+        self.refused_at.is_some()
     }
 
     /// Keeps a txn that was decoded to check it, until it is committed.

@@ -28,13 +28,14 @@ use super::namespace_stats::Namespaces;
 use super::role::{ServingRole, StatusTracker};
 use super::settings::{RuntimeSettings, Settings};
 use super::snapshot_scheduler::{SnapshotScheduler, SnapshotTrigger};
+use super::space::OwnSpace;
 use super::transfer::Transfer;
 use crate::session::{LocalSessions, SessionIds};
 use crate::tree::{Tree, TreeSnapshot, Txn};
 use quorate_base::{ConnId, DiskSpace, Epoch, LinkId, Millis, Now, ServerId};
 use quorate_zab::effects::{self, ZabEvent};
 use quorate_zab::packet::Packet;
-use quorate_zab::{Input, Zab};
+use quorate_zab::{Input, WriteRoom, Zab};
 
 /// One server: replication, sessions, clients, and the tree, which it shares with the connections' tasks.
 #[derive(Debug)]
@@ -55,6 +56,7 @@ pub struct Replica {
     /// Writes by top-level node since the start.
     pub(super) written: Namespaces,
     pub(super) snapshots: SnapshotScheduler,
+    pub(super) own_space: OwnSpace,
     pub(super) effects: Vec<Effect>,
     membership_source: MembershipSource,
     pub(super) received_snapshot: Option<ReceivedSnapshot>,
@@ -187,6 +189,7 @@ impl Replica {
 
                 // The protocol's tick may have changed the role, on which the timers below depend.
                 self.process_zab_effects(now);
+                self.check_space(now);
                 self.on_leading_tick(now);
                 self.expire_locals(now);
                 self.expire_pause(now);
@@ -204,6 +207,11 @@ impl Replica {
                     self.on_packet(now, link, packet);
                     self.process_zab_effects(now);
                 }
+
+                // A follower's report may end a refusal, which then must not last until the next tick.
+                if self.disk_room() != WriteRoom::All {
+                    self.update_quorum_space();
+                }
             }
             Event::Zab(input) => {
                 if let Input::LinkDown(link) = input {
@@ -216,7 +224,10 @@ impl Replica {
             Event::Requests(conn, requests) => self.on_requests(now, conn, requests),
             Event::SessionTouched(conn, at) => self.on_touched(conn, at),
             Event::ClientDisconnected(conn) => self.clients.on_disconnected(conn),
-            Event::DiskSpace(space) => self.zab.set_disk_space(space),
+            Event::DiskSpace(space) => {
+                self.zab.set_disk_space(space);
+                self.check_space(now);
+            }
             Event::RenewLease => self.lease.renew_now(now.mono),
             Event::Reconfig(request) => self.on_reconfig(now, &request),
             Event::TransferLeadership(to) => self.transfer.start(now, to, &mut self.zab, &mut self.effects),
@@ -353,6 +364,7 @@ impl Replica {
             | Packet::AckEpoch { .. }
             | Packet::AckEpochForSnapshot { .. }
             | Packet::SpaceReport(_)
+            | Packet::Room(_)
             | Packet::MemoryLimit(_)
             | Packet::Diff(..)
             | Packet::Trunc(..)

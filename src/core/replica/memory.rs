@@ -4,21 +4,22 @@
 //! * only the tree's own size decides, so deleting ends a refusal whatever the allocator keeps;
 //! * a request that does not enlarge the tree as a whole is never refused.
 //!
-//! See also: the limits of the other voters (`zab`), a full disk, which refuses deletes too (`client_requests`).
+//! See also: the limits of the other voters (`zab`), a full disk, which refuses deletes too (`space`).
 
 use std::collections::VecDeque;
 
-use crate::tree::txn::CreateKind;
-use crate::tree::{Tree, TxnBody};
+use super::lock_writes::room_in_reserve;
+use crate::tree::Tree;
 use quorate_base::Zxid;
+use quorate_zab::WriteRoom;
 
 /// Memory of a node besides its name and data: its stat, and its entries in the tree's indexes.
 const NODE_BYTES: u64 = 100;
 /// Memory of a server without data or load.
 const PROGRAM_BYTES: u64 = 30 << 20;
-/// Ephemeral nodes may exceed the limit by one part in this many. The client that could delete data often needs one
+/// The nodes of locks may exceed the limit by one part in this many. The client that could delete data often needs one
 /// first: a lock, or the claim of a queue's element.
-const EPHEMERAL_RESERVE_DIVISOR: u64 = 16;
+const LOCK_RESERVE_DIVISOR: u64 = 16;
 
 /// A server's memory limit, and whether it enforces the limits when it leads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,11 +71,12 @@ impl GrowthLimit {
         self.tree_limit_bytes.is_some_and(|limit| self.expected_bytes(tree) >= limit)
     }
 
-    /// Returns whether a txn that enlarges the tree may be proposed. The one that crosses the limit may, so that small
-    /// and large writes are refused from the same moment on.
-    pub fn can_grow(&self, tree: &Tree, txn: &TxnBody) -> bool {
-        let has_reserve = |limit| self.expected_bytes(tree) < limit + limit / EPHEMERAL_RESERVE_DIVISOR;
-        !self.is_reached(tree) || (is_ephemeral_growth(txn) && self.tree_limit_bytes.is_some_and(has_reserve))
+    /// Returns the writes that may enlarge the tree. The one that crosses the limit may, so that small and large writes
+    /// are refused from the same moment on.
+    pub fn room(&self, tree: &Tree) -> WriteRoom {
+        let Some(limit) = self.tree_limit_bytes else { return WriteRoom::All };
+        let excess = self.expected_bytes(tree).checked_sub(limit);
+        excess.map_or(WriteRoom::All, |excess| room_in_reserve(excess, limit / LOCK_RESERVE_DIVISOR))
     }
 
     fn expected_bytes(&self, tree: &Tree) -> u64 {
@@ -96,25 +98,4 @@ pub(super) fn node_bytes(path: &str, data_bytes: u32) -> i64 {
 /// a snapshot or a refill exists twice. Even a tiny limit leaves some room, or no node could ever be created.
 pub(super) fn tree_limit_bytes(limit_bytes: u64) -> u64 {
     ((limit_bytes / 4 * 3).saturating_sub(PROGRAM_BYTES) / 2).max(limit_bytes / 8)
-}
-
-/// Returns whether a txn adds nothing but ephemeral nodes, and containers, which locks need as their parents.
-fn is_ephemeral_growth(txn: &TxnBody) -> bool {
-    match txn {
-        TxnBody::Create(create) => {
-            matches!(
-                create.kind,
-                CreateKind::Create { ephemeral: true }
-                    | CreateKind::Create2 { ephemeral: true }
-                    | CreateKind::Container
-            )
-        }
-        TxnBody::Multi(ops) => ops.iter().all(is_ephemeral_growth),
-        TxnBody::Check { .. } | TxnBody::Delete { .. } => true,
-        TxnBody::SetData(_)
-        | TxnBody::SetAcl { .. }
-        | TxnBody::CreateSession { .. }
-        | TxnBody::CloseSession { .. }
-        | TxnBody::Error { .. } => false,
-    }
 }

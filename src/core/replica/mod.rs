@@ -21,6 +21,7 @@ pub mod keeper;
 mod lead;
 mod learn;
 mod lease;
+mod lock_writes;
 mod machine;
 pub mod membership;
 mod memory;
@@ -37,6 +38,7 @@ mod session_closes;
 pub mod settings;
 mod snapshot_scheduler;
 mod source_check;
+mod space;
 mod transfer;
 
 pub use conn::ConnectionCore;

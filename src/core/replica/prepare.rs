@@ -23,6 +23,7 @@ use self::checks::{
 };
 use self::keeper::RemovalCost;
 use super::keeper::KeeperSettings;
+use super::lock_writes::needed_room;
 use super::memory::{GrowthLimit, node_bytes};
 use super::outstanding_changes::{NodeState, OutstandingChanges, PendingView};
 use crate::proto::multi::MultiOp;
@@ -35,6 +36,7 @@ use crate::tree::txn::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDa
 use crate::tree::{AclCheck, ExceededLimit, NodeKind, NodeLocation, Schemes, Tree, TxnBody, UsageDelta};
 use quorate_base::path::parent_of;
 use quorate_base::{Millis, Now, ServerId, SessionId, Zxid};
+use quorate_zab::WriteRoom;
 
 /// Node with the text of the membership.
 pub(super) const CONFIG_PATH: &str = "/zookeeper/config";
@@ -140,6 +142,10 @@ pub enum ServerLimit {
 
 /// Prepares one request. Its changes become outstanding, unless it fails.
 pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: PrepRequest<'_>) -> PreparedTxn {
+    let room = context.growth.room(context.tree);
+    let can_grow = room == WriteRoom::All
+        || matches!(&request, PrepRequest::Write(write, _) if needed_room(write, context.tree) <= room);
+
     let in_flight = context.in_flight;
     let mut decision = TxnPreparer {
         rules: context.rules,
@@ -179,7 +185,7 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
     let mut has_failed = matches!(body, TxnBody::Error { .. }) || is_failed_multi(&body);
 
     // Memory comes last: a multi counts as a whole, and a client that ensures a path still gets its `NodeExists`.
-    if !has_failed && growth_bytes > 0 && !context.growth.can_grow(context.tree, &body) {
+    if !has_failed && growth_bytes > 0 && !can_grow {
         body = TxnBody::Error { err: ErrorCode::ThrottledOp.as_wire() };
         refused_by = Some(ServerLimit::Memory);
         has_failed = true;

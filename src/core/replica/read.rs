@@ -36,6 +36,8 @@ pub enum LocalRequest {
     Keeper(Box<KeeperRead>),
     /// A request that cannot be decoded or is refused. Its reply has this code and the zxid of the tree.
     Error(ErrorCode),
+    /// A lock's write for which the disks have no room. Its reply is `ThrottledOp`, if the connection stays open.
+    RefusedLockWrite,
     /// Closes a local session.
     CloseSession,
     /// A request whose reply was determined when it was read, and has no body.
@@ -76,6 +78,7 @@ impl LocalRequest {
             LocalRequest::Read(request) => request.read_path(),
             LocalRequest::Keeper(read) => read.path(),
             LocalRequest::Error(_)
+            | LocalRequest::RefusedLockWrite
             | LocalRequest::CloseSession
             | LocalRequest::HeaderOnly { .. }
             | LocalRequest::Sasl { .. } => None,
@@ -141,6 +144,7 @@ pub fn execute(
         LocalRequest::Read(request) => from_tree(xid, read(tree, context, request, hint)),
         LocalRequest::Keeper(read) => from_tree(xid, keeper::read::execute(tree, context, read)),
         LocalRequest::Error(code) => from_tree(xid, Err(*code)),
+        LocalRequest::RefusedLockWrite => from_tree(xid, Err(ErrorCode::ThrottledOp)),
         LocalRequest::CloseSession => {
             Reply { then: AfterReply::Close, ..from_tree(xid, Ok(Response::Empty)) }
         }
@@ -194,6 +198,7 @@ pub fn estimate_reply_bytes(tree: &Tree, local: &LocalRequest, written_bytes: us
         LocalRequest::Read(request) => estimate_read_bytes(tree, request, written_bytes),
         LocalRequest::Keeper(read) => keeper::read::estimate_bytes(tree, read, written_bytes),
         LocalRequest::Error(_)
+        | LocalRequest::RefusedLockWrite
         | LocalRequest::CloseSession
         | LocalRequest::HeaderOnly { .. }
         | LocalRequest::Sasl { .. } => 0,

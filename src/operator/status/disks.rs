@@ -108,7 +108,10 @@ pub(super) fn full(view: &EnsembleView<'_>) -> Option<Reason> {
         [pod] => format!("the disk of pod {pod} is full"),
         pods => format!("the disks of pods {} are full", pods.join(", ")),
     };
-    let writes = if is_refusing_all_writes(view) { "all writes" } else { "writes of the clients there" };
+    let effect = match is_refusing_all_writes(view) {
+        true => "writes are refused, even deletes",
+        false => "writes go on while a quorum has space",
+    };
 
     // An emptyDir has the free space of its node. A report does not say which of two volumes is full.
     let has_pvc =
@@ -118,17 +121,17 @@ pub(super) fn full(view: &EnsembleView<'_>) -> Option<Reason> {
         Some(_) => "raise storage.data.size or storage.dataLog.size",
         None => "raise storage.data.size",
     };
-    Some(Reason::new("DiskFull", format!("{disks}: {writes} are refused, even deletes; {remedy}")))
+    Some(Reason::new("DiskFull", format!("{disks}: {effect}; {remedy}")))
 }
 
-/// Returns whether no write succeeds for lack of free space. Each server refuses its own clients if its disk is full. A leader
-/// refuses all clients then, and also if the voters in sync that have free space are no quorum.
+/// Returns whether writes are refused, since the voters in sync that have free space are no quorum.
 pub(super) fn is_refusing_all_writes(view: &EnsembleView<'_>) -> bool {
     let Some(leader) = view.leader else {
         return !view.reports.is_empty() && view.reports.keys().all(|id| is_full(view, *id));
     };
-    let (full, others): (BTreeSet<ServerId>, _) = leader.synced.keys().partition(|id| is_full(view, **id));
-    is_full(view, leader.id) || (!full.is_empty() && !view.members.is_quorum(&others))
+    let (full, others): (BTreeSet<ServerId>, _) =
+        leader.synced.keys().chain([&leader.id]).partition(|id| is_full(view, **id));
+    !full.is_empty() && !view.members.is_quorum(&others)
 }
 
 fn is_full(view: &EnsembleView<'_>, id: ServerId) -> bool {

@@ -18,7 +18,7 @@
 //! | refused version | False, VersionSkipRefused or DowngradeRefused | the same |
 //! | a certificate is missing, or members change to TLS | False, the reason of `CertificatesReady` | False |
 //! | volumes are expanded or migrated | False, Expanding or MovingVolumes | False |
-//! | a member refuses writes, since its disk is full | False, DiskFull | False: rollouts and expansion go on |
+//! | the disk of a member is full | False, DiskFull | False: rollouts and expansion go on |
 //! | volumes cannot match the spec | False, NotExpandable | the same |
 //! | disk of another ensemble | False, StorageForeign | the same |
 //! | the backup cannot be restored | False, RestoreFailed | the same |

@@ -277,7 +277,7 @@ fn gauges(report: &StatusReport, stats: &ServerStats, connections: usize) -> Vec
         Metric::gauge("disk_set_aside_copies", stats.set_aside_copies.value()),
         Metric::gauge("disk_set_aside_bytes", stats.set_aside_bytes.value()),
         Metric::gauge("disk_incomplete", u64::from(!report.replica.zab.has_vote)),
-        Metric::gauge("disk_room", report.replica.disk_space as u64), // 0: accepts everything, 1: no writes of clients, 2: no session changes
+        Metric::gauge("disk_room", report.replica.disk_space as u64), // 0: enough, 1: below the reserve, 2: below a quarter of it
         Metric::gauge("memory_tree_bytes", report.replica.memory.tree_bytes),
         Metric::gauge("memory_tree_limit_bytes", report.replica.memory.tree_limit_bytes.unwrap_or(0)),
         Metric::gauge("memory_growth_refused", u64::from(report.replica.memory.is_growth_refused)),

@@ -15,6 +15,8 @@ use quorate_zab::effects::ServerState;
 
 const NO_LEASE: &str = "lease lapsed: this server cannot confirm that its tree is current. Check its disk, and its \
                         connections to the other servers";
+const DISK_FULL: &str = "disk full: clients are sent to the other members, which have space. Free space on this \
+                         server's volume, or enlarge it";
 
 impl StatusReport {
     /// Returns why a standby refuses clients although it is in sync.
@@ -32,12 +34,15 @@ impl StatusReport {
 
     /// Returns why the server accepts no clients; `None` if it does.
     pub fn outage(&self, clients: &ClientPort) -> Option<String> {
-        // A drain and a lapsed lease come first, since they apply although the server has its role.
+        // A drain, a lapsed lease and a full disk come first, since they apply although the server has its role.
         if clients.is_draining() {
             return Some("server is draining".to_owned());
         }
         if self.replica.has_lease_lapsed {
             return Some(NO_LEASE.to_owned());
+        }
+        if self.replica.is_sending_clients_away {
+            return Some(DISK_FULL.to_owned());
         }
         if self.status().is_serving() {
             return self.refusal().map(str::to_owned);

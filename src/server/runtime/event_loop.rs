@@ -181,6 +181,7 @@ impl EventLoop {
         let space = *self.disk_space.borrow();
         let history_needed_until = Millis(self.executor.clients.history_needed_until.load(Relaxed));
         self.housekeeper.on_tick(clock::mono(), &mut self.replica, space, history_needed_until);
+        self.replica.set_disk_reserve(self.stats.disk_reserve.value());
         self.step(Event::Tick);
         if self.replica.is_bootstrap_vote_revoked() {
             self.executor.identity.iter_mut().for_each(DiskIdentity::mark_data_missing);
@@ -305,9 +306,11 @@ impl EventLoop {
 
     fn log_disk_space(disk_space: DiskSpace) {
         match disk_space {
-            DiskSpace::Enough => info!("disk space recovered: accepting writes"),
-            DiskSpace::Low => warn!("disk nearly full: refusing client writes, serving reads"),
-            DiskSpace::Scarce => warn!("disk full: refusing writes and session changes, serving reads"),
+            DiskSpace::Enough => info!("disk space recovered"),
+            DiskSpace::Low => warn!("disk nearly full: writes are refused unless a quorum has space"),
+            DiskSpace::Scarce => {
+                warn!("disk full: writes and session changes are refused unless a quorum has space")
+            }
         }
     }
 

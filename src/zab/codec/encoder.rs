@@ -5,7 +5,9 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::extension::{SNAPSHOT_REQUEST, identities_of, memory_identity, put_mark, space_identity};
+use super::extension::{
+    SNAPSHOT_REQUEST, identities_of, memory_identity, put_mark, room_identity, space_identity,
+};
 use super::{
     ACK, ACK_EPOCH, COMMIT, COMMIT_AND_ACTIVATE, DIFF, FOLLOWER_INFO, HAND_OVER, INFORM, INFORM_AND_ACTIVATE,
     LEADER_INFO, NEW_LEADER, OBSERVER_INFO, PING, PROPOSAL, PROTOCOL_VERSION, RENEW, REQUEST, REVALIDATE,
@@ -58,12 +60,9 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
         }
         Packet::Ping(zxid) => put(out, PING, *zxid, None),
         Packet::Pong { zxid, touched } => put_pong(out, *zxid, touched),
-        Packet::SpaceReport(space) => {
-            put_with(out, PING, Zxid::NONE, Some(&[]), Some(space_identity(*space)))
-        }
-        Packet::MemoryLimit(bytes) => {
-            put_with(out, PING, Zxid::NONE, Some(&[]), Some(memory_identity(*bytes)))
-        }
+        Packet::SpaceReport(space) => put_report(out, space_identity(*space)),
+        Packet::Room(room) => put_report(out, room_identity(*room)),
+        Packet::MemoryLimit(bytes) => put_report(out, memory_identity(*bytes)),
         Packet::Request(request) => put_request(request, out),
         Packet::Revalidate { session, timeout_ms } => {
             data.i64(session.0).i32(*timeout_ms);
@@ -84,6 +83,11 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
             put(out, HAND_OVER, *last, Some(&data.bytes));
         }
     }
+}
+
+/// Appends a PING that only carries an identity.
+fn put_report(out: &mut BytesMut, report: AuthId) {
+    put_with(out, PING, Zxid::NONE, Some(&[]), Some(report));
 }
 
 fn put_pong(out: &mut BytesMut, zxid: Zxid, touched: &[(SessionId, i32)]) {

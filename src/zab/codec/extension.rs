@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a server that does not know an extension reads the packet as if it were not there.
 
-use crate::codec::packet::{AuthId, QuorateExtension};
+use crate::codec::packet::{AuthId, QuorateExtension, WriteRoom};
 use quorate_base::wire::{Reader, Writer};
 use quorate_base::{Ancestors, DiskSpace, Lineage, SessionId};
 
@@ -17,6 +17,8 @@ const ENSEMBLE_ID_BYTES_MAX: usize = 256;
 pub(super) const SNAPSHOT_REQUEST: &[u8; 8] = b"snapshot";
 /// The scheme of the identity by which a learner reports its free disk space.
 const SPACE_SCHEME: &str = "quorate-disk-space";
+/// The scheme of the identity by which a leader announces the writes that it accepts.
+const ROOM_SCHEME: &str = "quorate-write-room";
 /// The scheme of the identity by which a learner reports its memory limit.
 const MEMORY_SCHEME: &str = "quorate-memory-limit";
 /// The scheme of the identity with a leader's history. Earlier releases would take further data for a guest's session
@@ -109,5 +111,27 @@ fn space_name(space: DiskSpace) -> &'static str {
         DiskSpace::Enough => "enough",
         DiskSpace::Low => "low",
         DiskSpace::Scarce => "scarce",
+    }
+}
+
+/// The room that a leader announces in a PING.
+pub(super) fn room_of(identity: &AuthId) -> Option<WriteRoom> {
+    use WriteRoom::{All, Locks, Nothing, Parents, Releases};
+    let is_this = |room: &WriteRoom| identity.scheme == ROOM_SCHEME && identity.id == room_name(*room);
+    [Nothing, Releases, Locks, Parents, All].into_iter().find(is_this)
+}
+
+/// The identity by which a leader announces its room.
+pub(super) fn room_identity(room: WriteRoom) -> AuthId {
+    AuthId { scheme: ROOM_SCHEME.to_owned(), id: room_name(room).to_owned() }
+}
+
+fn room_name(room: WriteRoom) -> &'static str {
+    match room {
+        WriteRoom::Nothing => "nothing",
+        WriteRoom::Releases => "releases",
+        WriteRoom::Locks => "locks",
+        WriteRoom::Parents => "parents",
+        WriteRoom::All => "all",
     }
 }

@@ -89,6 +89,19 @@ pub struct QuorateExtension {
     pub accepts_renewals: bool,
 }
 
+/// The writes for which there is room. Each level includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WriteRoom {
+    Nothing,
+    /// Sessions open and close, and ephemeral nodes and containers are deleted.
+    Releases,
+    /// Small ephemeral nodes and containers are created.
+    Locks,
+    /// Empty persistent nodes are created, which some recipes use as the parents of their locks.
+    Parents,
+    All,
+}
+
 /// A packet on the quorum port, with its type number in Apache ZooKeeper. Each txn moves several packets many times, so
 /// what is large and rare is boxed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -182,6 +195,9 @@ pub enum Packet {
     },
     /// PING (5) from a learner that reports its free disk space, as an identity, which other leaders ignore in a PING.
     SpaceReport(DiskSpace),
+    /// PING (5) without a zxid from a leader or observer master: the writes for which a quorum has space, as an identity.
+    /// Quorate before 0.4 takes it for a sign of life. Apache ZooKeeper never gets it.
+    Room(WriteRoom),
     /// PING (5) from a learner that reports its memory limit in bytes, in the same way.
     MemoryLimit(u64),
     /// REQUEST (1): a forwarded write.

@@ -263,6 +263,7 @@ fn an_anchor() -> impl Strategy<Value = Option<PrevTxn>> {
 }
 
 fn from_leaders() -> impl Strategy<Value = Packet> {
+    use crate::WriteRoom::{All, Locks, Nothing, Parents, Releases};
     let txn = (any::<i64>(), proptest::collection::vec(any::<u8>(), 0..40));
     let txn = txn.prop_map(|(zxid, body)| proposal(zxid, body));
     prop_oneof![
@@ -275,6 +276,7 @@ fn from_leaders() -> impl Strategy<Value = Packet> {
             .prop_map(|(zxid, config)| Packet::NewLeader { zxid: Zxid(zxid), config }),
         proptest::collection::vec(any::<i64>().prop_map(SessionId), 0..4)
             .prop_map(|closing| Packet::Renewed { closing }),
+        proptest::sample::select(vec![Nothing, Releases, Locks, Parents, All]).prop_map(Packet::Room),
         txn.clone().prop_map(Packet::Proposal),
         txn.clone().prop_map(Packet::Inform),
         (any::<i64>(), txn)

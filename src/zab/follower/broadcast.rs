@@ -41,6 +41,10 @@ impl Follower {
                 self.reply_to_ping(ctx, zxid);
                 self.on_ping(ctx, zxid)
             }
+            Packet::Room(room) => {
+                self.room = Some(room);
+                None
+            }
             Packet::Revalidated { .. } | Packet::Sync => {
                 self.on_leader_reply(ctx, packet);
                 None

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use super::Follower;
 use super::inform::{FeedTrigger, GuestBatch};
-use crate::codec::packet::{FORWARDED_OPS, Packet, SYNC_OP};
+use crate::codec::packet::{FORWARDED_OPS, Packet, SYNC_OP, WriteRoom};
 use crate::context::ZabContext;
 use crate::effects::{SendOrder, ZabEvent};
 use crate::inspect::LearnerProgress;
@@ -57,6 +57,8 @@ pub(super) struct Observer {
     pub(super) missed_bytes: usize,
     /// Sessions of its pending requests, oldest first.
     pub(super) requested: VecDeque<SessionId>,
+    /// The last room that was passed on to it.
+    room: Option<WriteRoom>,
 }
 
 #[derive(Debug)]
@@ -111,6 +113,7 @@ impl Observers {
             sent: Zxid::ZERO,
             missed_bytes: 0,
             requested: VecDeque::new(),
+            room: None,
         };
         self.links.insert(link, observer);
     }
@@ -280,6 +283,7 @@ impl Follower {
 
         let (is_serving, committed) = (self.is_serving(), ctx.history.committed());
         self.feed_observers(ctx, FeedTrigger::Tick);
+        self.pass_on_room(ctx);
 
         // Each observer either advances to its next stage, or is checked against the timeout of the present one.
         let links: Vec<LinkId> = self.observers.links.keys().copied().collect();
@@ -340,6 +344,17 @@ impl Follower {
                 self.drop_observer(ctx, link, reason);
             } else if is_pinged && matches!(observer.stage, ObserverStage::Syncing | ObserverStage::InSync) {
                 ctx.effects.send(link, Packet::Ping(committed), SendOrder::InOrder);
+            }
+        }
+    }
+
+    /// Passes the leader's room on to the observers that lack it.
+    fn pass_on_room(&mut self, ctx: &mut ZabContext) {
+        let Some(room) = self.room else { return };
+        for (link, observer) in &mut self.observers.links {
+            let is_due = observer.quorate && matches!(observer.stage, ObserverStage::InSync);
+            if is_due && observer.room.replace(room) != Some(room) {
+                ctx.effects.send(*link, Packet::Room(room), SendOrder::InOrder);
             }
         }
     }

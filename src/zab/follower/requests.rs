@@ -9,10 +9,11 @@
 use super::inform::FeedTrigger;
 use super::{Follower, FollowerPhase};
 use crate::Zab;
-use crate::codec::packet::{ForwardedRequest, Packet, SYNC_OP};
+use crate::codec::packet::{ForwardedRequest, Packet, SYNC_OP, WriteRoom};
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
 use crate::lease::{LeaseKind, LocalRequester, Renewer, Requester};
+use crate::machine::ZabRole;
 use quorate_base::wire::Writer;
 use quorate_base::{DiskSpace, Millis, SessionId, Zxid};
 
@@ -54,11 +55,20 @@ impl Zab {
         self.ctx.disk_space
     }
 
-    /// Records a change of the free space. A learner reports it, and a leader may transfer leadership on its next tick.
+    /// Learner: the writes for which a quorum has space. `None` while no disk has been short of space, and under a
+    /// leader that announces nothing.
+    #[inline]
+    pub fn announced_room(&self) -> Option<WriteRoom> {
+        self.role.follower()?.room
+    }
+
+    /// Records a change of the free space. A learner reports it, and a leader may transfer leadership soon.
     pub fn set_disk_space(&mut self, space: DiskSpace) {
         self.ctx.disk_space = space;
         if let Some(follower) = self.role.follower_mut() {
             follower.report_free_space(&mut self.ctx);
+        } else if let ZabRole::Leading(leader) = &mut self.role {
+            leader.on_disk_space_changed(self.ctx.now.mono);
         }
     }
 }

@@ -10,9 +10,17 @@ use tracing::warn;
 use super::Leader;
 use crate::context::ZabContext;
 use crate::machine::ZabRole;
-use quorate_base::ServerId;
+use quorate_base::{Millis, ServerId};
+
+/// How long a leader waits for the followers' reports after its own free space has changed. Servers check their disks every
+/// second. If all fill up together, a transfer would disconnect every client for nothing.
+const SPACE_REPORT_WAIT: Millis = Millis(2_000);
 
 impl Leader {
+    pub(crate) fn on_disk_space_changed(&mut self, now: Millis) {
+        self.space_comparable_at = now + SPACE_REPORT_WAIT;
+    }
+
     /// Starts a transfer of leadership if another voter is fitter.
     pub(super) fn check_fitness(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         let now = ctx.now.mono;
@@ -48,6 +56,9 @@ impl Leader {
     /// The best voter with more free space than this server. A follower reports a shortage before its reply to a ping,
     /// so its space is unknown until the first reply.
     fn successor_with_more_space(&self, ctx: &ZabContext) -> Option<ServerId> {
+        if ctx.now.mono < self.space_comparable_at {
+            return None;
+        }
         self.best_successor_where(ctx, |learner| {
             learner.has_replied_to_ping() && learner.space < ctx.disk_space
         })

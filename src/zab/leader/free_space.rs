@@ -1,7 +1,8 @@
 //! Free disk space and memory limits of the voters: a leader with enough of both must not exhaust those of a quorum.
 //!
 //! Invariants:
-//! * a follower that has reported nothing has enough: older servers and Apache ZooKeeper never report.
+//! * a follower that has reported nothing has enough: older servers and Apache ZooKeeper never report. A follower
+//!   reports before its first reply to a ping, and until then it counts as having the leader's space.
 //!
 //! See also: the leader's own disk (`fitness`), which requests a level refuses (`replica`).
 
@@ -9,18 +10,37 @@ use std::collections::BTreeSet;
 
 use super::Leader;
 use crate::Zab;
+use crate::codec::packet::{Packet, WriteRoom};
 use crate::context::ZabContext;
+use crate::effects::SendOrder;
 use crate::machine::ZabRole;
 use quorate_base::{DiskSpace, ServerId};
 
 impl Zab {
-    /// Leader: the level of free space that a quorum has. This server counts as part of the quorum, whatever its own
-    /// level.
+    /// Leader: the best level of free space that a quorum has, with or without this server. Other servers return their
+    /// own.
     pub fn quorum_space(&self) -> DiskSpace {
         match &self.role {
             ZabRole::Leading(leader) => leader.quorum_space(&self.ctx),
             ZabRole::Standalone(_) | ZabRole::Looking(_) | ZabRole::Following(_) | ZabRole::Standby(_) => {
-                DiskSpace::Enough
+                self.ctx.disk_space
+            }
+        }
+    }
+
+    /// Leader: announces the writes that it accepts to the learners that do not know them yet.
+    pub fn announce_room(&mut self, room: WriteRoom) {
+        let ZabRole::Leading(leader) = &mut self.role else { return };
+        for (link, learner) in &mut leader.learners {
+            // A learner accepts all writes by default. Only a full one must know that the others have space.
+            let is_default = learner.room.is_none() && room == WriteRoom::All;
+            let is_needed = !is_default || learner.space != DiskSpace::Enough;
+            if is_needed
+                && learner.quorate
+                && learner.is_in_sync()
+                && learner.room.replace(room) != Some(room)
+            {
+                self.ctx.effects.send(*link, Packet::Room(room), SendOrder::InOrder);
             }
         }
     }
@@ -53,19 +73,23 @@ impl Leader {
     }
 
     fn quorum_space(&self, ctx: &ZabContext) -> DiskSpace {
-        if self.learners.values().all(|learner| learner.space == DiskSpace::Enough) {
+        let learners = self.learners.values().map(|learner| {
+            let assumed = if learner.has_replied_to_ping() { DiskSpace::Enough } else { ctx.disk_space };
+            (learner.id, learner.space.max(assumed))
+        });
+        let levels = learners.chain([(ctx.id(), ctx.disk_space)]);
+        if levels.clone().all(|(_, space)| space == DiskSpace::Enough) {
             return DiskSpace::Enough;
         }
 
         let in_sync = self.in_sync_voters(ctx);
         if !ctx.membership.is_quorum(&in_sync) {
-            return DiskSpace::Enough; // nothing is committed, whatever space there is
+            return ctx.disk_space; // nothing is committed, whatever space the others have
         }
 
         // The best level at which the voters in sync, without those that have less space, are still a quorum.
         let has_quorum = |level: &DiskSpace| {
-            let full_voters =
-                self.learners.values().filter(|learner| learner.space > *level).map(|learner| learner.id);
+            let full_voters = levels.clone().filter(|(_, space)| space > level).map(|(id, _)| id);
             let full_voters: BTreeSet<ServerId> = full_voters.collect();
             ctx.membership.is_quorum(&in_sync.difference(&full_voters).copied().collect())
         };

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use super::syncs::PendingSync;
+use crate::WriteRoom;
 use crate::inspect::LearnerProgress;
 use crate::replication::learner_feed::LearnerType;
 use quorate_base::{DiskSpace, EnsembleConfig, Epoch, LinkId, LogPosition, Millis, ServerId, Zxid};
@@ -89,6 +90,8 @@ pub(super) struct LearnerHandler {
     pub(super) last_received: Millis,
     /// The free space that it has reported.
     pub(super) space: DiskSpace,
+    /// The last room that was announced to it.
+    pub(super) room: Option<WriteRoom>,
     /// The memory limit that it has reported.
     pub(super) memory_limit_bytes: Option<u64>,
     /// The last txn that was sent to it, or that it already had.
@@ -122,6 +125,7 @@ impl LearnerHandler {
             connected: now,
             last_received: now,
             space: DiskSpace::Enough,
+            room: None,
             memory_limit_bytes: None,
             sent: Zxid::ZERO,
             last_commit_sent: Zxid::ZERO,

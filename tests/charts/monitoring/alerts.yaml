@@ -133,7 +133,7 @@ tests:
     - exp_labels: {severity: critical, namespace: shop, pod: zk-0}
       exp_annotations:
         summary: The disk of shop/zk-0 is full
-        description: The member refuses writes, even deletes. So does the whole ensemble if no quorum has free space. Increase the size of the volume in spec.storage. Without a PVC, free up space on the node.
+        description: Unless a quorum has free space, the ensemble refuses writes, even deletes. Increase the size of the volume in spec.storage. Without a PVC, free up space on the node.
   - eval_time: 10m
     alertname: QuorateDiskNearlyFull
     exp_alerts:

@@ -152,6 +152,7 @@ impl Sender {
             | Packet::InformAndActivate { .. }
             | Packet::Ping(_)
             | Packet::Revalidated { .. }
+            | Packet::Room(_)
             | Packet::Sync
             | Packet::Renewed { .. }
             | Packet::TransferLeadership { .. } => (&[Broadcasting], Broadcasting),

@@ -50,13 +50,13 @@ class MemoryLimit:
         assert admin.call("create", "/filler") == 0
         numbers = itertools.count()
         # Ever smaller nodes use up what the larger ones leave.
-        for size in (100_000, 3000, 0):
+        for size in (100_000, 3000, 1):
             while (code := admin.call("create", f"/filler/{next(numbers)}", size)) == 0:
                 pass
             assert code == self.code
         yield
         assert admin.call("delete", "/filler") == 0
-        until("growth is served", lambda: admin.call("create", "/filler") == 0)
+        until("growth is served", lambda: admin.call("create", "/filler", 1) == 0)
 
 
 class HardQuota:

@@ -41,10 +41,14 @@ class Library(Driver):
 
     `create` and `set` write SIZE bytes, and `multi` is such a create between two checks. Their result is 0.
     `size` returns the length of a node's data, and `session` the session's id.
+
+    Curator and kazoo also have recipes. `acquire` waits for a lock in the background, `holds` returns whether
+    it has got it, and `release` frees it. Likewise Curator's `join` starts a latch, and `leads` asks it.
+    `suspensions` counts lost connections.
     """
 
-    def __init__(self, server: Server, name: str):
-        super().__init__(server, name, server.endpoint)
+    def __init__(self, server: Server, name: str, servers: str | None = None):
+        super().__init__(server, name, servers or server.endpoint)
 
     def call(self, op: str, path: str = "/", size: int = 0) -> int:
         return int(self.request(f"{op} {path} {size}"))

@@ -87,7 +87,7 @@ def test_clickhouse(start, version, settings):
 
         # ClickHouse also writes when it opens a session.
         newcomer = ClickHouse(server, version, "second")
-        assert REFUSED in newcomer.request(create_map)
+        assert REFUSED in newcomer.request(writes[-1])
 
     for write in writes:
         engine.query(write)

@@ -21,7 +21,7 @@ const COLUMNS = [
 ];
 
 function refusal({ disk, memory }) {
-  if (disk.isNearlyFull) return "disk nearly full, refuses writes";
+  if (disk.isNearlyFull) return "serves, disk nearly full";
   return memory?.growthRefused ? "memory limit reached, refuses growth" : null;
 }
 

@@ -4,13 +4,17 @@
 //!
 //! Invariants:
 //! * only ClickHouse gets other codes. It crashes on a code that it does not know;
+//! * other clients lose their connection instead of a reply if a lock's write is refused. ClickHouse would give up its
+//!   session;
 //! * for other clients a throttled multi has a result for each operation: the C client parses the body whatever the
 //!   header says, and aborts without one. ClickHouse rejects a body after an error.
 
 use std::collections::VecDeque;
 
+use super::{ConnectionCore, ConnectionPhase};
 use crate::proto::{ErrorCode, Op, Request};
-use crate::replica::event::RequestKind;
+use crate::replica::event::{CloseMode, RequestKind};
+use quorate_base::Millis;
 use quorate_base::wire::Writer;
 
 /// Size of a frame's length.
@@ -23,6 +27,20 @@ const BODY_OFFSET: usize = 20;
 const RESULT_HEADER_BYTES: usize = 9;
 /// Size of a result in a failed multi, which repeats its code.
 const ERROR_RESULT_BYTES: usize = RESULT_HEADER_BYTES + 4;
+
+/// The longest delay before a refusal closes a connection. Some clients reconnect and retry without a pause.
+const CLOSE_DELAY_MAX: Millis = Millis(500);
+/// The delay takes at most one part in this many of the session's timeout, which leaves time to reconnect.
+const CLOSE_DELAY_DIVISOR: u64 = 8;
+
+impl ConnectionCore {
+    pub(super) fn on_lock_write_refused(&mut self) {
+        if let Some(granted) = self.granted().filter(|_| !self.refusals.is_clickhouse) {
+            let delay = CLOSE_DELAY_MAX.min(Millis(granted.timeout.0 / CLOSE_DELAY_DIVISOR));
+            self.state = ConnectionPhase::Closed(CloseMode::Delayed(delay));
+        }
+    }
+}
 
 /// What a connection must know of its client and its requests to rewrite refusals.
 #[derive(Debug, Default)]

@@ -84,6 +84,7 @@ impl ConnectionCore {
                 LocalRequest::Read(_)
                 | LocalRequest::Keeper(_)
                 | LocalRequest::Error(_)
+                | LocalRequest::RefusedLockWrite
                 | LocalRequest::CloseSession => {
                     let added = std::mem::take(&mut list_bytes).min(u32::MAX - read.bytes);
                     read.bytes += added;

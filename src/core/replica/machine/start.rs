@@ -12,6 +12,7 @@ use crate::replica::namespace_stats::Namespaces;
 use crate::replica::role::{ServingRole, StatusTracker};
 use crate::replica::settings::{RecoverError, Settings};
 use crate::replica::snapshot_scheduler::SnapshotScheduler;
+use crate::replica::space::OwnSpace;
 use crate::replica::transfer::Transfer;
 use crate::session::{LocalSessions, SessionIds, SessionMode};
 use crate::tree::{Tree, Txn};
@@ -84,6 +85,7 @@ impl Replica {
             leader_keeper_flags: None,
             written,
             snapshots,
+            own_space: OwnSpace::default(),
             effects: Vec::new(),
             membership_source: source,
             received_snapshot: None,

@@ -1,10 +1,14 @@
 //! Limits while a disk is nearly full: refused writes, sessions, and leadership transfers.
 
+use super::guests::{GUEST, with_guest};
 use super::test_ensemble::TestEnsemble;
 use super::*;
 use quorate_base::DiskSpace;
+use quorate_zab::Packet;
 
-const THROTTLED: i32 = -127;
+pub(super) const THROTTLED: i32 = -127;
+/// The end of a connection whose write of a lock is refused.
+pub(super) const REFUSED: CloseMode = CloseMode::Delayed(Millis(500));
 
 #[test]
 fn full_disk_rejects_writes_and_serves_reads() {
@@ -75,16 +79,13 @@ fn leader_with_a_full_disk_transfers_leadership_whenever_it_leads() {
     let mut ensemble = TestEnsemble::new();
     let first = ensemble.leader();
     set_space(&mut ensemble, first, DiskSpace::Low);
+    ensemble.wait(2_000);
     ensemble.wait_for_service();
     let second = ensemble.leader();
     assert_ne!(first, second);
     let (at_first, at_second) = (ensemble.client(first), ensemble.client(second));
-    assert_eq!(
-        ensemble.err(at_first, create(1, "/a", 0)),
-        THROTTLED,
-        "clients of the full server cannot write"
-    );
-    assert_eq!(ensemble.err(at_second, create(1, "/a", 0)), 0, "other clients can");
+    assert_eq!(ensemble.err(at_first, create(1, "/first", 0)), 0, "the other two are a quorum");
+    assert_eq!(ensemble.err(at_second, create(1, "/a", 0)), 0);
     ensemble.assert_in_sync();
 
     ensemble.queue.push_back((second, Event::TransferLeadership(Some(ServerId(first)))));
@@ -99,7 +100,7 @@ fn leader_with_a_full_disk_transfers_leadership_whenever_it_leads() {
 }
 
 /// Reports the free space of a server's disk, and waits for the leader's next tick.
-fn set_space(ensemble: &mut TestEnsemble, server: i64, space: DiskSpace) {
+pub(super) fn set_space(ensemble: &mut TestEnsemble, server: i64, space: DiskSpace) {
     ensemble.queue.push_back((server, Event::DiskSpace(space)));
     ensemble.run();
     ensemble.wait(50);
@@ -133,6 +134,95 @@ fn leader_refuses_writes_while_no_quorum_has_disk_space() {
 }
 
 #[test]
+fn only_full_follower_forwards_writes_and_then_sends_its_clients_away() {
+    let mut ensemble = TestEnsemble::new();
+    let (full, other) = (ensemble.learners()[0], ensemble.learners()[1]);
+    let conn = ensemble.client(full);
+    let session = ensemble.session(conn);
+    set_space(&mut ensemble, full, DiskSpace::Low);
+    ensemble.wait(4_000);
+    assert_eq!(ensemble.err(conn, create(1, "/a", 0)), 0);
+
+    set_space(&mut ensemble, full, DiskSpace::Scarce);
+    ensemble.wait(2_000);
+    assert_eq!(ensemble.err(conn, create(2, "/b", 0)), 0, "the other disks may be full in a moment, too");
+    ensemble.wait(1_500);
+    let returning = ensemble.connect(full, reconnect(session));
+    assert!(ensemble.closed.contains_key(&conn) && ensemble.closed.contains_key(&returning));
+    assert!(ensemble.replicas[&full].inspect().is_sending_clients_away);
+    assert!(ensemble.resume_session(other, session).1);
+
+    // Now no other member can do more for the client.
+    set_space(&mut ensemble, other, DiskSpace::Scarce);
+    ensemble.wait(50);
+    let (reader, _) = ensemble.resume_session(full, session);
+    ensemble.wait(5_000);
+    assert_eq!(ensemble.err(reader, read(3, Op::Exists, "/b", Watch::No)), 0);
+}
+
+#[test]
+fn full_leader_that_cannot_transfer_its_leadership_accepts_writes() {
+    let mut ensemble = TestEnsemble::new();
+    let (leader, successor) = (ensemble.leader(), ensemble.learners()[0]);
+    let conn = ensemble.client(leader);
+
+    // No follower catches up, so the transfer fails.
+    ensemble.learners().into_iter().for_each(|follower| ensemble.stall_disk(follower));
+    ensemble.frames(conn, [create(1, "/a", 0)]);
+    set_space(&mut ensemble, leader, DiskSpace::Low);
+    ensemble.wait(3_200);
+    ensemble.resume_disks();
+    assert_eq!(ensemble.err(conn, create(2, "/b", 0)), 0);
+    assert_eq!(ensemble.leader(), leader);
+
+    set_space(&mut ensemble, successor, DiskSpace::Low);
+    assert_eq!(ensemble.err(conn, create(3, "/c", 0)), THROTTLED);
+}
+
+#[test]
+fn followers_and_guests_refuse_without_a_txn_while_no_quorum_has_disk_space() {
+    let mut ensemble = with_guest(|_| {});
+    let leader = ensemble.leader();
+    let conns = [1, 2, 3, GUEST].map(|server| ensemble.client(server));
+    let followers = Vec::from_iter((1..=3).filter(|server| *server != leader));
+    followers.iter().for_each(|follower| set_space(&mut ensemble, *follower, DiskSpace::Low));
+    ensemble.wait(50);
+
+    let before = ensemble.replicas[&leader].inspect().zxid;
+    assert_eq!(conns.map(|conn| ensemble.err(conn, set_data(1, "/", b"x", -1))), [THROTTLED; 4]);
+    assert_eq!(ensemble.replicas[&leader].inspect().zxid, before);
+
+    set_space(&mut ensemble, followers[1], DiskSpace::Enough);
+    ensemble.wait(50);
+    for conn in conns {
+        ensemble.frames(conn, [set_data(2, "/", b"x", -1)]);
+        ensemble.wait(50);
+        assert_eq!(ensemble.replies(conn)[0].err, 0);
+    }
+}
+
+#[test]
+fn full_follower_of_a_leader_that_announces_nothing_probes_once_a_second() {
+    let mut ensemble = TestEnsemble::new();
+    ensemble.loses = |packet| matches!(packet, Packet::Room(_));
+    let (leader, followers) = (ensemble.leader(), ensemble.learners());
+    let conn = ensemble.client(followers[0]);
+    set_space(&mut ensemble, followers[0], DiskSpace::Scarce);
+    ensemble.wait(4_000);
+    assert_eq!(ensemble.err(conn, create(1, "/lock", 1)), 0, "it does not know whether clients should leave");
+
+    set_space(&mut ensemble, followers[1], DiskSpace::Scarce);
+    let before = ensemble.replicas[&leader].inspect().zxid;
+    (2..10).for_each(|xid| assert_eq!(ensemble.err(conn, create(xid, "/a", 0)), THROTTLED));
+    assert_eq!(ensemble.replicas[&leader].inspect().zxid, before.next());
+
+    ensemble.wait(1_000);
+    assert!(ensemble.request(conn, delete(10, "/lock", -1)).is_empty());
+    assert_eq!(ensemble.closed.get(&conn), Some(&REFUSED));
+    assert_eq!(ensemble.replicas[&leader].inspect().zxid, before.next().next());
+}
+
+#[test]
 fn leadership_is_transferred_only_to_a_voter_with_disk_space() {
     let mut ensemble = TestEnsemble::new();
     let (leader, followers) = (ensemble.leader(), ensemble.learners());
@@ -152,11 +242,24 @@ fn leadership_is_transferred_only_to_a_voter_with_disk_space() {
 }
 
 #[test]
+fn clients_stay_if_all_disks_fill_up_within_a_second() {
+    let mut ensemble = TestEnsemble::new();
+    let (leader, followers) = (ensemble.leader(), ensemble.learners());
+    let conns = [1, 2, 3].map(|server| ensemble.client(server));
+    set_space(&mut ensemble, leader, DiskSpace::Scarce);
+    ensemble.wait(1_000);
+    followers.iter().for_each(|follower| set_space(&mut ensemble, *follower, DiskSpace::Scarce));
+    ensemble.wait(4_000);
+    assert_eq!(conns.map(|conn| ensemble.err(conn, read(1, Op::Exists, "/", Watch::No))), [0; 3]);
+}
+
+#[test]
 fn leadership_moves_once_if_all_disks_are_short_of_space() {
     let mut ensemble = TestEnsemble::new();
     let (first, followers) = (ensemble.leader(), ensemble.learners());
     followers.iter().for_each(|follower| set_space(&mut ensemble, *follower, DiskSpace::Low));
     set_space(&mut ensemble, first, DiskSpace::Scarce);
+    ensemble.wait(2_000);
     ensemble.wait_for_service();
     let (second, status) = (ensemble.leader(), ensemble.status(ensemble.leader()));
     assert_ne!(second, first);

@@ -7,12 +7,12 @@ use crate::tree::TxnBody;
 use quorate_base::LinkId;
 use quorate_zab::{ForwardedRequest, Packet, ServerState, Standing};
 
-const GUEST: i64 = -5;
+pub(super) const GUEST: i64 = -5;
 /// The reply to a client that has to authenticate first.
 const AUTHENTICATION_REQUIRED: i32 = -124;
 
 /// Starts three members with these settings, and a guest with other ones.
-fn with_guest(of_members: fn(&mut Settings)) -> TestEnsemble {
+pub(super) fn with_guest(of_members: fn(&mut Settings)) -> TestEnsemble {
     let mut ensemble = TestEnsemble::with(of_members);
     ensemble.change = |settings| {
         (settings.zab.standing, settings.zab.observer) = (Standing::Guest, true);

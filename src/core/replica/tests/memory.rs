@@ -6,10 +6,10 @@ use crate::replica::MemoryPolicy;
 
 const THROTTLED: i32 = -127;
 /// Allows a tree of 10,000 bytes.
-const SMALL: MemoryPolicy = MemoryPolicy { limit_bytes: Some(80_000), refuses_growth: true };
+pub(super) const SMALL: MemoryPolicy = MemoryPolicy { limit_bytes: Some(80_000), refuses_growth: true };
 
 /// Returns a server that got 200 pipelined creates from `/n0` on, its client, and how many of them have succeeded.
-fn filled(memory: MemoryPolicy) -> (TestServer, ConnId, usize) {
+pub(super) fn filled(memory: MemoryPolicy) -> (TestServer, ConnId, usize) {
     let mut server = TestServer::with(Settings { memory, ..settings() }, Recovered::default());
     let id = server.client();
     server.disk = Disk::Manual;
@@ -53,10 +53,13 @@ fn only_net_growth_is_refused_until_nodes_are_deleted() {
 }
 
 #[test]
-fn ephemeral_nodes_have_a_bounded_reserve() {
+fn ephemeral_nodes_may_take_a_sixteenth_more() {
     let (mut server, id, _) = filled(SMALL);
-    let errs = Vec::from_iter((0..10).map(|number| server.err(id, create(1, &format!("/e{number}"), 1))));
-    assert_eq!((errs[0], errs[9]), (0, THROTTLED));
+    for number in 0..10 {
+        server.request(id, create(1, &format!("/e{number}"), 1));
+    }
+    let memory = server.replica.inspect().memory;
+    assert!((10_625..10_735).contains(&memory.tree_bytes), "{memory:?}");
 }
 
 #[test]

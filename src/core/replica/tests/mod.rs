@@ -11,6 +11,7 @@ mod keeper;
 mod large_replies;
 mod lease;
 mod local;
+mod lock_writes;
 mod memory;
 mod order;
 mod portions;

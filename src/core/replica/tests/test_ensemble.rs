@@ -44,6 +44,8 @@ pub(super) struct TestEnsemble {
     /// The server and the zxid of each snapshot that was written.
     pub(super) snapshots: Vec<(i64, Zxid)>,
     pub(super) change: fn(&mut Settings),
+    /// Returns whether a packet does not arrive.
+    pub(super) loses: fn(&Packet) -> bool,
 }
 
 fn settings_of(id: i64) -> Settings {
@@ -83,6 +85,7 @@ impl TestEnsemble {
             stalled: BTreeMap::new(),
             snapshots: Vec::new(),
             change,
+            loses: |_| false,
         };
         (1..=3).for_each(|id| ensemble.start(id, Recovered::default()));
         ensemble.wait_for_service();
@@ -263,7 +266,7 @@ impl TestEnsemble {
 
     pub(super) fn send(&mut self, near: (i64, LinkId), packet: Packet) {
         self.sent.push((near, packet.clone()));
-        if let Some((id, link)) = self.links.get(&near) {
+        if let Some((id, link)) = self.links.get(&near).filter(|_| !(self.loses)(&packet)) {
             let event = Event::Packets(*link, vec![packet]);
             match &mut self.lagging {
                 Some((lagging, delayed)) if lagging == id => delayed.push(event),

@@ -95,7 +95,7 @@ fn voters_that_wait_for_a_command_name_it() {
 fn full_disk_clears_ready_and_available_follows_the_rule_of_the_leader() {
     let (serving, refusing) = (pair("True", "QuorumServing"), pair("False", "DiskFull"));
     for (pods, available) in
-        [(&["main-0"][..], &serving), (&["main-0", "main-1"], &refusing), (&["main-2"], &refusing)]
+        [(&["main-0"][..], &serving), (&["main-0", "main-1"], &refusing), (&["main-2"], &serving)]
     {
         let mut scene = StatusFixture::settled();
         scene.fill_disks(pods);

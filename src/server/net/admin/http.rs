@@ -49,6 +49,7 @@ use crate::net::tls::{Accepted, HANDSHAKE_TIMEOUT, PortTls, ServerTls};
 use quorate_base::{DiskSpace, ServerId};
 use quorate_core::tree::tenant::is_within;
 use quorate_security::sasl::DigestMd5;
+use quorate_zab::WriteRoom;
 
 /// Maximum number of connections, not counting file transfers. A further one replaces an older one.
 const CONNECTIONS_MAX: usize = 64;
@@ -64,6 +65,8 @@ const NO_VOTE: &str =
     "not a member: the leader adds this pod once it reaches its admin port, and once the other new pods run";
 /// Reply of `/readyz` while the disk is too full for writes.
 const NO_ROOM: &str = "ok for reads: the disk is nearly full, so writes are refused until space is freed\n";
+/// Reply of `/readyz` while the disk is nearly full, and those of a quorum are not.
+const QUORUM_HAS_ROOM: &str = "ok: the disk is nearly full, but writes go on while a quorum has space\n";
 /// Reply of `/readyz` while the disk is too full for new sessions as well.
 const NO_ROOM_FOR_SESSIONS: &str = "ok for reads in existing sessions: the disk is almost full, so writes and new sessions are \
                                     refused until space is freed\n";
@@ -375,10 +378,13 @@ async fn ready(context: &AdminContext) -> HttpResponse {
     let report = clients.context.loop_handle.status().await;
     let outages: String = report.iter().flat_map(|report| &report.peers).filter_map(unreachable).collect();
     let (status, first) = match is_ready(&context.health, &clients, report) {
-        Ok(DiskSpace::Enough) => (StatusCode::OK, "ok\n".to_owned()),
+        Ok((DiskSpace::Enough, _)) => (StatusCode::OK, "ok\n".to_owned()),
+        Ok((_, WriteRoom::All)) => (StatusCode::OK, QUORUM_HAS_ROOM.to_owned()),
         // Still ready: a member that is removed from its service would not serve reads either.
-        Ok(DiskSpace::Low) => (StatusCode::OK, NO_ROOM.to_owned()),
-        Ok(DiskSpace::Scarce) => (StatusCode::OK, NO_ROOM_FOR_SESSIONS.to_owned()),
+        Ok((_, WriteRoom::Parents | WriteRoom::Locks | WriteRoom::Releases)) => {
+            (StatusCode::OK, NO_ROOM.to_owned())
+        }
+        Ok((_, WriteRoom::Nothing)) => (StatusCode::OK, NO_ROOM_FOR_SESSIONS.to_owned()),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     };
     text(status, first + &outages)
@@ -394,10 +400,13 @@ fn is_ready(
     health: &Health,
     clients: &ClientPort,
     report: Option<StatusReport>,
-) -> Result<DiskSpace, String> {
+) -> Result<(DiskSpace, WriteRoom), String> {
     let report = report.ok_or("event loop is not responding")?;
     let no_vote = || health.lacks_vote(report.id, &report.replica.ensemble).then(|| NO_VOTE.to_owned());
-    report.outage(clients).or_else(no_vote).map_or(Ok(report.replica.disk_space), Err)
+    report
+        .outage(clients)
+        .or_else(no_vote)
+        .map_or(Ok((report.replica.disk_space, report.replica.disk_room)), Err)
 }
 
 fn probe(outcome: Result<(), String>) -> HttpResponse {

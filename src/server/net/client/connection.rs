@@ -135,7 +135,13 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
     match end {
         CloseMode::Immediate => {}
         CloseMode::Graceful => Box::pin(lingering_close(stream, &[])).await,
+        CloseMode::Delayed(delay) => Box::pin(delayed_close(stream, delay)).await,
     }
+}
+
+async fn delayed_close(stream: AnyStream, delay: Millis) {
+    sleep(delay.as_duration()).await;
+    lingering_close(stream, &[]).await;
 }
 
 /// Waits for the argument of a four-letter word, if it has one, sends the reply and closes the connection.

@@ -58,6 +58,7 @@ impl Mailbox {
             | ConnectionMessage::CheckLease
             | ConnectionMessage::Connected(_)
             | ConnectionMessage::Notify(_)
+            | ConnectionMessage::LockWriteRefused
             | ConnectionMessage::Close(_) => 0,
         };
 

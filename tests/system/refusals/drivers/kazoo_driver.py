@@ -1,8 +1,9 @@
 """The driver of kazoo. `Library` in clients.py describes the protocol."""
 
 import sys
+import threading
 
-from kazoo.client import KazooClient
+from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import ZookeeperError
 
 
@@ -25,12 +26,23 @@ def execute(op: str, path: str, data: bytes) -> int:
             return len(client.get(path)[0])
         case "session":
             return client.client_id[0]
+        case "acquire":
+            locks[path] = client.Lock(path)
+            threading.Thread(target=locks[path].acquire, daemon=True).start()
+        case "holds":
+            return int(locks[path].is_acquired)
+        case "release":
+            locks[path].release()
+        case "suspensions":
+            return states.count(KazooState.SUSPENDED)
         case _:
             raise ValueError(op)
     return 0
 
 
 client = KazooClient(sys.argv[1], timeout=30)
+locks, states = {}, []
+client.add_listener(states.append)
 client.start()
 for op, path, size in map(str.split, sys.stdin):
     try:
