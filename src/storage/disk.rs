@@ -104,6 +104,7 @@ pub trait Disk: Debug + Send + Sync {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FileSystem;
 
+pub(crate) mod counting;
 #[cfg(target_os = "linux")]
 mod direct;
 

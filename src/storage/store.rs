@@ -10,6 +10,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use super::disk::{Disk, DiskLock};
 use super::error::Error;
@@ -17,6 +18,7 @@ use super::free_space::{FreeSpaceMonitor, FreeSpaceReport};
 use super::layout::Layout;
 use super::log::Log;
 use super::snapshot::Snapshots;
+use crate::disk::counting::CountingDisk;
 use crate::offline::restore;
 use crate::rewrite;
 use crate::startup::history::LoadTimes;
@@ -79,6 +81,8 @@ impl Default for Options {
 #[derive(Debug)]
 pub struct Store {
     layout: Layout,
+    /// The disk below all writes of the store.
+    counting: Arc<CountingDisk>,
     snapshots: Snapshots,
     log: Log,
     state: StateFile,
@@ -102,6 +106,8 @@ impl Store {
         restore::warn_misplaced(&*disk, &layout);
         let locks = lock_dirs(&*disk, &layout)?;
 
+        let counting = Arc::new(CountingDisk { disk, syncs: Arc::default() });
+        let disk: Arc<dyn Disk> = counting.clone();
         let snapshots = Snapshots::new(disk.clone(), layout.snapshots(), layout.logs(), options.compression)
             .with_reserve(options.reserve_bytes);
         let (recovered, state, info) = recover(&snapshots, &layout, &options, contents)?;
@@ -111,6 +117,7 @@ impl Store {
         let log = Log::new(disk, layout.logs(), options, recovered.last_zxid());
         let store = Store {
             layout,
+            counting,
             committed: CommittedMark::new(snapshots.clone()),
             snapshots,
             log,
@@ -198,7 +205,14 @@ impl Store {
 
     /// A handle that writes and purges snapshots in parallel to the log, in any thread.
     pub fn snapshots(&self) -> Snapshots {
-        self.snapshots.clone()
+        // Its syncs are not counted: they may complete while a write of the store hangs.
+        Snapshots { disk: Arc::clone(&self.counting.disk), ..self.snapshots.clone() }
+    }
+
+    /// Returns a counter of the syncs with which the store has created, replaced or removed files. It shows other
+    /// threads the progress within a batch.
+    pub fn new_file_syncs(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.counting.syncs)
     }
 
     /// Returns the error after which nothing more is written, if there was one.

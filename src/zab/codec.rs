@@ -14,7 +14,9 @@ pub(crate) mod snapshot_scanner;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use self::extension::{SNAPSHOT_REQUEST, mark, memory_limit_of, room_of, space_of, with_identities};
+use self::extension::{
+    SNAPSHOT_REQUEST, is_disk_progress, mark, memory_limit_of, room_of, space_of, with_identities,
+};
 use crate::codec::packet::{AuthId, ForwardedRequest, Packet, PrevTxn, Proposal};
 use crate::codec::snapshot_scanner::SnapshotScanner;
 use quorate_base::wire::{DecodeError, Reader};
@@ -250,6 +252,9 @@ fn from_learner(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             }
             if let Some(bytes) = record.identities.iter().find_map(memory_limit_of) {
                 return Ok(Some(Packet::MemoryLimit(bytes)));
+            }
+            if record.identities.iter().any(is_disk_progress) {
+                return Ok(Some(Packet::DiskProgress));
             }
 
             // The data has no count: it is a session id and a timeout, 12 bytes, for each session.

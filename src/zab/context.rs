@@ -108,6 +108,8 @@ pub(super) struct ZabContext {
     syncs: VecDeque<(Zxid, ZabEvent)>,
     /// A write that was not durable at this time.
     pub(super) watched_write: Option<(WriteSeq, Millis)>,
+    /// The time of the last `Input::DiskProgress`.
+    pub(super) disk_progress: Millis,
     /// The free space of this server's disk.
     pub(super) disk_space: DiskSpace,
     /// This server's memory limit; `None` if it has none.
@@ -155,6 +157,7 @@ impl ZabContext {
             next_guest_sync_at: Millis(0),
             syncs: VecDeque::new(),
             watched_write: None,
+            disk_progress: Millis(0),
             disk_space: DiskSpace::Enough,
             memory_limit_bytes: None,
             rejections: LogThrottle::default(),

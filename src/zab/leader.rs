@@ -242,6 +242,15 @@ impl Leader {
                 learner.memory_limit_bytes = Some(bytes);
                 None
             }
+            Packet::DiskProgress if learner.is_identified() => {
+                learner.disk_progress = ctx.now.mono;
+
+                // A learner that stores the epoch gets no other pings, and would leave after `initLimit`.
+                if learner.stage == LearnerStage::EpochProposed {
+                    self.ping_one(ctx, link);
+                }
+                None
+            }
             Packet::LearnerInfo { .. } if !learner.is_identified() => self.on_learner_info(ctx, link, packet),
             Packet::AckEpoch { current, last } if learner.stage == LearnerStage::EpochProposed => {
                 self.on_ack_epoch(ctx, link, current, last)
@@ -284,9 +293,14 @@ impl Leader {
         // A leader that cannot establish its epoch makes way for another election.
         if self.phase != LeaderPhase::Broadcast {
             // Sending a large tree may take longer than initLimit.
-            let has_time = now.since(self.since) <= ctx.init_limit();
+            let has_time = now.since(self.since.max(self.last_disk_progress(ctx))) <= ctx.init_limit();
             if !has_time && !self.is_progressing(ctx) {
                 return Some(self.step_down(ctx, "no quorum within initLimit"));
+            }
+
+            // The pings of a leader whose disk hangs would keep its learners waiting forever.
+            if ctx.disk_delay() > ctx.init_limit() {
+                return Some(self.step_down(ctx, "a write to its disk hangs"));
             }
         }
 
@@ -315,6 +329,17 @@ impl Leader {
             && ctx.membership.is_quorum(&self.connected(ctx))
     }
 
+    /// The last progress on the disks that the epoch or the next commit waits for. An epoch and a new log file take
+    /// several syncs in a row, and each of them gets the whole time limit.
+    fn last_disk_progress(&self, ctx: &ZabContext) -> Millis {
+        let is_awaited =
+            |logged: Zxid| self.phase != LeaderPhase::Broadcast || logged <= ctx.history.committed();
+        let voters = self.learners.values().filter(|learner| ctx.membership.is_voter(learner.id));
+        let disks = voters.map(|learner| (learner.acked, learner.disk_progress));
+        let disks = disks.chain([(ctx.history.durable(), ctx.disk_progress)]);
+        disks.filter(|(logged, _)| is_awaited(*logged)).map(|(_, at)| at).max().unwrap_or(Millis(0))
+    }
+
     /// This server, and the voters that are connected and not silent.
     fn connected(&self, ctx: &ZabContext) -> BTreeSet<ServerId> {
         // A learner that has not accepted the epoch yet may still refuse it.
@@ -335,7 +360,8 @@ impl Leader {
             return Some("no quorum is connected");
         }
         // Links can be alive while disks are stuck: a connected quorum must also acknowledge.
-        let is_stuck = self.uncommitted.since().is_some_and(|since| ctx.idle_time(since) > ctx.sync_limit());
+        let since = self.uncommitted.since()?.max(self.last_disk_progress(ctx));
+        let is_stuck = ctx.idle_time(since) > ctx.sync_limit();
         is_stuck.then_some("a proposal could not be committed in time")
     }
 
@@ -345,7 +371,8 @@ impl Leader {
         let (joining, limit) = (ctx.init_limit() + ctx.sync_limit(), ctx.sync_limit());
         let fault = |learner: &LearnerHandler| {
             let idle_time = ctx.idle_time(learner.last_received);
-            let unacked_time = learner.unacked.since().map_or(Millis(0), |since| ctx.idle_time(since));
+            let unacked_since = learner.unacked.since().map(|since| since.max(learner.disk_progress));
+            let unacked_time = unacked_since.map_or(Millis(0), |since| ctx.idle_time(since));
             if idle_time > if learner.has_up_to_date() { limit } else { joining } {
                 return Some(format!("no message for {idle_time}"));
             }

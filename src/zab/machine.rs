@@ -51,6 +51,9 @@ pub enum Input {
     Vote(ServerId, Notification),
     /// All writes up to this one are durable.
     Synced(WriteSeq),
+    /// The disk has completed one of the several syncs of a new log file, an epoch or another file. This makes no write
+    /// durable, but shows that the disk does not hang.
+    DiskProgress,
     /// The result of `Effect::ReadLog`; an error says why the log cannot be read.
     LogRead(LinkId, Result<TxnBatch, String>),
 }
@@ -159,6 +162,10 @@ impl Zab {
             }
             Input::Vote(from, notification) => self.on_vote(from, notification),
             Input::Synced(seq) => self.on_synced(seq),
+            Input::DiskProgress => {
+                self.on_disk_progress();
+                None
+            }
             Input::LogRead(link, part) => {
                 if let ZabRole::Leading(leader) = &mut self.role {
                     leader.on_log_read(&mut self.ctx, link, part);
@@ -342,6 +349,13 @@ impl Zab {
             ZabRole::Leading(leader) => leader.on_synced(&mut self.ctx),
             ZabRole::Standalone(_) | ZabRole::Following(_) => None,
             ZabRole::Standby(standby) => standby.search(&mut self.ctx),
+        }
+    }
+
+    fn on_disk_progress(&mut self) {
+        self.ctx.disk_progress = self.ctx.now.mono;
+        if let Some(follower) = self.role.follower() {
+            follower.report_disk_progress(&mut self.ctx);
         }
     }
 

@@ -366,6 +366,7 @@ impl Replica {
             | Packet::SpaceReport(_)
             | Packet::Room(_)
             | Packet::MemoryLimit(_)
+            | Packet::DiskProgress
             | Packet::Diff(..)
             | Packet::Trunc(..)
             | Packet::SnapPart(_)

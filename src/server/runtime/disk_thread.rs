@@ -17,6 +17,25 @@ use crate::runtime::disk_queue::DiskQueue;
 use quorate_base::{DiskSpace, Millis, WriteSeq};
 use quorate_storage::{DiskReport, Store};
 
+/// The syncs that the disk thread completes within its batches.
+pub struct DiskProgress {
+    new_file_syncs: Arc<AtomicU64>,
+    seen: u64,
+}
+
+impl DiskProgress {
+    pub fn of(store: &Store) -> DiskProgress {
+        let new_file_syncs = store.new_file_syncs();
+        DiskProgress { seen: new_file_syncs.load(Relaxed), new_file_syncs }
+    }
+
+    /// Returns the number of syncs of new files since the last call.
+    pub fn take(&mut self) -> u64 {
+        let count = self.new_file_syncs.load(Relaxed);
+        count - std::mem::replace(&mut self.seen, count)
+    }
+}
+
 /// Starts the disk thread. A disk failure ends the process at once, so that nothing is acknowledged after it.
 pub fn start(
     store: Store,
@@ -27,7 +46,7 @@ pub fn start(
 ) -> Result<(DiskQueue, watch::Receiver<WriteSeq>, watch::Receiver<DiskSpace>), Failure> {
     let (durable, receiver) = watch::channel(WriteSeq(0));
     let (disk_space, disk_space_receiver) = watch::channel(DiskSpace::Enough);
-    let mut synced = WriteSeq(0);
+    let (mut synced, mut progress) = (WriteSeq(0), DiskProgress::of(&store));
 
     let report = move |report| match report {
         DiskReport::Durable { seq, took } => {
@@ -38,9 +57,10 @@ pub fn start(
             stats.batch_size.observe(seq.0 - synced.0);
             synced = seq;
 
+            let new_file_syncs = progress.take();
             if millis >= slow_sync.load(Relaxed) {
                 stats.syncs_slow.add(1);
-                warn!(?took, "slow log sync");
+                warn!(?took, new_file_syncs, "slow log sync");
             }
 
             // The new value of `durable` wakes the event loop, which may then acknowledge the writes.

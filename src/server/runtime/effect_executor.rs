@@ -267,6 +267,13 @@ impl EffectExecutor {
         Duration::ZERO
     }
 
+    /// Changes the identity of the disk, if it has one. The event loop waits until the change is durable.
+    pub fn update_identity(&mut self, update: fn(&mut DiskIdentity)) {
+        if let Some(identity) = &mut self.identity {
+            self.health.wait_for_disk(|| update(identity));
+        }
+    }
+
     fn flush_client_messages(&mut self) {
         if !self.batch.client_messages.is_empty() {
             self.clients.deliver(self.batch.client_messages.drain(..));
@@ -343,7 +350,7 @@ impl EffectExecutor {
         }
 
         // A server that serves has the ensemble's data, so no bootstrap token may apply to its disk again.
-        self.identity.iter_mut().for_each(DiskIdentity::mark_in_sync);
+        self.update_identity(DiskIdentity::mark_in_sync);
 
         let leads = matches!(status, ServerState::Leading(_));
         if leads && !self.leader_serves {

@@ -25,6 +25,7 @@ use crate::monitors::stage_timer::StageTimer;
 use crate::monitors::status_report;
 use crate::net::stats::ServerStats;
 use crate::net::status_report::{LoopRequest, SavedSnapshot, SettingsUpdate};
+use crate::runtime::disk_thread::DiskProgress;
 use crate::runtime::effect_executor::EffectExecutor;
 use crate::runtime::housekeeper::{Housekeeper, PurgePolicy};
 use crate::runtime::inbox::Inbox;
@@ -50,6 +51,7 @@ pub struct EventLoop {
     pub inbox: Inbox,
     /// The last write that is durable.
     pub durable: watch::Receiver<WriteSeq>,
+    pub disk_progress: DiskProgress,
     pub disk_space: watch::Receiver<DiskSpace>,
     /// Requests of the admin port and of four-letter words.
     pub requests: mpsc::Receiver<LoopRequest>,
@@ -182,9 +184,16 @@ impl EventLoop {
         let history_needed_until = Millis(self.executor.clients.history_needed_until.load(Relaxed));
         self.housekeeper.on_tick(clock::mono(), &mut self.replica, space, history_needed_until);
         self.replica.set_disk_reserve(self.stats.disk_reserve.value());
+
+        // The progress comes before the tick, which checks the time limits.
+        if self.disk_progress.take() > 0 {
+            self.executor.health.on_disk_progress();
+            self.step(Event::Zab(Input::DiskProgress));
+        }
         self.step(Event::Tick);
+
         if self.replica.is_bootstrap_vote_revoked() {
-            self.executor.identity.iter_mut().for_each(DiskIdentity::mark_data_missing);
+            self.executor.update_identity(DiskIdentity::mark_data_missing);
         }
     }
 

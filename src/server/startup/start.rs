@@ -299,6 +299,7 @@ impl Startup {
         health.watch_refills(snapshots.replacement_bytes());
         let backpressure = Arc::new(Backpressure::new(MemoryShares::of(config)));
         let slow_sync = Arc::new(AtomicU64::new(config.storage.sync_warning.0));
+        let disk_progress = disk_thread::DiskProgress::of(&store);
         let (writer, durable, disk_space) = disk_thread::start(
             store,
             (config, &backpressure),
@@ -307,10 +308,9 @@ impl Startup {
             Arc::clone(&slow_sync),
         )?;
 
-        let loop_handle = LoopHandle::new(requests);
         let clients = self.client_port(
             &replica,
-            loop_handle,
+            LoopHandle::new(requests),
             slow_sync,
             &backpressure,
             (client_inbox, Arc::clone(&stats)),
@@ -345,6 +345,7 @@ impl Startup {
             executor,
             inbox: Inbox::new(events, client_events),
             durable,
+            disk_progress,
             disk_space,
             requests: pending_requests,
             pending_replies: VecDeque::new(),

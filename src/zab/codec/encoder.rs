@@ -6,7 +6,8 @@
 use bytes::{BufMut, BytesMut};
 
 use super::extension::{
-    SNAPSHOT_REQUEST, identities_of, memory_identity, put_mark, room_identity, space_identity,
+    SNAPSHOT_REQUEST, identities_of, memory_identity, progress_identity, put_mark, room_identity,
+    space_identity,
 };
 use super::{
     ACK, ACK_EPOCH, COMMIT, COMMIT_AND_ACTIVATE, DIFF, FOLLOWER_INFO, HAND_OVER, INFORM, INFORM_AND_ACTIVATE,
@@ -63,6 +64,7 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
         Packet::SpaceReport(space) => put_report(out, space_identity(*space)),
         Packet::Room(room) => put_report(out, room_identity(*room)),
         Packet::MemoryLimit(bytes) => put_report(out, memory_identity(*bytes)),
+        Packet::DiskProgress => put_report(out, progress_identity()),
         Packet::Request(request) => put_request(request, out),
         Packet::Revalidate { session, timeout_ms } => {
             data.i64(session.0).i32(*timeout_ms);

@@ -21,6 +21,8 @@ const SPACE_SCHEME: &str = "quorate-disk-space";
 const ROOM_SCHEME: &str = "quorate-write-room";
 /// The scheme of the identity by which a learner reports its memory limit.
 const MEMORY_SCHEME: &str = "quorate-memory-limit";
+/// The scheme of the identity by which a learner reports progress of its disk.
+const PROGRESS_SCHEME: &str = "quorate-disk-progress";
 /// The scheme of the identity with a leader's history. Earlier releases would take further data for a guest's session
 /// ids.
 const LINEAGE_SCHEME: &str = "quorate-history";
@@ -93,6 +95,16 @@ pub(super) fn memory_limit_of(identity: &AuthId) -> Option<u64> {
 /// The identity by which a learner reports its memory limit.
 pub(super) fn memory_identity(limit_bytes: u64) -> AuthId {
     AuthId { scheme: MEMORY_SCHEME.to_owned(), id: limit_bytes.to_string() }
+}
+
+/// Whether a learner reports progress of its disk in a PING.
+pub(super) fn is_disk_progress(identity: &AuthId) -> bool {
+    identity.scheme == PROGRESS_SCHEME
+}
+
+/// The identity by which a learner reports progress of its disk.
+pub(super) fn progress_identity() -> AuthId {
+    AuthId { scheme: PROGRESS_SCHEME.to_owned(), id: String::new() }
 }
 
 /// The free disk space that a learner reports in a PING.

@@ -200,6 +200,8 @@ pub enum Packet {
     Room(WriteRoom),
     /// PING (5) from a learner that reports its memory limit in bytes, in the same way.
     MemoryLimit(u64),
+    /// PING (5) from a learner whose disk has completed one of the several syncs of a write, in the same way.
+    DiskProgress,
     /// REQUEST (1): a forwarded write.
     Request(ForwardedRequest),
     /// REVALIDATE (6) from a learner: asks whether a session is alive.

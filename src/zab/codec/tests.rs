@@ -243,6 +243,7 @@ fn from_learners() -> impl Strategy<Value = Packet> {
         prop_oneof![Just(DiskSpace::Enough), Just(DiskSpace::Low), Just(DiskSpace::Scarce)]
             .prop_map(Packet::SpaceReport),
         any::<u64>().prop_map(Packet::MemoryLimit),
+        Just(Packet::DiskProgress),
         any::<i64>().prop_map(|zxid| Packet::Ack(Zxid(zxid))),
         Just(Packet::Renew),
         (any::<i64>(), proptest::collection::vec((any::<i64>(), any::<i32>()), 0..4)).prop_map(
@@ -334,6 +335,7 @@ fn older_leaders_ignore_learner_extensions() {
     let data_of = |packet: &Packet| QuorumPacket::read(bytes_of(packet).into()).expect("a record").data;
     assert_eq!(data_of(&Packet::SpaceReport(DiskSpace::Low)), Some(Bytes::new()));
     assert_eq!(data_of(&Packet::MemoryLimit(1 << 28)), Some(Bytes::new()));
+    assert_eq!(data_of(&Packet::DiskProgress), Some(Bytes::new()));
     let request = Packet::AckEpochForSnapshot { current: Epoch(3), last: Zxid(7) };
     let plain = Packet::AckEpoch { current: Some(Epoch(3)), last: Zxid(7) };
     assert_eq!(data_of(&request).expect("data")[..4], data_of(&plain).expect("data")[..]);

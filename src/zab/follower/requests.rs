@@ -1,5 +1,5 @@
-//! Requests of a learner's own clients, signs of life of their sessions, renewals of its lease, and its free disk
-//! space and memory limit.
+//! Requests of a learner's own clients, signs of life of their sessions, renewals of its lease, and reports on its
+//! disk and its memory limit.
 //!
 //! Invariants:
 //! * requests go to the leader only while this server is in sync.
@@ -120,6 +120,13 @@ impl Follower {
             && !ctx.is_following()
         {
             self.send(ctx, Packet::MemoryLimit(bytes), SendOrder::AfterSync);
+        }
+    }
+
+    /// Tells a Quorate leader that the next acknowledgement is delayed by a disk that still works.
+    pub(crate) fn report_disk_progress(&self, ctx: &mut ZabContext) {
+        if self.quorate && self.observer_master.is_none() {
+            self.send(ctx, Packet::DiskProgress, SendOrder::Unordered);
         }
     }
 

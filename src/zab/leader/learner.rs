@@ -88,6 +88,8 @@ pub(super) struct LearnerHandler {
     pub(super) needs_snapshot: bool,
     pub(super) connected: Millis,
     pub(super) last_received: Millis,
+    /// When it last reported progress of its disk.
+    pub(super) disk_progress: Millis,
     /// The free space that it has reported.
     pub(super) space: DiskSpace,
     /// The last room that was announced to it.
@@ -124,6 +126,7 @@ impl LearnerHandler {
             needs_snapshot: false,
             connected: now,
             last_received: now,
+            disk_progress: Millis(0),
             space: DiskSpace::Enough,
             room: None,
             memory_limit_bytes: None,

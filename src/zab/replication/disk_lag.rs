@@ -25,10 +25,10 @@ impl ZabContext {
         self.watched_write = self.watched_write.filter(is_pending).or(newest.filter(is_pending));
     }
 
-    /// How long a write has been waiting for the disk.
+    /// How long a write has been waiting for the disk without progress.
     pub(crate) fn disk_delay(&self) -> Millis {
         let pending = self.watched_write.filter(|(seq, _)| !self.effects.is_synced(*seq));
-        pending.map_or(Millis(0), |(_, since)| self.idle_time(since))
+        pending.map_or(Millis(0), |(_, since)| self.idle_time(since.max(self.disk_progress)))
     }
 
     /// Whether a write has waited for `syncLimit`, or holds up the tree. A burst of large txns reaches the bound on a

@@ -126,6 +126,7 @@ impl Sender {
             }
             // This ping makes a guest wait.
             Packet::Ping(Zxid::NONE) if self.phase == Fresh => (&[Fresh], Fresh),
+            Packet::DiskProgress => (&[LearnerInfoSent, EpochAccepted, InSync], self.phase),
             Packet::LearnerInfo { .. } => (&[Fresh], LearnerInfoSent),
             Packet::AckEpoch { .. } | Packet::AckEpochForSnapshot { .. } => {
                 (&[LearnerInfoSent], EpochAccepted)

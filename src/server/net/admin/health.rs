@@ -17,7 +17,7 @@ use quorate_base::{EnsembleConfig, Millis, ServerId, WriteSeq};
 
 /// The event loop counts as stalled after this time without a tick.
 const LOOP_STALL_MAX: Millis = Millis(10_000);
-/// The disk counts as stalled if a write takes this long to become durable.
+/// The disk counts as stalled if a write is pending for this long without progress.
 const DISK_STALL_MAX: Millis = Millis(60_000);
 /// Loading the data counts as stalled after this time without progress.
 const LOAD_WAIT: Millis = Millis(30_000);
@@ -35,7 +35,9 @@ pub struct Health {
     last_loop_tick: AtomicU64,
     written: AtomicU64,
     durable: AtomicU64,
-    /// The last progress of the disk: when a write became durable, or when one was submitted while none was pending.
+    /// Whether the event loop itself writes a file.
+    is_loop_writing: AtomicBool,
+    /// The last progress of the disk: when a sync ended, or when a write was submitted while none was pending.
     progress: AtomicU64,
     refill: Mutex<RefillProgress>,
     /// Bytes read or written and CPU time used while loading, and when that last changed.
@@ -72,6 +74,7 @@ impl Health {
             last_loop_tick: AtomicU64::new(0),
             written: AtomicU64::new(0),
             durable: AtomicU64::new(0),
+            is_loop_writing: AtomicBool::new(false),
             progress: AtomicU64::new(0),
             refill: Mutex::default(),
             load: Mutex::new((0, started)),
@@ -138,7 +141,20 @@ impl Health {
     /// Records that every write up to `seq` is durable.
     pub fn on_durable(&self, seq: WriteSeq) {
         self.durable.store(seq.0, Relaxed);
+        self.on_disk_progress();
+    }
+
+    /// Records a completed sync. A refill is one batch with dozens of them.
+    pub fn on_disk_progress(&self) {
         self.progress.store((self.clock)().0, Relaxed);
+    }
+
+    /// Runs a write of the event loop, which gets the time limit of the disk.
+    pub fn wait_for_disk(&self, write: impl FnOnce()) {
+        self.is_loop_writing.store(true, Relaxed);
+        write();
+        self.on_loop_tick();
+        self.is_loop_writing.store(false, Relaxed);
     }
 
     /// Returns the client port, or `None` until the server has started.
@@ -206,7 +222,8 @@ impl Health {
         }
         // The event loop may be waiting for the disk, so the longer limit applies while a write is pending.
         let loop_stall = self.loop_idle_time().min(now.since(lock(&self.refill).computed_at));
-        if is_written && loop_stall > LOOP_STALL_MAX {
+        let loop_stall_max = if self.is_loop_writing.load(Relaxed) { DISK_STALL_MAX } else { LOOP_STALL_MAX };
+        if is_written && loop_stall > loop_stall_max {
             return Err(format!("event loop stalled for {loop_stall}"));
         }
         Ok(())
@@ -290,6 +307,26 @@ mod tests {
         health.on_loop_tick();
         assert_eq!(after(10_000), None);
         assert!(after(1).is_some_and(|reason| reason.starts_with("event loop ")));
+    }
+
+    #[test]
+    fn slow_syncs_keep_the_server_alive_until_one_hangs() {
+        static TIME: AtomicU64 = AtomicU64::new(0);
+        let health = Health::new(|| Millis(TIME.load(Relaxed)));
+        let is_alive_after = |ms| {
+            TIME.fetch_add(ms, Relaxed);
+            health.check_progress().is_ok()
+        };
+
+        health.wait_for_disk(|| assert!(is_alive_after(60_000) && !is_alive_after(1)));
+        assert!(is_alive_after(10_000) && !is_alive_after(1));
+
+        health.on_write(WriteSeq(1));
+        for _ in 0..35 {
+            assert!(is_alive_after(6_000));
+            health.on_disk_progress();
+        }
+        assert!(!is_alive_after(60_001));
     }
 
     #[test]
