@@ -16,6 +16,7 @@ import org.apache.zookeeper.ZooKeeper;
 public class Clients {
     private static final int INTERVAL_MS = 150, TIMEOUT_MS = 30_000;
     private static final List<Session> sessions = new ArrayList<>();
+    private static final Applications applications = new Applications();
     private static final List<Thread> threads = new ArrayList<>();
     private static final Queue<String> acknowledged = new ConcurrentLinkedQueue<>();
     private static final AtomicLong longestWrite = new AtomicLong(), longestRead = new AtomicLong();
@@ -23,6 +24,10 @@ public class Clients {
 
     interface Step {
         void run(int number) throws Exception;
+    }
+
+    interface Action {
+        void run() throws Exception;
     }
 
     public static void main(String[] arguments) throws Exception {
@@ -39,11 +44,23 @@ public class Clients {
             case "acknowledged" -> acknowledged.stream();
             case "disconnected" -> sessions.stream().filter(one -> one.wasDisconnected).map(one -> one.name);
             case "expired" -> sessions.stream().filter(one -> one.hasExpired).map(one -> one.name);
+            case "burst" -> run(() -> burst(Integer.parseInt(words[1])));
+            case "open-application" -> run(() -> applications.open(words[1]));
+            case "restart-applications" -> run(applications::restart);
+            case "forget-turns" -> run(applications::forgetTurns);
+            case "stuck" -> applications.stuckRecipes(sessions.get(0), Integer.parseInt(words[1])).stream();
+            case "suspensions" -> Stream.of(applications.suspensions);
+            case "second-holders" -> Stream.of(applications.secondHolders);
             case "children" -> once(words[1], Clients::children).stream();
             case "time-write" -> time(words[1], client -> client.setData("/", null, -1));
             case "time-syncs" -> time(words[1], client -> syncAndRead(client, Integer.parseInt(words[2])));
             default -> throw new IllegalArgumentException(words[0]);
         };
+    }
+
+    private static Stream<?> run(Action action) throws Exception {
+        action.run();
+        return Stream.empty();
     }
 
     private static String open(String kind, String servers, int timeoutMs) throws Exception {
@@ -79,6 +96,11 @@ public class Clients {
         thread.setDaemon(true);
         thread.start();
         threads.add(thread);
+    }
+
+    private static void burst(int count) throws Exception {
+        ZooKeeper client = sessions.get(0).client();
+        for (int write = 0; write < count; write++) client.setData("/", null, -1, (code, path, context, stat) -> { }, null);
     }
 
     private static Stream<Double> stop() throws Exception {

@@ -1,16 +1,10 @@
-import java.net.InetSocketAddress;
 import java.time.Instant;
-import java.util.Collection;
-import java.util.List;
-import java.util.concurrent.locks.LockSupport;
 import org.apache.zookeeper.CreateMode;
 import org.apache.zookeeper.KeeperException;
 import org.apache.zookeeper.WatchedEvent;
 import org.apache.zookeeper.Watcher.Event.KeeperState;
 import org.apache.zookeeper.ZooDefs;
 import org.apache.zookeeper.ZooKeeper;
-import org.apache.zookeeper.client.ConnectStringParser;
-import org.apache.zookeeper.client.HostProvider;
 
 /** A client as applications have it: it retries its requests, and replaces an expired session. */
 class Session implements AutoCloseable {
@@ -42,7 +36,7 @@ class Session implements AutoCloseable {
             try {
                 return request.send(client());
             } catch (KeeperException.ConnectionLossException | KeeperException.SessionExpiredException
-                    | KeeperException.SessionMovedException error) {
+                    | KeeperException.SessionMovedException | KeeperException.ThrottledOpException error) {
                 Thread.sleep(20);
             }
         }
@@ -50,7 +44,8 @@ class Session implements AutoCloseable {
 
     void create(String node, CreateMode mode) throws Exception {
         try {
-            retry(client -> client.create("/" + node, null, ZooDefs.Ids.OPEN_ACL_UNSAFE, mode));
+            // A server may treat an empty node as the parent of a lock, and accept it on a full disk.
+            retry(client -> client.create("/" + node, new byte[1], ZooDefs.Ids.OPEN_ACL_UNSAFE, mode));
         } catch (KeeperException.NodeExistsException error) {
             // An earlier attempt has succeeded.
         }
@@ -65,34 +60,5 @@ class Session implements AutoCloseable {
         System.err.println(Instant.now() + " " + name + " " + event.getState());
         hasExpired |= event.getState() == KeeperState.Expired;
         wasDisconnected |= hasExpired || event.getState() == KeeperState.Disconnected;
-    }
-
-    /** ZooKeeper's StaticHostProvider without the shuffle, so that a fault hits the same clients in each run. */
-    private static class OrderedHosts implements HostProvider {
-        private final List<InetSocketAddress> addresses;
-        private int current = -1, lastConnected = -1;
-
-        OrderedHosts(String servers) {
-            addresses = new ConnectStringParser(servers).getServerAddresses();
-        }
-
-        public int size() {
-            return addresses.size();
-        }
-
-        public InetSocketAddress next(long spinDelayMs) {
-            current = (current + 1) % size();
-            if (current == lastConnected) LockSupport.parkNanos(spinDelayMs * 1_000_000);
-            lastConnected = Math.max(lastConnected, 0);
-            return new InetSocketAddress(addresses.get(current).getHostString(), addresses.get(current).getPort());
-        }
-
-        public void onConnected() {
-            lastConnected = current;
-        }
-
-        public boolean updateServerList(Collection<InetSocketAddress> servers, InetSocketAddress connected) {
-            throw new UnsupportedOperationException();
-        }
     }
 }

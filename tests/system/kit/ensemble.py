@@ -12,6 +12,7 @@ from pathlib import Path
 
 from system.kit import client, security
 from system.kit.clock import LIMIT_SECONDS, until
+from system.kit.limits import memory_volume
 from system.kit.network import LOOPBACK, Host, links, proxy
 from system.kit.programs import BUILD, QUORATE, Product
 from system.kit.site import Site
@@ -220,6 +221,7 @@ class Ensemble:
 
     The first members use `hosts`, and the others get new hosts. With `first_port` all are on loopback, ten
     ports apart. A `secured` ensemble requires TLS and SASL, and its root admits only `security.OWNER`.
+    With `volume_mib`, each dataDir is a file system of that size.
     """
 
     def __init__(
@@ -238,6 +240,7 @@ class Ensemble:
         jaas: Path | None = None,
         arguments: Sequence[str] = (),
         env: dict | None = None,
+        volume_mib: int | None = None,
         has_log_disk: bool = False,
         has_client_addresses: bool = False,
         has_tls_port: bool = False,
@@ -258,6 +261,9 @@ class Ensemble:
             server.has_client_address = has_client_addresses
             if has_client_addresses and len(ids) > 1:
                 server.settings |= {"clientPort": None, "clientPortAddress": None}
+            if volume_mib:
+                site.enter_context(memory_volume(server.data_dir, volume_mib))
+                (server.data_dir / "myid").write_text(f"{myid}\n")
             if has_log_disk:
                 server.settings["dataLogDir"] = server.directory / "log"
                 server.log_dir.mkdir()

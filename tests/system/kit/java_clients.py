@@ -1,4 +1,4 @@
-"""Clients of ZooKeeper's Java library that write, read or idle during faults."""
+"""Clients of ZooKeeper's Java library that write, read or idle during faults, and Curator's recipes."""
 
 import select
 import subprocess
@@ -10,9 +10,11 @@ from system.kit.ensemble import Server, connect_string
 from system.kit.programs import JAVA
 from system.kit.site import Site
 
+RECIPES = ("mutex", "latch", "cache")
+
 
 class Clients:
-    """One JVM with any number of clients. All their nodes are children of the root."""
+    """One JVM with any number of clients. The nodes of the plain clients are children of the root."""
 
     def __init__(self, site: Site):
         command = [*JAVA, "-Dlog.level=ERROR", "Clients"]
@@ -24,6 +26,10 @@ class Clients:
         Returns the client's name, which is also that of its ephemeral node.
         """
         return self._call("open", kind, connect_string(servers), seconds * 1000)[0]
+
+    def burst(self, count: int) -> None:
+        """Lets the first client send that many writes at once, and does not wait for the replies."""
+        self._call("burst", count)
 
     def stop(self) -> list[float]:
         """Ends the load once each client is served. Returns the seconds of the longest write and read."""
@@ -40,6 +46,29 @@ class Clients:
     def expired(self) -> set[str]:
         """Returns the clients that have ever lost a session."""
         return set(self._call("expired"))
+
+    def open_application(self, servers: Sequence[Server]) -> None:
+        """Starts an application with Curator's mutex, latch and cache, which tries `servers` in order."""
+        self._call("open-application", connect_string(servers))
+
+    def restart_applications(self) -> None:
+        self._call("restart-applications")
+
+    def forget_turns(self) -> None:
+        """Lets only later turns at the mutex and the latch count for `stuck_recipes`."""
+        self._call("forget-turns")
+
+    def stuck_recipes(self, seconds: int) -> set[str]:
+        """Returns those of `RECIPES` that do not work for every application within that time."""
+        return set(self._call("stuck", seconds))
+
+    def suspensions(self) -> int:
+        """Returns how often Curator has told an application that its connection is in doubt."""
+        return int(self._call("suspensions")[0])
+
+    def second_holders(self) -> int:
+        """Returns how often an application got the mutex or the latch while another one relied on it."""
+        return int(self._call("second-holders")[0])
 
     def nodes(self, server: Server) -> set[str]:
         """Returns the nodes that a new client of `server` sees after a sync."""

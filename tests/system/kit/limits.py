@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import shutil
 import subprocess
 import tempfile
 from pathlib import Path
@@ -28,6 +29,25 @@ def volume(path: Path, size_mib: int):
         yield path
     finally:
         subprocess.run(["umount", "--lazy", path], check=True)
+
+
+@contextlib.contextmanager
+def memory_volume(path: Path, size_mib: int):
+    """Like `volume`, with a tmpfs, which takes memory only for its files."""
+    path.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size_mib}m", "volume", path], check=True)
+    try:
+        yield path
+    finally:
+        subprocess.run(["umount", "--lazy", path], check=True)
+
+
+@contextlib.contextmanager
+def filled(path: Path, free_mib: int):
+    """Leaves only that much space on the volume at `path` within a block."""
+    with tempfile.TemporaryFile(dir=path) as filler:
+        os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(path).free - free_mib * MIB)
+        yield
 
 
 @contextlib.contextmanager

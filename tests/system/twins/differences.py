@@ -3,7 +3,7 @@
 Each reason is a heading of docs/reference/faults.md.
 """
 
-from system.twins.results import Figures
+Figures = dict[str, float]
 
 
 def _waits(seconds: int) -> Figures:
@@ -11,21 +11,29 @@ def _waits(seconds: int) -> Figures:
 
 
 # Java's client backs off for up to a second before each server, and for another when it has tried all three.
-ALL_RECONNECT = {"disconnected": 18, **_waits(4)}
-ONE_MEMBER_RECONNECTS = {"disconnected": 6, **_waits(2)}
+ALL_RECONNECT = {"disconnected": 18, "suspensions": 3, **_waits(4)}
+ONE_MEMBER_RECONNECTS = {"disconnected": 6, "suspensions": 1, **_waits(2)}
+# The applications of both followers may move to the old leader before it steps down.
+VIA_OLD_LEADER = {"suspensions": 5}
 
 DIFFERENCES = {
     "silent leader": {
-        "pause-leader-3s": ALL_RECONNECT,
-        "pause-leader-8s": ALL_RECONNECT,
-        "slow-links-leader-5s": ALL_RECONNECT,
+        "pause-leader-3s": ALL_RECONNECT | VIA_OLD_LEADER,
+        "pause-leader-8s": ALL_RECONNECT | VIA_OLD_LEADER,
+        "slow-links-leader-5s": ALL_RECONNECT | VIA_OLD_LEADER,
         "slow-links-follower-5s": ONE_MEMBER_RECONNECTS,
-        "partition-leader-5s": ALL_RECONNECT,
+        "partition-leader-5s": ALL_RECONNECT | VIA_OLD_LEADER,
+        "partition-leader-14s": VIA_OLD_LEADER,
+        "partition-leader-35s": VIA_OLD_LEADER,
         "partition-follower-5s": ONE_MEMBER_RECONNECTS,
-        "partition-all-5s": ALL_RECONNECT,
+        "partition-all-5s": ALL_RECONNECT | VIA_OLD_LEADER,
+        "partition-all-14s": VIA_OLD_LEADER,
         "cut-link-follower-5s": ONE_MEMBER_RECONNECTS,
     },
-    "lease": {"pause-all-14s": {"disconnected": 18}, "slow-links-leader-1s": {"disconnected": 4}},
+    "lease": {
+        "pause-all-14s": {"disconnected": 18, "suspensions": 3},
+        "slow-links-leader-1s": {"disconnected": 4},
+    },
     "confirmed sync": {"time-syncs": {"median_ms": 90}},
     "hung leader": {"stall-leader-14s": ALL_RECONNECT, "stall-leader-35s": ALL_RECONNECT},
     "state files": {
@@ -33,9 +41,17 @@ DIFFERENCES = {
         "stall-snapshots-leader-20s": ALL_RECONNECT,
         "stall-snapshots-follower-20s": ONE_MEMBER_RECONNECTS,
         "stall-snapshots-all-8s": {"write_wait": 9},
-        "stall-snapshots-all-20s": {"disconnected": 18, "write_wait": 24, "read_wait": 14},
+        "stall-snapshots-all-20s": {"disconnected": 18, "suspensions": 3, "write_wait": 24, "read_wait": 14},
+        # A write may wait for ten syncs at a new log file, and for twenty in an election.
+        "slow-rollover-all-2s": {"write_wait": 20},
+        "slow-rollover-all-3s": {"write_wait": 30, "disconnected": 3},
+        "short-limits-rollover-all-0.8s": {"write_wait": 8},
+        "short-limits-rollover-all-1.4s": {"write_wait": 14},
         "slow-failover-leader-1s": _waits(20),
+        "slow-failover-leader-3s": _waits(60),
+        "short-limits-failover-leader-1.4s": _waits(28),
     },
+    "disk reserve": {"full-leader-14s": ALL_RECONNECT, "full-all-14s": {"write_wait": 20}},
     "running copies": {"copy-all": {"administrator": 1, **_waits(40)}},
     "empty disks": {"grow-standalone-late": _waits(35)},
 }

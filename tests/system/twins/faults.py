@@ -1,5 +1,6 @@
 """What happens in the stories. Each function returns when its fault is over."""
 
+import contextlib
 import math
 import re
 import shutil
@@ -8,12 +9,15 @@ import time
 
 from system.kit.clock import until, within
 from system.kit.ensemble import Ensemble, Server, cut_off, kill, paused, slow_syncs, start
+from system.kit.limits import filled
 from system.kit.network import links, proxy
 from system.kit.programs import JAVA, QUORATE, Product
 from system.twins.play import SELF_REPAIR_SECONDS, Play
 
 # The duration of a lasting fault: longer than syncLimit and a tick.
 LASTING_SECONDS = 14
+# A nearly full volume has half of Quorate's reserve left, which is an eighth of the volume.
+VOLUME_MIB, NEARLY_FULL_MIB = 64, 4
 
 
 def stall(play: Play, who: str, seconds: float, disk: str = "dataDir") -> None:
@@ -30,9 +34,33 @@ def failover_on_slow_disks(play: Play, who: str, seconds: float) -> None:
     with slow_syncs(play.select("followers"), seconds):
         kill(play.select(who))
         time.sleep(1)
-        count = len(play.clients.acknowledged())
-        until("writes continue", lambda: len(play.clients.acknowledged()) > count + 5)
+        play.await_writes()
     start(play.select(who))
+
+
+def snapshot_on_slow_disks(play: Play, who: str, seconds: float) -> None:
+    """Keeps the syncs slow until each member has begun a new log file, and writes have followed."""
+    members = play.select(who)
+    with slow_syncs(members, seconds):
+        newest = {one: one.files("log")[-1] for one in members}
+        play.clients.burst(members[0].settings["snapCount"] + 10)
+        # A new file takes several syncs, and its name may appear after any of them.
+        time.sleep(10 * seconds)
+        has_new_logs = within(
+            20 * seconds, lambda: all(one.files("log")[-1] != newest[one] for one in members)
+        )
+        if play.await_writes():
+            assert has_new_logs, "a member has not begun a new log file"
+
+
+def fill_disk(play: Play, who: str, seconds: float) -> None:
+    with contextlib.ExitStack() as fillers:
+        for member in reversed(play.select(who)):
+            if who == "all" and member is play.roles[0]:
+                # Lets the leader learn of the others' disks first, or chance decides whether it hands over.
+                time.sleep(3)
+            fillers.enter_context(filled(member.data_dir, NEARLY_FULL_MIB))
+        time.sleep(seconds)
 
 
 def pause(play: Play, who: str, seconds: float) -> None:
@@ -82,6 +110,9 @@ def restore_copy(play: Play, who: str) -> None:
         play.discarded = play.clients.acknowledged() - before
     start(members)
     play.settle(lambda: _recover(play))
+    if who == "all":
+        # In either product the copies bring back released locks, which last as long as their sessions.
+        play.clients.restart_applications()
 
 
 def purge(play: Play) -> None:
@@ -182,7 +213,10 @@ def _restore_backup(source: Server, ensemble: Ensemble) -> None:
 
 
 def _recover(play: Play) -> None:
-    """Runs `quorate recover` on the server that the log names."""
+    """Runs `quorate recover` on the server that the log names. ZooKeeper has no remedy but a restart."""
+    if play.ensemble.product is not Product.QUORATE:
+        play.restart()
+        return
     advice = [line for line in play.roles[0].output().splitlines() if "quorate recover" in line]
     assert advice, "the members do not serve, and their log names no command"
     myid = re.findall(r"server (\d)", advice[-1])[-1]

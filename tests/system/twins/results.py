@@ -4,12 +4,14 @@ import json
 import statistics
 from pathlib import Path
 
+from system.kit.java_clients import RECIPES
 from system.kit.programs import OUTPUT, Product
+from system.twins.differences import Figures, reasons
 
-Figures = dict[str, float]
-
-# ZooKeeper's figures in the manual, for runs that have not played its half.
 PRODUCTS = (Product.ZOOKEEPER, Product.QUORATE)
+# The figures that count if any play has them.
+FAILURES = {"lost", "two_holders", "administrator", *(f"stuck_{recipe}" for recipe in RECIPES)}
+# ZooKeeper's figures in the manual, for runs that have not played its half.
 BASELINE = Path(__file__).with_name("zookeeper.json")
 
 
@@ -17,12 +19,17 @@ def worse_figures(zookeeper: Figures, quorate: Figures) -> set[str]:
     return {name for name, value in quorate.items() if value > _limit(name, zookeeper[name])}
 
 
+def unexplained(story: str) -> list[str]:
+    """Describes the figures of a played story in which Quorate is worse without a reason."""
+    zookeeper, quorate = (load(story, product) for product in PRODUCTS)
+    names = worse_figures(zookeeper, quorate) - reasons(story, quorate).keys()
+    return [f"{name} {quorate[name]} against {zookeeper[name]}" for name in sorted(names)]
+
+
 def combine(plays: list[Figures]) -> Figures:
-    """Returns the medians. A lost write or a need for an administrator counts in any play."""
+    """Returns the medians, and the worst of the `FAILURES`."""
     return {
-        name: (max if name in ("lost", "administrator") else statistics.median_high)(
-            one[name] for one in plays
-        )
+        name: (max if name in FAILURES else statistics.median_high)(one[name] for one in plays)
         for name in plays[0]
     }
 
@@ -42,7 +49,7 @@ def load(story: str, product: Product) -> Figures | None:
 
 def _limit(name: str, zookeeper: float) -> float:
     match name:
-        case "lost":
+        case "lost" | "two_holders":
             return 0
         case "write_wait" | "read_wait":
             return round(2 * zookeeper + 1, 1)

@@ -1,8 +1,8 @@
 """The list of the stories.
 
 Their durations lie around these timeouts: leaderSilenceInMs (2 s), the read timeout of a short session (4 s),
-that session (6 s), syncLimit (10 s), initLimit and the read timeout of a long session (20 s), and that
-session (30 s).
+that session (6 s), syncLimit (10 s), initLimit and the read timeout of a long session (20 s), that session
+(30 s), and the read timeout of Curator's session of 40 s (27 s).
 """
 
 import dataclasses
@@ -18,6 +18,8 @@ from system.twins.play import Play
 
 # By default a snapshot follows 50,000 txns or more. With these options it follows within six seconds.
 SNAPSHOTS = {"settings": {"snapCount": 100}, "has_log_disk": True}
+# The limits in the example of ZooKeeper's guide.
+SHORT_LIMITS = {"initLimit": 5, "syncLimit": 2}
 ROLES = {
     "leader": "the leader",
     "follower": "a follower",
@@ -99,7 +101,40 @@ SECTIONS = {
             all=[8, 20],
         ),
         *series(
-            "slow-failover", "Death of {} while syncs take {}", faults.failover_on_slow_disks, leader=[0.1, 1]
+            "slow-rollover",
+            "A snapshot while syncs of {} take {}",
+            faults.snapshot_on_slow_disks,
+            {"settings": SNAPSHOTS["settings"]},
+            all=[2, 3],
+        ),
+        *series(
+            "short-limits-rollover",
+            "A snapshot while syncs of {} take {}, with short limits",
+            faults.snapshot_on_slow_disks,
+            {"settings": SNAPSHOTS["settings"] | SHORT_LIMITS},
+            all=[0.8, 1.4],
+        ),
+        *series(
+            "slow-failover",
+            "Death of {} while syncs take {}",
+            faults.failover_on_slow_disks,
+            leader=[0.1, 1, 3],
+        ),
+        *series(
+            "short-limits-failover",
+            "Death of {} while syncs take {}, with short limits",
+            faults.failover_on_slow_disks,
+            {"settings": SHORT_LIMITS},
+            leader=[1.4],
+        ),
+        *series(
+            "full",
+            "The disk of {} is nearly full for {}",
+            faults.fill_disk,
+            {"volume_mib": faults.VOLUME_MIB},
+            leader=[14],
+            follower=[5],
+            all=[14],
         ),
     ],
     "Pauses and restarts": [
@@ -151,7 +186,12 @@ SECTIONS = {
         story(
             "copy-follower", "A copy of a running follower is restored", faults.restore_copy, who="follower"
         ),
-        story("copy-all", "Copies of all running members are restored", faults.restore_copy, who="all"),
+        story(
+            "copy-all",
+            "Copies of all running members are restored, and the applications restart",
+            faults.restore_copy,
+            who="all",
+        ),
         story("clean-purge", "`zkCleanup.sh` runs, and all restart", faults.purge, SNAPSHOTS),
         story(
             "clean-busy",

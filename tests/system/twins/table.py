@@ -1,32 +1,38 @@
-"""A plugin that writes the tables of the results to target/system/twins.md.
+"""Writes the tables of the kept results to target/system/twins.md, as a plugin or as a program.
 
-With UPDATE_GOLDENFILES=1, a run that passes also writes them into the manual, and renews the baseline.
+With UPDATE_GOLDENFILES=1 it also writes them into the manual, and renews the baseline. It does so even if
+stories have failed, and shows that in their rows, so only those have to be played again.
 """
 
 import json
 import os
+import sys
 from pathlib import Path
 
-import pytest
-
+from system.kit.java_clients import RECIPES
 from system.kit.programs import OUTPUT, Product
 from system.twins import results
-from system.twins.differences import reasons
+from system.twins.differences import Figures, reasons
 from system.twins.stories import SECTIONS, STORIES, Story
 
 PAGE = Path(__file__).parents[3] / "docs/reference/faults.md"
 MARKER = "<!-- `UPDATE_GOLDENFILES=1 tests/system/run twins` writes the rest of this page. -->\n"
-NO_REASON = "**none**"
-HEADINGS = {
-    "lost": "Lost writes",
-    "expired": "Expired",
-    "disconnected": "Disconnected",
-    "write_wait": "Longest write, s",
-    "read_wait": "Longest read, s",
-    "administrator": "Administrator",
-    "median_ms": "p50, ms",
+NO_REASON, NO_RESULT = "**none**", "**no result**"
+# The figures that share the column of the recipes, and the text for each.
+RECIPE_FAILURES = {f"stuck_{recipe}": f"{recipe} stuck" for recipe in RECIPES} | {
+    "two_holders": "two holders"
 }
-
+COLUMNS = {
+    "Lost writes": ["lost"],
+    "Expired": ["expired"],
+    "Disconnected": ["disconnected"],
+    "Longest write, s": ["write_wait"],
+    "Longest read, s": ["read_wait"],
+    "Suspensions": ["suspensions"],
+    "Recipes": list(RECIPE_FAILURES),
+    "Administrator": ["administrator"],
+    "p50, ms": ["median_ms"],
+}
 
 _reported_suites = set()
 
@@ -35,30 +41,41 @@ def pytest_runtest_logreport(report):
     _reported_suites.add(report.nodeid.partition("/")[0])
 
 
-def pytest_sessionfinish(session, exitstatus):
-    if hasattr(session.config, "workerinput") or "twins" not in _reported_suites:
-        return
-    played = [
-        story for story in STORIES if all(results.load(story.name, product) for product in results.PRODUCTS)
-    ]
-    text = "".join(
-        _table(title, [one for one in stories if one in played]) for title, stories in SECTIONS.items()
-    )
-    (OUTPUT / "twins.md").write_text(text)
+def pytest_sessionfinish(session):
+    if not hasattr(session.config, "workerinput") and "twins" in _reported_suites and not write_tables():
+        session.exitstatus = session.exitstatus or 1
 
-    if os.environ.get("UPDATE_GOLDENFILES") == "1" and exitstatus == 0:
-        if played != STORIES or NO_REASON in text:
-            pytest.exit("cannot update the manual: some stories have failed or have no results", 1)
-        PAGE.write_text(PAGE.read_text().partition(MARKER)[0] + MARKER + text)
-        lines = [f'"{one.name}": {json.dumps(results.load(one.name, Product.ZOOKEEPER))}' for one in STORIES]
-        results.BASELINE.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+def write_tables() -> bool:
+    """Returns False if it has written rows into the manual that must not stay there, and names them."""
+    is_update = os.environ.get("UPDATE_GOLDENFILES") == "1"
+    text = "".join(_table(title, stories) for title, stories in SECTIONS.items())
+    (OUTPUT / "twins.md").write_text(text)
+    if not is_update:
+        return True
+
+    PAGE.write_text(PAGE.read_text().partition(MARKER)[0] + MARKER + text)
+    baseline = {one.name: results.load(one.name, Product.ZOOKEEPER) for one in STORIES}
+    lines = [f'"{name}": {json.dumps(figures)}' for name, figures in baseline.items() if figures]
+    results.BASELINE.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+
+    problems = {
+        one.name: results.unexplained(one.name) if _is_played(one) else ["no result"] for one in STORIES
+    }
+    report = "".join(f"\n  {name}: {', '.join(found)}" for name, found in problems.items() if found)
+    if report:
+        print(f"\n{PAGE.name} is written, but these stories have not passed:{report}")
+    return not report
+
+
+def _is_played(story: Story) -> bool:
+    return all(results.load(story.name, product) for product in results.PRODUCTS)
 
 
 def _table(title: str, stories: list[Story]) -> str:
-    if not stories:
-        return ""
-    rows = [_row(story) for story in stories]
-    lines = [rows[0].keys(), ["---"] * len(rows[0]), *(row.values() for row in rows)]
+    rows = [_row(one) if _is_played(one) else {"Story": one.title, "Reason": NO_RESULT} for one in stories]
+    headings = max(rows, key=len).keys()
+    lines = [headings, ["---"] * len(headings), *([row.get(one, "") for one in headings] for row in rows)]
     return f"\n### {title}\n\n" + "".join(f"| {' | '.join(cells)} |\n" for cells in lines)
 
 
@@ -66,14 +83,27 @@ def _row(story: Story) -> dict[str, str]:
     zookeeper, quorate = (results.load(story.name, product) for product in results.PRODUCTS)
     worse = results.worse_figures(zookeeper, quorate)
     row = {"Story": story.title}
-    for name in quorate:
-        theirs, ours = (
-            ["no", "yes"][one[name]] if name == "administrator" else one[name] for one in (zookeeper, quorate)
-        )
-        row[HEADINGS[name]] = f"{theirs} / **{ours}**" if name in worse else f"{theirs} / {ours}"
+    for heading, names in COLUMNS.items():
+        if names[0] in quorate:
+            theirs, ours = _cell(heading, zookeeper), _cell(heading, quorate)
+            row[heading] = f"{theirs} / **{ours}**" if worse & set(names) else f"{theirs} / {ours}"
     row["Reason"] = ", ".join(sorted({_link(reasons(story.name, quorate).get(name)) for name in worse}))
     return row
 
 
+def _cell(heading: str, figures: Figures) -> str:
+    match heading:
+        case "Recipes":
+            return ", ".join(text for name, text in RECIPE_FAILURES.items() if figures[name]) or "work"
+        case "Administrator":
+            return "yes" if figures["administrator"] else "no"
+        case _:
+            return str(figures[COLUMNS[heading][0]])
+
+
 def _link(reason: str | None) -> str:
     return f"[{reason}](#{reason.replace(' ', '-')})" if reason else NO_REASON
+
+
+if __name__ == "__main__":
+    sys.exit(not write_tables())

@@ -5,11 +5,10 @@ import pytest
 from system.kit.ensemble import Ensemble
 from system.kit.programs import Product
 from system.twins import results
-from system.twins.differences import reasons
 from system.twins.stories import STORIES
 
 # Short stories whose counts do not depend on timing.
-IN_CI = {"stall-all-8s", "crash-leader-1s", "reuse-drill", "wrong-line-new-leader"}
+IN_CI = {"stall-all-8s", "full-follower-5s", "crash-leader-1s", "reuse-drill", "wrong-line-new-leader"}
 
 
 @pytest.mark.parametrize(
@@ -34,16 +33,11 @@ def test_story(story, new_site, pytestconfig):
     if Product.QUORATE not in products:
         return
 
+    assert results.load(story.name, Product.ZOOKEEPER), "ZooKeeper has no figures; run without --product"
+
     # Clients reconnect after random delays, so the median of three plays decides about a difference.
-    if _unexplained(story.name) and not pytestconfig.option.once:
+    if results.unexplained(story.name) and not pytestconfig.option.once:
         play()
         play()
-    worse = _unexplained(story.name)
+    worse = results.unexplained(story.name)
     assert not worse, f"Quorate is worse: {', '.join(worse)}"
-
-
-def _unexplained(story: str) -> list[str]:
-    zookeeper, quorate = (results.load(story, product) for product in results.PRODUCTS)
-    assert zookeeper, "ZooKeeper has no figures for this story; run it without --product"
-    names = results.worse_figures(zookeeper, quorate) - reasons(story, quorate).keys()
-    return [f"{name} {quorate[name]} against {zookeeper[name]}" for name in sorted(names)]
