@@ -55,6 +55,13 @@ pub struct DiskSummary {
 pub enum OldFiles {
     /// They are deleted: the new history continues them.
     Deleted,
+    /// They stay for the tools of the past until a purge: the new history continues them.
+    Archived {
+        /// The id of the new history.
+        history: HistoryId,
+        /// Their last txn that is known to be committed.
+        committed: Zxid,
+    },
     /// They become `superseded-N.*`, of which only a few copies stay: the new history may continue them.
     Superseded,
     /// They become `replaced-N.*`: the new history does not continue them.

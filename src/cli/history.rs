@@ -69,8 +69,10 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
 
-    if history.changes.is_empty() {
+    if history.changes.is_empty() && args.since.is_some_and(|since| history.is_complete_since(since)) {
         say!("no change of {}", printable(&query.path))?;
+    } else if history.changes.is_empty() {
+        say!("no known change of {}; changes outside the history are unknown", printable(&query.path))?;
     } else {
         let head =
             ["TIME", "ZXID", "OPERATION", "BYTES", "SESSION", "USER", "ADDRESS", "PATH"].map(str::to_owned);
@@ -82,7 +84,10 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<ExitCode> {
     }
 
     // Always print how far back the history reaches: changes before that are unknown, not absent.
-    say!("{}", history.reach)?;
+    say!("{}", history.start())?;
+    for gap in &history.gaps {
+        say!("{gap}")?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

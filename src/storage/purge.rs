@@ -6,6 +6,7 @@
 //!
 //! See also: when to purge (`server`).
 
+mod archive;
 mod short_space;
 
 use std::path::PathBuf;
@@ -56,10 +57,12 @@ impl Snapshots {
     /// Like [`purge`](Self::purge), but keeps the files for a time of history, too.
     pub fn purge_retaining(&self, keep: usize, history: Option<Retention>) -> Result<Vec<PathBuf>, Error> {
         let generation = *self.lock_generation();
-        let Some(oldest_kept) = self.oldest_kept(keep.max(KEPT_MIN))? else { return Ok(Vec::new()) };
+        let mut purged = self.purge_archive(keep.max(KEPT_MIN), history)?;
+        let Some(oldest_kept) = self.oldest_kept(keep.max(KEPT_MIN))? else { return Ok(purged) };
         let oldest_kept =
             history.map_or(Ok(oldest_kept), |history| self.oldest_retained(oldest_kept, history))?;
-        self.remove_older(generation, oldest_kept, None)
+        purged.extend(self.remove_older(generation, oldest_kept, None)?);
+        Ok(purged)
     }
 
     /// Removes what a start from `oldest_kept` does not need, and a log that this snapshot covers.
@@ -78,6 +81,11 @@ impl Snapshots {
 
         let mut purged = self.older_than(oldest_kept)?;
         purged.extend(covered);
+
+        // The archive is older than all of these files.
+        if !purged.is_empty() {
+            purged.splice(..0, self.archive()?.into_files().into_iter().map(|file| file.path));
+        }
         for path in &purged {
             self.disk.remove(path).map_err(Error::io("remove", path))?;
         }
@@ -86,10 +94,11 @@ impl Snapshots {
 
     /// The files that [`purge`](Self::purge) would remove.
     pub(super) fn purgeable(&self, keep: usize) -> Result<Vec<PathBuf>, Error> {
-        match self.oldest_kept(keep.max(KEPT_MIN))? {
-            Some(oldest_kept) => self.older_than(oldest_kept),
-            None => Ok(Vec::new()),
+        let mut files = self.expired_archive(keep.max(KEPT_MIN), None)?;
+        if let Some(oldest_kept) = self.oldest_kept(keep.max(KEPT_MIN))? {
+            files.extend(self.older_than(oldest_kept)?);
         }
+        Ok(files)
     }
 
     fn older_than(&self, oldest_kept: Zxid) -> Result<Vec<PathBuf>, Error> {
@@ -102,7 +111,16 @@ impl Snapshots {
     fn oldest_retained(&self, oldest_kept: Zxid, history: Retention) -> Result<Zxid, Error> {
         let snapshots = list_snapshots(&*self.disk, &self.dir)?;
         let logs = list_logs(&*self.disk, &self.log_dir)?;
+        self.oldest_retained_of(&snapshots, &logs, oldest_kept, history)
+    }
 
+    fn oldest_retained_of(
+        &self,
+        snapshots: &[NamedFile],
+        logs: &[NamedFile],
+        oldest_kept: Zxid,
+        history: Retention,
+    ) -> Result<Zxid, Error> {
         let (mut oldest, mut bytes) = (oldest_kept, 0);
         for older in snapshots.iter().rev().filter(|file| file.zxid < oldest_kept) {
             // A snapshot has no time, but it is not newer than the start of the next log.
@@ -111,7 +129,7 @@ impl Snapshots {
             let is_old_enough = time.is_some_and(|time| time <= history.since_ms);
 
             // Going back one snapshot costs that file, and the logs that only it needs.
-            let (needed, kept) = (logs_for(&logs, older.zxid), logs_for(&logs, oldest));
+            let (needed, kept) = (logs_for(logs, older.zxid), logs_for(logs, oldest));
             for file in needed[..needed.len() - kept.len()].iter().chain([older]) {
                 bytes += self.used_bytes(file)?;
             }

@@ -4,7 +4,7 @@
 //! * a marker is durable before the first file changes, and is removed only after the last one has changed;
 //! * the operation in the marker is idempotent;
 //! * the stored state is lowered before the marker is written;
-//! * files are deleted only if the new history is known to continue them.
+//! * files are deleted or archived only if the new history is known to continue them.
 //!
 //! See also: when a leader requires it (`zab`).
 
@@ -15,6 +15,7 @@ use super::error::Error;
 use super::layout::{Layout, NamedFile, list_logs, list_snapshots, snapshot_path};
 use super::set_aside::{CopyKind, SetAside};
 use super::snapshot::{SnapshotMeta, Snapshots};
+use crate::archive::{self, ArchiveLabel};
 use crate::log::{format, sync};
 use crate::snapshot::compress::{split_suffix, suffix};
 use crate::startup::replay::{logs_for, truncate_file};
@@ -73,11 +74,11 @@ pub(super) fn replace(
 
     // The snapshot is written under a temporary name first. If that fails, the old history is untouched.
     let (replacement, meta) = (dir.join(REPLACEMENT), SnapshotMeta { zxid, digest, compression });
-    let prepared = snapshots
-        .write_replacement(&replacement, meta, |out| body.write_to(out))
-        .and_then(|()| sync_dir(disk, &dir))
-        .and_then(|()| state.begin_rewrite(zxid, Some(old)));
-    if let Err(error) = prepared {
+    let prepared = write_replacement(snapshots, &replacement, meta, body, old).and_then(|old| {
+        sync_dir(disk, &dir)?;
+        state.begin_rewrite(zxid, Some(old)).map(|()| old)
+    });
+    let old = prepared.inspect_err(|error| {
         // A leftover only takes space; the next start removes it too.
         let _ = disk.remove(&replacement);
         if error.is_full() {
@@ -86,8 +87,7 @@ pub(super) fn replace(
                 "no space for the new snapshot: the old files are unchanged; enlarge the volume, or move other files off it"
             );
         }
-        return Err(error);
-    }
+    })?;
 
     // The new snapshot is durable. From the marker on, the next start uses it instead of the old history.
     begin(disk, layout, Marker::Replace(zxid, compression))?;
@@ -95,9 +95,34 @@ pub(super) fn replace(
     // A snapshot that is being written belongs to the old history. This discards it.
     *generation += 1;
 
-    redo_replace(disk, layout, zxid, compression, old)?;
+    redo_replace(disk, layout, (zxid, compression), ArchiveLabel::of(old, zxid), old)?;
+    *snapshots.archive_bytes() = None;
     end(disk, layout)?;
     state.end_rewrite(zxid)
+}
+
+/// Writes the new snapshot, for which the archive makes way. Returns `old`, unless there is no room to archive those files.
+fn write_replacement(
+    snapshots: &Snapshots,
+    path: &Path,
+    meta: SnapshotMeta,
+    body: &SnapshotBody,
+    old: OldFiles,
+) -> Result<OldFiles, Error> {
+    let write = || snapshots.write_replacement(path, meta, |out| body.write_to(out));
+    let remove_archive = || archive::remove_all(&*snapshots.disk, &snapshots.dir, &snapshots.log_dir);
+
+    // The size of the snapshot is not known in advance.
+    match write() {
+        Err(error) if error.is_full() && !remove_archive()?.is_empty() => write()?,
+        written => written?,
+    }
+
+    if snapshots.has_room_for_archive() {
+        return Ok(old);
+    }
+    remove_archive()?;
+    Ok(if matches!(old, OldFiles::Archived { .. }) { OldFiles::Deleted } else { old })
 }
 
 /// Returns whether a crash has interrupted an operation. Damage that prevents its completion is an error.
@@ -134,7 +159,11 @@ pub(super) fn complete(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
                 // The marker does not say whether the new history continues the old one.
                 let record = StateRecord::load(disk, &layout.snapshots()).ok().flatten();
                 let old = record.map_or(OldFiles::Superseded, |record| record.old_files);
-                redo_replace(disk, layout, zxid, compression, old)?;
+
+                // Files that are not archived are not deleted either: Apache ZooKeeper may have written them since.
+                let label = ArchiveLabel::of(old, zxid);
+                let rest = if label.is_some() { OldFiles::Superseded } else { old };
+                redo_replace(disk, layout, (zxid, compression), label, rest)?;
             }
         }
 
@@ -220,23 +249,27 @@ fn redo_truncate(disk: &dyn Disk, layout: &Layout, zxid: Zxid) -> Result<(), Err
     }
 }
 
-/// Gives the new snapshot its name, and removes or renames all other files. After a crash at any point it can be
-/// repeated.
+/// Gives the new snapshot its name, archives the files that `label` covers, and treats all others as `old` says. After a
+/// crash at any point it can be repeated.
 fn redo_replace(
     disk: &dyn Disk,
     layout: &Layout,
-    zxid: Zxid,
-    compression: Compression,
+    (zxid, compression): (Zxid, Compression),
+    label: Option<ArchiveLabel>,
     old: OldFiles,
 ) -> Result<(), Error> {
     let dir = layout.snapshots();
     let (replacement, path) = (dir.join(REPLACEMENT), snapshot_path(&dir, zxid, compression));
-    let (logs, mut snapshots) = (list_logs(disk, &layout.logs())?, list_snapshots(disk, &dir)?);
+    let (mut logs, mut snapshots) = (list_logs(disk, &layout.logs())?, list_snapshots(disk, &dir)?);
+    let is_archived = |file: &mut NamedFile| label.is_some_and(|label| label.covers(file));
+    let mut archived: Vec<_> =
+        snapshots.extract_if(.., |file| file.zxid < zxid && is_archived(file)).collect();
+    archived.extend(logs.extract_if(.., is_archived));
 
     // The empty tree of a new disk is not worth a copy.
     let has_data = !logs.is_empty() || snapshots.iter().any(|file| file.zxid > Zxid::ZERO);
     let kind = match old {
-        OldFiles::Deleted => None,
+        OldFiles::Deleted | OldFiles::Archived { .. } => None,
         OldFiles::Superseded => has_data.then_some(CopyKind::Superseded),
         OldFiles::Replaced => has_data.then_some(CopyKind::Replaced),
         OldFiles::Damaged => Some(CopyKind::Damaged),
@@ -256,6 +289,12 @@ fn redo_replace(
     // Nothing else goes unless the new snapshot is there.
     disk.reader(&path, 0).map_err(Error::io("read", &path))?;
     snapshots.retain(|file| file.path != path);
+
+    // The steps below sync both directories. An archive whose successor goes is of no use any more.
+    match label {
+        Some(label) => archived.iter().rev().try_for_each(|file| label.archive(disk, &file.path))?,
+        None => drop(archive::remove_all(disk, &dir, &layout.logs())?),
+    }
 
     let Some(mut copy) = copy else {
         remove_all(disk, &layout.logs(), logs.iter())?;

@@ -77,6 +77,8 @@ pub(super) struct Shared {
     /// Counts truncations and replacements of the history. Locked while snapshots are renamed.
     history: Mutex<u64>,
     replacement_bytes: Arc<AtomicU64>,
+    /// See [`Snapshots::archive_bytes`].
+    archive_bytes: Mutex<Option<[u64; 2]>>,
     /// See [`Snapshots::lend_reserve`].
     pub is_reserve_lent: AtomicBool,
     /// See [`Snapshots::slow_log`].
@@ -201,6 +203,11 @@ impl Snapshots {
     /// Path of the snapshot at `zxid`, as written with this compression.
     pub fn path(&self, zxid: Zxid) -> PathBuf {
         snapshot_path(&self.dir, zxid, self.compression)
+    }
+
+    /// The most that the archive takes beside the snapshots and beside the log; `None` if it must be measured.
+    pub(super) fn archive_bytes(&self) -> MutexGuard<'_, Option<[u64; 2]>> {
+        self.shared.archive_bytes.lock().expect("no thread panics while it holds the size of the archive")
     }
 
     /// Prevents renames of snapshots while the guard lives. Its value identifies the current history.

@@ -4,7 +4,7 @@
 //! Invariants:
 //! * only a whole disk is counted, except for the winner of a recovery;
 //! * a disk that is not whole gets nothing but a leader's snapshot, and is whole again only with that leader's epoch;
-//! * files are deleted only if the leader's history is known to continue them.
+//! * files are deleted or archived only if the leader's history is known to continue them.
 //!
 //! See also: the conditions (`docs/internals/disks.md`), their proof (`quorate-storage`).
 
@@ -234,6 +234,7 @@ impl ZabContext {
         }
         let old = match self.old_files(lineage) {
             OldFiles::Deleted if goes_back => OldFiles::Superseded,
+            OldFiles::Deleted => self.continued_files(lineage, zxid, applied),
             old => old,
         };
 
@@ -288,6 +289,20 @@ impl ZabContext {
             OldFiles::Superseded
         } else {
             old
+        }
+    }
+
+    /// What happens to files that the snapshot at `zxid` continues: their committed txns are its past.
+    fn continued_files(&self, lineage: Option<Lineage>, zxid: Zxid, applied: Zxid) -> OldFiles {
+        // An epoch has one sequence of txns, so a log that ends in that of the snapshot agrees with the snapshot. Any
+        // other log may end with proposals that a later leader has dropped.
+        let last = self.history.last();
+        let committed = if last.epoch() == zxid.epoch() { last } else { applied }.min(zxid);
+
+        // No tool asks a guest for the past.
+        match lineage.filter(|_| committed > Zxid::ZERO && self.standing() != Standing::Guest) {
+            Some(lineage) => OldFiles::Archived { history: lineage.id, committed },
+            None => OldFiles::Deleted,
         }
     }
 

@@ -1,6 +1,7 @@
 //! Looking inside an ensemble and into its past: `top`, `sessions`, `history`, `snapshot save --at` and `--server`.
 
 mod guards;
+mod restarts;
 mod troubleshooting;
 
 use std::io::Write as _;

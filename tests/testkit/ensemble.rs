@@ -5,7 +5,7 @@
 use quorate::security::Secret;
 use quorate::security::sasl::{self, SaslService};
 
-use super::client::Client;
+use super::client::{Client, try_query};
 use super::files::{ClientAddress, EnsembleFiles, Peer, server_lines};
 use super::keys::{TestCertificates, Tunnel};
 use super::process::{Dir, Server};
@@ -105,6 +105,20 @@ impl Member {
         assert!(self.server.stop().success());
         let expected_warnings: Vec<&str> = self.server.expected_warnings.iter().map(String::as_str).collect();
         self.server = Server::start(&self.dir, &format!("{}{more}", self.config), &expected_warnings);
+    }
+
+    /// Starts the server after it has stopped, without additional lines.
+    pub fn start_again(&mut self) {
+        let expected_warnings: Vec<&str> = self.server.expected_warnings.iter().map(String::as_str).collect();
+        self.server = Server::start(&self.dir, &self.config, &expected_warnings);
+    }
+
+    pub fn is_leading(&self) -> bool {
+        try_query(self.port, "srvr").is_ok_and(|reply| reply.contains("Mode: leader"))
+    }
+
+    pub fn data_dir(&self) -> String {
+        self.dir.data()
     }
 }
 

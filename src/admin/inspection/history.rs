@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * a write that failed is no change;
-//! * every reply says how far back the logs reach without a gap.
+//! * every reply says how far back the logs reach, and which gaps they have in the time that was asked for.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
@@ -18,7 +18,7 @@ use quorate_storage::{FileSystem, Layout};
 use serde::{Deserialize, Serialize};
 
 use super::session::client_at;
-use super::{Moment, SessionLog, SessionRecord, path_below};
+use super::{Gap, Moment, SessionLog, SessionRecord, path_below};
 use crate::date;
 
 /// Which changes are wanted.
@@ -68,7 +68,7 @@ pub struct Change {
     pub users: Vec<String>,
 }
 
-/// The oldest txn in the history of a server.
+/// A txn at which a part of the history begins or ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reach {
     #[serde(with = "super::hex")]
@@ -77,13 +77,24 @@ pub struct Reach {
     pub time_ms: Option<i64>,
 }
 
+impl Reach {
+    pub(super) fn of(txn: &PastTxn) -> Reach {
+        Reach { zxid: txn.zxid.0, time_ms: Some(txn.time_ms) }
+    }
+
+    /// Returns the lowest zxid of a history that begins here. Without a time, `zxid` is only that of a snapshot.
+    pub(super) fn first_known(self) -> i64 {
+        self.zxid.saturating_add(self.time_ms.is_none().into())
+    }
+}
+
 impl fmt::Display for Reach {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.time_ms {
             Some(time) => {
                 write!(f, "the history reaches back to {} (zxid {:#x})", date::precise(time), self.zxid)
             }
-            None => write!(f, "the history has no change since zxid {:#x}, where it begins", self.zxid),
+            None => write!(f, "the history begins after zxid {:#x}", self.zxid),
         }
     }
 }
@@ -92,12 +103,34 @@ impl fmt::Display for Reach {
 pub struct History {
     /// Oldest first.
     pub changes: Vec<Change>,
-    /// Number of older changes, beyond the limit.
+    /// Number of older changes, beyond the limit. It may be too low if another member has filled a gap.
     pub omitted: u64,
+    /// The txn from which on there is no gap.
     pub reach: Reach,
+    /// The oldest txn; `None` from a server before release 0.4.
+    #[serde(default)]
+    pub start: Option<Reach>,
+    /// The times after `start` whose changes are unknown, oldest first.
+    #[serde(default)]
+    pub gaps: Vec<Gap>,
 }
 
 impl History {
+    /// Returns the txn before which no change is known.
+    pub fn start(&self) -> Reach {
+        self.start.unwrap_or(self.reach)
+    }
+
+    /// Returns whether every change after `since` is known, if that is what was asked for.
+    pub fn is_complete_since(&self, since: Moment) -> bool {
+        let start = self.start();
+        self.gaps.is_empty()
+            && match since {
+                Moment::Time(time) => start.time_ms.is_some_and(|start| start <= time),
+                Moment::Zxid(zxid) => start.first_known() - 1 <= zxid.0,
+            }
+    }
+
     /// Returns the sessions that have made the changes.
     pub(super) fn sessions(&self) -> BTreeSet<i64> {
         self.changes.iter().map(|change| change.session).filter(|session| *session != 0).collect()
@@ -142,29 +175,28 @@ impl LocalHistory {
         let files = self.files()?;
 
         // Logs that end before `since` are skipped, but still count for the reach.
-        let start = match query.since {
-            None => Zxid::ZERO,
-            Some(Moment::Zxid(zxid)) => zxid,
-            Some(Moment::Time(time)) => files.log_start_before(time)?.unwrap_or(Zxid::ZERO),
+        let first_log = match query.since {
+            None => None,
+            Some(Moment::Zxid(zxid)) => files.log_start_before_txn(zxid),
+            Some(Moment::Time(time)) => files.log_start_before(time)?,
         };
-        let mut reach = match files.first_from(Zxid::ZERO)? {
-            Some(first) => Reach { zxid: first.zxid.0, time_ms: Some(first.time_ms) },
-            None => Reach { zxid: files.oldest_snapshot().unwrap_or(Zxid::ZERO).0, time_ms: None },
+        let start = match files.first_from(Zxid::ZERO)? {
+            Some(first) => Reach::of(&first),
+            None => Reach { zxid: files.oldest_current_snapshot().unwrap_or(Zxid::ZERO).0, time_ms: None },
         };
 
-        let (mut changes, mut omitted, mut previous) = (VecDeque::new(), 0, None::<Zxid>);
+        let (mut changes, mut omitted, mut gaps, mut previous) = (VecDeque::new(), 0, Vec::new(), None);
         let limit = query.limit.min(HistoryQuery::LIMIT_MAX);
-        files.visit_from(start, |logged| {
+        files.visit_from(first_log.unwrap_or(Zxid::ZERO), |logged| {
             // The log of a running server may end with proposals that are not committed yet.
             if applied.is_some_and(|applied| logged.zxid > applied) {
                 return ControlFlow::Break(());
             }
             let Ok(txn) = Txn::decode(logged.bytes.clone()) else { return ControlFlow::Continue(()) };
 
-            // Txns are missing after damage, and in ZooKeeper after a leader has sent its whole tree.
-            if previous.replace(logged.zxid).is_some_and(|previous| !is_next(&files, previous, logged.zxid)) {
-                reach = Reach { zxid: logged.zxid.0, time_ms: Some(logged.time_ms) };
-            }
+            // Txns are missing after damage, and after a leader has sent its whole tree.
+            let until = Reach::of(&logged);
+            gaps.extend(previous.replace(until).and_then(|after| Gap::between(&files, after, until)));
 
             visit_changes(&txn.body, &mut |operation, path, bytes| {
                 if !query.is_recent(&logged) || !query.is_wanted(path) {
@@ -189,20 +221,19 @@ impl LocalHistory {
         })?;
 
         // Without this check, a log that breaks off would look as if the node had not changed since.
-        check_end(&files, previous.unwrap_or(start), applied)?;
-        Ok(History { changes: changes.into(), omitted, reach })
+        check_end(&files, previous.map_or(Zxid::ZERO, |last| Zxid(last.zxid)), applied)?;
+        gaps.extend(previous.and_then(|last| Gap::at_end(&files, last, applied)));
+
+        let reach = gaps.last().map_or(start, |gap| gap.until);
+        gaps.retain(|gap| query.since.is_none_or(|since| gap.ends_after(since)));
+        Ok(History { changes: changes.into(), omitted, reach, start: Some(start), gaps })
     }
 }
 
-/// Returns whether nothing shows a missing txn between two. The first txn of an epoch may follow any other.
-pub(super) fn is_next(files: &PastFiles<'_>, previous: Zxid, next: Zxid) -> bool {
-    previous.next() == next || previous.may_precede(next) && !files.has_snapshot_between(previous, next)
-}
-
-/// Fails unless the history really ends with `last`, the last txn that could be read.
+/// Fails unless the history really ends with `last`, the last txn that could be read, or with a leader's snapshot.
 pub(super) fn check_end(files: &PastFiles<'_>, last: Zxid, applied: Option<Zxid>) -> anyhow::Result<()> {
     let Some(applied) = applied else { return Ok(files.check_newest_log()?) };
-    let end = last.max(files.oldest_snapshot().unwrap_or(last));
+    let end = last.max(files.oldest_current_snapshot().unwrap_or(last));
     ensure!(end >= applied, "the log cannot be read after {last}, but the server has applied {applied}");
     Ok(())
 }

@@ -108,6 +108,7 @@ impl Members {
     }
 
     /// Returns the changes from the member whose history is longest, with the clients that all members have recorded.
+    /// The other members fill its gaps.
     pub async fn history(&self, query: &HistoryQuery) -> anyhow::Result<History> {
         let HistoryQuery { path, recursive, since, limit } = query;
         let since =
@@ -116,7 +117,20 @@ impl Members {
             format!("history?path={}&recursive={recursive}&limit={limit}{since}", encode_parameter(path));
 
         let ports = self.admin_ports().await?;
-        let mut history: History = ports.first_success(async |port| ask(port, &command).await).await?;
+        let ask_one = async |port: &AdminPort| anyhow::Ok((port.host.clone(), ask(port, &command).await?));
+        let (first, mut history): (_, History) = ports.first_success(ask_one).await?;
+
+        // A member that fails leaves the gaps as they are, and they are reported.
+        for port in &ports.items {
+            if !history.gaps.is_empty()
+                && port.host != first
+                && timeout(REPLY_WAIT, ask::<Reach>(port, "history_reach")).await.is_ok()
+                && let Ok(other) = ask(port, &command).await
+            {
+                history.fill_gaps(other, *limit);
+            }
+        }
+
         history.name_clients(ports.records(&history.sessions()).await);
         Ok(history)
     }
@@ -228,11 +242,13 @@ impl Replies<AdminPort> {
         let mut first_error = None;
         for (port, reach) in self.items.iter().zip(join_all(self.items.iter().map(reach)).await) {
             match reach.unwrap_or_else(|_| Err(anyhow!("{}: response timed out", port.host))) {
-                Ok(reach) => ports.push((reach.zxid, port)),
+                Ok(reach) => ports.push(((reach.time_ms.unwrap_or(i64::MAX), reach.zxid), port)),
                 Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        ports.sort_by_key(|(zxid, _)| *zxid);
+
+        // The time of the first txn decides, since a gap may follow the oldest snapshot.
+        ports.sort_by_key(|(start, _)| *start);
 
         let mut errors = Vec::new();
         for (_, port) in ports {

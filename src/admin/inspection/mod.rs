@@ -3,6 +3,7 @@
 //! A server reports only on itself, on its admin port. `Members` queries all servers, and combines their replies.
 //! The past is read from a server's files by the same code, whether it runs or not.
 
+mod gap;
 mod history;
 #[cfg(feature = "tools")]
 mod members;
@@ -13,6 +14,7 @@ mod traffic;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
+pub use gap::Gap;
 pub use history::{Change, History, HistoryQuery, LocalHistory, Reach};
 #[cfg(feature = "tools")]
 pub use members::{Members, Replies, TrafficMeter};

@@ -5,7 +5,6 @@
 //! * a running server only names and sends files: the tree is built by the caller.
 
 use std::ops::ControlFlow;
-use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use quorate_base::Zxid;
@@ -13,8 +12,8 @@ use quorate_core::tree::{Tree, Txn};
 use quorate_storage::past::PastFiles;
 use serde::{Deserialize, Serialize};
 
-use super::history::{check_end, is_next};
-use super::{LocalHistory, Moment, Reach};
+use super::history::check_end;
+use super::{Gap, LocalHistory, Moment, Reach};
 use crate::snapshot::load;
 
 pub struct PastTree {
@@ -62,16 +61,14 @@ impl LocalHistory {
                 let is_logged = files.first_from(zxid)?.is_some_and(|txn| txn.zxid == zxid);
                 let is_applied = applied.is_none_or(|applied| zxid <= applied);
                 ensure!(
-                    is_applied && (is_logged || zxid.0 == reach.zxid),
+                    is_applied && (is_logged || files.has_snapshot(zxid)),
                     "no txn {moment} in the log; {reach}"
                 );
                 (zxid, None)
             }
         };
 
-        let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let needed = files.files_for(zxid, next.unwrap_or(zxid))?.with_context(too_old)?;
-        let files = needed.iter().map(|(path, bytes)| (name(path), *bytes)).collect();
+        let files = files.files_for(zxid, next.unwrap_or(zxid))?.with_context(too_old)?;
         Ok(TreeRecipe { zxid: zxid.0, files, checks_next: next.is_some(), reach })
     }
 
@@ -116,23 +113,28 @@ fn txns_around(
     applied: Option<Zxid>,
 ) -> anyhow::Result<Option<(Zxid, Option<Zxid>)>> {
     let Some(start) = files.log_start_before(time_ms)? else { return Ok(None) };
-    let (mut last, mut next) = (start, None);
+    let (mut last, mut next) = (Reach { zxid: start.0, time_ms: None }, None);
     files.visit_from(start, |txn| {
         if txn.time_ms > time_ms {
-            next = Some(txn.zxid);
+            next = Some(Reach::of(&txn));
             return ControlFlow::Break(());
         }
-        last = txn.zxid;
+        last = Reach::of(&txn);
         ControlFlow::Continue(())
     })?;
 
     // The time of a missing txn is unknown, so a gap after `last` may hide txns from before `time_ms`.
-    match next {
-        Some(next) => {
-            ensure!(is_next(files, last, next), "txns after {last} are missing; try another member")
+    let gap = match next {
+        Some(next) => Gap::between(files, last, next),
+        None => {
+            check_end(files, Zxid(last.zxid), applied)?;
+            Gap::at_end(files, last, applied)
         }
-        None => check_end(files, last, applied)?,
+    };
+    if let Some(gap) = gap {
+        bail!("cannot go back to {}: {gap}; try another member or another time", Moment::Time(time_ms));
     }
+    let (last, next) = (Zxid(last.zxid), next.map(|next| Zxid(next.zxid)));
 
     // The log of a running server may end with txns that it has not applied, and that may never be committed.
     Ok(Some(match applied {

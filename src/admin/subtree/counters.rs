@@ -81,6 +81,9 @@ pub(super) async fn later_counters(
     let since = Some(Moment::Zxid(past.zxid));
     let query = HistoryQuery { path: top, recursive: true, since, limit: HistoryQuery::LIMIT_MAX };
     let history = members.history(&query).await?;
+    if let Some(gap) = history.gaps.first() {
+        anyhow::bail!("{gap}");
+    }
     let changes = history.omitted + history.changes.len() as u64;
 
     let mut counters = HashMap::new();

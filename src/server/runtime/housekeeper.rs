@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * the event loop touches no file: one round at a time runs in a background thread;
-//! * with purging off, nothing is deleted and no further snapshot is taken.
+//! * with purging off, no further snapshot is taken, and nothing is deleted but an archive for which there is no room.
 //!
 //! See also: the rules (`docs/internals/space.md`).
 

@@ -275,7 +275,7 @@ pub fn read_remains<T>(
 /// The file at a path, with the zxid and compression from its name.
 fn snapshot_file(disk: &dyn Disk, path: &Path) -> Result<NamedFile, Error> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-    let (stem, compression) = split_suffix(&name);
+    let (stem, compression) = split_suffix(crate::archive::original_name(path));
     let dir = parent(path);
     let entries = disk.list(dir).map_err(Error::io("list", dir))?;
     let bytes = entries.iter().find(|entry| entry.name == name).map(|entry| entry.bytes);

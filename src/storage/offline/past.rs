@@ -2,15 +2,17 @@
 //!
 //! Invariants:
 //! * no file is changed or locked, so the server may be running;
-//! * txns are read in pieces, so memory does not grow with the logs.
+//! * txns are read in pieces, so memory does not grow with the logs;
+//! * an archived log ends with its last txn that is known to be committed, and no tree is built across the gap after it.
 //!
 //! See also: decoding the txns, and building the tree (`admin::inspection`).
 
 use std::ops::ControlFlow;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bytes::Bytes;
 
+use crate::archive::{Archive, original_name};
 use crate::disk::Disk;
 use crate::error::Error;
 use crate::layout::{Layout, NamedFile, list_logs, list_snapshots, refuse_missing};
@@ -36,33 +38,60 @@ pub struct PastTxn {
     end: u64,
 }
 
-/// The snapshots and logs of a server.
+/// The snapshots and logs of a server, including the archived ones.
 pub struct PastFiles<'a> {
     disk: &'a dyn Disk,
     snapshots: Vec<NamedFile>,
     logs: Vec<NamedFile>,
+    archive: Archive,
+    /// The oldest snapshot that is not archived.
+    oldest_current: Option<Zxid>,
 }
 
 impl<'a> PastFiles<'a> {
     pub fn list(disk: &'a dyn Disk, layout: &Layout) -> Result<PastFiles<'a>, Error> {
         refuse_missing(disk, &layout.dirs())?;
         let snapshots = list_snapshots(disk, &layout.snapshots())?;
-        Ok(PastFiles { disk, snapshots, logs: list_logs(disk, &layout.logs())? })
+        let logs = list_logs(disk, &layout.logs())?;
+        let archive = Archive::list(disk, &layout.snapshots(), &layout.logs())?;
+
+        // A file that a running server archives meanwhile is listed twice, and then fails to be read.
+        let oldest_current = snapshots.first().map(|file| file.zxid);
+        let (mut snapshots, mut logs) = (archive.snapshots_and(snapshots), archive.logs_and(logs));
+        snapshots.sort();
+        logs.sort();
+        Ok(PastFiles { disk, snapshots, logs, archive, oldest_current })
     }
 
-    /// Returns the snapshot or log with this name.
+    /// Returns the snapshot or log that has this name, or had it before it was archived.
     pub fn find(&self, name: &str) -> Option<&Path> {
         let mut paths = self.snapshots.iter().chain(&self.logs).map(|file| file.path.as_path());
-        paths.find(|path| path.file_name().is_some_and(|own| own == name))
+        paths.find(|path| original_name(path) == name)
     }
 
     pub fn oldest_snapshot(&self) -> Option<Zxid> {
         self.snapshots.first().map(|file| file.zxid)
     }
 
-    /// Returns whether a snapshot shows that there was a txn between these two.
+    /// Returns the oldest snapshot that is not archived. Txns up to it may be missing without any damage.
+    pub fn oldest_current_snapshot(&self) -> Option<Zxid> {
+        self.oldest_current
+    }
+
+    pub fn has_snapshot(&self, zxid: Zxid) -> bool {
+        self.snapshots.iter().any(|file| file.zxid == zxid)
+    }
+
+    /// Returns whether a snapshot shows that there was a txn between these two, or may have been.
     pub fn has_snapshot_between(&self, before: Zxid, after: Zxid) -> bool {
-        self.snapshots.iter().any(|file| file.zxid.counter() > 0 && before < file.zxid && file.zxid < after)
+        self.snapshot_after(before, Zxid(after.0 - 1)).is_some()
+    }
+
+    /// Returns the newest snapshot up to `end` that has txns after `zxid`, or may have.
+    pub fn snapshot_after(&self, zxid: Zxid, end: Zxid) -> Option<Zxid> {
+        // The start of an epoch is no txn, but a leader's snapshot of that name may have any number of earlier ones.
+        let snapshots = self.snapshots.iter().map(|file| file.zxid).filter(|zxid| zxid.counter() > 0);
+        snapshots.chain(self.gap_ends()).filter(|snapshot| zxid < *snapshot && *snapshot <= end).max()
     }
 
     /// Fails if the newest log is damaged before its end, which would hide its later txns.
@@ -79,6 +108,11 @@ impl<'a> PastFiles<'a> {
             ControlFlow::Break(())
         })?;
         Ok(first)
+    }
+
+    /// Returns the first txn of the newest log that begins at or before this txn.
+    pub fn log_start_before_txn(&self, zxid: Zxid) -> Option<Zxid> {
+        self.logs.iter().map(|log| log.zxid).rfind(|start| *start <= zxid)
     }
 
     /// Returns the first txn of the newest log that begins at or before this time.
@@ -99,7 +133,7 @@ impl<'a> PastFiles<'a> {
     ) -> Result<(), Error> {
         let mut next = zxid;
         for log in logs_for(&self.logs, zxid) {
-            let flow = visit_log(self.disk, log, &mut |txn| {
+            let flow = self.visit_log(log, &mut |txn| {
                 // Each txn is passed only once, even if a log repeats its zxid.
                 if txn.zxid < next {
                     return ControlFlow::Continue(());
@@ -114,30 +148,32 @@ impl<'a> PastFiles<'a> {
         Ok(())
     }
 
-    /// Returns the files from which the tree after the txn `zxid` is built, each with the number of bytes that are
+    /// Returns the names of the files from which the tree after the txn `zxid` is built, each with the number of bytes that are
     /// needed: a valid snapshot, and then the logs up to the txn `end`. `None` if no snapshot is old enough.
-    pub fn files_for(&self, zxid: Zxid, end: Zxid) -> Result<Option<Vec<(PathBuf, u64)>>, Error> {
+    pub fn files_for(&self, zxid: Zxid, end: Zxid) -> Result<Option<Vec<(String, u64)>>, Error> {
         let Some(base) = self.base_for(zxid)? else { return Ok(None) };
-        let mut files = vec![(base.path.clone(), base.bytes)];
+        let mut files = vec![(original_name(&base.path).to_owned(), base.bytes)];
 
         // A log is needed up to the end of its last txn in the range, and not at all if the snapshot has all of its
         // txns.
         for log in logs_for(&self.logs, base.zxid).iter().filter(|log| log.zxid <= end) {
             let mut needed = None;
-            let _: ControlFlow<()> = visit_log(self.disk, log, &mut |txn| {
+            let _: ControlFlow<()> = self.visit_log(log, &mut |txn| {
                 if txn.zxid > end {
                     return ControlFlow::Break(());
                 }
                 needed = (txn.zxid > base.zxid).then_some(txn.end);
                 ControlFlow::Continue(())
             })?;
-            files.extend(needed.map(|bytes| (log.path.clone(), bytes)));
+            files.extend(needed.map(|bytes| (original_name(&log.path).to_owned(), bytes)));
         }
         Ok(Some(files))
     }
 
     fn base_for(&self, zxid: Zxid) -> Result<Option<&NamedFile>, Error> {
-        for file in self.snapshots.iter().rev().filter(|file| file.zxid <= zxid) {
+        // If the snapshot after a gap is damaged, an older one is no substitute.
+        let oldest = self.gap_ends().filter(|end| *end <= zxid).max().unwrap_or(Zxid::NONE);
+        for file in self.snapshots.iter().rev().filter(|file| (oldest..=zxid).contains(&file.zxid)) {
             // A snapshot of ZooKeeper may hold effects of txns after the one in its name.
             let sections = snapshot::check_file(self.disk, file)?.ok();
             if sections.is_some_and(|sections| sections.last_included() <= Some(zxid)) {
@@ -146,28 +182,40 @@ impl<'a> PastFiles<'a> {
         }
         Ok(None)
     }
+
+    /// Returns the snapshots from a leader that the archived logs do not lead up to.
+    fn gap_ends(&self) -> impl Iterator<Item = Zxid> {
+        let labels = self.archive.files.iter().map(|archived| archived.label);
+        labels.filter(|label| label.committed < label.successor).map(|label| label.successor)
+    }
+
+    fn visit_log(
+        &self,
+        log: &NamedFile,
+        visit: &mut dyn FnMut(PastTxn) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, Error> {
+        let archived = self.archive.files.iter().find(|archived| archived.file.path == log.path);
+        let mut offset = HEADER.len() as u64;
+        while let Some((chunk, entries)) = read_piece(self.disk, log, offset, PIECE_BYTES)? {
+            for entry in entries {
+                if archived.is_some_and(|archived| entry.zxid > archived.label.committed) {
+                    return Ok(ControlFlow::Continue(()));
+                }
+                let (end, bytes) = (offset + entry.end() as u64, chunk.slice(entry.payload));
+                if visit(PastTxn { zxid: entry.zxid, time_ms: format::time_of(&bytes), bytes, end })
+                    .is_break()
+                {
+                    return Ok(ControlFlow::Break(()));
+                }
+            }
+            offset += chunk.len() as u64;
+        }
+        Ok(ControlFlow::Continue(()))
+    }
 }
 
 /// Returns the time of the first txn of a log; `None` if it has none.
 pub(crate) fn start_time(disk: &dyn Disk, log: &NamedFile) -> Result<Option<i64>, Error> {
     let piece = read_piece(disk, log, HEADER.len() as u64, START_BYTES)?;
     Ok(piece.map(|(chunk, entries)| format::time_of(&chunk[entries[0].payload.clone()])))
-}
-
-fn visit_log(
-    disk: &dyn Disk,
-    log: &NamedFile,
-    visit: &mut dyn FnMut(PastTxn) -> ControlFlow<()>,
-) -> Result<ControlFlow<()>, Error> {
-    let mut offset = HEADER.len() as u64;
-    while let Some((chunk, entries)) = read_piece(disk, log, offset, PIECE_BYTES)? {
-        for entry in entries {
-            let (end, bytes) = (offset + entry.end() as u64, chunk.slice(entry.payload));
-            if visit(PastTxn { zxid: entry.zxid, time_ms: format::time_of(&bytes), bytes, end }).is_break() {
-                return Ok(ControlFlow::Break(()));
-            }
-        }
-        offset += chunk.len() as u64;
-    }
-    Ok(ControlFlow::Continue(()))
 }

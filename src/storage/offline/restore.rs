@@ -13,6 +13,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::archive;
 use crate::disk::{Disk, exists};
 use crate::error::Error;
 use crate::layout::{Layout, list_snapshots, refuse_missing};
@@ -91,6 +92,9 @@ pub fn restore(
 
     let (dir, old) = (layout.snapshots(), Evidence::read(disk, layout)?);
     let (zxid, id) = begin_history(layout, &old, copy)?;
+
+    // The archive is not the past of the copy, which may need its space.
+    archive::remove_all(disk, &dir, &layout.logs())?;
 
     // The snapshot gets its name at the moment of the restore: from then on the copy has the highest zxid, and a start
     // uses it. Its epoch makes the old state stale.

@@ -2,11 +2,12 @@
 //!
 //! Invariants:
 //! * a log is removed only after a durable snapshot with all of its txns was read back;
-//! * only files with the names of snapshots and logs are touched, so never data that was set aside.
+//! * only snapshots, logs and the archive are touched, so never data that was set aside.
 
 use std::path::PathBuf;
 
 use super::{FileUsage, KEPT_MIN, Purged, Retention};
+use crate::archive;
 use crate::error::Error;
 use crate::layout::{NamedFile, list_logs, list_snapshots};
 use crate::snapshot::Snapshots;
@@ -23,7 +24,36 @@ impl Snapshots {
         history: Option<Retention>,
         needed: Option<Zxid>,
     ) -> Result<Purged, Error> {
-        let (generation, keep) = (*self.lock_generation(), keep.max(KEPT_MIN));
+        let keep = keep.max(KEPT_MIN);
+
+        // Only a download of the past needs txns from before the current files, and it names none.
+        let mut files =
+            if needed == Some(Zxid::NONE) { Vec::new() } else { self.purge_archive(keep, history)? };
+        files.extend(self.remove_archive_unless_all_fits()?);
+
+        let purged = self.purge_current_to_fit(keep, history, needed)?;
+        files.extend(purged.files);
+        Ok(Purged { files, ..purged })
+    }
+
+    /// Removes the archive if the current files would otherwise be reduced for want of space.
+    fn remove_archive_unless_all_fits(&self) -> Result<Vec<PathBuf>, Error> {
+        let _guard = self.lock_generation();
+        if self.archive()?.files.is_empty()
+            || self.oldest_fitting(&list_snapshots(&*self.disk, &self.dir)?)? == Some(Zxid::NONE)
+        {
+            return Ok(Vec::new());
+        }
+        archive::remove_all(&*self.disk, &self.dir, &self.log_dir)
+    }
+
+    fn purge_current_to_fit(
+        &self,
+        keep: usize,
+        history: Option<Retention>,
+        needed: Option<Zxid>,
+    ) -> Result<Purged, Error> {
+        let generation = *self.lock_generation();
         let snapshots = list_snapshots(&*self.disk, &self.dir)?;
 
         // Nothing is read unless something can go.

@@ -10,7 +10,9 @@ use std::path::{Path, PathBuf};
 
 use crate::disk::{Disk, exists, read_file, remove_file, replace_file};
 use crate::error::Error;
-use quorate_base::{Ancestors, DiskCondition, DiskState, Epoch, Epochs, Lineage, OldFiles, ServerId, Zxid};
+use quorate_base::{
+    Ancestors, DiskCondition, DiskState, Epoch, Epochs, HistoryId, Lineage, OldFiles, ServerId, Zxid,
+};
 
 const STATE: &str = "quorate-state";
 const REFUSAL: &str = "quorate-refusal";
@@ -123,6 +125,9 @@ impl StateRecord {
         match self.old_files {
             OldFiles::Replaced => lines.push("old replaced".to_owned()),
             OldFiles::Damaged => lines.push("old damaged".to_owned()),
+            OldFiles::Archived { history, committed } => {
+                lines.push(format!("archive {history} {:x}", committed.0))
+            }
             OldFiles::Deleted | OldFiles::Superseded => {}
         }
         lines.extend(self.open_log.map(|zxid| format!("log {:x}", zxid.0)));
@@ -160,6 +165,10 @@ impl StateRecord {
                 "rewriting" => record.rewriting = Some(zxid(value)?),
                 "old" if value == "damaged" => record.old_files = OldFiles::Damaged,
                 "old" => record.old_files = OldFiles::Replaced,
+                "archive" => {
+                    record.old_files =
+                        OldFiles::Archived { history: HistoryId::parse(first)?, committed: zxid(second)? }
+                }
                 "log" => record.open_log = Some(zxid(value)?),
                 "link" => record.links.push(LogLink { first: zxid(first)?, before: zxid(second)? }),
                 // A later release may record more.
@@ -212,7 +221,7 @@ pub(crate) fn store_refusal(disk: &dyn Disk, dir: &Path, condition: DiskConditio
 mod tests {
     use super::*;
     use crate::sim_disk::SimDisk;
-    use quorate_base::{HistoryId, Origin};
+    use quorate_base::Origin;
 
     const TEXT: &str = "condition Foreign 3 7\nhistory 00000000000000ab 2 restore\n\
         ancestors 0000000000000002 0000000000000001\nepochs 5 4\n\

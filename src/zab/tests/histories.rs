@@ -1,4 +1,4 @@
-//! Histories with ids: which files a snapshot deletes, and what a server does when a peer reports a later history.
+//! Histories with ids: which files a snapshot archives, and what a server does when a peer reports a later history.
 //!
 //! In: one server, and the lineages of its peers. Out: its stored state, its role, and the fate of its files.
 //!
@@ -49,7 +49,7 @@ fn trunc_or_snap_below_a_txn_that_was_applied_before_a_restart_sets_the_files_as
         solo
     };
 
-    for (applied, expected) in [(1, OldFiles::Deleted), (2, OldFiles::Replaced)] {
+    for (applied, expected) in [(1, archived(1, zxid(1))), (2, OldFiles::Replaced)] {
         let mut solo = restarted(applied);
         solo.hear(snap(1));
         assert_eq!(solo.old_files, [expected]);
@@ -67,12 +67,29 @@ fn trunc_or_snap_below_a_txn_that_was_applied_before_a_restart_sets_the_files_as
     assert_eq!(solo.old_files, [OldFiles::Replaced]);
 }
 
+fn archived(history: u64, committed: Zxid) -> OldFiles {
+    OldFiles::Archived { history: HistoryId(history), committed }
+}
+
 #[test]
-fn snapshot_deletes_only_files_that_its_history_continues() {
+fn snapshot_of_a_later_epoch_archives_only_txns_that_were_applied() {
+    let lineage = Some(lineage(1, Origin::Empty));
+    for (applied, expected) in [(Zxid::ZERO, OldFiles::Deleted), (zxid(1), archived(1, zxid(1)))] {
+        let mut disk = disk_of_history_1(DiskCondition::Whole);
+        disk.last_applied = applied;
+        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk);
+        solo.follow(Some(Box::new(QuorateExtension { lineage, ..QuorateExtension::default() })));
+        solo.hear(Packet::Snap { zxid: Zxid::new(Epoch(2), 9), body: Bytes::new() });
+        assert_eq!(solo.old_files, [expected]);
+    }
+}
+
+#[test]
+fn snapshot_archives_only_files_that_its_history_continues() {
     let (same, other) = (Some(lineage(1, Origin::Empty)), Some(lineage(2, Origin::Empty)));
     for (condition, of_leader, expected) in [
-        (DiskCondition::Whole, same, OldFiles::Deleted),
-        (DiskCondition::Whole, Some(lineage(2, recovered_at(zxid(2)))), OldFiles::Deleted),
+        (DiskCondition::Whole, same, archived(1, zxid(2))),
+        (DiskCondition::Whole, Some(lineage(2, recovered_at(zxid(2)))), archived(2, zxid(2))),
         (DiskCondition::Whole, Some(lineage(2, recovered_at(zxid(1)))), OldFiles::Replaced),
         (DiskCondition::Whole, other, OldFiles::Replaced),
         (DiskCondition::Whole, None, OldFiles::Superseded),

@@ -27,7 +27,7 @@ function author({ session, address, users }) {
 
 /** Returns the elements of the panel. `reload` loads it again; `undo` opens that dialog for a path and a moment. */
 export async function historyPanel(path, { reload, undo }) {
-  const { changes, omitted, reach } = await call("history", { path, isRecursive });
+  const { changes, omitted, reach, gaps } = await call("history", { path, isRecursive });
   const undoChange = async (change) => {
     const top = undonePath(change, changes);
     const point = await call("undo-point", { path: top, zxid: change.zxid }).catch((error) => toast(error.message));
@@ -53,7 +53,8 @@ export async function historyPanel(path, { reload, undo }) {
   const head = [element("label", {}, checkbox, " With descendants"), element("span", { class: "muted detail" }, capitalized(reach))];
   return [
     element("div", { class: "toolbar" }, head),
-    changes.length > 0 ? table(columns, changes.reverse()) : note("No change since then"),
+    changes.length > 0 ? table(columns, changes.reverse()) : note(gaps.length > 0 ? "No known change" : "No change since then"),
+    ...gaps.map((gap) => note(capitalized(gap))),
     omitted > 0 && note(`${plural(omitted, "older change")}: see quorate history`),
   ];
 }

@@ -55,6 +55,12 @@ impl Round {
     }
 
     fn check(&mut self) -> Result<(), Error> {
+        // The archive makes way even with purging off: a server must not run out of space because of it.
+        let files = self.snapshots.fit_archive(self.state.tree_bytes)?.len();
+        if files > 0 {
+            info!(files, "archived snapshots and logs purged, since space is short");
+        }
+
         let tight = self.tightest()?;
         let has_shrunk = tight
             .is_some_and(|it| self.outcome.checked_down_to.is_none_or(|bytes| it.usable_bytes() < bytes));

@@ -171,13 +171,19 @@ fn steps(rng: &mut Rng) -> Vec<Step> {
                     epoch = epoch.next();
                     let zxid = if rng.below(2) == 0 { any_held } else { ahead };
                     lowest_cut = zxid;
-                    let olds =
-                        [OldFiles::Deleted, OldFiles::Superseded, OldFiles::Replaced, OldFiles::Damaged];
+                    let archived = OldFiles::Archived { history: HistoryId(1), committed: any_held };
+                    let olds = [
+                        OldFiles::Deleted,
+                        OldFiles::Superseded,
+                        OldFiles::Replaced,
+                        OldFiles::Damaged,
+                        archived,
+                    ];
                     Write::Replace {
                         zxid,
                         body: body_at(zxid).into(),
                         digest: 7,
-                        old: olds[zxid.counter() as usize % 4],
+                        old: olds[(zxid.counter() + epoch.0) as usize % olds.len()],
                     }
                 }
                 2 => {
