@@ -18,18 +18,29 @@ const BULK_PIPELINE: usize = 256;
 /// A session whose requests have their operation as a tag, if they are part of a load.
 pub type Connection = TaggedConnection<Operation>;
 
-/// Sends one request for each number, up to `BULK_PIPELINE` at a time. All of them must succeed, or fail with an
-/// accepted error code.
+/// Like [`pipeline`], with the depth for creating or removing many nodes.
 pub async fn bulk(
     connection: &mut Connection,
     template: &Template,
     numbers: impl Iterator<Item = u64>,
     accepted: &[i32],
 ) -> anyhow::Result<()> {
+    pipeline(connection, template, numbers, accepted, BULK_PIPELINE).await
+}
+
+/// Sends one request for each number, up to `depth` at a time. All of them must succeed, or fail with an accepted error
+/// code.
+pub async fn pipeline(
+    connection: &mut Connection,
+    template: &Template,
+    numbers: impl Iterator<Item = u64>,
+    accepted: &[i32],
+    depth: usize,
+) -> anyhow::Result<()> {
     let mut numbers = numbers.peekable();
     while numbers.peek().is_some() || connection.in_flight() > 0 {
         let sent = SentRequest { tag: None, at: Instant::now() };
-        for number in numbers.by_ref().take(BULK_PIPELINE - connection.in_flight()) {
+        for number in numbers.by_ref().take(depth - connection.in_flight()) {
             connection.append(sent, |out, xid| template.append(out, xid, [number, 0]));
         }
         connection.flush().await?;

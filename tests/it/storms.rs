@@ -164,6 +164,18 @@ fn clickhouse_mix_has_no_failed_request_even_with_short_logs() {
 }
 
 #[test]
+fn flood_and_bystander_both_write_without_an_error() {
+    let server = Standalone::start("");
+    let found = storm(&server.host, "flood --size 1000 --duration 1");
+    let number = |key: &str| found[key].as_f64().unwrap();
+    assert!(number("operationsPerSecond") > 0.0 && number("operationsPerSecondAlone") > 0.0, "{found}");
+    assert!(
+        (number("slowdown") * number("idleWriteMs") / number("medianWriteMs") - 1.0).abs() < 1e-6,
+        "{found}"
+    );
+}
+
+#[test]
 fn restarted_and_emptied_member_has_the_whole_tree() {
     // The storm fails if the member lacks a node after either start.
     let rows = Rows::measure("--storm restart --members 3 --nodes 2500");

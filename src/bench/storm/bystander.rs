@@ -29,7 +29,7 @@ const DATA: &[u8] = &[b'x'; 100];
 
 /// One session that reads, and one that writes.
 pub struct Bystander {
-    thread: JoinHandle<anyhow::Result<Figures>>,
+    thread: JoinHandle<anyhow::Result<(Figures, Duration)>>,
     stop: CancellationToken,
     /// Ends the thread of a storm that failed, even if no server replies.
     _abort: DropGuard,
@@ -55,6 +55,11 @@ impl Bystander {
 
     /// Returns the worst read, the worst write and the number of elections since the start.
     pub async fn stop(self) -> anyhow::Result<Figures> {
+        Ok(self.stop_with_median().await?.0)
+    }
+
+    /// Like [`Bystander::stop`], and also returns the median latency of the writes.
+    pub async fn stop_with_median(self) -> anyhow::Result<(Figures, Duration)> {
         self.stop.cancel();
         self.thread.await.context("the bystander's thread failed")?.context("the bystander failed")
     }
@@ -64,7 +69,7 @@ async fn observe(
     nodes: Nodes,
     ready: oneshot::Sender<()>,
     stop: CancellationToken,
-) -> anyhow::Result<Figures> {
+) -> anyhow::Result<(Figures, Duration)> {
     let path = nodes.created_by(0);
     let open = async || {
         let opened = Session::open(&nodes, 0, SessionOptions::default()).await;
@@ -80,35 +85,36 @@ async fn observe(
     let first_epoch = epoch(&writer);
     ready.send(()).ok().context("the storm has ended")?;
 
-    let (read, write) = tokio::try_join!(
+    let (reads, writes) = tokio::try_join!(
         repeat(&mut reader, &stop, Op::GetData, |body| body.string(&path).bool(false)),
         repeat(&mut writer, &stop, Op::SetData, |body| body.string(&path).buffer(Some(DATA)).i32(ANY)),
     )?;
 
     let mut figures = Figures::default();
-    figures.add(Figure::WorstRead, read.as_secs_f64() * 1e3);
-    figures.add(Figure::WorstWrite, write.as_secs_f64() * 1e3);
+    figures.add(Figure::WorstRead, reads[reads.len() - 1].as_secs_f64() * 1e3);
+    figures.add(Figure::WorstWrite, writes[writes.len() - 1].as_secs_f64() * 1e3);
     figures.add_count(Figure::Elections, epoch(&writer).abs_diff(first_epoch));
     reader.close().await?;
     writer.close().await?;
-    Ok(figures)
+    Ok((figures, writes[writes.len() / 2]))
 }
 
-/// Repeats a request until `stop`, and returns its worst latency.
+/// Repeats a request until `stop`, and returns the latencies in ascending order. There is at least one.
 async fn repeat(
     session: &mut Session,
     stop: &CancellationToken,
     op: Op,
     write: impl Fn(&mut Writer) -> &mut Writer,
-) -> anyhow::Result<Duration> {
-    let mut worst = Duration::ZERO;
+) -> anyhow::Result<Vec<Duration>> {
+    let mut latencies = Vec::new();
     loop {
         // The last request begins after the storm, so that its zxid shows every election.
         let (is_last, begun) = (stop.is_cancelled(), Instant::now());
         session.request(op, &write).await?;
-        worst = worst.max(begun.elapsed());
+        latencies.push(begun.elapsed());
         if is_last {
-            return Ok(worst);
+            latencies.sort_unstable();
+            return Ok(latencies);
         }
         sleep(PAUSE).await;
     }

@@ -18,10 +18,14 @@ pub enum Figure {
     ReceivedBytes,
     Seconds,
     Rate,
+    RateAlone,
     LatencyP99,
     Elections,
     WorstRead,
     WorstWrite,
+    IdleWrite,
+    MedianWrite,
+    Slowdown,
     BytesPerWatch,
     MemoryBefore,
     PeakMemory,
@@ -61,6 +65,7 @@ impl Figure {
     pub fn info(self) -> FigureInfo {
         let count = |key, name| FigureInfo { key, name, unit: "", better: Better::Neither };
         let less = |key, name, unit| FigureInfo { key, name, unit, better: Better::Less };
+        let rate = |key, name| FigureInfo { key, name, unit: "/s", better: Better::More };
         match self {
             Figure::Sessions => count("sessions", "sessions"),
             Figure::Nodes => count("nodes", "nodes"),
@@ -69,13 +74,15 @@ impl Figure {
             Figure::Replies => count("replies", "replies"),
             Figure::ReceivedBytes => count("receivedBytes", "received bytes"),
             Figure::Seconds => less("seconds", "duration", "s"),
-            Figure::Rate => {
-                FigureInfo { key: "operationsPerSecond", name: "requests", unit: "/s", better: Better::More }
-            }
+            Figure::Rate => rate("operationsPerSecond", "requests"),
+            Figure::RateAlone => rate("operationsPerSecondAlone", "requests without the bystander"),
             Figure::LatencyP99 => less("p99Ms", "p99", "ms"),
             Figure::Elections => count("elections", "elections"),
             Figure::WorstRead => less("worstReadMs", "bystander's worst read", "ms"),
             Figure::WorstWrite => less("worstWriteMs", "bystander's worst write", "ms"),
+            Figure::IdleWrite => less("idleWriteMs", "bystander's median write before the storm", "ms"),
+            Figure::MedianWrite => less("medianWriteMs", "bystander's median write", "ms"),
+            Figure::Slowdown => less("slowdown", "bystander's slowdown", "×"),
             Figure::BytesPerWatch => less("bytesPerWatch", "memory of a watch", "B"),
             Figure::MemoryBefore => less("memoryBeforeMiB", "RSS before", "MiB"),
             Figure::PeakMemory => less("peakMemoryMiB", "peak RSS", "MiB"),

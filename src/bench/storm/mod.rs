@@ -9,6 +9,7 @@ mod bystander;
 mod clickhouse;
 mod crowd;
 mod figures;
+mod flood;
 mod herd;
 mod plan;
 mod session;
@@ -42,7 +43,9 @@ impl StormRun {
         let (keys, clients) = match plan.storm {
             Storm::Clickhouse => (0, plan.sessions),
             Storm::Expiry | Storm::Close | Storm::Restart => (0, 1),
-            Storm::Watches | Storm::Failover | Storm::LargeNode | Storm::LargeList => (plan.nodes, 1),
+            Storm::Watches | Storm::Failover | Storm::LargeNode | Storm::LargeList | Storm::Flood => {
+                (plan.nodes, 1)
+            }
         };
         let nodes = Nodes::new(&targets, &targets.chroot, keys, clients).await?;
         Ok(StormRun { plan, nodes, pids })
@@ -55,6 +58,7 @@ impl StormRun {
             Storm::Watches => watches::measure(self).await?,
             Storm::LargeNode | Storm::LargeList => herd::measure(self).await?,
             Storm::Clickhouse => clickhouse::measure(self).await?,
+            Storm::Flood => flood::measure(self).await?,
             Storm::Failover | Storm::Restart => unreachable!("only `compare` runs the storms that kill"),
         };
         if let Some(peak) = self.memory()?.iter().map(|memory| memory.peak).max() {

@@ -36,6 +36,8 @@ pub enum Storm {
     Clickhouse,
     /// A member with a large tree is killed and started, then emptied and refilled; only in `bench compare`.
     Restart,
+    /// One connection sends writes as fast as it can.
+    Flood,
 }
 
 impl fmt::Display for Storm {
@@ -64,7 +66,7 @@ pub struct SizeArgs {
     /// Watches of each session in watches and failover [default: 400].
     #[arg(long, value_parser = value_parser!(u64).range(1..=1_000_000))]
     watches: Option<u64>,
-    /// Size of the node in large-node [default: 1000000].
+    /// Size of the node [default: large-node 1000000; flood 100].
     #[arg(long, value_name = "BYTES", value_parser = value_parser!(u64).range(0..=1_000_000))]
     size: Option<u64>,
     /// Share of the watchers that read 500 kB/s [default: large-node 10; large-list 0].
@@ -73,7 +75,7 @@ pub struct SizeArgs {
     /// Duration of clickhouse before the measurement [default: 30].
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(0..=86_400))]
     warm_up: Option<u64>,
-    /// Duration of the measurement in clickhouse [default: 10].
+    /// Duration of the measurement in clickhouse, and of each of the three in flood [default: 10].
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(1..=86_400))]
     duration: Option<u64>,
     /// Time after which a storm fails, including its preparation [default: 1200].
@@ -100,7 +102,7 @@ pub struct StormPlan {
 impl SizeArgs {
     /// Returns the plan of each storm.
     pub fn plan(&self, storms: &[Storm]) -> anyhow::Result<Vec<StormPlan>> {
-        use Storm::{Clickhouse, Close, Expiry, Failover, LargeList, LargeNode, Restart, Watches};
+        use Storm::{Clickhouse, Close, Expiry, Failover, Flood, LargeList, LargeNode, Restart, Watches};
         let flags: [(&str, Option<u64>, &[Storm]); 10] = [
             (
                 "sessions",
@@ -111,10 +113,10 @@ impl SizeArgs {
             ("ephemerals", self.ephemerals, &[Expiry, Close]),
             ("session-timeout", self.session_timeout, &[Expiry]),
             ("watches", self.watches, &[Watches, Failover]),
-            ("size", self.size, &[LargeNode]),
+            ("size", self.size, &[LargeNode, Flood]),
             ("slow", self.slow, &[LargeNode, LargeList]),
             ("warm-up", self.warm_up, &[Clickhouse]),
-            ("duration", self.duration, &[Clickhouse]),
+            ("duration", self.duration, &[Clickhouse, Flood]),
             ("time-limit", self.time_limit, Storm::value_variants()),
         ];
 
@@ -139,6 +141,7 @@ impl SizeArgs {
             Storm::LargeList => (sessions.unwrap_or(10), nodes.unwrap_or(1_000_000)),
             Storm::Clickhouse => (sessions.unwrap_or(60), nodes.unwrap_or(1_000)),
             Storm::Restart => (0, nodes.unwrap_or(10_000_000)),
+            Storm::Flood => (1, 1),
         };
 
         let seconds = |given: Option<u64>, default| Duration::from_secs(given.unwrap_or(default));
@@ -149,7 +152,7 @@ impl SizeArgs {
             ephemerals: self.ephemerals.unwrap_or(10),
             session_timeout: seconds(self.session_timeout, 30),
             watches: self.watches.unwrap_or(400),
-            size: self.size.unwrap_or(1_000_000) as usize,
+            size: self.size.unwrap_or(if storm == Storm::Flood { 100 } else { 1_000_000 }) as usize,
             slow_percent: self.slow.unwrap_or(if storm == Storm::LargeNode { 10 } else { 0 }),
             warm_up: seconds(self.warm_up, 30),
             duration: seconds(self.duration, 10),

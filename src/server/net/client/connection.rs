@@ -11,6 +11,7 @@ mod accounting;
 mod loop_requests;
 mod read_buffer;
 mod tap;
+mod write_window;
 
 use std::io::{self, IoSlice};
 use std::pin::pin;
@@ -306,6 +307,7 @@ impl Connection {
         if self.reservation.is_queued() {
             self.conn.on_activity(now);
         }
+        self.requests.window.on_tick(Instant::now());
         self.conn.on_tick(now);
     }
 
@@ -329,6 +331,7 @@ impl Connection {
             && !self.reservation.is_queued()
             && !clients.is_reading_stopped()
             && !self.requests.are_throttled()
+            && self.requests.window.room() > 0
             && !clients.gate.is_full_for(self.requests.in_flight_count())
     }
 
@@ -340,7 +343,8 @@ impl Connection {
         let is_throttled = self.requests.are_throttled() || self.reservation.is_queued();
         let capacity_check = is_throttled.then(|| clients.gate.stall());
         let corked = self.cork.remaining(Instant::now()).filter(|_| self.conn.may_delay_write());
-        [deadline, capacity_check, corked, self.reservation.remaining()].into_iter().flatten().min()
+        let stall = self.requests.window.deadline().map(|at| at - Instant::now());
+        [deadline, capacity_check, corked, stall, self.reservation.remaining()].into_iter().flatten().min()
     }
 
     /// Decodes frames and handles their requests.
@@ -350,7 +354,7 @@ impl Connection {
         let bytes_max = self.conn.frame_bytes_max().unwrap_or(clients.context.limits.frame_bytes_max);
         let mut frames = FrameIter::new(&mut self.input.bytes, clients, bytes_max, &mut self.requests.share);
         let mut tap = self.tap.as_deref_mut().map(|tap| (tap, Instant::now()));
-        let mut tapped = frames.by_ref().inspect(|frame| {
+        let mut tapped = frames.by_ref().take(self.requests.window.room()).inspect(|frame| {
             if let Some((tap, arrived)) = &mut tap {
                 tap.on_request(frame, *arrived);
             }

@@ -71,7 +71,7 @@ impl Connection {
 
             replies += sent_replies.count() as u64;
             for frame in sent_replies.each() {
-                let Some(request) = self.requests.on_reply(frame) else { continue };
+                let Some(request) = self.requests.on_reply(at, frame) else { continue };
                 let took = Millis::from(at.saturating_duration_since(request.sent_at)).0;
                 match &mut alike {
                     Some((is_update, same, times)) if *is_update == request.is_update && *same == took => {
@@ -90,6 +90,7 @@ impl Connection {
         stats.packets_sent.add(replies);
         self.admitted.entry.sent.fetch_add(replies, Relaxed);
         self.record_activity(now, latency);
+        self.requests.window.adjust(at);
         self.requests.update_limits(&self.admitted);
         self.publish_queue_length();
     }

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
 
+use super::write_window::WriteWindow;
 use crate::net::client::audit::AuditRecord;
 use crate::net::client::port::ConnectionGuard;
 use crate::net::client::request_throttler::ThrottlerShare;
@@ -32,6 +33,7 @@ pub(super) struct LoopRequests {
     large_bytes: u64,
     /// This connection's share of the limits of all connections.
     pub(super) share: ThrottlerShare,
+    pub(super) window: WriteWindow,
     /// Whether the event loop knows the connection.
     is_registered: bool,
     /// Events that are not sent yet; empty between two calls, so only its allocation is kept.
@@ -42,6 +44,7 @@ pub(super) struct LoopRequests {
 pub(super) struct InFlightRequest {
     pub(super) sent_at: Instant,
     pub(super) is_update: bool,
+    bytes: u32,
     /// The length of a large request, or else 0.
     large_bytes: u64,
     /// The audit record, if the audit log is enabled and the request changes something.
@@ -188,18 +191,27 @@ impl LoopRequests {
             };
             let large_bytes = if is_update { admitted.clients.gate.large_part(request.bytes) } else { 0 };
             self.large_bytes += large_bytes;
+            let bytes = request.bytes;
+            if is_update {
+                self.window.on_write(now, bytes as usize);
+            }
 
             let audit = audited_session
                 .and_then(|granted| AuditRecord::new(granted.session, admitted.entry.from.ip(), request))
                 .map(Box::new);
-            self.in_flight.push_back(InFlightRequest { sent_at: now, is_update, large_bytes, audit });
+            self.in_flight.push_back(InFlightRequest { sent_at: now, is_update, bytes, large_bytes, audit });
         }
     }
 
     /// Removes the oldest request in the event loop, which has this reply, and logs its outcome if it is audited.
-    pub(super) fn on_reply(&mut self, frame: Option<&[u8]>) -> Option<InFlightRequest> {
+    pub(super) fn on_reply(&mut self, now: Instant, frame: Option<&[u8]>) -> Option<InFlightRequest> {
         let request = self.in_flight.pop_front()?;
         self.large_bytes -= request.large_bytes;
+        if request.is_update {
+            // The zxid follows the frame's length and the xid.
+            let zxid = frame.and_then(|frame| frame.get(8..)?.first_chunk()).copied().map(i64::from_be_bytes);
+            self.window.on_reply(now, request.bytes as usize, zxid);
+        }
         if let (Some(record), Some(frame)) = (&request.audit, frame) {
             record.log_result(frame);
         }
