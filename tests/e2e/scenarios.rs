@@ -84,7 +84,7 @@ pub enum Requirement {
     Kazoo,
     /// Java's `keytool` on this machine.
     Keytool,
-    /// The image `quorate:0.2.0`, with the real program of that release.
+    /// The image `quorate:0.3.0`, with the real program of that release.
     LastRelease,
     /// The program `prometheus` on this machine.
     Prometheus,

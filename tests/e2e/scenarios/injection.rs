@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::scenarios::application::{IN_SHOP, shop};
 use crate::scenarios::sidecars::shell_pod_template;
+use crate::scenarios::versions::LAST_RELEASE;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 use crate::support::checker::Checker;
 use crate::support::cluster::{
@@ -48,7 +49,8 @@ pub async fn refused_version(namespace: &str) -> anyhow::Result<()> {
                  spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}";
     apply(namespace, claim).await?;
     let backup = "backup: {schedule: '@every 24h', to: {volume: {claimName: backups}}}";
-    ensemble(namespace, &format!("{{replicas: 3, version: 0.2.0, {DEFAULT_STORAGE}, {backup}}}")).await?;
+    ensemble(namespace, &format!("{{replicas: 3, version: {LAST_RELEASE}, {DEFAULT_STORAGE}, {backup}}}"))
+        .await?;
     settled(namespace, READY_TIMEOUT).await?;
     wait(namespace, "ens/main", "condition=BackupHealthy", CHANGE_TIMEOUT).await?;
 
@@ -57,7 +59,7 @@ pub async fn refused_version(namespace: &str) -> anyhow::Result<()> {
         ("invalid", json!({"pod": {"env": [{"name": "POD_NAME", "value": "reserved"}]}})),
         (
             "stalled",
-            json!({"version": "0.2.0", "pod": null, "image": {"tag": "typo", "pullPolicy": "Never"}}),
+            json!({"version": LAST_RELEASE, "pod": null, "image": {"tag": "typo", "pullPolicy": "Never"}}),
         ),
     ] {
         patch(namespace, &spec.to_string()).await?;
@@ -67,7 +69,10 @@ pub async fn refused_version(namespace: &str) -> anyhow::Result<()> {
         wait(namespace, "ens/main", "condition=Stalled", CHANGE_TIMEOUT).await?;
 
         let sidecar = start_pod(namespace, name).await.with_context(|| format!("the spec is {name}"))?;
-        ensure!(sidecar["image"] == "quorate:0.2.0", "the spec is {name}, and the sidecar is {sidecar}");
+        ensure!(
+            sidecar["image"] == format!("quorate:{LAST_RELEASE}"),
+            "the spec is {name}, and the sidecar is {sidecar}"
+        );
 
         kubectl(namespace, &["create", "job", name, "--from=cronjob/main-backup"]).await?;
         wait(namespace, &format!("job/{name}"), "condition=Complete", CHANGE_TIMEOUT).await?;

@@ -12,6 +12,7 @@ use anyhow::ensure;
 use serde_json::Value;
 
 use crate::scenarios::chaos::{self, Isolation};
+use crate::scenarios::versions::LAST_RELEASE;
 use crate::scenarios::volume_restores::message;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
 use crate::support::checker::Checker;
@@ -134,10 +135,11 @@ async fn install_operator(tag: &str) -> anyhow::Result<()> {
 }
 
 async fn with_next_operator(namespace: &str) -> anyhow::Result<()> {
-    install_operator("0.2.0").await?;
+    install_operator(LAST_RELEASE).await?;
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
-    wait(namespace, "ens/main", "jsonpath={.status.version.current}=0.2.0", READY_TIMEOUT).await?;
+    let version = format!("jsonpath={{.status.version.current}}={LAST_RELEASE}");
+    wait(namespace, "ens/main", &version, READY_TIMEOUT).await?;
 
     let before = uids(namespace).await?;
     install_operator("next").await?;

@@ -14,7 +14,7 @@ use crate::support::cluster::{
 };
 use crate::support::report::{Disruption, Report};
 
-const LAST_RELEASE: &str = "0.2.0";
+pub const LAST_RELEASE: &str = "0.3.0";
 const THIS_RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// How long a stalled rollout is watched. The operator of 0.2 gave up the next member after a minute.
 const STALL: Duration = Duration::from_secs(80);

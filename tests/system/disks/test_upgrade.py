@@ -6,11 +6,12 @@ import pytest
 
 from system.disks.steps import all_files, configure, converge, start
 from system.kit.ensemble import by_role, serve
-from system.kit.programs import LAST_RELEASE, QUORATE, released
+from system.kit.programs import LAST_RELEASE, QUORATE, RELEASE_0_2, released
 from system.kit.writer import Writer, assert_served
 
 RELEASES = [
     pytest.param(LAST_RELEASE, id="last_release", marks=pytest.mark.ci),
+    pytest.param(RELEASE_0_2, id="0.2"),
     pytest.param("f70b9b6f", id="format_1"),
 ]
 

@@ -15,7 +15,8 @@ BUILD = Path(os.environ["SYSTEM_BUILD"])
 CACHE = Path(os.environ["CONF_HOME"])
 KAZOO = CACHE / "kazoo-2.11.0"
 QUORATE = os.environ["QUORATE_BIN"]
-LAST_RELEASE = "4e78c043"
+RELEASE_0_2 = "4e78c043"
+LAST_RELEASE = "e90fbcd6"
 
 # Dozens of these JVMs run at once under a light load, so they are tuned for a cheap start.
 JAVA = [

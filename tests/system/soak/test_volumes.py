@@ -9,13 +9,11 @@ import pytest
 
 from system.kit.clock import until, within
 from system.kit.limits import MIB, volume
-from system.kit.programs import QUORATE, released
+from system.kit.programs import LAST_RELEASE, QUORATE, RELEASE_0_2, released
 from system.kit.site import Site
 from system.soak import loads
 from system.soak.client import CREATE, Client, Model, Request
 from system.soak.pods import Pod, rendered_settings
-
-pytestmark = pytest.mark.ci
 
 VOLUME_MIB = 128
 NODE_BYTES = 100_000
@@ -66,6 +64,15 @@ class Standalone(Pod):
     def fill(self) -> None:
         assert any(self.is_refusing() for _ in range(VOLUME_MIB)), "the volume does not fill up"
 
+    def fill_without_purging(self, program: str, tree_bytes: int) -> None:
+        """The next start purges again."""
+        interval = self.settings["autopurge.purgeInterval"]
+        self.settings["autopurge.purgeInterval"] = 0
+        self.serve(program)
+        self.create_tree(tree_bytes)
+        self.fill()
+        self.settings["autopurge.purgeInterval"] = interval
+
     def verify_after_crash(self, program: str = QUORATE) -> None:
         self.stop(signal.SIGKILL)
         self.serve(program)
@@ -84,11 +91,12 @@ def server(site) -> Standalone:
     return Standalone(site)
 
 
-@pytest.fixture(scope="session")
-def last_release() -> str:
-    return released()
+@pytest.fixture(params=[pytest.param(LAST_RELEASE, marks=pytest.mark.ci), RELEASE_0_2])
+def release(request) -> str:
+    return released(request.param)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("layout", ["plain", "other-files", "log-volume", "gz", "history"])
 def test_tree_of_a_tenth_is_never_refused(site, server, layout):
     if layout == "other-files":
@@ -107,23 +115,19 @@ def test_tree_of_a_tenth_is_never_refused(site, server, layout):
     server.verify_after_crash()
 
 
-def test_volume_filled_by_last_release_recovers(server, last_release):
-    server.serve(last_release)
-    server.create_tree(2 * MIB)
-    server.fill()
+def test_volume_filled_by_earlier_release_recovers(server, release):
+    server.fill_without_purging(release, 2 * MIB)
 
     server.verify_after_crash()
     until("writes resume", lambda: not server.is_refusing())
     server.rewrite(2 * VOLUME_MIB)
 
-    server.verify_after_crash(last_release)
+    server.verify_after_crash(release)
     server.rewrite(1)
 
 
-def test_volume_without_room_for_a_snapshot_names_the_remedy(server, last_release):
-    server.serve(last_release)
-    server.create_tree(VOLUME_MIB * MIB // 4)
-    server.fill()
+def test_volume_without_room_for_a_snapshot_names_the_remedy(server, release):
+    server.fill_without_purging(release, VOLUME_MIB * MIB // 4)
     assert not server.has_warned("enlarge the volume")
 
     server.verify_after_crash()
@@ -132,6 +136,7 @@ def test_volume_without_room_for_a_snapshot_names_the_remedy(server, last_releas
     server.verify_after_crash()
 
 
+@pytest.mark.ci
 def test_purging_off_deletes_nothing_and_warns_at_half(server):
     server.settings |= {"autopurge.purgeInterval": 0, "snapCount": 100}
     server.serve()
@@ -147,6 +152,7 @@ def test_purging_off_deletes_nothing_and_warns_at_half(server):
     assert not within(2, lambda: seen - server.all_files())
 
 
+@pytest.mark.ci
 def test_early_purge_waits_until_the_volume_is_half_full(server):
     server.settings["snapCount"] = 50
     server.serve()
@@ -159,6 +165,7 @@ def test_early_purge_waits_until_the_volume_is_half_full(server):
     until("old files are purged", lambda: seen - server.all_files())
 
 
+@pytest.mark.ci
 def test_early_purge_keeps_data_that_was_set_aside(server):
     server.serve()
     server.create_tree(4 * MIB)

@@ -9,14 +9,14 @@ from system.kit.client import ALL_PERMISSIONS, NO_AUTH, OK, Client
 from system.kit.clock import LIMIT_SECONDS
 from system.kit.ensemble import serve
 from system.kit.jute import ERR
-from system.kit.programs import QUORATE, Product, released
+from system.kit.programs import QUORATE, RELEASE_0_2, Product, released
 from system.tenants.entries import TENANTS_ON, add_tenant, tenants
 
 SEAL = [(ALL_PERMISSIONS, "super", "")]
 ENTRY = "/zookeeper/tenants/app"
 
 
-@pytest.mark.parametrize("product", [Product.QUORATE, Product.ZOOKEEPER], ids=["last-release", "apache"])
+@pytest.mark.parametrize("product", [Product.QUORATE, Product.ZOOKEEPER], ids=["0.2", "apache"])
 def test_older_server_loads_the_seal_and_refuses_to_create_it(tmp_path, ensemble, product):
     jaas = tmp_path / "jaas.conf"
     jaas.write_text(security.JAAS)
@@ -26,7 +26,7 @@ def test_older_server_loads_the_seal_and_refuses_to_create_it(tmp_path, ensemble
 
     server.product = product
     if product == Product.QUORATE:
-        server.program = os.environ.get("QUORATE_OLD_BIN") or released()
+        server.program = os.environ.get("QUORATE_OLD_BIN") or released(RELEASE_0_2)
         earlier = server.output()
         server.start()
         assert server.process.wait(LIMIT_SECONDS) != 0
