@@ -4,7 +4,7 @@
 
 use super::machine::Replica;
 use super::membership::MembershipSource;
-use super::memory::{MemoryStatus, tree_bytes, tree_limit_bytes};
+use super::memory::{MemoryPolicy, MemoryStatus, tree_bytes, tree_limit_bytes};
 use super::namespace_stats::Namespaces;
 use super::role::ServingRole;
 use crate::tree::Tree;
@@ -96,6 +96,7 @@ impl Replica {
         };
         let growth =
             if let ServingRole::Leading(leading) = &self.role { Some(&leading.growth) } else { None };
+        let MemoryPolicy { limit_bytes, high_bytes, .. } = self.settings.memory;
         let watch_count = self.service.watches.data_count();
         let (zxid, digest) = self.committed_tree(|tree| (tree.zxid(), tree.digest()));
 
@@ -125,7 +126,7 @@ impl Replica {
             is_sending_clients_away: self.is_sending_clients_away(),
             memory: MemoryStatus {
                 tree_bytes: tree_bytes(tree),
-                tree_limit_bytes: self.settings.memory.limit_bytes.map(tree_limit_bytes),
+                tree_limit_bytes: limit_bytes.into_iter().chain(high_bytes).min().map(tree_limit_bytes),
                 is_growth_refused: growth.is_some_and(|growth| growth.is_reached(tree)),
             },
             written: self.written.clone(),

@@ -26,6 +26,8 @@ const LOCK_RESERVE_DIVISOR: u64 = 16;
 pub struct MemoryPolicy {
     /// The limit of the process; `None` if there is none, or if it is unknown.
     pub limit_bytes: Option<u64>,
+    /// The memory above which the process is only slowed down. It causes warnings, and no refusal.
+    pub high_bytes: Option<u64>,
     /// `quorate.refuseGrowth`.
     pub refuses_growth: bool,
 }

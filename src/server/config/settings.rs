@@ -68,8 +68,10 @@ pub struct Config {
     pub pods: Option<super::Pods>,
     /// `quorate.startupWaitInMs`: how long the startup probe fails while this member is not in sync. Default 0.
     pub startup_wait: Millis,
-    /// The lowest memory limit of this process's control groups at the start; `None` if there is none, or it is unknown.
+    /// The memory at which the kernel kills this process, read at the start; `None` if there is no limit, or it is unknown.
     pub memory_limit_bytes: Option<u64>,
+    /// The same for `memory.high`, above which the kernel only slows the process down.
+    pub memory_high_bytes: Option<u64>,
     /// `quorate.refuseGrowth`: whether a leader refuses to enlarge a tree that is at its memory limit. Default false.
     pub refuses_growth: bool,
 }

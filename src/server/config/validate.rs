@@ -100,6 +100,7 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
         reload_on_change: checker.is_on("quorate.reloadOnChange"),
         startup_wait: checker.millis("quorate.startupWaitInMs", 0),
         memory_limit_bytes: None,
+        memory_high_bytes: None,
         refuses_growth: checker.is_on("quorate.refuseGrowth"),
         pods,
         guest,

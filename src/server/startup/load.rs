@@ -23,8 +23,8 @@ use crate::net::admin::commands::promotion::standby_settings;
 use crate::net::admin::{AdminScope, AdminToken, HttpTimeouts};
 use crate::startup::credentials::Credentials;
 use crate::startup::membership::layout_of;
-use crate::startup::stateful_set;
 use crate::startup::super_user::SuperUser;
+use crate::startup::{memory_limit, stateful_set};
 use quorate_admin::inspection::LocalHistory;
 use quorate_base::{LogThrottle, Millis, ServerId, Zxid, properties};
 use quorate_storage::Layout;
@@ -177,7 +177,8 @@ fn load_beside(
         mode.id = ServerId(-2 - (clock::seed() >> 2).cast_signed());
     }
 
-    config.memory_limit_bytes = crate::startup::memory_limit::of_process();
+    config.memory_limit_bytes = memory_limit::of_process();
+    config.memory_high_bytes = memory_limit::high_of_process();
 
     // Absolute, since the server may have to create their parent directories.
     config.data_dir = absolute(&config.data_dir);

@@ -1,4 +1,4 @@
-//! The memory limit of this process, and the shares of it that buffers and queues may take.
+//! The memory limits of this process, and the shares of the lowest one that buffers and queues may take.
 //!
 //! Invariants:
 //! * the shares add up to about a quarter of the limit;
@@ -37,7 +37,8 @@ pub struct MemoryShares {
 impl MemoryShares {
     pub fn of(config: &Config) -> MemoryShares {
         let of_guest = config.guest.as_ref().and_then(|guest| guest.memory_bytes);
-        let limit = config.memory_limit_bytes.into_iter().chain(of_guest).min();
+        let limit =
+            [config.memory_limit_bytes, config.memory_high_bytes, of_guest].into_iter().flatten().min();
         MemoryShares::new(limit, config.storage.txn_bytes_max as usize)
     }
 
@@ -59,28 +60,52 @@ impl MemoryShares {
     }
 }
 
-/// Returns the lowest limit of this process's control group and its parents; `None` if there is none, or it is unknown.
-pub fn of_process() -> Option<u64> {
-    lowest_limit(|file| fs::read_to_string(file).ok())
+/// What the kernel does with a process at a limit.
+#[derive(Clone, Copy, Debug)]
+enum LimitKind {
+    /// It kills the process.
+    Hard,
+    /// It slows the process down: `memory.high`, which systemd calls `MemoryHigh`.
+    High,
 }
 
-fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+/// Returns the memory at which the kernel kills this process: the lowest hard limit of its control group and the parents
+/// of that. `None` if there is none, or it is unknown.
+pub fn of_process() -> Option<u64> {
+    lowest_limit(LimitKind::Hard, |file| fs::read_to_string(file).ok())
+}
+
+/// Like [`of_process`], for the memory above which the kernel only slows this process down.
+pub fn high_of_process() -> Option<u64> {
+    lowest_limit(LimitKind::High, |file| fs::read_to_string(file).ok())
+}
+
+fn lowest_limit(kind: LimitKind, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let mut limits = Vec::new();
     for line in read(Path::new("/proc/self/cgroup"))?.lines() {
         let Some((controllers, group)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(':'))
         else {
             continue;
         };
-        let (root, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
-            "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+
+        // Each file comes with the text before its number. In version 1, `memory.stat` also shows the limits of parents
+        // that a container cannot see.
+        let (root, files): (&str, &[(&str, &str)]) = match (controllers, kind) {
+            ("", LimitKind::Hard) => ("/sys/fs/cgroup", &[("memory.max", "")]),
+            ("", LimitKind::High) => ("/sys/fs/cgroup", &[("memory.high", "")]),
+            ("memory", LimitKind::Hard) => (
+                "/sys/fs/cgroup/memory",
+                &[("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")],
+            ),
             _ => continue,
         };
 
         // A container may have its own group mounted as the root. Then only the last of these directories exists.
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            let text = read(&Path::new(root).join(group).join(file));
-            limits.extend(text.and_then(|text| text.trim().parse::<u64>().ok()));
+            for (file, key) in files {
+                let text = read(&Path::new(root).join(group).join(file)).unwrap_or_default();
+                limits.extend(text.lines().find_map(|line| line.strip_prefix(key)?.parse::<u64>().ok()));
+            }
         }
     }
     limits.into_iter().min().filter(|limit| *limit < UNLIMITED)
@@ -89,9 +114,14 @@ fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{HostInputs, RawConfig, check};
 
     fn limit_with(groups: &str, files: &[(&str, &str)]) -> Option<u64> {
-        lowest_limit(|path| match path.strip_prefix("/sys/fs/cgroup") {
+        limit_of_kind(LimitKind::Hard, groups, files)
+    }
+
+    fn limit_of_kind(kind: LimitKind, groups: &str, files: &[(&str, &str)]) -> Option<u64> {
+        lowest_limit(kind, |path| match path.strip_prefix("/sys/fs/cgroup") {
             Ok(path) => files.iter().find(|file| Path::new(file.0) == path).map(|file| file.1.to_owned()),
             Err(_) => Some(groups.to_owned()),
         })
@@ -107,6 +137,28 @@ mod tests {
         let (groups, root) = ("5:cpu:/\n4:memory:/docker/a\n0::/\n", "memory/memory.limit_in_bytes");
         assert_eq!(limit_with(groups, &[(root, "300\n")]), Some(300));
         assert_eq!(limit_with(groups, &[(root, "9223372036854771712\n")]), None);
+    }
+
+    #[test]
+    fn limit_of_a_hidden_parent_counts_in_cgroup_v1() {
+        let stat = "cache 1\nhierarchical_memory_limit 300\nhierarchical_memsw_limit 200\n";
+        let files = [("memory/memory.limit_in_bytes", "9223372036854771712\n"), ("memory/memory.stat", stat)];
+        assert_eq!(limit_with("4:memory:/docker/a\n", &files), Some(300));
+    }
+
+    #[test]
+    fn memory_high_is_found_but_is_no_hard_limit() {
+        let files = [("a/b/memory.high", "max\n"), ("a/memory.high", "100\n"), ("a/memory.max", "200\n")];
+        let limits = [LimitKind::High, LimitKind::Hard].map(|kind| limit_of_kind(kind, "0::/a/b\n", &files));
+        assert_eq!(limits, [Some(100), Some(200)]);
+    }
+
+    #[test]
+    fn memory_high_sizes_the_shares() {
+        let raw = RawConfig::parse("zoo.cfg", "dataDir=/data\nclientPort=2181\n").unwrap();
+        let (mut config, _) = check(&raw, &HostInputs::default()).unwrap();
+        (config.memory_limit_bytes, config.memory_high_bytes) = (Some(1 << 30), Some(256 << 20));
+        assert_eq!(MemoryShares::of(&config).log_tail, 16 << 20);
     }
 
     #[test]

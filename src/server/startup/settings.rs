@@ -78,6 +78,7 @@ pub fn of_replica(
             .then_some(KeeperSettings { request_bytes_max: config.connections.frame_bytes_max }),
         memory: MemoryPolicy {
             limit_bytes: config.memory_limit_bytes,
+            high_bytes: config.memory_high_bytes,
             refuses_growth: config.refuses_growth,
         },
         snapshots: runtime.snapshots,

@@ -6,7 +6,8 @@ use crate::replica::MemoryPolicy;
 
 const THROTTLED: i32 = -127;
 /// Allows a tree of 10,000 bytes.
-pub(super) const SMALL: MemoryPolicy = MemoryPolicy { limit_bytes: Some(80_000), refuses_growth: true };
+pub(super) const SMALL: MemoryPolicy =
+    MemoryPolicy { limit_bytes: Some(80_000), high_bytes: None, refuses_growth: true };
 
 /// Returns a server that got 200 pipelined creates from `/n0` on, its client, and how many of them have succeeded.
 pub(super) fn filled(memory: MemoryPolicy) -> (TestServer, ConnId, usize) {
@@ -18,6 +19,16 @@ pub(super) fn filled(memory: MemoryPolicy) -> (TestServer, ConnId, usize) {
     server.sync_all();
     let created = server.replies(id).iter().filter(|reply| reply.err == 0).count();
     (server, id, created)
+}
+
+#[test]
+fn memory_high_lowers_the_reported_limit_and_refuses_nothing() {
+    for limit_bytes in [None, Some(1 << 30)] {
+        let (server, _, created) =
+            filled(MemoryPolicy { limit_bytes, high_bytes: SMALL.limit_bytes, ..SMALL });
+        let memory = server.replica.inspect().memory;
+        assert_eq!((created, memory.tree_limit_bytes, memory.is_growth_refused), (200, Some(10_000), false));
+    }
 }
 
 #[test]
