@@ -21,6 +21,8 @@ use super::error::Error;
 
 /// The block size of direct I/O, in bytes: disks and file systems use 512 or 4,096.
 pub const BLOCK_BYTES: usize = 4_096;
+/// The space of a file system that reports no size, such as ramfs: more than any rule waits for, and safe to add up.
+const UNSIZED_BYTES: u64 = 1 << 50;
 
 /// A file that is being written.
 pub trait DiskFile: Debug + Send {
@@ -211,6 +213,10 @@ impl Disk for FileSystem {
 
     fn space(&self, dir: &Path) -> io::Result<Space> {
         let stat = nix::sys::statvfs::statvfs(dir)?;
+        if stat.blocks() == 0 {
+            return Ok(Space { free_bytes: UNSIZED_BYTES, total_bytes: UNSIZED_BYTES });
+        }
+
         #[allow(clippy::useless_conversion, reason = "block counts have 32 bits on macOS")]
         let bytes = |blocks| u64::from(blocks).saturating_mul(stat.fragment_size());
         Ok(Space { free_bytes: bytes(stat.blocks_available()), total_bytes: bytes(stat.blocks()) })
@@ -324,5 +330,12 @@ mod tests {
         remove_file(&disk, &path).unwrap();
         remove_file(&disk, &path).unwrap();
         std::fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn file_system_without_a_size_is_not_full() {
+        // Like ramfs, procfs reports no blocks.
+        assert_eq!(FileSystem.space(Path::new("/proc")).unwrap().free_bytes, UNSIZED_BYTES);
     }
 }

@@ -83,6 +83,8 @@ pub(super) struct Shared {
     pub is_reserve_lent: AtomicBool,
     /// See [`Snapshots::slow_log`].
     pub slowdown: AtomicU32,
+    /// See [`Snapshots::take_log_pause`].
+    pub paused_micros: AtomicU64,
 }
 
 /// The sections of a snapshot file.

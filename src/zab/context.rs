@@ -18,6 +18,7 @@ use crate::codec::packet::{Packet, QuorateExtension};
 use crate::election::recovery::Recovery;
 use crate::election::strangers::PeerHistories;
 use crate::election::vote::{Vote, raw_epoch};
+use crate::replication::disk_lag::WatchedWrite;
 use crate::replication::log_tail::LogTail;
 use crate::replication::portion::Portion;
 use quorate_base::rng::Rng;
@@ -106,8 +107,7 @@ pub(super) struct ZabContext {
     pub(super) next_guest_sync_at: Millis,
     /// The ends of this server's syncs and renewals. Each is reported once everything up to its zxid is delivered.
     syncs: VecDeque<(Zxid, ZabEvent)>,
-    /// A write that was not durable at this time.
-    pub(super) watched_write: Option<(WriteSeq, Millis)>,
+    pub(super) watched_write: Option<WatchedWrite>,
     /// The time of the last `Input::DiskProgress`.
     pub(super) disk_progress: Millis,
     /// The free space of this server's disk.

@@ -10,8 +10,8 @@
 
 use super::machine::Replica;
 use crate::tree::{Tree, TreeSnapshot};
-use quorate_base::Zxid;
 use quorate_base::rng::Rng;
+use quorate_base::{Millis, Zxid};
 
 /// A snapshot up to this size is cheap enough to be written at any time.
 const SMALL_BYTES: u64 = 16 << 20;
@@ -56,6 +56,11 @@ impl Replica {
             needed_after: self.zab.log_needed_after(),
             is_disk_whole: self.zab.disk_condition().is_whole(),
         }
+    }
+
+    /// Records that the log has paused on purpose for this long, which is no sign of a disk that hangs.
+    pub fn on_log_paused(&mut self, pause: Millis) {
+        self.zab.on_log_paused(pause);
     }
 
     /// Starts a snapshot before the policy asks for one, unless one is running or the disk is not whole. A later step

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * the event loop touches no file: one round at a time runs in a background thread;
-//! * with purging off, no further snapshot is taken, and nothing is deleted but an archive for which there is no room.
+//! * with purging off, the log is not slowed, no further snapshot is taken, and nothing is deleted but an archive for which
+//!   there is no room.
 //!
 //! See also: the rules (`docs/internals/space.md`).
 
@@ -93,7 +94,10 @@ impl Housekeeper {
         if now < history_needed_until {
             state.needed_after = Some(Zxid::NONE);
         }
-        self.pace_log(&state);
+        let slowdown = self.log_slowdown(&state);
+        self.snapshots.slow_log(slowdown);
+        replica.on_log_paused(self.snapshots.take_log_pause());
+
         if self.running.is_none() {
             self.start_round_if_due(now, state, space);
         }
@@ -121,14 +125,20 @@ impl Housekeeper {
 
     /// Each sixteenth of the usable space that the log takes during a snapshot slows it sixteen times, the first
     /// one four times. Four such logs and three snapshots must fit, however long a snapshot takes.
-    fn pace_log(&mut self, state: &LogState) {
-        if state.is_snapshot_running && self.policy.interval.is_some() {
+    fn log_slowdown(&mut self, state: &LogState) -> u32 {
+        if self.policy.interval.is_none() {
+            return 0;
+        }
+
+        if state.is_snapshot_running {
             self.paced_from = Some(self.paced_from.unwrap_or(u64::MAX).min(state.log_bytes));
         }
         let sixteenths = self.paced_from.zip(self.outcome.volumes).map_or(0.0, |(from, [_, log])| {
             16.0 * state.log_bytes.saturating_sub(from) as f64 / log.usable_bytes().max(ROUND_BYTES) as f64
         });
-        self.snapshots.slow_log(16_f64.powf(sixteenths.min(3.0) - 0.5) as u32);
+
+        // Between snapshots, the log still must not fill the volume before a round notices that one is due.
+        (16_f64.powf(sixteenths.min(3.0) - 0.5) as u32).max(1)
     }
 
     fn start_round_if_due(&mut self, now: Millis, state: LogState, space: DiskSpace) {
@@ -166,7 +176,37 @@ fn is_snapshot_due(state: &LogState, [snapshots, log]: [VolumeSpace; 2]) -> bool
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
     use super::*;
+    use crate::config::{HostInputs, RawConfig, check};
+    use quorate_base::{ServerId, StateDecoder};
+    use quorate_storage::{Layout, Options, SimDisk, Store};
+
+    const IDLE: LogState = LogState {
+        applied: Zxid(1),
+        is_log_applied: true,
+        log_bytes: 0,
+        tree_bytes: 0,
+        is_snapshot_running: false,
+        snapshot_count: 0,
+        needed_after: None,
+        is_disk_whole: true,
+    };
+
+    #[test]
+    fn log_is_paced_only_with_purging() {
+        let (disk, layout) = (Arc::new(SimDisk::new(1)), Layout::in_dir(Path::new("/d"), ServerId(1)));
+        let (store, _) = Store::open(disk, layout, Options::default(), &StateDecoder::unread(&[])).unwrap();
+        let slowdowns = [0, 1].map(|hours| {
+            let text = format!("dataDir=/d\nclientPort=2181\nautopurge.purgeInterval={hours}\n");
+            let (config, _) =
+                check(&RawConfig::parse("zoo.cfg", &text).unwrap(), &HostInputs::default()).unwrap();
+            Housekeeper::new(store.snapshots(), TaskTracker::new(), &config.storage).log_slowdown(&IDLE)
+        });
+        assert_eq!(slowdowns, [0, 1]);
+    }
 
     #[test]
     fn snapshot_is_due_by_the_log_relative_to_tree_and_volume() {
@@ -174,16 +214,7 @@ mod tests {
             VolumeSpace { free_bytes: 1_024 << 20, total_bytes: 2_048 << 20, reserve_bytes: 64 << 20 };
         let due_mib = |tree_mib: u64| {
             (1..2_000).find(|log_mib: &u64| {
-                let state = LogState {
-                    applied: Zxid(1),
-                    is_log_applied: true,
-                    log_bytes: log_mib << 20,
-                    tree_bytes: tree_mib << 20,
-                    is_snapshot_running: false,
-                    snapshot_count: 0,
-                    needed_after: None,
-                    is_disk_whole: true,
-                };
+                let state = LogState { log_bytes: log_mib << 20, tree_bytes: tree_mib << 20, ..IDLE };
                 is_snapshot_due(&state, [volume; 2])
             })
         };

@@ -95,3 +95,21 @@ fn leader_with_a_stalled_disk_hands_over_at_the_bound() {
     ensemble.wait(1_000);
     assert_ne!(ensemble.leader(), leader);
 }
+
+#[test]
+fn pause_of_a_paced_log_is_no_hanging_disk() {
+    let mut ensemble = TestEnsemble::with(|settings| settings.zab.pinned_bytes_max = 400);
+    let leader = ensemble.leader();
+    let conn = ensemble.client(leader);
+    ensemble.stall_disk(leader);
+    ensemble.frames(conn, (0..5).map(|_| write()));
+
+    for _ in 0..40 {
+        ensemble.wait(100);
+        ensemble.replicas.get_mut(&leader).expect("it runs").on_log_paused(Millis(100));
+    }
+    assert_eq!(ensemble.leader(), leader);
+
+    ensemble.wait(2_500);
+    assert_ne!(ensemble.leader(), leader, "the disk hangs after the pause");
+}
