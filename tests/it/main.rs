@@ -20,6 +20,7 @@ mod laptop;
 mod local;
 #[cfg(feature = "operator")]
 mod manifests;
+mod members;
 #[cfg(feature = "operator")]
 mod objects;
 mod observers;

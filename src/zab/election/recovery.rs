@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use crate::context::ZabContext;
 use crate::effects::ServerState;
@@ -139,10 +139,7 @@ impl ZabContext {
 
         // With this promise a winner of Apache ZooKeeper or of an earlier release begins in the new epoch, too.
         if disks[&vote.leader].condition != DiskCondition::Restored {
-            error!(
-                best = %vote.leader, disks = describe(&disks),
-                "too few whole disks for a quorum: recovering from the best one; writes that no disk holds any more are lost"
-            );
+            log_recovery(vote.leader, &disks);
             self.epochs.accepted = self.epochs.accepted.max(self.recovery_epoch());
             self.write_epochs();
         }
@@ -319,6 +316,20 @@ impl ZabContext {
         }
         self.recovery.next_log = Some(now + LOG_INTERVAL_MS);
         self.recovery_reason().iter().for_each(|reason| warn!("{reason}"));
+    }
+}
+
+/// Logs that the disk of `best` continues.
+fn log_recovery(best: ServerId, disks: &BTreeMap<ServerId, DiskSummary>) {
+    // Epoch 0 is that of a standalone server. No other disk has ever acknowledged its writes, so none is lost.
+    let was_standalone = disks[&best].condition.is_whole() && disks[&best].epoch == Epoch(0);
+    if was_standalone && disks.iter().all(|(id, disk)| *id == best || disk.last <= Zxid::ZERO) {
+        info!(server = %best, "the ensemble begins with the data of a standalone server");
+    } else {
+        error!(
+            %best, disks = describe(disks),
+            "too few whole disks for a quorum: recovering from the best one; writes that no disk holds any more are lost"
+        );
     }
 }
 
