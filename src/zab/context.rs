@@ -15,6 +15,7 @@ use super::pause_monitor::PauseMonitor;
 use super::settings::{Settings, Standing};
 use super::standby::Standby;
 use crate::codec::packet::{Packet, QuorateExtension};
+use crate::election::handshakes::FailedHandshakes;
 use crate::election::recovery::Recovery;
 use crate::election::strangers::PeerHistories;
 use crate::election::vote::{Vote, raw_epoch};
@@ -96,6 +97,7 @@ pub(super) struct ZabContext {
     pub(super) links: BTreeMap<LinkId, Link>,
     /// The last leader whose link broke, and when. An election does not wait for its vote.
     pub(super) lost_leader: Option<(ServerId, Millis)>,
+    pub(super) failed_handshakes: Option<FailedHandshakes>,
     pub(super) hint: Option<DesignatedLeader>,
     /// Peers that have connected before a round began, and have no report yet.
     pub(super) unreported: BTreeSet<ServerId>,
@@ -150,6 +152,7 @@ impl ZabContext {
             vote,
             links: BTreeMap::new(),
             lost_leader: None,
+            failed_handshakes: None,
             hint: None,
             unreported: BTreeSet::new(),
             search: MasterSearch::default(),

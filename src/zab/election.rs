@@ -10,6 +10,7 @@
 //! txns).
 
 pub(crate) mod bootstrap_vote;
+pub(crate) mod handshakes;
 pub(crate) mod recovery;
 pub(crate) mod reports;
 pub(crate) mod strangers;
@@ -223,6 +224,10 @@ impl Looking {
             }
         }
 
+        if notification.state == PeerState::Looking {
+            ctx.on_peer_looking(from);
+        }
+
         ctx.recovery.on_report(ctx.now.mono, from, &notification);
         if let Some(next) = self.vote_for_recovery(ctx) {
             return Some(next);
@@ -279,6 +284,7 @@ impl Looking {
                 campaign.on_strange_vote(ctx, from, ballot)
             }
             PeerState::Leading if ctx.is_stranger(from) && ctx.recovery.mandate().is_none() => None,
+            PeerState::Following | PeerState::Leading if !ctx.may_join(ballot.vote.leader) => None,
             PeerState::Looking => campaign.on_looking(ctx, from, ballot),
             PeerState::Following | PeerState::Leading => campaign.on_established(ctx, from, ballot),
             PeerState::Observing => None,

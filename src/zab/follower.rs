@@ -216,6 +216,12 @@ impl Follower {
             return None;
         }
         self.link = None;
+
+        // Observer masters and the sources of standbys are tried in turn, with their own pauses.
+        let is_own_leader = self.observer_master.is_none() && !ctx.is_following();
+        if is_own_leader && matches!(self.phase, FollowerPhase::AwaitingLeaderInfo) {
+            ctx.on_handshake_failed(self.leader);
+        }
         Some(self.leave(ctx, "connection lost"))
     }
 

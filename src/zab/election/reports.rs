@@ -212,6 +212,7 @@ impl ZabContext {
         } else {
             ""
         };
-        self.refusal_reason().or_else(|| self.recovery_reason().map(|reason| reason + hint))
+        let of_disk = self.refusal_reason().or_else(|| self.recovery_reason().map(|reason| reason + hint));
+        of_disk.or_else(|| self.handshake_reason())
     }
 }

@@ -59,6 +59,7 @@ impl Follower {
             ctx.effects.emit(ZabEvent::SessionIdRange(sessions));
         }
 
+        ctx.failed_handshakes = None;
         self.quorate = mark.is_some();
         self.sends_renewals =
             ctx.standby.is_none() && mark.as_ref().is_some_and(|mark| mark.accepts_renewals);

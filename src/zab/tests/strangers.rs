@@ -226,6 +226,58 @@ fn empty_learner_takes_the_link_of_a_voter_only_after_its_silence() {
     }
 }
 
+/// Lets server 3 lead, and close each link before LEADERINFO. Returns the number of links within `span_ms`.
+fn refuse_links(solo: &mut Solo, span_ms: u64) -> usize {
+    let mut count = 0;
+    for _ in 0..span_ms / STEP {
+        solo.now += STEP;
+        solo.tell(Input::Tick);
+        solo.elect();
+        if solo.zab.status() == ServerState::Joining(id(3)) {
+            solo.tell(Input::LinkUp { link: LINK, dialed: Some(id(3)) });
+            solo.tell(Input::LinkDown(LINK));
+            count += 1;
+        }
+    }
+    count
+}
+
+#[test]
+fn member_whose_id_is_taken_dials_once_a_second_and_says_why() {
+    let mut solo = member_of(&[1, 2, 3], &[]);
+    assert_eq!((refuse_links(&mut solo, 2 * STEP), solo.zab.inspect().waiting), (2, None));
+
+    assert_eq!(refuse_links(&mut solo, 10_000), 10);
+    let reason = solo.zab.inspect().waiting.expect("a reason");
+    assert!(reason.contains("another server may have the id 1"), "{reason}");
+
+    solo.now += STEP;
+    solo.follow(None);
+    assert_eq!(solo.zab.inspect().waiting, None);
+}
+
+#[test]
+fn pause_after_refused_links_delays_no_failover() {
+    let refused = || {
+        let mut solo = member_of(&[1, 2, 3], &[]);
+        assert_eq!(refuse_links(&mut solo, 5 * STEP), 3);
+        solo
+    };
+
+    // The leader is lost, and server 2 needs this vote.
+    let mut solo = refused();
+    let mut looking = notification(Looking, None);
+    looking.vote = Vote { leader: id(2), round: solo.zab.inspect().round, ..looking.vote };
+    solo.tell(Input::Vote(id(2), looking));
+    assert_eq!(solo.zab.status(), ServerState::Joining(id(2)));
+
+    // The leader steps down, and is elected again.
+    let mut solo = refused();
+    solo.hear_vote(3, 3, Zxid::ZERO);
+    solo.elect();
+    assert_eq!(solo.zab.status(), ServerState::Joining(id(3)));
+}
+
 #[test]
 fn old_snapshot_of_a_leader_that_has_the_applied_txns_only_supersedes_the_files() {
     let mut disk = disk_of_history_1(DiskCondition::Whole);
