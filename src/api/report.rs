@@ -29,6 +29,10 @@ pub const STANDALONE_SOURCE: &str = "cannot follow a standalone server: it has n
                                      `myid` in its dataDir";
 /// The start of the reason of a standby that would serve clients which its source refuses.
 pub const WEAKER_AUTH: &str = "weaker authentication than the source";
+/// The warning about a standalone server on the disk of a member, with the remedy.
+pub const STANDALONE_MEMBER: &str = "standalone on the disk of an ensemble's member: the other members do not get its writes, and \
+                                     if it joins them again, the writes of one side can be lost. If the ensemble still exists, \
+                                     stop this server, and check its server.N lines";
 /// Why a standby is not restored, with the remedies.
 pub const STANDBY_RESTORE: &str = "a standby has the data of the ensemble that it follows: restore that one. Or promote the \
                                    standbys first, with `quorate promote --force` if it is lost";
@@ -183,6 +187,9 @@ pub struct DiskReport {
     pub missing_voters: Option<Vec<i64>>,
     /// Whether all voters have reported, and only `quorate recover` lets them continue.
     pub needs_recovery: bool,
+    /// Whether the server is standalone, although this disk has been a member's.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub left_ensemble: bool,
     /// Copies of replaced or damaged data that it keeps, and their size.
     pub set_aside_copies: u64,
     pub set_aside_bytes: u64,

@@ -184,10 +184,9 @@ impl ZabContext {
     /// Records that a leader goes back to `zxid`, below an applied txn, so that its snapshot sets these files aside.
     pub(super) fn on_applied_txns_missing(&mut self, from: LeaderEpoch, zxid: Zxid) {
         if !matches!(self.disk.condition(), DiskCondition::Foreign { .. }) {
-            error!(
+            warn!(
                 leader = %from.leader, %zxid, applied = %self.disk.last_applied.max(self.history.delivered()),
-                "the leader goes back below txns that this server has applied: its files will be set aside as replaced-N.*; \
-                 check them for lost writes with `quorate log dump`"
+                "the leader goes back below txns that this server has applied: its files will be set aside"
             );
         }
         self.on_foreign(from.leader, from.epoch);
@@ -238,6 +237,14 @@ impl ZabContext {
             old => old,
         };
 
+        if old == OldFiles::Replaced && self.may_lose_txns_up_to(applied, lineage) {
+            error!(
+                leader = %from.leader, %applied,
+                "the leader's history may lack txns that this server has applied: its files are set aside as replaced-N.*; \
+                 check them for lost writes with `quorate log dump`"
+            );
+        }
+
         // Until the txns after the tree are durable, too, this disk may lack what its server has acknowledged.
         if old == OldFiles::Replaced {
             self.give_up_vote(DiskCondition::Foreign { leader: from.leader, epoch: from.epoch });
@@ -266,6 +273,16 @@ impl ZabContext {
         };
         (self.disk.reached, self.disk.last_applied) = (Zxid::ZERO, Zxid::ZERO);
         self.store_state(DiskState { condition, lineage, ancestors });
+    }
+
+    /// Whether a history that replaces this one may lack a txn up to `applied`. A recovery or a promotion has all txns up
+    /// to its branch, and neither a wrong tree nor an unused backup has writes that only this disk knows.
+    fn may_lose_txns_up_to(&self, applied: Zxid, other: Option<Lineage>) -> bool {
+        let own = self.disk.lineage().map(|own| own.id);
+        let branch =
+            other.and_then(|other| other.branch()).filter(|it| own.is_some() && it.predecessor == own);
+        applied > branch.map_or(Zxid::ZERO, |branch| branch.zxid)
+            && !matches!(self.disk.condition(), DiskCondition::WrongTree | DiskCondition::Restored)
     }
 
     /// What happens to this disk's files when a snapshot of another history replaces them.

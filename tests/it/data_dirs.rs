@@ -241,7 +241,8 @@ fn member_disk_serves_standalone_and_then_seeds_an_ensemble() {
     let [port, quorum, election]: [u16; 3] = std::array::from_fn(|_| free_port());
     let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n", dir.data());
 
-    let mut server = Server::start(&dir, &config, &[]);
+    let mut server = Server::start(&dir, &config, &["standalone on the disk of an ensemble's member"]);
+    assert!(server.has_logged("standalone on the disk of an ensemble's member"));
     let unused = dir.path(stored).display().to_string();
     assert!(server.has_logged(&format!("standalone by configuration unused=\"{unused}\"")));
     assert_eq!(Client::connect(port).data("/app/n1"), Ok(b"more-1".to_vec()));

@@ -4,11 +4,12 @@
 
 use crate::testkit::client::Client;
 use crate::testkit::files::{EnsembleFiles, Peer};
-use crate::testkit::process::Server;
+use crate::testkit::process::{ProgramOutput, Server, program, run_with};
 
 /// Warnings of members that do not start or stop at the same moment.
 const COMING_AND_GOING: [&str; 4] =
     ["no voter", "member unreachable", "leaving the leader", "waiting for server"];
+const LEFT_ENSEMBLE: &str = "standalone on the disk of an ensemble's member";
 
 fn three_members() -> EnsembleFiles {
     EnsembleFiles::new((1..=3).map(Peer::new), "tickTime=2000\ninitLimit=10\nsyncLimit=15\n")
@@ -56,4 +57,55 @@ fn growth_from_a_standalone_server_logs_no_error() {
     assert!(client(&files, 2).data("/second").is_ok());
     stop_all(&mut servers);
     assert!(servers.iter().any(|server| server.has_logged("begins with the data of a standalone server")));
+}
+
+/// Runs the first member as a standalone server. Returns whether its log, `--check` and `status` have the warning.
+fn run_standalone(files: &EnsembleFiles, writes: usize) -> [bool; 3] {
+    let dir = &files.dirs[0];
+    dir.write("alone.cfg", &standalone(files));
+    let (code, check) = run_with(dir, &["--check", "alone.cfg"]);
+    assert_eq!(code, Some(0), "{check}");
+
+    let mut server = Server::start(dir, &standalone(files), &[LEFT_ENSEMBLE]);
+    let mut writer = client(files, 0);
+    (0..writes).for_each(|number| assert_eq!(writer.create(&format!("/alone-{number}"), b""), 0));
+    let address = format!("127.0.0.1:{}", files.peers[0].client);
+    let status = program().args(["status", &address, "--admin", "0"]).output().unwrap();
+    let status = ProgramOutput::new(status).expect_success();
+    assert!(server.stop().success());
+    [server.has_logged(LEFT_ENSEMBLE), check.contains(LEFT_ENSEMBLE), status.contains(LEFT_ENSEMBLE)]
+}
+
+#[test]
+fn standalone_start_of_a_member_warns_and_the_overruled_members_log_an_error() {
+    let files = three_members();
+
+    // The lowest id does not lead, so the others stay in its epoch when it stops.
+    let [mut first, mut others @ ..] = start_all(&files, |_| String::new(), &[]);
+    assert_eq!(client(&files, 0).create("/shared", b""), 0);
+    assert!(first.stop().success());
+
+    assert_eq!(client(&files, 1).create("/overruled", b""), 0);
+    assert!(client(&files, 2).data("/overruled").is_ok());
+    others.iter_mut().for_each(Server::kill);
+    assert_eq!(run_standalone(&files, 20), [true; 3]);
+
+    // The first member has the most txns. The third one starts last, so that no leader is elected without the first.
+    let warnings = [&COMING_AND_GOING[..], &["another history", "set aside"]].concat();
+    let mut servers = Vec::from([0, 1].map(|at| files.spawn(at, "", &warnings)));
+    servers.iter_mut().for_each(Server::wait_until_serving);
+    servers.push(Server::start(&files.dirs[2], &files.config(2), &warnings));
+    let mut reader = client(&files, 2);
+    assert!(reader.data("/alone-19").is_ok() && reader.data("/overruled").is_err());
+    stop_all(&mut servers);
+    let has_error = |server: &Server| server.has_error("may lack txns that this server has applied");
+    assert_eq!(Vec::from_iter(servers.iter().map(has_error)), [false, true, true]);
+
+    // A restore begins a history that belongs to no ensemble.
+    let sample =
+        concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/zookeeper-3.9.5/standalone/version-2/snapshot.95");
+    let mut restore = program();
+    restore.args(["snapshot", "restore", sample, "--yes", "--config"]).arg(files.dirs[0].path("alone.cfg"));
+    ProgramOutput::new(restore.output().unwrap()).expect_success();
+    assert_eq!(run_standalone(&files, 1), [false; 3]);
 }

@@ -204,6 +204,11 @@ impl Server {
         self.seen.iter().any(|line| line.contains(part))
     }
 
+    /// Like [`Server::has_logged`], for the lines at `error`.
+    pub fn has_error(&self, part: &str) -> bool {
+        self.seen.iter().any(|line| line.contains(" ERROR ") && line.contains(part))
+    }
+
     /// Returns the largest resident memory so far.
     pub fn memory_mib(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();

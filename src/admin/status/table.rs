@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use quorate_api::recovery::condition_name;
+use quorate_api::report::STANDALONE_MEMBER;
 use quorate_base::{DiskCondition, MemberRole};
 use serde_json::{Value, json};
 
@@ -198,6 +199,7 @@ pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
         let memory = memory.map(|text| format!("{text}; raise the limit, or delete unused nodes"));
         for text in reason
             .into_iter()
+            .chain(has_left_ensemble(info).then(|| STANDALONE_MEMBER.to_owned()))
             .chain(kept)
             .chain(memory)
             .chain(near_limits)
@@ -212,6 +214,10 @@ pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
         }
     }
     remarks.into_iter().map(|(text, addresses)| format!("{}: {text}", addresses.join(", "))).collect()
+}
+
+fn has_left_ensemble(info: &ServerInfo) -> bool {
+    info.report.as_ref().is_some_and(|report| report.disk.left_ensemble)
 }
 
 /// Returns a line for each set of disabled four-letter words, with the servers whose disk space is unknown because of
@@ -257,6 +263,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
                 "usedBytes": info.disk_used_bytes,
                 "setAsideBytes": info.set_aside_bytes.unwrap_or(0),
                 "isNearlyFull": info.disk_is_low,
+                "leftEnsemble": has_left_ensemble(info),
             },
             "memory": info.report.as_ref().map(|report| report.memory),
             "notAllowed": info.not_allowed,

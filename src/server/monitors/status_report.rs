@@ -27,6 +27,7 @@ pub fn collect(
     StatusReport {
         id,
         status_age,
+        has_left_ensemble: false,
         digests,
         quotas,
         peers: between.map(|between| between.election.presence().peers()).unwrap_or_default(),

@@ -43,6 +43,8 @@ pub struct StatusReport {
     pub id: ServerId,
     /// Time since the server took its role.
     pub status_age: Millis,
+    /// Whether this is a standalone server on the disk of a member.
+    pub has_left_ensemble: bool,
     pub replica: ReplicaStatus,
     /// The latest digests of the tree, oldest first.
     pub digests: Vec<(Zxid, u64)>,

@@ -24,7 +24,7 @@ use crate::clock;
 use crate::monitors::stage_timer::StageTimer;
 use crate::monitors::status_report;
 use crate::net::stats::ServerStats;
-use crate::net::status_report::{LoopRequest, SavedSnapshot, SettingsUpdate};
+use crate::net::status_report::{LoopRequest, SavedSnapshot, SettingsUpdate, StatusReport};
 use crate::runtime::disk_thread::DiskProgress;
 use crate::runtime::effect_executor::EffectExecutor;
 use crate::runtime::housekeeper::{Housekeeper, PurgePolicy};
@@ -61,6 +61,8 @@ pub struct EventLoop {
     pub snapshot_requests: VecDeque<oneshot::Sender<Result<SavedSnapshot, String>>>,
     pub housekeeper: Housekeeper,
     pub stats: Arc<ServerStats>,
+    /// Whether this is a standalone server on the disk of a member, until a restore replaces the data.
+    pub has_left_ensemble: bool,
     /// Cancelled when the server should stop.
     pub stop: CancellationToken,
 }
@@ -203,7 +205,8 @@ impl EventLoop {
                 let age = clock::mono().since(self.executor.status.1);
                 let peers = self.executor.peers.as_ref();
                 let clients = &self.executor.clients;
-                drop(reply.send(status_report::collect(self.id, &self.replica, age, peers, clients))); // the requester may have timed out
+                let report = status_report::collect(self.id, &self.replica, age, peers, clients);
+                drop(reply.send(StatusReport { has_left_ensemble: self.has_left_ensemble, ..report })); // the requester may have timed out
             }
             LoopRequest::Snapshot(reply) => {
                 self.snapshot_requests.push_back(reply);
@@ -213,6 +216,7 @@ impl EventLoop {
                 let restored = self.replica.restore(clock::now(), last, body).inspect(|_| {
                     info!(zxid = %self.replica.summary().zxid, "snapshot restored; clients disconnected until it is durable");
                 });
+                self.has_left_ensemble &= restored.is_err();
                 self.reply_when_durable(restored, reply);
             }
             LoopRequest::UpdateSettings(change, reply) => {

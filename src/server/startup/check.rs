@@ -15,7 +15,8 @@ use crate::config::ConfigError;
 use crate::exit::Failure;
 use crate::runtime::listeners;
 use crate::startup::load::{LoadedConfig, load_for_start};
-use crate::startup::membership::layout_of;
+use crate::startup::membership::{has_left_ensemble, layout_of};
+use quorate_api::report::STANDALONE_MEMBER;
 use quorate_base::{EnsembleConfig, ServerId, SourceRecord};
 use quorate_storage::inspect::check_dirs;
 use quorate_storage::stopped::stored_membership;
@@ -39,9 +40,10 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     let is_following =
         matches!(source_record(&FileSystem, &layout), Ok(Some(SourceRecord::Following { .. })));
     let no_source = (is_following && loaded.config.source.is_none()).then(|| NO_SOURCE.to_owned());
+    let left_ensemble = has_left_ensemble(&loaded).then(|| STANDALONE_MEMBER.to_owned());
 
     let mut text = String::new();
-    for line in loaded.notes.iter().chain(&loaded.warnings).chain(&no_source) {
+    for line in loaded.notes.iter().chain(&loaded.warnings).chain(&no_source).chain(&left_ensemble) {
         text += &format!("{line}\n");
     }
     text += "configuration is valid\n";

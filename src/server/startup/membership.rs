@@ -20,6 +20,7 @@ use quorate_base::{EnsembleConfig, Recovered};
 use quorate_core::replica::Settings;
 use quorate_core::replica::membership::{EffectiveMembership, MembershipSource};
 use quorate_core::tree::Tree;
+use quorate_storage::stopped::is_member_disk;
 use quorate_storage::{EnsembleFiles, FileSystem, Layout, Store};
 
 /// Returns the layout of a server's files.
@@ -40,6 +41,13 @@ pub fn layout_of(LoadedConfig { config, raw, .. }: &LoadedConfig) -> Layout {
 /// Returns the directories of this layout on this machine.
 pub fn disk_of(layout: &Layout) -> MemberDisk {
     MemberDisk { disk: Arc::new(FileSystem), layout: layout.clone() }
+}
+
+/// Returns whether a server is configured as standalone, although its disk has been a member's. An error of the disk is
+/// ignored here: the start reports it.
+pub fn has_left_ensemble(loaded: &LoadedConfig) -> bool {
+    matches!(loaded.config.mode, ServerMode::Standalone)
+        && is_member_disk(&FileSystem, &layout_of(loaded)).unwrap_or(false)
 }
 
 /// Determines and logs the effective membership at the start, and updates its files.

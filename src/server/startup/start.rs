@@ -57,6 +57,7 @@ use crate::startup::memory_limit::MemoryShares;
 use crate::startup::{config_pointer, guest, initial_restore, settings};
 use crate::{ServerArgs, clock, logs};
 use quorate_admin::inspection::SessionLog;
+use quorate_api::report::STANDALONE_MEMBER;
 use quorate_base::{EnsembleConfig, Millis, Recovered, SourceRecord};
 use quorate_core::replica::event::Event;
 use quorate_core::replica::{Replica, Settings};
@@ -100,6 +101,7 @@ pub fn serve(args: &ServerArgs, loaded: LoadedConfig, host: Host) -> Result<(), 
         authenticator,
         proxy: None,
         attempts: None,
+        has_left_ensemble: false,
     };
 
     let outcome = runtime.block_on(start.run(args, reload_signal));
@@ -132,6 +134,8 @@ struct Startup {
     proxy: Option<Arc<EnsembleProxy>>,
     /// Counts the attempts of a guest to load the data; `None` for other servers.
     attempts: Option<CrashLoopGuard>,
+    /// Whether this is a standalone server on the disk of a member.
+    has_left_ensemble: bool,
 }
 
 impl Startup {
@@ -230,6 +234,12 @@ impl Startup {
                 return Ok(None);
             }
             self.proxy = Some(proxy);
+        }
+
+        // Before the first write, which hides that Apache ZooKeeper has written the epoch files.
+        self.has_left_ensemble = membership::has_left_ensemble(&self.loaded);
+        if self.has_left_ensemble {
+            warn!("{STANDALONE_MEMBER}");
         }
 
         let opened = self.open(identity.as_ref()).await?;
@@ -352,6 +362,7 @@ impl Startup {
             snapshot_requests: VecDeque::new(),
             housekeeper,
             stats: loop_stats,
+            has_left_ensemble: self.has_left_ensemble,
             stop: self.stop.clone(),
         })
     }

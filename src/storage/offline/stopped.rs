@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::disk::{Disk, sync_dir};
+use crate::disk::{Disk, exists, sync_dir};
 use crate::error::Error;
 use crate::layout::{Layout, create_dirs, list_files};
 use crate::state::dynamic_config::{self, StoredMembership};
@@ -17,7 +17,7 @@ use crate::state::record::{StateRecord, state_path, store_refusal};
 use crate::state::synced_mark::SyncedMark;
 use crate::state::{epochs, source_record};
 use crate::store::lock_dirs;
-use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Epochs, SourceRecord, Zxid};
+use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Epochs, Origin, SourceRecord, Zxid};
 
 /// Takes the vote from a whole disk, with this reason. Any other condition stays. With [`DiskCondition::LogLost`], the
 /// next start no longer expects a log.
@@ -82,6 +82,38 @@ pub fn stored_membership(disk: &dyn Disk, layout: &Layout) -> Result<StoredMembe
         return Ok(StoredMembership::default());
     }
     dynamic_config::load(disk, layout, Evidence::read(disk, layout)?.membership())
+}
+
+/// Returns whether the history on a disk has been that of an ensemble since it was last restored, recovered or promoted.
+/// An epoch alone does not show that: a standalone server takes the epoch of any snapshot that it is given.
+pub fn is_member_disk(disk: &dyn Disk, layout: &Layout) -> Result<bool, Error> {
+    let evidence = Evidence::read(disk, layout)?;
+    let (lineage, epoch) = (evidence.state.lineage, evidence.epoch_files.current.unwrap_or_default());
+
+    // The first leader of a history has a later epoch than the history began with.
+    let promoted_in = match source_record::source_record(disk, layout)? {
+        Some(SourceRecord::Following { .. } | SourceRecord::Joined { .. }) => return Ok(false),
+        Some(SourceRecord::Left(epoch)) => epoch,
+        None => Epoch(0),
+    };
+    if epoch <= lineage.map_or(promoted_in, |lineage| lineage.epoch.max(promoted_in)) {
+        return Ok(false);
+    }
+
+    let stored = stored_membership(disk, layout)?.current;
+    if let Some(members) = stored.and_then(|(text, _)| EnsembleConfig::parse(&text).ok()) {
+        return Ok(members.members.len() > 1);
+    }
+
+    let has_id = exists(disk, &layout.data_dir.join("myid")).unwrap_or(false);
+    Ok(match lineage.map(|lineage| lineage.origin) {
+        // Only a leader names these histories.
+        Some(Origin::Empty | Origin::Unknown | Origin::Promotion(_)) => true,
+        // A standalone server also reaches a later epoch, once it has used all zxids of its own.
+        Some(Origin::Restore | Origin::Recovery(_)) => has_id,
+        // Apache ZooKeeper keeps no record, and writes epoch files only as a member.
+        None => has_id && evidence.record.is_none(),
+    })
 }
 
 /// Stores a membership in `dataDir`. The files of one that is damaged are renamed.
@@ -152,4 +184,67 @@ fn update_record(
     let Some(mut record) = evidence.to_record().filter(|_| evidence.record.is_some()) else { return Ok(()) };
     change(&mut record);
     record.store(disk, &layout.snapshots())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim_disk::SimDisk;
+    use quorate_base::{Branch, DiskState, HistoryId, Lineage, ServerId};
+
+    fn layout() -> Layout {
+        Layout::in_dir(Path::new("/d"), ServerId(1))
+    }
+
+    /// Returns a disk with `myid` and epoch files, but without a record.
+    fn disk_in(epoch: u32) -> (SimDisk, Epochs) {
+        let (disk, epochs) = (SimDisk::new(1), Epochs { accepted: Epoch(epoch), current: Epoch(epoch) });
+        create_missing_dirs(&disk, &layout()).unwrap();
+        disk.put(Path::new("/d/myid"), b"1");
+        epochs::write(&disk, &layout().snapshots(), epochs).unwrap();
+        (disk, epochs)
+    }
+
+    /// Returns a disk with a record, whose history has begun after epoch 1,000 if it has an origin.
+    fn recorded(epoch: u32, origin: Option<Origin>) -> SimDisk {
+        let (disk, epochs) = disk_in(epoch);
+        let lineage = origin.map(|origin| Lineage { id: HistoryId(1), epoch: Epoch(1_000), origin });
+        let record = StateRecord::new(DiskState::new(DiskCondition::Whole, lineage), epochs, Zxid::NONE);
+        record.store(&disk, &layout().snapshots()).unwrap();
+        disk
+    }
+
+    fn is_member(disk: &SimDisk) -> bool {
+        is_member_disk(disk, &layout()).unwrap()
+    }
+
+    #[test]
+    fn disk_is_a_members_once_its_history_has_had_a_leader() {
+        let recovery = Origin::Recovery(Branch { predecessor: None, zxid: Zxid(1) });
+        for origin in [Origin::Empty, Origin::Unknown, Origin::Restore, recovery] {
+            let found = [1_000, 1_001].map(|epoch| is_member(&recorded(epoch, Some(origin))));
+            assert_eq!(found, [false, true], "{origin:?}");
+        }
+    }
+
+    #[test]
+    fn epoch_without_a_lineage_shows_a_member_only_if_zookeeper_wrote_it() {
+        assert!(is_member(&disk_in(5).0));
+        assert!(!is_member(&disk_in(0).0));
+        assert!(!is_member(&recorded(5, None)), "the snapshot of an ensemble was copied to it");
+    }
+
+    #[test]
+    fn promoted_standby_and_sole_member_have_left_no_ensemble_behind() {
+        let promoted = recorded(2_000, Some(Origin::Empty));
+        leave_source(&promoted, &layout(), Epoch(2_000)).unwrap();
+        assert!(!is_member(&promoted));
+
+        for (lines, expected) in [("server.1=a:1:2", false), ("server.1=a:1:2\nserver.2=b:1:2", true)] {
+            let disk = recorded(1_001, Some(Origin::Empty));
+            let members = EnsembleConfig::parse(&format!("{lines}\nversion=5")).unwrap();
+            store_membership(&disk, &layout(), &members).unwrap();
+            assert_eq!(is_member(&disk), expected, "{lines}");
+        }
+    }
 }

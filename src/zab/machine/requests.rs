@@ -34,7 +34,8 @@ impl Zab {
         self.ctx.history.replace(zxid, seq);
 
         let id = HistoryId::of_restore(digest, [digest, zxid.0.cast_unsigned()]);
-        let lineage = Lineage { id, epoch: zxid.epoch(), origin: Origin::Restore };
+        let lineage =
+            Lineage { id, epoch: zxid.epoch().max(self.ctx.epochs.current), origin: Origin::Restore };
         self.ctx.set_lineage(Some(lineage), Ancestors::default());
     }
 

@@ -139,6 +139,7 @@ fn disk_report(report: &StatusReport, clients: &ClientPort) -> DiskReport {
         condition: Some(zab.disk.condition.to_string()),
         missing_voters: Some(zab.missing.iter().map(|id| id.0).collect()),
         needs_recovery: zab.needs_recovery,
+        left_ensemble: report.has_left_ensemble,
         set_aside_copies: clients.context.stats.set_aside_copies.value(),
         set_aside_bytes: clients.context.stats.set_aside_bytes.value(),
         free_bytes: Some(clients.context.stats.disk_free.value()),
