@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * clients are accepted only once the data is loaded, and nothing is acknowledged after a disk failure;
-//! * SIGTERM ends the process within 2 s, with status 0 and with everything that was acknowledged on disk.
+//! * SIGTERM ends the process within 2 s, with status 0 and with everything that was acknowledged on disk. With a
+//!   temporary log, a snapshot adds to that time.
 //!
 //! See also: handling events (`replica`), sockets (`net`), files (`storage`).
 

@@ -155,9 +155,32 @@ impl Snapshots {
         digest: u64,
         body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
     ) -> Result<(), Error> {
+        self.write_through(&format!("{:x}", zxid.0), zxid, digest, body)
+    }
+
+    /// Like [`Snapshots::write`], for a server that stops and loses its log. This snapshot may use the reserve, and need
+    /// not wait for another one, even of the same zxid.
+    pub fn write_final(
+        &self,
+        zxid: Zxid,
+        digest: u64,
+        body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        self.lend_reserve();
+        self.write_through("final", zxid, digest, body)
+    }
+
+    /// Writes a snapshot through the temporary file with this name.
+    fn write_through(
+        &self,
+        tmp_name: &str,
+        zxid: Zxid,
+        digest: u64,
+        body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+    ) -> Result<(), Error> {
         // The content goes to a temporary name, so that a start never finds a partial snapshot under a real one.
         let generation = *self.lock_generation();
-        let tmp = self.dir.join(format!("{TMP_PREFIX}{:x}.tmp", zxid.0));
+        let tmp = self.dir.join(format!("{TMP_PREFIX}{tmp_name}.tmp"));
         let head = SnapshotMeta { zxid, digest, compression: self.compression };
         let reserve_bytes = self.take_reserve()?;
         let write_body = |out: &mut dyn io::Write| {

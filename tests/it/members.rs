@@ -109,3 +109,33 @@ fn standalone_start_of_a_member_warns_and_the_overruled_members_log_an_error() {
     ProgramOutput::new(restore.output().unwrap()).expect_success();
     assert_eq!(run_standalone(&files, 1), [false; 3]);
 }
+
+#[test]
+fn sigterm_to_all_members_with_temporary_logs_loses_nothing() {
+    let files = three_members();
+    for dir in &files.dirs {
+        dir.write("id", "blue\n");
+        dir.write("token", "secret 1,2,3\n");
+    }
+    let more = |at: usize| {
+        let [log, id, token] =
+            ["log", "id", "token"].map(|name| files.dirs[at].path(name).display().to_string());
+        format!(
+            "dataLogDir={log}\nquorate.ensembleIdFile={id}\nquorate.bootstrapTokenFile={token}\nquorate.temporaryLog=true\n"
+        )
+    };
+
+    let mut paths: Vec<String> = Vec::new();
+    for round in 0..3 {
+        let mut servers = start_all(&files, more, &["too few whole disks"]);
+        let mut client = client(&files, round);
+        assert_eq!(paths.iter().find(|path| client.data(path).is_err()), None);
+
+        for path in (0..10).map(|number| format!("/{round}-{number}")) {
+            assert_eq!(client.create(&path, b""), 0);
+            paths.push(path);
+        }
+        stop_all(&mut servers);
+        files.dirs.iter().for_each(|dir| dir.remove("log"));
+    }
+}

@@ -74,6 +74,18 @@ impl Replica {
         }
         begins
     }
+
+    /// Returns the committed tree of a server that stops, for a snapshot once all writes are durable. `None` unless it
+    /// could win a recovery: a later snapshot of any other server would only make the voters wait for an administrator.
+    pub fn final_snapshot(&self) -> Option<TreeSnapshot> {
+        let ensemble = self.zab.ensemble();
+        let has_vote = ensemble.members.is_empty() || ensemble.is_voter(self.settings.zab.id);
+        let may_win = has_vote && !self.zab.is_following() && self.zab.disk_condition().is_whole();
+
+        // A tree from a fuzzy snapshot has parts of later txns until all of those are applied.
+        let has_exact_data = |tree: &Tree| tree.zxid() > Zxid::ZERO && tree.fuzzy_until().is_none();
+        self.committed_tree(|tree| (may_win && has_exact_data(tree)).then(|| tree.image()))
+    }
 }
 
 /// The reason for a snapshot.

@@ -86,8 +86,8 @@ pub struct EffectExecutor {
     pub logged: LoggedTxns,
     /// Requesters of the pending leadership transfer.
     pub transfers: Vec<oneshot::Sender<Result<ServerId, String>>>,
+    pub snapshots: Snapshots,
     batch: OutputBatch,
-    snapshots: Snapshots,
     stats: Arc<ServerStats>,
     inbox: mpsc::Sender<Event>,
     tasks: TaskTracker,

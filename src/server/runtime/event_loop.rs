@@ -33,6 +33,7 @@ use crate::startup::identity::DiskIdentity;
 use quorate_base::{DiskSpace, Millis, ServerId, WriteSeq, Zxid};
 use quorate_core::replica::Replica;
 use quorate_core::replica::event::{Effect, Event};
+use quorate_core::tree::TreeSnapshot;
 use quorate_zab::Input;
 use quorate_zab::effects::ServerState;
 
@@ -71,6 +72,9 @@ pub struct EventLoop {
 pub struct EndedLoop {
     pub executor: EffectExecutor,
     pub inbox: Inbox,
+    pub durable: watch::Receiver<WriteSeq>,
+    /// The tree with every write that this server has acknowledged to a client, if a snapshot of it could be of use.
+    pub tree: Option<TreeSnapshot>,
 }
 
 /// The reply to a restore, or to a step of a promotion, that is not durable yet.
@@ -107,7 +111,8 @@ impl EventLoop {
             // After the stop signal, the loop runs until the pending requests have their replies, or until the
             // deadline.
             if deadline.is_some_and(|deadline| clock::mono() >= deadline || self.is_drained()) {
-                return EndedLoop { executor: self.executor, inbox: self.inbox };
+                let tree = self.replica.final_snapshot();
+                return EndedLoop { executor: self.executor, inbox: self.inbox, durable: self.durable, tree };
             }
 
             // Let the connections that are ready queue their writes, so that these share a sync with the deferred ones.

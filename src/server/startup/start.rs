@@ -186,7 +186,7 @@ impl Startup {
             audit::log_server_event("serverStop", AuditResult::Invoked);
         }
 
-        stop::finish(ended, &self.shutdown, &self.tasks).await?;
+        stop::finish(ended, &self.loaded.config, &self.shutdown, &self.tasks).await?;
         self.attempts.iter().for_each(CrashLoopGuard::reset);
         info!("stopped");
         Ok(())

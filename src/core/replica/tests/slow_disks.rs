@@ -113,3 +113,17 @@ fn pause_of_a_paced_log_is_no_hanging_disk() {
     ensemble.wait(2_500);
     assert_ne!(ensemble.leader(), leader, "the disk hangs after the pause");
 }
+
+#[test]
+fn final_snapshot_has_every_committed_txn_and_no_other() {
+    let mut ensemble = TestEnsemble::new();
+    let conn = ensemble.client(1);
+    ensemble.stall_disk(1);
+    assert_eq!(ensemble.err(conn, write()), 0);
+    ensemble.stall_disk(2);
+    assert!(ensemble.request(conn, write()).is_empty(), "only the leader has logged it");
+
+    for replica in ensemble.replicas.values() {
+        assert_eq!(replica.final_snapshot().map(|image| image.zxid().counter()), Some(2));
+    }
+}
