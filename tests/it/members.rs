@@ -91,7 +91,8 @@ fn standalone_start_of_a_member_warns_and_the_overruled_members_log_an_error() {
     assert_eq!(run_standalone(&files, 20), [true; 3]);
 
     // The first member has the most txns. The third one starts last, so that no leader is elected without the first.
-    let warnings = [&COMING_AND_GOING[..], &["another history", "set aside"]].concat();
+    let warnings =
+        [&COMING_AND_GOING[..], &["another history", "set aside", "opened a new connection"]].concat();
     let mut servers = Vec::from([0, 1].map(|at| files.spawn(at, "", &warnings)));
     servers.iter_mut().for_each(Server::wait_until_serving);
     servers.push(Server::start(&files.dirs[2], &files.config(2), &warnings));
