@@ -4,7 +4,8 @@
 //! reconfig, 1 with a configuration directory that it could not write (`DIR` in their files stands for the directory of
 //! each); `quorate-8b9ffc1`, the same members after that release had run them, with identities and separate volumes for
 //! the logs; `quorate-f70b9b6f`, the same once more, and the disks of a standby, a promotion, a restore and a recovery;
-//! `quorate-4e78c043`, the members in format 2, a backup and an export; and a snapshot of a busy ZooKeeper 3.9.5.
+//! `quorate-4e78c043`, the members in format 2, a backup and an export; `quorate-e90fbcd6`, the same with a tenant, and
+//! contexts; and a snapshot of a busy ZooKeeper 3.9.5.
 //! Out: the log of a start, and the tree.
 //!
 //! Invariants:
@@ -39,7 +40,7 @@ struct Sample {
     stored: &'static str,
 }
 
-const SAMPLES: [Sample; 4] = [
+const SAMPLES: [Sample; 5] = [
     Sample {
         folder: "quorate-e0d202a",
         last: "0x100000044",
@@ -70,6 +71,14 @@ const SAMPLES: [Sample; 4] = [
         nodes: 41,
         digest: "0x14a779844f",
         epoch: 4,
+        stored: "data/quorate.dynamic.10000002a",
+    },
+    Sample {
+        folder: "quorate-e90fbcd6",
+        last: "0x500000009",
+        nodes: 45,
+        digest: "0x14e57a022a",
+        epoch: 5,
         stored: "data/quorate.dynamic.10000002a",
     },
 ];
@@ -181,6 +190,9 @@ fn assert_opens_and_serves(sample: &Sample) {
             "{port}"
         );
         assert_eq!([client.data("/app/n30"), client.data("/app/acl")], [Err(-101), Err(-102)]);
+        if members[0].1.contains("quorate.tenants=true") {
+            assert_eq!(client.data("/team"), Err(-102), "the tenant keeps its fence");
+        }
         assert_eq!(client.create(&format!("/new-{port}"), b""), 0);
         client.close();
     }
@@ -193,13 +205,25 @@ fn assert_opens_and_serves(sample: &Sample) {
 
 #[test]
 fn released_backup_and_export_open_whole() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/quorate-4e78c043");
-    let expected = fs::read_to_string(folder.join("export.jsonl")).unwrap();
-    for file in ["file:backup.gz", "file:export.jsonl"] {
-        let mut export = isolated(PROGRAM);
-        let output = export.args(["shell", "export", file, "-"]).current_dir(&folder).output().unwrap();
-        assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{file}");
+    for release in ["quorate-4e78c043", "quorate-e90fbcd6"] {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release);
+        let expected = fs::read_to_string(folder.join("export.jsonl")).unwrap();
+        for file in ["file:backup.gz", "file:export.jsonl"] {
+            let mut export = isolated(PROGRAM);
+            let output = export.args(["shell", "export", file, "-"]).current_dir(&folder).output().unwrap();
+            assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{release}: {file}");
+        }
     }
+}
+
+#[test]
+fn released_contexts_are_listed() {
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/quorate-e90fbcd6/contexts.json");
+    let output =
+        isolated(PROGRAM).args(["context", "list"]).env("QUORATE_CONTEXTS_FILE", file).output().unwrap();
+    let table = String::from_utf8_lossy(&output.stdout);
+    assert!(table.contains("*        prod     127.0.0.1:28871,127.0.0.1:28872"), "{table}");
+    assert!(table.contains("staging  127.0.0.1:28873/app"), "{table}");
 }
 
 #[test]
