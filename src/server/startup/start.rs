@@ -318,13 +318,8 @@ impl Startup {
             Arc::clone(&slow_sync),
         )?;
 
-        let clients = self.client_port(
-            &replica,
-            LoopHandle::new(requests),
-            slow_sync,
-            &backpressure,
-            (client_inbox, Arc::clone(&stats)),
-        );
+        let (loop_handle, to_loop) = (LoopHandle::new(requests), (client_inbox, Arc::clone(&stats)));
+        let clients = self.client_port(&replica, loop_handle, slow_sync, &backpressure, to_loop);
         self.proxy.iter().for_each(|proxy| proxy.serve(&clients));
 
         let peers = match &config.mode {
