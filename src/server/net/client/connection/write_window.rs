@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 const FLOOD_WRITES: usize = 16;
 const FLOOD_BYTES: usize = 128 << 10;
 /// The rate that the double of a window must gain. If a batch of writes takes a fixed time plus a time for each write,
-/// the two windows then give 50 and 67 % of the highest rate, and make a write two and three times as slow.
-const GAIN: f64 = 1.33;
+/// the two windows then give 54 and 70 % of the highest rate, and make a write about two and three times as slow.
+const GAIN: f64 = 1.3;
 /// Minimum duration of a measurement. A longer pause between two writes ends a flood.
 const SAMPLE_TIME: Duration = Duration::from_millis(25);
 /// Minimum number of windows in a measurement, so that a slow disk syncs several times in it.
