@@ -25,6 +25,7 @@
 //! | `quorate.dynamic.<version>`, `.next` in `dataDir` | properties | `dynamic_config` |
 //! | `version-2/quorate-marker` | one line of text | `rewrite` |
 //! | `version-2/quorate-log.<zxid>`, `quorate-unsynced.<zxid>` | a log being replaced; empty | `log_sync` |
+//! | `version-2/quorate-standalone` | empty | `standalone_mark` |
 //! | `version-2/quorate-archive.*` | replaced files that the new history continues | `archive` |
 //! | `damaged-<n>/`, `version-2/replaced-<n>.*`, `superseded-<n>.*` | replaced files, unchanged | `set_aside` |
 //! | `quorate.lock` | the path of the configuration, if the server has written it | `store` |

@@ -7,4 +7,5 @@ pub(crate) mod file;
 pub(crate) mod proof;
 pub(crate) mod record;
 pub(crate) mod source_record;
+pub(crate) mod standalone_mark;
 pub(crate) mod synced_mark;

@@ -25,6 +25,7 @@ use crate::startup::history::LoadTimes;
 use crate::startup::recover::{RecoveryInfo, prepare_dirs, recover};
 use crate::state::committed_mark::CommittedMark;
 use crate::state::file::StateFile;
+use crate::state::standalone_mark::StandaloneMark;
 use crate::state::{dynamic_config, source_record};
 use quorate_base::{Compression, DiskState, Recovered, StateDecoder, Write, WriteSeq};
 
@@ -87,6 +88,7 @@ pub struct Store {
     log: Log,
     state: StateFile,
     committed: CommittedMark,
+    standalone: StandaloneMark,
     durable: WriteSeq,
     free_space: FreeSpaceMonitor,
     failure: Option<Error>,
@@ -119,6 +121,7 @@ impl Store {
             layout,
             counting,
             committed: CommittedMark::new(snapshots.clone()),
+            standalone: StandaloneMark::default(),
             snapshots,
             log,
             state,
@@ -159,6 +162,17 @@ impl Store {
         if self.failure.is_none() {
             self.committed.raise(self.log.last());
         }
+    }
+
+    /// Notes that a standalone server runs on this member's disk. Its first txn leaves a mark for the next member.
+    pub fn begin_standalone(&mut self) {
+        self.standalone = StandaloneMark::Create;
+    }
+
+    /// Notes that a member runs on this disk. If it has that mark, a leader's snapshot sets the files aside.
+    pub fn begin_member(&mut self) -> Result<(), Error> {
+        self.standalone = StandaloneMark::of_member(&*self.snapshots.disk, &self.layout)?;
+        Ok(())
     }
 
     /// How long recovery took when the store was opened.
@@ -238,7 +252,10 @@ impl Store {
     /// Performs one write. It is durable on return, unless it is an append.
     fn perform_one(&mut self, write: &Write) -> Result<(), Error> {
         match write {
-            Write::Append { zxid, txn } => self.log.append(*zxid, txn)?,
+            Write::Append { zxid, txn } => {
+                self.standalone.update(&*self.snapshots.disk, &self.layout)?;
+                self.log.append(*zxid, txn)?;
+            }
             Write::Epochs(new) => {
                 // History first: votes are ordered by epoch, so a server with a later epoch but without its initial
                 // history could win an election, and committed txns would be lost.
@@ -263,8 +280,9 @@ impl Store {
                     &self.layout,
                     &mut self.state,
                     (*zxid, *digest, body),
-                    *old,
+                    self.standalone.old_files(*old),
                 )?;
+                self.standalone.update(&*self.snapshots.disk, &self.layout)?;
                 self.log.reset(*zxid);
             }
             Write::Ensemble { current, proposed } => {

@@ -112,6 +112,34 @@ fn standalone_start_of_a_member_warns_and_the_overruled_members_log_an_error() {
 }
 
 #[test]
+fn standalone_txns_are_set_aside_and_never_become_the_past_of_the_ensemble() {
+    let files = three_members();
+    let [mut first, mut others @ ..] = start_all(&files, |_| String::new(), &[]);
+    assert_eq!(client(&files, 0).create("/shared", b""), 0);
+    assert!(first.stop().success());
+    run_standalone(&files, 3);
+
+    // The others get so far ahead that the first member needs a snapshot, above its own last txn.
+    let mut writer = client(&files, 1);
+    writer.begin_creates("/load-", 1_000);
+    assert_eq!(writer.wait_for_replies(1_000), [0; 1_000]);
+    let mut first =
+        Server::start(&files.dirs[0], &files.config(0), &[&COMING_AND_GOING[..], &["set aside"]].concat());
+    assert!(client(&files, 0).data("/alone-0").is_err());
+    assert!(first.stop().success());
+    assert!(first.has_error("while it ran standalone"));
+    stop_all(&mut others);
+
+    let names = std::fs::read_dir(files.dirs[0].path("data/version-2")).unwrap();
+    let names: Vec<String> = names.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    let has_file = |prefix| names.iter().any(|name| name.starts_with(prefix));
+    assert!(
+        has_file("replaced-") && !has_file("quorate-archive") && !has_file("quorate-standalone"),
+        "{names:?}"
+    );
+}
+
+#[test]
 fn sigterm_to_all_members_with_temporary_logs_loses_nothing() {
     let files = three_members();
     for dir in &files.dirs {

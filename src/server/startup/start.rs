@@ -242,7 +242,12 @@ impl Startup {
             warn!("{STANDALONE_MEMBER}");
         }
 
-        let opened = self.open(identity.as_ref()).await?;
+        let mut opened = self.open(identity.as_ref()).await?;
+        if self.has_left_ensemble {
+            opened.store.begin_standalone();
+        } else if !matches!(self.loaded.config.mode, ServerMode::Standalone) {
+            opened.store.begin_member()?;
+        }
         config_pointer::write(&self.loaded);
         self.build(opened, identity, health, ports).await.map(Some)
     }
