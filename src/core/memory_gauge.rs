@@ -13,8 +13,10 @@ use std::sync::OnceLock;
 const SHORT_DIVISOR: u64 = 5;
 /// A client that holds less than one part in this many of the limit is not the cause of a shortage.
 const SHARE_DIVISOR: u64 = 16;
-/// Long replies leave one part in this many free, for the requests of other clients.
+/// A long reply leaves one part in this many free, for the requests of other clients.
 const REPLY_RESERVE_DIVISOR: u64 = 10;
+/// It is also enough if this many times its own size stays free: a tenth of a large machine is gigabytes.
+const REPLY_RESERVE_FACTOR: u64 = 4;
 
 /// The memory that the process may use, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,10 +60,10 @@ impl MemoryGauge {
         (free_bytes < limit_bytes / SHORT_DIVISOR).then_some(Shortage { limit_bytes, free_bytes })
     }
 
-    /// Measures the memory, and returns whether a long reply may grow further.
-    pub fn has_room_for_reply(&self) -> bool {
+    /// Measures the memory, and returns whether a reply of this size may grow further.
+    pub fn has_room_for_reply(&self, reply_bytes: u64) -> bool {
         self.0.get().is_none_or(|(Capacity::Limit(bytes) | Capacity::Machine(bytes), free_bytes)| {
-            free_bytes() >= bytes / REPLY_RESERVE_DIVISOR
+            free_bytes() >= (bytes / REPLY_RESERVE_DIVISOR).min(REPLY_RESERVE_FACTOR * reply_bytes)
         })
     }
 }
@@ -87,6 +89,14 @@ mod tests {
         let gauge = MemoryGauge::default();
         gauge.attach(capacity, move || free_bytes);
         gauge.shortage().is_some_and(|shortage| shortage.is_caused_by(bytes))
+    }
+
+    #[test]
+    fn reply_needs_a_tenth_of_the_memory_only_if_it_is_large() {
+        let gauge = MemoryGauge::default();
+        gauge.attach(Capacity::Machine(64 << 30), || 5 << 30);
+        assert!(gauge.has_room_for_reply(1 << 30));
+        assert!(!gauge.has_room_for_reply(2 << 30));
     }
 
     #[test]

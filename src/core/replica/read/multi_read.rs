@@ -59,7 +59,9 @@ pub(super) fn execute(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) 
             || reply.encoded_bytes + reply.pending_bytes_max > BODY_BYTES_MAX
         {
             unencoded = reply.encode(tree, context, unencoded);
-            if reply.encoded_bytes > BODY_BYTES_MAX || !context.service.memory.has_room_for_reply() {
+            if reply.encoded_bytes > BODY_BYTES_MAX
+                || !context.service.memory.has_room_for_reply(reply.encoded_bytes)
+            {
                 let ReadContext { now, session, service, .. } = context;
                 if let Some(suppressed) = service.rejections.record(*now) {
                     let (reads, bytes) = (reads.len(), reply.encoded_bytes);
