@@ -79,7 +79,8 @@ impl History {
         self.changes.extend(other.changes.into_iter().filter(|change| is_missing(change.zxid)));
         self.changes.sort_by_key(|change| change.zxid);
 
-        let known_total = total(self).max(other_total);
+        // The other member was asked later, so its total includes newer changes. Below the limit, no older one is missing.
+        let known_total = if self.changes.len() < limit { total(self) } else { total(self).max(other_total) };
         self.changes.drain(..self.changes.len().saturating_sub(limit));
         self.omitted = known_total - self.changes.len() as u64;
     }
@@ -127,6 +128,13 @@ mod tests {
             own.fill_gaps(history(other), 100);
             assert_eq!(own, history(merged), "{other:?}");
         }
+    }
+
+    #[test]
+    fn newer_changes_of_the_other_member_do_not_count_as_omitted() {
+        let mut own = history(&[1, 2, 5]);
+        own.fill_gaps(history(&[1, 2, 3, 4, 5, 6, 7]), 100);
+        assert_eq!(own, history(&[1, 2, 3, 4, 5]));
     }
 
     #[test]
