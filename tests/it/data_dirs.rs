@@ -164,7 +164,11 @@ fn assert_opens_and_serves(sample: &Sample) {
     let mut servers: Vec<Server> = members
         .iter()
         .map(|(dir, config)| {
-            Server::spawn(dir, config, &["no voter to transfer", "tolerate no more failures"])
+            Server::spawn(
+                dir,
+                config,
+                &["no voter to transfer", "tolerate no more failures", "fence refuses"],
+            )
         })
         .collect();
     let stored = [sample.stored, "zoo.cfg.dynamic.10000002a", "zoo.cfg.dynamic.10000002a"];
