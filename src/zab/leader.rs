@@ -360,7 +360,7 @@ impl Leader {
         ZabRole::Looking(Looking::start(ctx))
     }
 
-    /// Handles the vote of a voter that is still looking for a leader, and so does not follow this one. Without a
+    /// Handles the vote of a voter that is still looking for a leader, or has found another one. Without a
     /// quorum of others, leadership is given up early.
     pub(super) fn on_vote(
         &mut self,
@@ -382,6 +382,20 @@ impl Leader {
                 Some(_) => Some((Epoch(0), Zxid::NONE)),
             };
             self.quorum.on_own_vote(from, summary);
+        }
+
+        // After a partition, TCP may take seconds to report that this voter has closed its link. The clients of a replaced
+        // leader would wait for as long.
+        let has_later_leader = notification.has_leader()
+            && notification.disk().is_some_and(|disk| disk.epoch > self.epoch)
+            && !ctx.peers.is_from_stranger(ctx, notification);
+        if self.phase == LeaderPhase::Broadcast && has_later_leader {
+            let is_silent =
+                |link: &LinkId| ctx.now().since(self.learners[link].last_received) >= ctx.settings.tick;
+            if let Some(link) = self.link_of(from).filter(is_silent) {
+                self.drop_learner(ctx, link, "it has a leader of a later epoch");
+            }
+            return self.step_down_reason(ctx).map(|reason| self.step_down(ctx, reason));
         }
 
         // Before the epoch is established, waiting for a voter that has moved on to another election would take all of

@@ -226,6 +226,17 @@ fn empty_learner_takes_the_link_of_a_voter_only_after_its_silence() {
     }
 }
 
+#[test]
+fn leader_steps_down_when_its_silent_follower_reports_a_later_epoch() {
+    for (epoch, silence_ms, steps_down) in [(3, TICK, true), (3, STEP, false), (2, TICK, false)] {
+        let mut solo = leading_two();
+        solo.now += silence_ms;
+        let report = report(DiskCondition::Whole, Epoch(epoch), None);
+        solo.tell(Input::Vote(id(2), Notification { config: None, ..notification(Following, Some(report)) }));
+        assert_eq!(solo.zab.status() == ServerState::Looking, steps_down, "{epoch}, {silence_ms} ms");
+    }
+}
+
 /// Lets server 3 lead, and close each link before LEADERINFO. Returns the number of links within `span_ms`.
 fn refuse_links(solo: &mut Solo, span_ms: u64) -> usize {
     let mut count = 0;
