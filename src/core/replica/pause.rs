@@ -27,6 +27,9 @@ use quorate_zab::{Claim, ServerState, Standing};
 const VOTER_PAUSE_MAX: Millis = Millis(1_000);
 /// A server without a vote can join only after the voters.
 const OBSERVER_PAUSE_MAX: Millis = Millis(2_000);
+/// How long a voter's writes in doubt wait for a new leader. They may already have waited for a silent leader, and most of them
+/// close their connections anyway.
+const DOUBT_MAX: Millis = Millis(300);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PauseCause {
@@ -116,7 +119,12 @@ impl Replica {
             return;
         }
 
-        let limit = if self.zab.ensemble().is_voter(zab.id) { VOTER_PAUSE_MAX } else { OBSERVER_PAUSE_MAX };
+        let is_voter = self.zab.ensemble().is_voter(zab.id);
+        if is_voter && duration >= DOUBT_MAX {
+            self.drop_writes_in_doubt();
+        }
+
+        let limit = if is_voter { VOTER_PAUSE_MAX } else { OBSERVER_PAUSE_MAX };
         match self
             .obstacle_to_pause(now)
             .or((duration >= limit).then_some("not in sync with a leader in time"))

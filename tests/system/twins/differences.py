@@ -13,16 +13,18 @@ def _waits(seconds: int) -> Figures:
 # Java's client backs off for up to a second before each server, and for another when it has tried all three.
 ALL_RECONNECT = {"disconnected": 18, "suspensions": 3, **_waits(4)}
 ONE_MEMBER_RECONNECTS = {"disconnected": 6, "suspensions": 1, **_waits(2)}
+# The leader's six clients, and on each follower the writer and up to three idle ones with sessions of 6 s.
+LEADER_AND_WRITERS_RECONNECT = {**ALL_RECONNECT, "disconnected": 14}
 # The applications of both followers may move to the old leader before it steps down.
 VIA_OLD_LEADER = {"suspensions": 5}
 
 DIFFERENCES = {
     "silent leader": {
-        "pause-leader-3s": ALL_RECONNECT | VIA_OLD_LEADER,
-        "pause-leader-8s": ALL_RECONNECT | VIA_OLD_LEADER,
-        "slow-links-leader-5s": ALL_RECONNECT | VIA_OLD_LEADER,
+        "pause-leader-3s": LEADER_AND_WRITERS_RECONNECT | VIA_OLD_LEADER,
+        "pause-leader-8s": LEADER_AND_WRITERS_RECONNECT | VIA_OLD_LEADER,
+        "slow-links-leader-5s": LEADER_AND_WRITERS_RECONNECT | VIA_OLD_LEADER,
         "slow-links-follower-5s": ONE_MEMBER_RECONNECTS,
-        "partition-leader-5s": ALL_RECONNECT | VIA_OLD_LEADER,
+        "partition-leader-5s": LEADER_AND_WRITERS_RECONNECT | VIA_OLD_LEADER,
         "partition-leader-14s": VIA_OLD_LEADER,
         "partition-leader-35s": VIA_OLD_LEADER,
         "partition-follower-5s": ONE_MEMBER_RECONNECTS,
@@ -35,10 +37,10 @@ DIFFERENCES = {
         "slow-links-leader-1s": {"disconnected": 4},
     },
     "confirmed sync": {"time-syncs": {"median_ms": 90}},
-    "hung leader": {"stall-leader-14s": ALL_RECONNECT, "stall-leader-35s": ALL_RECONNECT},
+    "hung leader": {"stall-leader-14s": ONE_MEMBER_RECONNECTS, "stall-leader-35s": ONE_MEMBER_RECONNECTS},
     "state files": {
         "slow-snapshots-all-0.5s": {"write_wait": 3},
-        "stall-snapshots-leader-20s": ALL_RECONNECT,
+        "stall-snapshots-leader-20s": ONE_MEMBER_RECONNECTS,
         "stall-snapshots-follower-20s": ONE_MEMBER_RECONNECTS,
         "stall-snapshots-all-8s": {"write_wait": 9},
         "stall-snapshots-all-20s": {"disconnected": 18, "suspensions": 3, "write_wait": 24, "read_wait": 14},
@@ -51,7 +53,7 @@ DIFFERENCES = {
         "slow-failover-leader-3s": _waits(60),
         "short-limits-failover-leader-1.4s": _waits(28),
     },
-    "disk reserve": {"full-leader-14s": ALL_RECONNECT, "full-all-14s": {"write_wait": 20}},
+    "disk reserve": {"full-all-14s": {"write_wait": 20}},
     "running copies": {"copy-all": {"administrator": 1, **_waits(40)}},
     "empty disks": {"grow-standalone-late": _waits(35)},
 }

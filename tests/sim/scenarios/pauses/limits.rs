@@ -39,6 +39,19 @@ fn isolated_member_closes_after_a_second_or_half_a_timeout() {
 }
 
 #[test]
+fn isolated_member_closes_a_write_in_doubt_early() {
+    run_with_clients(setup(0), "write in doubt", 0, |world| {
+        let ([_, isolated, _], before) = (world.voters(), world.serials());
+        world.separate(&[isolated], &SERVERS);
+        world.request(writer(isolated), set(10));
+        world.wait_until("it gives up its leader", |world| !world.is_serving(isolated));
+        world.run_for_ms(500);
+        world.assert_closed(&before, &[writer(isolated)]);
+        world.assert_kept(&before, &[holder(isolated)]);
+    });
+}
+
+#[test]
 fn snapshot_closes_connections() {
     run_with_clients(Setup { commit_log_count: 5, ..setup(0) }, "snapshot in a pause", 0, |world| {
         let snapshots = world.syncs.snapshots;
