@@ -13,8 +13,8 @@ def _waits(seconds: int) -> Figures:
 # Java's client backs off for up to a second before each server, and for another when it has tried all three.
 ALL_RECONNECT = {"disconnected": 18, "suspensions": 3, **_waits(4)}
 ONE_MEMBER_RECONNECTS = {"disconnected": 6, "suspensions": 1, **_waits(2)}
-# The leader's six clients, and on each follower the writer and up to three idle ones with sessions of 6 s.
-LEADER_AND_WRITERS_RECONNECT = {**ALL_RECONNECT, "disconnected": 14}
+# The leader's six clients, and on each follower the writer and the four idle ones with sessions of 6 s.
+LEADER_AND_WRITERS_RECONNECT = {**ALL_RECONNECT, "disconnected": 16}
 # The applications of both followers may move to the old leader before it steps down.
 VIA_OLD_LEADER = {"suspensions": 5}
 
