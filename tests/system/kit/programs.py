@@ -3,7 +3,6 @@
 import enum
 import functools
 import os
-import re
 import subprocess
 from pathlib import Path
 
@@ -30,6 +29,8 @@ JAVA = [
     "-Dfile.encoding=UTF-8",
     "-Djdk.net.hosts.file=/etc/hosts",
     "-Dzookeeper.admin.enableServer=false",
+    # Without it, ZooKeeper 3.4 needs Log4j.
+    "-Dzookeeper.jmx.log4j.disable=true",
 ]
 
 # The exit status of a script that cannot run on this machine.
@@ -39,21 +40,28 @@ _ORIGINAL_NETWORK = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
 
 
 class Product(enum.StrEnum):
+    # The reference, which is the newest release.
     ZOOKEEPER = "zookeeper"
+    ZOOKEEPER_3_9 = "zookeeper-3.9"
     ZOOKEEPER_3_8 = "zookeeper-3.8"
+    ZOOKEEPER_3_7 = "zookeeper-3.7"
+    ZOOKEEPER_3_6 = "zookeeper-3.6"
+    ZOOKEEPER_3_5 = "zookeeper-3.5"
+    ZOOKEEPER_3_4 = "zookeeper-3.4"
     QUORATE = "quorate"
 
     @property
     def version(self) -> str:
         """The release of ZooKeeper that the product is, or is compatible with."""
         name = Product.ZOOKEEPER if self is Product.QUORATE else self
-        pom = TESTS / "system/kit/libraries" / name / "pom.xml"
-        return re.search(r"<zookeeper.version>(.*?)<", pom.read_text())[1]
+        setup(name)
+        (jar,) = (CACHE / name).glob("zookeeper-3.*.jar")
+        return jar.stem.removeprefix("zookeeper-")
 
     @property
     def classpath(self) -> str:
         """The jars of that release."""
-        if self is not Product.ZOOKEEPER_3_8:
+        if self in (Product.ZOOKEEPER, Product.QUORATE):
             return os.environ["CLASSPATH"]
         setup(self)
         return f"{CACHE / self}/*:{BUILD}/kit.jar"

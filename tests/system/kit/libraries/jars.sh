@@ -7,7 +7,9 @@ set -e
 # jars POM DIRECTORY [MAVEN OPTION]...: fills a directory with the dependencies of a pom.
 jars() { has_jars "$@" || locked maven fetch_jars "$@"; }
 
-has_jars() { [ "$(cat "$2/.pom" 2>/dev/null)" = "$(sha256sum <"$1")" ]; }
+has_jars() { [ "$(cat "$2/.pom" 2>/dev/null)" = "$(jars_stamp "$@")" ]; }
+
+jars_stamp() { { cat "$1"; printf %s "${@:3}"; } | sha256sum; }
 
 fetch_jars() {
   local pom=$1 directory=$2
@@ -19,5 +21,5 @@ fetch_jars() {
   MAVEN_OPTS="${MAVEN_OPTS:-} -Djansi.noreset=true" mvn -B -q -f "$pom" \
     org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy-dependencies -DoutputDirectory="$directory" "${@:3}" || return
   rm -f "$directory"/netty-tcnative-boringssl-static-*-{osx,windows}-*.jar
-  sha256sum <"$pom" >"$directory/.pom"
+  jars_stamp "$@" >"$directory/.pom"
 }
