@@ -18,7 +18,7 @@ use super::change::{Action, Change};
 use super::counters::{multi_error, push_steps};
 use super::node::is_within;
 use super::plan::Plan;
-use super::session::{Batch, Ensemble, NodeError, Session};
+use super::session::{Batch, Ensemble, NodeError, Session, is_unimplemented};
 use quorate_base::text::printable;
 
 /// Limits of the requests that are sent before their replies are checked.
@@ -91,7 +91,7 @@ struct Applier<'a> {
     ancestors: Vec<FinalAcl>,
     /// Final ACLs that wait for the batch to succeed: their versions are only right if it does.
     due: Vec<FinalAcl>,
-    /// This session's identity, once it was needed.
+    /// This session's identity, if a change needs a temporary ACL.
     identity: Option<Id>,
     refused_counters: Vec<String>,
 }
@@ -138,13 +138,19 @@ impl<'a> Applier<'a> {
     }
 
     /// Fails if a node has changed since it was compared. Versions alone would miss a node that was recreated.
+    /// Also fails if a temporary ACL cannot name this session.
     async fn verify(&mut self, changes: impl Iterator<Item = anyhow::Result<Change>>) -> anyhow::Result<()> {
         let mut changes = changes.peekable();
         while changes.peek().is_some() {
             ensure!(!self.is_interrupted(), "nothing was written");
             let (mut batch, mut expected) = (Batch::default(), Vec::new());
-            for change in changes.by_ref().take(BATCH_REQUESTS) {
-                let Change { path, action, stat, steps, .. } = change?;
+            for _ in 0..BATCH_REQUESTS {
+                let Some(change) = changes.next().transpose()? else { break };
+                if self.identity.is_none() && needs_temporary_acl(&change, changes.peek()) {
+                    self.identity = Some(self.read_identity().await?);
+                }
+
+                let Change { path, action, stat, steps, .. } = change;
                 // A counter that has risen meanwhile only ends higher.
                 if steps > 0 {
                     continue;
@@ -182,7 +188,7 @@ impl<'a> Applier<'a> {
         changes: impl Iterator<Item = anyhow::Result<Change>>,
         progress: OnProgress<'_>,
     ) -> anyhow::Result<()> {
-        let (mut changes, mut count) = (changes.peekable(), 0);
+        let (mut changes, mut count, mut has_extended_types) = (changes.peekable(), 0, false);
         while let Some(change) = changes.next() {
             let change = change?;
 
@@ -192,14 +198,25 @@ impl<'a> Applier<'a> {
                 self.due.push(done);
             }
 
-            // The node needs a temporary ACL only if another write to it, or below it, follows.
-            let is_parent = matches!(changes.peek(), Some(Ok(next)) if is_within(&next.path, &change.path));
-            let is_written_again = is_parent || change.action == Action::Update && change.data.is_some();
+            // The first container or TTL node is sent alone: ZooKeeper 3.4 refuses it ahead of earlier replies, and
+            // closes the connection.
+            let is_sent_alone = !has_extended_types
+                && matches!(change.action, Action::Create(NodeKind::Container | NodeKind::Ttl(_)));
+            if is_sent_alone {
+                self.flush().await?;
+            }
+
             let acl = match &change.acl {
-                Some(acl) if is_written_again && !is_open(acl) => Some(self.defer_acl(&change, acl).await?),
+                Some(acl) if needs_temporary_acl(&change, changes.peek()) => {
+                    Some(self.defer_acl(&change, acl))
+                }
                 acl => acl.clone(),
             };
             self.enqueue(&change, acl.as_deref());
+            if is_sent_alone {
+                self.flush().await?;
+                has_extended_types = true;
+            }
             self.advance(&change.path, change.steps).await?;
 
             count += 1;
@@ -228,29 +245,39 @@ impl<'a> Applier<'a> {
     }
 
     /// Notes the final ACL of a node, and returns its temporary one.
-    async fn defer_acl(&mut self, change: &Change, acl: &[Acl]) -> anyhow::Result<Vec<Acl>> {
-        let id = match self.identity.clone() {
-            Some(id) => id,
-            None => self.read_identity().await?,
-        };
-        self.identity = Some(id.clone());
+    fn defer_acl(&mut self, change: &Change, acl: &[Acl]) -> Vec<Acl> {
+        let id = self.identity.clone().expect("`verify` has seen the same changes");
 
         // No ACL locks the super user out.
         if id.scheme == "super" {
-            return Ok(acl.to_vec());
+            return acl.to_vec();
         }
 
         // An update sets the temporary ACL first, which raises the version. A new node begins at 0.
         let aversion = if change.action == Action::Update { change.stat.aversion.wrapping_add(1) } else { 0 };
         self.ancestors.push(FinalAcl { path: change.path.clone(), acl: acl.to_vec(), aversion });
-        Ok([acl, &[Acl { perms: perms::ALL, id }]].concat())
+        [acl, &[Acl { perms: perms::ALL, id }]].concat()
     }
 
     /// Returns an id for an ACL that matches this session: `super`, its users, or else its address.
     async fn read_identity(&mut self) -> anyhow::Result<Id> {
         let mut batch = Batch::default();
         batch.push(Op::WhoAmI, |body| body);
-        let reply = self.session.send(&batch).await?.pop().and_then(Result::ok);
+        let reply = self.session.send(&batch).await?.pop();
+
+        // The local address is no substitute: behind NAT, it would lock this session out and admit another host.
+        if reply.as_ref().is_some_and(is_unimplemented) {
+            self.session.resume().await?;
+            let Ensemble { auths, transport, .. } = &self.ensemble;
+            ensure!(
+                transport.exchange().is_some() || auths.iter().any(|(scheme, _)| scheme != "ip"),
+                "before ZooKeeper 3.7, only a user can copy restrictive ACLs; nothing was written. Pass any \
+                 USER:PASSWORD in --auth-file, or leave out all ACLs with --no-acl"
+            );
+            return Ok(Id::new("auth", ""));
+        }
+
+        let reply = reply.and_then(Result::ok);
         let mut body = Reader::new(reply.context("restrictive ACLs need a server that supports `whoami`")?);
 
         let (mut users, mut address) = (None, None);
@@ -349,7 +376,10 @@ impl<'a> Applier<'a> {
                     }
                 },
                 (Op::CreateTtl, Some(ErrorCode::Unimplemented)) => {
-                    error.context("TTL nodes need extendedTypesEnabled=true")
+                    error.context("TTL nodes need extendedTypesEnabled=true, which ZooKeeper has since 3.5")
+                }
+                (Op::CreateContainer, Some(ErrorCode::Unimplemented)) => {
+                    error.context("container nodes need ZooKeeper 3.5 or later")
                 }
                 (_, Some(ErrorCode::BadVersion | ErrorCode::NodeExists | ErrorCode::NotEmpty)) => {
                     error.context("a node has changed since it was compared")
@@ -364,6 +394,13 @@ impl<'a> Applier<'a> {
 /// Returns a number that grows with each child that is created, and not with one that is deleted.
 fn creates(stat: Stat) -> i32 {
     stat.cversion.wrapping_add(stat.num_children)
+}
+
+/// Returns whether the ACL of `change` may forbid a write that follows, to its node or below it.
+fn needs_temporary_acl(change: &Change, next: Option<&anyhow::Result<Change>>) -> bool {
+    let is_parent = matches!(next, Some(Ok(next)) if is_within(&next.path, &change.path));
+    let is_written_again = is_parent || change.action == Action::Update && change.data.is_some();
+    is_written_again && change.acl.as_deref().is_some_and(|acl| !is_open(acl))
 }
 
 /// Returns whether an ACL allows everything to every client.

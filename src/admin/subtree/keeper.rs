@@ -14,7 +14,7 @@ use super::session::{Batch, Ensemble, Session};
 pub const KEEPER_PATH: &str = "/keeper";
 const PROBE_CHILD: &str = "/quorate-probes-counter-";
 
-/// Returns the stat of a node that Keeper has had for longer than the multiRead, which a walk needs.
+/// Returns the stat of a node that Keeper has had for longer than the multiRead.
 pub(super) async fn marker(session: &mut Session) -> anyhow::Result<Option<Stat>> {
     let mut batch = Batch::default();
     batch.push(Op::Exists, |body| body.string("/keeper/api_version").bool(false));

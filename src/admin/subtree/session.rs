@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use super::node::join;
 use quorate_base::text::printable;
 use quorate_client::connect_string::ConnectString;
-use quorate_client::connection::{Connection, name_of};
+use quorate_client::connection::{Connection, SESSION_TIMEOUT, SessionState, SocketBuffers, name_of};
 use quorate_client::diagnosis::open_or_diagnose;
 
 /// Requests in one write. Two of these are in flight, which is below the 1,000 requests of all clients after which
@@ -43,6 +43,11 @@ const REPLY_HEADER_BYTES: usize = 16;
 
 /// The body of a reply, or its error code.
 pub(super) type Reply = Result<Bytes, i32>;
+
+/// Returns whether the server does not know the request. ZooKeeper then closes the connection: see [`Session::resume`].
+pub(super) fn is_unimplemented(reply: &Reply) -> bool {
+    *reply == Err(ErrorCode::Unimplemented.as_wire())
+}
 
 /// An ensemble, and the credentials for it.
 #[derive(Clone)]
@@ -96,6 +101,8 @@ impl Batch {
 /// A session on one server of an ensemble.
 pub(super) struct Session {
     ensemble: Ensemble,
+    server: String,
+    state: SessionState,
     reader: ReadHalf<AnyStream>,
     writer: WriteHalf<AnyStream>,
     received: BytesMut,
@@ -127,7 +134,7 @@ impl Ensemble {
     async fn open_on_any(&self) -> anyhow::Result<Session> {
         let mut last = anyhow!("no server given");
         for server in self.servers.hosts() {
-            match timeout(REPLY_WAIT, self.open_on(&server)).await {
+            match timeout(REPLY_WAIT, self.open_on(&server, SessionState::new(SESSION_TIMEOUT))).await {
                 Ok(Ok(session)) => return Ok(session),
                 Ok(Err(error)) => last = error,
                 Err(_) => last = anyhow!("{server} does not respond"),
@@ -156,8 +163,9 @@ impl Ensemble {
         Ok(zxid)
     }
 
-    async fn open_on(&self, server: &str) -> anyhow::Result<Session> {
-        let mut connection = Connection::open(server, &self.transport).await?;
+    async fn open_on(&self, server: &str, state: SessionState) -> anyhow::Result<Session> {
+        let mut connection =
+            Connection::open_with(server, &self.transport, state, SocketBuffers::Default).await?;
         for (scheme, auth) in &self.auths {
             let reply =
                 connection.request(Op::Auth, |body| body.i32(0).string(scheme).buffer(Some(auth))).await?;
@@ -168,8 +176,9 @@ impl Ensemble {
         let reply = connection.request(Op::Sync, |body| body.string("/")).await?;
         reply.map_err(|code| anyhow!("cannot sync with {server}: {}", name_of(code)))?;
 
+        let (server, state) = (server.to_owned(), connection.session());
         let (reader, writer) = tokio::io::split(connection.into_stream());
-        Ok(Session { ensemble: self.clone(), reader, writer, received: BytesMut::new() })
+        Ok(Session { ensemble: self.clone(), server, state, reader, writer, received: BytesMut::new() })
     }
 }
 
@@ -192,7 +201,7 @@ impl Session {
 
     /// Sends requests, and returns their replies.
     pub async fn send(&mut self, batch: &Batch) -> anyhow::Result<Vec<Reply>> {
-        let Session { reader, writer, received, ensemble } = self;
+        let Session { reader, writer, received, ensemble, .. } = self;
         let mut replies = Vec::with_capacity(batch.ends.len());
         let exchange = async {
             let (mut start, mut sent) = (0, 0);
@@ -214,6 +223,16 @@ impl Session {
         };
         exchange.await.with_context(|| format!("lost the connection to {}", ensemble.servers))?;
         Ok(replies)
+    }
+
+    /// Continues the session on a new connection, or else opens another one. An abandoned session would delay a
+    /// promotion until it has expired.
+    pub async fn resume(&mut self) -> anyhow::Result<()> {
+        *self = match timeout(REPLY_WAIT, self.ensemble.open_on(&self.server, self.state)).await {
+            Ok(Ok(session)) => session,
+            Ok(Err(_)) | Err(_) => self.ensemble.open().await?,
+        };
+        Ok(())
     }
 
     /// Closes the session. If that fails, it expires.

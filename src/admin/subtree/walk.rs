@@ -19,7 +19,7 @@ use quorate_core::tree::tenant::TENANTS_PATH;
 
 use super::keeper;
 use super::node::{Node, counter_of, join};
-use super::session::{Batch, Ensemble, NodeError, Reply, Session};
+use super::session::{Batch, Ensemble, NodeError, Reply, Session, is_unimplemented};
 
 /// Maximum number of nodes in a round.
 const ROUND_NODES: usize = 8_192;
@@ -81,6 +81,8 @@ pub struct Walk {
     /// The ACL of the previous node, which most nodes share, with its encoding.
     last_acl: (Bytes, Arc<[Acl]>),
     is_keeper: bool,
+    /// False once the server has refused a multi-read, as ZooKeeper does before 3.6.
+    has_multi_read: bool,
     is_closed: bool,
 }
 
@@ -96,6 +98,7 @@ impl Walk {
             stack: vec![Slot::Node(PendingNode::new(Node::default()))],
             last_acl: Default::default(),
             is_keeper: false,
+            has_multi_read: true,
             is_closed: false,
         })
     }
@@ -288,6 +291,10 @@ impl Walk {
 
     /// Reads data even where the stat shows no bytes, since only the data tells null from empty.
     async fn read_data(&mut self, nodes: &mut [&mut PendingNode]) -> anyhow::Result<()> {
+        if !self.has_multi_read {
+            return self.read_data_singly(nodes).await;
+        }
+
         let (mut batch, mut counts, mut rest) = (Batch::default(), Vec::new(), &*nodes);
         while !rest.is_empty() {
             let mut bytes = 0;
@@ -311,8 +318,16 @@ impl Walk {
             counts.push(group.len());
         }
 
+        // The first round has only the top, so no other request is lost with the connection.
+        let replies = self.session.read(&batch).await?;
+        if replies.iter().any(is_unimplemented) {
+            self.has_multi_read = false;
+            self.session.resume().await?;
+            return self.read_data_singly(nodes).await;
+        }
+
         let mut nodes = nodes.iter_mut();
-        for (count, reply) in counts.into_iter().zip(self.session.read(&batch).await?) {
+        for (count, reply) in counts.into_iter().zip(replies) {
             let body = reply.map_err(|code| NodeError { path: self.top.clone(), code });
             let mut body = Reader::new(body.context("cannot read data with a multi-read")?);
             for pending in nodes.by_ref().take(count) {
@@ -325,6 +340,21 @@ impl Walk {
                     pending.accept(Err(error), &self.top)?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    async fn read_data_singly(&mut self, nodes: &mut [&mut PendingNode]) -> anyhow::Result<()> {
+        let mut batch = Batch::default();
+        for pending in &*nodes {
+            let path = join(&self.server_top, &pending.node.path);
+            batch.push(Op::GetData, |body| body.string(&path).bool(false));
+        }
+
+        for (pending, reply) in nodes.iter_mut().zip(self.session.read(&batch).await?) {
+            let Some(body) = pending.accept(reply, &self.top)? else { continue };
+            let mut body = Reader::new(body);
+            pending.set_data(body.buffer("data")?, Stat::decode(&mut body)?);
         }
         Ok(())
     }
