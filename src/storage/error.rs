@@ -197,7 +197,7 @@ impl Error {
             Error::Lost { .. } => "check dataDir and dataLogDir, put back what is missing, ".to_owned(),
             Error::LogWithoutSnapshot { .. } => {
                 "restore a snapshot, or set snapshot.trust.empty=true for one start if the \
-                 data comes from a server that never wrote one; otherwise "
+                 data comes from a server that never wrote one, such as ZooKeeper 3.4; otherwise "
                     .to_owned()
             }
             _ => String::new(),

@@ -1,4 +1,4 @@
-//! Data files in the formats of Apache ZooKeeper 3.8 and 3.9, with blocking I/O over the `Disk` trait.
+//! Data files in the formats of Apache ZooKeeper 3.4 to 3.10, with blocking I/O over the `Disk` trait.
 //!
 //! In: ordered writes ([`Write`](quorate_base::Write)) and snapshots. Out: the number of the last durable write; at a
 //! start, [`Recovered`](quorate_base::Recovered) or an error.

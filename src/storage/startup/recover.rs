@@ -75,12 +75,7 @@ pub(crate) fn recover<T>(
     let state = match (&verdict.damage, options.damage) {
         (Some(damage), OnDamage::Refuse) => return Err(damage.clone().with_remedy()),
         (Some(cause), OnDamage::Report) => {
-            tracing::error!(
-                %cause, reached = %verdict.reached,
-                "data on this disk is damaged or missing: this member has no vote until a leader has replaced its data, and \
-                 its files are kept. If no leader is elected, as after a restore from copies of running servers' \
-                 directories, run `quorate recover`"
-            );
+            report_damage(cause, &verdict);
             record_files(disk, layout, options, &verdict)?;
             let state = state_file(&verdict);
 
@@ -130,6 +125,26 @@ pub(crate) fn recover<T>(
         state: DiskState { condition, ..verdict.state },
     };
     Ok((recovered, state, RecoveryInfo { times: verdict.history.times, membership: verdict.membership }))
+}
+
+/// Logs why a member starts without its vote.
+fn report_damage<T>(cause: &Error, verdict: &Verdict<T>) {
+    // A disk with a lineage has synchronized with a Quorate leader, so it is not as ZooKeeper 3.4 left it.
+    if matches!(cause, Error::LogWithoutSnapshot { .. }) && verdict.state.lineage.is_none() {
+        tracing::error!(
+            %cause, reached = %verdict.reached,
+            "this disk has no snapshot, which is normal only for ZooKeeper 3.4: this member has no vote until a leader has \
+             replaced its data, and its files are kept. If no leader is elected, set snapshot.trust.empty=true if ZooKeeper \
+             3.4 never wrote a snapshot here, and otherwise run `quorate recover`"
+        );
+    } else {
+        tracing::error!(
+            %cause, reached = %verdict.reached,
+            "data on this disk is damaged or missing: this member has no vote until a leader has replaced its data, and \
+             its files are kept. If no leader is elected, as after a restore from copies of running servers' \
+             directories, run `quorate recover`"
+        );
+    }
 }
 
 /// Removes what interrupted writes have left, and makes the history durable.

@@ -154,7 +154,14 @@ impl Follower {
             Packet::Diff(_, anchor) | Packet::Trunc(_, anchor)
                 if !ctx.history.agrees(anchor) || !self.may_keep_log(ctx) =>
             {
-                warn!(leader = %self.leader, ?anchor, "this log belongs to another history: requesting a snapshot");
+                // ZooKeeper 3.4 and 3.5 log a proposal without its digest, which changes the checksum.
+                let reason = if self.may_keep_log(ctx) {
+                    "a txn in this log differs from the leader's copy, which is harmless if ZooKeeper 3.4 or 3.5 logged \
+                     one of them, and otherwise shows another history"
+                } else {
+                    "this log belongs to another history"
+                };
+                warn!(leader = %self.leader, ?anchor, "{reason}: requesting a snapshot");
                 Some(self.rejoin_for_snapshot(ctx))
             }
             Packet::Diff(zxid, _) => {
