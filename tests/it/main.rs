@@ -47,3 +47,4 @@ mod tools;
 mod traps;
 #[cfg(target_os = "linux")]
 mod watchdog;
+mod zookeeper_dirs;

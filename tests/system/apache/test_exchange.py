@@ -46,20 +46,20 @@ def test_nodes_zxids_and_sessions_are_kept(ensemble, apache, size, first, compre
     toolkits.compare(servers[1])
 
 
-def fill(client: Kazoo, top: str) -> str:
+def fill(client: Kazoo, top: str, count: int = 200) -> str:
     """Writes a txn of every type that kazoo can cause. Returns the path of an ephemeral node."""
     client.ensure_path(top)
-    for i in range(200):
+    for i in range(count):
         data = [b"", b"v%d" % i, bytes(range(256)), b"y" * 5000][i % 4]
         client.create(f"{top}/n{i}", data, acl=ACLS[i // 4 % 4])
-    for i in range(0, 200, 3):
+    for i in range(0, count, 3):
         client.set(f"{top}/n{i}", b"set %d" % i)
-    for i in range(0, 200, 7):
+    for i in range(0, count, 7):
         client.delete(f"{top}/n{i}")
-    for i in range(1, 200, 40):
+    for i in range(1, count, 40):
         if client.exists(f"{top}/n{i}"):
             client.set_acls(f"{top}/n{i}", ACLS[(i + 1) % 4])
-    for i in range(40):
+    for i in range(count // 5):
         client.create(f"{top}/s-", b"%d" % i, sequence=True)
     client.create(f"{top}/ünïcödé", "世界".encode())
     ephemeral = client.create(f"{top}/mine", ephemeral=True)
@@ -114,14 +114,14 @@ def common_zxid(servers: Ensemble, client: Kazoo) -> int:
     return servers[1].zxid()
 
 
-def dump(client: Kazoo) -> dict[str, tuple]:
+def dump(client: Kazoo, top: str = "/") -> dict[str, tuple]:
     """Returns data, stat and ACL of each node except the membership."""
-    nodes, paths = {}, ["/"]
+    nodes, paths = {}, [top]
     for path in paths:
         with contextlib.suppress(NoNodeError):
             nodes[path] = (*client.get(path), sorted(client.get_acls(path)[0]))
             paths += [f"{path.rstrip('/')}/{name}" for name in client.get_children(path)]
-    del nodes["/zookeeper/config"]
+    nodes.pop("/zookeeper/config", None)
     return nodes
 
 
