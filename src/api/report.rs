@@ -94,6 +94,12 @@ pub struct MemberDocument {
     pub admin_port: Option<u16>,
     /// A sentence for each node that approaches the end of its sequence counter, or `jute.maxbuffer`.
     pub near_limits: Vec<String>,
+    /// Keys below `ssl.` that the server does not know, without their values.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unknown_tls_keys: Vec<String>,
+    /// Why the other members cannot reach the address at which this one listens, with the remedy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listen_warning: Option<String>,
     /// `None` unless the server enforces tenants.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<crate::tenant::FenceReport>,

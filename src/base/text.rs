@@ -1,5 +1,13 @@
 //! Texts and numbers as people read them in a terminal.
 
+/// Returns the text of a file without the byte order mark that editors on Windows put before it.
+pub fn without_bom(mut text: String) -> String {
+    if text.starts_with('\u{feff}') {
+        text.remove(0);
+    }
+    text
+}
+
 /// Returns a text of a user with escapes for the characters that would control a terminal, or reorder a line.
 pub fn printable(text: &str) -> String {
     text.chars()

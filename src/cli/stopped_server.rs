@@ -8,6 +8,7 @@
 use std::path::{Path, PathBuf};
 
 use quorate_admin::peers::KnownPeers;
+use quorate_base::text::without_bom;
 use quorate_base::{Address, EnsembleConfig, ServerId, SourceRecord};
 use quorate_server::config::RawConfig;
 use quorate_server::config_pointer::{self, ConfigSource};
@@ -109,7 +110,13 @@ impl StoppedServer {
     }
 
     fn id(&self) -> Option<ServerId> {
-        std::fs::read_to_string(self.layout.data_dir.join("myid")).ok()?.trim().parse().ok().map(ServerId)
+        std::fs::read_to_string(self.layout.data_dir.join("myid"))
+            .map(without_bom)
+            .ok()?
+            .trim()
+            .parse()
+            .ok()
+            .map(ServerId)
     }
 
     /// Returns the configured membership, and then the stored one.

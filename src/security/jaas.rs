@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::settings::Secret;
+use quorate_base::text::without_bom;
 
 /// ZooKeeper's login module for users with passwords.
 pub const DIGEST_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
@@ -107,7 +108,7 @@ fn resolve(value: String, line: usize) -> Result<Secret, JaasError> {
     let Some(path) = value.strip_prefix("${file:").and_then(|rest| rest.strip_suffix('}')) else {
         return expand(&value, line).map(Secret::new);
     };
-    match std::fs::read_to_string(path) {
+    match std::fs::read_to_string(path).map(without_bom) {
         Ok(text) => Ok(Secret::new(text.trim_end_matches(['\r', '\n']))),
         Err(error) => Err(JaasError::File { line, path: path.to_owned(), reason: error.to_string() }),
     }
@@ -138,7 +139,7 @@ fn expand(value: &str, line: usize) -> Result<String, JaasError> {
 
 /// Reads a JAAS file. As in Java it is UTF-8, and other bytes, such as in a comment, are no error.
 pub fn read(file: &std::path::Path) -> std::io::Result<String> {
-    Ok(String::from_utf8_lossy(&std::fs::read(file)?).into_owned())
+    Ok(without_bom(String::from_utf8_lossy(&std::fs::read(file)?).into_owned()))
 }
 
 /// Returns the user and password in the section of a client.

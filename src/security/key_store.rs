@@ -18,6 +18,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 
 use crate::settings::Secret;
 use crate::{encrypted_key, jks};
+use quorate_base::text::without_bom;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreFormat {
@@ -216,7 +217,7 @@ impl StoreSettings {
 
     fn password(&self) -> Result<Option<Secret>, String> {
         let Some(path) = &self.password_file else { return Ok(self.password.clone()) };
-        let text = std::fs::read_to_string(path);
+        let text = std::fs::read_to_string(path).map(without_bom);
         let text = text.map_err(|error| format!("password file {}: {error}", path.display()))?;
         Ok(Some(Secret::new(text.lines().next().unwrap_or_default())))
     }
@@ -239,6 +240,8 @@ impl StoreContent {
     }
 
     fn add_pem(&mut self, bytes: &[u8], password: Option<&str>, purpose: StoreKind) -> Result<(), String> {
+        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+
         // Lossy, since the text between the sections may have any encoding.
         let text = String::from_utf8_lossy(bytes);
         if !text.contains("-----BEGIN ") {

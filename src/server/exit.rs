@@ -33,6 +33,9 @@ pub enum Failure {
     /// A file of the configuration cannot be read.
     #[error("cannot read {}: {source}", path.display())]
     File { path: PathBuf, source: io::Error },
+    /// A file or directory cannot be written.
+    #[error("cannot write {}: {source}", path.display())]
+    Write { path: PathBuf, source: io::Error },
     /// A port cannot be listened on.
     #[error("cannot listen on the {kind} port {at}: {source}")]
     Port { kind: PortKind, at: Address, source: io::Error },
@@ -107,6 +110,11 @@ pub(super) fn in_file(path: &Path) -> impl Fn(io::Error) -> Failure {
     |source| Failure::File { path: path.to_owned(), source }
 }
 
+/// Like [`in_file`], for a change of the file.
+pub(super) fn in_written_file(path: &Path) -> impl Fn(io::Error) -> Failure {
+    |source| Failure::Write { path: path.to_owned(), source }
+}
+
 /// Returns the result of an operation on a file, or `None` if the file does not exist.
 pub(super) fn if_exists<T>(path: &Path, result: io::Result<T>) -> Result<Option<T>, Failure> {
     match result {
@@ -125,7 +133,8 @@ impl Failure {
                 let expected = if source.kind() == io::ErrorKind::AddrNotAvailable
                     && setting.key.starts_with("server.")
                 {
-                    "an address of this machine, since myid selects this line"
+                    "an address of this machine, since myid selects this line (for a virtual address, set \
+                     quorumListenOnAllIPs=true)"
                 } else {
                     "a port that can be listened on"
                 };
@@ -136,6 +145,9 @@ impl Failure {
                     Some(setting) => Some((setting.clone(), "a readable file", self.status())),
                     None => directory_setting(raw, path).map(|setting| (setting, DIRECTORY, UNUSABLE)),
                 }
+            }
+            Failure::Write { path, .. } => {
+                directory_setting(raw, path).map(|setting| (setting, DIRECTORY, UNUSABLE))
             }
             Failure::Storage(
                 storage::Error::Io { path, .. }
@@ -158,7 +170,7 @@ impl Failure {
     /// Returns the exit status. Values below 20 are ZooKeeper's.
     pub fn status(&self) -> u8 {
         match self {
-            Failure::Config(_) | Failure::File { .. } => 2,
+            Failure::Config(_) | Failure::File { .. } | Failure::Write { .. } => 2,
             Failure::InSetting { status, .. } => *status,
             Failure::Port { kind, .. } => match kind {
                 PortKind::Admin => 4,

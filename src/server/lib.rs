@@ -21,9 +21,11 @@ pub mod recovery;
 mod runtime;
 mod source;
 mod startup;
+mod systemd;
 pub mod temp_dir;
 pub mod testing;
 
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -121,7 +123,8 @@ pub fn run(args: &ServerArgs) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             // Printed in addition to the log line, because logging starts only after the configuration is read.
-            eprintln!("quorate server: {failure}");
+            let text = format!("quorate server: {failure}\n");
+            drop(systemd::LevelWriter(tracing::Level::ERROR).write_all(text.as_bytes()));
             ExitCode::from(failure.status())
         }
     }

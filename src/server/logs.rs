@@ -17,6 +17,7 @@ use tracing_subscriber::reload::{self, Handle};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::config::{LogFormat, LogSettings};
+use crate::systemd::LevelWriter;
 
 /// The handle that changes the log level at runtime.
 static LEVEL: OnceLock<Handle<Targets, Registry>> = OnceLock::new();
@@ -25,7 +26,8 @@ static LEVEL: OnceLock<Handle<Targets, Registry>> = OnceLock::new();
 pub fn start(settings: &LogSettings) {
     let level = LevelFilter::from_str(settings.level).unwrap_or(LevelFilter::INFO);
     let (filter, handle) = reload::Layer::new(lines_at(level));
-    let lines = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(std::io::stderr);
+    let lines =
+        tracing_subscriber::fmt::layer().with_ansi(false).with_writer(LevelWriter(tracing::Level::INFO));
     let lines = match settings.format {
         LogFormat::Text => lines.boxed(),
         LogFormat::Json => lines.json().flatten_event(true).boxed(),

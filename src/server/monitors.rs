@@ -3,9 +3,47 @@
 pub(crate) mod fence_monitor;
 pub(crate) mod leak_monitor;
 pub(crate) mod limit_monitor;
+pub(crate) mod reachability;
 pub(crate) mod replication_timer;
 pub(crate) mod session_recorder;
 pub(crate) mod set_aside_monitor;
 pub(crate) mod stage_timer;
 pub(crate) mod status_report;
 pub(crate) mod watchdog;
+
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::runtime::effect_executor::EffectExecutor;
+use crate::startup::load::LoadedConfig;
+use crate::startup::membership::layout_of;
+use quorate_admin::inspection::SessionLog;
+
+/// Starts the tasks that watch the disk, the tree, the sessions and the election port.
+pub(crate) fn start(
+    loaded: &LoadedConfig,
+    executor: &EffectExecutor,
+    tasks: &TaskTracker,
+    shutdown: &CancellationToken,
+) {
+    let (config, clients) = (&loaded.config, &executor.clients);
+    let monitor = set_aside_monitor::run(layout_of(loaded), Arc::clone(clients));
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+    let monitor = limit_monitor::run(Arc::clone(clients), config.connections.frame_bytes_max);
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+    let monitor = fence_monitor::run(Arc::clone(clients));
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+    leak_monitor::attach_gauge(clients, config.memory_limit_bytes);
+    let monitor = leak_monitor::run(Arc::clone(clients));
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+    let log = SessionLog::in_dir(&config.data_dir);
+    tasks.spawn(session_recorder::run(log, Arc::clone(clients)));
+
+    if let (Some(peers), None) = (&executor.peers, &config.guest) {
+        let client_port = config.client.as_ref().map(|listen| listen.port);
+        let monitor = Arc::clone(&peers.reachability).run(Arc::clone(clients), client_port);
+        tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+    }
+}

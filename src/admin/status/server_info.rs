@@ -190,6 +190,11 @@ impl ServerInfo {
         report.reason.as_deref().or(report.waiting.as_deref())
     }
 
+    /// Returns why the other members cannot reach the server, with the remedy.
+    pub fn listen_warning(&self) -> Option<&str> {
+        self.report.as_ref()?.listen_warning.as_deref()
+    }
+
     /// Returns the id of the history on its disk.
     pub fn history(&self) -> Option<&str> {
         Some(&self.report.as_ref()?.history.as_ref()?.id)

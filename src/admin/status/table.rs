@@ -193,16 +193,23 @@ pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
             format!("the old ensemble still runs at {}, probably only with TLS", source.uncounted.join(", "))
         });
 
-        let reason = info.reason().map(str::to_owned);
+        let reason = info.reason().map(|reason| survey.correct_advice(row, reason));
+        let unknown_keys = unknown_tls_keys(info).iter().map(|key| {
+            format!(
+                "unknown key {key} has no effect, so the wrong authority may be trusted; correct or remove it"
+            )
+        });
         let near_limits = info.report.iter().flat_map(|report| report.near_limits.clone());
         let memory = info.report.as_ref().and_then(|report| report.memory.warning());
         let memory = memory.map(|text| format!("{text}; raise the limit, or delete unused nodes"));
         for text in reason
             .into_iter()
             .chain(has_left_ensemble(info).then(|| STANDALONE_MEMBER.to_owned()))
+            .chain(info.listen_warning().map(str::to_owned))
             .chain(kept)
             .chain(memory)
             .chain(near_limits)
+            .chain(unknown_keys)
             .chain(differences)
             .chain(clients)
             .chain(uncounted)
@@ -214,6 +221,10 @@ pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
         }
     }
     remarks.into_iter().map(|(text, addresses)| format!("{}: {text}", addresses.join(", "))).collect()
+}
+
+fn unknown_tls_keys(info: &ServerInfo) -> &[String] {
+    info.report.as_ref().map_or(&[], |report| &report.unknown_tls_keys)
 }
 
 fn has_left_ensemble(info: &ServerInfo) -> bool {
@@ -243,13 +254,15 @@ pub fn notes(survey: &EnsembleOverview) -> Vec<String> {
 pub fn json(survey: &EnsembleOverview) -> Value {
     let member = |row: &Row| {
         let info = &row.answer.info;
+        let correct = |reason: &str| survey.correct_advice(row, reason);
         json!({
             "id": row.id.map(|id| id.0),
             "address": address(row),
             "serves": row.serves(),
             "error": error(survey, row),
-            "waiting": info.report.as_ref().and_then(|report| report.waiting.as_ref()),
-            "reason": info.reason(),
+            "waiting": info.report.as_ref().and_then(|report| report.waiting.as_deref()).map(correct),
+            "reason": info.reason().map(correct),
+            "listenWarning": info.listen_warning(),
             "history": info.history(),
             "role": info.role.map(Role::name),
             "version": info.version,
@@ -267,6 +280,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             },
             "memory": info.report.as_ref().map(|report| report.memory),
             "notAllowed": info.not_allowed,
+            "unknownTlsKeys": unknown_tls_keys(info),
         })
     };
 

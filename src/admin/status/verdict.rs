@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_base::{DiskCondition, ServerId};
+use quorate_base::{DiskCondition, ServerId, absence_advice};
 
 use super::overview::{EnsembleOverview, Row};
 use super::server_info::{Role, UnavailableReason};
@@ -97,16 +97,23 @@ impl EnsembleOverview {
             return Some("start these servers, or name others with --server".to_owned());
         }
 
+        let misplaced: Vec<&Row> =
+            self.members().filter(|row| row.answer.info.listen_warning().is_some()).collect();
+        if !misplaced.is_empty() {
+            return Some(format!("restart {} with quorumListenOnAllIPs=true", addresses(&misplaced)));
+        }
+
         // With too few voters, no remedy of a single server can help.
         let running =
             self.members().filter(|row| row.answer.has_replied()).filter_map(|row| row.id).collect();
         if let Some(ensemble) = self.ensemble.as_ref().filter(|ensemble| !ensemble.is_quorum(&running)) {
             let missing = ensemble.voters().filter(|voter| !running.contains(&voter.id));
             let missing: Vec<String> = missing.map(|voter| format!("server {}", voter.id)).collect();
-            return Some(format!(
-                "start the missing voters: {}. If their disks are lost for good, see `quorate recover`",
-                missing.join(", ")
-            ));
+            let rest = match self.members().all(|row| self.cut_off_voters(row).is_empty()) {
+                true => "If their disks are lost for good, see `quorate recover`",
+                false => "Also check the election ports of those that run",
+            };
+            return Some(format!("start the missing voters: {}. {rest}", missing.join(", ")));
         }
 
         // The reason with a remedy is longer than that of a server which merely has no leader.
@@ -120,6 +127,25 @@ impl EnsembleOverview {
                      ports, and see their logs"
                 .to_owned(),
         })
+    }
+
+    /// Returns a reason of the server in `row`, without the advice to recover or restore if a voter that it misses runs.
+    pub(super) fn correct_advice(&self, row: &Row, reason: &str) -> String {
+        absence_advice::correct(reason, &self.cut_off_voters(row))
+    }
+
+    /// Returns the voters that have replied to this program, but that the server in `row` cannot reach.
+    fn cut_off_voters(&self, row: &Row) -> Vec<ServerId> {
+        let (Some(report), Some(ensemble)) = (&row.answer.info.report, &self.ensemble) else {
+            return Vec::new();
+        };
+        let is_unreachable =
+            |id: ServerId| report.peers.iter().any(|peer| peer.id == id.0 && !peer.reachable);
+        self.members()
+            .filter(|other| other.answer.has_replied() && other.answer.info.role != Some(Role::Standalone))
+            .filter_map(|other| other.id)
+            .filter(|id| ensemble.is_voter(*id) && is_unreachable(*id))
+            .collect()
     }
 
     /// Returns the servers that lead. A server that was named twice counts once.

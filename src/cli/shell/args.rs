@@ -20,6 +20,7 @@ use crate::command_line::option_length;
 use crate::connect_string::ConnectString;
 use crate::connection::{ConnectionArgs, ConnectionOptions};
 use crate::time::{parse_duration, parse_duration_ms};
+use quorate_base::text::without_bom;
 use quorate_security::Secret;
 
 /// Arguments of `quorate shell`.
@@ -122,7 +123,9 @@ fn user_of_container() -> anyhow::Result<Option<(String, Secret)>> {
     let plain = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let variable = |name: &str| -> anyhow::Result<Option<String>> {
         let read = |file: String| {
-            std::fs::read_to_string(&file).with_context(|| format!("cannot read {name}_FILE={file}"))
+            std::fs::read_to_string(&file)
+                .map(without_bom)
+                .with_context(|| format!("cannot read {name}_FILE={file}"))
         };
         let text = plain(&format!("{name}_FILE")).map(read).transpose()?.or_else(|| plain(name));
         Ok(text.map(|text| text.trim_end_matches(['\r', '\n']).to_owned()))
@@ -230,7 +233,9 @@ pub fn translate_zkcli_options(args: Vec<OsString>) -> Vec<OsString> {
 fn is_server(word: &OsStr, next: Option<&OsString>) -> bool {
     let is_command = |word: &OsStr| COMMANDS.iter().any(|form| word == form.name);
     let text = word.to_string_lossy();
-    let looks_like_one = text == "localhost" || text.contains(':') && ConnectString::parse(&text).is_ok();
+    let looks_like_one = text == "localhost"
+        || text.contains("://")
+        || text.contains(':') && ConnectString::parse(&text).is_ok();
     !is_command(word) && (looks_like_one || next.is_some_and(|next| is_command(next)))
 }
 

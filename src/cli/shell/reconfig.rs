@@ -13,6 +13,7 @@ use super::execute::CommandRunner;
 use super::output::{CommandError, CommandOutput};
 use super::watches::{WatchKind, Watcher};
 use super::zkcli_format::{self, error_on};
+use quorate_base::text::without_bom;
 
 /// The node of the membership.
 const NODE: &str = "/zookeeper/config";
@@ -77,7 +78,9 @@ fn config_json(text: &str) -> Value {
 
 /// Returns the server lines of a dynamic configuration file, as `reconfig -members` takes them.
 fn members_of_file(path: &str) -> Result<String, String> {
-    let text = std::fs::read_to_string(path).map_err(|error| format!("Error processing {path}: {error}"))?;
+    let text = std::fs::read_to_string(path)
+        .map(without_bom)
+        .map_err(|error| format!("Error processing {path}: {error}"))?;
     let servers = text.lines().map(str::trim).filter(|line| line.starts_with("server."));
     Ok(servers.collect::<Vec<_>>().join(","))
 }

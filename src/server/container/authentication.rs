@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 use super::variables::Environment;
 use crate::config::{ConfigError, Setting};
-use crate::exit::{Failure, in_file};
+use crate::exit::Failure;
 use quorate_base::settings::keys;
 use quorate_security::jaas::DIGEST_MODULE;
 
@@ -110,6 +110,9 @@ fn write_jaas(text: &str, data_dir: &str) -> Result<PathBuf, Failure> {
     // Write a new file that only this user can read, and rename it, so that a reader never sees half of it.
     let created = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new);
     let written = created.and_then(|mut created| created.write_all(text.as_bytes()));
-    written.and_then(|()| fs::rename(&new, &file)).map_err(in_file(&file))?;
+    written.and_then(|()| fs::rename(&new, &file)).map_err(|error| {
+let text = format!("cannot write the users' passwords: {error}; mount a tmpfs here, or set TMPDIR to a writable directory");
+ConfigError::new(std::env::temp_dir().to_string_lossy(), "", None, text)
+})?;
     Ok(file)
 }

@@ -102,6 +102,10 @@ pub(super) fn create_writable(dir: &Path) -> Result<(), Failure> {
     let Some((_, closed)) = checked.find(|(_, path)| access(*path, AccessFlags::W_OK).is_err()) else {
         return Ok(());
     };
+    if access(closed, AccessFlags::W_OK) == Err(nix::errno::Errno::EROFS) {
+        let text = "cannot write this directory: the file system is read-only; mount a writable volume here";
+        return Err(ConfigError::new(dir.to_string_lossy(), "", None, text).into());
+    }
     let owner = closed.metadata().map_or(0, |metadata| metadata.uid());
     let text = format!(
         "cannot write this directory: run the container with --user {owner}, or change the owner of the volume"

@@ -24,9 +24,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::config::{ConfigError, RawConfig, Setting, is_known};
-use crate::exit::{Failure, in_file};
+use crate::exit::{Failure, in_written_file};
 use jvm_flags::JavaFlags;
 use quorate_base::settings::keys;
+use quorate_base::text::without_bom;
 pub(crate) use survey::Survey;
 use variables::Environment;
 
@@ -158,7 +159,7 @@ impl Container {
 
         // An existing `myid` never changes. The default id is not written.
         let (file, (variable, id)) = (data_dir.join("myid"), &self.id);
-        match fs::read_to_string(&file) {
+        match fs::read_to_string(&file).map(without_bom) {
             Ok(stored) if stored.trim() != id && variable != "default" => {
                 tracing::warn!(
                     "{variable} has no effect, since {} has the id {}",
@@ -167,7 +168,9 @@ impl Container {
                 );
                 Ok(())
             }
-            Err(_) if variable != "default" => fs::write(&file, format!("{id}\n")).map_err(in_file(&file)),
+            Err(_) if variable != "default" => {
+                fs::write(&file, format!("{id}\n")).map_err(in_written_file(&file))
+            }
             Ok(_) | Err(_) => Ok(()),
         }
     }

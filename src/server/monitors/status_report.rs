@@ -31,6 +31,8 @@ pub fn collect(
         digests,
         quotas,
         peers: between.map(|between| between.election.presence().peers()).unwrap_or_default(),
+        listen_warning: between.and_then(|between| between.reachability.listen_warning()),
+        cut_off_voters: between.map(|between| between.reachability.cut_off_voters()).unwrap_or_default(),
         links: replica_status.zab.peers.iter().filter_map(link).collect(),
         replica: replica_status,
         source: clients.source.borrow().clone(),

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use super::client::port::ClientPort;
 use super::status_report::{Admission, StatusReport};
-use quorate_base::ServerId;
+use quorate_base::{ServerId, absence_advice};
 use quorate_zab::effects::ServerState;
 
 const NO_LEASE: &str = "lease lapsed: this server cannot confirm that its tree is current. Check its disk, and its \
@@ -55,7 +55,7 @@ impl StatusReport {
 
         // The protocol's own reason is the most specific one. Without it, derive one from the role.
         let zab = &self.replica.zab;
-        Some(zab.waiting.clone().unwrap_or_else(|| match (&zab.standby, self.status()) {
+        Some(self.waiting().unwrap_or_else(|| match (&zab.standby, self.status()) {
             (Some(standby), _) if standby.is_connected => {
                 "not serving: waiting for the other standbys".to_owned()
             }
@@ -65,6 +65,26 @@ impl StatusReport {
             }
             (None, _) => self.election_outage(),
         }))
+    }
+
+    /// Returns the protocol's own reason for not serving.
+    pub fn waiting(&self) -> Option<String> {
+        self.replica.zab.waiting.as_deref().map(|reason| self.correct_advice(reason))
+    }
+
+    pub fn is_unreachable(&self, id: ServerId) -> bool {
+        self.peers.iter().any(|peer| peer.id == id && peer.outage.is_some())
+    }
+
+    /// Replaces the advice to recover or restore if the network explains why voters are missing.
+    fn correct_advice(&self, reason: &str) -> String {
+        match self.listen_warning {
+            Some(_) => absence_advice::replace(
+                reason,
+                "The others cannot reach the address at which this server listens: restart it with quorumListenOnAllIPs=true",
+            ),
+            None => absence_advice::correct(reason, &self.cut_off_voters),
+        }
     }
 
     /// Returns why a standby is not in sync with its source.
@@ -84,10 +104,8 @@ impl StatusReport {
     /// Returns why a member has no leader.
     fn election_outage(&self) -> String {
         let ensemble = &self.replica.ensemble;
-        let is_unreachable =
-            |id: &ServerId| self.peers.iter().any(|peer| peer.id == *id && peer.outage.is_some());
         let (unreachable, reachable): (BTreeSet<ServerId>, _) =
-            ensemble.voters().map(|voter| voter.id).partition(is_unreachable);
+            ensemble.voters().map(|voter| voter.id).partition(|id| self.is_unreachable(*id));
 
         // If the reachable voters are a quorum, they will elect a leader without any help.
         if unreachable.is_empty() || ensemble.is_quorum(&reachable) {
@@ -95,10 +113,10 @@ impl StatusReport {
         }
 
         let names: Vec<String> = unreachable.iter().map(|id| format!("server {id}")).collect();
-        format!(
-            "no quorum: cannot reach {}. Start the missing voters, or check their election ports. If their disks are lost for \
-             good, see `quorate recover`",
-            names.join(", ")
-        )
+        self.correct_advice(&format!(
+            "no quorum: cannot reach {}. {}",
+            names.join(", "),
+            absence_advice::START_OR_RECOVER
+        ))
     }
 }

@@ -52,6 +52,10 @@ pub struct StatusReport {
     pub quotas: BTreeMap<String, NamespaceQuotas>,
     /// The other members; empty for a standalone server. An observer only has those with a vote.
     pub peers: Vec<PeerStatus>,
+    /// Why the other members cannot reach this one, with the remedy.
+    pub listen_warning: Option<String>,
+    /// The unreachable voters whose client port replies.
+    pub cut_off_voters: Vec<ServerId>,
     /// The traffic of the links to learners.
     pub links: BTreeMap<LinkId, Arc<LinkStats>>,
     pub source: SourceFindings,

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use crate::config::{Config, ConfigError, ListenAddress, MemberSettings, ServerMode};
+use crate::config::{Config, ListenAddress, MemberSettings, ServerMode};
 use crate::exit::{Failure, PortKind};
 use crate::net::client::accept::ClientListener;
 use crate::net::client::port::ClientPort;
@@ -303,7 +303,10 @@ impl Acceptors {
                 (PortKind::SecureClient, _) => self.clients.listen(listener, ClientListener::Secure, stop),
                 (PortKind::Quorum, Some(peers)) => peers.quorum.listen(listener, stop),
                 (PortKind::ObserverMaster, Some(peers)) => peers.quorum.listen_for_observers(listener, stop),
-                (PortKind::Election, Some(peers)) => peers.election.listen(listener, stop),
+                (PortKind::Election, Some(peers)) => {
+                    peers.reachability.on_listening(&listener, &stop);
+                    peers.election.listen(listener, stop);
+                }
                 (PortKind::Quorum | PortKind::ObserverMaster | PortKind::Election, None)
                 | (PortKind::Admin | PortKind::Metrics | PortKind::SecureMetrics, _) => {
                     unreachable!(
@@ -488,19 +491,6 @@ fn listen_addresses(mode: &MemberSettings, addresses: Vec<Address>) -> Vec<Addre
     }
     let wildcards = addresses.into_iter().map(|at| Address { host: UNSPECIFIED.to_owned(), ..at });
     wildcards.collect::<BTreeSet<Address>>().into_iter().collect()
-}
-
-/// Rejects an id that no membership contains: the disk, or `myid`, belongs to another server.
-pub fn check_named(config: &Config, ensemble: &EnsembleConfig) -> Result<(), Failure> {
-    let ServerMode::Ensemble(mode) = &config.mode else { return Ok(()) };
-    let is_named = [ensemble, &mode.members].iter().any(|ensemble| ensemble.members.contains_key(&mode.id));
-    // A standby without members will be standalone.
-    if is_named || config.guest.is_some() || mode.members.members.is_empty() {
-        return Ok(());
-    }
-    let location = config.data_dir.join("myid").display().to_string();
-    let expected = "the id of a server that has a server.N line";
-    Err(ConfigError::new(location, "myid", Some(&mode.id.to_string()), expected).into())
 }
 
 #[cfg(test)]

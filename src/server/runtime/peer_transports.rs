@@ -10,6 +10,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock;
 use crate::config::{Config, MemberSettings};
+use crate::monitors::reachability::Reachability;
 use crate::net::backpressure::Backpressure;
 use crate::net::election::{ElectionSettings, ElectionTransport};
 use crate::net::peer_monitor::PeerMonitor;
@@ -27,6 +28,7 @@ const SOURCE_BUFFER_BYTES_MAX: usize = 64 << 20;
 pub struct PeerTransports {
     pub quorum: Arc<QuorumTransport>,
     pub election: Arc<ElectionTransport>,
+    pub reachability: Arc<Reachability>,
 }
 
 impl PeerTransports {
@@ -76,7 +78,11 @@ impl PeerTransports {
         };
         let election = ElectionTransport::start(settings, inbox.clone(), stop.clone());
 
-        let peers = PeerTransports { quorum: Arc::new(quorum), election: Arc::new(election) };
+        let peers = PeerTransports {
+            quorum: Arc::new(quorum),
+            election: Arc::new(election),
+            reachability: Arc::default(),
+        };
         peers.set_members(memberships);
         peers
     }

@@ -11,9 +11,9 @@ use std::path::Path;
 use nix::unistd::{AccessFlags, access};
 
 use crate::ServerArgs;
-use crate::config::ConfigError;
+use crate::config::{Config, ConfigError, ServerMode};
 use crate::exit::Failure;
-use crate::runtime::listeners;
+use crate::monitors::reachability;
 use crate::startup::load::{LoadedConfig, load_for_start};
 use crate::startup::membership::{has_left_ensemble, layout_of};
 use quorate_api::report::STANDALONE_MEMBER;
@@ -34,7 +34,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     let stored =
         stored_membership(&FileSystem, &layout)?.current.filter(|_| loaded.config.changes.reconfig_enabled);
     let stored = stored.and_then(|(text, _)| EnsembleConfig::parse(&text).ok()).unwrap_or_default();
-    listeners::check_named(&loaded.config, &stored)?;
+    check_named(&loaded.config, &stored)?;
     check_client_port(&loaded, &stored)?;
 
     // A standby whose settings no longer name its source can start, so this is only a warning.
@@ -47,9 +47,37 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     for line in loaded.notes.iter().chain(&loaded.warnings).chain(&no_source).chain(&left_ensemble) {
         text += &format!("{line}\n");
     }
+    text.extend(listen_warning(&loaded.config, &stored).map(|line| line + "\n"));
     text += "configuration is valid\n";
     let written = io::stdout().write_all(text.as_bytes());
     written.map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
+}
+
+/// Rejects an id that no membership contains: the disk, or `myid`, belongs to another server.
+pub(crate) fn check_named(config: &Config, ensemble: &EnsembleConfig) -> Result<(), Failure> {
+    let ServerMode::Ensemble(mode) = &config.mode else { return Ok(()) };
+    let is_named = [ensemble, &mode.members].iter().any(|ensemble| ensemble.members.contains_key(&mode.id));
+    // A standby without members will be standalone.
+    if is_named || config.guest.is_some() || mode.members.members.is_empty() {
+        return Ok(());
+    }
+    let location = config.data_dir.join("myid").display().to_string();
+    let expected = "the id of a server that has a server.N line";
+    Err(ConfigError::new(location, "myid", Some(&mode.id.to_string()), expected).into())
+}
+
+/// Returns why the others could not reach this member. Only a warning: a proxy may forward their connections.
+fn listen_warning(config: &Config, stored: &EnsembleConfig) -> Option<String> {
+    let ServerMode::Ensemble(mode) = &config.mode else { return None };
+    if mode.listen_on_all {
+        return None;
+    }
+    let ensemble = if stored.members.contains_key(&mode.id) { stored } else { &mode.members };
+
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+    let warning = runtime.block_on(reachability::predict_warning(mode.id, ensemble));
+    runtime.shutdown_background(); // a lookup may still hang
+    warning
 }
 
 /// Checks the data directories as a start does, but does not create them.
@@ -86,7 +114,7 @@ fn has_prefix(path: &Path, prefix: &str) -> bool {
 
 /// Returns an error if a start could not create files in `dir`, or not create `dir` itself.
 pub fn check_writable(dir: &Path) -> Result<(), Failure> {
-    let failure = |source| Failure::File { path: dir.to_owned(), source };
+    let failure = |source| Failure::Write { path: dir.to_owned(), source };
     let nearest = dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir);
     if !nearest.is_dir() {
         return Err(failure(io::ErrorKind::NotADirectory.into()));

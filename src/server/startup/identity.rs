@@ -14,11 +14,12 @@ use std::path::{Path, PathBuf};
 
 use crate::clock;
 use crate::config::{Config, IdentityFiles};
-use crate::exit::{Failure, WRITE_FAILED, if_exists, in_file};
+use crate::exit::{Failure, WRITE_FAILED, if_exists, in_file, in_written_file};
 use crate::net::admin::DiskInfo;
 use crate::startup::log_volume::{self, LogVolume};
 use crate::startup::membership::disk_of;
 use quorate_api::recovery::RecoveryOrder;
+use quorate_base::text::without_bom;
 use quorate_base::{ServerId, SourceRecord};
 use quorate_storage::disk::{FileSystem, replace_file};
 use quorate_storage::{Layout, source_record, stopped};
@@ -273,7 +274,7 @@ fn check(stored: &DiskIdentity, ensemble_id: &str, config: &Config) -> Result<()
 
 /// Reads the ensemble's id from the first line, and from the others the ids of ensembles whose copied disks it accepts.
 fn read_ensemble_ids(path: &Path) -> Result<(String, Vec<String>), Failure> {
-    let text = std::fs::read_to_string(path).map_err(in_file(path))?;
+    let text = std::fs::read_to_string(path).map(without_bom).map_err(in_file(path))?;
     let id = text.lines().next().unwrap_or_default().trim();
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if id.is_empty() || id.len() > ENSEMBLE_ID_BYTES_MAX || !id.chars().all(is_allowed) {
@@ -326,7 +327,7 @@ fn create(
         DiskIdentity { ensemble_id, incarnation, id, initialised, is_behind, log, mode, electorate, path };
     std::fs::create_dir_all(&config.data_dir)
         .and_then(|()| identity.store())
-        .map_err(in_file(&identity.path))?;
+        .map_err(in_written_file(&identity.path))?;
     Ok(identity)
 }
 
@@ -341,7 +342,7 @@ fn read_current(
     if let Some(stored) = stored.as_mut().filter(|stored| former_ids.contains(&stored.ensemble_id)) {
         tracing::info!(from = stored.ensemble_id, to = ensemble_id, "copied disk: ensemble id replaced");
         ensemble_id.clone_into(&mut stored.ensemble_id);
-        stored.store().map_err(in_file(path))?;
+        stored.store().map_err(in_written_file(path))?;
     }
     Ok(stored)
 }
@@ -368,7 +369,7 @@ fn apply_recovery(
             tracing::warn!(%first, "recovery: this disk continues in a new epoch");
             (stored.ensemble_id, stored.initialised, stored.is_behind) =
                 (ensemble_id.to_owned(), true, false);
-            stored.store().map_err(in_file(&stored.path))?;
+            stored.store().map_err(in_written_file(&stored.path))?;
             Ok((Some(stored), None))
         }
         Some(_) => Ok((Some(stored), Some("the ensemble was recovered from another disk"))),

@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use crate::config::Config;
-use crate::exit::{Failure, if_exists, in_file};
+use crate::exit::{Failure, if_exists, in_written_file};
 use crate::startup::identity::{self, DataContent, DiskIdentity, FILE};
 use quorate_base::DiskCondition;
 use quorate_storage::Layout;
@@ -133,12 +133,12 @@ pub(crate) fn record_volume(
         let path = config.data_log_dir.join(FILE);
         fs::create_dir_all(&config.data_log_dir)
             .and_then(|()| data.store_in(&path))
-            .map_err(in_file(&path))?;
+            .map_err(in_written_file(&path))?;
     }
 
     // Written last: once the data records a separate log, a log volume without an identity counts as lost.
     if !is_known {
-        data.store().map_err(in_file(&config.data_dir.join(FILE)))?;
+        data.store().map_err(in_written_file(&config.data_dir.join(FILE)))?;
     }
     Ok(())
 }
@@ -148,16 +148,16 @@ pub(crate) fn record_volume(
 fn move_logs(data: &DiskIdentity, config: &Config, names: &[PathBuf]) -> Result<(), Failure> {
     let (from, to) = (config.data_dir.join("version-2"), config.data_log_dir.join("version-2"));
     tracing::info!(from = %from.display(), to = %to.display(), files = names.len(), "moving the log to its own volume");
-    fs::create_dir_all(&to).map_err(in_file(&to))?;
+    fs::create_dir_all(&to).map_err(in_written_file(&to))?;
     for name in names {
         let target = to.join(name);
         let copy = || fs::copy(from.join(name), &target).and_then(|_| File::open(&target)?.sync_all());
-        copy().map_err(in_file(&target))?;
+        copy().map_err(in_written_file(&target))?;
     }
 
     // The names of the copies must be durable, too, before the originals are removed.
     for dir in [&to, &config.data_log_dir] {
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(in_file(dir))?;
+        File::open(dir).and_then(|dir| dir.sync_all()).map_err(in_written_file(dir))?;
     }
 
     record_volume(&mut data.clone(), None, config)?;
@@ -177,7 +177,7 @@ fn logs(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
 
 fn remove(dir: &Path, names: &[PathBuf]) -> Result<(), Failure> {
     for path in names.iter().map(|name| dir.join("version-2").join(name)) {
-        fs::remove_file(&path).map_err(in_file(&path))?;
+        fs::remove_file(&path).map_err(in_written_file(&path))?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use crate::runtime::signals;
 use crate::startup::credentials;
 use crate::startup::load::load_for_start;
 use crate::startup::start::{self, Host};
-use crate::{ServerArgs, UNOPTIMIZED_NOTICE, logs};
+use crate::{ServerArgs, UNOPTIMIZED_NOTICE, logs, systemd};
 
 /// Maximum number of threads in each pool. A pod without a CPU limit sees every core of its node. More threads cost memory, and
 /// are rarely all busy, which is when replies and syncs are combined.
@@ -35,6 +35,9 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
         container.prepare(&loaded.config.data_dir, &loaded.config.data_log_dir)?;
     }
 
+    systemd::check_directories(&loaded.config)
+        .map_err(|failure| failure.with_setting(&loaded.raw, loaded.config.id()))?;
+
     // Two pools, so that thousands of connections do not delay the event loop (see `net::workers`).
     let start_pool = |name| {
         workers::start(name, WORKERS_MAX)
@@ -42,7 +45,8 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
     };
     let (runtime, overflow) = (start_pool("worker")?, start_pool("client-worker")?);
 
-    // Signals are caught before the data is loaded, so that an early one does not kill the process.
+    // Signals are caught before the data is loaded, so that an early one does not kill the process. The systemd unit
+    // takes the handler of SIGHUP as the sign that the configuration is accepted.
     let stop = signals::listen_for_stop(&runtime, args)?;
     let reload_signal = Some(signals::listen_for_reload(&runtime)?);
 

@@ -54,9 +54,8 @@ use crate::startup::load::LoadedConfig;
 use crate::startup::loaded_data::{LoadedData, load_stats, open};
 use crate::startup::membership::{self, disk_of, layout_of};
 use crate::startup::memory_limit::MemoryShares;
-use crate::startup::{config_pointer, guest, initial_restore, settings};
+use crate::startup::{check, config_pointer, guest, initial_restore, settings};
 use crate::{ServerArgs, clock, logs};
-use quorate_admin::inspection::SessionLog;
 use quorate_api::report::STANDALONE_MEMBER;
 use quorate_base::{EnsembleConfig, Millis, Recovered, SourceRecord};
 use quorate_core::replica::event::Event;
@@ -178,7 +177,7 @@ impl Startup {
 
         self.follow_pods(&mut event_loop, &health);
         health.on_started(Arc::clone(&event_loop.executor.clients));
-        self.start_monitors(&event_loop.executor.clients);
+        crate::monitors::start(&self.loaded, &event_loop.executor, &self.tasks, &self.shutdown);
 
         // A task beside the first connections: on a separate thread every batch would cost two more wake-ups.
         let ended = self.tasks.spawn(event_loop.run()).await.expect(TASK_ENDS);
@@ -252,24 +251,6 @@ impl Startup {
         self.build(opened, identity, health, ports).await.map(Some)
     }
 
-    /// Starts the tasks that watch the disk, the tree and the sessions.
-    fn start_monitors(&self, clients: &Arc<ClientPort>) {
-        let monitor = crate::monitors::set_aside_monitor::run(self.layout(), Arc::clone(clients));
-        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
-        let monitor = crate::monitors::limit_monitor::run(
-            Arc::clone(clients),
-            self.loaded.config.connections.frame_bytes_max,
-        );
-        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
-        let monitor = crate::monitors::fence_monitor::run(Arc::clone(clients));
-        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
-        crate::monitors::leak_monitor::attach_gauge(clients, self.loaded.config.memory_limit_bytes);
-        let monitor = crate::monitors::leak_monitor::run(Arc::clone(clients));
-        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
-        let log = SessionLog::in_dir(&self.loaded.config.data_dir);
-        self.tasks.spawn(crate::monitors::session_recorder::run(log, Arc::clone(clients)));
-    }
-
     fn layout(&self) -> Layout {
         layout_of(&self.loaded)
     }
@@ -298,7 +279,7 @@ impl Startup {
 
         let settings = settings::of_replica(&self.loaded, identity.as_ref(), self.authenticator.as_ref());
         let ensemble = membership::establish(&self.layout(), &settings, &mut store, &recovered)?;
-        listeners::check_named(config, &ensemble)?;
+        check::check_named(config, &ensemble)?;
 
         // The transports need every membership that may become effective. Collected here, since the replica consumes
         // `recovered`.

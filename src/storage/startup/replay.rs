@@ -268,7 +268,10 @@ impl Walk<'_> {
     fn step(&mut self, log: &NamedFile, entry: &Entry) -> Result<bool, Error> {
         let torn = self.torn.take();
         if self.is_repeated_error(entry) {
-            tracing::warn!(file = %log.path.display(), zxid = %entry.zxid, "skipping an error txn that repeats the last zxid");
+            // A snapshot may end with a failed write, whose txn repeats nothing.
+            if self.base != Some(entry.zxid) || self.seen == self.base {
+                tracing::warn!(file = %log.path.display(), zxid = %entry.zxid, "skipping an error txn that repeats the last zxid");
+            }
             return Ok(false);
         }
 

@@ -19,7 +19,8 @@ import tempfile
 
 import pytest
 
-from system.kit.programs import TESTS, install_shell
+from system.kit.programs import TESTS, install_shell, released
+from system.packaging.unit import try_unit
 
 ROOT = TESTS.parent
 CHOSEN = os.environ.get("RELEASE_ARCHITECTURES", "").split()
@@ -268,6 +269,7 @@ def try_package(release, debian):
     debian.run("apt-get", "-qy", "install", f"/{first.name}")
     debian.run("systemctl", "start", "quorate")
     assert debian.greeting() == "hello", "a removed package leaves its data"
+    try_unit(debian, [released()])
 
     output = debian.run("apt-get", "-qy", "purge", "quorate")
     assert "data in /var/lib/quorate stays" in output, output

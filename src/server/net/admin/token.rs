@@ -14,6 +14,7 @@ use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, StatusCode};
 
 use crate::net::lock;
+use quorate_base::text::without_bom;
 use quorate_security::backup_token;
 
 /// The token of the admin port.
@@ -73,7 +74,8 @@ impl AdminToken {
 }
 
 fn first_line(file: &Path) -> io::Result<String> {
-    let token = fs::read_to_string(file)?.lines().next().unwrap_or_default().trim().to_owned();
+    let token =
+        fs::read_to_string(file).map(without_bom)?.lines().next().unwrap_or_default().trim().to_owned();
     if token.is_empty() {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the first line is empty, expected a token"));
     }

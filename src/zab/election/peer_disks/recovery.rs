@@ -16,7 +16,9 @@ use crate::effects::ServerState;
 use crate::election::vote::{Notification, PeerState, Vote, raw_epoch};
 use crate::settings::Standing;
 use quorate_base::recovery::{Verdict, assess, best_remains, best_voter, next_epoch};
-use quorate_base::{DiskCondition, DiskSummary, EnsembleConfig, Epoch, Millis, ServerId, Zxid};
+use quorate_base::{
+    DiskCondition, DiskSummary, EnsembleConfig, Epoch, Millis, ServerId, Zxid, absence_advice,
+};
 
 /// When the reason for waiting is logged: not while an ensemble starts, and then at this interval.
 const FIRST_LOG_MS: Millis = Millis(10_000);
@@ -188,7 +190,7 @@ impl PeerDisks {
 
         let own = match ctx.disk.is_whole() {
             true => "too few disks are whole for a quorum",
-            false if !ctx.disk.is_usable() => "this disk is damaged, so it has no vote",
+            false if !ctx.disk.is_usable() => "this disk is damaged or lacks a snapshot, so it has no vote",
             false => "this disk is empty or incomplete, so it has no vote",
         };
 
@@ -224,11 +226,9 @@ impl PeerDisks {
     /// How to continue without the missing voters. A recovery needs a disk with data.
     fn absence_remedy(&self, ctx: &ZabContext) -> &'static str {
         if best_remains(&self.reported_disks(ctx)).is_some() {
-            return "If it is permanently lost, see `quorate recover`";
+            return absence_advice::RECOVER;
         }
-        "Start it, or restore a backup if its data is lost. Only if the ensemble is new, a majority can begin alone: restart \
-         its members with db.autocreate=true (in a container, ZOO_CFG_EXTRA=db.autocreate=true), and remove that once they \
-         serve"
+        absence_advice::START_OR_RESTORE
     }
 
     /// The disks that their own servers have reported recently, and this one.
@@ -332,7 +332,11 @@ impl PeerDisks {
             return;
         }
         ctx.peers.recovery.next_log = Some(now + LOG_INTERVAL_MS);
-        ctx.peers.recovery_reason(ctx).iter().for_each(|reason| warn!("{reason}"));
+
+        // The server logs the advice once it has probed whether the missing voters run.
+        if let Some(reason) = ctx.peers.recovery_reason(ctx) {
+            warn!("{}", absence_advice::replace(&reason, "`quorate status` has the next step"));
+        }
     }
 }
 

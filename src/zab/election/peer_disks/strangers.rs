@@ -18,7 +18,7 @@ use crate::election::vote::{Notification, PeerState};
 use crate::settings::Standing;
 use quorate_base::{
     Ancestors, Continuity, DiskCondition, EnsembleConfig, Lineage, Millis, Origin, PeerAddress, ServerId,
-    Zxid,
+    Zxid, absence_advice,
 };
 
 /// A history with an id.
@@ -159,10 +159,9 @@ impl PeerDisks {
             whole.iter().filter_map(|(id, it)| Some(format!("server {id} has history {}", (*it)?.0.id)));
         let others = others.iter().map(|id| format!("server {id} has reported another ensemble id"));
         Some(format!(
-            "no quorum with one history: {}. Check the server lines, and start the missing voters. If they are lost, stop the \
-             members, move version-2 aside on those whose data you do not want, and run `quorate recover` on another one, with \
-             its zoo.cfg or --container",
-            named.chain(others).collect::<Vec<_>>().join(", ")
+            "no quorum with one history: {}. Check the server lines, and start the missing voters. {}",
+            named.chain(others).collect::<Vec<_>>().join(", "),
+            absence_advice::CHOOSE_HISTORY
         ))
     }
 

@@ -1,0 +1,40 @@
+//! The advice about voters that cannot be reached. It is wrong if one of them runs, which the election cannot know.
+//!
+//! Invariants:
+//! * the texts are those of 0.3, so that `quorate status` corrects the reasons of those servers, too.
+
+use crate::ServerId;
+
+/// For a member that merely lacks a quorum.
+pub const START_OR_RECOVER: &str = "Start the missing voters, or check their election ports. If their disks are lost for \
+    good, see `quorate recover`";
+/// For too few whole disks, of which one has data.
+pub const RECOVER: &str = "If it is permanently lost, see `quorate recover`";
+/// For disks without any data.
+pub const START_OR_RESTORE: &str = "Start it, or restore a backup if its data is lost. Only if the ensemble is new, a \
+    majority can begin alone: restart its members with db.autocreate=true (in a container, \
+    ZOO_CFG_EXTRA=db.autocreate=true), and remove that once they serve";
+/// For disks with different histories.
+pub const CHOOSE_HISTORY: &str = "If they are lost, stop the members, move version-2 aside on those whose data you do not \
+    want, and run `quorate recover` on another one, with its zoo.cfg or --container";
+
+/// Returns `reason` with `remedy` in the place of this advice.
+pub fn replace(reason: &str, remedy: &str) -> String {
+    [START_OR_RECOVER, RECOVER, START_OR_RESTORE, CHOOSE_HISTORY]
+        .iter()
+        .fold(reason.to_owned(), |reason, advice| reason.replace(advice, remedy))
+}
+
+/// Returns `reason` with the remedy for `cut_off`, the unreachable voters that are known to run.
+pub fn correct(reason: &str, cut_off: &[ServerId]) -> String {
+    if cut_off.is_empty() {
+        return reason.to_owned();
+    }
+    let names: Vec<String> = cut_off.iter().map(|id| format!("server {id}")).collect();
+    let remedy = format!(
+        "Keep all data: the client port of {} replies. Check where the election and quorum ports listen \
+         (quorumListenOnAllIPs=true), the firewall, and the logs",
+        names.join(", ")
+    );
+    replace(reason, &remedy)
+}

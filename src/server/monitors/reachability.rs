@@ -1,0 +1,197 @@
+//! Finds out why running members do not reach each other: this one listens at the wrong address, or another one
+//! replies only to clients.
+//!
+//! Invariants:
+//! * findings change only messages, never a vote or a listener;
+//! * other servers are probed only while this one does not serve.
+//!
+//! See also: which members are unreachable (`net::peer_monitor`), the reasons (`net::readiness`).
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpSocket, lookup_host};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::net::client::port::ClientPort;
+use crate::net::dial::is_wildcard;
+use crate::net::lock;
+use crate::net::status_report::StatusReport;
+use crate::source::probe::{PROBE_TIMEOUT, SourceState, in_parallel, states_of};
+use quorate_admin::status::server_info::Role;
+use quorate_base::{Address, EnsembleConfig, Member, ServerId};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// A member that serves is checked only once in this many intervals, to spare DNS.
+const SERVING_INTERVALS: u64 = 30;
+
+/// The addresses of this member's election port, and the findings of the last check.
+#[derive(Default)]
+pub struct Reachability {
+    /// Each address with the token that closes its listener.
+    listeners: Mutex<Vec<(SocketAddr, CancellationToken)>>,
+    listen_warning: Mutex<Option<String>>,
+    cut_off_voters: Mutex<Vec<ServerId>>,
+}
+
+impl Reachability {
+    /// Records a listener of the election port, which is open until `stop`.
+    pub fn on_listening(&self, listener: &TcpListener, stop: &CancellationToken) {
+        lock(&self.listeners).extend(listener.local_addr().map(|address| (address, stop.clone())));
+    }
+
+    /// Returns why the others cannot reach this member, with the remedy.
+    pub fn listen_warning(&self) -> Option<String> {
+        lock(&self.listen_warning).clone()
+    }
+
+    /// Returns the unreachable voters whose client port replies.
+    pub fn cut_off_voters(&self) -> Vec<ServerId> {
+        lock(&self.cut_off_voters).clone()
+    }
+
+    /// Repeats the checks forever. `client_port` is assumed for members whose lines have none.
+    pub async fn run(self: Arc<Self>, clients: Arc<ClientPort>, client_port: Option<u16>) {
+        let mut logged = None;
+        for round in 0_u64.. {
+            if (!clients.is_serving() || round % SERVING_INTERVALS == 0)
+                && let Some(mut report) = clients.context.loop_handle.status().await
+            {
+                report.cut_off_voters = probe_voters(&report, client_port).await;
+                lock(&self.cut_off_voters).clone_from(&report.cut_off_voters);
+                self.check_listeners(&report).await;
+
+                // Members often start together, so the advice waits until one has been away for a while.
+                let mut outages = report.peers.iter().filter_map(|peer| peer.outage.as_ref());
+                let is_due = outages.any(|outage| outage.span.as_duration() > 5 * INTERVAL);
+                let reason = report.outage(&clients).filter(|_| is_due);
+                if reason != logged {
+                    reason.iter().for_each(|reason| info!("{reason}"));
+                    logged = reason;
+                }
+            } else {
+                lock(&self.cut_off_voters).clear();
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    async fn check_listeners(&self, report: &StatusReport) {
+        lock(&self.listeners).retain(|(_, stop)| !stop.is_cancelled());
+        let bound: Vec<SocketAddr> = lock(&self.listeners).iter().map(|(address, _)| *address).collect();
+        let standby = report.replica.zab.standby.as_ref();
+        let ensemble = standby.map_or(&report.replica.ensemble, |standby| &standby.members);
+
+        let warning = diagnose(report.id, ensemble, &bound).await;
+        if warning != self.listen_warning() {
+            warning.iter().for_each(|warning| warn!("{warning}"));
+            *lock(&self.listen_warning) = warning;
+        }
+    }
+}
+
+/// Returns the warning that the member `id` would get if it started now, and listened at the addresses of its line.
+pub async fn predict_warning(id: ServerId, ensemble: &EnsembleConfig) -> Option<String> {
+    let own = ensemble.members.get(&id)?;
+    let (bound, foreign): (Vec<_>, Vec<_>) =
+        resolve(&own.election()).await.into_iter().partition(|at| is_local(*at));
+    match (&bound[..], &foreign[..]) {
+        ([], [at, ..]) => Some(format!(
+            "server {id} cannot listen at {at}, which is not an address of this machine. Correct myid or its line; for \
+             a virtual address, set quorumListenOnAllIPs=true"
+        )),
+        _ => diagnose(id, ensemble, &bound).await,
+    }
+}
+
+/// Returns why the other members cannot reach the election port of `id` at the addresses `bound`.
+async fn diagnose(id: ServerId, ensemble: &EnsembleConfig, bound: &[SocketAddr]) -> Option<String> {
+    let (own, at) = (ensemble.members.get(&id)?, bound.first()?);
+    if bound.iter().any(|at| at.ip().is_unspecified()) {
+        return None;
+    }
+
+    // Loopback is right for members that share a machine.
+    if bound.iter().all(|at| at.ip().is_loopback()) {
+        let others = ensemble.members.values().filter(|member| member.id != id);
+        return is_remote(&others.flat_map(Member::election).collect::<Vec<_>>()).await.then(|| {
+            format!(
+                "server {id} listens for members only at the loopback address {at}, which other machines cannot reach. \
+                 Set quorumListenOnAllIPs=true, or give it this machine's network address in /etc/hosts or in \
+                 server.{id}; then restart it"
+            )
+        });
+    }
+
+    let named = resolve(&own.election()).await;
+    let is_named = |at: &SocketAddr| named.is_empty() || named.iter().any(|named| named.ip() == at.ip());
+    (!bound.iter().any(|at| is_local(*at) && is_named(at))).then(|| {
+        format!(
+            "server {id} listens for members at {at}, which is no longer its address. Restart it; with \
+             quorumListenOnAllIPs=true, its address may change while it runs"
+        )
+    })
+}
+
+/// Returns the unreachable voters that reply to `srvr` as members.
+async fn probe_voters(report: &StatusReport, client_port: Option<u16>) -> Vec<ServerId> {
+    if report.status().is_serving() || report.replica.zab.standby.is_some() {
+        return Vec::new();
+    }
+
+    let (mut ids, mut addresses) = (Vec::new(), Vec::new());
+    for voter in report.replica.ensemble.voters().filter(|voter| report.is_unreachable(voter.id)) {
+        if let Some(address) = client_address(voter, client_port).await {
+            ids.push(voter.id);
+            addresses.push(address);
+        }
+    }
+
+    let is_member = |state: &SourceState| match state {
+        SourceState::Serving(info) => info.role != Some(Role::Standalone),
+        SourceState::Electing => true,
+        SourceState::Closing | SourceState::Absent => false,
+    };
+    let states = ids.into_iter().zip(states_of(&addresses).await);
+    states.filter(|(_, (_, state))| is_member(state)).map(|(id, _)| id).collect()
+}
+
+/// Returns where a member serves clients; `None` if that is unknown.
+async fn client_address(member: &Member, assumed_port: Option<u16>) -> Option<Address> {
+    let is_loopback =
+        |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let port = match &member.client {
+        Some(at) if !is_wildcard(&at.host) && !is_loopback(&at.host) => return Some(at.clone()),
+        Some(at) => at.port,
+        // On this machine, the assumed port is that of this server.
+        None if is_remote(&member.election()).await => assumed_port?,
+        None => return None,
+    };
+    member.at_port(port).into_iter().next()
+}
+
+/// Returns whether any of the addresses is known to be on another machine.
+async fn is_remote(addresses: &[Address]) -> bool {
+    resolve(addresses).await.into_iter().any(|at| !at.ip().is_loopback() && !is_local(at))
+}
+
+/// Returns whether this machine has the address, or may have it.
+fn is_local(mut at: SocketAddr) -> bool {
+    at.set_port(0);
+    let socket = if at.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() };
+    !socket
+        .and_then(|socket| socket.bind(at))
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
+}
+
+/// Returns the addresses of the names that resolve in time.
+async fn resolve(addresses: &[Address]) -> Vec<SocketAddr> {
+    let lookup = |at: Address| async move {
+        let found = timeout(PROBE_TIMEOUT, lookup_host((at.host, at.port))).await;
+        found.into_iter().flatten().flatten().collect::<Vec<_>>()
+    };
+    in_parallel(addresses, lookup).await.concat()
+}
