@@ -14,6 +14,8 @@ const CLIENT_PORT: u16 = 2181;
 impl Address {
     /// Parses the address of one server. IPv6 addresses need brackets.
     pub fn parse(text: &str) -> Result<Address, String> {
+        Address::refuse_dns_srv(text)?;
+
         // An IPv6 address has colons of its own, so its port is found by the closing bracket.
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => {
@@ -42,5 +44,13 @@ impl Address {
             },
         };
         Ok(Address { host: host.to_owned(), port })
+    }
+
+    /// Fails for the connect strings with which ZooKeeper's Java client looks up SRV records.
+    pub fn refuse_dns_srv(text: &str) -> Result<(), &'static str> {
+        if text.to_ascii_lowercase().contains("dns-srv://") {
+            return Err("dns-srv:// is not supported; list the servers as host:port,…");
+        }
+        Ok(())
     }
 }

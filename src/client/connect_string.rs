@@ -33,6 +33,8 @@ impl ConnectString {
     /// Parses a connect string.
     pub fn parse(text: &str) -> Result<ConnectString, ConnectStringError> {
         let error = |reason| ConnectStringError { text: text.to_owned(), reason };
+        Address::refuse_dns_srv(text).map_err(|reason| error(reason.to_owned()))?;
+
         // The client library accepts `tcp://` before each host.
         let plain = text.replace("tcp://", "");
         let plain = plain.trim();
@@ -105,6 +107,7 @@ mod tests {
             ("::1", "\"::1\": IPv6 addresses need brackets, as in [::1]:2181"),
             ("[::1", "\"[::1\" lacks a closing bracket"),
             ("[::1]2181", "\"[::1]2181\": expected :port after ]"),
+            ("dns-srv://zk.test/app", "dns-srv:// is not supported; list the servers as host:port,…"),
             ("a//b", "\"//b\" is not a path: it has an empty component"),
         ] {
             assert_eq!(read(text), reason, "{text:?}");

@@ -132,7 +132,10 @@ impl Transport {
         }
 
         let mut settings = TlsSettings {
-            key_store: store("keyStore")?,
+            key_store: match store("client.keyStore")? {
+                None => store("keyStore")?,
+                own => own,
+            },
             trust_store: store("trustStore")?,
             ..TlsSettings::default()
         };
@@ -194,6 +197,8 @@ impl Transport {
             connector =
                 connector.with_sasl(SaslOptions::digest_md5(user.clone(), password.reveal().to_owned()));
         }
+        quorate_base::Address::refuse_dns_srv(servers)
+            .map_err(|_| Error::BadArguments(&"dns-srv:// is not supported"))?;
         let servers =
             ConnectString::parse(servers).map_err(|_| Error::BadArguments(&"invalid connect string"))?;
 
@@ -285,6 +290,17 @@ mod tests {
             let tls = Transport::in_file(&file).expect("a good file").tls.expect("TLS is on");
             assert_eq!(tls.settings().protocols, protocols, "{line}");
         }
+        std::fs::remove_file(file).expect("it was written");
+    }
+
+    #[test]
+    fn client_config_prefers_the_client_key_store() {
+        let file = std::env::temp_dir().join(format!("quorate-stores-{}.properties", std::process::id()));
+        let stores = ["keyStore", "client.keyStore", "trustStore"]
+            .map(|store| format!("zookeeper.ssl.{store}.location=missing-{store}.pem\n"));
+        std::fs::write(&file, stores.concat() + "zookeeper.client.secure=true\n").expect("a file");
+        let error = Transport::in_file(&file).map(drop).expect_err("the store is missing");
+        assert!(format!("{error:#}").contains("missing-client.keyStore.pem"), "{error:#}");
         std::fs::remove_file(file).expect("it was written");
     }
 }

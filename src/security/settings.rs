@@ -86,6 +86,10 @@ pub struct TlsSettings {
     pub key_store: Option<StoreSettings>,
     /// Trusted issuers, and certificates that are trusted themselves. With `None` no certificate is accepted.
     pub trust_store: Option<StoreSettings>,
+    /// Replaces `key_store` for outgoing connections.
+    pub client_key_store: Option<StoreSettings>,
+    /// Replaces `trust_store` for incoming connections.
+    pub server_trust_store: Option<StoreSettings>,
     pub client_auth: ClientAuth,
     /// Allowed versions; not empty.
     pub protocols: Vec<Protocol>,
@@ -108,11 +112,20 @@ pub enum Revocation {
     Off,
 }
 
+impl TlsSettings {
+    /// Returns the store that verifies the certificates of clients.
+    pub fn incoming_trust_store(&self) -> Option<&StoreSettings> {
+        self.server_trust_store.as_ref().or(self.trust_store.as_ref())
+    }
+}
+
 impl Default for TlsSettings {
     fn default() -> TlsSettings {
         TlsSettings {
             key_store: None,
             trust_store: None,
+            client_key_store: None,
+            server_trust_store: None,
             client_auth: ClientAuth::Need,
             protocols: vec![Protocol::Tls12, Protocol::Tls13],
             cipher_suites: Vec::new(),

@@ -268,8 +268,16 @@ fn check_names(certificate: &CertificateDer<'_>, hosts: &[Host]) -> Result<(), H
 }
 
 fn versions(settings: &TlsSettings) -> Vec<(PathBuf, Option<FileVersion>)> {
-    let key = settings.key_store.iter().flat_map(|store| store.files(StoreKind::Key));
-    let trust = settings.trust_store.iter().flat_map(|store| store.files(StoreKind::Trust));
+    let key = settings
+        .key_store
+        .iter()
+        .chain(&settings.client_key_store)
+        .flat_map(|store| store.files(StoreKind::Key));
+    let trust = settings
+        .trust_store
+        .iter()
+        .chain(&settings.server_trust_store)
+        .flat_map(|store| store.files(StoreKind::Trust));
     key.chain(trust).map(|path| (path.clone(), file_version(&path))).collect()
 }
 

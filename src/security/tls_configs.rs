@@ -31,9 +31,9 @@ pub(crate) struct TlsConfigs {
     pub(crate) acceptor: Option<TlsAcceptor>,
     /// For dialed connections; `None` without a trust store.
     pub(crate) connector: Option<TlsConnector>,
-    /// The own certificate; `None` without one.
+    /// The own certificate that expires first; `None` without one.
     pub(crate) own: Option<OwnCertificate>,
-    /// Fingerprints of the trusted certificates.
+    /// Fingerprints of the certificates that are trusted for incoming connections.
     pub(crate) trusted: Vec<String>,
     /// The validity of the revocation list that ends first; `None` if none is used.
     pub(crate) revocation: Option<RangeInclusive<i64>>,
@@ -48,6 +48,28 @@ pub(crate) struct OwnCertificate {
 impl TlsConfigs {
     /// Reads the stores, and builds the configurations.
     pub(crate) fn load(settings: &TlsSettings) -> Result<TlsConfigs, TlsError> {
+        if settings.client_key_store.is_none() && settings.server_trust_store.is_none() {
+            return TlsConfigs::load_common(settings);
+        }
+
+        let trust_store = settings.incoming_trust_store().cloned();
+        let incoming = TlsConfigs::load_common(&TlsSettings { trust_store, ..settings.clone() })?;
+        let key_store = settings.client_key_store.clone().or_else(|| settings.key_store.clone());
+        let outgoing = TlsConfigs::load_common(&TlsSettings { key_store, ..settings.clone() })?;
+
+        // Warnings must come in time for the direction that fails first.
+        let lists = incoming.revocation.into_iter().chain(outgoing.revocation);
+        Ok(TlsConfigs {
+            acceptor: incoming.acceptor,
+            connector: outgoing.connector,
+            own: incoming.own.into_iter().chain(outgoing.own).min_by_key(|own| own.expires),
+            trusted: incoming.trusted,
+            revocation: lists.min_by_key(|validity| *validity.end()),
+        })
+    }
+
+    /// Builds both directions from `key_store` and `trust_store`.
+    fn load_common(settings: &TlsSettings) -> Result<TlsConfigs, TlsError> {
         let own = settings.key_store.as_ref().map(StoreSettings::key_pair).transpose()?;
         let trusted = settings.trust_store.as_ref().map(StoreSettings::trusted).transpose()?;
         TlsConfigs::new(settings, own, trusted)

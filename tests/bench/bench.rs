@@ -180,6 +180,7 @@ fn settings() -> Settings {
         local_sessions: SessionMode::Global,
         read_only: Switch::Off,
         clients: ClientSettings {
+            multi_read: Default::default(),
             touch_every: Millis(1_000),
             session_wait: Millis(10_000),
             pending_max: 1_000,

@@ -48,6 +48,25 @@ fn node_near_jute_maxbuffer_is_in_the_log_the_metrics_and_the_status() {
 }
 
 #[test]
+fn unknown_tls_key_is_in_the_status_without_its_value() {
+    let (dir, port) = (Dir::new(), free_port());
+    let config = format!(
+        "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n\
+         ssl.peer.trustStore.password=hidden\nssl.crl=false\nother=1\n",
+        dir.data()
+    );
+    let _server = Server::start(&dir, &config, &["a key that exists"]);
+    assert_eq!(Client::connect(port).create("/a", b""), 0);
+
+    let address = format!("127.0.0.1:{port}");
+    let (text, code) = status(&[&address, "--admin", "0"]);
+    assert!(code == 0 && text.contains("unknown key ssl.peer.trustStore.password has no effect"), "{text}");
+    let json: serde_json::Value =
+        serde_json::from_str(&status(&[&address, "--admin", "0", "--json"]).0).unwrap();
+    assert_eq!(json["members"][0]["unknownTlsKeys"], serde_json::json!(["ssl.peer.trustStore.password"]));
+}
+
+#[test]
 fn status_discovers_all_members_and_shows_a_dead_one() {
     let mut members = spawn_members(3, "4lw.commands.whitelist=*\n", &[]);
     members.iter_mut().for_each(|member| member.server.wait_until_serving());

@@ -277,6 +277,7 @@ impl Setup {
         };
 
         let clients = ClientSettings {
+            multi_read: Default::default(),
             touch_every: Millis(tick.0 / 2),
             session_wait: Millis(10_000),
             pending_max: 1_000,

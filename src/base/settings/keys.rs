@@ -142,6 +142,9 @@ table! {
     MIN_SESSION_TIMEOUT = "minSessionTimeout".default("-1").unit("ms").default_note("2 ticks")
         .reload(LiveInPods).in_confluent();
     MULTI_ADDRESS_ENABLED = "multiAddress.enabled".default_note("several addresses are accepted");
+    MULTI_READ_MAX_OPS = "multiRead.maxOps".parser(Int).default("0").default_note("no limit");
+    MULTI_READ_MAX_RESPONSE_BYTES = "multiRead.maxResponseBytes".parser(Long).default("0").unit("bytes")
+        .default_note("no limit");
     NIO_SESSIONLESS_CNXN_TIMEOUT = "nio.sessionlessCnxnTimeout".parser(Int).default("10000").unit("ms");
     OBSERVER_MASTER_SIZE_LIMIT = "observerMaster.sizeLimit".parser(Int).default("33554432").unit("bytes");
     OBSERVER_MASTER_PORT = "observerMasterPort".default("0").default_note("none");

@@ -53,6 +53,12 @@ pub fn is_known(name: &str) -> bool {
     support(name).is_some()
 }
 
+/// Returns whether a key is unknown although it has a prefix of TLS. It may be meant to narrow whom a port trusts.
+pub fn is_unknown_tls_key(name: &str) -> bool {
+    let name = name.strip_prefix("zookeeper.").unwrap_or(name);
+    ["ssl.", "metricsProvider.ssl."].iter().any(|prefix| name.starts_with(prefix)) && !is_known(name)
+}
+
 /// Translates a key from its name in ZooKeeper's guide to its name in configuration files; returns any other key
 /// unchanged.
 pub fn plain_name(name: &str) -> &str {

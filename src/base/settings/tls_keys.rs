@@ -52,6 +52,14 @@ table! {
     trust_store_type = "trustStore.type".default_note("by the file's name").in_confluent(), "TRUSTSTORE_TYPE";
     trust_store_password = "trustStore.password".in_confluent(), "TRUSTSTORE_PASSWORD";
     trust_store_password_path = "trustStore.passwordPath";
+    client_key_store = "client.keyStore.location".default_note("the `keyStore`");
+    client_key_store_type = "client.keyStore.type".default_note("by the file's name");
+    client_key_store_password = "client.keyStore.password";
+    client_key_store_password_path = "client.keyStore.passwordPath";
+    server_trust_store = "server.trustStore.location".default_note("the `trustStore`");
+    server_trust_store_type = "server.trustStore.type".default_note("by the file's name");
+    server_trust_store_password = "server.trustStore.password";
+    server_trust_store_password_path = "server.trustStore.passwordPath";
     protocol = "protocol".default_note("TLS 1.2 and 1.3");
     enabled_protocols = "enabledProtocols".default_note("by `protocol`").in_confluent();
     cipher_suites = "ciphersuites".default_note("all that Quorate supports").in_confluent();

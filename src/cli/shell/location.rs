@@ -40,6 +40,7 @@ pub enum Location {
 impl Location {
     /// Parses an operand. For a context this reads its files, and may prompt for a password.
     pub fn parse(text: &str) -> anyhow::Result<Location> {
+        quorate_base::Address::refuse_dns_srv(text).map_err(anyhow::Error::msg)?;
         if let Some(rest) = text.strip_prefix("zk://") {
             let mut servers = ConnectString::parse(rest)?;
             ensure!(rest.contains('/'), "{text} has no path; expected zk://HOST:PORT/path");

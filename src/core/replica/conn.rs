@@ -45,7 +45,7 @@ use crate::proto::{ConnectRequest, ConnectResponse, Id, Op};
 use crate::tree::{HINTS_MAX, Schemes};
 use crate::watch::{ClosedWatches, Overflow, Watcher};
 use quorate_base::sasl::Exchange;
-use quorate_base::{ConnId, Millis, Zxid};
+use quorate_base::{ConnId, Millis, SessionId, Zxid};
 
 /// High watermark of unsent replies: no further read is answered above it. It may be exceeded by the size of one reply,
 /// and for reads that a write follows by that of [`READS_PER_HOLD`] replies.
@@ -212,6 +212,7 @@ impl ConnectionCore {
         self.update_watcher_ids();
         self.answer_ready_reads();
         self.prefetch_nodes();
+        self.flush_op_counts();
     }
 
     /// Handles one frame, without its length.
@@ -409,6 +410,9 @@ impl ConnectionCore {
         match ConnectRequest::decode(frame) {
             Ok(request) => {
                 self.warn_of_keeper_handshake(now, &request);
+                if request.session == SessionId::NONE {
+                    self.counts.on_request(Op::CreateSession.as_wire());
+                }
                 self.state = ConnectionPhase::AwaitingSession(Vec::new());
                 self.events.push(Event::ClientConnected(self.id, request));
             }

@@ -111,6 +111,7 @@ impl Replica {
                     tenants.as_ref().is_none_or(|tenants| tenants.admit_read(now.mono, path, identities))
                 };
                 tree.apply_with_listener(*found, txn, &mut |change| {
+                    self.service.meters.on_change(change);
                     if let (true, NodeChange::Deleted { path, .. }) = (is_logged, change) {
                         deleted.push((txn.header.session, path.to_owned()));
                     }

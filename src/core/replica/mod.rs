@@ -30,6 +30,7 @@ pub mod membership;
 mod memory;
 pub mod meters;
 pub mod namespace_stats;
+mod op_counts;
 mod outstanding_changes;
 mod pause;
 pub mod prepare;
@@ -46,7 +47,7 @@ mod space;
 mod transfer;
 
 pub use conn::ConnectionCore;
-pub use conn::context::{ClientSettings, ServerContext};
+pub use conn::context::{ClientSettings, MultiReadLimits, ServerContext};
 pub use conn::sasl::Sasl;
 pub use event::{CloseMode, ConnectionMessage, Effect, Event, PauseChange};
 pub use inspect::{ReplicaStatus, ReplicaSummary};

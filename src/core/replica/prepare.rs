@@ -354,7 +354,7 @@ impl TxnPreparer<'_> {
 
         let data_bytes = byte_count(create.data.as_ref());
         let growth = UsageDelta { count: 1, bytes: i64::from(data_bytes) };
-        self.check_quota(&path, growth)?;
+        self.check_quota(&path, create.data.as_deref(), growth)?;
 
         // The operation decides the kind: `createContainer` ignores an ephemeral flag, and `create` a container flag.
         let ephemeral = mode.is_ephemeral();
@@ -463,7 +463,7 @@ impl TxnPreparer<'_> {
         // As in ZooKeeper, `QuotaExceeded` comes before `BadVersion`.
         let data_bytes = byte_count(data.as_ref());
         let growth = i64::from(data_bytes) - i64::from(node.data_bytes);
-        self.check_quota(&path, UsageDelta { count: 0, bytes: growth })?;
+        self.check_quota(&path, data.as_deref(), UsageDelta { count: 0, bytes: growth })?;
         let version = next_version(version, node.stat.version)?;
 
         // Later requests see the node as it will be once this txn is applied.

@@ -173,7 +173,7 @@ impl Tree {
         let number = self.insert(NewChild { path, parent, name }, acl, content, &stat);
 
         let (acl, parent_acl) = (self.acls.list(acl), self.acls.list(parent_acl));
-        listener(NodeChange::Created { path, acl, parent_acl });
+        listener(NodeChange::Created { path, acl, parent_acl, kind: create.kind.node_kind(header.session) });
 
         // The stat in the reply refers to the data that the client sent, even if quota accounting replaces it.
         let stat = self.stat_of(number, &stat, create.data.as_deref());
@@ -200,7 +200,8 @@ impl Tree {
 
         // The listener runs before the removal, while the node's ACL, which filters its events, still exists.
         let node = self.node_at(number);
-        listener(NodeChange::Deleted { path, acl: node.acl(), parent_acl: self.acls.list(parent_acl) });
+        let parent_acl = self.acls.list(parent_acl);
+        listener(NodeChange::Deleted { path, acl: node.acl(), parent_acl, kind: node.kind() });
 
         let bytes = data_bytes(node.data());
         self.remove(path, number);

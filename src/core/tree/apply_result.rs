@@ -7,6 +7,7 @@
 
 use std::ops::Deref;
 
+use super::NodeKind;
 use super::txn::{CreateKind, CreateTxn, SetDataReason, Txn, TxnBody};
 use crate::proto::{Acl, Op, Response, Stat};
 use quorate_base::{SessionId, Zxid};
@@ -67,12 +68,14 @@ pub enum NodeChange<'a> {
         path: &'a str,
         acl: &'a [Acl],
         parent_acl: &'a [Acl],
+        kind: NodeKind,
     },
     /// A node is deleted, so its parent's children change, too.
     Deleted {
         path: &'a str,
         acl: &'a [Acl],
         parent_acl: &'a [Acl],
+        kind: NodeKind,
     },
     DataChanged {
         path: &'a str,

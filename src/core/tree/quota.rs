@@ -16,6 +16,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::NodeRef;
 use super::data_tree::Tree;
 use super::digest::NodeContent;
 use crate::proto::ErrorCode;
@@ -122,7 +123,7 @@ impl Quotas {
 }
 
 impl StatsTrack {
-    /// Parses the content of a node; `None` if Apache ZooKeeper would fail on it.
+    /// Parses the content of a node; `None` if it is malformed.
     fn parse(data: &[u8]) -> Option<StatsTrack> {
         let text = String::from_utf8_lossy(data);
         let is_separator = |c| c == ',' || c == ';';
@@ -231,11 +232,12 @@ impl ExceededLimit {
 
 impl Tree {
     /// Returns the limits that a write would exceed, based on applied txns. The write is refused if the last one is
-    /// hard. Fails if limits or usage cannot be parsed.
-    pub fn exceeded_limits(&self, path: &str, growth: UsageDelta) -> Result<Vec<ExceededLimit>, ErrorCode> {
+    /// hard. Malformed parts of limits or usage, which older servers have accepted, are ignored.
+    pub fn exceeded_limits(&self, path: &str, growth: UsageDelta) -> Vec<ExceededLimit> {
         let mut exceeded = Vec::new();
-        let Some(quota) = self.quotas.covering(path) else { return Ok(exceeded) };
-        let Some(limits) = self.amounts(quota, LIMITS)? else { return Ok(exceeded) };
+        let Some(quota) = self.quotas.covering(path) else { return exceeded };
+        let amounts = |name| self.node_of_quota(quota, name)?.data().map(StatsTrack::parse_leniently);
+        let Some(limits) = amounts(LIMITS) else { return exceeded };
 
         // A write that does not change a measure is never refused for it, even if the limit is exceeded already.
         let concerned = [Measure::Count, Measure::Bytes]
@@ -243,11 +245,11 @@ impl Tree {
             .filter(|measure| growth.of(*measure) != 0 && limits.limit(*measure).1 > -1);
         let concerned: Vec<Measure> = concerned.collect();
         if concerned.is_empty() {
-            return Ok(exceeded);
+            return exceeded;
         }
 
         // The first hard limit refuses the write, so nothing after it is checked.
-        let Some(used) = self.amounts(quota, STATS)? else { return Ok(exceeded) };
+        let Some(used) = amounts(STATS) else { return exceeded };
         for measure in concerned {
             let (limit_kind, limit) = limits.limit(measure);
             let amount = used.total().of(measure).wrapping_add(growth.of(measure));
@@ -259,14 +261,14 @@ impl Tree {
             }
         }
 
-        Ok(exceeded)
+        exceeded
     }
 
     /// Returns the limits and the usage of all quotas, by top-level node.
     pub fn quotas(&self) -> BTreeMap<String, NamespaceQuotas> {
         let mut all: BTreeMap<String, NamespaceQuotas> = BTreeMap::new();
         for (owner, name, data) in self.quota_nodes() {
-            let Some(amounts) = data.and_then(StatsTrack::parse).filter(|_| !owner.is_empty()) else {
+            let Some(amounts) = data.map(StatsTrack::parse_leniently).filter(|_| !owner.is_empty()) else {
                 continue;
             };
 
@@ -306,14 +308,14 @@ impl Tree {
     /// Adds a change to the usage of the quota that covers its path.
     pub(super) fn count(&mut self, path: &str, growth: UsageDelta) {
         let Some(quota) = self.quotas.covering(path).map(str::to_owned) else { return };
-        match self.amounts(&quota, STATS) {
-            Ok(None) => {} // there is no node for the usage
-            Ok(Some(mut amounts)) => {
+        match self.node_of_quota(&quota, STATS).map(|node| node.data().and_then(StatsTrack::parse)) {
+            None => {} // there is no node for the usage
+            Some(Some(mut amounts)) => {
                 amounts.set(amounts.total().plus(growth));
                 self.put_amounts(&quota, &amounts);
             }
             // A client overwrote the usage with something else.
-            Err(_) => self.recount_usage(&quota),
+            Some(None) => self.recount_usage(&quota),
         }
     }
 
@@ -347,10 +349,8 @@ impl Tree {
         used
     }
 
-    fn amounts(&self, quota: &str, name: &str) -> Result<Option<StatsTrack>, ErrorCode> {
-        let Some(number) = self.find(&format!("{TOP}{quota}/{name}")) else { return Ok(None) };
-        let amounts = self.node_at(number).data().and_then(StatsTrack::parse);
-        amounts.map(Some).ok_or(ErrorCode::MarshallingError)
+    fn node_of_quota(&self, quota: &str, name: &str) -> Option<NodeRef<'_>> {
+        self.node(&format!("{TOP}{quota}/{name}"))
     }
 
     fn put_amounts(&mut self, quota: &str, amounts: &StatsTrack) {
@@ -377,6 +377,13 @@ impl Tree {
             }
         })
     }
+}
+
+/// Refuses a write of malformed limits or usage, and of those for the root. Txns and snapshots are not checked.
+pub(crate) fn validate_write(path: &str, data: Option<&[u8]>) -> Result<(), ErrorCode> {
+    let Some((owner, LIMITS | STATS)) = quota_node(path) else { return Ok(()) };
+    let is_valid = data.and_then(StatsTrack::parse).is_some_and(|track| !track.numbers.contains_key(""));
+    if is_valid && !owner.is_empty() { Ok(()) } else { Err(ErrorCode::BadArguments) }
 }
 
 /// Returns the path whose quota a node below `/zookeeper/quota` belongs to, and the node's name.

@@ -20,6 +20,7 @@ use super::{Exchange, Mechanism, SaslStep};
 use crate::hex;
 use crate::jaas::LoginModule;
 use crate::settings::Secret;
+use quorate_base::text::without_bom;
 
 /// Number of random bytes in a nonce: 40 characters, as in Java.
 const NONCE_BYTES: usize = 30;
@@ -81,7 +82,7 @@ impl Users {
             let name = entry.file_name();
             // Kubernetes stores each version of the files in a hidden directory such as `..data`.
             let Some(name) = name.to_str().filter(|name| !name.starts_with("..")) else { continue };
-            let password = std::fs::read_to_string(entry.path())?;
+            let password = std::fs::read_to_string(entry.path()).map(without_bom)?;
             users.add(name, Secret::new(password.trim_end_matches(['\r', '\n'])));
         }
         Ok(users)
@@ -234,6 +235,10 @@ impl Exchange for Server {
         else {
             return SaslStep::Failed("unknown user or wrong password");
         };
+
+        if !["", proof.user].contains(&field("authzid")) {
+            return SaslStep::Failed("the authorization id is not the authenticated user");
+        }
 
         // Prove to the client that this server knows the password, too.
         let token = format!("rspauth={}", proof.response(":", text, encode));
@@ -470,6 +475,22 @@ mod tests {
         for nonsense in [&b""[..], b"username", b"username=\"bob", b"\xff\xfe", b"=,=,="] {
             end.step(b"");
             assert!(matches!(end.step(nonsense), SaslStep::Failed(_)), "{nonsense:?}");
+        }
+    }
+
+    #[test]
+    fn authorization_id_must_be_the_user() {
+        for (id, is_accepted) in [("bob", true), ("", true), ("super", false)] {
+            let mut end = server().begin();
+            let SaslStep::Challenge(challenge) = end.step(b"") else { panic!("a challenge comes first") };
+            let nonce = &fields(&challenge).expect("a challenge")["nonce"];
+            let (realm, uri) = (SaslService::Clients.realm(), &SaslService::Clients.uri());
+            let proof = DigestInput { user: "bob", realm, nonce, cnonce: "c", uri, authzid: Some(id) };
+            let response = proof.response("AUTHENTICATE:", "secret", utf_8);
+            let token = format!(
+                r#"username=bob,realm={realm},nonce="{nonce}",nc={COUNT},cnonce=c,digest-uri={uri},authzid="{id}",response={response}"#
+            );
+            assert_eq!(matches!(end.step(token.as_bytes()), SaslStep::Done { .. }), is_accepted, "{id}");
         }
     }
 }

@@ -348,3 +348,30 @@ async fn directly_trusted_client_cannot_issue_certificates() {
     let server = TlsContext::load(server).expect("settings");
     assert_eq!(meet(&alice, &server).await.1, Ok(Some("CN=alice".to_owned())));
 }
+
+#[tokio::test]
+async fn separate_stores_replace_the_common_ones_in_their_direction() {
+    let files = Files::new("directions");
+    let [servers, clients] = ["servers", "clients"]
+        .map(|name| CertificateAuthority::new(name, within(DAY)).expect("an authority"));
+    let common = TlsSettings {
+        key_store: Some(files.key_store(&servers, &request("server"))),
+        trust_store: Some(files.write("servers.pem", &servers.certificate())),
+        ..TlsSettings::default()
+    };
+    let short_lived = CertificateRequest { until: within(DAY / 2), ..request("client") };
+    let separate = TlsSettings {
+        client_key_store: Some(files.key_store(&clients, &short_lived)),
+        server_trust_store: Some(files.write("clients.pem", &clients.certificate())),
+        ..common.clone()
+    };
+    let [common, separate] = [common, separate].map(|it| TlsContext::load(it).expect("settings"));
+
+    assert_eq!(meet(&separate, &separate).await, (Ok(()), Ok(Some("CN=client".to_owned()))));
+    assert!(meet(&common, &separate).await.1.is_err(), "the common store admits no client");
+    assert!(separate.expires() < common.expires());
+
+    files.write("clients.pem", &servers.certificate().repeat(2));
+    assert_eq!(separate.reload_if_changed(), ReloadResult::Reloaded);
+    assert_eq!(meet(&common, &separate).await.0, Ok(()));
+}

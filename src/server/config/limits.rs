@@ -6,6 +6,7 @@ use super::settings::{ConnectionThrottle, Ratio, RequestLimits, SessionWeights};
 use super::validate::{ConfigValidator, DAY};
 use quorate_base::Millis;
 use quorate_base::settings::{Key, keys};
+use quorate_core::replica::MultiReadLimits;
 
 impl ConfigValidator<'_> {
     pub(super) fn request_limits(&mut self) -> RequestLimits {
@@ -22,6 +23,14 @@ impl ConfigValidator<'_> {
             throttled_after: Some(Millis(throttled_after)).filter(|after| *after > Millis(0)),
             large_threshold: u32::try_from(large_threshold).ok(),
             large_bytes_max: self.number(keys::LARGE_REQUEST_MAX_BYTES, 0..=u64::MAX),
+        }
+    }
+
+    pub(super) fn multi_read_limits(&mut self) -> MultiReadLimits {
+        let bytes = self.number(keys::MULTI_READ_MAX_RESPONSE_BYTES, i64::MIN..=i64::MAX);
+        MultiReadLimits {
+            reads_max: self.count(keys::MULTI_READ_MAX_OPS, u32::MAX),
+            content_bytes_max: u64::try_from(bytes).unwrap_or(0),
         }
     }
 

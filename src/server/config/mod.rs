@@ -28,7 +28,9 @@ mod tls;
 mod validate;
 
 pub use pods::Pods;
-pub use quorate_base::settings::{is_known, is_of_connections, is_supported, loosens_security, plain_name};
+pub use quorate_base::settings::{
+    is_known, is_of_connections, is_supported, is_unknown_tls_key, loosens_security, plain_name,
+};
 pub use raw::{ConfigError, RawConfig, Setting};
 pub use security::{AcceptedTls, MemberSasl, PortSecurity, Sasl, SecuritySettings, SourceSecurity, X509};
 pub use settings::{

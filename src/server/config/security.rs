@@ -42,6 +42,8 @@ pub struct SecuritySettings {
     pub member_sasl: Option<MemberSasl>,
     /// `fips-mode`: true refuses DIGEST-MD5. `None`, the default, refuses nothing.
     pub is_fips: Option<bool>,
+    /// Keys with a prefix of TLS that are unknown, and so have no effect.
+    pub unknown_tls_keys: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

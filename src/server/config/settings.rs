@@ -1,7 +1,7 @@
 //! The validated settings, with their units.
 //!
 //! Invariants:
-//! * a setting of Apache ZooKeeper 3.9 has the same default here.
+//! * a setting of Apache ZooKeeper 3.9.5 has the same default here.
 //!
 //! See also: defaults (`base::settings`), validating text (`validate`).
 
@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use super::security::SecuritySettings;
 use quorate_base::{Address, Compression, DigestAlgorithm, EnsembleConfig, Millis, ServerId};
+use quorate_core::replica::MultiReadLimits;
 
 /// The settings of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,6 +120,7 @@ pub struct ConnectionSettings {
     pub client_bytes_enough: u64,
     /// Limits on the outstanding requests of all clients together.
     pub requests: RequestLimits,
+    pub multi_read: MultiReadLimits,
     /// The rate limit on new sessions.
     pub throttle: ConnectionThrottle,
     /// `audit.enable`: whether write operations are written to the audit log.

@@ -1,6 +1,6 @@
 //! Guesses from the spelling of a key, which may be unknown.
 
-use quorate_base::settings::{ignored, keys};
+use quorate_base::settings::{self, ignored};
 
 /// Returns whether the key's value is a secret, which must not appear in messages.
 pub(super) fn is_secret(key: &str) -> bool {
@@ -13,7 +13,7 @@ pub(super) fn is_secret(key: &str) -> bool {
 
 /// Returns the known key that an unknown one resembles most, or `None` if it resembles none.
 pub(super) fn nearest(key: &str) -> Option<&'static str> {
-    let known = keys::ALL.iter().flat_map(|key| key.names()).chain(ignored::all().map(|(name, _)| name));
+    let known = settings::all().flat_map(|key| key.names()).chain(ignored::all().map(|(name, _)| name));
     let known = known.filter(|name| !name.ends_with('.'));
 
     // Allow one edit for every four letters, and at most four.

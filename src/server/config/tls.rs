@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use regex::Regex;
 
-use super::raw::ConfigError;
+use super::raw::{ConfigError, RawConfig, one_line};
 use super::security::{AcceptedTls, PortSecurity, SecuritySettings, SourceSecurity, X509};
 use super::settings::ListenAddress;
 use super::validate::ConfigValidator;
@@ -19,7 +19,7 @@ use quorate_base::Member;
 use quorate_base::settings::tls_keys::{
     CLIENT_AUTH, CLIENTS, MEMBER_AUTH, MEMBERS, METRICS, METRICS_AUTH, SOURCE, TlsKeys,
 };
-use quorate_base::settings::{Key, keys};
+use quorate_base::settings::{Key, is_unknown_tls_key, keys};
 use quorate_security::client_id::{ClientIdSource, SanRule};
 use quorate_security::{
     ClientAuth, HostnameVerification, Protocol, Revocation, Secret, StoreFormat, StoreSettings, TlsSettings,
@@ -32,6 +32,7 @@ impl ConfigValidator<'_> {
         let secure_client = self.secure_client_port(own);
         let secure_metrics = self.secure_metrics();
         let member_ports = (self.is_on(keys::SSL_QUORUM), self.is_on(keys::PORT_UNIFICATION));
+        let unknown = self.raw.settings().filter(|setting| is_unknown_tls_key(&setting.key));
 
         SecuritySettings {
             clients: self.client_security(secure_client.as_ref()),
@@ -48,6 +49,7 @@ impl ConfigValidator<'_> {
             sasl: self.sasl(),
             member_sasl: self.member_sasl(),
             is_fips: self.flag(keys::FIPS_MODE),
+            unknown_tls_keys: unknown.map(|setting| one_line(&setting.key)).collect(),
             secure_client,
             secure_metrics,
         }
@@ -95,7 +97,7 @@ impl ConfigValidator<'_> {
         tls.client_names = self.names(CLIENTS.client_hostname_verification, HostnameVerification::Off);
 
         self.require_key_store(CLIENTS, &tls);
-        if tls.trust_store.is_none() && tls.client_auth != ClientAuth::None {
+        if tls.incoming_trust_store().is_none() && tls.client_auth != ClientAuth::None {
             let outcome = if tls.client_auth == ClientAuth::Need {
                 "rejecting all TLS connections"
             } else {
@@ -122,7 +124,8 @@ impl ConfigValidator<'_> {
         let mut tls = self.tls(MEMBERS);
         tls.client_auth = self.client_auth(MEMBER_AUTH);
 
-        // ZooKeeper 3.9 compares no names between servers unless `fips-mode` is false.
+        // ZooKeeper 3.9.5 compares no names between servers unless `fips-mode` is false. Later versions do, but that
+        // default would split a working ensemble whose certificates lack the names.
         let is_strict = self.flag(keys::FIPS_MODE) == Some(false);
         let default = if is_strict { HostnameVerification::On } else { HostnameVerification::Off };
         tls.server_names = self.names(MEMBERS.hostname_verification, default);
@@ -135,8 +138,10 @@ impl ConfigValidator<'_> {
 
         self.require_stores(MEMBERS, MEMBER_AUTH, &tls);
 
-        // A member also dials its peers, so it needs a trust store even if it asks for no client certificates.
-        if tls.trust_store.is_none() && tls.client_auth == ClientAuth::None {
+        // A member also dials its peers, so it needs a trust store even if it verifies no client with it.
+        if tls.trust_store.is_none()
+            && (tls.client_auth == ClientAuth::None || tls.server_trust_store.is_some())
+        {
             let expected = "a trust store, to check the certificates of other servers";
             self.missing(MEMBERS.trust_store, expected);
         }
@@ -218,7 +223,7 @@ impl ConfigValidator<'_> {
         let [needs, wants] = [METRICS_AUTH, keys::METRICS_SSL_WANT_CLIENT_AUTH].map(|key| self.is_on(key));
         tls.client_auth = match (needs, wants) {
             (true, _) => ClientAuth::Need,
-            (false, true) if tls.trust_store.is_some() => ClientAuth::Want,
+            (false, true) if tls.incoming_trust_store().is_some() => ClientAuth::Want,
             (false, _) => ClientAuth::None,
         };
 
@@ -260,6 +265,18 @@ impl ConfigValidator<'_> {
                 keys.trust_store_password,
                 keys.trust_store_password_path,
             ),
+            client_key_store: self.store(
+                keys.client_key_store,
+                keys.client_key_store_type,
+                keys.client_key_store_password,
+                keys.client_key_store_password_path,
+            ),
+            server_trust_store: self.store(
+                keys.server_trust_store,
+                keys.server_trust_store_type,
+                keys.server_trust_store_password,
+                keys.server_trust_store_password_path,
+            ),
             protocols: self.protocols(keys),
             cipher_suites: self.cipher_suites(keys.cipher_suites),
             revocation: if self.is_on(keys.crl) { Revocation::Lists } else { Revocation::Off },
@@ -269,7 +286,7 @@ impl ConfigValidator<'_> {
 
     fn require_stores(&mut self, keys: &TlsKeys, client_auth: &Key, tls: &TlsSettings) {
         self.require_key_store(keys, tls);
-        if tls.trust_store.is_none() && tls.client_auth != ClientAuth::None {
+        if tls.incoming_trust_store().is_none() && tls.client_auth != ClientAuth::None {
             self.problems.push(self.missing_trust_store(keys, client_auth));
         }
     }
@@ -390,6 +407,17 @@ impl ConfigValidator<'_> {
             Some(true) => HostnameVerification::On,
             Some(false) => HostnameVerification::Off,
         }
+    }
+}
+
+impl SecuritySettings {
+    /// Returns a remark if members use TLS, and verify no host names only because that is the default.
+    pub fn host_names_note(&self, raw: &RawConfig) -> Option<String> {
+        let key = MEMBERS.hostname_verification;
+        let is_off = self.members.tls.as_ref()?.server_names == HostnameVerification::Off;
+        (is_off && raw.setting(key).is_none()).then(|| format!(
+"{key} is not set: members do not verify each other's host names, unlike in ZooKeeper 3.9.6 and later; \
+                 set it to true if each certificate names its member's host"))
     }
 }
 

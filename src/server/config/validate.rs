@@ -362,6 +362,7 @@ impl ConfigValidator<'_> {
             client_requests_max: self.number(keys::CLIENT_OUTSTANDING_LIMIT, 1..=u32::MAX),
             client_bytes_enough: self.number(keys::CLIENT_OUTSTANDING_IN_KB, 1..=1 << 30) * 1024,
             requests: self.request_limits(),
+            multi_read: self.multi_read_limits(),
             throttle: self.connection_throttle(),
             audit: self.is_on(keys::AUDIT_ENABLE),
             keep_alive: self.is_on(keys::CLIENT_TCP_KEEP_ALIVE),

@@ -42,6 +42,10 @@ pub fn environment() -> Vec<(&'static str, String)> {
         ("os.memory.free", megabytes("MemFree:")),
         ("os.memory.max", megabytes("MemTotal:")),
         ("os.memory.total", megabytes("MemTotal:")),
+        // ZooKeeper 3.10 has renamed those three.
+        ("jvm.memory.free", megabytes("MemFree:")),
+        ("jvm.memory.max", megabytes("MemTotal:")),
+        ("jvm.memory.total", megabytes("MemTotal:")),
     ]
 }
 

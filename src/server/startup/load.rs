@@ -195,6 +195,7 @@ fn load_beside(
     let admin_token = token_file.map(load_token).transpose()?;
     let credentials = Credentials::load(&config, raw)?;
     warnings.extend(credentials.sasl_warning(&config));
+    notes.extend(config.security.host_names_note(raw));
 
     if let Some(container) = &container {
         notes.push(container.summary.clone());

@@ -98,6 +98,7 @@ fn of_clients(loaded: &LoadedConfig, authenticator: Option<&Authenticator>) -> C
     let config = &loaded.config;
     ClientSettings {
         touch_every: Millis(config.tick.0 / 2),
+        multi_read: config.connections.multi_read,
         session_wait: config.connections.sessionless_timeout,
         pending_max: config.connections.client_requests_max as usize,
         pending_high_watermark: config.connections.client_bytes_enough as usize,

@@ -72,6 +72,16 @@ pub struct ClientSettings {
     pub acl_check: AclCheck,
     /// `quorate.tenants`: whether the fences and quotas of tenants apply, whatever `acl_check` is.
     pub tenants: Switch,
+    pub multi_read: MultiReadLimits,
+}
+
+/// Limits above which ZooKeeper's `multiRead` gets `BadArguments`; 0 for none. They do not apply to Keeper's dialect.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MultiReadLimits {
+    /// `multiRead.maxOps`: the number of reads.
+    pub reads_max: u32,
+    /// `multiRead.maxResponseBytes`: the size of the data and the names in the reply.
+    pub content_bytes_max: u64,
 }
 
 impl ClientSettings {

@@ -1,4 +1,5 @@
-//! Counts the reads and events that a connection sends by itself, until its task adds them to the server's statistics.
+//! Counts a connection's requests, and the reads and events that it sends by itself. The server's statistics get them in
+//! batches, since all threads share those.
 
 use super::ConnectionCore;
 use crate::replica::namespace_stats::NamespaceTallies;
@@ -11,9 +12,19 @@ pub(super) struct SentCounts {
     pub(super) namespaces: NamespaceTallies,
     /// Number of watch events.
     pub(super) events: u64,
+    /// Number of requests, by operation code.
+    ops: Vec<(i32, u32)>,
 }
 
 impl SentCounts {
+    #[inline]
+    pub(super) fn on_request(&mut self, op: i32) {
+        match self.ops.iter_mut().find(|(known, _)| *known == op) {
+            Some((_, count)) => *count += 1,
+            None => self.ops.push((op, 1)),
+        }
+    }
+
     #[inline]
     pub(super) fn on_read(&mut self, arrived: Millis) {
         match self.reads.last_mut() {
@@ -24,6 +35,10 @@ impl SentCounts {
 }
 
 impl ConnectionCore {
+    pub(super) fn flush_op_counts(&mut self) {
+        self.counts.ops.drain(..).for_each(|(op, count)| self.service.meters.ops.add(op, count.into()));
+    }
+
     /// Takes the number of reads answered here since the last call, by arrival time, and adds them to the server's
     /// meters.
     pub fn take_read_counts(&mut self) -> impl Iterator<Item = (Millis, u64)> + '_ {

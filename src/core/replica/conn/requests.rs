@@ -81,6 +81,7 @@ impl ConnectionCore {
         self.update_watcher_ids();
         self.touch(now);
         self.last_operation.op = header.op;
+        self.counts.on_request(header.op);
         self.last_operation.xid = if header.xid < 0 { self.last_operation.xid } else { header.xid };
     }
 

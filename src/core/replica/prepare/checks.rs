@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Checked, ServerLimit, Switch, TxnPreparer};
 use crate::proto::{Acl, ErrorCode, MultiOp, Op};
 use crate::session::SessionError;
-use crate::tree::{LimitKind, UsageDelta, acl, listed_bytes};
+use crate::tree::{LimitKind, UsageDelta, acl, listed_bytes, quota};
 use quorate_base::path::{self, parent_of};
 
 impl TxnPreparer<'_> {
@@ -37,12 +37,14 @@ impl TxnPreparer<'_> {
         }
     }
 
-    /// Refuses a change that would exceed a hard limit. As in ZooKeeper, outstanding changes do not count.
-    pub(super) fn check_quota(&mut self, path: &str, growth: UsageDelta) -> Checked<()> {
+    /// Refuses a malformed quota, and a change that would exceed a hard limit. As in ZooKeeper, outstanding changes do
+    /// not count.
+    pub(super) fn check_quota(&mut self, path: &str, data: Option<&[u8]>, growth: UsageDelta) -> Checked<()> {
+        quota::validate_write(path, data)?;
         if self.rules.quotas == Switch::Off {
             return Ok(());
         }
-        let exceeded = self.view.tree().exceeded_limits(path, growth)?;
+        let exceeded = self.view.tree().exceeded_limits(path, growth);
         let is_refused = exceeded.iter().any(|limit| limit.limit_kind == LimitKind::Hard);
         self.passed.extend(exceeded);
         if is_refused { Err(ErrorCode::QuotaExceeded) } else { Ok(()) }

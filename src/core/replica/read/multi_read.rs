@@ -1,8 +1,8 @@
 //! ZooKeeper's `multiRead`, whose reply may be thousands of times as large as its request.
 //!
 //! Invariants:
-//! * a reply that is too large is withheld, and its connection is closed. It never gets an error code: Pulsar repeats
-//!   the reads one by one only after a lost connection;
+//! * a reply that is too large is withheld, and its connection is closed. Only a configured limit gives an error code,
+//!   since Pulsar repeats the reads one by one only after a lost connection;
 //! * a long reply takes all of its memory while it is built, so that each measurement includes the earlier replies.
 //!
 //! See also: the multiRead of ClickHouse (`keeper::read`).
@@ -12,12 +12,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use tracing::warn;
 
-use super::{ReadContext, content_bytes, readable};
+use super::{ReadContext, content_bytes, data_bytes, readable};
 use crate::proto::reply_bytes::{PORTION_SHARED_BYTES_MIN, SHARED_BYTES_MIN};
 use crate::proto::response::{MultiResult, Names, encode_portion};
 use crate::proto::{ErrorCode, Op, ReadOp, Response};
+use crate::replica::MultiReadLimits;
 use crate::replica::namespace_stats::NamespaceTallies;
 use crate::tree::Tree;
+use quorate_base::settings::{Key, keys};
 
 /// Memory that a reply takes between two measurements. Most replies are smaller, and need none.
 const PORTION_BYTES: u64 = 1 << 20;
@@ -44,7 +46,13 @@ struct ReplyBuilder {
 /// Returns the error code and the results of all reads, each with its own error. A null path fails the whole request,
 /// after the results before it.
 pub(super) fn execute(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) -> (i32, Response) {
+    let MultiReadLimits { reads_max, content_bytes_max } = context.service.settings.multi_read;
+    if reads_max > 0 && reads.len() > reads_max as usize {
+        return refuse(context, keys::MULTI_READ_MAX_OPS);
+    }
+
     let (mut reply, mut err) = (ReplyBuilder::default(), 0);
+    let mut size = 0;
     let (mut unencoded, mut lists) = (reads, BTreeMap::new());
     for read in reads {
         match read_one(tree, context, read, &mut lists) {
@@ -53,6 +61,13 @@ pub(super) fn execute(tree: &Tree, context: &ReadContext<'_>, reads: &[ReadOp]) 
                 break;
             }
             result => reply.push(tree, result.map_err(ErrorCode::as_wire)),
+        }
+
+        if content_bytes_max > 0 && reply.results.last().is_some_and(Result::is_ok) {
+            size += limited_bytes(tree, read);
+            if size > content_bytes_max {
+                return refuse(context, keys::MULTI_READ_MAX_RESPONSE_BYTES);
+            }
         }
 
         if reply.copied_bytes >= PORTION_BYTES
@@ -85,6 +100,24 @@ pub(super) fn count(tree: &Tree, reads: &[ReadOp], results: &[MultiResult], tall
         if let (Some(path), Ok((_, response))) = (path, result) {
             tallies.add_read(path, content_bytes(tree, path, response));
         }
+    }
+}
+
+/// Returns the reply to a request above a configured limit, and logs the limit, which the error code does not name.
+fn refuse(context: &ReadContext<'_>, limit: &Key) -> (i32, Response) {
+    if let Some(suppressed) = context.service.rejections.record(context.now) {
+        warn!(session = %context.session, %limit, suppressed, "multiRead refused: it exceeds a limit");
+    }
+    (ErrorCode::BadArguments.as_wire(), Response::Empty)
+}
+
+/// Returns the size of a successful read as ZooKeeper counts it for `multiRead.maxResponseBytes`.
+fn limited_bytes(tree: &Tree, read: &ReadOp) -> u64 {
+    let (ReadOp::GetData(path) | ReadOp::GetChildren(path)) = read;
+    let Some(node) = path.as_deref().and_then(|path| tree.node(path)) else { return 0 };
+    match read {
+        ReadOp::GetData(_) => data_bytes(&node) as u64,
+        ReadOp::GetChildren(_) => node.children().map(|name| 4 + name.encode_utf16().count() as u64).sum(),
     }
 }
 

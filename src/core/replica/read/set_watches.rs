@@ -2,7 +2,7 @@
 
 use super::ReadContext;
 use crate::proto::request::{AddWatchMode, SetWatchesRequest};
-use crate::proto::{ErrorCode, EventKind};
+use crate::proto::{ErrorCode, EventKind, perms};
 use crate::tree::{HINTS_MAX, Hints, NodeRef, PrefetchDepth, Tree};
 use crate::watch::WatchKind;
 
@@ -38,6 +38,13 @@ pub(super) fn set_watches(
     let notify = |kind, path: &str| context.watcher.queue_missed_event(tree.zxid(), kind, path);
     let register = |path: &str, kind| context.service.watches.register(context.watcher, path, kind);
 
+    // Like any other event, a missed one uses up its watch even if the client may not read the node.
+    let notify_reader = |kind, path: &str, node: &NodeRef<'_>| {
+        if context.has_permission(node, perms::READ) {
+            notify(kind, path);
+        }
+    };
+
     // A watch behind a fence is registered whatever its node is, since the client's credential may still follow. Each
     // later event is checked by itself.
     let is_hidden = |path: &str| context.check_fence(tree, path).is_err();
@@ -48,7 +55,9 @@ pub(super) fn set_watches(
         match node {
             _ if is_hidden(path) => register(path, WatchKind::Data),
             None => notify(EventKind::Deleted, path),
-            Some(node) if node.stat().mzxid > set.relative_zxid => notify(EventKind::DataChanged, path),
+            Some(node) if node.stat().mzxid > set.relative_zxid => {
+                notify_reader(EventKind::DataChanged, path, &node)
+            }
             Some(_) => register(path, WatchKind::Data),
         }
     }
@@ -58,7 +67,7 @@ pub(super) fn set_watches(
         match node {
             _ if is_hidden(path) => register(path, WatchKind::Data),
             None => register(path, WatchKind::Data),
-            Some(_) => notify(EventKind::Created, path),
+            Some(node) => notify_reader(EventKind::Created, path, &node),
         }
     }
 
@@ -66,7 +75,9 @@ pub(super) fn set_watches(
         match node {
             _ if is_hidden(path) => register(path, WatchKind::Child),
             None => notify(EventKind::Deleted, path),
-            Some(node) if node.stat().pzxid > set.relative_zxid => notify(EventKind::ChildrenChanged, path),
+            Some(node) if node.stat().pzxid > set.relative_zxid => {
+                notify_reader(EventKind::ChildrenChanged, path, &node)
+            }
             Some(_) => register(path, WatchKind::Child),
         }
     }

@@ -98,6 +98,14 @@ pub(super) fn write_create(writer: &mut Writer, path: &str, flags: i32, acl: &[A
     writer.i32(flags);
 }
 
+pub(super) fn create_with_data(path: &str, data: &str) -> Bytes {
+    request(1, Op::Create, |writer| {
+        writer.string(path).buffer(Some(data.as_bytes()));
+        Acl::encode_list(&open_acl(), writer);
+        writer.i32(0);
+    })
+}
+
 pub(super) fn delete(xid: i32, path: &str, version: i32) -> Bytes {
     request(xid, Op::Delete, |writer| {
         writer.string(path).i32(version);

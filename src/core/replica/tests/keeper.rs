@@ -226,9 +226,9 @@ fn keeper_writes_need_no_more_permissions_than_the_requests_that_they_replace() 
 #[test]
 fn create_if_not_exists_obeys_quotas_and_takes_no_sequence_number() {
     let limits = "/zookeeper/quota/a/zookeeper_limits";
-    let (mut server, id) =
-        server_with(&["/a", "/zookeeper/quota/a", limits, "/zookeeper/quota/a/zookeeper_stats"]);
-    assert_eq!(server.err(id, set_data(1, limits, b"count=-1,bytes=-1=;countHardLimit=2", -1)), 0);
+    let (mut server, id) = server_with(&["/a", "/zookeeper/quota/a"]);
+    assert_eq!(server.err(id, create_with_data("/zookeeper/quota/a/zookeeper_stats", "")), 0);
+    assert_eq!(server.err(id, create_with_data(limits, "count=-1,bytes=-1=;countHardLimit=2")), 0);
     let errs = ["/a/b", "/a/b", "/a/c"].map(|path| server.err(id, create_if_absent(path, 0)));
     assert_eq!(errs, [0, 0, ErrorCode::SystemError.as_wire()]);
     assert_eq!(server.err(id, create_if_absent("/b", 2)), BadArguments.as_wire());

@@ -1,4 +1,4 @@
-//! A `multiRead` with a large reply, which is sent or withheld, but never fails.
+//! A `multiRead` with a large reply, which is sent or withheld, and fails only at a configured limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -9,6 +9,7 @@ use super::TestServer;
 use super::frames::{Watch, create, read, request, set_data};
 use crate::memory_gauge::Capacity;
 use crate::proto::{ErrorCode, Op};
+use crate::replica::MultiReadLimits;
 use crate::replica::event::CloseMode;
 use quorate_base::ConnId;
 use quorate_base::wire::Reader;
@@ -107,4 +108,21 @@ fn list_of_unknown_size_is_sent_or_counts_against_the_frame() {
     let id = server.client();
     let body = server.request_one(id, multi_read(&[list], 1)).body;
     assert_eq!(Reader::new(body.slice(9..)).i32("count"), Ok(8_200));
+}
+
+#[test]
+fn configured_limits_give_bad_arguments() {
+    let mut settings = super::settings();
+    settings.clients.multi_read = MultiReadLimits { reads_max: 5, content_bytes_max: 10 };
+    let mut server = TestServer::with(settings, Default::default());
+    let id = server.client();
+    for write in [create(1, "/a", 0), create(1, "/a/é", 0), set_data(1, "/a", b"123", -1)] {
+        assert_eq!(server.err(id, write), 0);
+    }
+
+    for (op, path, most) in [(Op::GetData, "/missing", 5), (Op::GetData, "/a", 3), (Op::GetChildren, "/a", 2)]
+    {
+        let errs = [most, most + 1].map(|times| server.err(id, multi_read(&[(op, Some(path))], times)));
+        assert_eq!(errs, [0, ErrorCode::BadArguments.as_wire()], "{op:?} {path}");
+    }
 }

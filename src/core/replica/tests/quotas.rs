@@ -6,14 +6,6 @@ use crate::tree::{LimitKind, Measure};
 const BAD_VERSION: i32 = -103;
 const QUOTA_EXCEEDED: i32 = -125;
 
-fn create_with_data(path: &str, data: &str) -> Bytes {
-    request(1, Op::Create, |writer| {
-        writer.string(path).buffer(Some(data.as_bytes()));
-        Acl::encode_list(&open_acl(), writer);
-        writer.i32(0);
-    })
-}
-
 /// Returns a server with the node `/a`, which has 5 bytes of data and a quota.
 fn server_with_quota(settings: Settings, limits: &str) -> (TestServer, ConnId) {
     let mut server = TestServer::with(settings, Recovered::default());
@@ -98,15 +90,20 @@ fn outstanding_changes_do_not_count_against_quotas() {
 }
 
 #[test]
-fn unparsable_limits_fail_every_write_in_the_subtree() {
-    let (mut server, id) = server_with_quota(settings(), "nonsense");
-    assert_eq!(server.err(id, create_with_data("/a/b", "")), -5);
-    assert_eq!(
-        server.request_one(id, multi(1, &[(Op::Create, body(&create_with_data("/a/b", "")))])).err,
-        -5
-    );
-    assert_eq!(server.err(id, set_data(1, "/zookeeper/quota/a/zookeeper_limits", b"count=9", -1)), 0);
-    assert_eq!(server.err(id, create_with_data("/a/b", "")), 0);
+fn malformed_quota_and_quota_on_the_root_are_bad_arguments() {
+    let (mut server, id) = server_with_quota(Settings { quotas: Switch::Off, ..settings() }, "");
+    assert_eq!(server.err(id, create(1, "/zookeeper/quota/b", 0)), 0);
+    for name in ["zookeeper_limits", "zookeeper_stats"] {
+        let [root, old, new] = ["", "/a", "/b"].map(|owner| format!("/zookeeper/quota{owner}/{name}"));
+        for data in ["nonsense", "count=x", "=1", ",count=1"] {
+            assert_eq!(server.err(id, set_data(1, &old, data.as_bytes(), 77)), -8, "{data}");
+            let ops = [(Op::Create, body(&create_with_data(&new, data)))];
+            assert_eq!(failures(&server.request_one(id, multi(1, &ops))), [-8], "{data}");
+        }
+        assert_eq!(server.err(id, create_with_data(&root, "count=1")), -8);
+        assert_eq!(server.err(id, create_with_data(&new, "count=1")), 0);
+        assert_eq!(server.err(id, create_with_data(&format!("/a/{name}"), "nonsense")), 0);
+    }
 }
 
 #[test]

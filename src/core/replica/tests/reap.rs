@@ -80,3 +80,30 @@ fn never_used_container_is_reaped_if_configured() {
         assert_eq!(count(&server), left);
     }
 }
+
+#[test]
+fn ttl_nodes_and_operations_are_counted() {
+    let (mut server, id) =
+        server_with_reaping(Reaping { every: Millis(1_000), per_minute_max: 600, unused_after: None });
+    server
+        .frames(id, [create_ttl("/expired", 1), create_ttl("/deleted", 60_000), create_ttl("/kept", 60_000)]);
+    server.frames(id, [create(1, "/plain", 0), delete(1, "/plain", -1), delete(1, "/deleted", -1)]);
+    assert_eq!(server.replies(id).len(), 6);
+    wait(&mut server, id, 3_000);
+
+    let meters = &server.replica.service().meters;
+    assert_eq!((meters.ttl_nodes_created.count(), meters.ttl_nodes_deleted.count()), (3, 2));
+    let counted = || Vec::from_iter(meters.ops.values().filter(|(_, count)| *count > 0));
+    assert_eq!(
+        counted(),
+        [
+            ("op_count_create", 4),
+            ("op_count_create_session", 1),
+            ("op_count_delete", 2),
+            ("op_count_ping", 3),
+            ("op_count_total", 10)
+        ]
+    );
+    meters.reset();
+    assert_eq!(counted(), []);
+}

@@ -217,7 +217,7 @@ fn restored_watches_are_silent_until_the_client_passes_the_fence() {
 fn counts_and_quota_nodes_stop_at_the_fence() {
     let server = &mut fenced(&spec("/t/a"));
     let quota = ["", "/a", "/a/x", "/zookeeper_stats"].map(|path| format!("/zookeeper/quota/t{path}"));
-    expect(server, SUPER, 0, quota.iter().map(|path| create(1, path, 0)));
+    expect(server, SUPER, 0, quota.iter().map(|path| create_with_data(path, "")));
     for path in &quota[1..] {
         expect(server, OTHER, NO_AUTH, reads(path));
         expect(server, READER, 0, reads(path));
@@ -353,7 +353,7 @@ fn fence_and_quota_include_outstanding_changes() {
 fn quota_takes_a_multi_as_a_whole_and_allows_shrinking() {
     let server = &mut fenced(&limited(3, 10));
     let nested = ["", "/a", "/a/x", "/a/x/zookeeper_limits"];
-    expect(server, SUPER, 0, nested.map(|path| create(1, &format!("/zookeeper/quota/t{path}"), 0)));
+    expect(server, SUPER, 0, nested.map(|path| create_with_data(&format!("/zookeeper/quota/t{path}"), "")));
     let two = batch(Op::Multi, &[create(1, "/t/a/x/", 2), create(1, "/t/a/x/", 2)]);
     assert_eq!(failures(&server.request_one(WRITER, two)), [0, QUOTA_EXCEEDED]);
     expect(server, WRITER, QUOTA_EXCEEDED, [set_data(1, "/t/a/x", &[0; 10], -1)]);

@@ -425,3 +425,16 @@ fn learner_without_leader_discards_its_watches_and_their_connections_send_nothin
     assert!(late.take_bytes().is_empty());
     assert_eq!(late.closing(), Some(CloseMode::Immediate));
 }
+
+#[test]
+fn missed_event_of_an_existing_node_needs_read_permission() {
+    let mut server = TestServer::new();
+    let (id, owner) = (server.client(), server.client());
+    assert_eq!(server.err(owner, auth("a:b")), 0);
+    assert_eq!(server.err(owner, create_with(1, Op::Create, "/p", 0, &acl(31, "auth", ""))), 0);
+
+    let lists: [&[&str]; 3] = [&["/gone", "/p"], &["/p"], &["/p"]];
+    assert_eq!(set_watches(&mut server, id, Op::SetWatches, 0, &lists), [(DELETED, -1, "/gone".to_owned())]);
+    assert_eq!(server.replica.inspect().watch_count, 0);
+    assert_eq!(set_watches(&mut server, owner, Op::SetWatches, 0, &lists).len(), 4);
+}

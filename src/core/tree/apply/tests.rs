@@ -116,10 +116,10 @@ fn changes_carry_the_acls_that_filter_their_events() {
     ];
     let open = Acl::open();
     let expected = [
-        NodeChange::Created { path: "/a", acl: &open, parent_acl: &open },
-        NodeChange::Created { path: "/a/b", acl: &open, parent_acl: &acl },
+        NodeChange::Created { path: "/a", acl: &open, parent_acl: &open, kind: NodeKind::Persistent },
+        NodeChange::Created { path: "/a/b", acl: &open, parent_acl: &acl, kind: NodeKind::Persistent },
         NodeChange::DataChanged { path: "/a", acl: &acl },
-        NodeChange::Deleted { path: "/a/b", acl: &open, parent_acl: &acl },
+        NodeChange::Deleted { path: "/a/b", acl: &open, parent_acl: &acl, kind: NodeKind::Persistent },
         NodeChange::DataChanged { path: "/", acl: &open },
     ];
     let mut left = expected.iter();

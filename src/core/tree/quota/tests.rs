@@ -237,7 +237,7 @@ fn hard_limit_takes_precedence_over_soft_limit() {
         let mut fixture = QuotaFixture::new();
         fixture.create("/a", "12345");
         fixture.quota("/a", limits);
-        let passed = fixture.tree.exceeded_limits("/a/b", growth).expect("they can be read");
+        let passed = fixture.tree.exceeded_limits("/a/b", growth);
         assert!(passed.iter().all(|one| one.quota == "/a" && one.namespace() == "a"));
         passed.into_iter().map(|one| (one.measure, one.limit_kind, one.limit, one.amount)).collect()
     };
@@ -263,16 +263,19 @@ fn hard_limit_takes_precedence_over_soft_limit() {
 }
 
 #[test]
-fn unparsable_limits_fail_the_write_and_missing_stats_do_not() {
+fn malformed_quotas_load_and_their_valid_parts_apply() {
     let mut fixture = QuotaFixture::new();
     fixture.create("/a", "");
     fixture.quota("/a", "nonsense");
     let one = UsageDelta { count: 1, bytes: 0 };
-    assert_eq!(fixture.tree.exceeded_limits("/a/b", one), Err(ErrorCode::MarshallingError));
-    fixture.set("/zookeeper/quota/a/zookeeper_limits", Some("count=0,bytes=-1"));
-    assert_eq!(fixture.tree.exceeded_limits("/a/b", one).map(|passed| passed.len()), Ok(1));
+    assert_eq!(fixture.tree.exceeded_limits("/a/b", one), []);
+    fixture.set("/zookeeper/quota/a/zookeeper_limits", Some("count=0,bytes=x"));
+    fixture.create("/zookeeper/quota/zookeeper_limits", "nonsense");
+    let body = fixture.tree.image().to_body();
+    fixture.tree = Tree::from_body(fixture.tree.zxid(), body, None).expect("its own snapshot");
+    assert_eq!(fixture.tree.exceeded_limits("/a/b", one).len(), 1);
     fixture.delete("/zookeeper/quota/a/zookeeper_stats");
-    assert_eq!(fixture.tree.exceeded_limits("/a/b", one), Ok(vec![]));
+    assert_eq!(fixture.tree.exceeded_limits("/a/b", one), []);
 }
 
 #[test]

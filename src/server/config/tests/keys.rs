@@ -9,6 +9,7 @@ const KEYS: &str = include_str!("keys.txt");
 /// Settings that switch on the features whose keys are otherwise not read.
 const FEATURES: &str = "secureClientPort=10\nssl.keyStore.location=k.pem\nssl.trustStore.location=t.pem\n\
     sslQuorum=true\nssl.quorum.keyStore.location=k.pem\nssl.quorum.trustStore.location=t.pem\n\
+    ssl.quorum.client.keyStore.location=c.pem\nssl.quorum.server.trustStore.location=s.pem\n\
     metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n\
     metricsProvider.httpsPort=11\nmetricsProvider.ssl.keyStore.location=k.pem\n\
     metricsProvider.ssl.trustStore.location=t.pem\nssl.x509.clientCertIdType=SAN\n\

@@ -98,3 +98,30 @@ fn command_line_sets_system_properties_as_java_does() {
     raw.set("zookeeper.skipACL=yes").expect("a setting");
     assert!(check(&raw, &found(None)).expect("a good configuration").0.access.skip_acl);
 }
+
+#[test]
+fn server_trust_store_suffices_only_for_a_port_that_never_dials() {
+    let clients =
+        "dataDir=/d\nsecureClientPort=1\nssl.keyStore.location=k.pem\nssl.server.trustStore.location=s.pem";
+    assert_eq!(read(clients, &found(None)).expect("good settings").1, [""; 0]);
+
+    let members = clients.replace("ssl.", "ssl.quorum.").replace("secureClientPort=1", "sslQuorum=true");
+    let error = read(&members, &found(None)).expect_err("no store verifies other servers");
+    assert!(error.contains("ssl.quorum.trustStore.location is not set"), "{error}");
+}
+
+#[test]
+fn host_names_are_remarked_only_if_the_default_leaves_them_unverified() {
+    let tls = "dataDir=/d\nsslQuorum=true\nssl.quorum.keyStore.location=k.pem\nssl.quorum.trustStore.location=t.pem";
+    for (line, has_note) in [
+        ("", true),
+        ("sslQuorum=false", false),
+        ("fips-mode=false", false),
+        ("ssl.quorum.hostnameVerification=true", false),
+        ("ssl.quorum.hostnameVerification=false", false),
+    ] {
+        let raw = RawConfig::parse("zoo.cfg", &format!("{tls}\n{line}")).expect("a good file");
+        let (config, _) = check(&raw, &found(None)).expect(line);
+        assert_eq!(config.security.host_names_note(&raw).is_some(), has_note, "{line}");
+    }
+}

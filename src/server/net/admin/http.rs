@@ -421,7 +421,7 @@ async fn metrics(context: &AdminContext) -> HttpResponse {
     let collected = async {
         let clients = started(context)?;
         let report = clients.context.loop_handle.status().await.ok_or_else(loop_stalled)?;
-        Ok(metrics::to_prometheus(&metrics::of_server(&report, &connection_lists::figures(&clients))))
+        Ok(metrics::format::to_prometheus(&metrics::of_server(&report, &connection_lists::figures(&clients))))
     };
     let metrics = match collected.await {
         Ok(metrics) => metrics,

@@ -109,7 +109,7 @@ fn is_live(key: &str) -> bool {
 
 /// Returns whether a reload of the configuration applies a change of this key.
 fn is_reloaded(key: &str) -> bool {
-    is_live(key) || config::is_of_connections(key)
+    is_live(key) || config::is_of_connections(key) || config::is_unknown_tls_key(key)
 }
 
 /// Returns the value of each key that can change at runtime.

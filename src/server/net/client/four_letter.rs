@@ -19,7 +19,7 @@ use super::connection_lists::{self, Detail, ListTooLong};
 use super::port::ClientPort;
 use crate::net::admin::report::member_report;
 use crate::net::environment::{VERSION, environment};
-use crate::net::metrics::{self, decimal};
+use crate::net::metrics::{self, format::decimal};
 use crate::net::status_report::StatusReport;
 use quorate_core::watch::list::WatchSummary;
 use quorate_zab::effects::ServerState;
@@ -223,7 +223,7 @@ fn mntr(report: &StatusReport, clients: &ClientPort) -> String {
     if let Some(master) = report.observer_master() {
         writeln!(text, "zk_observer_master_id\t{master}").expect("writing to a string cannot fail");
     }
-    text + &metrics::to_mntr(&metrics::of_server(report, &connection_lists::figures(clients)))
+    text + &metrics::format::to_mntr(&metrics::of_server(report, &connection_lists::figures(clients)))
 }
 
 #[cfg(test)]

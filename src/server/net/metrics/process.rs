@@ -38,7 +38,7 @@ pub fn to_prometheus() -> String {
     ];
 
     let line = |(name, kind, value)| {
-        format!("# HELP {name} {name}\n# TYPE {name} {kind}\n{name} {}\n", super::decimal(value))
+        format!("# HELP {name} {name}\n# TYPE {name} {kind}\n{name} {}\n", super::format::decimal(value))
     };
     lines.map(line).concat()
 }

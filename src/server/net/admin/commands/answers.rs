@@ -141,7 +141,8 @@ pub(super) fn leader(report: &StatusReport) -> CommandResult {
 }
 
 pub(super) fn monitor(report: &StatusReport, clients: &ClientPort) -> Value {
-    let mut object = metrics::to_object(&metrics::of_server(report, &connection_lists::figures(clients)));
+    let mut object =
+        metrics::format::to_object(&metrics::of_server(report, &connection_lists::figures(clients)));
     object.insert("version".to_owned(), json!(VERSION));
     object.insert("server_state".to_owned(), json!(report.mode()));
     if let Some(phase) = report.phase() {

@@ -38,6 +38,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
     let raw = RawConfig::parse("zoo.cfg", "dataDir=/d\n").expect("a valid properties file");
     let (config, _) = config::check(&raw, &HostInputs::default()).expect("the settings are valid");
     let settings = ClientSettings {
+        multi_read: Default::default(),
         touch_every: Millis(1_000),
         session_wait: Millis(10_000),
         pending_max: 1_000,

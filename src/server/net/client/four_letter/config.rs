@@ -43,6 +43,10 @@ impl FourLetterConfig {
         lock(&self.config).source_clients.clone()
     }
 
+    pub fn unknown_tls_keys(&self) -> Vec<String> {
+        lock(&self.config).security.unknown_tls_keys.clone()
+    }
+
     pub fn admin_port(&self) -> Option<u16> {
         lock(&self.config).admin.as_ref().map(|admin| admin.listen.port)
     }
