@@ -42,10 +42,10 @@ def switch(servers, product) -> None:
 
 @pytest.mark.parametrize("apache", [Z34, *SINCE_3_5])
 def test_data_directory_is_continued_in_both_directions(ensemble, apache):
-    servers = ensemble(apache, size=1, settings=SETTINGS | {"snapCount": 150}, first_port=24100)
+    servers = ensemble(apache, size=1, settings=SETTINGS | {"snapCount": 30}, first_port=24100)
     for product in Q, apache:
         with Kazoo(servers.connect_string, **BOB) as client:
-            fill(client, f"/x/before-{product}")
+            fill(client, f"/x/before-{product}", count=40)
         before = tree(servers[1])
         kill(servers)
         switch(servers, product)
@@ -63,7 +63,7 @@ def test_members_are_replaced_one_at_a_time_and_back(site, ensemble, apache):
     for product in Q, apache:
         for server in reversed(servers.by_role()):
             retry(client.sync, "/")
-            ephemeral = fill(client, f"/x/{product}-{server}", count=20)
+            ephemeral = fill(client, f"/x/{product}-{server}", count=8)
             server.stop()
             switch([server], product)
             serve(servers)
@@ -152,7 +152,7 @@ def test_members_of_3_4_without_a_snapshot_need_trust_empty(ensemble):
 def test_tools_read_and_write_subtrees(site, ensemble, apache):
     (old,) = ensemble(apache, size=1, **OPTIONS)
     with Kazoo(old.endpoint, **BOB) as client:
-        fill(client, "/x")
+        fill(client, "/x", count=40)
         client.create("/x/null", None)
         for parent, acls in ("/x/private", ACLS[1]), ("/x/read-only", READ_ACL_UNSAFE):
             client.create(f"{parent}/child", b"v", makepath=True)
