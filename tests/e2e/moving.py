@@ -121,7 +121,7 @@ def chart():
     new = follow("main", source)
     application.move(new, "ab")
     refused = plugin("promote", "main", "--stop", "statefulset/zk-zookeeper", status=1)
-    assert "0x%x" % application.instances[2].session in refused and "3.9." in refused, refused
+    assert "0x%x" % application.instances[2].session in refused and Product.ZOOKEEPER.version in refused, refused
     assert "does not name its pods" in plugin("promote", "main", "--stop", "statefulset/main", status=1)
     application.move(new, "c")
     promote("main", application, "--stop", "statefulset/zk-zookeeper")

@@ -1,7 +1,7 @@
 //! The commands of the shell: their names and arguments.
 //!
 //! Invariants:
-//! * names, options, usage lines and option parsing are those of zkCli 3.9;
+//! * names, options, usage lines and option parsing are those of zkCli 3.10;
 //! * a `ParsedCommand` has the required arguments of its command, and only options that the command supports.
 //!
 //! See also: the table of commands (`command_table`), executing them (`execute`).

@@ -1,7 +1,7 @@
 //! The table of the shell's commands: names, options, usage lines.
 //!
 //! Invariants:
-//! * names and usage lines are those of zkCli 3.9, except for `exit` (3.10) and the commands and options that it lacks;
+//! * names and usage lines are those of zkCli 3.10, except for the commands and options that it lacks;
 //! * the table is sorted by name.
 //!
 //! See also: parsing (`command`).

@@ -1,7 +1,7 @@
 //! Execution of the shell's commands.
 //!
 //! Invariants:
-//! * a command prints the same text as zkCli 3.9;
+//! * a command prints the same text as zkCli 3.10;
 //! * an invalid path is reported before anything is sent.
 //!
 //! See also: parsing (`command`), subtrees (`subtree`), quotas (`quota`), the membership (`reconfig`), the shell's own

@@ -1,7 +1,7 @@
 //! `quorate shell`: a command line for any ZooKeeper ensemble.
 //!
 //! Invariants:
-//! * commands, texts and exit codes are those of zkCli 3.9, so that scripts work unchanged; advice is printed only on
+//! * commands, texts and exit codes are those of zkCli 3.10, so that scripts work unchanged; advice is printed only on
 //!   terminals. The usage texts are zkCli's, too, so they omit our own commands and options;
 //! * data goes to standard output, confirmations and errors to standard error;
 //! * the exit code is that of the last command: 0, 1 for a failure, 127 for an unknown command.

@@ -81,8 +81,12 @@ pub fn client_config(config: &str) -> String {
     format!("{version} {}", clients.join(","))
 }
 
-/// Formats a hex dump: offset, 16 bytes in hexadecimal, the same bytes as text.
+/// Formats a hex dump: offset, 16 bytes in hexadecimal, the same bytes as text. Empty data has no table.
 pub fn hex(data: &[u8]) -> String {
+    if data.is_empty() {
+        return String::new();
+    }
+
     let rule = format!("+--------+{}+----------------+", "-".repeat(49));
     let digits: String = (0..16).map(|digit| format!("  {digit:x}")).collect();
     let mut lines =

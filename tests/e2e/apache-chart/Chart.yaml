@@ -3,4 +3,4 @@ name: zookeeper
 description: Apache ZooKeeper with the names, labels, volumes and server ids of Bitnami's chart, for tests of taking over its releases
 type: application
 version: 13.8.7
-appVersion: 3.9.5
+appVersion: 3.10.0

@@ -9,7 +9,7 @@ from system.kit.clock import LIMIT_SECONDS
 from system.kit.ensemble import OPEN, Ensemble
 from system.kit.programs import QUORATE, Product
 
-Q, Z, Z38 = Product.QUORATE, Product.ZOOKEEPER, Product.ZOOKEEPER_3_8
+Q, Z, Z39, Z38 = Product.QUORATE, Product.ZOOKEEPER, Product.ZOOKEEPER_3_9, Product.ZOOKEEPER_3_8
 SHORT_TICKS = OPEN | {"tickTime": 1000, "initLimit": 20}
 # The options of an ensemble on 127.0.0.1.
 LOCAL = {"first_port": 24100, "has_client_addresses": True}
@@ -21,8 +21,8 @@ def mix(*products: Product, ci: bool = False):
 
 
 def releases(ci: Product):
-    """Runs a test with both releases as `apache`, and in CI with this one."""
-    cases = [pytest.param(one, marks=[pytest.mark.ci] if one is ci else []) for one in (Z, Z38)]
+    """Runs a test with each release from 3.8 on as `apache`, and in CI with this one."""
+    cases = [pytest.param(one, marks=[pytest.mark.ci] if one is ci else []) for one in (Z, Z39, Z38)]
     return pytest.mark.parametrize("apache", cases)
 
 

@@ -63,7 +63,7 @@ def test_quorum_tls_admits_a_standby_unless_its_certificate_names_another_host(s
     script = f"{issue} -addext basicConstraints=CA:FALSE | cat client.key - >foreign.pem"
     site.run(["bash", "-o", "pipefail", "-c", script], cwd=site.certificates)
 
-    # Without `fips-mode`, ZooKeeper 3.9 compares the host names of its peers, as 3.8 does.
+    # Without `fips-mode`, ZooKeeper 3.9.5 compares the host names of its peers, as 3.8 and 3.10 do.
     settings = SHORT_TICKS | quorum_tls(site.certificates) | {"fips-mode": "false"}
     source = Ensemble(site, apache, settings=settings, **LOCAL)
     foreign = Server(site, Q, "foreign", 104, first_port=24200)

@@ -4,6 +4,7 @@ import contextlib
 import functools
 import itertools
 import random
+import re
 import time
 
 import pytest
@@ -11,21 +12,35 @@ from kazoo.exceptions import KazooException
 
 from system.apache.clients import Kazoo, repeating, results
 from system.apache.crosscheck import DIGEST_TXNS, check_digests
-from system.apache.servers import LOCAL, Z38, Q, Z, mix, releases, stop
+from system.apache.servers import LOCAL, Z38, Z39, Q, Z, mix, releases, stop
 from system.conformance import kazoo_suite
-from system.kit.clock import until
-from system.kit.ensemble import OPEN, paused, serve
-from system.kit.security import quorum_tls
-from system.kit.writer import assert_served, write
+from system.kit.clock import until, within
+from system.kit.ensemble import JAAS_PROPERTY, OPEN, Ensemble, paused, serve
+from system.kit.security import JAAS, quorum_tls
+from system.kit.writer import Writer, assert_served, write
 
 KAZOO_FILES = ["test_client", "test_lock", "test_queue"]
 KILL_ROUNDS, DOWN_SECONDS_MAX, UP_SECONDS_MAX = 3, 2, 3
 WRITERS, IDLE_SESSIONS = 4, 8
+QUORUM_SASL = {f"quorum.auth.{key}Sasl": "true" for key in ("enable", "learnerRequire", "serverRequire")}
+QUORUM_JAAS = """QuorumServer {
+  org.apache.zookeeper.server.auth.DigestLoginModule required user_member="member-secret";
+};
+QuorumLearner {
+  org.apache.zookeeper.server.auth.DigestLoginModule required username="member" password="member-secret";
+};
+"""
+# What ZooKeeper and Quorate log about a peer's wrong password.
+REFUSAL = re.compile("Mismatched response|wrong password")
 
 
 @pytest.mark.parametrize(
     "members",
-    [mix(Q, Q, Z, ci=True), mix(Q, Z, Z), mix(Z, Q, Q), mix(Q, Q, Z38), mix(Q, Z38, Z38), mix(Z38, Q, Q)],
+    [
+        *(mix(Q, Q, Z, ci=True), mix(Q, Z, Z), mix(Z, Q, Q)),
+        *(mix(Q, Q, Z39), mix(Z39, Q, Q)),
+        *(mix(Q, Q, Z38), mix(Q, Z38, Z38), mix(Z38, Q, Q)),
+    ],
 )
 def test_kazoo(site, members):
     """After each class of kazoo's tests, all members must have the same tree and digest."""
@@ -41,7 +56,40 @@ def test_kazoo_with_quorum_tls(site, apache, files):
     kazoo_suite.check(site, [apache, apache, Q], files=files, quorum_tls=True, audit=True)
 
 
-@pytest.mark.parametrize("members", [mix(Z38, Z38, Q, ci=True), mix(Z, Z, Q), mix(Q, Q, Z38), mix(Q, Q, Z)])
+@pytest.mark.parametrize("members", [mix(Z, Z, Q), mix(Q, Q, Z)])
+def test_tls_and_sasl_through_a_failover(site, members):
+    """Members and clients need both a certificate and a password. Each product leads the other."""
+    servers = Ensemble(site, members, secured=True, settings=OPEN | QUORUM_SASL)
+    for server in servers:
+        server.properties[JAAS_PROPERTY].write_text(JAAS + QUORUM_JAAS)
+    servers.start(highest_leads=True)
+    first, *others = servers.by_role()
+    writer = Writer(site, [first, *others])
+
+    first.kill()
+    writer.wait_for_writes()
+    serve(others)
+    first.start()
+    serve(servers)
+    assert servers.leader().product != first.product
+    for server in servers:
+        writer.move([server])
+    paths = write(first, "data", DIGEST_TXNS)
+    assert_served(servers, writer.end() + paths)
+    check_digests(servers)
+
+    # With a wrong password, the certificate alone admits no member.
+    first.stop()
+    first.properties[JAAS_PROPERTY].write_text(JAAS + QUORUM_JAAS.replace('password="', 'password="not-'))
+    begins = {server: len(server.output()) for server in others}
+    first.start()
+    until("a login is refused", lambda: any(REFUSAL.search(one.output(), begins[one]) for one in others))
+    assert not within(5, first.is_serving)
+
+
+@pytest.mark.parametrize(
+    "members", [mix(Z38, Z38, Q, ci=True), mix(Z39, Z39, Q), mix(Z, Z, Q), mix(Q, Q, Z38), mix(Q, Q, Z)]
+)
 def test_kills_lose_no_write_or_session(site, ensemble, seed, members):
     """The mixes that Quorate leads use TLS between the members."""
     tls = quorum_tls(site.certificates) if members[-1] is Q else {}

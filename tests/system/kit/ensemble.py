@@ -117,8 +117,6 @@ class Server:
             "authProvider.1": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider",
             "sessionRequireClientSASLAuth": "true",
         }
-        # ZooKeeper's FIPS mode, the default, forbids DIGEST-MD5.
-        self.jvm_options.append("-Dzookeeper.fips-mode=false")
         self.tls = security.client_context(certificates / "ca.pem", certificates / "client.pem")
         self.login = security.OWNER
 
@@ -135,6 +133,9 @@ class Server:
     def command(self) -> list:
         if self.product != Product.QUORATE:
             properties = [f"-D{key}={value}" for key, value in self.properties.items()]
+            if JAAS_PROPERTY in self.properties:
+                # ZooKeeper's FIPS mode, the default, forbids DIGEST-MD5.
+                properties.append("-Dzookeeper.fips-mode=false")
             return Product(self.product).server_command(self.config, *properties, *self.jvm_options)
         if self.has_read_only_config:
             return [self.program, "server", *self.config.read_text().splitlines(), *self.arguments]

@@ -54,7 +54,8 @@ class Product(enum.StrEnum):
     def version(self) -> str:
         """The release of ZooKeeper that the product is, or is compatible with."""
         name = Product.ZOOKEEPER if self is Product.QUORATE else self
-        setup(name)
+        if name is not Product.ZOOKEEPER:
+            setup(name)
         (jar,) = (CACHE / name).glob("zookeeper-3.*.jar")
         return jar.stem.removeprefix("zookeeper-")
 

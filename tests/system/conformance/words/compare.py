@@ -27,7 +27,7 @@ node_children_watch_count"""
 JVM_ENVI = {
     "java.vendor", "java.home", "java.class.path", "java.library.path", "java.io.tmpdir",
     "java.compiler", "java.version", "user.name", "user.home", "user.dir", "os.name", "os.arch",
-    "os.version", "os.memory.free", "os.memory.max", "os.memory.total",
+    "os.version",
 }  # fmt: skip
 
 

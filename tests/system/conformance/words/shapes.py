@@ -35,6 +35,8 @@ GUARDED = {
     "restore unauthorized": ("POST", "restore", {}),
     "restore of nothing": ("POST", "restore", SUPER),
     "restore by GET": ("GET", "restore", SUPER),
+    "shed unauthorized": ("POST", "shed_connections", {}),
+    "shed without a percentage": ("POST", "shed_connections", SUPER),
     "ruok by POST": ("POST", "ruok", {}),
     "PUT": ("PUT", "ruok", {}),
     "TRACE": ("TRACE", "ruok", {}),

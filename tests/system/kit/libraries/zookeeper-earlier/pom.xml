@@ -24,4 +24,14 @@
     <dependency><groupId>io.dropwizard.metrics</groupId><artifactId>metrics-core</artifactId><version>4.1.12.1</version></dependency>
     <dependency><groupId>org.xerial.snappy</groupId><artifactId>snappy-java</artifactId><version>1.1.10.5</version></dependency>
   </dependencies>
+  <profiles>
+    <profile>
+      <id>prometheus</id>
+      <activation><property><name>zookeeper.version</name><value>3.9.5</value></property></activation>
+      <dependencies>
+        <!-- not released for 3.9.5; the one of 3.9.4 is the same code -->
+        <dependency><groupId>org.apache.zookeeper</groupId><artifactId>zookeeper-prometheus-metrics</artifactId><version>3.9.4</version></dependency>
+      </dependencies>
+    </profile>
+  </profiles>
 </project>
