@@ -14,6 +14,6 @@ pub use rows::{Group, LEGEND, Rounds, Row, Value};
 
 /// The message without `--zookeeper`: the source of the jars.
 pub const JARS: &str = "--zookeeper DIR: the directory with Apache ZooKeeper's jars is missing. Use the folder lib of \
-apache-zookeeper-3.9.5-bin.tar.gz from https://zookeeper.apache.org/releases.html, \
-or org.apache.zookeeper:zookeeper:3.9.5 and its runtime dependencies from Maven Central; \
+apache-zookeeper-3.10.0-bin.tar.gz from https://zookeeper.apache.org/releases.html, \
+or org.apache.zookeeper:zookeeper:3.10.0 and its runtime dependencies from Maven Central; \
 or use --only GROUP or --storm NAME to measure Quorate alone";

@@ -25,7 +25,7 @@ const GROUPS: [Group; 3] = [Group::Load, Group::Sessions, Group::Tree];
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate bench compare --zookeeper apache-zookeeper-3.9.5-bin/lib
+  quorate bench compare --zookeeper apache-zookeeper-3.10.0-bin/lib
   quorate bench compare --zookeeper lib --members 3 --svg chart.svg
   quorate bench compare --zookeeper lib --members 3 --only sets --tls --sync-ms 2 --round-trip-ms 1
   quorate bench compare --only writer --members 3    Quorate alone: one client, one write at a time
@@ -37,7 +37,7 @@ Examples:
 #[command(after_help = format!("The table:\n{LEGEND}\n\n{EXAMPLES}"))]
 #[command(mut_args = super::accept_units)]
 pub struct CompareArgs {
-    /// Directory with Apache ZooKeeper's jars; the published figures are for 3.9.5. Without it, --only and --storm
+    /// Directory with Apache ZooKeeper's jars; those of 3.10 need Java 17. Without it, --only and --storm
     /// measure Quorate alone.
     #[arg(long, value_name = "DIR")]
     zookeeper: Option<PathBuf>,

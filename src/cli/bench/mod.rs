@@ -38,7 +38,7 @@ Examples:
   quorate bench --mix set --connections 1 --pipeline 1 --json
   quorate bench --mix set --connections 1 --keys 1 --watchers 1000
   quorate bench storm expiry --sessions 5000        sessions that expire at once
-  quorate bench compare --zookeeper apache-zookeeper-3.9.5-bin/lib";
+  quorate bench compare --zookeeper apache-zookeeper-3.10.0-bin/lib";
 
 /// Arguments of `quorate bench`.
 #[derive(Clone, Debug, clap::Args)]
