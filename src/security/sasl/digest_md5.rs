@@ -236,10 +236,6 @@ impl Exchange for Server {
             return SaslStep::Failed("unknown user or wrong password");
         };
 
-        if !["", proof.user].contains(&field("authzid")) {
-            return SaslStep::Failed("the authorization id is not the authenticated user");
-        }
-
         // Prove to the client that this server knows the password, too.
         let token = format!("rspauth={}", proof.response(":", text, encode));
         SaslStep::Done { token: Some(token.into_bytes()), user: proof.user.to_owned() }
@@ -479,8 +475,8 @@ mod tests {
     }
 
     #[test]
-    fn authorization_id_must_be_the_user() {
-        for (id, is_accepted) in [("bob", true), ("", true), ("super", false)] {
+    fn authorization_id_is_accepted_and_grants_nothing() {
+        for id in ["bob", "", "super"] {
             let mut end = server().begin();
             let SaslStep::Challenge(challenge) = end.step(b"") else { panic!("a challenge comes first") };
             let nonce = &fields(&challenge).expect("a challenge")["nonce"];
@@ -490,7 +486,10 @@ mod tests {
             let token = format!(
                 r#"username=bob,realm={realm},nonce="{nonce}",nc={COUNT},cnonce=c,digest-uri={uri},authzid="{id}",response={response}"#
             );
-            assert_eq!(matches!(end.step(token.as_bytes()), SaslStep::Done { .. }), is_accepted, "{id}");
+            assert!(
+                matches!(end.step(token.as_bytes()), SaslStep::Done { user, .. } if user == "bob"),
+                "{id}"
+            );
         }
     }
 }

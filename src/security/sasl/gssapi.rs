@@ -102,15 +102,11 @@ impl Exchange for Server {
             GssapiState::Empty(context) => self.offer(context),
             GssapiState::Choice(mut context) => {
                 // The client's choice must be "no security layer", the only one that was offered.
-                let choice = context.unwrap(token).map(|choice| choice.to_vec()).unwrap_or_default();
-                let is_none = choice.first() == Some(&NO_LAYER[0]);
-                let authorization_id = choice.get(NO_LAYER.len()..).unwrap_or_default();
+                let choice = context.unwrap(token);
+                let is_none = choice.is_ok_and(|choice| choice.first() == Some(&NO_LAYER[0]));
 
                 let name = context.source_name().and_then(|name| name.display_name());
                 match name {
-                    Ok(name) if !authorization_id.is_empty() && *authorization_id != *name => {
-                        SaslStep::Failed("the authorization id is not the authenticated principal")
-                    }
                     Ok(name) if is_none => {
                         let principal = String::from_utf8_lossy(&name);
                         let user = self.mapping.id_of(&principal, self.default_realm.as_deref());
