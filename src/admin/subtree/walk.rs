@@ -81,7 +81,7 @@ pub struct Walk {
     /// The ACL of the previous node, which most nodes share, with its encoding.
     last_acl: (Bytes, Arc<[Acl]>),
     is_keeper: bool,
-    /// False once the server has refused a multi-read, as ZooKeeper does before 3.6.
+    /// False once the server has refused a multi-read, because it is older than 3.6 or has a low `multiRead.*` limit.
     has_multi_read: bool,
     is_closed: bool,
 }
@@ -320,9 +320,12 @@ impl Walk {
 
         // The first round has only the top, so no other request is lost with the connection.
         let replies = self.session.read(&batch).await?;
-        if replies.iter().any(is_unimplemented) {
-            self.has_multi_read = false;
+        let is_unknown = replies.iter().any(is_unimplemented);
+        if is_unknown {
             self.session.resume().await?;
+        }
+        if is_unknown || replies.contains(&Err(ErrorCode::BadArguments.as_wire())) {
+            self.has_multi_read = false;
             return self.read_data_singly(nodes).await;
         }
 

@@ -185,6 +185,18 @@ def test_tools_read_and_write_subtrees(site, ensemble, apache):
     assert ("only a user can copy" in copied.stderr) == (apache is not Z37), copied
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("limit", ["maxOps", "maxResponseBytes"])
+def test_tools_also_read_singly_above_a_limit_of_multi_read(ensemble, limit):
+    (server,) = ensemble(Q, size=1, settings=SETTINGS | {f"multiRead.{limit}": 2})
+    with Client(server) as client:
+        assert client.create("/x") == OK
+        for name in "abc":
+            assert client.create(f"/x/{name}", name.encode()) == OK
+        succeed("cp", "/x", "/copy", "--server", server.endpoint)
+        assert [client.get(f"/copy/{name}") for name in "abc"] == [b"a", b"b", b"c"]
+
+
 def test_3_4_lacks_later_requests_and_txns(site, ensemble):
     (old,), (new,) = (ensemble(one, name=one, size=1, settings=SETTINGS) for one in (Z34, Q))
     with Client(new) as client:
