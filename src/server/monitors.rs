@@ -42,8 +42,11 @@ pub(crate) fn start(
     tasks.spawn(session_recorder::run(log, Arc::clone(clients)));
 
     if let (Some(peers), None) = (&executor.peers, &config.guest) {
-        let client_port = config.client.as_ref().map(|listen| listen.port);
-        let monitor = Arc::clone(&peers.reachability).run(Arc::clone(clients), client_port);
+        let ports = reachability::AssumedPorts {
+            plain: config.client.as_ref().map(|listen| listen.port),
+            secure: config.security.secure_client.as_ref().map(|listen| listen.port),
+        };
+        let monitor = Arc::clone(&peers.reachability).run(Arc::clone(clients), ports);
         tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     }
 }

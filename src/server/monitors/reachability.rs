@@ -20,13 +20,23 @@ use crate::net::client::port::ClientPort;
 use crate::net::dial::is_wildcard;
 use crate::net::lock;
 use crate::net::status_report::StatusReport;
-use crate::source::probe::{PROBE_TIMEOUT, SourceState, in_parallel, states_of};
+use crate::source::probe::{PROBE_TIMEOUT, SourceState, in_parallel, send_word, state_of};
 use quorate_admin::status::server_info::Role;
 use quorate_base::{Address, EnsembleConfig, Member, ServerId};
+use quorate_client::words::TLS_ALERT;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A member that serves is checked only once in this many intervals, to spare DNS.
 const SERVING_INTERVALS: u64 = 30;
+/// The interval while a TLS port replies, whose server logs each probe as a rejected connection.
+const TLS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// This server's client ports, which are assumed for members whose lines have none.
+#[derive(Clone, Copy)]
+pub struct AssumedPorts {
+    pub plain: Option<u16>,
+    pub secure: Option<u16>,
+}
 
 /// The addresses of this member's election port, and the findings of the last check.
 #[derive(Default)]
@@ -53,14 +63,15 @@ impl Reachability {
         lock(&self.cut_off_voters).clone()
     }
 
-    /// Repeats the checks forever. `client_port` is assumed for members whose lines have none.
-    pub async fn run(self: Arc<Self>, clients: Arc<ClientPort>, client_port: Option<u16>) {
+    /// Repeats the checks forever.
+    pub async fn run(self: Arc<Self>, clients: Arc<ClientPort>, ports: AssumedPorts) {
         let mut logged = None;
         for round in 0_u64.. {
+            let mut interval = INTERVAL;
             if (!clients.is_serving() || round % SERVING_INTERVALS == 0)
                 && let Some(mut report) = clients.context.loop_handle.status().await
             {
-                report.cut_off_voters = probe_voters(&report, client_port).await;
+                (report.cut_off_voters, interval) = probe_voters(&report, ports).await;
                 lock(&self.cut_off_voters).clone_from(&report.cut_off_voters);
                 self.check_listeners(&report).await;
 
@@ -75,7 +86,7 @@ impl Reachability {
             } else {
                 lock(&self.cut_off_voters).clear();
             }
-            sleep(INTERVAL).await;
+            sleep(interval).await;
         }
     }
 
@@ -136,34 +147,59 @@ async fn diagnose(id: ServerId, ensemble: &EnsembleConfig, bound: &[SocketAddr])
     })
 }
 
-/// Returns the unreachable voters that reply to `srvr` as members.
-async fn probe_voters(report: &StatusReport, client_port: Option<u16>) -> Vec<ServerId> {
+/// Returns the unreachable voters that run, and the time until the next probe.
+async fn probe_voters(report: &StatusReport, ports: AssumedPorts) -> (Vec<ServerId>, Duration) {
     if report.status().is_serving() || report.replica.zab.standby.is_some() {
-        return Vec::new();
+        return (Vec::new(), INTERVAL);
     }
 
-    let (mut ids, mut addresses) = (Vec::new(), Vec::new());
+    let (mut plain, mut secure) = (Vec::new(), Vec::new());
     for voter in report.replica.ensemble.voters().filter(|voter| report.is_unreachable(voter.id)) {
-        if let Some(address) = client_address(voter, client_port).await {
-            ids.push(voter.id);
-            addresses.push(address);
+        if let Some(address) = client_address(voter, voter.client.as_ref(), ports.plain).await {
+            plain.push((voter.id, address));
+        } else if let Some(address) = client_address(voter, voter.secure_client.as_ref(), ports.secure).await
+        {
+            secure.push((voter.id, address));
         }
     }
 
-    let is_member = |state: &SourceState| match state {
+    let (plain, secure) = tokio::join!(select(plain, is_member), select(secure, speaks_tls));
+    let interval = if secure.is_empty() { INTERVAL } else { TLS_INTERVAL };
+    ([plain, secure].concat(), interval)
+}
+
+/// Returns the voters whose addresses pass a probe.
+async fn select<F>(voters: Vec<(ServerId, Address)>, probe: impl Fn(Address) -> F) -> Vec<ServerId>
+where
+    F: Future<Output = bool> + Send + 'static,
+{
+    let (ids, addresses): (Vec<_>, Vec<_>) = voters.into_iter().unzip();
+    let results = ids.into_iter().zip(in_parallel(&addresses, probe).await);
+    results.filter_map(|(id, has_passed)| has_passed.then_some(id)).collect()
+}
+
+async fn is_member(address: Address) -> bool {
+    match state_of(&address).await {
         SourceState::Serving(info) => info.role != Some(Role::Standalone),
         SourceState::Electing => true,
         SourceState::Closing | SourceState::Absent => false,
-    };
-    let states = ids.into_iter().zip(states_of(&addresses).await);
-    states.filter(|(_, (_, state))| is_member(state)).map(|(id, _)| id).collect()
+    }
 }
 
-/// Returns where a member serves clients; `None` if that is unknown.
-async fn client_address(member: &Member, assumed_port: Option<u16>) -> Option<Address> {
+/// Requires an alert, since a proxy accepts and closes connections even without a server behind it.
+async fn speaks_tls(address: Address) -> bool {
+    send_word(&address, "srvr").await.is_some_and(|reply| reply.as_bytes().starts_with(&[TLS_ALERT]))
+}
+
+/// Returns where a member serves clients; `None` if that is unknown. `listed` is the address in its line.
+async fn client_address(
+    member: &Member,
+    listed: Option<&Address>,
+    assumed_port: Option<u16>,
+) -> Option<Address> {
     let is_loopback =
         |host: &str| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    let port = match &member.client {
+    let port = match listed {
         Some(at) if !is_wildcard(&at.host) && !is_loopback(&at.host) => return Some(at.clone()),
         Some(at) => at.port,
         // On this machine, the assumed port is that of this server.

@@ -4,7 +4,7 @@ import pytest
 
 from system.kit.clock import until
 from system.manual.hosts import CONFIG, serve
-from system.manual.procedures import BASICS, server_lines, start_ensemble
+from system.manual.procedures import BASICS, server_lines, start_ensemble, start_tls_ensemble
 
 pytestmark = pytest.mark.ci
 
@@ -58,6 +58,17 @@ def test_recovery_is_advised_only_once_the_unreachable_voter_stops(network):
 
     two.stop()
     one.run_until("curl -s 127.0.0.1:8080/readyz", "see `quorate recover`")
+
+
+def test_voter_with_only_a_tls_port_counts_as_running(network):
+    start_tls_ensemble(network)
+    one, two, three = network.old
+    one.stop()
+    three.stop()
+    one.block([two], 3888)
+    two.block([one], 3888)
+    one.start()
+    assert_no_recovery(one.run_until("curl -s 127.0.0.1:8080/readyz", "the client port of server 2 replies"))
 
 
 def test_member_that_loses_its_address_is_named(network):
