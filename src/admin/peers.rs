@@ -42,7 +42,12 @@ pub struct Peers {
 impl KnownPeers {
     /// Asks every server, and prints those that do not reply. Fails if one runs, but cannot be asked.
     pub async fn ask(self, transport: &Transport, console: &dyn Console) -> anyhow::Result<Peers> {
-        let port = self.client_port.or(self.secure_client_port);
+        // A TLS port may be named only in the `server.N` lines.
+        let members = self.memberships.iter().flat_map(|membership| membership.members.values());
+        let in_lines = members.filter_map(|member| Some(member.secure_client.as_ref()?.port));
+        let secure_ports: Vec<u16> = self.secure_client_port.into_iter().chain(in_lines).collect();
+
+        let port = self.client_port.or(secure_ports.first().copied());
         if let Some(port) = port.filter(|_| self.memberships.is_empty()) {
             check_no_apache_at(port, transport).await?;
         }
@@ -62,7 +67,7 @@ impl KnownPeers {
         {
             let address = &reply.address;
             match &reply.fault {
-                Some(fault) if demands_tls(reply, self.secure_client_port) => bail!(
+                Some(fault) if demands_tls(reply, &secure_ports) => bail!(
                     "{name} at {address} runs, and may have a leader, but cannot be asked: {fault}. Add --tls-ca, and if it \
                      needs a certificate --tls-cert and --tls-key. Or stop that server"
                 ),
@@ -86,11 +91,11 @@ impl KnownPeers {
 }
 
 /// Returns whether a server has refused a connection because of TLS. A proxy for a stopped server closes connections, too.
-fn demands_tls(reply: &ServerReply, secure_port: Option<u16>) -> bool {
+fn demands_tls(reply: &ServerReply, secure_ports: &[u16]) -> bool {
     match reply.fault {
         _ if reply.has_replied() => false,
         Some(UnavailableReason::Closes | UnavailableReason::Tls(_)) => {
-            Some(reply.address.port) == secure_port
+            secure_ports.contains(&reply.address.port)
         }
         _ => reply.fault == Some(UnavailableReason::TlsOnly),
     }

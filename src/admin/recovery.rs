@@ -260,9 +260,10 @@ fn next_steps(kept: &StoppedMember<impl MemberFiles>, mut members: EnsembleConfi
         false => "Start it",
     };
     format!(
-        "\n1. {first}:\n\n     {}\n\n\
+        "\n1. {first}, by its service if it has one, or else with:\n\n     {}\n\n\
          2. Start the other members, on new machines if need be. They observe, and get its data.\n\n\
-         3. Give them their votes: run `quorate shell` on its machine, and there `addauth digest super:PASSWORD`, and then\n\n     \
+         3. Give them their votes: run `quorate shell` as the user super, with your context or with `addauth digest \
+         super:PASSWORD`, and there\n\n     \
          reconfig -add '{lines}'",
         kept.start_command()
     )

@@ -64,7 +64,9 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     let files = args.files.iter().cloned().map(ConfigSource::File);
     let sources = Vec::from_iter(files.chain(args.container.then_some(ConfigSource::Container)));
     let stopped = sources.iter().map(read_member).collect::<Result<Vec<_>, _>>()?;
-    let transport = peer_transport(&args.connection)?;
+    let servers: Vec<_> = sources.iter().filter_map(StoppedServer::of_config).collect();
+    let given = peer_transport(&args.connection)?;
+    let transport = servers.iter().fold(given, |given, server| server.with_own_trust(given));
 
     let (mut running, mut known) = (Vec::new(), KnownPeers::default());
     match flags.admin.clone().unwrap_or_default() {
@@ -79,7 +81,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
 
     // Collect the peers from the configurations and from the disks. A member that a reconfig has added may be named
     // only on a disk, and the others may have committed a membership that is only proposed there.
-    sources.iter().filter_map(StoppedServer::of_config).for_each(|server| server.add_peers(&mut known));
+    servers.iter().for_each(|server| server.add_peers(&mut known));
     for disk in stopped.iter().map(|member| &member.disk) {
         known.own.push(disk.id);
         known.memberships.extend([Some(disk.members.clone()), disk.proposed.clone()].into_iter().flatten());

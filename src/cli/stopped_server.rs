@@ -10,13 +10,14 @@ use std::path::{Path, PathBuf};
 use quorate_admin::peers::KnownPeers;
 use quorate_base::text::without_bom;
 use quorate_base::{Address, EnsembleConfig, ServerId, SourceRecord};
+use quorate_client::transport::Transport;
 use quorate_server::config::RawConfig;
 use quorate_server::config_pointer::{self, ConfigSource};
 use quorate_storage::stopped::stored_membership;
 use quorate_storage::{Error, FileSystem, Layout, source_record};
 
 use super::connect_string::ConnectString;
-use quorate_base::settings::{Key, keys};
+use quorate_base::settings::{Key, keys, tls_keys};
 
 /// Where a server gets its data from if its disk is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,6 +153,23 @@ impl StoppedServer {
                 addresses(keys::FOLLOW).into_iter().flatten().map(|at| Address { port: 2181, ..at });
             peers.source = addresses(keys::FOLLOW_CLIENTS).unwrap_or_else(|| on_hosts.collect());
         }
+    }
+
+    /// Returns `given`, unless that lacks TLS and this server has no plain port. Its peers are then probably alike, and
+    /// the result trusts the authorities of its client port, if they are in a readable PEM file.
+    pub fn with_own_trust(&self, given: Transport) -> Transport {
+        let has_plain_line = |it: &EnsembleConfig| it.members.values().any(|member| member.client.is_some());
+        let is_tls_only =
+            self.value(keys::ADMIN_FORCE_HTTPS).is_some_and(|it| it.eq_ignore_ascii_case("true"))
+                && self.value(keys::CLIENT_PORT).is_none()
+                && !self.memberships().iter().any(has_plain_line);
+
+        // A standby also queries its source, which may have no TLS.
+        if given.has_tls() || !is_tls_only || self.kind() == ServerKind::Standby {
+            return given;
+        }
+        let trusted = self.value(tls_keys::CLIENTS.trust_store);
+        trusted.and_then(|file| Transport::of_pem(Path::new(file), None).ok()).unwrap_or(given)
     }
 
     /// Returns what to do about a damaged file, if the server can get its data from others.

@@ -59,6 +59,12 @@ impl RestoreSteps {
 
             let address = Address::parse(&port.host).map_err(anyhow::Error::msg)?;
             let client = own["client_port"].as_u64().and_then(|client| u16::try_from(client).ok());
+            let client = match client {
+                None if port.transport.has_tls() => {
+                    port.member().await.and_then(|own| own.secure_client_port)
+                }
+                plain => plain,
+            };
             clients.push(Address { host: address.host.clone(), port: client.unwrap_or(0) });
             admin.push(address);
         }
@@ -146,7 +152,8 @@ impl RestoreSteps {
         let mut text = format!(
             "An ensemble is restored while all of its members are stopped:\n\n\
              1. Stop every member, including observers: {}.\n\n\
-             2. On each host, as the user that runs the server, and before any member is started again:\n\n",
+             2. Copy the backup to each host, where the user that runs the server can read it. As that user, and before any\n   \
+             member is started again, run this with the path of the copy:\n\n",
             names.join(", ")
         );
 

@@ -264,7 +264,7 @@ fn restore_stopped(args: &RestoreArgs) -> anyhow::Result<()> {
              --container"
         )?;
     }
-    let transport = peer_transport(&args.connection)?;
+    let transport = server.with_own_trust(peer_transport(&args.connection)?);
     let check = |loaded: &mut Loaded, terminal: &Terminal| {
         call(Backup::check_stopped(loaded, layout, args.options(), (peers.clone(), &transport), terminal))
     };
