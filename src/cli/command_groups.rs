@@ -5,7 +5,7 @@ use clap::Command;
 use crate::shell::shortcuts;
 
 const GROUPS: [(&str, &[&str]); 5] = [
-    ("Run servers", &["server", "local", "sidecar", "operator"]),
+    ("Run servers", &["server", "local", "setup", "sidecar", "operator"]),
     ("Coordinate scripts", &["lock", "elect", "barrier", "queue", "group", "config"]),
     (
         "Inspect and manage",

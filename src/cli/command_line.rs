@@ -50,7 +50,10 @@ pub(crate) fn parse(args: Vec<OsString>) -> anyhow::Result<ArgMatches> {
 
 /// Returns whether the parsed command can lead to a context.
 pub(crate) fn may_connect(matches: &ArgMatches) -> bool {
-    !matches!(matches.subcommand_name(), Some("server" | "local" | "sidecar" | "log" | "purge" | "init"))
+    !matches!(
+        matches.subcommand_name(),
+        Some("server" | "local" | "setup" | "sidecar" | "log" | "purge" | "init")
+    )
 }
 
 /// Rewrites the arguments in the program's own form.

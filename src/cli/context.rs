@@ -99,7 +99,7 @@ pub fn run(args: &ContextArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn parse_name(name: &str) -> Result<String, String> {
+pub fn parse_name(name: &str) -> Result<String, String> {
     // `NAME:/path` is an operand of `cp`, and so are URLs with these schemes.
     if [NO_CONTEXT, "az", "file", "gs", "s3", "zk"].contains(&name) {
         return Err("this name is reserved".to_owned());
@@ -136,7 +136,7 @@ fn add(args: &AddArgs) -> anyhow::Result<()> {
     Ok(say!("saved context {name}; select it with `quorate context use {name}`, or with --context")?)
 }
 
-fn select(name: &str) -> anyhow::Result<()> {
+pub fn select(name: &str) -> anyhow::Result<()> {
     let mut ensemble = Endpoint::default().to_string();
     ContextFile::update(|file| {
         file.current = (name != NO_CONTEXT).then(|| name.to_owned());

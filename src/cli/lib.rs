@@ -10,6 +10,19 @@
 // `println!` panics if it cannot write; `output` does not.
 #![deny(clippy::print_stdout)]
 
+/// Replaces the standard macro in this crate, since that panics if standard error is a closed pipe.
+macro_rules! eprint {
+    ($($text:tt)*) => {{
+        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!($($text)*));
+    }};
+}
+
+/// The same with a line break.
+macro_rules! eprintln {
+    () => { eprint!("\n") };
+    ($($line:tt)*) => { eprint!("{}\n", format_args!($($line)*)) };
+}
+
 mod admin_target;
 pub mod bench;
 mod command_groups;
@@ -35,6 +48,7 @@ mod recipes;
 pub mod recover;
 mod runtime;
 mod sessions;
+mod setup;
 pub mod shell;
 pub mod sidecar;
 pub mod snapshot;

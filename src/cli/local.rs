@@ -9,6 +9,7 @@
 //! See also: the server itself (`server`).
 
 mod processes;
+mod secure;
 
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::process::parent_id;
@@ -21,6 +22,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep_until};
 
 use self::processes::{MemberExit, MemberProcesses};
+use self::secure::SecureEnsemble;
 use super::output::say;
 use super::stop_signals::StopSignals;
 use quorate_base::ServerId;
@@ -35,6 +37,7 @@ Examples:
   quorate local                                      three members, client ports 2181, 2182 and 2183
   quorate local --members 5 --base-port 3000
   quorate local --tls                                with certificates for members and clients
+  quorate local --secure                             requires TLS and a login, as after `quorate setup`
   quorate local --data ensemble --restart            restarts members that exit
   quorate local --members 1 --json --stop-with-parent   for a test: free ports and a temporary directory";
 /// Exit codes for a port in use and for a directory in use, as in a server.
@@ -67,6 +70,10 @@ pub struct LocalArgs {
     /// Use TLS between members, and accept it from clients. Creates certificates in the data directory.
     #[arg(long)]
     pub tls: bool,
+    /// Require TLS and logins, as `quorate setup` does, and write a bundle for an application. The default directory
+    /// then ends in local-secure.
+    #[arg(long, conflicts_with = "tls")]
+    pub secure: bool,
     /// Print one line of JSON when all members serve. The defaults are then free ports and a temporary directory.
     #[arg(long)]
     pub json: bool,
@@ -98,6 +105,13 @@ impl Member {
     }
 }
 
+/// The protection of the members' ports.
+enum LocalSecurity {
+    Plain,
+    Tls(LocalCertificates),
+    Secure(Box<SecureEnsemble>),
+}
+
 /// Runs an ensemble until Ctrl-C or SIGTERM.
 pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
     // Read the parent's id early: once it has ended, this process gets another parent.
@@ -106,7 +120,7 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
     let data = temporary.as_ref().map_or_else(|| data_dir(args), |dir| Ok(dir.path().to_owned()))?;
     let mut reserved = Vec::new();
     let members = members(args, &data, &mut reserved)?;
-    check_data(&members, &data)?;
+    check_data(args, &members, &data)?;
 
     // The locks are held while the files are written, so that the files of a running ensemble stay untouched.
     let locks = match lock(&members) {
@@ -131,15 +145,20 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
         }
     }
 
-    let keys = if args.tls { Some(LocalCertificates::in_dir(&data)?) } else { None };
-    write_files(&members, keys.as_ref())?;
+    let security = if args.secure {
+        LocalSecurity::Secure(Box::new(SecureEnsemble::write(&data, &members)?))
+    } else {
+        let keys = if args.tls { Some(LocalCertificates::in_dir(&data)?) } else { None };
+        write_files(&members, keys.as_ref())?;
+        keys.map_or(LocalSecurity::Plain, LocalSecurity::Tls)
+    };
 
     // Each member locks its own directories when it starts.
     drop(locks);
 
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start tokio")?;
-    runtime.block_on(supervise(args, &members, keys.as_ref(), parent))
+    runtime.block_on(supervise(args, &members, &security, parent))
 }
 
 /// Fails if a port on loopback is in use.
@@ -156,7 +175,8 @@ fn check_port(port: u16) -> std::io::Result<()> {
 /// Returns the absolute data directory, since the members' configuration files contain it and may be used from any
 /// directory.
 fn data_dir(args: &LocalArgs) -> anyhow::Result<PathBuf> {
-    let data = super::data_dirs::given_or_default(args.data.as_deref(), "local")?;
+    let name = if args.secure { "local-secure" } else { "local" };
+    let data = super::data_dirs::given_or_default(args.data.as_deref(), name)?;
     std::path::absolute(&data).with_context(|| format!("cannot find {}", data.display()))
 }
 
@@ -190,12 +210,20 @@ fn members(args: &LocalArgs, data: &Path, reserved: &mut Vec<FreePort>) -> anyho
     (1..=args.members).map(member).collect()
 }
 
-/// Refuses data of an ensemble with another number of members.
-fn check_data(members: &[Member], data: &Path) -> anyhow::Result<()> {
+/// Refuses data of an ensemble with another number of members, or other security: only a new ensemble closes `/`.
+fn check_data(args: &LocalArgs, members: &[Member], data: &Path) -> anyhow::Result<()> {
     let found = (1..=MEMBERS_MAX).filter(|id| data.join(format!("member-{id}")).exists()).count();
     if found != 0 && found != members.len() {
         let data = data.display();
         bail!("{data} holds an ensemble of {found} members; use --members {found}, or another --data");
+    }
+    if found != 0 && SecureEnsemble::is_in(data) != args.secure {
+        let how = if args.secure { "without" } else { "with" };
+        bail!("{} was created {how} --secure; start it that way, or choose another --data", data.display());
+    }
+    // The folder of `quorate setup new` has the same name, and the only copy of a real ensemble's keys.
+    if found == 0 && args.secure && data.join("admin").exists() {
+        bail!("{} already has a folder `admin`; choose another --data", data.display());
     }
     Ok(())
 }
@@ -258,7 +286,7 @@ enum SupervisorEvent {
 async fn supervise(
     args: &LocalArgs,
     members: &[Member],
-    keys: Option<&LocalCertificates>,
+    security: &LocalSecurity,
     parent: Option<u32>,
 ) -> anyhow::Result<ExitCode> {
     let mut stop = StopSignals::listen().context("cannot listen for signals")?;
@@ -279,7 +307,7 @@ async fn supervise(
             _ = start_all.recv() => SupervisorEvent::StartAll,
             Some(ended) = ensemble.running.join_next() => SupervisorEvent::Ended(ended.context("cannot wait for a member")?),
             () = sleep_until(soonest.unwrap_or_else(Instant::now)), if soonest.is_some() => SupervisorEvent::StartDue,
-            () = all_serve(members), if !is_announced => SupervisorEvent::AllServe,
+            ready = all_serve(members, security), if !is_announced => ready.map(|()| SupervisorEvent::AllServe)?,
         };
 
         match happened {
@@ -290,7 +318,11 @@ async fn supervise(
             }
             SupervisorEvent::AllServe => {
                 is_announced = true;
-                if args.json { print_json(members, keys) } else { print_connect_string(members, keys) }
+                if args.json {
+                    print_json(members, security)
+                } else {
+                    print_connect_string(members, security)
+                }
             }
             SupervisorEvent::Ended(ended) => {
                 ensemble.report_exit(&ended);
@@ -319,7 +351,11 @@ async fn orphaned(parent: Option<u32>) -> Option<()> {
 }
 
 /// Waits until every member serves.
-async fn all_serve(members: &[Member]) {
+async fn all_serve(members: &[Member], security: &LocalSecurity) -> anyhow::Result<()> {
+    if let LocalSecurity::Secure(secure) = security {
+        return secure.wait_until_ready().await;
+    }
+
     let mut look = tokio::time::interval(LOOK_EVERY);
     for member in members {
         loop {
@@ -329,31 +365,46 @@ async fn all_serve(members: &[Member]) {
             }
         }
     }
+    Ok(())
 }
 
-fn print_json(members: &[Member], keys: Option<&LocalCertificates>) {
+fn print_json(members: &[Member], security: &LocalSecurity) {
     let member = |Member { id, ports, log, .. }: &Member| {
         let (client, admin, metrics, log) = (ports.client, ports.admin, ports.metrics, log.to_string_lossy());
         serde_json::json!({"id": id, "clientPort": client, "adminPort": admin, "metricsPort": metrics, "log": log})
     };
     let (servers, members) =
         (ensemble_of(members).connect_string(), Vec::from_iter(members.iter().map(member)));
-    let tls_dir = keys.map(|keys| keys.dir().to_string_lossy());
-    drop(say!("{}", serde_json::json!({"connectString": servers, "members": members, "tlsDir": tls_dir})));
+    let mut line = serde_json::json!({"connectString": servers, "members": members, "tlsDir": null});
+    match security {
+        LocalSecurity::Plain => {}
+        LocalSecurity::Tls(keys) => line["tlsDir"] = keys.dir().to_string_lossy().into(),
+        LocalSecurity::Secure(secure) => {
+            line["adminDir"] = secure.admin_dir().to_string_lossy().into();
+            line["appDir"] = secure.app_dir().to_string_lossy().into();
+        }
+    }
+    drop(say!("{line}"));
 }
 
 /// Prints the connect string. Errors of standard output are ignored: the members run without a reader, too.
-fn print_connect_string(members: &[Member], keys: Option<&LocalCertificates>) {
+fn print_connect_string(members: &[Member], security: &LocalSecurity) {
     let hosts = ensemble_of(members).connect_string();
     drop(say!("members ready: {}; connect to\n\n    {hosts}\n", members.len()));
-    drop(say!("for example: quorate shell --server {hosts}"));
-    if let Some(keys) = keys {
+    let scheme = if let LocalSecurity::Secure(secure) = security {
+        secure.print_examples();
+        "https"
+    } else {
+        drop(say!("for example: quorate shell --server {hosts}"));
+        "http"
+    };
+    if let LocalSecurity::Tls(keys) = security {
         drop(say!("with TLS:    quorate shell --server {hosts} {}", keys.flags()));
     }
     for member in members {
         let (admin, metrics) = (member.ports.admin, member.ports.metrics);
         drop(say!(
-            "member {}: admin http://127.0.0.1:{admin}/livez, metrics http://127.0.0.1:{metrics}/metrics, log {}",
+            "member {}: admin {scheme}://127.0.0.1:{admin}/livez, metrics {scheme}://127.0.0.1:{metrics}/metrics, log {}",
             member.id,
             member.log.display()
         ));

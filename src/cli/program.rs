@@ -9,7 +9,7 @@ use quorate_server as server;
 use crate::kubernetes;
 use crate::{
     bench, command_line, connection, console, context, data_dirs, history, local, log, manual, output,
-    promote, recipes, recover, sessions, shell, sidecar, snapshot, status, tenant, top, undo,
+    promote, recipes, recover, sessions, setup, shell, sidecar, snapshot, status, tenant, top, undo,
 };
 
 /// A coordination service compatible with ZooKeeper's clients and servers.
@@ -33,6 +33,8 @@ Examples:
     /// Run an ensemble on this machine, one process per member.
     #[command(after_help = local::EXAMPLES)]
     Local(local::LocalArgs),
+    /// Write and install the files of a secure ensemble on your machines.
+    Setup(setup::SetupArgs),
     /// Run a server beside an application, which reads from it over loopback.
     #[command(after_help = "\
 Examples:
@@ -60,7 +62,7 @@ Examples:
     Console(console::ConsoleArgs),
     /// Show which paths, clients and users cause the traffic.
     Top(top::TopArgs),
-    /// List the sessions of all members.
+    /// List the sessions of all members, or end some.
     Sessions(sessions::SessionsArgs),
     /// Show who has changed a node, and when.
     History(history::HistoryArgs),
@@ -147,6 +149,7 @@ pub fn main() -> ExitCode {
         Command::Group(args) => return recipes::group::run(&args),
         Command::Config(args) => return recipes::config::run(&args),
         Command::Local(args) => local::run(&args),
+        Command::Setup(args) => setup::run(&args),
         Command::Shell(args) => shell::run(&args),
         Command::Context(args) => context::run(&args),
         Command::Sidecar(args) => sidecar::run(&args),

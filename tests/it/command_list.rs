@@ -11,11 +11,22 @@ pub fn commands() -> Commands {
     let script = output(&["completions", "bash"]);
     let lines: Vec<&str> = script.lines().map(str::trim).collect();
     let command = |pair: &[&str]| {
-        let name = pair[0].strip_suffix(')')?.replace("__subcmd__", " ");
         let options = pair[1].strip_prefix("opts=\"")?.trim_end_matches('"');
+        let name = command_name(&lines, pair[0].strip_suffix(')')?);
         Some((name, options.split(' ').map(str::to_owned).collect()))
     };
     lines.windows(2).filter_map(command).collect()
+}
+
+/// Returns the command with this label in the script. A label writes a dash like a space, so the name comes from the
+/// case `PARENT,WORD)` that leads to it.
+fn command_name(lines: &[&str], label: &str) -> String {
+    let assignment = format!("cmd=\"{label}\"");
+    let case = lines.windows(2).find(|pair| pair[1] == assignment && label != "quorate");
+    match case.and_then(|pair| pair[0].strip_suffix(')')?.split_once(',')) {
+        Some((parent, word)) => format!("{} {word}", command_name(lines, parent)),
+        None => label.to_owned(),
+    }
 }
 
 pub fn has_subcommands(commands: &Commands, command: &str) -> bool {

@@ -13,6 +13,7 @@ mod decoders;
 mod docs;
 mod full_disk;
 mod guests;
+mod hardening;
 mod inspection;
 #[cfg(feature = "operator")]
 mod kubernetes_contexts;
@@ -31,6 +32,7 @@ mod recover;
 mod secured_commands;
 mod server;
 mod settings;
+mod setup;
 mod shell;
 mod standbys;
 mod start;

@@ -1,0 +1,236 @@
+//! `quorate setup`: its folders, their installation below `--root`, and the same ensemble by `quorate local --secure`.
+//!
+//! See also: machines with users and a service (`tests/system/manual`).
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use nix::sys::signal::Signal;
+
+use crate::testkit::process::{Dir, PROGRAM, isolated, signal};
+
+const PACKAGED_CONFIG: &str = include_str!("../../manifests/artifacts/deb/zoo.cfg");
+const PACKAGED_UNIT: &str = include_str!("../../manifests/artifacts/deb/quorate.service");
+const INSTALL: &str = "setup install prod/zk1 --root m";
+const CONFIG: &str = "m/etc/quorate/zoo.cfg";
+const UNIT: &str = "m/etc/systemd/system/quorate.service";
+
+/// A working directory with its own contexts.
+struct Workspace(Dir);
+
+impl Workspace {
+    fn with_ensemble() -> Workspace {
+        let work = Workspace(Dir::new());
+        work.run("setup new prod zk1 zk2 zk3 --app shop");
+        work
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = isolated(PROGRAM);
+        command.current_dir(self.0.path("")).env("QUORATE_CONTEXTS_FILE", self.0.path("contexts.json"));
+        command.args(line.split(' '));
+        command
+    }
+
+    fn output(&self, line: &str) -> Result<String, String> {
+        let output = self.command(line).output().unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        if output.status.success() { Ok(text) } else { Err(text) }
+    }
+
+    fn run(&self, line: &str) -> String {
+        self.output(line).expect(line)
+    }
+
+    /// Asserts that a command fails for this reason, and changes no file.
+    fn assert_refused(&self, line: &str, reason: &str) {
+        let before = self.files("");
+        let error = self.output(line).expect_err(line);
+        assert!(error.contains(reason), "{line}: {error}");
+        assert!(self.files("") == before, "{line} has changed a file");
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.path(name)).expect(name)
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        fs::create_dir_all(self.0.path(name).parent().unwrap()).unwrap();
+        fs::write(self.0.path(name), text).unwrap();
+    }
+
+    fn files(&self, folder: &str) -> BTreeMap<PathBuf, String> {
+        let (mut files, mut pending) = (BTreeMap::new(), vec![self.0.path(folder)]);
+        while let Some(path) = pending.pop() {
+            if path.is_dir() {
+                pending.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+            } else {
+                files.insert(path.clone(), String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned());
+            }
+        }
+        files
+    }
+}
+
+fn mode(path: &Path) -> u32 {
+    fs::metadata(path).unwrap().permissions().mode() & 0o777
+}
+
+#[test]
+fn each_key_is_in_one_private_file() {
+    let work = Workspace::with_ensemble();
+    let files = work.files("prod");
+    for key in ["admin/ca.key", "admin/members-ca.key", "zk1/member.pem", "zk1/server.pem"] {
+        let key_text = work.read(&format!("prod/{key}"));
+        let line = key_text.lines().nth(2).unwrap();
+        assert_eq!(files.values().filter(|text| text.contains(line)).count(), 1, "{key}");
+    }
+    assert!(files.iter().all(|(path, text)| text.is_empty() || mode(path) == 0o600));
+
+    let secret: BTreeMap<String, String> =
+        serde_json::from_str(include_str!("../golden/tenant/secret.json")).unwrap();
+    assert!(secret.keys().all(|key| !work.read(&format!("prod/admin/apps/shop/{key}")).is_empty()));
+}
+
+#[test]
+fn installed_configuration_passes_the_check() {
+    for arguments in ["127.0.0.1 127.0.0.2 ::1", "127.0.0.1,127.0.0.2,127.0.0.3 --insecure", "127.0.0.1"] {
+        let work = Workspace(Dir::new());
+        work.run(&format!("setup new prod {arguments}"));
+        work.run("setup install prod/admin");
+        work.run("setup install prod/127.0.0.1 --root m");
+        work.write("zoo.cfg", &work.read(CONFIG).replace("=/", "=m/"));
+        work.run("server --check zoo.cfg");
+        assert_eq!(work.read(UNIT), PACKAGED_UNIT);
+        assert_eq!(work.read(CONFIG).contains("ssl"), !arguments.contains("--insecure"));
+    }
+}
+
+#[test]
+fn bad_arguments_write_nothing() {
+    let work = Workspace::with_ensemble();
+    work.write("prod/zk4/notes", "mine");
+    for (line, reason) in [
+        ("setup new prod zk1", "prod is not empty"),
+        ("setup new b zk1 ZK1", "zk1 is listed twice"),
+        ("setup new b zk1:2181", "without a port"),
+        ("setup new b ../zk1", "expected a host name"),
+        ("setup new b admin", "reserved"),
+        ("setup renew prod/zk1", "expected the folder `admin`"),
+        ("setup add-app prod/admin super", "administrator's name"),
+        ("setup add-app prod/admin zookeeper", "all clients share it"),
+        ("setup add-member prod/admin zk2", "already member 2"),
+        ("setup add-member prod/admin zk4", "not the folder of member 4"),
+        ("setup add-member prod/admin zk5 --joined", "first add it"),
+        ("local --secure --json --data prod", "already has a folder `admin`"),
+    ] {
+        work.assert_refused(line, reason);
+    }
+
+    work.write("prod/admin/members-ca.key", &work.read("prod/admin/ca.key"));
+    work.assert_refused("setup renew prod/admin", "members-ca.key");
+    work.run("context add prod --server 127.0.0.1:1");
+    work.assert_refused("setup install prod/admin", "another context named prod");
+}
+
+#[test]
+fn install_refuses_foreign_files_data_and_damaged_folders() {
+    for (file, text, reason) in [
+        (CONFIG, format!("{PACKAGED_CONFIG}snapCount=10\n").as_str(), "zoo.cfg is not from quorate setup"),
+        ("m/etc/quorate/token", "mine", "token is not from quorate setup"),
+        ("m/var/lib/quorate/myid", "2\n", "is for member 1"),
+        ("m/var/lib/quorate/version-2/log.1", "txns", "data without a myid"),
+        ("prod/zk1/member.pem", "-----BEGIN", "cannot use prod/zk1/member.pem"),
+        ("prod/zk1/apps/shop", "", "copy the folder again"),
+    ] {
+        let work = Workspace::with_ensemble();
+        work.write(file, text);
+        work.assert_refused(INSTALL, reason);
+    }
+
+    let work = Workspace::with_ensemble();
+    work.run(INSTALL);
+    work.run("setup new again/prod zk1 zk2 zk3");
+    work.assert_refused("setup install prod/zk2 --root m", "member 1 (zk1) of the ensemble");
+    work.assert_refused("setup install again/prod/zk1 --root m", "of another ensemble");
+}
+
+#[test]
+fn install_replaces_packaged_and_own_files_but_keeps_edits() {
+    let work = Workspace::with_ensemble();
+    work.write(CONFIG, PACKAGED_CONFIG);
+    work.write("m/usr/lib/systemd/system/quorate.service", PACKAGED_UNIT);
+    work.run(INSTALL);
+    assert_eq!(work.read("m/etc/quorate/.setup/replaced-1/zoo.cfg"), PACKAGED_CONFIG);
+    assert!(!work.0.path(UNIT).exists(), "it would hide the package's later units");
+    let names = ["zoo.cfg", "member.pem", "token", "apps/shop", "users", ".setup"];
+    let modes = names.map(|name| mode(&work.0.path("m/etc/quorate").join(name)));
+    assert_eq!(modes, [0o644, 0o640, 0o640, 0o640, 0o750, 0o700]);
+
+    let edited = work.read(CONFIG) + "snapCount=10\n";
+    work.write(CONFIG, &edited);
+    work.write("m/var/lib/quorate/version-2/log.1", "txns");
+    let before = work.files("m");
+    work.run("setup add-app prod/admin shop");
+    work.run("setup renew prod/admin");
+    work.run(INSTALL);
+    let after = work.files("m");
+    for (path, text) in &before {
+        assert_eq!(after[path] != *text, path.extension().is_some_and(|it| it == "pem"), "{path:?}");
+        assert!(after.values().any(|kept| kept == text), "no copy of {path:?}");
+    }
+
+    work.run("setup add-member prod/admin zk4");
+    assert!(work.read("prod/zk4/zoo.cfg").contains("server.4=zk4:2888:3888:observer;;2281"));
+    assert!(!work.read("prod/zk1/zoo.cfg").contains("zk4"));
+    work.run("setup add-member prod/admin zk4 --joined");
+    assert!(work.run(INSTALL).contains("merge the changes"));
+    assert_eq!(work.read(CONFIG), edited);
+    assert!(work.read(&format!("{CONFIG}.new")).contains("server.4=zk4:2888:3888:participant;;2281"));
+}
+
+/// A running `quorate local`.
+struct LocalProcess(Child);
+
+impl Drop for LocalProcess {
+    fn drop(&mut self) {
+        signal(self.0.id(), Signal::SIGTERM);
+        drop(self.0.wait());
+    }
+}
+
+#[test]
+fn local_secure_confines_the_application_and_survives_a_restart() {
+    let work = Workspace(Dir::new());
+    let start = || {
+        let mut command = work.command("local --secure --json --stop-with-parent --data l");
+        let mut local = LocalProcess(command.stdout(Stdio::piped()).spawn().unwrap());
+        let line = BufReader::new(local.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let ready: serde_json::Value = serde_json::from_str(&line).unwrap();
+        work.run("setup install l/admin");
+        work.run("setup install l/admin/apps/app");
+        (local, ready["connectString"].as_str().unwrap().to_owned())
+    };
+
+    let (local, servers) = start();
+    let login = work.read("l/admin/apps/app/jaas.conf");
+    work.run("create /hello world");
+    let stranger = format!("--context none --server {servers} --tls-ca l/admin/ca.crt");
+    let app = format!("{stranger} --sasl-user app --sasl-password-file l/admin/apps/app/password");
+    assert!(work.run(&format!("get /app/hello {app}")).contains("world"));
+    let error = work.output(&format!("create /outside {app}")).unwrap_err();
+    assert!(error.contains("Insufficient permission"), "{error}");
+    work.output(&format!("get /zookeeper/config {stranger}")).unwrap_err();
+    let tenants = work.run("tenant list --context local");
+    assert!(tenants.contains("tenants: 1, isolated") && !tenants.contains("warning"), "{tenants}");
+    drop(local);
+
+    work.assert_refused("local --json --data l", "was created with --secure");
+    let _local = start();
+    assert_eq!(work.read("l/admin/apps/app/jaas.conf"), login);
+    assert!(work.run("get /hello").contains("world"));
+}
