@@ -128,6 +128,7 @@ impl AdminAddress {
     pub fn port(&self, transport: &Transport, login: &Login) -> AdminPort {
         AdminPort {
             host: self.address.to_string(),
+            loopback: None,
             url: self.url.clone(),
             scheme: self.scheme,
             transport: transport.clone(),

@@ -5,6 +5,8 @@
 //! * with TLS to the client ports, a credential is sent in plain text only if the address has `http://`;
 //! * a refusal is reported with the setting or the credential that would allow the command.
 
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
@@ -15,12 +17,14 @@ use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
 use quorate_base::{Address, Lineage};
 use serde_json::Value;
-use tokio::time::timeout;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
 
 use crate::admin_address::{AdminAddress, Scheme};
 use crate::recovery::RunningMember;
-use crate::status::server_info::Role;
-use quorate_api::http::{self, Reply};
+use crate::status::loopback;
+use crate::status::server_info::{Role, ServerReply, WAIT};
+use quorate_api::http::{self, AnyStream, Reply};
 use quorate_api::refusal::KnownRefusal;
 use quorate_api::report::{HISTORY_HEADER, MemberDocument};
 use quorate_client::transport::Transport;
@@ -43,6 +47,8 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 pub struct AdminPort {
     /// `host:port`.
     pub host: String,
+    /// The address to connect to, if the port does not listen at `host`. A certificate must still name `host`.
+    pub(crate) loopback: Option<SocketAddr>,
     /// The path prefix of the commands, `admin.commandURL`.
     pub(crate) url: String,
     pub(crate) scheme: Scheme,
@@ -154,7 +160,24 @@ impl AdminPort {
 
     /// Returns the admin port of another server, with the settings of this one.
     pub fn of_peer(&self, address: &Address) -> AdminPort {
-        AdminPort { host: address.to_string(), ..self.clone() }
+        AdminPort { host: address.to_string(), loopback: None, ..self.clone() }
+    }
+
+    /// Returns this port at a loopback address, if `server` runs on this machine and replies there.
+    pub async fn on_loopback(&self, server: &ServerReply) -> Option<AdminPort> {
+        let port = Address::parse(&self.host).ok()?.port;
+        let found = loopback::find(server, port, &self.transport, Instant::now() + WAIT).await?;
+        Some(AdminPort { loopback: Some(found.socket), ..self.clone() })
+    }
+
+    /// Returns the address that [`AdminPort::on_loopback`] has found.
+    pub fn loopback(&self) -> Option<SocketAddr> {
+        self.loopback
+    }
+
+    /// Returns whether `host` accepts connections.
+    pub async fn is_listening(&self) -> bool {
+        matches!(timeout(WAIT, TcpStream::connect(&self.host)).await, Ok(Ok(_)))
     }
 
     /// Sends a POST request that changes nothing. It passes if the server accepts it, or only objects to its form, as
@@ -289,7 +312,8 @@ impl AdminPort {
                 );
                 bail!(
                     "all permissions on / are required: use --auth-file with a file that contains digest USER:PASSWORD, or \
-                     Bearer TOKEN with the admin token{}",
+                     Bearer TOKEN with the admin token{}. While / is open to everyone, other machines need super \
+                     (quorate.superPasswordFile) or that token (quorate.adminTokenFile)",
                     sasl.unwrap_or_default()
                 );
             };
@@ -301,7 +325,7 @@ impl AdminPort {
     async fn send(&self, request: Request<Bytes>, wait: Duration) -> anyhow::Result<Reply> {
         let transport = self.scheme.transport(&self.transport);
         ensure!(self.scheme != Scheme::Https || transport.has_tls(), "https needs --tls-ca");
-        let stream = timeout(CONNECT_WAIT, transport.connect(&self.host)).await;
+        let stream = timeout(CONNECT_WAIT, self.connect(&transport)).await;
         let stream = match stream.context("connection timed out")? {
             // A bad certificate is no reason to suggest plain text.
             Err(error) if error.downcast_ref().map(HandshakeError::fault) == Some(HandshakeFault::NotTls) => {
@@ -318,6 +342,22 @@ impl AdminPort {
         let tls = if transport.has_tls() { "" } else { " If it has TLS, use https:// and --tls-ca" };
         reply.with_context(|| {
             format!("no response; is this the admin port, by default 8080, and not the client port?{tls}")
+        })
+    }
+
+    async fn connect(&self, transport: &Transport) -> anyhow::Result<AnyStream> {
+        let Address { host, port } = Address::parse(&self.host).map_err(anyhow::Error::msg)?;
+        if let Some(socket) = self.loopback {
+            let connect = async { transport.encrypt(TcpStream::connect(socket).await?, &host).await };
+            return connect.await.with_context(|| format!("cannot connect to {socket}"));
+        }
+
+        let is_localhost = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        transport.connect(&self.host).await.map_err(|error| match error.downcast_ref().map(io::Error::kind) {
+            Some(io::ErrorKind::ConnectionRefused) if !is_localhost => anyhow!(
+                "{error:#}; if the server runs with admin.serverAddress=127.0.0.1, use --admin localhost:{port} on its machine"
+            ),
+            _ => error,
         })
     }
 }

@@ -92,6 +92,9 @@ pub struct MemberDocument {
     pub standby: Option<StandbyMembership>,
     /// `None` if it has no admin port, and from an older server.
     pub admin_port: Option<u16>,
+    /// `None` if it has no such port, and from a server before 0.4.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secure_client_port: Option<u16>,
     /// A sentence for each node that approaches the end of its sequence counter, or `jute.maxbuffer`.
     pub near_limits: Vec<String>,
     /// Keys below `ssl.` that the server does not know, without their values.

@@ -23,8 +23,9 @@ use super::{
     History, HistoryQuery, LocalHistory, Moment, PastTree, Reach, Session, SessionRecord, Traffic,
     TreeRecipe, encode_parameter,
 };
-use crate::admin_address::{Admin, AdminAddress};
+use crate::admin_address::{Admin, AdminAddress, Scheme};
 use crate::admin_port::{AdminPort, Login};
+use crate::status::loopback::is_on_this_machine;
 use crate::status::members::survey;
 use crate::status::overview::{EnsembleOverview, Row};
 use crate::status::query::{self, AdminPortChoice};
@@ -78,14 +79,30 @@ impl Members {
 
     /// Finds the admin port of each member. An error if there is none.
     pub async fn admin_ports(&self) -> anyhow::Result<Replies<AdminPort>> {
-        let found: Vec<Result<AdminAddress, String>> = match &self.admin {
-            Admin::At(addresses) => addresses.iter().cloned().map(Ok).collect(),
+        let found: Vec<_> = match &self.admin {
+            Admin::At(addresses) => {
+                addresses.iter().map(|at| Ok(at.port(&self.transport, &self.login))).collect()
+            }
             Admin::OnHosts(choice, scheme) => {
-                let address = |row: &Row| Ok(AdminAddress::new(admin_address(row, *choice)?, *scheme));
-                self.overview().await.rows.iter().map(address).collect()
+                let rows = self.overview().await.rows;
+                join_all(rows.iter().map(|row| self.admin_port(row, *choice, *scheme))).await
             }
         };
-        Replies::of(found.into_iter().map(|at| Ok(at?.port(&self.transport, &self.login))), Vec::new())
+        Replies::of(found.into_iter(), Vec::new())
+    }
+
+    /// Returns the admin port of a member, which on this machine may listen only at a loopback address.
+    async fn admin_port(
+        &self,
+        row: &Row,
+        choice: AdminPortChoice,
+        scheme: Scheme,
+    ) -> Result<AdminPort, String> {
+        let port = AdminAddress::new(admin_address(row, choice)?, scheme).port(&self.transport, &self.login);
+        if !is_on_this_machine(&row.answer) || port.is_listening().await {
+            return Ok(port);
+        }
+        Ok(port.on_loopback(&row.answer).await.unwrap_or(port))
     }
 
     /// Returns the open sessions, by id.

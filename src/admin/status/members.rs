@@ -59,7 +59,7 @@ pub async fn survey(named: &[Address], admin: &Admin, transport: &Transport) -> 
     };
 
     // In parallel, since the last txns of the standbys are compared with those of their source.
-    let source = all_of(source, |address| ask(address, AdminPortChoice::Skip, transport.clone()));
+    let source = all_of(source, |address| ask_source(address, admin_port, transport.clone()));
     let (mut rows, source) = tokio::join!(rows, source);
 
     // A given server that belongs to the source is listed only there.
@@ -183,6 +183,15 @@ pub async fn ask_members(
     answers
 }
 
+/// Queries a server of a source. Only a Quorate server that enforces authentication is asked on its admin port.
+async fn ask_source(address: Address, admin_port: AdminPortChoice, transport: Transport) -> ServerReply {
+    let reply = ask(address, AdminPortChoice::Skip, transport.clone()).await;
+    if reply.info.is_quorate() && reply.info.report.is_none() {
+        return ask(reply.address, admin_port, transport).await;
+    }
+    reply
+}
+
 fn is_same_port(one: &ServerReply, other: &ServerReply) -> bool {
     one.address == other.address || one.sockets.iter().any(|socket| other.sockets.contains(socket))
 }
@@ -225,7 +234,7 @@ async fn rows_of(
             || other.is_some_and(|other| !is_same_ensemble(other, ensemble))
     };
     let mut outsiders: Vec<ServerReply> = named.extract_if(.., is_outside).collect();
-    identify_by_host(&mut named, &places).await;
+    identify_by_host(&mut named, &places, transport).await;
 
     // Each member is matched with the given server that has its id, or else its address.
     let (mut rows, mut alive) = (Vec::new(), Vec::new());
@@ -267,13 +276,22 @@ async fn rows_of(
 
 /// Assigns ids to servers that cannot report theirs, from their hosts: a classic `zoo.cfg` names no client ports. If
 /// several of them are on one host, their ports are assumed to ascend with the ids.
-async fn identify_by_host(named: &mut [ServerReply], places: &[(ServerId, ClientAddress)]) {
+async fn identify_by_host(
+    named: &mut [ServerReply],
+    places: &[(ServerId, ClientAddress)],
+    transport: &Transport,
+) {
+    // A membership with plain ports seldom has the secure ones, too.
+    let may_have_other_port = |place: &ClientAddress| {
+        let on_host = places.iter().filter(|(_, other)| other.address.host == place.address.host);
+        place.address_is == AddressSource::Assumed || transport.has_tls() && on_host.count() == 1
+    };
     let is_found = |(id, place): &&(ServerId, ClientAddress)| {
         named.iter().any(|answer| answer.info.id == Some(*id) || answer.address == place.address)
     };
     let missing: Vec<&(ServerId, ClientAddress)> = places
         .iter()
-        .filter(|(_, place)| place.address_is == AddressSource::Assumed)
+        .filter(|(_, place)| may_have_other_port(place))
         .filter(|place| !is_found(place))
         .collect();
 
@@ -326,7 +344,7 @@ fn is_same_ensemble(one: &EnsembleConfig, other: &EnsembleConfig) -> bool {
     })
 }
 
-fn is_wildcard(host: &str) -> bool {
+pub(super) fn is_wildcard(host: &str) -> bool {
     ["0.0.0.0", "::"].contains(&host)
 }
 
@@ -342,9 +360,15 @@ impl ClientAddress {
     /// Returns the client address of a member, with `port` if the membership contains no client port.
     fn of(member: &Member, ensemble: &EnsembleConfig, port: u16) -> ClientAddress {
         let host = member.hosts()[0].to_owned(); // every member has an address
-        let Some(client) = &member.client else {
-            let is_alone =
-                ensemble.members.values().filter(|other| other.hosts().contains(&host.as_str())).count() == 1;
+        let is_alone =
+            ensemble.members.values().filter(|other| other.hosts().contains(&host.as_str())).count() == 1;
+
+        // The secure port applies if the user has named that kind, or if no plain one can be assumed.
+        let is_secure_named =
+            ensemble.members.values().flat_map(|other| &other.secure_client).any(|at| at.port == port);
+        let secure =
+            member.secure_client.as_ref().filter(|_| is_secure_named || member.client.is_none() && !is_alone);
+        let Some(client) = secure.or(member.client.as_ref()) else {
             let port = if is_alone { port } else { 0 };
             return ClientAddress { address: Address { host, port }, address_is: AddressSource::Assumed };
         };
@@ -371,6 +395,8 @@ mod tests {
         let text = "server.1=a:1:2;2182\nserver.2=b:1:2;[::]:2183\nserver.3=c:1:2;front:2184\nserver.4=d:1:2\nversion=0";
         assert_eq!(places(text), ["a:2182 Known", "b:2183 Known", "front:2184 Known", "d:2181 Assumed"]);
         assert_eq!(places("server.1=a:1:2\nserver.2=a:3:4"), ["a:0 Assumed", "a:0 Assumed"]);
+        assert_eq!(places("server.1=a:1:2;7;2181\nserver.2=b:1:2;7;8"), ["a:2181 Known", "b:8 Known"]);
+        assert_eq!(places("server.1=a:1:2;2181;8\nserver.2=b:1:2;;8"), ["a:2181 Known", "b:2181 Assumed"]);
     }
 
     #[tokio::test]
@@ -393,7 +419,7 @@ mod tests {
             reply("127.0.0.1:2180", None, UnavailableReason::Foreign),
             reply("10.0.0.1:2181", None, UnavailableReason::Silent),
         ];
-        identify_by_host(&mut named, &places).await;
+        identify_by_host(&mut named, &places, &Transport::default()).await;
         let ids = named.map(|answer| answer.info.id.map(|id| id.0));
         assert_eq!(ids, [Some(3), Some(1), Some(2), None, None]);
     }

@@ -2,6 +2,8 @@
 
 pub mod isolation;
 #[cfg(feature = "tools")]
+pub(crate) mod loopback;
+#[cfg(feature = "tools")]
 pub mod members;
 pub mod overview;
 #[cfg(feature = "tools")]

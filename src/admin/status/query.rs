@@ -21,6 +21,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout_at};
 
+use super::loopback;
 use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
 use quorate_api::http::{self, AnyStream};
 use quorate_api::report::MEMBER_WORD;
@@ -29,7 +30,7 @@ use quorate_client::transport::Transport;
 /// Timeout for the admin port, whose packets firewalls often drop.
 const ADMIN_WAIT: Duration = Duration::from_millis(500);
 /// The default of `admin.serverPort`.
-const USUAL_PORT: u16 = 8080;
+pub const USUAL_PORT: u16 = 8080;
 /// The distance from a client port to the admin port in `quorate local`.
 const LOCAL_DISTANCE: u16 = 300;
 /// Maximum size of a response, far above that of memberships and metrics.
@@ -47,6 +48,14 @@ pub enum AdminPortChoice {
 }
 
 impl AdminPortChoice {
+    fn port(self) -> Option<u16> {
+        match self {
+            AdminPortChoice::Skip => None,
+            AdminPortChoice::At(port) => Some(port),
+            AdminPortChoice::Default => Some(USUAL_PORT),
+        }
+    }
+
     fn sockets(self, clients: &[SocketAddr]) -> Vec<SocketAddr> {
         let at = |client: &SocketAddr, port| SocketAddr::new(client.ip(), port);
         let of = |client: &SocketAddr| match self {
@@ -84,14 +93,17 @@ pub async fn ask(address: Address, admin: AdminPortChoice, transport: Transport)
     };
 
     // A server without a leader does not say which product it is.
-    if info.is_quorate() || fault == Some(UnavailableReason::NoQuorum) {
+    let may_be_quorate = info.is_quorate() || fault == Some(UnavailableReason::NoQuorum);
+    if may_be_quorate {
         let reply = target.exchange(MEMBER_WORD.as_bytes()).await.unwrap_or_default();
         let report = serde_json::from_str(&reply).ok();
         report.as_ref().and_then(ServerInfo::of_report).into_iter().for_each(|report| info.fill(report));
     }
 
-    // Older servers, and those that enforce authentication or TLS, report only on their admin ports.
-    let deadline = deadline.min(Instant::now() + ADMIN_WAIT);
+    // Older servers, and those that enforce authentication or TLS, report only on their admin ports. A TLS
+    // handshake with a distant or busy server may take all the remaining time.
+    let wait = if may_be_quorate && transport.has_tls() { WAIT } else { ADMIN_WAIT };
+    let deadline = deadline.min(Instant::now() + wait);
     let is_apache = fault.is_none() && !info.is_quorate();
     for socket in admin.sockets(&sockets) {
         let target = Target { sockets: &[socket], deadline, ..target };
@@ -103,7 +115,15 @@ pub async fn ask(address: Address, admin: AdminPortChoice, transport: Transport)
         };
         report.into_iter().for_each(|report| info.fill(report));
     }
-    ServerReply { fault: fault.or(info.fault()), address, sockets, info }
+
+    let mut server = ServerReply { address, sockets, info, fault };
+    if let Some(port) = admin.port().filter(|_| !is_apache && server.info.report.is_none())
+        && let Some(found) = loopback::find(&server, port, &transport, deadline).await
+        && let Some(report) = found.report
+    {
+        server.info.fill(report);
+    }
+    ServerReply { fault: server.fault.or(server.info.fault()), ..server }
 }
 
 /// Returns the values from the admin port at this address; `None` if it is not an admin port of Quorate.
@@ -126,14 +146,14 @@ pub async fn send_word(server: &ServerReply, word: &str, transport: &Transport) 
 
 /// One port of a server.
 #[derive(Clone, Copy)]
-struct Target<'a> {
+pub(super) struct Target<'a> {
     /// Its addresses, of which the first that accepts a connection is used.
-    sockets: &'a [SocketAddr],
+    pub sockets: &'a [SocketAddr],
     /// When an unfinished request fails.
-    deadline: Instant,
+    pub deadline: Instant,
     /// The host that its certificate must name.
-    host: &'a str,
-    transport: &'a Transport,
+    pub host: &'a str,
+    pub transport: &'a Transport,
 }
 
 /// Returns the addresses of a host, with the port of `address`.
@@ -157,7 +177,7 @@ impl Target<'_> {
     }
 
     /// Queries the admin port; `None` if this is not an admin port of Quorate.
-    async fn report(&self) -> Option<ServerInfo> {
+    pub async fn report(&self) -> Option<ServerInfo> {
         ServerInfo::of_report(&self.fetch("/v1/member").await?)
     }
 
@@ -168,7 +188,7 @@ impl Target<'_> {
     }
 
     /// Returns the JSON document at this path of the admin port.
-    async fn fetch<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
+    pub async fn fetch<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
         let fetch = async {
             let (stream, _) = self.open().await.ok()?;
             let (status, body) = http::get(stream, path, ANSWER_BYTES_MAX).await.ok()?;

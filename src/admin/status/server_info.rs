@@ -8,7 +8,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate_base::{Address, DiskCondition, EnsembleConfig, Epoch, ServerId, Zxid};
+use quorate_base::{Address, DiskCondition, EnsembleConfig, Epoch, Member, ServerId, Zxid};
 use serde_json::Value;
 
 use quorate_api::report::MemberDocument;
@@ -213,6 +213,11 @@ impl ServerInfo {
             .collect()
     }
 
+    /// Returns the server's entry in the membership that it reports.
+    pub(super) fn own_member(&self) -> Option<&Member> {
+        self.ensemble.as_ref()?.members.get(&self.id?)
+    }
+
     /// Returns whether the server runs Quorate.
     pub fn is_quorate(&self) -> bool {
         self.version.as_ref().is_some_and(|version| version.starts_with("quorate"))
@@ -303,11 +308,23 @@ impl ServerInfo {
             return self.id == answer.id;
         }
         let Some(ensemble) = &self.ensemble else { return false };
-        match self.id.and_then(|id| ensemble.members.get(&id)) {
-            Some(own) => match &own.client {
-                Some(client) => client.port == address.port,
-                None => ensemble.members.values().filter(|member| member.hosts() == own.hosts()).count() == 1,
-            },
+        let secure_port = self.report.as_ref().and_then(|report| report.secure_client_port);
+        match self.own_member() {
+            Some(own) => {
+                let secure_port = own.secure_client.as_ref().map(|client| client.port).or(secure_port);
+                let ports = [own.client.as_ref().map(|client| client.port), secure_port];
+                let is_alone =
+                    ensemble.members.values().filter(|member| member.hosts() == own.hosts()).count() == 1;
+
+                // A server before 0.4 reports that it has TLS for clients, but not on which port.
+                let mut certificates = self.report.iter().flat_map(|report| &report.certificates);
+                let may_be_secure_port = secure_port.is_none()
+                    && certificates.any(|certificate| certificate.ports == "clients")
+                    && own.hosts().contains(&address.host.as_str())
+                    && self.role == answer.role;
+                ports.contains(&Some(address.port))
+                    || is_alone && (own.client.is_none() || may_be_secure_port)
+            }
             None => {
                 // Older standbys report no membership, and are observers to their clients.
                 let roles = (self.role, answer.role);
@@ -458,6 +475,21 @@ mod tests {
             (Some(ServerId(2)), lines.map(str::to_owned).to_vec())
         );
         assert_eq!(ServerInfo::of_commands(2182, &configuration, &view), None, "another server on the host");
+    }
+
+    #[test]
+    fn report_is_matched_by_the_secure_client_port() {
+        let follower = ServerInfo { role: Some(Role::Follower), ..ServerInfo::default() };
+        let is_of = |info: &ServerInfo, at| info.is_of(&Address::parse(at).unwrap(), &follower);
+        assert!(is_of(&report(1, "server.1=a:1:2;2181;2281"), "a:2281"));
+
+        let mut info = report(1, "server.1=a:1:2;2181\nserver.2=b:1:2;2181");
+        assert!(!is_of(&info, "a:2281"), "it has no TLS");
+        info.report.as_mut().unwrap().certificates =
+            serde_json::from_value(json!([{"ports": "clients"}])).unwrap();
+        assert!(is_of(&info, "a:2281") && !is_of(&info, "b:2281"), "as 0.3 reports");
+        info.report.as_mut().unwrap().secure_client_port = Some(2282);
+        assert!(is_of(&info, "a:2282") && is_of(&info, "a:2181") && !is_of(&info, "a:2281"));
     }
 
     #[test]

@@ -51,6 +51,10 @@ impl FourLetterConfig {
         lock(&self.config).admin.as_ref().map(|admin| admin.listen.port)
     }
 
+    pub fn secure_client_port(&self) -> Option<u16> {
+        lock(&self.config).security.secure_client.as_ref().map(|listen| listen.port)
+    }
+
     /// Returns the reply to the command `configuration`.
     pub fn configuration(&self) -> serde_json::Value {
         let config = lock(&self.config);
