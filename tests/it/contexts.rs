@@ -139,6 +139,48 @@ fn flags_beat_variables_which_beat_the_context() {
 }
 
 #[test]
+fn other_sasl_user_drops_the_digest_login_of_the_context() {
+    let desk = Desk::start();
+    desk.home.write("dan", "sesame \n");
+    desk.succeed("context add digest --server @one --auth-file alice");
+    for (options, has_digest) in [
+        ("--sasl-user bob", true),
+        ("--sasl-user dan --sasl-password-file dan", false),
+        ("--sasl-user dan --sasl-password-file dan --context digest", false),
+        ("--sasl-user dan --sasl-password-file dan --auth-file alice", true),
+        ("--sasl-user dan --sasl-password-file dan QUORATE_AUTH_FILE=alice", true),
+    ] {
+        assert_eq!(desk.succeed(&format!("whoami {options}")).contains("alice"), has_digest, "{options}");
+    }
+}
+
+#[test]
+fn credentials_in_variables_reach_another_ensemble_with_a_warning() {
+    let desk = Desk::start();
+    let warning = desk.expand("@two is not in QUORATE_SERVER, but gets the credentials of QUORATE_AUTH_FILE");
+    for (options, warns) in [
+        ("QUORATE_SERVER=@one", true),
+        ("QUORATE_SERVER=@one --auth-file carol", false),
+        ("QUORATE_SERVER=@one,@two", false),
+        ("QUORATE_SERVER=", false),
+    ] {
+        let output = desk.run(&format!("QUORATE_AUTH_FILE=carol whoami --server @two {options}"));
+        assert!(output.stdout.contains("carol"), "{options}");
+        assert_eq!(output.stderr.contains(&warning), warns, "{options}");
+    }
+}
+
+#[test]
+fn closed_standard_error_causes_no_panic() {
+    let desk = Desk::start();
+    for line in ["shell help", "get /missing", "context use missing"] {
+        let (_, closed) = std::io::pipe().unwrap();
+        let status = desk.command(line).stderr(closed).output().unwrap().status;
+        assert_eq!(status.code(), Some(desk.run(line).status), "{line}");
+    }
+}
+
+#[test]
 fn options_work_in_any_position_and_data_stays_data() {
     let desk = Desk::start();
     for line in [

@@ -79,12 +79,33 @@ impl ConnectionArgs {
             (Some(_), Ok(None)) => {}
             (Some(flag), Ok(Some(servers))) if is_among(flag, &servers) => {}
             // `QUORATE_ADMIN` is of another ensemble, whose past `undo` must not write into this one.
-            (Some(_), _) => return Ok(options),
+            (Some(flag), _) => {
+                self.warn_of_exported_credentials(flag, &options);
+                return Ok(options);
+            }
         }
         if options.admin.is_none() {
             options.admin = parse_variable("QUORATE_ADMIN")?;
         }
         Ok(options)
+    }
+
+    /// Warns if `options` have credentials from variables, which were probably not meant for `servers`.
+    fn warn_of_exported_credentials(&self, servers: &ConnectString, options: &ConnectionOptions) {
+        let flags = &self.flags;
+        let variables = [
+            ("QUORATE_AUTH_FILE", options.auth_file != flags.auth_file),
+            ("QUORATE_SASL_PASSWORD_FILE", options.sasl_password_file != flags.sasl_password_file),
+            ("QUORATE_TLS_CERT", options.tls_cert != flags.tls_cert),
+        ];
+        let used =
+            Vec::from_iter(variables.into_iter().filter_map(|(name, is_used)| is_used.then_some(name)));
+        if !used.is_empty() {
+            eprintln!(
+                "warning: {servers} is not in QUORATE_SERVER, but gets the credentials of {}",
+                used.join(" and ")
+            );
+        }
     }
 
     /// Opens the context of `--context`. That is a flag, so no variable redirects it.

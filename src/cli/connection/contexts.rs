@@ -12,7 +12,10 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use quorate_admin::admin_address::Admin;
+use quorate_admin::admin_address::{Admin, Scheme};
+use quorate_admin::admin_port::Credential;
+use quorate_admin::status::query::AdminPortChoice;
+use quorate_base::Address;
 use serde::{Deserialize, Serialize};
 
 use super::kubernetes::{self, KubernetesTarget};
@@ -46,26 +49,59 @@ impl Context {
 
     /// Returns whether these admin ports are certainly the context's: in its list, or found through its servers.
     pub(super) fn has_admin(&self, admin: &Admin) -> bool {
-        match (admin, &self.options.admin) {
-            (Admin::OnHosts(..), _) => self.options.server.is_some() || *admin == Admin::NONE,
-            (Admin::At(ports), Some(Admin::At(own))) => {
-                ports.iter().all(|port| own.iter().any(|own| own.address == port.address))
-            }
-            (Admin::At(_), Some(Admin::OnHosts(..)) | None) => false,
+        match admin {
+            Admin::OnHosts(..) => self.options.server.is_some() || *admin == Admin::NONE,
+            Admin::At(ports) => ports.iter().all(|port| self.admin_scheme(&port.address).is_some()),
         }
     }
 
     /// Like `has_admin`, but accepts any port on the hosts of the servers, although other ensembles may run there.
     pub(super) fn may_have_admin(&self, admin: &Admin) -> bool {
-        let is_own = |host: &str| {
-            self.options.server.iter().flat_map(|own| &own.addresses).any(|own| own.host == host)
-        };
         self.has_admin(admin)
-            || matches!(admin, Admin::At(ports) if ports.iter().all(|port| is_own(&port.address.host)))
+            || matches!(admin, Admin::At(ports) if ports.iter().all(|port| self.has_host(&port.address.host)))
+    }
+
+    fn has_host(&self, host: &str) -> bool {
+        self.options.server.iter().flat_map(|own| &own.addresses).any(|own| own.host == host)
+    }
+
+    /// Returns the scheme of the admin port at `address`, if the context names that port.
+    fn admin_scheme(&self, address: &Address) -> Option<Scheme> {
+        match self.options.admin.as_ref()? {
+            Admin::At(own) => own.iter().find(|own| own.address == *address).map(|own| own.scheme),
+            Admin::OnHosts(choice, scheme) => (*choice == AdminPortChoice::At(address.port)
+                && self.has_host(&address.host))
+            .then_some(*scheme),
+        }
+    }
+
+    /// Removes the digest login of anyone but `user`, whose session would have the permissions of both. A token stays.
+    fn drop_other_login(&mut self, user: &str) {
+        self.options.auth_file.take_if(|file| {
+            Credential::in_file(file).is_ok_and(|credential| {
+                credential.of_client().is_some_and(|(_, secret)| secret.split(':').next() != Some(user))
+            })
+        });
+        if let Some(target) = &mut self.kubernetes {
+            target.is_super &= user == "super";
+        }
     }
 
     /// Returns the ensemble, with `overrides` in place of the context's own options.
-    pub(super) fn open(self, name: &str, overrides: ConnectionOptions) -> anyhow::Result<Endpoint> {
+    pub(super) fn open(mut self, name: &str, mut overrides: ConnectionOptions) -> anyhow::Result<Endpoint> {
+        if let Some(user) = &overrides.sasl_user
+            && self.options.sasl_user.as_ref() != Some(user)
+        {
+            self.drop_other_login(user);
+        }
+
+        // Choosing one of the context's admin ports does not change whether it has TLS.
+        if let Some(Admin::At(ports)) = &mut overrides.admin {
+            for port in ports.iter_mut().filter(|port| port.scheme == Scheme::AsClientPort) {
+                port.scheme = self.admin_scheme(&port.address).unwrap_or(port.scheme);
+            }
+        }
+
         let open = || {
             ensure!(
                 self.kubernetes.is_some() != self.options.server.is_some(),
