@@ -91,6 +91,11 @@ pub trait Disk: Debug + Send + Sync {
     /// Creates one directory in an existing one.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
 
+    /// Like [`Disk::create_dir`], for a directory that other users must not read.
+    fn create_private_dir(&self, dir: &Path) -> io::Result<()> {
+        self.create_dir(dir)
+    }
+
     /// Makes the names in this directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
@@ -109,6 +114,7 @@ pub struct FileSystem;
 pub(crate) mod counting;
 #[cfg(target_os = "linux")]
 mod direct;
+pub(crate) mod private_dir;
 
 /// The lock lives as long as the file is open.
 impl DiskLock for File {}
@@ -205,6 +211,10 @@ impl Disk for FileSystem {
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         fs::create_dir(dir)
+    }
+
+    fn create_private_dir(&self, dir: &Path) -> io::Result<()> {
+        private_dir::create(dir)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {

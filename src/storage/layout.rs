@@ -118,16 +118,19 @@ pub(super) fn list_logs(disk: &dyn Disk, dir: &Path) -> Result<Vec<NamedFile>, E
     Ok(logs)
 }
 
-/// Creates a directory and its missing parents, durably.
+/// Creates a data directory or its `version-2`, durably. Both are private, unlike their missing parents.
 pub(super) fn create_dirs(disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
     // The last ancestor of a relative path is empty, and means the working directory.
     let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !disk.dir_exists(dir);
     let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
+    let data_dir = dir.parent().filter(|_| dir.ends_with(VERSION_DIR)).unwrap_or(dir);
 
     // Parents first, and each name is synced in its parent: a crash would otherwise lose the directory with all its
     // files.
     for dir in missing.into_iter().rev() {
-        match disk.create_dir(dir) {
+        let created =
+            if dir.starts_with(data_dir) { disk.create_private_dir(dir) } else { disk.create_dir(dir) };
+        match created {
             Err(err) if err.kind() == io::ErrorKind::AlreadyExists => {}
             done => done.map_err(Error::io("create", dir))?,
         }

@@ -50,6 +50,7 @@ mod store;
 mod writer;
 
 pub use batch_writer::DiskReport;
+pub use disk::private_dir::create_data_dir;
 pub use disk::{Disk, FileSystem};
 pub use error::Error;
 pub use free_space::{FreeSpaceReport, VolumeSpace};

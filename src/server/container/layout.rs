@@ -94,7 +94,7 @@ pub(super) fn has_file(dir: &Path, is_meant: impl Fn(&str) -> bool) -> bool {
 /// Creates a directory if it is missing. Fails with the remedy if this user cannot write it, or its `version-2`.
 pub(super) fn create_writable(dir: &Path) -> Result<(), Failure> {
     // A failure shows below, at the closest directory that exists.
-    drop(fs::create_dir_all(dir));
+    drop(quorate_storage::create_data_dir(dir));
     let existing = dir.join("version-2");
     let existing = existing.ancestors().filter(|path| path.exists());
     let mut checked = existing.enumerate().take_while(|(index, path)| *index == 0 || *path == dir);

@@ -77,7 +77,7 @@ impl LocalEnsemble {
 
 /// Creates a member's data directory with its `myid`, and writes `settings` to the file `config`.
 pub fn write_member(id: u16, data: &Path, config: &Path, settings: &str) -> io::Result<()> {
-    fs::create_dir_all(data).map_err(cannot("create", data.display()))?;
+    quorate_storage::create_data_dir(data).map_err(cannot("create", data.display()))?;
     let write = |path: &Path, text: &str| fs::write(path, text).map_err(cannot("write", path.display()));
     write(&data.join("myid"), &format!("{id}\n"))?;
     write(config, settings)

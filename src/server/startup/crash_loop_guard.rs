@@ -54,7 +54,7 @@ impl CrashLoopGuard {
             return false;
         }
         if let Some(dir) = self.file.parent() {
-            drop(fs::create_dir_all(dir)); // if this fails, so does the write, which is logged
+            drop(quorate_storage::create_data_dir(dir)); // if this fails, so does the write, which is logged
         }
         self.write(failed + 1);
         true

@@ -325,7 +325,7 @@ fn create(
     let (mode, electorate) = (StartMode::Join, BTreeSet::new());
     let identity =
         DiskIdentity { ensemble_id, incarnation, id, initialised, is_behind, log, mode, electorate, path };
-    std::fs::create_dir_all(&config.data_dir)
+    quorate_storage::create_data_dir(&config.data_dir)
         .and_then(|()| identity.store())
         .map_err(in_written_file(&identity.path))?;
     Ok(identity)

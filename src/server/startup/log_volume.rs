@@ -131,7 +131,7 @@ pub(crate) fn record_volume(
     // The log volume gets a copy of the identity. Its incarnation shows which data the log belongs to.
     if volume == LogVolume::Separate && !is_marked {
         let path = config.data_log_dir.join(FILE);
-        fs::create_dir_all(&config.data_log_dir)
+        quorate_storage::create_data_dir(&config.data_log_dir)
             .and_then(|()| data.store_in(&path))
             .map_err(in_written_file(&path))?;
     }
@@ -148,7 +148,7 @@ pub(crate) fn record_volume(
 fn move_logs(data: &DiskIdentity, config: &Config, names: &[PathBuf]) -> Result<(), Failure> {
     let (from, to) = (config.data_dir.join("version-2"), config.data_log_dir.join("version-2"));
     tracing::info!(from = %from.display(), to = %to.display(), files = names.len(), "moving the log to its own volume");
-    fs::create_dir_all(&to).map_err(in_written_file(&to))?;
+    quorate_storage::create_data_dir(&to).map_err(in_written_file(&to))?;
     for name in names {
         let target = to.join(name);
         let copy = || fs::copy(from.join(name), &target).and_then(|_| File::open(&target)?.sync_all());
