@@ -93,6 +93,14 @@ impl Users {
         self.0.contains_key(name)
     }
 
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Secret)> {
+        self.0.iter().map(|(name, password)| (name.as_str(), password))
+    }
+
+    pub fn password(&self, name: &str) -> Option<&Secret> {
+        self.0.get(name)
+    }
+
     pub fn remove(&mut self, name: &str) {
         self.0.remove(name);
     }
@@ -135,6 +143,15 @@ impl DigestMd5 {
     pub fn new(scope: SaslService, users: Users) -> DigestMd5 {
         let users = AcceptedUsers { ordinary: users, tenants: Users::default() };
         DigestMd5 { scope, users: Arc::new(RwLock::new(users)) }
+    }
+
+    /// Returns the ordinary users.
+    pub fn users(&self) -> Users {
+        self.users.read().unwrap_or_else(PoisonError::into_inner).ordinary.clone()
+    }
+
+    pub fn tenant_users(&self) -> Users {
+        self.users.read().unwrap_or_else(PoisonError::into_inner).tenants.clone()
     }
 
     /// Replaces the ordinary users. Returns whether they differ from the previous ones.

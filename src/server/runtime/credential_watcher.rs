@@ -21,8 +21,8 @@ use crate::config;
 use crate::net::admin::AdminToken;
 use crate::net::admin::health::Health;
 use crate::net::tls::{PortTls, ServerTls};
-use crate::runtime::tenant_logins::TenantLogins;
-use crate::startup::credentials::{Accounts, Authenticator, read_accounts};
+use crate::runtime::logins::Logins;
+use crate::startup::credentials::Authenticator;
 use crate::startup::load::LoadedConfig;
 use crate::startup::super_user::SuperUser;
 use quorate_security::ReloadResult;
@@ -35,12 +35,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub struct CredentialWatcher {
     ports: ServerTls,
     sasl: Option<(config::Sasl, Authenticator)>,
-    tenant_logins: TenantLogins,
+    logins: Logins,
     health: Arc<Health>,
     admin_token: Option<Arc<AdminToken>>,
     super_user: Option<Arc<SuperUser>>,
-    /// Why the SASL users could not be read at the last check, to warn once.
-    last_error: String,
     /// The remaining days of each port's revocation lists at the last check, to warn once a day.
     list_days: BTreeMap<&'static str, Option<i64>>,
 }
@@ -55,11 +53,10 @@ impl CredentialWatcher {
         CredentialWatcher {
             ports,
             sasl: loaded.config.security.sasl.clone().zip(authenticator),
-            tenant_logins: TenantLogins::default(),
+            logins: Logins::default(),
             health,
             admin_token: loaded.admin_token.clone(),
             super_user: loaded.super_user.clone(),
-            last_error: String::new(),
             list_days: BTreeMap::new(),
         }
     }
@@ -113,28 +110,8 @@ impl CredentialWatcher {
         if self.super_user.as_ref().is_some_and(|user| user.reload()) {
             info!("password of super replaced");
         }
-        self.reload_users();
-    }
-
-    fn reload_users(&mut self) {
-        let Some((sasl, Authenticator { users: Some(current), .. })) = &self.sasl else { return };
-        self.tenant_logins.reload(sasl, current, self.health.clients().as_deref());
-
-        let accounts = read_accounts(sasl, None)
-            .and_then(|accounts| accounts.ok_or_else(|| format!("it has no section {}", sasl.section)));
-        match accounts {
-            Ok(Accounts::Users(users)) => {
-                self.last_error.clear();
-                if current.replace(users) {
-                    info!(file = %sasl.file.display(), "SASL users replaced");
-                }
-            }
-            Ok(Accounts::Kerberos { .. }) => {}
-            Err(reason) if reason != self.last_error => {
-                warn!(file = %sasl.file.display(), reason, "new SASL users refused; keeping the old ones");
-                self.last_error = reason;
-            }
-            Err(_) => {}
+        if let Some((sasl, Authenticator { users: Some(mechanism), .. })) = &self.sasl {
+            self.logins.reload(sasl, mechanism, self.health.clients().as_deref());
         }
     }
 }
