@@ -18,8 +18,8 @@ use tokio::net::TcpStream;
 
 use crate::authority::IssuedCertificate;
 use crate::certificate::{Host, matches_any_host};
-use crate::key_store::{KeyPair, StoreContent, StoreError, StoreKind, TrustedCertificates};
-use crate::settings::{ClientAuth, HostnameVerification, TlsSettings};
+use crate::key_store::{KeyPair, StoreContent, StoreError, StoreKind, StoreSettings, TrustedCertificates};
+use crate::settings::{ClientAuth, HostnameVerification, Revocation, TlsSettings};
 use crate::tls_configs::TlsConfigs;
 
 pub type TlsStream = tokio_rustls::TlsStream<TcpStream>;
@@ -132,6 +132,33 @@ impl TlsContext {
         let trusted = TrustedCertificates { certificates, revoked: Vec::new() };
         let settings = TlsSettings::default();
         let contexts = Arc::new(TlsConfigs::new(&settings, None, Some(trusted))?);
+        let state = RwLock::new(State { contexts, files: Vec::new(), problem: None, is_reported: false });
+        Ok(TlsContext { settings, state })
+    }
+
+    /// Creates a context for connections to this server's own port, which has the settings `port`. It trusts the port's
+    /// certificate, which need not name a loopback address, nor have its issuer in the trust store.
+    pub fn for_own_port(port: &TlsSettings) -> Result<TlsContext, TlsError> {
+        let trusted = port.trust_store.as_ref().map(StoreSettings::trusted).transpose()?;
+        let mut certificates = trusted.map(|trusted| trusted.certificates).unwrap_or_default();
+        if let Some(store) = &port.key_store {
+            certificates.extend(store.key_pair()?.chain);
+        }
+
+        // A certificate for servers only would be rejected, so none is shown without need.
+        let shown = port.client_key_store.as_ref().or(port.key_store.as_ref());
+        let shown = shown
+            .filter(|_| port.client_auth == ClientAuth::Need)
+            .map(StoreSettings::key_pair)
+            .transpose()?;
+
+        let settings = TlsSettings {
+            server_names: HostnameVerification::Off,
+            revocation: Revocation::Off,
+            ..port.clone()
+        };
+        let trusted = TrustedCertificates { certificates, revoked: Vec::new() };
+        let contexts = Arc::new(TlsConfigs::new(&settings, shown, Some(trusted))?);
         let state = RwLock::new(State { contexts, files: Vec::new(), problem: None, is_reported: false });
         Ok(TlsContext { settings, state })
     }

@@ -8,52 +8,79 @@ use std::time::Duration;
 use std::{panic, thread};
 
 use hyper::StatusCode;
-use quorate_api::http;
+use quorate_api::http::{self, AnyStream};
 use quorate_client::words;
+use quorate_security::{TlsContext, TlsSettings};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::ServerArgs;
 use super::exit::Failure;
+use crate::config::{AcceptedTls, Config, ListenAddress};
 use crate::startup::load::load;
 
 /// Timeout for the reply.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum size of the reply of the admin port.
+/// Maximum size of the reply.
 const REPLY_BYTES_MAX: usize = 64 << 10;
 
 /// Prints the mode of the server, and fails unless it serves.
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     let config = load(args)?.config;
-    let failed = |text: &str| Failure::Unexpected(format!("not serving: {}", text.trim()));
-
-    // Without `srvr` on a plain port, the admin port knows whether the server serves, but not its mode.
-    let line = match (config.client.as_ref().filter(|_| config.words.allow("srvr")), &config.admin) {
-        (Some(client), _) => {
-            let request = words::ask((own_host(client.host.as_deref()), client.port), "srvr");
-            let reply = block_on(TIMEOUT, request).map_err(|error| failed(&error.to_string()))?;
-            format!("Mode: {}", words::mode_in(&reply).ok_or_else(|| failed(&reply))?)
-        }
-        (None, Some(admin)) => {
-            let address = (own_host(admin.listen.host.as_deref()), admin.listen.port);
-            let request = async {
-                let stream = Box::new(TcpStream::connect(address).await?);
-                http::get(stream, "/readyz", REPLY_BYTES_MAX).await.map_err(io::Error::other)
-            };
-            let (status, body) = block_on(TIMEOUT, request).map_err(|error| failed(&error.to_string()))?;
-            if status != StatusCode::OK {
-                return Err(failed(String::from_utf8_lossy(&body).lines().next_back().unwrap_or_default()));
-            }
-            "serving".to_owned()
-        }
-        (None, None) => {
-            let text = "cannot probe the server: enable the admin port, or allow srvr on a plain client port";
-            return Err(Failure::Unexpected(text.to_owned()));
-        }
-    };
+    let line = block_on(TIMEOUT, probe(&config))
+        .map_err(|error| Failure::Unexpected(format!("not serving: {}", error.to_string().trim())))?;
+    let line = line.ok_or_else(|| {
+        Failure::Unexpected("cannot probe the server: enable the admin port, or allow srvr".to_owned())
+    })?;
 
     writeln!(io::stdout(), "{line}")
         .map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
+}
+
+/// Returns the line for a server that serves; `None` if no port can tell.
+async fn probe(config: &Config) -> io::Result<Option<String>> {
+    let security = &config.security;
+    let [plain, secure] = [&config.client, &security.secure_client]
+        .map(|port| port.as_ref().filter(|_| config.words.allow("srvr")));
+
+    // The admin port does not know the mode, but is less likely to demand a certificate than the secure client port.
+    let line = match (plain, &config.admin, secure) {
+        (Some(port), ..) => mode(connect(port, None).await?).await?,
+        (None, Some(admin), _) => {
+            let tls = security.admin.tls.as_ref().filter(|_| security.admin.accepts == AcceptedTls::Tls);
+            readiness(connect(&admin.listen, tls).await?).await?
+        }
+        (None, None, Some(port)) => mode(connect(port, security.clients.tls.as_ref()).await?).await?,
+        (None, None, None) => return Ok(None),
+    };
+    Ok(Some(line))
+}
+
+async fn connect(port: &ListenAddress, tls: Option<&TlsSettings>) -> io::Result<AnyStream> {
+    let tls = tls.map(TlsContext::for_own_port).transpose().map_err(io::Error::other)?;
+    let stream = TcpStream::connect((own_host(port.host.as_deref()), port.port)).await?;
+    match tls {
+        Some(tls) => Ok(Box::new(tls.connect(stream, &[]).await.map_err(io::Error::other)?)),
+        None => Ok(Box::new(stream)),
+    }
+}
+
+async fn mode(stream: AnyStream) -> io::Result<String> {
+    let mut reply = Vec::new();
+    let sent = words::send(stream, b"srvr", REPLY_BYTES_MAX, &mut reply).await;
+    if reply.is_empty() {
+        sent?;
+    }
+    let reply = String::from_utf8_lossy(&reply);
+    words::mode_in(&reply).map(|mode| format!("Mode: {mode}")).ok_or_else(|| io::Error::other(&*reply))
+}
+
+async fn readiness(stream: AnyStream) -> io::Result<String> {
+    let (status, body) = http::get(stream, "/readyz", REPLY_BYTES_MAX).await.map_err(io::Error::other)?;
+    if status != StatusCode::OK {
+        return Err(io::Error::other(String::from_utf8_lossy(&body).lines().next_back().unwrap_or_default()));
+    }
+    Ok("serving".to_owned())
 }
 
 /// Returns the host at which this machine reaches a port that listens on `host`.
