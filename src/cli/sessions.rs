@@ -1,5 +1,7 @@
 //! `quorate sessions`: the open sessions of all members.
 
+mod close;
+
 use std::process::ExitCode;
 
 use quorate_admin::date;
@@ -14,15 +16,20 @@ use crate::runtime::call;
 
 /// Arguments of `quorate sessions`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "\
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "\
 A session whose member is `none` has lost its connection and has not expired yet, or is connected to a sidecar or to
 Apache ZooKeeper. The command needs the same credential as the four-letter word cons.
 
 Examples:
   quorate sessions --server zk1:2181
   quorate sessions --watching /config                only those with a watch on this node
-  quorate sessions --json | jq 'select(.ephemerals > 0)'")]
+  quorate sessions --json | jq 'select(.ephemerals > 0)'"
+)]
 pub struct SessionsArgs {
+    #[command(subcommand)]
+    command: Option<SessionsCommand>,
     /// Only the sessions with a watch on this node, or a recursive one above it. Needs the credential for wchp.
     #[arg(long, value_name = "PATH")]
     watching: Option<String>,
@@ -32,8 +39,18 @@ pub struct SessionsArgs {
     connection: ConnectionArgs,
 }
 
+#[derive(Debug, clap::Subcommand)]
+enum SessionsCommand {
+    /// End sessions, which deletes their ephemeral nodes.
+    Close(Box<close::CloseArgs>),
+}
+
 /// Runs `quorate sessions`.
 pub fn run(args: &SessionsArgs) -> anyhow::Result<ExitCode> {
+    if let Some(SessionsCommand::Close(args)) = &args.command {
+        return close::run(args);
+    }
+
     let endpoint = args.connection.resolve_admin()?;
     let members = endpoint.members();
     let mut sessions = call(members.sessions())?;
@@ -49,22 +66,23 @@ pub fn run(args: &SessionsArgs) -> anyhow::Result<ExitCode> {
             say!("{}", printable_json(&output::with_camel_case(serde_json::to_value(session)?).to_string()))?;
         }
     } else {
-        let head = [
-            "SESSION",
-            "MEMBER",
-            "ADDRESS",
-            "USER",
-            "TIMEOUT",
-            "EPHEMERALS",
-            "REQUESTS",
-            "WATCHES",
-            "CONNECTED",
-        ];
-        let lines: Vec<_> =
-            [head.map(str::to_owned)].into_iter().chain(sessions.items.iter().map(row)).collect();
-        output::print(table(&lines).as_bytes())?;
+        // The connection may be on a member that was left out.
+        if !sessions.silent.is_empty() {
+            for session in sessions.items.iter_mut().filter(|session| session.member == Session::NO_MEMBER) {
+                session.member = "unknown".to_owned();
+            }
+        }
+        print_table(&sessions.items)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn print_table(sessions: &[Session]) -> anyhow::Result<()> {
+    let head =
+        ["SESSION", "MEMBER", "ADDRESS", "USER", "TIMEOUT", "EPHEMERALS", "REQUESTS", "WATCHES", "CONNECTED"];
+    let lines: Vec<_> = [head.map(str::to_owned)].into_iter().chain(sessions.iter().map(row)).collect();
+    output::print(table(&lines).as_bytes())?;
+    Ok(())
 }
 
 fn row(session: &Session) -> [String; 9] {

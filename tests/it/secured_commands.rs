@@ -66,6 +66,7 @@ const TABLE: &[(&str, &str)] = &[
     ("quorate status", "…3 of 3 voters up…"),
     ("quorate top --once --json", "…\"silent\":[]…"),
     ("quorate lock /lock -- quorate sessions 2>&1", "SESSION…alice…"),
+    ("quorate lock /lock -- quorate sessions close --user alice --dry-run", "SESSION…alice…"),
     ("quorate history /copy/a", "…create…delete…"),
     ("call node '{\"path\": \"/app\"}' quorate console", "HTTP/1.1 200…\"stat\"…"),
     ("call sessions {} quorate console", "HTTP/1.1 200…\"silent\":[]…"),
@@ -93,7 +94,7 @@ const WITHOUT_CONTEXT: &[&[&str]] = &[
     // They start servers.
     &["server", "local", "sidecar", "bench compare"],
     // They work on files. `recover` takes the other members from those.
-    &["log", "purge", "init", "recover", "context"],
+    &["log", "purge", "init", "recover", "context", "setup"],
     &["snapshot check", "snapshot diff", "snapshot list", "snapshot prune", "snapshot stat"],
     // They use the kubeconfig.
     &["operator", "kubectl"],

@@ -81,6 +81,10 @@ pub(super) async fn run(
     // Under the name of the plugin, the program would take the command for one of the plugin.
     let mut program = Command::new(std::env::current_exe().context("cannot find this program")?);
     program.arg0("quorate").args(command.words());
+
+    // A subcommand must precede the options.
+    let mut arguments = args.arguments.iter().peekable();
+    program.args(arguments.next_if(|first| command == LocalCommand::Sessions && *first == "close"));
     program.args(["--forwarded", &cluster.describe(&args.name), "--admin", &access.admin]);
     if command != LocalCommand::SnapshotSave {
         program.args(["--server", &access.servers]);
@@ -100,7 +104,7 @@ pub(super) async fn run(
     }
 
     tokio::select! {
-        status = signals.run(program.args(&args.arguments)) => Ok(exit_code(status?)),
+        status = signals.run(program.args(arguments)) => Ok(exit_code(status?)),
         never = forwards.keep_open(cluster) => match never {},
     }
 }

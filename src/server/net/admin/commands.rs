@@ -13,6 +13,7 @@
 
 mod answers;
 pub mod authorization;
+mod close_sessions;
 pub mod inspection;
 pub mod promotion;
 mod snapshot_transfer;
@@ -40,6 +41,7 @@ use quorate_base::Zxid;
 
 /// The primary name and the aliases of each command.
 const NAMES: &[(&str, &[&str])] = &[
+    ("close_sessions", &[]),
     ("configuration", &["conf", "config"]),
     ("connection_stat_reset", &["crst"]),
     ("connections", &["cons"]),
@@ -81,7 +83,7 @@ const NAMES: &[(&str, &[&str])] = &[
     ("zabstate", &[]),
 ];
 /// The commands that change more than counters, which need the method POST.
-const BY_POST: &[&str] = &["promote", "restore", "shed_connections"];
+const BY_POST: &[&str] = &["close_sessions", "promote", "restore", "shed_connections"];
 /// Commands that need more than [`Access::Remote`], each with its four-letter word. If the word is allowed, so is the
 /// command. These commands list paths, which ACLs may hide, or ids of sessions, with which a session can be taken over;
 /// or they reset counters.
@@ -176,9 +178,7 @@ impl Commands {
         let command = CommandRequest { name, ..command };
 
         // These commands change the server or give out data whatever the ACLs say, so they always need a credential.
-        if ["snapshot", "restore", "promote", "shed_connections"].contains(&name)
-            || name.starts_with("history")
-        {
+        if wants_post || name == "snapshot" || name.starts_with("history") {
             return self.guarded(command, clients).await;
         }
 

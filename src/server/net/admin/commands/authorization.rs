@@ -111,6 +111,9 @@ impl Commands {
         match name {
             "snapshot" => self.snapshot(request.uri().query(), access, &clients).await,
             "restore" => self.restore(request.into_body(), &clients).await,
+            "close_sessions" => {
+                super::close_sessions::answer(request.uri().query(), command.from, &clients).await
+            }
             "shed_connections" => shed(request, &clients).await,
             // The files hold the whole tree.
             "history_file" | "history_files" if self.limits.snapshot.is_none() => {
