@@ -197,6 +197,7 @@ fn settings() -> Settings {
         txn_bytes_max: 2 << 20,
         diff_per_mille: 330,
         keeps_connections: Switch::On,
+        closes_root: Switch::Off,
         memory: MemoryPolicy::default(),
         keeper: None,
     }

@@ -220,6 +220,9 @@ table! {
     CONTAINER_MAX_PER_MINUTE = "znode.container.maxPerMinute".parser(Int).default("10000").unprefixed();
 
     // Quorate's own keys.
+    /// the stores of the admin port: `quorum` for `ssl.quorum.*`, or `client` for `ssl.*`, so that tools need nothing
+    /// from the members' authority
+    ADMIN_TLS = "quorate.adminTls".default("quorum");
     /// file with the bearer token for [the admin port](security.md#the-admin-port). A new token works within a
     /// second
     ADMIN_TOKEN_FILE = "quorate.adminTokenFile";
@@ -240,6 +243,8 @@ table! {
     CLIENT_OUTSTANDING_IN_KB = "quorate.clientOutstandingInKb".default("8192");
     /// the same for the number of its pending requests
     CLIENT_OUTSTANDING_LIMIT = "quorate.clientOutstandingLimit".default("1000");
+    /// whether a new ensemble begins with [a closed root](security.md#a-closed-root). An existing tree stays as it is
+    CLOSE_ROOT = "quorate.closeRoot".default("false");
     /// free space reserved for accepted writes, in KiB, but at most an eighth of the disk. See [a full
     /// disk](../operate/sizing.md#a-full-disk)
     DISK_RESERVE_IN_KB = "quorate.diskReserveInKb".default("65536");

@@ -10,29 +10,27 @@
 //! See also: applying the txn (`tree`), proposing it (`lead`), checking a new membership (`zab`).
 
 mod checks;
+mod create;
 mod fence;
 mod keeper;
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use self::checks::{
-    byte_count, check_acl_count, expect_version, next_version, path_of, valid, validate, weak_parent,
-};
+use self::checks::{byte_count, expect_version, next_version, path_of, valid, weak_parent};
 use self::keeper::RemovalCost;
 use super::keeper::KeeperSettings;
 use super::lock_writes::needed_room;
 use super::memory::{GrowthLimit, node_bytes};
-use super::outstanding_changes::{NodeState, OutstandingChanges, PendingView};
+use super::outstanding_changes::{OutstandingChanges, PendingView};
 use crate::proto::multi::MultiOp;
-use crate::proto::request::{CreateMode, CreateRequest, ReconfigRequest};
-use crate::proto::{Acl, ErrorCode, Id, Op, Request, StatPersisted, perms};
+use crate::proto::request::ReconfigRequest;
+use crate::proto::{Acl, ErrorCode, Id, Request, perms};
 use crate::session::{LocalSessions, SessionTracker};
-use crate::tree::digest::{self, NodeChecksums};
+use crate::tree::digest;
 use crate::tree::tenant::Access;
-use crate::tree::txn::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn};
+use crate::tree::txn::{DeleteReason, SetDataReason, SetDataTxn};
 use crate::tree::{AclCheck, ExceededLimit, NodeKind, NodeLocation, Schemes, Tree, TxnBody, UsageDelta};
 use quorate_base::path::parent_of;
 use quorate_base::{Millis, Now, ServerId, SessionId, Zxid};
@@ -42,8 +40,6 @@ use quorate_zab::WriteRoom;
 pub(super) const CONFIG_PATH: &str = "/zookeeper/config";
 /// Paths that cannot be deleted.
 const KEPT: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", CONFIG_PATH];
-/// The longest time to live: 40 bits of milliseconds.
-const TTL_MS_MAX: i64 = (1 << 40) - 1;
 
 /// Settings that requests are checked against.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +86,8 @@ pub enum PrepRequest<'a> {
     CloseSession,
     /// Deletes a container or TTL node that is due.
     DeleteExpired(&'a str),
+    /// Leaves the root to the administrator, without a request of a client.
+    CloseRoot,
     /// Changes the membership to this text, which is checked already, without a request of a client.
     Reconfig(String),
     /// A write whose body cannot be decoded.
@@ -171,6 +169,7 @@ pub fn prepare(context: PrepContext<'_>, requester: Requester<'_>, request: Prep
         PrepRequest::CreateSession(timeout_ms) => Ok(TxnBody::CreateSession { timeout_ms }),
         PrepRequest::CloseSession => Ok(decision.close_session()),
         PrepRequest::DeleteExpired(path) => decision.reap(path),
+        PrepRequest::CloseRoot => Ok(decision.close_root()),
         PrepRequest::Reconfig(text) => decision.set_membership(text),
         PrepRequest::Malformed => Err(ErrorCode::MarshallingError),
         PrepRequest::Rejected(code) => Err(code),
@@ -312,104 +311,6 @@ impl TxnPreparer<'_> {
         body.map(|body| bodies.push(body))
     }
 
-    fn create(&mut self, create: CreateRequest) -> Checked<TxnBody> {
-        // As in ZooKeeper, invalid flags are reported before an expired session.
-        let mode = self.create_mode(&create)?;
-        match mode.is_ephemeral() {
-            true => self.check_global_session(create.op)?,
-            false => self.check_session()?,
-        }
-
-        let mut path = create.path.ok_or(ErrorCode::MarshallingError)?;
-
-        // A path that passes the full validation also passes the weak one, even with a sequence number appended. Other
-        // paths, such as `/a/`, may become valid by the number, and are validated again with it.
-        let is_valid = validate(Some(&path)).is_ok();
-        let parent_end = if is_valid { parent_of(&path) } else { weak_parent(&path)? }.len();
-
-        // An invalid ACL is reported before a missing parent.
-        let acl = self.fix_up_acl(&path, create.acl)?;
-        self.acl_entries = check_acl_count(self.acl_entries + acl.len())?;
-        self.check_create_fence(&path, mode)?;
-
-        // As in ZooKeeper, `NoAuth` for the parent comes before `NodeExists`.
-        let mut parent = self.view.node(&path[..parent_end]).ok_or(ErrorCode::NoNode)?;
-        self.check_acl(&parent.acl, perms::CREATE)?;
-
-        // The sequence number is the parent's `cversion`, which includes outstanding creates.
-        if mode.is_sequential() {
-            write!(path, "{:010}", parent.stat.cversion).expect("writing to a string cannot fail");
-        }
-        if !is_valid {
-            validate(Some(&path))?;
-        }
-
-        // Pipelined creates may have added the node, or the parent itself, by txns that are not applied yet.
-        if self.view.has_child(&parent, &path) {
-            return Err(ErrorCode::NodeExists);
-        }
-        if matches!(parent.kind(), NodeKind::Ephemeral(_)) {
-            return Err(ErrorCode::NoChildrenForEphemerals);
-        }
-
-        let data_bytes = byte_count(create.data.as_ref());
-        let growth = UsageDelta { count: 1, bytes: i64::from(data_bytes) };
-        self.check_quota(&path, create.data.as_deref(), growth)?;
-
-        // The operation decides the kind: `createContainer` ignores an ephemeral flag, and `create` a container flag.
-        let ephemeral = mode.is_ephemeral();
-        let kind = match create.op {
-            Op::CreateContainer => CreateKind::Container,
-            Op::CreateTtl => CreateKind::Ttl { ttl_ms: create.ttl },
-            Op::Create2 => CreateKind::Create2 { ephemeral },
-            _ => CreateKind::Create { ephemeral },
-        };
-        let owner = kind.node_kind(self.requester.session);
-
-        // The txn that closes the session lists all of its ephemeral nodes, and must stay small enough to be read.
-        if matches!(owner, NodeKind::Ephemeral(_)) {
-            self.check_ephemeral_limit(&path)?;
-        }
-
-        // All checks have passed. Later requests see the parent and the node as they will be once this txn is applied.
-        let parent_cversion = parent.stat.cversion.wrapping_add(1);
-        parent.add_child(parent_cversion, self.zxid);
-        let prefix = digest::prefix(&path, create.data.as_deref());
-        self.found = parent.found(prefix);
-        self.view.put(&path[..parent_end], parent);
-
-        let node = NodeState {
-            sums: NodeChecksums { prefix, part: 0 },
-            acl: self.view.tree().share_acl(&acl),
-            stat: StatPersisted::created(self.zxid, self.time, owner.as_owner()),
-            data_bytes,
-            children: 0,
-            place: None,
-        };
-        self.view.put(&path, node);
-        self.growth_bytes += node_bytes(&path, data_bytes);
-        self.charge_tenant(&path, growth);
-        self.update_entry(&path, create.data.as_deref())?;
-        Ok(TxnBody::Create(CreateTxn { path, data: create.data, acl, kind, parent_cversion }))
-    }
-
-    /// Returns the kind of node. If the flags contradict the operation, the operation decides, as in ZooKeeper.
-    /// Operation 21 with flags without a TTL is refused, since it stops a ZooKeeper server.
-    fn create_mode(&self, create: &CreateRequest) -> Checked<CreateMode> {
-        let mode = CreateMode::from_wire(create.flags).ok_or(ErrorCode::BadArguments)?;
-        if mode.is_ttl() {
-            if self.rules.ttl_nodes == Switch::Off {
-                return Err(ErrorCode::Unimplemented);
-            }
-            if !(1..=TTL_MS_MAX).contains(&create.ttl) {
-                return Err(ErrorCode::BadArguments);
-            }
-        } else if create.op == Op::CreateTtl {
-            return Err(ErrorCode::BadArguments);
-        }
-        Ok(mode)
-    }
-
     fn delete(&mut self, path: Option<String>, version: i32) -> Checked<TxnBody> {
         self.check_session()?;
         let path = path.ok_or(ErrorCode::MarshallingError)?;
@@ -549,6 +450,18 @@ impl TxnPreparer<'_> {
             self.remove(path);
         }
         TxnBody::CloseSession { paths }
+    }
+
+    /// Gives the root an ACL that names only `super`. Other superusers need no entry.
+    fn close_root(&mut self) -> TxnBody {
+        let acl = vec![Acl { perms: perms::ALL, id: Id::new("sasl", "super") }];
+        let mut root = self.view.node("/").expect("the root always exists");
+        let version = root.stat.aversion + 1;
+
+        root.acl = self.view.tree().share_acl(&acl);
+        root.stat.aversion = version;
+        self.view.put("/", root);
+        TxnBody::SetAcl { path: "/".to_owned(), acl, version }
     }
 
     /// Removes a node, and updates the child count and pzxid of its parent.

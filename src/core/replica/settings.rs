@@ -30,6 +30,8 @@ pub struct Settings {
     pub read_only: Switch,
     /// `quorate.keepConnections`: whether clients stay connected while this server changes its leader.
     pub keeps_connections: Switch,
+    /// `quorate.closeRoot`: whether the first txn of a new tree closes its root.
+    pub closes_root: Switch,
     pub clients: ClientSettings,
     /// `extendedTypesEnabled`: whether nodes may have a time to live.
     pub ttl_nodes: Switch,

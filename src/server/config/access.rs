@@ -47,6 +47,7 @@ impl ConfigValidator<'_> {
         AuthSettings {
             skip_acl,
             tenants: self.is_on(keys::TENANTS),
+            closes_root: self.is_on(keys::CLOSE_ROOT),
             digest_enabled: self.is_on(keys::DIGEST_ENABLED),
             digest_algorithm: self.digest_algorithm(),
             required_schemes: self.required_schemes(),
@@ -65,10 +66,7 @@ impl ConfigValidator<'_> {
             self.problems.push(setting.problem("quorate.tenants to be true too"));
         }
 
-        let has_password = access.super_digest.is_some() || access.super_password_file.is_some();
-        let has_administrator = (access.digest_enabled && has_password)
-            || security.x509.super_user.is_some()
-            || security.sasl.as_ref().is_some_and(|sasl| !sasl.super_users.is_empty())
+        let has_administrator = has_super_user(config)
             || config
                 .admin
                 .as_ref()
@@ -83,6 +81,17 @@ impl ConfigValidator<'_> {
             let expected =
                 "quorate.superPasswordFile or quorate.adminTokenFile too, or nobody could administer";
             self.problems.push(setting.problem(expected));
+        }
+    }
+
+    /// Refuses a closed root that nobody could open.
+    pub(super) fn closed_root(&mut self, config: &Config) {
+        if config.access.closes_root
+            && !has_super_user(config)
+            && let Some(setting) = self.raw.setting(keys::CLOSE_ROOT)
+        {
+            self.problems
+                .push(setting.problem("quorate.superPasswordFile or superUser too, or nobody could write"));
         }
     }
 
@@ -229,4 +238,12 @@ impl ConfigValidator<'_> {
             authenticates,
         })
     }
+}
+
+/// Returns whether some client can get all permissions.
+fn has_super_user(Config { access, security, .. }: &Config) -> bool {
+    let has_password = access.super_digest.is_some() || access.super_password_file.is_some();
+    (access.digest_enabled && has_password)
+        || security.x509.super_user.is_some()
+        || security.sasl.as_ref().is_some_and(|sasl| !sasl.super_users.is_empty())
 }

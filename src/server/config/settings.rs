@@ -344,6 +344,8 @@ pub struct AuthSettings {
     pub super_password_file: Option<PathBuf>,
     /// `quorate.tenants`: whether the fences of tenants are enforced.
     pub tenants: bool,
+    /// `quorate.closeRoot`: whether the first txn of a new tree closes its root.
+    pub closes_root: bool,
 }
 
 /// Reconfig, quotas, and the removal of containers and TTL nodes.

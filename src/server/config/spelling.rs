@@ -22,7 +22,8 @@ pub(super) fn nearest(key: &str) -> Option<&'static str> {
     let length = key.chars().count();
     let known = known.filter(|name| name.len().abs_diff(length) <= limit);
     let near = known.map(|name| (distance(key, name), name)).filter(|(distance, _)| *distance <= limit);
-    near.min().map(|(_, name)| name)
+    // Of equally near keys, prefer one that only lacks its end.
+    near.min_by_key(|&(distance, name)| (distance, !name.starts_with(key), name)).map(|(_, name)| name)
 }
 
 /// Returns the edit distance (Levenshtein) of two keys, ignoring case.

@@ -177,8 +177,8 @@ impl ConfigValidator<'_> {
         Some(source)
     }
 
-    /// Returns the security of the admin port, which uses the stores of the quorum port, as in ZooKeeper.
     fn admin_security(&mut self) -> PortSecurity {
+        let (stores, reload) = self.admin_stores();
         let accepts = match (self.is_on(keys::ADMIN_FORCE_HTTPS), self.is_on(keys::ADMIN_PORT_UNIFICATION)) {
             (true, _) => AcceptedTls::Tls,
             (false, true) => AcceptedTls::Both,
@@ -196,7 +196,7 @@ impl ConfigValidator<'_> {
         };
 
         // `Want` lets a member show its certificate, while other callers need none.
-        let mut tls = self.tls(MEMBERS);
+        let mut tls = self.tls(stores);
         tls.client_auth =
             match (self.is_on(keys::ADMIN_NEED_CLIENT_AUTH), self.is_on(keys::ADMIN_TRUSTS_MEMBERS)) {
                 (true, _) => ClientAuth::Need,
@@ -204,8 +204,24 @@ impl ConfigValidator<'_> {
                 (false, false) => ClientAuth::None,
             };
 
-        self.require_stores(MEMBERS, MEMBER_AUTH, &tls);
-        self.port(MEMBERS, accepts, tls, keys::SSL_QUORUM_RELOAD_CERT_FILES)
+        let client_auth = if stores == MEMBERS { MEMBER_AUTH } else { keys::ADMIN_NEED_CLIENT_AUTH };
+        self.require_stores(stores, client_auth, &tls);
+        self.port(stores, accepts, tls, reload)
+    }
+
+    /// Returns the keys of the admin port's stores, and the key that reloads them. ZooKeeper uses the quorum port's.
+    fn admin_stores(&mut self) -> (&'static TlsKeys, &'static Key) {
+        let setting = self.setting_or_default(keys::ADMIN_TLS);
+        match setting.value.to_ascii_lowercase().as_str() {
+            "quorum" => {}
+            // Otherwise an application's certificate for a member's host would administer.
+            "client" if self.is_on(keys::ADMIN_TRUSTS_MEMBERS) => {
+                self.problems.push(setting.problem("quorum, since quorate.adminTrustsMembers is true"));
+            }
+            "client" => return (CLIENTS, keys::CLIENT_CERT_RELOAD),
+            _ => self.problems.push(setting.problem("client or quorum")),
+        }
+        (MEMBERS, keys::SSL_QUORUM_RELOAD_CERT_FILES)
     }
 
     fn secure_metrics(&mut self) -> Option<ListenAddress> {

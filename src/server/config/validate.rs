@@ -112,6 +112,7 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
     ports::unify_metrics(&mut config);
     checker.ports(&config);
     checker.tenants(&config);
+    checker.closed_root(&config);
 
     let warnings = checker.warnings.iter().map(|warning| one_line(warning)).collect();
     if checker.problems.is_empty() { Ok((config, warnings)) } else { Err(checker.problems) }

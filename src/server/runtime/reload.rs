@@ -19,6 +19,7 @@ use crate::net::admin::health::Health;
 use crate::net::admin::runtime_config::RuntimeConfig;
 use crate::net::tls::ServerTls;
 use crate::startup::load::{LoadedConfig, load};
+use quorate_base::settings::keys;
 use quorate_security::{FileVersion, file_version};
 
 /// Interval of the check whether the file has changed.
@@ -82,14 +83,20 @@ impl Reload {
         for warning in &loaded.warnings {
             warn!("{warning}");
         }
+        let mut credentials = loaded.credentials.clone();
         for key in self.live.for_restart(&loaded.raw) {
             warn!(key, "changed setting needs a restart");
+
+            // The port may trust members' names until that restart, and must not accept them from another authority.
+            if keys::ADMIN_TLS.matches(&key) {
+                credentials.admin = self.tls.admin.security();
+            }
         }
 
         match self.live.reload(&clients, &loaded.raw).await {
             Ok(()) => {
                 // Only after the settings are accepted, so that a rejected configuration changes nothing.
-                loaded.credentials.apply(&self.tls);
+                credentials.apply(&self.tls);
                 info!("configuration reloaded");
             }
             Err(error) => warn!(error, "configuration reload rejected"),

@@ -72,6 +72,7 @@ pub fn of_replica(
         },
         read_only: if config.serving.read_only { Switch::On } else { Switch::Off },
         keeps_connections: if config.connections.keeps_connections { Switch::On } else { Switch::Off },
+        closes_root: if config.access.closes_root { Switch::On } else { Switch::Off },
         clients: of_clients(loaded, authenticator),
         ttl_nodes: if changes.ttl_nodes { Switch::On } else { Switch::Off },
         quotas: if changes.enforce_quota { Switch::On } else { Switch::Off },

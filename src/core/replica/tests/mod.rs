@@ -123,6 +123,7 @@ pub(super) fn settings() -> Settings {
         txn_bytes_max: 2 << 20,
         diff_per_mille: 0,
         keeps_connections: Switch::On,
+        closes_root: Switch::Off,
         memory: super::MemoryPolicy::default(),
         keeper: None,
     }

@@ -36,6 +36,10 @@ fn ineffective_security_settings_are_rejected_by_name() {
             "dataDir=/d\nenforce.auth.enabled=true\nenforce.auth.schemes=digest,sasl",
             "zoo.cfg:3: enforce.auth.schemes=digest,sasl: expected enabled schemes",
         ),
+        ("dataDir=/d\nquorate.closeRoot=true", "or nobody could write"),
+        ("dataDir=/d\nquorate.adminTls=members", "expected client or quorum"),
+        ("dataDir=/d\nquorate.adminTls=client\nadmin.forceHttps=true", "ssl.keyStore.location is not set"),
+        ("dataDir=/d\nquorate.adminTls=client\nquorate.adminTrustsMembers=true", "client: expected quorum"),
         ("dataDir=/d\nletAnySaslUserDoX=a", "letAnySaslUserDoX=a: expected no value"),
     ] {
         let error = read(text, &found(None)).expect_err(text);
