@@ -132,7 +132,7 @@ impl ConnectionOptions {
         Ok(())
     }
 
-    pub(super) fn files_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+    pub(crate) fn files_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
         let ConnectionOptions { auth_file, tls_ca, tls_cert, tls_key, sasl_password_file, .. } = self;
         [auth_file, tls_ca, tls_cert, tls_key, sasl_password_file].into_iter().flatten()
     }
