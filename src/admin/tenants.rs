@@ -13,7 +13,9 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use futures_util::future::join_all;
 use hyper::Method;
 use quorate_api::report::MemberDocument;
-use quorate_api::tenant::{TenantChange, TenantMode, TenantRemoval, TenantReport, TenantsReport};
+use quorate_api::tenant::{
+    RefusedClient, TenantChange, TenantMode, TenantQuota, TenantRemoval, TenantReport, TenantsReport,
+};
 use quorate_base::Address;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -21,7 +23,7 @@ use tokio::time::timeout;
 use crate::admin_address::Admin;
 use crate::admin_port::AdminPort;
 use crate::inspection::{Members, Replies};
-use crate::status::isolation::{Isolation, holes};
+use crate::status::isolation::Isolation;
 use crate::status::members::survey;
 use crate::status::overview::EnsembleOverview;
 use crate::status::server_info::ServerInfo;
@@ -36,7 +38,8 @@ pub struct TenantList {
     pub tenants: BTreeMap<String, TenantReport>,
     /// The members that have not, each with the reason.
     pub silent: Vec<String>,
-    holes: Vec<String>,
+    /// As the members have reported it, before any change of this list.
+    reported: Isolation,
     /// The member whose entries these are. It also takes the changes.
     pub port: AdminPort,
 }
@@ -74,12 +77,18 @@ impl TenantList {
             let unasked = ids.filter(|id| replies.iter().all(|reply| reply.document.id != id.0));
             silent.extend(unasked.map(|id| format!("member {id}: --admin does not name it")));
         }
-        Ok(TenantList { tenants: sum_refusals(replies), silent, holes: holes(&overview), port })
+        Ok(TenantList {
+            tenants: sum_refusals(replies),
+            silent,
+            reported: Isolation::from_reports(&overview),
+            port,
+        })
     }
 
     pub fn isolation(&self) -> Isolation {
         let reporting = self.tenants.values().filter(|tenant| tenant.spec.mode == TenantMode::Report).count();
-        Isolation { tenants: self.tenants.len(), reporting, holes: self.holes.clone() }
+        let quota_bytes = TenantQuota::total_bytes(self.tenants.values().map(|tenant| tenant.spec.quota));
+        Isolation { tenants: self.tenants.len(), reporting, quota_bytes, ..self.reported.clone() }
     }
 
     pub fn to_json(&self) -> Value {
@@ -148,7 +157,24 @@ fn sum_refusals(replies: Vec<MemberTenants>) -> BTreeMap<String, TenantReport> {
         if let Some(sum) = sums.get_mut(&tenant.name) {
             sum.refusals += tenant.refusals;
             sum.quota_refusals += tenant.quota_refusals;
+            sum.refused_clients_truncated |= tenant.refused_clients_truncated;
+            tenant
+                .refused_clients
+                .into_iter()
+                .for_each(|client| add_client(&mut sum.refused_clients, client));
         }
     }
     sums
+}
+
+fn add_client(sums: &mut Vec<RefusedClient>, client: RefusedClient) {
+    let Some(sum) = sums.iter_mut().find(|sum| sum.identities == client.identities) else {
+        return sums.push(client);
+    };
+    sum.reads += client.reads;
+    sum.writes += client.writes;
+    sum.watches += client.watches;
+    if client.last_seen_ms > sum.last_seen_ms {
+        (sum.last_seen_ms, sum.last_address) = (client.last_seen_ms, client.last_address);
+    }
 }

@@ -46,6 +46,18 @@ pub struct TenantQuota {
     pub bytes: Option<u64>,
 }
 
+impl TenantQuota {
+    /// Memory of a node without its path and data.
+    const NODE_BYTES: u64 = 100;
+
+    /// Returns the least size of a tree that has reached all these quotas. A missing limit adds nothing.
+    pub fn total_bytes(quotas: impl Iterator<Item = TenantQuota>) -> u64 {
+        let parts = quotas
+            .flat_map(|quota| [quota.bytes, quota.nodes.map(|nodes| nodes.saturating_mul(Self::NODE_BYTES))]);
+        parts.flatten().fold(0, u64::saturating_add)
+    }
+}
+
 /// The order to add or change a tenant. Its path cannot change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -88,6 +100,28 @@ pub struct TenantReport {
     pub refusals: u64,
     /// The same for the quota.
     pub quota_refusals: u64,
+    /// In the mode `report`: the clients that `enforce` would refuse.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub refused_clients: Vec<RefusedClient>,
+    /// Whether some of them were dropped, because the list was full.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub refused_clients_truncated: bool,
+}
+
+/// The clients with the same logins, or the anonymous ones of one address.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RefusedClient {
+    /// As `SCHEME:ID`, without the hash of a digest.
+    pub identities: Vec<String>,
+    /// Reads and watch events.
+    pub reads: u64,
+    pub writes: u64,
+    /// Watches that are registered now.
+    pub watches: u64,
+    /// When it was last seen, in milliseconds since 1970. With watches that is now.
+    pub last_seen_ms: i64,
+    pub last_address: String,
 }
 
 /// What a member with tenants tells everybody in its own report.
@@ -99,4 +133,10 @@ pub struct FenceReport {
     pub reporting: usize,
     /// The servers outside the membership that get all data from this one, such as "sidecar at 10.0.0.7".
     pub outsiders: Vec<String>,
+    /// A sentence with a remedy for an open quorum port, and one for an open root.
+    pub warnings: Vec<String>,
+    /// [`TenantQuota::total_bytes`] of all tenants.
+    pub quota_bytes: u64,
+    /// The largest tree for its memory limit, or without one for its machine; `None` if that is unknown.
+    pub capacity_bytes: Option<u64>,
 }

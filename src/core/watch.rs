@@ -4,7 +4,7 @@
 //! connections that may read them.
 //!
 //! Invariants:
-//! * a standard watch fires once, even if the ACL hides its event from the connection;
+//! * a standard watch fires once, even if the ACL hides its event from the connection. A tenant's fence leaves the watch;
 //! * one change of a path sends at most one event to a connection;
 //! * the cost of registering, firing and removing a watch does not depend on the number of watches.
 //!
@@ -36,9 +36,10 @@ use crate::memory_gauge::MemoryGauge;
 use crate::proto::request::WatcherKind;
 use crate::proto::response::encode_notification;
 use crate::proto::{Acl, EventKind, Id, WatchedEvent, perms};
+use crate::tree::tenant::{Access, Tenants};
 use crate::tree::{AclCheck, NodeChange, acl};
 use quorate_base::path::parent_of;
-use quorate_base::{ConnId, Zxid};
+use quorate_base::{ConnId, Millis, Zxid};
 
 /// Number of locks that the paths are distributed over, to reduce contention between connections.
 const SHARDS: usize = 64;
@@ -278,12 +279,13 @@ impl Watches {
     }
 
     /// Queues the events of a change, in ZooKeeper's order, and adds the connections that get one to `notified`.
-    /// `passes_fence` decides for the path of an event and the identities of a connection.
+    /// `tenants` is `None` while tenants are off.
     pub fn fire(
         &self,
+        now: Millis,
         zxid: Zxid,
         change: NodeChange<'_>,
-        passes_fence: impl Fn(&str, &[Id]) -> bool,
+        tenants: Option<&Tenants>,
         notified: &mut BTreeSet<ConnId>,
     ) {
         if self.entry_count.load(Ordering::Relaxed) == 0 {
@@ -298,7 +300,8 @@ impl Watches {
             let frame = encode(kind, path, zxid); // once for all connections
             let may_read = |watcher: &Watcher| {
                 let identities = &watcher.lock().identities;
-                acl::allows(self.acl_check, acl, perms::READ, identities) && passes_fence(path, identities)
+                acl::allows(self.acl_check, acl, perms::READ, identities)
+                    && tenants.is_none_or(|tenants| tenants.admit_read(now, path, identities))
             };
             for watcher in fired {
                 let is_excluded = excluded.binary_search_by_key(&watcher.conn, |other| other.conn).is_ok();
@@ -314,18 +317,24 @@ impl Watches {
             NodeChange::Deleted { path, acl, .. } => (EventKind::Deleted, path, acl),
             NodeChange::DataChanged { path, acl } => (EventKind::DataChanged, path, acl),
         };
-        let of_data = self.trigger_data(path);
+        let of_data = self.trigger_data(path, tenants);
         post(&of_data, kind, path, acl, &[]);
 
         // A connection with a data watch and a child watch on a deleted path gets only one event.
         if kind == EventKind::Deleted {
-            post(&self.trigger_children(path), kind, path, acl, &of_data);
+            post(&self.trigger_children(path, tenants), kind, path, acl, &of_data);
         }
 
         // The event for the parent comes after that for the node itself.
         if let NodeChange::Created { parent_acl, .. } | NodeChange::Deleted { parent_acl, .. } = change {
             let parent = parent_of(path);
-            post(&self.trigger_children(parent), EventKind::ChildrenChanged, parent, parent_acl, &[]);
+            post(
+                &self.trigger_children(parent, tenants),
+                EventKind::ChildrenChanged,
+                parent,
+                parent_acl,
+                &[],
+            );
         }
     }
 
@@ -335,20 +344,21 @@ impl Watches {
     }
 
     /// Returns the connections to notify of a change of a node, ordered by id, and removes their one-shot watches.
-    fn trigger_data(&self, path: &str) -> Vec<Arc<Watcher>> {
+    fn trigger_data(&self, path: &str, tenants: Option<&Tenants>) -> Vec<Arc<Watcher>> {
         let mut fired = Vec::new();
-        self.collect(path, Some(WatchKind::Data), WatchKind::PersistentData, &mut fired);
+        self.collect(path, Some(WatchKind::Data), WatchKind::PersistentData, tenants, &mut fired);
         if self.recursive_count.load(Ordering::Relaxed) > 0 {
-            ancestors(path).for_each(|path| self.collect(path, None, WatchKind::Recursive, &mut fired));
+            ancestors(path)
+                .for_each(|path| self.collect(path, None, WatchKind::Recursive, tenants, &mut fired));
         }
         distinct(fired)
     }
 
     /// Like `trigger_data`, for a change of a list of children. As in ZooKeeper, recursive watches get no event for it:
     /// they get that of the child itself.
-    fn trigger_children(&self, path: &str) -> Vec<Arc<Watcher>> {
+    fn trigger_children(&self, path: &str, tenants: Option<&Tenants>) -> Vec<Arc<Watcher>> {
         let mut fired = Vec::new();
-        self.collect(path, Some(WatchKind::Child), WatchKind::PersistentChild, &mut fired);
+        self.collect(path, Some(WatchKind::Child), WatchKind::PersistentChild, tenants, &mut fired);
         distinct(fired)
     }
 
@@ -358,6 +368,7 @@ impl Watches {
         path: &str,
         one_shot: Option<WatchKind>,
         lasting: WatchKind,
+        tenants: Option<&Tenants>,
         fired: &mut Vec<Arc<Watcher>>,
     ) {
         let key = HashedPath::new(path);
@@ -370,12 +381,21 @@ impl Watches {
             if let Some((_, entry)) = shard.find(key, lasting) {
                 fired.extend(entry.watchers.iter().cloned());
             }
-            if let Some(kind) = one_shot
-                && let Some((number, _)) = shard.find(key, kind)
-            {
-                for watcher in shard.take(number).iter() {
-                    watcher.forget(EntryId::new(index, number), path, kind);
-                    fired.push(Arc::clone(watcher));
+            let Some(kind) = one_shot else { return };
+            let Some((number, entry)) = shard.find(key, kind) else { return };
+            let (id, first) = (EntryId::new(index, number), fired.len());
+            fired.extend(entry.watchers.iter().cloned());
+
+            // A client behind a fence keeps its watch, which it still relies on once it is admitted.
+            let passes = |watcher: &Arc<Watcher>| {
+                tenants.is_none_or(|tenants| tenants.admits(path, Access::Read, &watcher.lock().identities))
+            };
+            if fired[first..].iter().all(passes) {
+                shard.take(number).iter().for_each(|watcher| _ = watcher.forget(id, path, kind));
+            } else {
+                for watcher in fired[first..].iter().filter(|watcher| passes(watcher)) {
+                    watcher.forget(id, path, kind);
+                    shard.remove(number, watcher);
                 }
             }
         });

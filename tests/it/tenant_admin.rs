@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::testkit::client::{Client, query};
 use crate::testkit::ensemble::authenticate;
+use crate::testkit::keys::TestCertificates;
 use crate::testkit::process::{Dir, Server, free_port, run_until_exit};
 
 const ON: &str = "quorate.tenants=true\n";
@@ -155,6 +156,41 @@ fn only_administrators_see_behind_a_fence() {
     }
     for line in ["bytes\t9000", "nodes_limit\t5000", "refusals\t1"] {
         assert!(metrics.contains(&format!("zk_a_quorate_tenant_{line}\n")), "{line}: {metrics}");
+    }
+}
+
+#[test]
+fn quorum_port_that_others_could_join_is_reported() {
+    let dirs = [Dir::new(), Dir::new()];
+    let [own, other] = dirs.each_ref().map(TestCertificates::new);
+    let tls =
+        format!("sslQuorum=true\nsecureClientPortAddress=127.0.0.1\n{}", own.lines("ssl.quorum", "member"));
+    let [shared, separate] = [own, other]
+        .map(|keys| format!("{tls}secureClientPort={}\n{}", free_port(), keys.lines("ssl", "server")));
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+    let servers =
+        ["Server", "QuorumServer"].map(|name| format!("{name} {{ {module} user_a=\"a\"; }};\n")).concat();
+    let jaas = format!("{servers}QuorumLearner {{ {module} username=\"a\" password=\"a\"; }};\n");
+    let sasl = "quorum.auth.enableSasl=true\nquorum.auth.learnerRequireSasl=true\n";
+
+    for (more, remedy) in [
+        (String::new(), Some("set sslQuorum=true, or")),
+        (format!("{separate}portUnification=true\n"), Some("portUnification=false")),
+        (format!("{separate}ssl.quorum.clientAuth=want\n"), Some("clientAuth=need")),
+        (format!("{shared}ssl.clientAuth=none\n"), None),
+        (shared, Some("an authority of their own")),
+        (separate, None),
+        (sasl.to_owned(), Some("serverRequireSasl=true")),
+        (format!("{sasl}quorum.auth.serverRequireSasl=true\n"), None),
+    ] {
+        let site = Site::new();
+        site.dir.write("data/myid", "1");
+        site.dir.remove("users");
+        site.dir.write("users", &jaas);
+        let member = format!("standaloneEnabled=false\nserver.1=127.0.0.1:{}:{}\n", free_port(), free_port());
+        let _server = site.start(&format!("{ON}tickTime=2000\ninitLimit=10\nsyncLimit=5\n{member}{more}"));
+        let report = site.get("/v1/member", TOKEN).1;
+        assert_eq!(report.contains(remedy.unwrap_or("quorum port")), remedy.is_some(), "{more}{report}");
     }
 }
 

@@ -12,11 +12,11 @@ const SETTING: &str = "quorate.tenants=true\n";
 pub const SETUP: &[(&str, &str)] = &[
     (
         "quorate tenant add solr --writer sasl:bob --dry-run",
-        "tenant solr would be added at /solr, unless that path exists\ntenants: none",
+        "tenant solr would be added at /solr, unless that path exists\ntenants: none…",
     ),
     (
         "quorate tenant add solr --path /apps/solr --writer sasl:bob --nodes 20 --bytes 1Ki",
-        "tenant solr added at /apps/solr\ntenants: 1, isolated",
+        "tenant solr added at /apps/solr\ntenants: 1, isolated…",
     ),
     ("quorate create /a secret --context solr; quorate get /a --context solr", "secret"),
 ];
@@ -31,12 +31,30 @@ const USAGE: &[(&str, &str)] = &[
     ),
     ("call tenants {} quorate console", "HTTP/1.1 200…\"refusals\":3…"),
     ("quorate status", "…\ntenants: 1, isolated…"),
+    // Each member refuses a write itself, instead of the leader by a txn.
+    ("for at in $(<servers); do quorate set /apps/solr/a x --server $at || echo no; done", "no\nno\nno"),
+    (
+        "for at in $(tr , ' ' <admin); do quorate tenant list --context none --admin $at --auth-file root --json; done |
+         grep -c '\"refusals\":2'",
+        "3",
+    ),
     // Admin ports are enough, but one of them does not speak for the others.
-    ("quorate tenant list --context none --admin $(<admin) --auth-file root", "…tenants: 1, isolated"),
+    ("quorate tenant list --context none --admin $(<admin) --auth-file root", "…tenants: 1, isolated…"),
     (
         "quorate tenant list --context none --admin $(cut -d, -f1 admin) --auth-file root 2>&1",
         "…member 2: --admin does not name it…not isolated\nhole: member 2…",
     ),
+];
+
+const WARNINGS: &[(&str, &str)] = &[
+    ("quorate tenant set solr --bytes 900000Gi", "…, isolated\n…warning: the quotas add up to…"),
+    (
+        "quorate setAcl / world:anyone:cdrwa; quorate status",
+        "…, isolated\n…/ is open…`quorate setAcl / world:anyone:r`…quotas…",
+    ),
+    ("quorate setAcl / world:anyone:r --auth-file root; quorate tenant set solr --bytes 1Ki", "…"),
+    ("! quorate tenant list | grep -e 'is open' -e quotas", ""),
+    ("quorate setAcl / sasl:alice:cdrwa --auth-file root", "…"),
 ];
 
 const MISTAKES: &[(&str, &str)] = &[
@@ -86,7 +104,12 @@ pub const CHANGES: &[(&str, &str)] = &[
         "…not isolated: the mode report…secret",
     ),
     ("quorate status --json", "…\"isolated\":false…"),
-    ("quorate tenant remove solr --yes; quorate get /apps/solr/a", "…opens /apps/solr…tenants: none\nsecret"),
+    (
+        "for at in $(<servers); do quorate set /apps/solr/a secret --server $at; quorate get /apps/solr/a --server $at; done
+         quorate tenant list | tr -s ' '",
+        "…tenant solr would refuse:\nIDENTITY…\n…sasl:alice… 4 3 0 20…Z 127.0.0.1",
+    ),
+    ("quorate tenant remove solr --yes; quorate get /apps/solr/a", "…opens /apps/solr…tenants: none…\nsecret"),
     ("! quorate tenant add solr --path /apps/solr --writer sasl:bob 2>&1", "…--adopt…"),
     ("quorate tenant add solr --path /apps/solr --writer sasl:bob --adopt; ! quorate get /apps/solr/a", "…"),
     ("! quorate tenant remove solr --delete-data 2>&1", "…nothing was changed…deletes /apps/solr…"),
@@ -98,14 +121,14 @@ pub const CHANGES: &[(&str, &str)] = &[
     ),
     ("! quorate tenant set solr --nodes 5 2>&1", "…the CoordinationTenant search/solr…"),
     ("! quorate tenant remove solr --yes 2>&1", "…the CoordinationTenant search/solr…"),
-    ("quorate tenant remove solr --delete-data --yes --force; quorate ls /apps", "…tenants: none\n[]"),
+    ("quorate tenant remove solr --delete-data --yes --force; quorate ls /apps", "…tenants: none…\n[]"),
     ("quorate tenant add slor --writer sasl:bob --adopt 2>&1", "warning: /slor had no data…(1 node, 0 B)…"),
 ];
 
 /// Shows that the tenant of [`SETUP`] has its data, its usage and its fence.
 const IS_FENCED: (&str, &str) = (
     "quorate tenant list; quorate get /a --context solr; ! quorate get /apps/solr/a 2>&1",
-    "…2 of 20  6 B of 1.0 KiB…tenants: 1, isolated\nsecret\nInsufficient permission…",
+    "…2 of 20  6 B of 1.0 KiB…tenants: 1, isolated…\nsecret\nInsufficient permission…",
 );
 
 fn start() -> Site {
@@ -138,7 +161,7 @@ fn tenant_is_added_used_changed_and_removed() {
     if lacks_tools(&["bash", "timeout"]) {
         return;
     }
-    start().check(&[USAGE, MISTAKES, OTHER_TOOLS, CHANGES].concat());
+    start().check(&[USAGE, WARNINGS, MISTAKES, OTHER_TOOLS, CHANGES].concat());
 }
 
 #[test]
@@ -156,7 +179,7 @@ fn fence_survives_a_restart_and_the_restore_of_both_kinds_of_backup() {
     site.check(&[IS_FENCED]);
 
     for (backup, epoch) in [("tree.gz", 1000), ("copy.gz", 2000)] {
-        site.check(&[("quorate tenant remove solr --delete-data --yes", "…tenants: none")]);
+        site.check(&[("quorate tenant remove solr --delete-data --yes", "…tenants: none…")]);
         site.servers.clear();
         for dir in &site.files.dirs {
             let config = dir.path("zoo.cfg");

@@ -2,9 +2,10 @@
 //!
 //! Invariants:
 //! * a member is a hole unless its own report shows that it enforces;
-//! * isolation is claimed only without holes, and without a tenant in the mode `report`.
+//! * isolation is claimed only without holes, and without a tenant in the mode `report`;
+//! * a warning does not end that claim: a firewall, which no server sees, may close the quorum port.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::tenant::FenceReport;
 use quorate_base::text::printable;
@@ -12,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::overview::{EnsembleOverview, Row};
 use super::server_info::Role;
-use super::table::address;
+use super::table::{address, size};
 
 /// The state of all fences of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,17 +23,30 @@ pub struct Isolation {
     pub reporting: usize,
     /// A sentence for each server at which a client may get around the fences.
     pub holes: Vec<String>,
+    /// The servers' warnings of an open quorum port or root.
+    pub exposures: Vec<String>,
+    /// The size of a tree that has reached all quotas.
+    pub quota_bytes: u64,
+    /// The largest tree for the member with the least memory.
+    pub capacity_bytes: Option<u64>,
 }
 
 impl Isolation {
     /// Returns `None` if no server reports that tenants are on.
     pub fn of(overview: &EnsembleOverview) -> Option<Isolation> {
+        fences(overview).next().map(|_| Isolation::from_reports(overview))
+    }
+
+    pub(crate) fn from_reports(overview: &EnsembleOverview) -> Isolation {
         // A member that lags may have other numbers. The highest ones claim the least.
-        Some(Isolation {
-            tenants: fences(overview).map(|fence| fence.tenants).max()?,
-            reporting: fences(overview).map(|fence| fence.reporting).max()?,
+        Isolation {
+            tenants: fences(overview).map(|fence| fence.tenants).max().unwrap_or(0),
+            reporting: fences(overview).map(|fence| fence.reporting).max().unwrap_or(0),
             holes: holes(overview),
-        })
+            exposures: exposures(overview),
+            quota_bytes: fences(overview).map(|fence| fence.quota_bytes).max().unwrap_or(0),
+            capacity_bytes: fences(overview).filter_map(|fence| fence.capacity_bytes).min(),
+        }
     }
 
     pub fn is_isolated(&self) -> bool {
@@ -48,9 +62,22 @@ impl Isolation {
         }
     }
 
-    /// Returns a line for each hole.
+    /// Returns a line for each hole and each risk.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        self.holes.iter().map(|hole| format!("hole: {}", printable(hole)))
+        let holes = self.holes.iter().map(|hole| format!("hole: {}", printable(hole)));
+        holes.chain(self.risks().map(|risk| format!("warning: {}", printable(&risk))))
+    }
+
+    /// Returns what endangers tenants without being a hole, each with its remedy.
+    fn risks(&self) -> impl Iterator<Item = String> {
+        let excess = self.capacity_bytes.filter(|bytes| self.quota_bytes > *bytes).map(|bytes| {
+            format!(
+                "the quotas add up to {}, but a member's memory allows a tree of {}; lower them, or add memory",
+                size(self.quota_bytes),
+                size(bytes)
+            )
+        });
+        self.exposures.iter().cloned().chain(excess)
     }
 
     pub fn to_json(&self) -> Value {
@@ -59,6 +86,7 @@ impl Isolation {
             "tenants": self.tenants,
             "reporting": self.reporting,
             "holes": self.holes,
+            "warnings": Vec::from_iter(self.risks()),
             "summary": self.summary(),
         })
     }
@@ -71,8 +99,25 @@ fn fences(overview: &EnsembleOverview) -> impl Iterator<Item = &FenceReport> {
         .filter_map(|row| row.answer.info.report.as_ref()?.fence.as_ref())
 }
 
+/// Returns each warning of the servers once, and names the servers unless all have it.
+fn exposures(overview: &EnsembleOverview) -> Vec<String> {
+    let mut servers: BTreeMap<&String, Vec<String>> = BTreeMap::new();
+    for row in overview.members().chain(&overview.source) {
+        let fence = row.answer.info.report.iter().flat_map(|report| &report.fence);
+        for warning in fence.flat_map(|fence| &fence.warnings) {
+            servers.entry(warning).or_default().push(address(row));
+        }
+    }
+
+    let all = fences(overview).count();
+    let describe = |(warning, at): (&String, Vec<String>)| {
+        if at.len() == all { warning.clone() } else { format!("at {}: {warning}", at.join(", ")) }
+    };
+    servers.into_iter().map(describe).collect()
+}
+
 /// Returns the servers that may not enforce, and those that hold all data outside the membership.
-pub fn holes(overview: &EnsembleOverview) -> Vec<String> {
+fn holes(overview: &EnsembleOverview) -> Vec<String> {
     let members = overview.members().chain(&overview.source).filter_map(|row| {
         let name = row.id.map_or("server".to_owned(), |id| format!("member {id}"));
         let reach = if row.leads() { "; as the leader, it decides on the writes of all members" } else { "" };
@@ -139,8 +184,28 @@ mod tests {
     }
 
     #[test]
+    fn warnings_are_merged_and_leave_tenants_isolated() {
+        let warnings = vec!["root".to_owned()];
+        let mut overview = with_fence(&FenceReport {
+            tenants: 1,
+            warnings,
+            quota_bytes: 9,
+            capacity_bytes: Some(9),
+            ..Default::default()
+        });
+        assert_eq!(Vec::from_iter(Isolation::from_reports(&overview).warnings()), ["warning: root"]);
+
+        let fence = overview.rows[0].answer.info.report.as_mut().unwrap().fence.as_mut().unwrap();
+        fence.warnings.push("port".to_owned());
+        fence.capacity_bytes = Some(8);
+        let json = Isolation::from_reports(&overview).to_json();
+        assert_eq!((&json["isolated"], &json["warnings"][0]), (&json!(true), &json!("at a:2181: port")));
+        assert!(json["warnings"][2].to_string().contains("a tree of 8 B"), "{json}");
+    }
+
+    #[test]
     fn sidecar_is_named_once() {
-        let fence = FenceReport { tenants: 1, reporting: 0, outsiders: vec!["sidecar at d".to_owned()] };
+        let fence = FenceReport { outsiders: vec!["sidecar at d".to_owned()], ..Default::default() };
         assert_eq!(holes(&with_fence(&fence)), ["sidecar at d holds all data"]);
         assert_eq!(Isolation::of(&survey([Ok(1), Ok(1), Ok(1)])), None);
     }

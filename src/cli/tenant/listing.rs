@@ -1,5 +1,6 @@
 //! `quorate tenant list`, and the lines about isolation with which every tenant command ends.
 
+use quorate_admin::date;
 use quorate_admin::status::table::size;
 use quorate_admin::tenants::TenantList;
 use quorate_api::table;
@@ -11,6 +12,7 @@ use crate::output::{printable, printable_json, say, with_commas};
 
 const HEAD: [&str; 9] =
     ["NAME", "PATH", "MODE", "NODES", "BYTES", "REFUSED", "OVER QUOTA", "WRITERS", "READERS"];
+const CLIENTS_HEAD: [&str; 6] = ["IDENTITY", "READS", "WRITES", "WATCHES", "LAST SEEN", "FROM"];
 
 pub fn list(args: &SharedArgs) -> anyhow::Result<()> {
     let list = super::fetch(&args.connection.resolve_admin()?)?;
@@ -23,7 +25,27 @@ pub fn list(args: &SharedArgs) -> anyhow::Result<()> {
         let lines = [HEAD.map(str::to_owned)].into_iter().chain(list.tenants.values().map(row));
         say!("{}", table(&Vec::from_iter(lines)))?;
     }
-    print_isolation(&list)
+    print_isolation(&list)?;
+    list.tenants.values().try_for_each(print_refused_clients)
+}
+
+fn print_refused_clients(tenant: &TenantReport) -> anyhow::Result<()> {
+    let name = printable(&tenant.name);
+    if !tenant.refused_clients.is_empty() {
+        let rows = tenant.refused_clients.iter().map(|client| {
+            let [reads, writes, watches] = [client.reads, client.writes, client.watches].map(with_commas);
+            let (time, from) = (date::precise(client.last_seen_ms), printable(&client.last_address));
+            [users_cell(&client.identities), reads, writes, watches, time, from]
+        });
+        let lines = Vec::from_iter([CLIENTS_HEAD.map(str::to_owned)].into_iter().chain(rows));
+        say!("\ntenant {name} would refuse:\n{}", table(&lines))?;
+    }
+    if tenant.refused_clients_truncated {
+        say!(
+            "warning: tenant {name} had more such clients than a member keeps; admit these, and list again later"
+        )?;
+    }
+    Ok(())
 }
 
 pub fn print_isolation(list: &TenantList) -> anyhow::Result<()> {

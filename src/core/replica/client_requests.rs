@@ -7,8 +7,9 @@
 //!
 //! See also: ordering writes (`lead`), forwarding them (`forwarding`), the queue of a client (`clients`).
 
-use super::clients::{NextRequest, RunnableRequest};
+use super::clients::request_queue::{NextRequest, RunnableRequest};
 use super::event::{AfterReply, ClientRequest, CloseMode, ConnectionMessage, Effect, RequestKind};
+use super::fenced_writes;
 use super::forwarding::ClientWrite;
 use super::lead::PendingProposal;
 use super::machine::{Replica, ReplyTo};
@@ -58,7 +59,11 @@ impl Replica {
             request.kind = RequestKind::Local(refusal);
         }
 
-        if let Some(start) = self.clients.push(conn, request) {
+        let start = match fenced_writes::is_fenced(&self.service, &request.kind, &request.identities) {
+            true => self.clients.push_fenced(conn, request),
+            false => self.clients.push(conn, request),
+        };
+        if let Some(start) = start {
             self.start(now, conn, start);
         }
     }
@@ -130,7 +135,10 @@ impl Replica {
 
     /// Completes the oldest sync, and starts the writes and syncs that it has blocked.
     pub(super) fn on_synced(&mut self, now: Now) {
-        let conn = self.clients.complete_sync();
+        let fenced = self
+            .clients
+            .complete_fence_sync(|write, ids| fenced_writes::refuse(&self.service, now.mono, write, ids));
+        let conn = fenced.unwrap_or_else(|| self.clients.complete_sync());
         self.flush(now, conn);
 
         // These writes were blocked so that the sync could not observe them.

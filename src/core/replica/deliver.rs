@@ -15,7 +15,7 @@ use super::machine::{Replica, ReplyTo};
 use super::prepare::Switch;
 use super::role::ServingRole;
 use super::snapshot_scheduler::SnapshotTrigger;
-use crate::proto::{Id, Op};
+use crate::proto::Op;
 use crate::tree::{
     ApplyResult, DigestMismatch, Hints, NodeChange, NodeLocation, PrefetchDepth, Tree, Txn, TxnBody,
 };
@@ -107,15 +107,12 @@ impl Replica {
                 let zxid = txn.header.zxid;
                 let is_logged = is_audited && matches!(txn.body, TxnBody::CloseSession { .. });
                 let tenants = has_tenants.then(|| tree.share_tenants());
-                let passes_fence = |path: &str, identities: &[Id]| {
-                    tenants.as_ref().is_none_or(|tenants| tenants.admit_read(now.mono, path, identities))
-                };
                 tree.apply_with_listener(*found, txn, &mut |change| {
                     self.service.meters.on_change(change);
                     if let (true, NodeChange::Deleted { path, .. }) = (is_logged, change) {
                         deleted.push((txn.header.session, path.to_owned()));
                     }
-                    watches.fire(zxid, change, passes_fence, conns_to_notify);
+                    watches.fire(now.mono, zxid, change, tenants.as_deref(), conns_to_notify);
                 })
             };
             let applied: Vec<ApplyResult> = batch.iter().map(&mut apply).collect();

@@ -98,6 +98,6 @@ pub(super) fn node_bytes(path: &str, data_bytes: u32) -> i64 {
 
 /// Returns the largest tree for a memory limit. Buffers take a quarter of the limit, and a tree that is rewritten during
 /// a snapshot or a refill exists twice. Even a tiny limit leaves some room, or no node could ever be created.
-pub(super) fn tree_limit_bytes(limit_bytes: u64) -> u64 {
+pub fn tree_limit_bytes(limit_bytes: u64) -> u64 {
     ((limit_bytes / 4 * 3).saturating_sub(PROGRAM_BYTES) / 2).max(limit_bytes / 8)
 }

@@ -39,6 +39,8 @@ pub enum LocalRequest {
     Error(ErrorCode),
     /// A lock's write for which the disks have no room. Its reply is `ThrottledOp`, if the connection stays open.
     RefusedLockWrite,
+    /// A multi with this number of operations, the first of which a fence refuses.
+    FencedMulti(usize),
     /// Closes a local session.
     CloseSession,
     /// A request whose reply was determined when it was read, and has no body.
@@ -80,6 +82,7 @@ impl LocalRequest {
             LocalRequest::Keeper(read) => read.path(),
             LocalRequest::Error(_)
             | LocalRequest::RefusedLockWrite
+            | LocalRequest::FencedMulti(_)
             | LocalRequest::CloseSession
             | LocalRequest::HeaderOnly { .. }
             | LocalRequest::Sasl { .. } => None,
@@ -146,6 +149,10 @@ pub fn execute(
         LocalRequest::Keeper(read) => from_tree(xid, keeper::read::execute(tree, context, read)),
         LocalRequest::Error(code) => from_tree(xid, Err(*code)),
         LocalRequest::RefusedLockWrite => from_tree(xid, Err(ErrorCode::ThrottledOp)),
+        LocalRequest::FencedMulti(count) => {
+            let code = |index| if index == 0 { ErrorCode::NoAuth } else { ErrorCode::RuntimeInconsistency };
+            from_tree(xid, Ok(Response::Multi((0..*count).map(|index| Err(code(index).as_wire())).collect())))
+        }
         LocalRequest::CloseSession => {
             Reply { then: AfterReply::Close, ..from_tree(xid, Ok(Response::Empty)) }
         }
@@ -200,6 +207,7 @@ pub fn estimate_reply_bytes(tree: &Tree, local: &LocalRequest, written_bytes: us
         LocalRequest::Keeper(read) => keeper::read::estimate_bytes(tree, read, written_bytes),
         LocalRequest::Error(_)
         | LocalRequest::RefusedLockWrite
+        | LocalRequest::FencedMulti(_)
         | LocalRequest::CloseSession
         | LocalRequest::HeaderOnly { .. }
         | LocalRequest::Sasl { .. } => 0,
@@ -379,7 +387,7 @@ fn watcher_request(
     let path = request.path.as_deref().ok_or(ErrorCode::NoWatcher)?;
     let is_found = found(path);
 
-    // A watch behind a fence can be removed, but the reply would reveal whether a change has triggered it.
+    // A watch behind a fence can be removed, although the reply is that of every request there.
     context.check_fence(tree, path)?;
     if is_found { Ok(Response::Empty) } else { Err(ErrorCode::NoWatcher) }
 }

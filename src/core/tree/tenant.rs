@@ -9,6 +9,7 @@
 
 pub(super) mod index;
 mod refusals;
+mod refused_clients;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -47,7 +48,7 @@ pub enum Access {
 /// A parsed entry.
 #[derive(Clone, Debug)]
 pub(crate) struct Tenant {
-    name: Arc<str>,
+    pub name: Arc<str>,
     pub path: Arc<str>,
     pub spec: TenantSpec,
     /// The readers and writers. It includes the seal, since an empty ACL would be open.
@@ -93,7 +94,7 @@ impl Tenant {
         self.spec.mode == TenantMode::Enforce
     }
 
-    fn allows(&self, path: &str, access: Access, identities: &[Id]) -> bool {
+    pub fn allows(&self, path: &str, access: Access, identities: &[Id]) -> bool {
         let perm = match access {
             Access::Read => perms::READ,
             Access::Delete if *self.path == *path => return is_super(identities),

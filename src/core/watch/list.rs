@@ -1,4 +1,4 @@
-//! Lists data watches, for admin commands.
+//! Lists watches, for admin commands.
 //!
 //! Listing holds the lock of only one connection or shard at a time.
 //!
@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::meters::Meters;
-use super::{EntryId, Watcher, Watches, lock};
+use super::{EntryId, WatchKind, Watcher, Watches, lock};
+use crate::proto::Id;
 use quorate_base::ConnId;
 
 /// Counts of data watches.
@@ -34,6 +35,20 @@ impl Watches {
         let watchers: Vec<Arc<Watcher>> = lock(&self.watchers).values().cloned().collect();
         summary.connections = watchers.iter().filter(|watcher| watcher.lock().data_count > 0).count() as u64;
         summary
+    }
+
+    /// Visits every watch, also those of closed connections, while its shard is locked.
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(ConnId, &str, WatchKind)) {
+        for shard in &self.shards {
+            for entry in lock(shard).entries() {
+                entry.watchers.iter().for_each(|watcher| visit(watcher.conn, &entry.path, entry.kind));
+            }
+        }
+    }
+
+    /// Returns the identities of a connection; `None` if it is closed.
+    pub(crate) fn identities(&self, conn: ConnId) -> Option<Arc<Vec<Id>>> {
+        self.watcher(conn).map(|watcher| Arc::clone(&watcher.lock().identities))
     }
 
     pub fn meters(&self) -> &Meters {
@@ -65,7 +80,6 @@ impl Watches {
 
 #[cfg(test)]
 mod tests {
-    use super::super::WatchKind;
     use super::*;
     use crate::tree::AclCheck;
 

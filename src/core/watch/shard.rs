@@ -63,6 +63,10 @@ impl Shard {
         self.entries.at(number)
     }
 
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.by_path.iter().filter_map(|number| self.entry(*number))
+    }
+
     /// Returns the entry of a path, and its number.
     pub(super) fn find(&self, key: HashedPath<'_>, kind: WatchKind) -> Option<(u32, &Entry)> {
         self.entries_of(key).find(|(_, entry)| entry.kind == kind)

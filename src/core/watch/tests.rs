@@ -13,7 +13,13 @@ fn watcher(watches: &Watches, conn: u64) -> Arc<Watcher> {
 
 fn fire(watches: &Watches, zxid: i64, path: &str) -> Vec<ConnId> {
     let mut notified = BTreeSet::new();
-    watches.fire(Zxid(zxid), NodeChange::DataChanged { path, acl: &Acl::open() }, |_, _| true, &mut notified);
+    watches.fire(
+        Millis(0),
+        Zxid(zxid),
+        NodeChange::DataChanged { path, acl: &Acl::open() },
+        None,
+        &mut notified,
+    );
     notified.into_iter().collect()
 }
 

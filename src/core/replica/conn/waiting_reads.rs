@@ -85,6 +85,7 @@ impl ConnectionCore {
                 | LocalRequest::Keeper(_)
                 | LocalRequest::Error(_)
                 | LocalRequest::RefusedLockWrite
+                | LocalRequest::FencedMulti(_)
                 | LocalRequest::CloseSession => {
                     let added = std::mem::take(&mut list_bytes).min(u32::MAX - read.bytes);
                     read.bytes += added;

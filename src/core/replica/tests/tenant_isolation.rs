@@ -188,7 +188,8 @@ impl World {
         let dice = &mut self.secret;
         let path = pick(dice, FENCED);
         let write = match dice.below(7) {
-            0 | 1 => delete(1, path, -1),
+            // The fence would refuse this delete without a txn.
+            0 | 1 if path != "/t/b" => delete(1, path, -1),
             2 => set_data(1, path, &vec![7; dice.below(100) as usize], -1),
             3 => set_acl(1, path, &draw_acl(dice), -1),
             _ => create(1, path, pick(dice, &[0, 0, 0, 1])),

@@ -272,6 +272,84 @@ fn report_mode_only_counts() {
 }
 
 #[test]
+fn report_mode_lists_clients_and_idle_watchers_until_they_are_admitted() {
+    let server = &mut unfenced();
+    expect(
+        server,
+        READER,
+        0,
+        [read(1, Op::GetChildren, "/t/a/x", Watch::Yes), with_argument(Op::AddWatch, "/", 1)],
+    );
+    expect(server, OTHER, 0, [read(1, Op::GetData, "/t", Watch::Yes)]);
+    let open = TenantSpec { mode: TenantMode::Report, ..spec("/t/a") };
+    expect(server, SUPER, 0, [add("a", &TenantSpec { readers: vec![], writers: vec![], ..open.clone() })]);
+    expect(server, OTHER, 0, reads("/t/a"));
+    expect(server, WRITER, 0, [set_acl(1, "/t/a", &open_acl(), -1)]);
+
+    let listed = |server: &TestServer| {
+        let clients = server.replica.service().tenant_reports(server.now).remove(0).refused_clients;
+        Vec::from_iter(
+            clients
+                .iter()
+                .map(|it| format!("{} {} {} {}", it.identities.join(","), it.reads, it.writes, it.watches)),
+        )
+    };
+    assert_eq!(listed(server), ["digest:other 6 0 0", "digest:reader 0 0 2", "digest:writer 0 1 0"]);
+
+    // The writer is admitted only as a reader.
+    let readers = [open.readers.clone(), open.writers.clone()].concat();
+    expect(server, SUPER, 0, [change(&TenantSpec { readers, writers: vec![], ..open.clone() })]);
+    assert_eq!(listed(server), ["digest:other 6 0 0", "digest:writer 0 1 0"]);
+    expect(server, SUPER, 0, [change(&open)]);
+    assert_eq!(listed(server), ["digest:other 6 0 0"]);
+}
+
+#[test]
+fn hidden_event_does_not_consume_a_watch() {
+    let server = &mut unfenced();
+    for id in [READER, OTHER] {
+        expect(server, id, 0, [Op::GetData, Op::GetChildren].map(|op| read(1, op, "/t/a", Watch::Yes)));
+    }
+    let event_counts = |server: &mut TestServer| {
+        expect(server, WRITER, 0, writes("/t/a"));
+        [READER, OTHER].map(|id| events(&server.replies(id)).len())
+    };
+    expect(server, SUPER, 0, [add("a", &spec("/t/a"))]);
+    assert_eq!(event_counts(server), [2, 0]);
+    expect(server, SUPER, 0, [delete(1, ENTRY, -1)]);
+    assert_eq!(event_counts(server), [0, 2]);
+    assert_eq!(server.replica.service().watches.data_count(), 0);
+}
+
+#[test]
+fn fenced_write_keeps_its_place_without_a_txn() {
+    let server = &mut fenced(&spec("/t/a"));
+    let before = server.txns.len();
+    expect(server, OTHER, NO_AUTH, writes("/t/a"));
+    assert_eq!(failures(&server.request_one(OTHER, batch(Op::Multi, &writes("/t/a")[2..]))), [NO_AUTH, -2]);
+    assert_eq!((server.txns.len(), reports(server)[0].refusals), (before, 5));
+
+    server.disk = Disk::Manual;
+    let (refused, sync) = (|| delete(1, "/t/a/x", -1), || with_path(Op::Sync, "/"));
+    let exists = || read(1, Op::Exists, "/own", Watch::No);
+    server.frames(OTHER, [create(1, "/own", 0), sync(), refused(), refused(), exists()]);
+    server.frames(OTHER, [delete(1, "/own", -1), refused(), sync(), exists()]);
+    while server.sync_if_pending() {}
+    assert_eq!(errs(server, OTHER), [0, 0, NO_AUTH, NO_AUTH, 0, 0, NO_AUTH, 0, -101]);
+    assert_eq!(server.txns.len(), before + 2);
+}
+
+#[test]
+fn write_passes_a_fence_whose_removal_is_not_applied_yet() {
+    let server = &mut fenced(&spec("/t/a"));
+    server.disk = Disk::Manual;
+    server.frames(SUPER, [delete(1, ENTRY, -1)]);
+    server.frames(OTHER, writes("/t/a"));
+    while server.sync_if_pending() {}
+    assert_eq!(errs(server, OTHER), [0; 4]);
+}
+
+#[test]
 fn only_super_writes_below_zookeeper_or_reads_entries() {
     let server = &mut fenced(&spec("/t/a"));
     expect(server, WRITER, NO_AUTH, ["/zookeeper", "/zookeeper/quota", ENTRY].into_iter().flat_map(writes));

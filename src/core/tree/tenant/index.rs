@@ -47,6 +47,7 @@ impl Tree {
                 bytes: usage.bytes.cast_unsigned(),
                 refusals: tenant.counts.fence.load(Relaxed),
                 quota_refusals: tenant.counts.quota.load(Relaxed),
+                ..TenantReport::default()
             }
         };
         self.tenants().by_name.values().map(report).collect()
@@ -77,6 +78,9 @@ impl Tree {
         let TenantIndex { tenants, usage } = &mut self.tenant_index;
         let old_path = tenants.named(name).map(|old| Arc::clone(&old.path));
         Arc::make_mut(tenants).set(name, tenant);
+        if let Some(tenant) = tenants.named(name) {
+            tenant.refused_clients().remove_admitted(tenant);
+        }
         if let Some(unused) = old_path.filter(|path| !tenants.by_path.contains_key(path)) {
             usage.remove(&unused);
         }

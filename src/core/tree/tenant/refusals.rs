@@ -2,9 +2,11 @@
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tracing::warn;
 
+use super::refused_clients::RefusedClients;
 use super::{Access, Refusal, Tenant, Tenants};
 use crate::proto::Id;
 use crate::tree::acl;
@@ -18,13 +20,25 @@ const LOGGED_IDS_MAX: usize = 8;
 pub(super) struct RefusalCounts {
     pub fence: AtomicU64,
     pub quota: AtomicU64,
+    clients: Mutex<RefusedClients>,
     /// Slower than the throttle of all tenants, so that one tenant does not hide the others.
     log: LogThrottle,
 }
 
 impl Default for RefusalCounts {
     fn default() -> RefusalCounts {
-        RefusalCounts { fence: 0.into(), quota: 0.into(), log: LogThrottle::new(Millis(10_000)) }
+        RefusalCounts {
+            fence: 0.into(),
+            quota: 0.into(),
+            clients: Mutex::default(),
+            log: LogThrottle::new(Millis(10_000)),
+        }
+    }
+}
+
+impl Tenant {
+    pub fn refused_clients(&self) -> MutexGuard<'_, RefusedClients> {
+        self.counts.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -46,6 +60,12 @@ impl Tenants {
         access: Access,
         identities: &[Id],
     ) {
+        if !tenant.is_enforced() {
+            self.named(&tenant.name)
+                .unwrap_or(tenant)
+                .refused_clients()
+                .record_request(now, identities, access);
+        }
         let Some(total) = self.count(now, tenant, |counts| &counts.fence) else { return };
 
         // The client chooses these texts, so they are cut. A digest's hash is left out.
@@ -77,6 +97,11 @@ impl Tenants {
         for (new, old) in self.by_name.values().filter_map(|new| Some((new, old.named(&new.name)?))) {
             new.counts.fence.store(old.counts.fence.load(Relaxed), Relaxed);
             new.counts.quota.store(old.counts.quota.load(Relaxed), Relaxed);
+
+            // The two may share their counts, so only one is locked at a time.
+            let mut clients = old.refused_clients().clone();
+            clients.remove_admitted(new);
+            *new.refused_clients() = clients;
         }
     }
 }

@@ -9,6 +9,7 @@
 mod access;
 pub mod commands;
 pub mod health;
+mod exposure;
 mod http;
 mod http_body;
 pub mod report;

@@ -10,6 +10,7 @@ use quorate_api::report::{
     RefusedServer, RefusingLeader, SourceReport, StandbyMembership, SyncedServer,
 };
 
+use super::exposure::{machine_capacity_bytes, quorum_port_warning, root_warning};
 use super::http::AdminContext;
 use crate::net::client::port::ClientPort;
 use crate::net::fence;
@@ -17,7 +18,7 @@ use crate::net::peer_monitor::PeerStatus;
 use crate::net::status_report::{OldEnsemble, StatusReport};
 use crate::net::tls::PortTls;
 use quorate_admin::date::compact;
-use quorate_api::tenant::{FenceReport, TenantMode};
+use quorate_api::tenant::{FenceReport, TenantMode, TenantQuota};
 use quorate_base::{Lineage, MemberRole, Origin, ServerId};
 use quorate_zab::effects::ServerState;
 use quorate_zab::{LearnerProgress, RefusedMember, STANDBY_ID_OFFSET};
@@ -102,6 +103,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         }),
         fence: fence::is_enabled(&clients.context.service).then(|| fence_report(report, clients)),
         admin_port: config.admin_port(),
+        secure_client_port: config.secure_client_port(),
         unknown_tls_keys: config.unknown_tls_keys(),
         pending_syncs: zab.pending_syncs,
         connections: clients.count() as u64,
@@ -126,10 +128,20 @@ fn fence_report(report: &StatusReport, clients: &ClientPort) -> FenceReport {
     let is_outsider = |learner: &&LearnerProgress| !report.replica.ensemble.members.contains_key(&learner.id);
     let outsiders = report.replica.zab.peers.iter().filter(is_outsider).map(describe).collect();
 
-    clients.context.service.tree.read(|tree| FenceReport {
+    let service = &clients.context.service;
+    let has_quorum_port = !service.is_guest && !matches!(report.replica.zab.status, ServerState::Standalone);
+    let open_port = quorum_port_warning(&clients.context.tls).filter(|_| has_quorum_port);
+    // The tree of a server without a leader may be empty or outdated.
+    let open_root = root_warning(service).filter(|_| report.is_serving());
+    let capacity_bytes = report.replica.memory.tree_limit_bytes.or_else(machine_capacity_bytes);
+
+    service.tree.read(|tree| FenceReport {
         tenants: tree.tenants().specs().count(),
         reporting: tree.tenants().specs().filter(|(_, spec)| spec.mode == TenantMode::Report).count(),
         outsiders,
+        warnings: open_port.into_iter().chain(open_root).collect(),
+        quota_bytes: TenantQuota::total_bytes(tree.tenants().specs().map(|(_, spec)| spec.quota)),
+        capacity_bytes,
     })
 }
 

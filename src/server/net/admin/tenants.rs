@@ -97,8 +97,11 @@ async fn list(context: &AdminContext, clients: &ClientPort) -> Result<Value, Ref
         return Err(unavailable("this server has no leader; try another member"));
     }
     current_zxid(clients).await.map_err(|error| unavailable(error.to_string()))?;
+
+    let (service, now) = (Arc::clone(&clients.context.service), (clients.context.now)());
+    let tenants = tokio::task::spawn_blocking(move || service.tenant_reports(now)).await;
     Ok(json!(TenantsReport {
-        tenants: clients.context.service.tree.read(|tree| tree.tenant_reports()),
+        tenants: tenants.map_err(|error| unavailable(error.to_string()))?,
         logins: context.sasl_users.as_ref().map(|users| users.tenant_fingerprints()).unwrap_or_default(),
     }))
 }
