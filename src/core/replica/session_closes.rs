@@ -12,7 +12,7 @@
 
 use std::collections::VecDeque;
 
-use super::clients::RunnableRequest;
+use super::clients::request_queue::RunnableRequest;
 use crate::tree::{Tree, TxnHeader};
 use quorate_base::{ConnId, SessionId};
 use quorate_zab::invariants::{Check, ensure};
