@@ -34,8 +34,11 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
             Err(reason) => return Ok(Err(reason)),
         };
 
-        // The source has no command that shows `skipACL`, but then a session without a user passes any ACL.
-        let skips_acls = session.is_config_read_only().await && session.may_write_config().await;
+        // The source has no command that shows `skipACL`, but then a session without a user passes any ACL. So
+        // does `super`, whose session therefore shows nothing.
+        let skips_acls = !self.network.logs_in_as_super()
+            && session.is_config_read_only().await
+            && session.may_write_config().await;
         let allowed = self.check_reconfig(&session, evidence).await;
         session.close().await;
 

@@ -50,6 +50,11 @@ pub trait Network {
 
     /// Returns whether the administrator has named a user of the source.
     fn has_source_user(&self) -> bool;
+
+    /// Returns whether each session logs in as `super` when it opens.
+    fn logs_in_as_super(&self) -> bool {
+        false
+    }
 }
 
 /// A session at the source.

@@ -240,6 +240,10 @@ impl Network for RemoteNetwork {
     fn has_source_user(&self) -> bool {
         self.source_credential.is_some()
     }
+
+    fn logs_in_as_super(&self) -> bool {
+        self.transport.user().is_some_and(|(user, _)| user == "super")
+    }
 }
 
 impl SourceSession for RemoteSession {

@@ -104,6 +104,8 @@ pub struct PortTls {
     security: Mutex<TransportSecurity>,
     /// Hosts that client certificates may name, in addition to the client's address.
     hosts: Mutex<Vec<Host>>,
+    /// The hosts of `quorate.follow`, which certificates may name, too.
+    source_hosts: Mutex<Vec<Host>>,
     handshakes: Handshakes,
     created: Instant,
     /// Limits the log lines that any client of the port can cause.
@@ -128,6 +130,7 @@ impl PortTls {
         Arc::new(PortTls {
             security: Mutex::new(security),
             hosts: Mutex::default(),
+            source_hosts: Mutex::default(),
             handshakes: Handshakes::new(HANDSHAKES_MAX),
             created: Instant::now(),
             rejections: LogThrottle::default(),
@@ -152,6 +155,13 @@ impl PortTls {
         *lock(&self.hosts) = hosts;
     }
 
+    /// Accepts client certificates that name a server of the source. After an exchange of members those are in no
+    /// membership, but must connect to serve their remaining clients.
+    pub fn set_source(&self, source: &EnsembleConfig) {
+        let addresses = source.members.values().flat_map(|member| member.quorum());
+        *lock(&self.source_hosts) = addresses.map(|address| Host::parse(&address.host)).collect();
+    }
+
     /// Returns whether a certificate names one of the members.
     pub fn names_member(&self, certificate: &Certificate) -> bool {
         matches_any_host(certificate, &lock(&self.hosts))
@@ -172,6 +182,7 @@ impl PortTls {
 
         let tls = security.tls.ok_or_else(|| io::Error::other("no key store is configured"))?;
         let mut hosts = lock(&self.hosts).clone();
+        hosts.extend_from_slice(&lock(&self.source_hosts));
 
         // Guests are in no membership, so their certificates have this name instead of a host.
         hosts.push(Host::Name(GUEST.to_owned()));

@@ -44,6 +44,9 @@ impl PeerTransports {
         let source_tls = if config.security.source.is_some() { &tls.source } else { &tls.members };
         let source =
             config.source.clone().map(|members| SourcePorts { members, tls: Arc::clone(source_tls) });
+        if let Some(source) = &config.source {
+            tls.members.set_source(source);
+        }
 
         // A standby must accept whatever its source has accepted.
         let buffer_bytes_min = if source.is_some() { SOURCE_BUFFER_BYTES_MAX } else { 0 };
