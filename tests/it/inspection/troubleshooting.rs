@@ -35,10 +35,8 @@ impl Manual {
         self.answered.push(heading);
         let section = PAGE.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
         let script = section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
-        let script = script
-            .replace("zk1:2181", &format!("127.0.0.1:{}", self.members[0].port))
-            .replace("other:2181", &format!("127.0.0.1:{}", self.other.2))
-            .replace("03:00", moment);
+        let script =
+            script.replace("other:2181", &format!("127.0.0.1:{}", self.other.2)).replace("03:00", moment);
 
         let programs = Path::new(PROGRAM).parent().unwrap();
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
@@ -46,6 +44,7 @@ impl Manual {
         shell
             .args(["-ec", &script])
             .env("PATH", path)
+            .env("QUORATE_SERVER", format!("127.0.0.1:{}", self.members[0].port))
             .env("EDITOR", "sed -i s/old/new/")
             .current_dir(self.dir.path(""));
         ProgramOutput::new(shell.output().unwrap()).expect_success()

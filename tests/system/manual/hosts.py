@@ -4,6 +4,7 @@ import contextlib
 import ctypes
 import os
 import shlex
+import time
 from pathlib import Path
 from subprocess import PIPE, STDOUT
 
@@ -89,6 +90,8 @@ class Host:
         """Runs a command in a shell. Returns its exit status and its output."""
         process = self.spawn(command, stdin=PIPE, stdout=PIPE, stderr=STDOUT)
         output = process.communicate(typed, timeout=LIMIT_SECONDS)[0]
+        with open(self.site.logs / "commands.log", "a") as log:
+            print(f"{time.strftime('%X')} {self}$ {command}\n{output}", file=log)
         return process.returncode, output
 
     def run(self, command, *parts, status=0, typed=""):
@@ -168,11 +171,18 @@ class Network:
         self.add_program("systemctl", '[ "$*" = "disable --now quorate" ] && zkServer.sh stop')
 
         # A host without a server refuses connections at once, so all exist from the start.
-        hosts = [Host(site, name, self.programs) for name in NAMES]
+        self._hosts = []
+        hosts = [self.add_host(name) for name in NAMES]
         self.old, self.new, self.desk = hosts[:3], hosts[3:6], hosts[6]
-        for host in hosts:
-            host.write("/etc/hosts", "127.0.0.1 localhost", *(f"{peer.address} {peer}" for peer in hosts))
-            host.write("/etc/resolv.conf", "nameserver 127.0.0.1")
+
+    def add_host(self, name):
+        """Returns a new host, whose name all hosts resolve."""
+        added = Host(self.site, name, self.programs)
+        added.write("/etc/resolv.conf", "nameserver 127.0.0.1")
+        self._hosts.append(added)
+        for host in self._hosts:
+            host.write("/etc/hosts", "127.0.0.1 localhost", *(f"{it.address} {it}" for it in self._hosts))
+        return added
 
     def add_program(self, name, script):
         """Puts a shell script on the PATH of every host."""

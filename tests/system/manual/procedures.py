@@ -5,7 +5,7 @@ import hashlib
 import re
 
 from system.manual import pages
-from system.manual.hosts import serve
+from system.manual.hosts import CONFIG, serve
 
 # The manual's stand-in is the real password here.
 PASSWORD = "PASSWORD"
@@ -68,9 +68,7 @@ def configure_standbys(network, *lines):
     network.desk.write("token", "sesame")
     for number, host in enumerate(network.new, 100):
         host.write("/etc/quorate/token", "sesame")
-        host.configure(
-            number, *pages.settings("operate/follow", "quorate.follow="), "preAllocSize=64", *lines
-        )
+        host.configure(number, *pages.settings("operate/follow", "server.100="), "preAllocSize=64", *lines)
     return network.new
 
 
@@ -79,6 +77,17 @@ def start_standbys(network, *lines):
         host.start()
     network.desk.run_until(pages.command("operate/follow", "status new1:2181"), "3 of 3 running, 3 serving")
     return network.new
+
+
+def save(end="save tree.gz"):
+    """Returns a command of `backup.md`, with the flags for a reader who has no context."""
+    return pages.command("operate/backup", end) + " --admin zk1:8080 --auth-file super"
+
+
+def as_migrated(command):
+    """Adapts a command to a server that has kept ZooKeeper's paths, and runs as root."""
+    command = command.removeprefix("sudo -u quorate ").replace("/etc/quorate/zoo.cfg", CONFIG)
+    return command.replace("/var/lib/quorate", "/var/lib/zookeeper")
 
 
 def promote(*flags):

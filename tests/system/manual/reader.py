@@ -1,12 +1,10 @@
-"""A user who types the commands of a page, and the ensemble of `three-machines.md`."""
+"""A user who types the commands of a page, and stand-ins for `systemctl` and `sudo`."""
 
 import re
 import shlex
 import signal
 
 from system.kit.clock import LIMIT_SECONDS, within
-from system.kit.programs import QUORATE, TESTS
-from system.manual import pages
 from system.manual.hosts import IN_BACKGROUND
 
 # What differs from run to run: times, zxids and sessions, the ports of clients, process ids, and the leader.
@@ -27,27 +25,6 @@ SUDO = """
     user=root
     if [ "$1" = -u ]; then user=$2; shift 2; fi
     PATH=$PATH:/usr/sbin exec setpriv --reuid "$user" --regid "$user" --clear-groups -- "$@" """
-
-
-def set_up_three_machines(network):
-    """Follows the page until the ensemble has the node /hello. Returns the reader on zk1."""
-    network.add_program("systemctl", SYSTEMCTL)
-    network.add_program("sudo", SUDO)
-    readers = [Reader(host, pages.steps("operate/three-machines")) for host in network.old]
-    for number, reader in enumerate(readers, 1):
-        host = reader.host
-        host.path("quorate").symlink_to(QUORATE)
-        host.path("quorate.service").symlink_to(TESTS.parent / "manifests/artifacts/deb/quorate.service")
-
-        reader.run("install", "install", "useradd", "install", "install")
-        host.write("/etc/quorate/zoo.cfg", *pages.settings("operate/three-machines", "server.1="))
-        reader.own_values["echo 1"] = f"echo {number}"
-        reader.run("myid", "--check", "enable")
-
-    reader = readers[0]
-    reader.find_leader()
-    reader.run("create")
-    return reader
 
 
 class Reader:

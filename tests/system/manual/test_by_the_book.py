@@ -18,9 +18,11 @@ from system.manual.procedures import (
     BASICS,
     PASSWORD,
     SUPER,
+    as_migrated,
     configure_standbys,
     printed,
     promote,
+    save,
     server_lines,
     start_ensemble,
     start_standalone,
@@ -144,7 +146,7 @@ def test_promote_by_force_after_the_source_is_lost(network):
 def test_back_up_and_restore_a_standalone_server(network):
     desk, host = network.desk, start_standalone(network)
     kept = write(host, "kept")
-    desk.run(command("operate/backup", "save tree.gz --admin zk1:8080 --auth-file super"), "tree.gz holds")
+    desk.run(save(), "tree.gz holds")
     later = write(host, "later")
     desk.run(
         command("operate/restore", "restore tree.gz --admin zk1:8080 --auth-file super"),
@@ -161,7 +163,7 @@ def test_back_up_the_tree_of_an_earlier_moment(network):
     time.sleep(0.1)
     later = write(host, "later")
     desk.run(
-        command("operate/backup", "--at 03:00 --admin zk1:8080 --auth-file super").replace("03:00", moment),
+        save("--at 03:00").replace("03:00", moment),
         "before.gz holds",
     )
     desk.run("quorate snapshot restore before.gz --admin zk1:8080 --auth-file super")
@@ -189,9 +191,7 @@ def test_back_up_to_s3(network):
     desk, host = network.desk, start_standalone(network)
     desk.env |= Seaweed(network.site, ROUTER).variables
     kept = write(host, "kept")
-    url = desk.run(
-        command("operate/backup", "save s3://backups/zookeeper --admin zk1:8080 --auth-file super")
-    ).split(" holds ")[0]
+    url = desk.run(save("save s3://backups/zookeeper")).split(" holds ")[0]
     desk.run(command("operate/backup", "list s3://backups/zookeeper"), url)
     desk.run("quorate snapshot check " + url, url + ": valid")
     desk.run("quorate snapshot stat " + url, "nodes:")
@@ -206,10 +206,10 @@ def test_back_up_to_s3(network):
 def test_restore_an_ensemble(network):
     desk, hosts = network.desk, start_ensemble(network)
     kept = write(hosts[0], "kept")
-    desk.run(command("operate/backup", "save tree.gz --admin zk1:8080 --auth-file super"))
+    desk.run(save())
     later = write(hosts[0], "later")
 
-    steps = desk.run(command("operate/restore", "restore tree.gz --admin zk1:8080"), status=2)
+    steps = desk.run(command("operate/restore", "restore tree.gz") + " --admin zk1:8080", status=2)
     for host in hosts:
         host.stop()
     for host, step in zip(hosts, printed(steps, "quorate snapshot restore"), strict=True):
@@ -226,7 +226,7 @@ def test_read_the_data_of_one_member(network):
     member, *_ = hosts = start_ensemble(network)
     kept = write(member, "kept")
     member.stop()
-    member.run(command("operate/disks", " copy"))
+    member.run(as_migrated(command("operate/disks", " copy")))
     member.run(command("operate/disks", ">alone.cfg"))
     member.start(command("operate/disks", "--config alone.cfg"))
     member.run_until("quorate ls / --server localhost:12181", "kept-0")
@@ -257,7 +257,7 @@ def test_restore_copies_of_running_directories(network):
     number = re.search(r"stop server (\d)", advice)[1]
     named = hosts[int(number) - 1]
     named.stop()
-    named.run(command("operate/restore", "recover " + CONFIG), typed=number + "\n")
+    named.run(as_migrated(command("operate/restore", "zoo.cfg")), typed=number + "\n")
     named.start()
     assert_served(hosts, kept)
 
@@ -269,12 +269,15 @@ def test_recover_from_one_disk(network):
         host.kill()
         host.replace_disk()
     network.desk.run_until(
-        command("operate/recovery", "status zk1:2181"), "no quorum: 1 of 3", "see `quorate recover`", status=1
+        command("operate/recovery", "status") + " zk1:2181",
+        "no quorum: 1 of 3",
+        "see `quorate recover`",
+        status=1,
     )
 
     kept.stop()
     kept.run(
-        command("operate/recovery", "--dry-run"),
+        as_migrated(command("operate/recovery", "--dry-run")),
         "needs reconfigEnabled=true and standaloneEnabled=false",
         status=1,
     )
@@ -282,9 +285,10 @@ def test_recover_from_one_disk(network):
         host.write("/etc/quorate/password", PASSWORD)
         host.edit_config(*settings("operate/recovery", "reconfigEnabled"), without=SUPER.split("=")[0])
     kept.run(
-        command("operate/recovery", "--dry-run"), "server 2 at zk2:2181 does not reply: connection refused"
+        as_migrated(command("operate/recovery", "--dry-run")),
+        "server 2 at zk2:2181 does not reply: connection refused",
     )
-    steps = kept.run(command("operate/recovery", "recover " + CONFIG), typed="1\n")
+    steps = kept.run(as_migrated(command("operate/recovery", "zoo.cfg")), typed="1\n")
 
     kept.start(*printed(steps, "quorate server"))
     serve([kept])

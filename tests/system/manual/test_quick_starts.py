@@ -5,9 +5,9 @@ import re
 import pytest
 
 from system.kit.clock import until
-from system.kit.writer import assert_served
+from system.kit.programs import QUORATE, TESTS
 from system.manual import pages
-from system.manual.reader import Reader, set_up_three_machines
+from system.manual.reader import SUDO, SYSTEMCTL, Reader
 
 pytestmark = pytest.mark.ci
 
@@ -49,11 +49,14 @@ def test_start_tutorial(network):
     assert not reader.steps, reader.steps
 
 
-def test_three_machines(network):
-    reader = set_up_three_machines(network)
-    reader.run("stop")
-    reader.find_leader()
-    reader.run("get", "start")
-    reader.find_leader()
-    assert_served(network.old, ["/hello"])
-    assert not reader.steps, reader.steps
+def test_install_a_single_server(network):
+    network.add_program("systemctl", SYSTEMCTL)
+    network.add_program("sudo", SUDO)
+    host = network.desk
+    host.run(
+        f"ln -s {QUORATE} quorate && ln -s {TESTS.parent}/manifests manifests/artifacts/deb/quorate.service ."
+    )
+
+    reader = Reader(host, pages.steps("operate/install"))
+    reader.run("/usr/bin", "quorate.service", "useradd", "/var/lib", "/etc", "zoo.cfg", "enable")
+    host.run_until(reader.next_step("ls /")[0], "zookeeper")

@@ -4,10 +4,10 @@ import pytest
 
 from system.kit.writer import Writer, assert_served, root_paths, write
 from system.manual.hosts import CONFIG, serve
-from system.manual.pages import command
 from system.manual.procedures import (
     printed,
     promote,
+    save,
     start_ensemble,
     start_standalone,
     start_standbys,
@@ -123,14 +123,17 @@ def test_commands_for_members_send_a_standby_to_the_promotion(network):
     assert_served(standbys, paths)
 
 
-def save(network):
-    network.desk.run(command("operate/backup", "save tree.gz --admin zk1:8080 --auth-file super"))
+def prepare_restore(network):
+    network.desk.run(save())
     return f"quorate snapshot restore {network.desk.directory}/tree.gz"
 
 
 def test_restore_of_one_member_beside_the_others_is_refused(network):
     first, second, third = hosts = start_ensemble(network, "admin.rateLimiterIntervalInMS=0")
-    kept, restore = write(first, "kept"), save(network) + " --epoch 1000 --data-dir /var/lib/zookeeper"
+    kept, restore = (
+        write(first, "kept"),
+        prepare_restore(network) + " --epoch 1000 --data-dir /var/lib/zookeeper",
+    )
     first.stop()
     writer = Writer(network.site, [second, third])
     for flag in " --dry-run", "":
@@ -164,7 +167,7 @@ def test_restore_takes_effect_or_fails(network):
     host.stop()
     host.edit_config("dataDir=/var/lib/zk/data", "dataLogDir=/var/lib/zk/log")
     host.start()
-    kept, restore, later = write(host, "kept"), save(network), write(host, "later")
+    kept, restore, later = write(host, "kept"), prepare_restore(network), write(host, "later")
 
     desk.write("wrong", "digest super:wrong")
     desk.run(

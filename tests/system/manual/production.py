@@ -1,0 +1,142 @@
+"""The secured ensemble of `three-machines.md`, its application, and the checks that follow each guide."""
+
+import json
+import os
+import re
+import select
+import shlex
+from pathlib import Path
+from subprocess import PIPE
+
+from system.kit.clock import LIMIT_SECONDS
+from system.kit.programs import JAVA, QUORATE
+from system.manual import pages
+from system.manual.reader import SUDO, SYSTEMCTL, assert_shown
+
+CONFIG = "/etc/quorate/zoo.cfg"
+DATA = "/var/lib/quorate"
+CURL = "curl --silent --show-error --cacert prod/admin/ca.crt"
+
+
+class Guide:
+    """A page of `docs/operate`, whose commands are typed on the desk unless a host is named."""
+
+    def __init__(self, name, desk):
+        self.page, self.desk = f"operate/{name}", desk
+
+    def command(self, end):
+        return pages.command(self.page, end)
+
+    def run(self, end, *parts, on=None, own=None, **options):
+        """Runs the command that ends like this. `own` maps the page's examples to the reader's values."""
+        command = self.command(end)
+        for example, value in (own or {}).items():
+            assert example in command, command
+            command = command.replace(example, value)
+        return (on or self.desk).run(command, *parts, **options)
+
+    def run_as_shown(self, end):
+        assert_shown(dict(pages.steps(self.page))[self.command(end)], self.run(end))
+
+
+class Production:
+    """The ensemble after the first ten commands of the page, with Curator connected as `shop`."""
+
+    def __init__(self, network):
+        network.add_program("systemctl", SYSTEMCTL)
+        network.add_program("sudo", SUDO)
+        self.network, self.desk, self.members = network, network.desk, list(network.old)
+        self._guide = guide = Guide("three-machines", self.desk)
+
+        guide.run("--app shop")
+        guide.run("install prod/admin")
+        for host in self.members:
+            self.set_up(host)
+        self.wait_for_members()
+        guide.run_as_shown("sasl:shop")
+        guide.run_as_shown("create /hello world")
+
+        self._application = self._start_application("prod/admin/apps/shop")
+        self.session = self._query_application()[0]
+
+    def name(self, host):
+        """Returns what the ensemble calls a host."""
+        return host.address if host in self.network.new else host.name
+
+    def set_up(self, host):
+        host.path("quorate").symlink_to(QUORATE)
+        host.run(pages.command("operate/install", "quorate /usr/bin/"))
+        self.install_folders([host])
+        self._guide.run("--now quorate", on=host)
+
+    def install_folders(self, hosts=None):
+        for host in hosts or self.members:
+            host.run(f"cp -r {self.desk.directory}/*/{self.name(host)} {host}")
+            self._guide.run("install zk1", on=host, own={"zk1": host.name})
+            host.run(f"rm -r {host}")
+
+    def wait_for_members(self):
+        count = len(self.members)
+        return self.desk.run_until("quorate status", f"{count} of {count} voters up", "leads")
+
+    def leader(self):
+        return self.members[int(re.search(r"(\d) leads", self.wait_for_members())[1]) - 1]
+
+    def check(self):
+        """Checks `status` against the members' own reports, the health checks, and the application."""
+        table = self.wait_for_members()
+        assert "warning" not in table, table
+        status = json.loads(self.desk.run("quorate status --json"))
+        assert (status["healthy"], status["problems"], status["nextStep"]) == (True, [], None), status
+        assert status["isolation"]["isolated"], status
+
+        assert [row["address"] for row in status["members"]] == [
+            f"{self.name(host)}:2281" for host in self.members
+        ]
+        for host, row in zip(self.members, status["members"], strict=True):
+            own = json.loads(self.desk.run(f"{CURL} https://{self.name(host)}:8080/v1/member"))
+            assert (row["id"], row["epoch"], status["leader"]) == (own["id"], own["epoch"], own["leaderId"])
+            self._guide.run("--status " + CONFIG, on=host)
+
+        assert self.lost_writes() == 0
+
+    def move(self, members, bundle):
+        """Gives the application the servers of another bundle, and stops the previous members."""
+        servers = self.desk.path(f"{bundle}/connectString").read_text().strip()
+        assert self._query_application(servers) == [self.session, self.session, "0"]
+        systemctl("stop", *self.members)
+        self.members = members
+
+    def lost_writes(self):
+        """Returns how many writes the application has newly lost. It must have its session and its lock."""
+        session, holder, lost = self._query_application()
+        assert session == holder == self.session
+        return int(lost)
+
+    def _start_application(self, bundle):
+        properties = {
+            "log.level": "WARN",
+            "java.security.auth.login.config": f"{bundle}/jaas.conf",
+            "zookeeper.fips-mode": "false",
+            "zookeeper.client.secure": "true",
+            "zookeeper.clientCnxnSocket": "org.apache.zookeeper.ClientCnxnSocketNetty",
+            "zookeeper.ssl.trustStore.location": f"{bundle}/truststore.p12",
+            "zookeeper.ssl.trustStore.passwordPath": f"{bundle}/truststore.password",
+        }
+        java = [*JAVA, "-cp", os.environ["CLASSPATH"], *(f"-D{key}={it}" for key, it in properties.items())]
+        command = shlex.join([*java, str(Path(__file__).with_name("Shop.java"))])
+        return self.desk.spawn(
+            f"exec {command} $(cat {bundle}/connectString)", "shop", stdin=PIPE, stdout=PIPE
+        )
+
+    def _query_application(self, servers=""):
+        print(servers, file=self._application.stdin, flush=True)
+        is_ready = select.select([self._application.stdout], [], [], LIMIT_SECONDS)[0]
+        reply = is_ready and self._application.stdout.readline()
+        assert reply, "the application does not work; see shop.log"
+        return reply.split()
+
+
+def systemctl(action, *hosts):
+    for host in hosts:
+        host.run(f"sudo systemctl {action} quorate")

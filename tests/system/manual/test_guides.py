@@ -1,0 +1,309 @@
+"""The guides of `docs/operate`, one after another, on the one ensemble of `three-machines.md`."""
+
+import contextlib
+import datetime
+import json
+import re
+
+import pytest
+
+from system.backups.seaweed import Seaweed
+from system.kit.clock import until
+from system.kit.network import ROUTER
+from system.kit.programs import TESTS
+from system.manual import pages
+from system.manual.hosts import serve
+from system.manual.procedures import BASICS, printed
+from system.manual.production import CONFIG, CURL, DATA, Guide, Production, systemctl
+
+pytestmark = pytest.mark.ci
+
+# Patterns of `PAGE: COMMAND` for the commands that are not for this ensemble, and what they are for.
+NOT_APPLICABLE = {
+    "(migration|go-back): |follow: .*(new1|myid|zkServer)": "moving from and to ZooKeeper",
+    "containers: ": "containers",
+    "security: |membership: .*addauth|install: .*(useradd|install -[dDm])": "a configuration by hand",
+    "install: .*(release|SHA256SUMS|enable --now)": "packages",
+    "bench: quorate bench (compare|storm)": "servers outside of production",
+    "backup: .*keeper1": "servers without snapshots",
+    "restore: .*recover": "copied directories; `recovery` runs the same command",
+    "restore: .*--auth-file|disks: quorate (recover|log)": "a standalone server",
+}
+
+
+def test_all_guides_on_one_secured_ensemble(network):
+    prod = Production(network)
+    for take_steps in (
+        three_machines,
+        membership,
+        monitoring,
+        troubleshooting,
+        bench,
+        tenants,
+        install,
+        disks,
+        backup,
+        restore,
+        recovery,
+        follow,
+    ):
+        take_steps(prod, Guide(take_steps.__name__.replace("_", "-"), prod.desk))
+        prod.check()
+
+    names = [f"operate/{file.stem}" for file in (TESTS.parent / "docs/operate").glob("*.md")]
+    unused = {f"{page}: {line}" for page in names for line in pages.commands(page)} - pages.used
+    assert not [line for line in unused if not re.match(f"operate/({'|'.join(NOT_APPLICABLE)})", line)]
+
+
+def three_machines(prod, guide):
+    desk = prod.desk
+    guide.run_as_shown("quorate status")
+    desk.run_until(guide.command("get /shop/hello"), "world")
+
+    guide.run("prod/admin billing")
+    guide.run("sasl:billing")
+    prod.install_folders()
+    for host in prod.members:
+        desk.run_until(as_application("billing", f"ls / --server {host}:2281/billing"))
+    desk.run(as_application("billing", "get /shop/hello --server zk1:2281"), "Insufficient perm", status=1)
+
+    def serials():
+        ports = [f"{host}:{port}" for host in prod.members for port in (2281, 8080, 7000)]
+        fetch = "openssl s_client -connect {} 2>/dev/null | openssl x509 -noout -serial"
+        return {desk.run(fetch.format(port)) for port in ports}
+
+    old = serials()
+    guide.run("renew prod/admin")
+    prod.install_folders()
+    until("every port has a new certificate", lambda: not serials() & old)
+
+    added = prod.network.add_host("zk4")
+    guide.run("prod/admin zk4")
+    guide.run("observer;;2281'")
+    prod.set_up(added)
+    desk.run_until("quorate status | grep 'zk4.*observer.*serves'")
+    guide.run("participant;;2281'")
+    guide.run("--joined")
+    guide.run("install prod/admin")
+    prod.members.append(added)
+    prod.install_folders()
+
+
+def membership(prod, guide):
+    leader = prod.leader()
+    successor = next(host for host in prod.members if host is not leader)
+    guide.run("/v1/transfer", own={"zk1": leader.name, ": 2": f": {successor.name[-1]}"})
+    until(f"{successor} leads", lambda: prod.leader() is successor)
+
+    guide.run("-remove 4")
+    systemctl("stop", prod.members.pop())
+    with edited_json(prod.desk.path("prod/admin/ensemble.json")) as ensemble:
+        ensemble["members"].pop()
+    prod.desk.run("quorate setup renew prod/admin && quorate setup install prod/admin")
+    prod.install_folders()
+
+
+def monitoring(prod, guide):
+    guide.run("quorate status", "3 of 3 voters up")
+    guide.run("/readyz")
+    guide.run(
+        "/metrics", "memory_tree_bytes", "quorate_certificate_days_left", "quorate_peer_unreachable_seconds"
+    )
+    for path in "livez", "startupz", "commands/monitor":
+        prod.desk.run(f"{CURL} --fail https://zk1:8080/{path}")
+    assert any(re.search("audit.*shop.*create", host.output()) for host in prod.members)
+
+
+def troubleshooting(prod, guide):
+    desk = prod.desk
+    for end, part in {
+        "writes --once": "shop",
+        "watches --once": "shop",
+        "top / --once": "/shop",
+        "du /": "/shop",
+        "quorate sessions": prod.session,
+    }.items():
+        assert "warning" not in guide.run(end, part)
+    guide.run("/locks/job", prod.session, "shop", own={"/locks": "/shop/locks"})
+
+    desk.run("quorate shell -e 'create /app x' -e 'create /app/config old'")
+    moment = {"03:00": now()}
+    desk.run("quorate deleteall /app")
+    desk.run_until(guide.command("--since 1h"), "delete", "super")
+    guide.run("--dry-run", "/app/config", own=moment)
+    guide.run("--yes", own=moment)
+    desk.env["EDITOR"] = "sed -i s/old/new/"
+    guide.run("edit /app/config")
+
+    other = prod.network.add_host("other")
+    other.configure(None, *BASICS, "clientPort=2181")
+    other.start()
+    serve([other])
+    guide.run("other:2181/solr", own={"/solr": "/app"})
+    other.run("quorate get /app/config", "new")
+    other.stop()
+
+    idle = desk.spawn("sleep 600 | " + as_application("billing", "shell"))
+    desk.run_until("quorate sessions", "billing")
+    desk.run("quorate sessions close --user sasl:billing --yes", "billing")
+    idle.kill()
+
+    # The restarts of `install` apply these lines.
+    for host in prod.members:
+        append(host, CONFIG, pages.settings(guide.page, "historyTime"))
+
+
+def bench(prod, guide):
+    prod.desk.run(guide.command("read=9,set=1") + " --connections 3 --keys 10 --warm-up 0 --duration 1")
+
+
+def tenants(prod, guide):
+    desk = prod.desk
+    for name in "solr", "kafka", "monitor":
+        desk.run("quorate setup add-app prod/admin " + name)
+    prod.install_folders()
+    guide.run("256Mi", "tenant solr added at /solr", "isolated")
+    desk.run_until(as_application("solr", "ls /"))
+
+    desk.run("quorate create /kafka topics")
+    guide.run("--mode report")
+    read = as_application("monitor", "get /kafka --server zk1:2281")
+    desk.run_until(read, "topics")
+    guide.run("tenant list", "sasl:monitor")
+    guide.run("--mode enforce")
+    desk.run_until(read, "topics")
+    desk.run(guide.command("--delete-data") + " --yes")
+
+
+def install(prod, guide):
+    for host in prod.members:
+        systemctl("reload", host)
+        guide.run("quorate /usr/bin/", on=host)
+        host.run("sudo -u quorate quorate server --check " + CONFIG, "configuration is valid")
+        systemctl("restart", host)
+        prod.wait_for_members()
+    guide.run("'ls /'", "shop")
+
+
+def disks(prod, guide):
+    host = prod.members[0]
+    systemctl("stop", host)
+    prod.desk.run_until("quorate status", "2 of 3 voters up", "leads")
+
+    # Only the server lines have the TLS port, at which a recovery must notice the leader.
+    recover = f"sudo -u quorate quorate recover {CONFIG} --dry-run"
+    host.run(recover, "has a leader", status=1)
+    host.run(recover + " --tls-ca /etc/quorate/members-ca.crt", "may have a leader", status=1)
+
+    guide.run(" copy", on=host)
+    guide.run(">alone.cfg", on=host)
+    append(host, "alone.cfg", pages.settings(guide.page, "superPasswordFile"))
+    host.start(guide.command("--config alone.cfg"))
+    shell = "quorate shell --server localhost:12181"
+    login = '-e "addauth digest super:$(cat /etc/quorate/users/super)"'
+    host.run_until(f"{shell} {login} -e 'get /shop/hello'", "world")
+    host.run(f"{shell} get /shop/hello", "Insufficient permission", status=1)
+    host.stop()
+
+    replace_disks(prod, host)
+    systemctl("start", host)
+
+
+def backup(prod, guide):
+    guide.run("--at 03:00", "before.gz holds", own={"03:00": now()})
+    guide.run("/etc/quorate/token", "holds", on=prod.members[0])
+
+    prod.desk.env |= Seaweed(prod.network.site, ROUTER).variables
+    url = re.search(r"(\S+) holds", guide.run("save s3://backups/zookeeper"))[1]
+    guide.run("--keep 7 s3://backups/zookeeper")
+    guide.run("list s3://backups/zookeeper", url)
+    guide.run("save tree.gz", "tree.gz holds")
+
+
+def restore(prod, guide):
+    places = [f"--epoch 1000 --data-dir {DATA}  # {host.name[-1]} on {host}" for host in prod.members]
+    guide.run("restore tree.gz", "Stop every member", *places, status=2)
+    for host in prod.members:
+        host.run(f"install -m 600 {prod.desk.directory}/tree.gz .")
+        guide.run(f"tree.gz {DATA}/", on=host)
+
+    first = prod.members[0]
+    systemctl("stop", first)
+    prod.desk.run_until("quorate status", "2 of 3 voters up", "leads")
+    guide.run("--epoch 1000", "Stop every member first", on=first, status=1)
+
+    systemctl("stop", *prod.members)
+    for host in prod.members:
+        guide.run("--epoch 1000", "history: ", on=host)
+    systemctl("start", *prod.members)
+    assert prod.lost_writes() > 0, "the writes after the backup are still there"
+    prod.desk.run("quorate get /shop/hello", "world")
+
+
+def recovery(prod, guide):
+    # The leader has every acknowledged write.
+    kept = prod.leader()
+    lost = [host for host in prod.members if host is not kept]
+    for host in lost:
+        host.kill()
+    prod.desk.run_until(guide.command("quorate status"), "no quorum: 1 of 3", status=1)
+
+    systemctl("stop", kept)
+    guide.run("--dry-run", f"{lost[0]}:2281 does not reply", on=kept)
+    steps = guide.run(CONFIG, on=kept, typed=kept.name[-1] + "\n")
+    systemctl("start", kept)
+    prod.desk.run_until("quorate status", "1 of 1 voters up")
+
+    replace_disks(prod, *lost)
+    systemctl("start", *lost)
+    prod.desk.run_until("quorate status | grep -c 'observer.*serves'", "2")
+    (reconfig,) = printed(steps, "reconfig")
+    prod.desk.run("quorate shell", typed=reconfig + "\n")
+
+
+def follow(prod, guide):
+    desk, standbys = prod.desk, prod.network.new
+    guide.run("standby/")
+    with edited_json(desk.path("standby/admin/ensemble.json")) as ensemble:
+        ensemble.update(name="standby", lastMemberId=102)
+        for index, member in enumerate(ensemble["members"]):
+            member.update(id=100 + index, host=standbys[index].address)
+    guide.run("renew standby/admin")
+    for host in standbys:
+        append(desk, f"standby/{host.address}/zoo.cfg", pages.settings(guide.page, "follow.clients"))
+        prod.set_up(host)
+
+    guide.run("install standby/admin")
+    desk.run_until("quorate status", "3 of 3 running, 3 serving")
+    assert "not known to enforce" not in desk.run("quorate status")
+    desk.run_until("QUORATE_CONTEXTS_FILE=standby/admin/apps/shop/contexts.json quorate get /hello", "world")
+    assert "setting:" not in guide.run("--context standby", "has exchanged the members")
+
+    # The old servers serve the application until it has moved.
+    assert prod.lost_writes() == 0
+    prod.move(standbys, "standby/admin/apps/shop")
+
+
+@contextlib.contextmanager
+def edited_json(file):
+    value = json.loads(file.read_text())
+    yield value
+    file.write_text(json.dumps(value))
+
+
+def as_application(name, arguments):
+    return f"QUORATE_CONTEXTS_FILE=prod/admin/apps/{name}/contexts.json quorate {arguments}"
+
+
+def replace_disks(prod, *hosts):
+    for host in hosts:
+        host.run(f"rm -r {DATA}")
+    prod.install_folders(hosts)
+
+
+def append(host, file, lines):
+    host.run(f"cat >>{file}", typed="".join(f"{line}\n" for line in lines))
+
+
+def now():
+    return datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
