@@ -116,11 +116,15 @@ impl Members {
         let mut sessions: BTreeMap<i64, Session> =
             sessions.into_iter().map(|session| (session.id, session)).collect();
 
-        // A session without a connection gets the client that was recorded last.
+        // A session without a connection gets the client that was recorded last. A login takes precedence, since the
+        // client of a removed user still connects, and then fails to log in.
         let absent = sessions.values().filter(|session| session.connected_ms.is_none());
         let records = ports.records(&absent.map(|session| session.id).collect()).await;
+        let (logins, others): (Vec<_>, Vec<_>) =
+            records.into_iter().partition(|record| !record.client.users.is_empty());
         for session in sessions.values_mut().filter(|session| session.connected_ms.is_none()) {
-            if let Some(client) = client_at(&records, session.id, i64::MAX) {
+            let last = |records| client_at(records, session.id, i64::MAX);
+            if let Some(client) = last(&logins).or_else(|| last(&others)) {
                 (session.address, session.users) = (client.address.clone(), client.users.clone());
             }
         }
