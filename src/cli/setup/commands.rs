@@ -38,6 +38,11 @@ pub fn run(args: &SetupArgs) -> anyhow::Result<ExitCode> {
 
 fn create(args: &NewArgs) -> anyhow::Result<()> {
     let name = std::path::absolute(&args.dir)?.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    ensure!(
+        !args.hosts.iter().any(|host| is_same_series(&args.dir.to_string_lossy(), host)),
+        "{name} looks like a machine; name the ensemble first, as in `quorate setup new prod {name} {}`, or write ./{name}",
+        args.hosts.join(" ")
+    );
     crate::context::parse_name(&name)
         .map_err(|error| anyhow!("the directory {name:?} cannot name a context: {error}"))?;
     let count = u8::try_from(args.hosts.len()).ok().context(TOO_MANY)?;
@@ -67,6 +72,12 @@ fn create(args: &NewArgs) -> anyhow::Result<()> {
     print_copies(&folders, &folders.roster.members)?;
     say!("\nStart the server on each machine:\n  {START}")?;
     args.app.iter().try_for_each(|app| print_app_steps(&folders, app))
+}
+
+/// Returns whether two names differ only in their numbers, as `zk1` and `zk2` do.
+fn is_same_series(one: &str, other: &str) -> bool {
+    let stem = |name: &str| name.replace(char::is_numeric, "");
+    one != other && one.contains(char::is_numeric) && stem(one) == stem(other)
 }
 
 fn renew(folders: &EnsembleFolders) -> anyhow::Result<()> {

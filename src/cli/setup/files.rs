@@ -66,8 +66,8 @@ pub fn write_as(path: &Path, content: &[u8], mode: u32, group: Option<u32>) -> a
         let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
 
-        // The temporary name is hidden, so a server does not take the file for a user's password.
-        let mut new = tempfile::NamedTempFile::new_in(dir)?;
+        // Without two dots, a server would take the file for a user's password, and fail to read it.
+        let mut new = tempfile::NamedTempFile::with_prefix_in("..", dir)?;
         new.write_all(content)?;
         fchown(new.as_file(), None, group)?;
         new.as_file().set_permissions(Permissions::from_mode(mode))?;

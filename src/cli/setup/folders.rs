@@ -83,6 +83,7 @@ impl EnsembleFolders {
             );
         }
 
+        self.warn_of_missing_bundles()?;
         files::write_json(&credentials.dir.join(ROSTER), roster)?;
         for member in &roster.members {
             let folder = self.folder(member);
@@ -99,6 +100,22 @@ impl EnsembleFolders {
         }
         let admin = if roster.secure { "https://:8080" } else { "8080" };
         credentials.write_clients(&roster.name, &roster.connect_string(), admin)
+    }
+
+    /// Warns of logins without a bundle. They stay, since the bundle may have been moved to its application.
+    fn warn_of_missing_bundles(&self) -> anyhow::Result<()> {
+        let mut apps = BTreeSet::new();
+        for member in &self.roster.members {
+            apps.extend(files::list(&self.folder(member).join("apps"))?);
+        }
+        for app in apps.iter().filter(|app| !self.credentials.bundle(app).exists()) {
+            eprintln!(
+                "warning: {} is missing, so new members lack this login, while the others keep it; put it back and \
+                 repeat this command, or delete apps/{app} in each machine's folder",
+                self.credentials.bundle(app).display()
+            );
+        }
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
+use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::{PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -54,6 +55,7 @@ pub fn install_member(folder: &Path, root: Option<&Path>) -> anyhow::Result<()> 
     };
     let changes = plan().context("nothing was changed")?;
     let (is_first, has_data) = (!destination.config.join(LABEL).exists(), destination.has_data()?);
+    let had_config = destination.config.join("zoo.cfg").exists();
 
     let (user, group) = root.is_none().then(create_user).transpose()?.unzip();
     let Destination { config, records, data, units } = &destination;
@@ -69,7 +71,8 @@ pub fn install_member(folder: &Path, root: Option<&Path>) -> anyhow::Result<()> 
 
     let (Machine { id, host, .. }, my_id) = (&label.member, data.join("myid"));
     create_dir(data, 0o750, user, group)?;
-    if !my_id.exists() {
+    let is_new_disk = !my_id.exists();
+    if is_new_disk {
         files::write_as(&my_id, format!("{id}\n").as_bytes(), 0o644, group)?;
         // The directory may be a new mount point of root's.
         for path in [my_id, data.canonicalize()?] {
@@ -80,15 +83,32 @@ pub fn install_member(folder: &Path, root: Option<&Path>) -> anyhow::Result<()> 
 
     if is_first && has_data {
         eprintln!(
-            "warning: {} already has data; start the server only if that is this ensemble's",
+            "warning: {} already has data; start the server only if that is this ensemble's. It keeps its ACLs and \
+             its stored membership, so an open / and a plain client port stay open",
             data.display()
         );
     }
+    // The folder may be an old copy, so a login that it lacks is not removed.
+    let apps = config.join("apps");
+    for app in files::list(&apps)?.iter().filter(|app| !folder.join("apps").join(app).exists()) {
+        eprintln!(
+            "warning: {app} is not in this folder, but can still log in; to end that, delete {}",
+            apps.join(app).display()
+        );
+    }
+
     say!("installed member {id} ({host}) of {}", label.ensemble.name)?;
-    if is_first {
-        Ok(say!("\nStart the server:\n  {START}")?)
-    } else {
+    if is_first || is_new_disk {
+        // Starting a service that runs does nothing, and succeeds.
+        if had_config || has_data {
+            say!("\nIf the previous server still runs, stop it:\n  sudo systemctl stop quorate")?;
+        }
+        say!("\nStart the server:\n  {START}")?;
+        Ok(say!("\nThen run on the administrator's machine, which has the context:\n  quorate status")?)
+    } else if changes.iter().any(FileChange::is_new) {
         Ok(say!("a running server applies new certificates and logins within seconds")?)
+    } else {
+        Ok(say!("this folder has nothing new; if you expected a change, copy it again")?)
     }
 }
 
@@ -126,7 +146,8 @@ impl Destination {
                 bail!("{data}/myid has {found:?}, but this folder is for member {id}")
             }
             None if self.has_data()? => bail!(
-                "{data} has data without a myid, as a single server does; stop that server, and move the directory away"
+                "{data} has data without a myid, as a single server does; stop that server, and move the directory \
+                 away. The ensemble starts empty, so first save the nodes that you need with `quorate export`"
             ),
             Some(_) | None => Ok(()),
         }
@@ -166,12 +187,16 @@ fn check_machine(label: &MemberLabel) -> anyhow::Result<()> {
 
     // A machine need not know the name that the others use, so only the name of another member is a mistake.
     let name = nix::unistd::gethostname()?.to_string_lossy().to_ascii_lowercase();
-    let is_here = |member: &Machine| member.host.split('.').next() == name.split('.').next();
-    ensure!(
-        is_here(&label.member) || !label.ensemble.members.iter().any(is_here),
-        "this folder is for {}, but this machine is {name}",
-        label.member.host
-    );
+    let is_here = |member: &Machine| match member.host.parse::<IpAddr>() {
+        // Binding sends nothing, and works only for an own address.
+        Ok(address) => UdpSocket::bind((address, 0)).is_ok(),
+        Err(_) => member.host.split('.').next() == name.split('.').next(),
+    };
+    if !is_here(&label.member)
+        && let Some(own) = label.ensemble.members.iter().find(|member| is_here(member))
+    {
+        bail!("this folder is for {}, but this machine is {}", label.member.host, own.host);
+    }
     Ok(())
 }
 

@@ -63,6 +63,11 @@ impl FileChange {
         Ok(FileChange { name, text, target, original, action })
     }
 
+    /// Returns whether the folder has a version of the file that the machine lacks.
+    pub fn is_new(&self) -> bool {
+        !matches!(self.action, FileAction::Confirm | FileAction::KeepEdit)
+    }
+
     /// Installs the file, a secret with this `group`. The replaced file goes to the directory `copies`.
     pub fn apply(&self, group: Option<u32>, copies: &Path) -> anyhow::Result<()> {
         let FileChange { name, text, target, original, action } = self;
