@@ -1,9 +1,14 @@
 //! Tests of costs, limits and many watchers of one path, which clients cannot observe.
 
+use std::collections::BTreeSet;
+
 use bytes::BytesMut;
 
 use super::*;
 use crate::memory_gauge::Capacity;
+use crate::proto::Acl;
+use crate::tree::NodeChange;
+use quorate_base::Millis;
 
 const MAILBOX_BYTES_MAX: usize = 16 << 20;
 

@@ -8,10 +8,11 @@
 
 mod access;
 pub mod commands;
-pub mod health;
 mod exposure;
+pub mod health;
 mod http;
 mod http_body;
+mod probes;
 pub mod report;
 pub mod runtime_config;
 mod tenants;
