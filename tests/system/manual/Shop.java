@@ -19,7 +19,6 @@ class Shop {
     public static void main(String[] args) throws Exception {
         var client = CuratorFrameworkFactory.builder()
                 .connectString(args[0])
-                .ensembleTracker(false)
                 .retryPolicy(new RetryForever(100))
                 .build();
         client.start();
