@@ -304,6 +304,11 @@ impl PeerDisks {
             Verdict::NoData => return RecoveryPhase::AwaitingCommand(None),
         };
 
+        // A server that votes only in a proposed membership refuses to be elected, so a committed voter wins a tie.
+        let is_tied = |id: &ServerId| disks.get(id) == disks.get(&winner);
+        let committed = ctx.membership.current().voters().map(|voter| voter.id);
+        let winner = committed.filter(is_tied).max().unwrap_or(winner);
+
         // An observer may have later txns than the winner. It is awaited only for `initLimit`, since it may be gone for
         // good.
         let now = ctx.now();
