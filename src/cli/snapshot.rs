@@ -11,16 +11,18 @@
 mod backup;
 mod backup_folder;
 mod protocol_copy;
+mod restore;
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use backup::{RestoreArgs, SaveArgs};
+use backup::SaveArgs;
 use backup_folder::{ListArgs, PruneArgs};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
+use restore::RestoreArgs;
 use serde_json::json;
 
 use super::data_dirs::{OutputFormat, check_files};
@@ -180,7 +182,7 @@ pub fn run(args: &SnapshotArgs) -> anyhow::Result<ExitCode> {
         }
         SnapshotCommand::Stat(args) => stat(&with_file(&args.file, load)??, args),
         SnapshotCommand::Save(args) => backup::save(args),
-        SnapshotCommand::Restore(args) => backup::restore(args),
+        SnapshotCommand::Restore(args) => restore::restore(args),
         SnapshotCommand::List(args) => backup_folder::list(args),
         SnapshotCommand::Prune(args) => backup_folder::prune(args),
         SnapshotCommand::Diff(args) => snapshot_diff::run(args),
