@@ -5,9 +5,12 @@ import importlib
 import itertools
 import json
 import os
+import signal
 import sys
 import types
 from pathlib import Path
+
+import pytest
 
 from system.apache import crosscheck
 from system.conformance.common import FIRST_PORT
@@ -118,6 +121,17 @@ class Cluster(list):
     def get_ssl_client_configuration(self):
         files = {"client_key": "client.key", "client_cert": "client.crt", "ca_cert": "ca.pem"}
         return {key: (SITE.certificates / name).read_bytes() for key, name in files.items()}
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call():
+    """Repeats a test's timeout every few seconds, so that a teardown that joins a stuck thread ends, too.
+
+    kazoo's tests of locks wait for the moment between two holders, and hang if a quick handover hides it.
+    """
+    remaining, _ = signal.getitimer(signal.ITIMER_REAL)
+    signal.setitimer(signal.ITIMER_REAL, remaining, 10)
+    return (yield)
 
 
 # Only kazoo's own cluster uses these packages, to create key stores. One of them would need a C compiler.
