@@ -57,6 +57,13 @@ pub struct AdminPort {
     pub login: Login,
 }
 
+/// The refusal of a command that may run only once in a while.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "rate limited: the previous request was less than admin.rateLimiterIntervalInMS ago (default 5 minutes)"
+)]
+pub(crate) struct RateLimited;
+
 /// The source of the credential for commands that need one.
 #[derive(Clone, Debug)]
 pub enum Login {
@@ -376,11 +383,7 @@ async fn refusal(name: &str, reply: Reply) -> anyhow::Error {
     let fields = json_of(reply).await.unwrap_or_default();
     match (fields["error"].as_str(), status) {
         (Some(error), _) => parse_error(error),
-        (None, StatusCode::TOO_MANY_REQUESTS) => {
-            anyhow!(
-                "rate limited: the previous request was less than admin.rateLimiterIntervalInMS ago (default 5 minutes)"
-            )
-        }
+        (None, StatusCode::TOO_MANY_REQUESTS) => RateLimited.into(),
         (None, StatusCode::SERVICE_UNAVAILABLE) => anyhow!("disabled by admin.{name}.enabled=false"),
         (None, status) => anyhow!("unexpected response status {status}: is this the admin port?"),
     }

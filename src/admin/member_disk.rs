@@ -224,6 +224,9 @@ impl MemberDisk {
         options: RestoreOptions,
     ) -> Result<Restored, Error> {
         let copy = options.apply(tree, saved);
+
+        // After the sessions have ended, so that every version of this command gives a member the same digest.
+        tree.repair_sessions();
         let image = tree.image();
         restore(Arc::clone(&self.disk), &self.layout, copy, |out| image.write_body(out))
     }

@@ -3,10 +3,12 @@
 use std::path::Path;
 
 use quorate_base::Zxid;
-use quorate_core::tree::{NodeRef, Tree, Txn};
+use quorate_core::tree::{LostAclWarning, NodeRef, Tree, Txn};
 use quorate_storage::copy::write_snapshot;
 use quorate_storage::inspect::{RecoveryPreview, SnapshotSummary, check_snapshot, read_snapshot};
-use quorate_storage::{Error, FileSystem};
+use quorate_storage::{Error, FileSystem, encode_snapshot};
+
+use crate::environment::Console;
 
 /// A snapshot with its tree.
 pub struct Loaded {
@@ -35,6 +37,28 @@ impl Loaded {
         let (nodes, sessions) = (tree.node_count(), tree.sessions().len());
         format!("{nodes} nodes with {bytes} bytes of data, and {sessions} sessions, up to {last}")
     }
+
+    /// Returns the tree as an uncompressed snapshot, unless every running server can restore the file as it is.
+    pub(crate) fn into_repaired(mut self) -> Option<Vec<u8>> {
+        if self.summary.last_processed.is_some() && !self.is_fuzzy() && !self.tree.has_dangling_references() {
+            return None;
+        }
+        self.tree.repair_sessions();
+        let image = self.tree.image();
+        let content = encode_snapshot(Vec::new(), self.last_zxid(), self.digest, |out| image.write_body(out));
+        Some(content.expect("writing to memory cannot fail"))
+    }
+
+    /// Writes the tree to a file, with all ACLs and sessions that its nodes refer to.
+    pub(crate) fn write_repaired(mut self, target: &Path) -> Result<(), Error> {
+        self.tree.repair_sessions();
+
+        // The server's digest stays in a fuzzy snapshot, since it shows a restore that the tree is not exact.
+        let digest =
+            self.summary.digest.filter(|_| self.is_fuzzy()).map_or(self.digest, |(_, stated)| stated);
+        let image = self.tree.image();
+        write_snapshot(&FileSystem, target, self.last_zxid(), digest, |out| image.write_body(out))
+    }
 }
 
 /// Reads a snapshot and builds its tree.
@@ -51,9 +75,18 @@ pub fn load(path: &Path) -> Result<Loaded, Error> {
 }
 
 /// Like [`load`], but first validates the file in bounded memory, before the tree is built.
+///
+/// This alone decides whether a backup is valid, for saving, checking, pruning, restoring and importing it.
 pub fn load_checked(path: &Path) -> Result<Loaded, Error> {
     check_snapshot(&FileSystem, path)?;
     load(path)
+}
+
+/// Warns of the nodes whose ACL is lost, and returns their paths.
+pub fn warn_of_lost_acls(tree: &Tree, console: &dyn Console) -> Vec<String> {
+    let paths = tree.image().lost_acl_paths();
+    LostAclWarning::of(&paths).iter().for_each(|warning| console.warn(&warning.to_string()));
+    paths
 }
 
 /// Returns the tree that a start would build.

@@ -15,6 +15,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
+use super::activity::during;
 use super::data_dirs::{DataDir, DataDirArgs, OutputFormat, Purpose, check_files};
 use super::log_repair::{CutArgs, FixArgs, cut, fix};
 use super::output::{StdoutError, report_failure, say};
@@ -23,7 +24,7 @@ use quorate_admin::date::text as date;
 use quorate_admin::snapshot::replay;
 use quorate_base::Zxid;
 use quorate_core::proto::Acl;
-use quorate_core::tree::{CreateKind, DeleteReason, SetDataReason, Tree, Txn, TxnBody};
+use quorate_core::tree::{CreateKind, DeleteReason, LostAclWarning, SetDataReason, Tree, Txn, TxnBody};
 use quorate_storage::inspect::{
     LogSummary, LoggedTxn, RecoveryPreview, check_log, preview_recovery, read_log,
 };
@@ -115,13 +116,15 @@ pub fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
             // As at a start, damage is fatal only for a server that cannot get its data from others.
             options.damage = server.repair_advice().map_or(OnDamage::Refuse, |_| OnDamage::Report);
 
-            let found = preview_recovery(&FileSystem, &server.layout, &options, &Tree::contents());
+            let found = during("reading the snapshot and the log", || {
+                preview_recovery(&FileSystem, &server.layout, &options, &Tree::contents())
+            });
             print_recovery(found.map_err(|error| server.with_remedy(error))?, args.form)?;
             Ok(ExitCode::SUCCESS)
         }
         LogCommand::Check(args) => {
             let check = |path: &Path| {
-                let checked = check_log(&FileSystem, path, Txn::check);
+                let checked = during("reading the log", || check_log(&FileSystem, path, Txn::check));
                 checked.map_err(|error| StoppedServer::of_file(path).with_remedy(error))
             };
             check_files(&args.files, args.form, check, show_summary)
@@ -229,7 +232,7 @@ fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<()
     let (count, condition) = (found.applied_count + found.txns.len(), found.state.condition);
     let tree = replay(found);
     let (last, nodes, digest) = (tree.zxid(), tree.node_count(), tree.digest());
-    let mismatches = tree.digest_mismatch_count();
+    let (mismatches, lost_acls) = (tree.digest_mismatch_count(), tree.image().lost_acl_paths());
 
     if form.json {
         let passed: Vec<Value> =
@@ -239,7 +242,7 @@ fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<()
             "{}",
             json!({"whole": true, "snapshot": snapshot, "passedOver": passed, "txns": count,
                    "last": last.to_string(), "mends": repairs, "nodes": nodes, "digest": format!("0x{digest:x}"),
-                   "digestMismatches": mismatches, "condition": condition.name()})
+                   "digestMismatches": mismatches, "condition": condition.name(), "lostAcls": lost_acls})
         );
     }
 
@@ -261,6 +264,9 @@ fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<()
     }
 
     say!("result: last txn {last}, {nodes} nodes, digest 0x{digest:x}")?;
+    if let Some(warning) = LostAclWarning::of(&lost_acls) {
+        say!("{warning}")?;
+    }
     if let Some(shown) = tree.fuzzy_until() {
         say!("fuzzy snapshot without a log: the tree may lack changes of txns up to {shown}")?;
     }

@@ -12,9 +12,14 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use serde_json::json;
+
+use super::activity::during;
 use super::confirm::ConfirmArgs;
+use super::data_dirs::OutputFormat;
 use super::log::zxid;
 use super::output::say;
+use super::result_output::explain;
 use super::stopped_server::{ServerKind, StoppedServer};
 use quorate_base::Zxid;
 use quorate_core::tree::Txn;
@@ -45,6 +50,8 @@ pub struct CutArgs {
     in_place: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    #[command(flatten)]
+    form: OutputFormat,
 }
 
 /// Arguments of `quorate log fix`.
@@ -58,6 +65,8 @@ pub struct FixArgs {
     output: Option<PathBuf>,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    #[command(flatten)]
+    form: OutputFormat,
 }
 
 /// Runs `quorate log cut`.
@@ -66,7 +75,7 @@ pub fn cut(args: &CutArgs) -> anyhow::Result<ExitCode> {
 
     // The server's directories are derived from this path, which may be relative or a link.
     let path = args.file.canonicalize().unwrap_or_else(|_| args.file.clone());
-    let cut = plan_truncation(&FileSystem, &path, at)?;
+    let cut = during("reading the log", || plan_truncation(&FileSystem, &path, at))?;
     let (server, suffix) =
         (StoppedServer::of_file(&path), format!(".chopped{:x}", cut.last.unwrap_or(Zxid::ZERO).0));
     let copy = (!args.in_place).then(|| args.output.clone().unwrap_or_else(|| with_suffix(&path, &suffix)));
@@ -90,8 +99,16 @@ pub fn cut(args: &CutArgs) -> anyhow::Result<ExitCode> {
         copy.as_ref().unwrap_or(&path).display(),
         cut.last.map_or("no txn".to_owned(), |zxid| zxid.to_string()),
     );
+    let result = json!({
+        "file": to.to_string(), "last": cut.last.map(|zxid| zxid.to_string()), "end": cut.end,
+        "removedTxns": cut.removed_txns, "dryRun": args.confirm.dry_run,
+    });
+    let report = |text: String| if args.form.json { say!("{result}") } else { say!("{text}") };
     if args.confirm.dry_run {
-        say!("ready: {to} would end with {last} at offset {}, without {} txns", cut.end, cut.removed_txns)?;
+        report(format!(
+            "ready: {to} would end with {last} at offset {}, without {} txns",
+            cut.end, cut.removed_txns
+        ))?;
         return Ok(ExitCode::SUCCESS);
     }
     if args.in_place && args.confirm.is_interactive() {
@@ -109,18 +126,19 @@ pub fn cut(args: &CutArgs) -> anyhow::Result<ExitCode> {
         Some(copy) => copy_truncated(&FileSystem, &cut, copy)?,
         None => truncate_in_place(&FileSystem, &cut)?,
     }
-    say!("{to} ends with {last} at offset {}; {} txns removed", cut.end, cut.removed_txns)?;
+    report(format!("{to} ends with {last} at offset {}; {} txns removed", cut.end, cut.removed_txns))?;
 
     // After a cut the disk may lack txns that it has acknowledged, so it no longer counts as complete.
-    match (args.in_place, server.kind()) {
+    let note = match (args.in_place, server.kind()) {
         (true, ServerKind::Member) => {
-            say!("this member has no vote until a leader has sent it the txns that the others have")?
+            "this member has no vote until a leader has sent it the txns that the others have"
         }
         (true, ServerKind::Standby) => {
-            say!("this standby counts for no promotion until it has followed its source again")?
+            "this standby counts for no promotion until it has followed its source again"
         }
-        (_, _) => {}
-    }
+        (_, _) => return Ok(ExitCode::SUCCESS),
+    };
+    explain!(args.form, "{note}")?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -131,11 +149,23 @@ pub fn fix(args: &FixArgs) -> anyhow::Result<ExitCode> {
     let server = StoppedServer::of_file(&args.file);
     advise(&server);
 
-    let fixed = match args.confirm.dry_run {
+    let fixed = during("reading the log", || match args.confirm.dry_run {
         true => repair(&FileSystem, &args.file, Txn::check).map(|(fixed, _)| fixed),
         false => copy_repaired(&FileSystem, &args.file, &to, Txn::check),
-    };
+    });
     let fixed = fixed.map_err(|error| server.with_remedy(error))?;
+
+    if args.form.json {
+        let txns = fixed.txns.iter();
+        let txns =
+            txns.map(|txn| json!({"zxid": txn.zxid.to_string(), "offset": txn.offset, "fault": txn.flaw}));
+        let result = json!({
+            "file": to.to_string_lossy(), "txns": fixed.txn_count, "fixed": Vec::from_iter(txns),
+            "torn": fixed.torn.as_ref().map(|(_, torn)| torn), "dryRun": args.confirm.dry_run,
+        });
+        say!("{result}")?;
+        return Ok(ExitCode::SUCCESS);
+    }
 
     let (fixes, has) = if args.confirm.dry_run { ("would fix", "would have") } else { ("fixed", "has") };
     for txn in &fixed.txns {

@@ -15,6 +15,7 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
+use super::activity::during;
 use super::data_dirs::OutputFormat;
 use super::output::{StdoutError, say};
 use super::snapshot::level;
@@ -53,7 +54,8 @@ enum Difference {
 
 /// Runs `quorate snapshot diff`.
 pub fn run(args: &DiffArgs) -> anyhow::Result<ExitCode> {
-    let (left, right) = (load(&args.left)?.tree, load(&args.right)?.tree);
+    let read = |file| during("reading the snapshots", || load(file));
+    let (left, right) = (read(&args.left)?.tree, read(&args.right)?.tree);
     let count = match (args.bytes, args.nodes) {
         (None, None) => {
             let found = nodes(&left, &right);

@@ -239,8 +239,14 @@ impl BackupFolder {
         }
     }
 
-    /// Deletes backups. One that the store keeps locked does not protect the others; the first such error is returned.
-    pub async fn remove(&self, backups: &[&BackupName], console: &dyn Console) -> anyhow::Result<()> {
+    /// Deletes backups, and adds their paths to `deleted`. One that the store keeps locked does not protect the others;
+    /// the first such error is returned.
+    pub async fn remove(
+        &self,
+        backups: &[&BackupName],
+        deleted: &mut Vec<String>,
+        console: &dyn Console,
+    ) -> anyhow::Result<()> {
         let mut result = Ok(());
         for backup in backups {
             let path = self.path_of(backup);
@@ -256,6 +262,7 @@ impl BackupFolder {
             };
             if removed.is_ok() {
                 console.print(&format!("deleted {path}"))?;
+                deleted.push(path);
             }
             result = result.and(removed);
         }

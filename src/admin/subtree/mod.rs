@@ -23,6 +23,7 @@
 //!
 //! See also: the commands (`shell::browse`, `shell::transfer`, `undo`).
 
+mod acls;
 mod apply;
 mod change;
 mod compare;

@@ -4,22 +4,30 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::SystemTime;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use quorate_admin::admin_port::AdminPort;
+use quorate_admin::admin_port::{AdminPort, Credential, Login};
 use quorate_admin::backup::name::EnsembleId;
-use quorate_admin::backup::save::{BackupSummary, NewBackup, SaveOptions};
+use quorate_admin::backup::save::{AclSources, BackupSummary, NewBackup, SaveOptions};
+use quorate_admin::environment::Console as _;
 use quorate_admin::inspection::{Moment, PastTree, Replies};
 use quorate_admin::snapshot::nodes;
+use serde_json::json;
 
 use super::protocol_copy::{self, Counters};
+use crate::activity::during;
 use crate::admin_target::{AdminTarget, NamedBy};
 use crate::confirm::ConfirmArgs;
 use crate::connection::{ConnectionArgs, Endpoint};
-use crate::data_dirs::{DataDir, DataDirArgs, Purpose, describe};
+use crate::data_dirs::{DataDir, DataDirArgs, OutputFormat, Purpose, describe};
 use crate::output::{Terminal, say};
+use crate::password::prompt_credential;
 use crate::runtime::call;
+
+/// The credential that the user has typed last. A backup may need several requests, and asks only for the first.
+static TYPED: Mutex<Option<Credential>> = Mutex::new(None);
 
 /// Arguments of `quorate snapshot save`.
 #[derive(Debug, clap::Args)]
@@ -37,6 +45,9 @@ pub struct SaveArgs {
     /// With --server: find the sequence counters of ClickHouse Keeper by writing a temporary child below each parent.
     #[arg(long, requires = "server", conflicts_with_all = ["admin", "at", "config", "container", "data_dir"])]
     probe_counters: bool,
+    /// How long to wait for a second snapshot of Apache ZooKeeper, if the first lacks ACLs that this user may not read.
+    #[arg(long, value_name = "DURATION", default_value = "6m", value_parser = parse_wait)]
+    acl_wait: Duration,
     /// Replace the file if it exists, without a question.
     #[arg(long)]
     force: bool,
@@ -52,6 +63,8 @@ pub struct SaveArgs {
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
+    form: OutputFormat,
+    #[command(flatten)]
     connection: ConnectionArgs,
 }
 
@@ -62,6 +75,16 @@ pub(super) fn stopped_server_group() -> clap::ArgGroup {
         "admin",
         "auth_file",
     ])
+}
+
+impl SaveArgs {
+    fn terminal(&self) -> Terminal {
+        if self.form.json { Terminal::WarningsOnly } else { Terminal::Full }
+    }
+}
+
+fn parse_wait(text: &str) -> Result<Duration, &'static str> {
+    quorate_admin::duration::parse(text).ok_or("expected a duration with its unit, such as 0s or 6m")
 }
 
 /// Where a backup gets its tree.
@@ -85,9 +108,9 @@ impl BackupSource {
 
         let ports = call(target.ports())?;
         if target.named_by == NamedBy::Environment {
-            say!("the source is {}", target.describe(&ports))?;
+            args.terminal().print(&format!("the source is {}", target.describe(&ports)))?;
         }
-        Ok(BackupSource::AdminPorts(target, ports))
+        Ok(BackupSource::AdminPorts(target, replace_prompt(ports, &Login::Prompt(prompt_and_remember))))
     }
 
     fn describe(&self) -> String {
@@ -99,16 +122,26 @@ impl BackupSource {
     }
 
     /// Fills the backup with the tree of a moment, by default the newest.
-    fn read(self, backup: &NewBackup, at: Option<Moment>) -> anyhow::Result<BackupSummary> {
+    fn read(self, backup: &NewBackup, args: &SaveArgs) -> anyhow::Result<BackupSummary> {
         let read_past = |PastTree { tree, zxid, reach }, moment: Moment| {
-            say!("as of zxid {zxid}, for {}; {reach}", moment.describe())?;
+            args.terminal().print(&format!("as of zxid {zxid}, for {}; {reach}", moment.describe()))?;
             backup.read_tree(tree)
         };
-        match (self, at) {
+        match (self, args.at) {
             (BackupSource::Files(files), None) => backup.read_stopped(&files.server.layout, &files.options),
             (BackupSource::Files(files), Some(moment)) => read_past(files.history().tree_at(moment)?, moment),
-            (BackupSource::AdminPorts(_, ports), None) => {
-                backup.read_downloaded(call(backup.download(ports, &Terminal::Full))?)
+            (BackupSource::AdminPorts(AdminTarget { endpoint, .. }, ports), None) => {
+                let download = call(backup.download(ports.clone(), &args.terminal()))?;
+
+                let typed = TYPED.lock().unwrap_or_else(PoisonError::into_inner).take();
+                let ports = replace_prompt(ports, &typed.map_or(Login::ByAddress, Login::Given));
+                // Beside --admin, the servers of a variable may be those of another ensemble.
+                let flags = &args.connection.flags;
+                let is_named = flags.server.is_some()
+                    || flags.admin.is_none() && endpoint.servers != Endpoint::default().servers;
+                let sources =
+                    AclSources { ports, servers: is_named.then_some(endpoint.servers), wait: args.acl_wait };
+                call(backup.read_downloaded(download, &sources, &args.terminal()))
             }
             (BackupSource::AdminPorts(_, items), Some(moment)) => {
                 read_past(call(Replies { items, silent: Vec::new() }.tree_at(moment))?, moment)
@@ -116,11 +149,29 @@ impl BackupSource {
             (BackupSource::ClientPort(endpoint, counters), _) => {
                 let tree = call(protocol_copy::read(&endpoint.ensemble(), counters))?;
                 let largest = nodes(&tree).map(|node| node.data().map_or(0, <[u8]>::len)).max().unwrap_or(0);
-                say!("the largest node has {largest} bytes of data; jute.maxbuffer must be above that")?;
+                args.terminal().print(&format!(
+                    "the largest node has {largest} bytes of data; jute.maxbuffer must be above that"
+                ))?;
                 backup.read_tree(tree)
             }
         }
     }
+}
+
+/// Gives this login to the ports that would prompt for a credential.
+fn replace_prompt(mut ports: Vec<AdminPort>, login: &Login) -> Vec<AdminPort> {
+    for port in ports.iter_mut().filter(|port| matches!(port.login, Login::Prompt(_))) {
+        port.login = login.clone();
+    }
+    ports
+}
+
+fn prompt_and_remember(host: &str) -> anyhow::Result<Credential> {
+    // The lock keeps the progress out of the prompt.
+    let _screen = std::io::stderr().lock();
+    let credential = prompt_credential(host)?;
+    *TYPED.lock().unwrap_or_else(PoisonError::into_inner) = Some(credential.clone());
+    Ok(credential)
 }
 
 /// Runs `quorate snapshot save`.
@@ -137,23 +188,36 @@ pub fn save(args: &SaveArgs) -> anyhow::Result<ExitCode> {
         "--at needs the name of a file, not a directory or a bucket"
     );
     let source = BackupSource::find(args)?;
+    let from = source.describe();
 
     let loss = args.keep.map(|keep| format!(", and delete all but its newest {keep} backups there"));
     let loss = loss.or(exists.then(|| ", and replace that file".to_owned()));
-    let plan = format!("{} to {file}{}", source.describe(), loss.as_deref().unwrap_or_default());
+    let plan = format!("{from} to {file}{}", loss.as_deref().unwrap_or_default());
     if confirm.dry_run {
         // A download would count against the server's rate limit, and so block the real run.
-        say!("would save {plan}; the source was not read")?;
+        match args.form.json {
+            true => say!("{}", json!({"file": file.to_string(), "source": from, "dryRun": true}))?,
+            false => say!("would save {plan}; the source was not read")?,
+        }
         return Ok(ExitCode::SUCCESS);
     }
     if loss.is_some() && !args.force {
         confirm.confirm(&format!("Save {plan}?"))?;
     }
 
-    let summary = source.read(&backup, args.at)?;
+    let summary = during("reading and checking the tree", || source.read(&backup, args))?;
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let wall_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
-    let report = call(backup.publish(summary, wall_ms, &Terminal::Full))?;
+    let (report, deleted) =
+        during("storing the backup", || call(backup.publish(&summary, wall_ms, &args.terminal())))?;
+    if args.form.json {
+        let result = json!({
+            "file": report.file, "source": from, "dryRun": false, "zxid": summary.last.to_string(),
+            "nodes": summary.node_count, "lostAcls": summary.lost_acls, "deleted": deleted,
+            "foreign": report.foreign, "newestForeign": report.newest_foreign,
+        });
+        say!("{result}")?;
+    }
 
     // The file is written in place, since it may be mounted, as the termination log of a pod is.
     if let Some(file) = &args.report {

@@ -9,10 +9,14 @@ use quorate_admin::backup::folder::BackupFolder;
 use quorate_api::table;
 use serde_json::json;
 
+use crate::activity::during;
 use crate::confirm::ConfirmArgs;
 use crate::data_dirs::OutputFormat;
 use crate::output::{Terminal, say};
 use crate::runtime::call;
+
+/// Number of backups that are listed before the question.
+const LISTED_MAX: usize = 20;
 
 /// Arguments of `quorate snapshot list`.
 #[derive(Debug, clap::Args)]
@@ -35,12 +39,14 @@ pub struct PruneArgs {
     keep: u32,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    #[command(flatten)]
+    form: OutputFormat,
 }
 
 /// Runs `quorate snapshot list`.
 pub fn list(args: &ListArgs) -> anyhow::Result<ExitCode> {
     let folder = BackupFolder::existing(&args.folder)?;
-    let backups = call(folder.backups())?;
+    let backups = during("listing the backups", || call(folder.backups()))?;
 
     let mut rows = vec![["TIME", "LAST ZXID", "BYTES", "ENSEMBLE", "HISTORY", "FILE"].map(str::to_owned)];
     for (name, bytes) in backups {
@@ -64,13 +70,31 @@ pub fn list(args: &ListArgs) -> anyhow::Result<ExitCode> {
 /// Runs `quorate snapshot prune`.
 pub fn prune(args: &PruneArgs) -> anyhow::Result<ExitCode> {
     let folder = BackupFolder::existing(&args.folder)?;
-    let expired = call(folder.expired(args.keep, &Terminal::Full))?;
-    if args.confirm.dry_run || args.confirm.is_interactive() {
-        expired.iter().try_for_each(|name| say!("would delete {}", folder.path_of(name)))?;
+    let terminal = &if args.form.json { Terminal::WarningsOnly } else { Terminal::Full };
+    let expired = during("checking the newest backup", || call(folder.expired(args.keep, terminal)))?;
+    let paths = Vec::from_iter(expired.iter().map(|name| folder.path_of(name)));
+
+    if args.confirm.dry_run {
+        match args.form.json {
+            true => say!("{}", json!({"deleted": paths, "dryRun": true}))?,
+            false => paths.iter().try_for_each(|path| say!("would delete {path}"))?,
+        }
+        return Ok(ExitCode::SUCCESS);
     }
-    if !args.confirm.dry_run && !expired.is_empty() {
+    if args.confirm.is_interactive() && !paths.is_empty() {
+        paths.iter().take(LISTED_MAX).for_each(|path| eprintln!("would delete {path}"));
+        if paths.len() > LISTED_MAX {
+            eprintln!("and {} more; --dry-run lists all", paths.len() - LISTED_MAX);
+        }
         args.confirm.confirm(&format!("Delete these backups in {}?", args.folder.display()))?;
-        call(folder.remove(&expired.iter().collect::<Vec<_>>(), &Terminal::Full))?;
     }
+
+    // The deleted backups are reported even if others are locked.
+    let (expired, mut deleted) = (Vec::from_iter(&expired), Vec::new());
+    let removed = during("deleting backups", || call(folder.remove(&expired, &mut deleted, terminal)));
+    if args.form.json {
+        say!("{}", json!({"deleted": deleted, "dryRun": false}))?;
+    }
+    removed?;
     Ok(ExitCode::SUCCESS)
 }

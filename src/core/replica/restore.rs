@@ -28,14 +28,12 @@ pub enum RestoreError {
     Busy,
     #[error("the snapshot cannot be decoded: {0}")]
     Unreadable(#[from] quorate_base::wire::DecodeError),
-    #[error("the snapshot refers to {0} ACLs that exist only in the txn log after it")]
-    MissingAcls(usize),
 }
 
 impl Replica {
     /// Replaces tree and history by a snapshot whose last txn is `last`. The snapshot's sessions get their full
     /// timeouts. Clients are disconnected, and are served again once the last write of the returned effects is durable.
-    pub fn restore(&mut self, now: Now, last: Zxid, body: Bytes) -> Result<Vec<Effect>, RestoreError> {
+    pub fn restore(&mut self, now: Now, last: Zxid, mut body: Bytes) -> Result<Vec<Effect>, RestoreError> {
         if self.status.current() != ServerState::Standalone {
             return Err(RestoreError::NotStandalone);
         }
@@ -46,11 +44,12 @@ impl Replica {
         // A new zxid, since clients must not see a known zxid with other contents.
         let next = self.zab.next_zxid().ok_or(RestoreError::ZxidsExhausted)?;
         let zxid = next.max(last);
-        let tree = Tree::from_body(zxid, body.clone(), None)?;
+        let mut tree = Tree::from_body(zxid, body.clone(), None)?;
 
-        // A fuzzy snapshot of Apache ZooKeeper may lack ACLs, and there is no log to replay here.
-        if tree.acl_pending_count() > 0 {
-            return Err(RestoreError::MissingAcls(tree.acl_pending_count()));
+        // A fuzzy snapshot of Apache ZooKeeper may lack ACLs and sessions, and there is no log to replay here.
+        if tree.has_dangling_references() {
+            tree.repair_sessions();
+            body = tree.image().to_body();
         }
 
         // The role stays idle until the new history is durable: `end_restore` resumes serving.

@@ -20,9 +20,11 @@ pub(super) const OPEN: u32 = 0;
 pub(super) const OPEN_ID: i64 = -1;
 
 static OPEN_LIST: LazyLock<Arc<[Acl]>> = LazyLock::new(|| Acl::open().into());
-/// Replaces a list that is missing in a snapshot of Apache ZooKeeper. It grants no permission.
-static CLOSED_LIST: LazyLock<Arc<[Acl]>> =
-    LazyLock::new(|| Arc::new([Acl { perms: 0, id: Id::new("world", "anyone") }]));
+/// Replaces a list that is missing in a snapshot of Apache ZooKeeper. It grants no permission, and every server accepts
+/// its schemes. The second entry tells it from the ACL of a node that a user has closed.
+static LOST_LIST: LazyLock<Arc<[Acl]>> = LazyLock::new(|| {
+    Arc::new([Id::new("world", "anyone"), Id::new("ip", "0.0.0.0")].map(|id| Acl { perms: 0, id }))
+});
 
 #[derive(Clone, Debug)]
 pub(super) struct AclTable {
@@ -31,6 +33,8 @@ pub(super) struct AclTable {
     uses: Vec<u32>,
     by_list: FxHashMap<Arc<[Acl]>, u32>,
     by_pending_id: FxHashMap<i64, u32>,
+    /// Number of entries that are lost.
+    lost_count: usize,
     /// The highest id ever used.
     last_id: i64,
 }
@@ -44,6 +48,17 @@ pub(super) struct Entry {
     pub list: Option<Arc<[Acl]>>,
 }
 
+impl Entry {
+    pub fn effective_list(&self) -> &Arc<[Acl]> {
+        self.list.as_ref().unwrap_or(&LOST_LIST)
+    }
+
+    /// Returns whether the list is missing, or was missing in an earlier snapshot.
+    pub fn is_lost(&self) -> bool {
+        *self.effective_list() == *LOST_LIST
+    }
+}
+
 impl AclTable {
     /// Creates a table with only the open ACL.
     pub fn new() -> AclTable {
@@ -55,6 +70,7 @@ impl AclTable {
             uses: vec![1],
             by_list: FxHashMap::default(),
             by_pending_id: FxHashMap::default(),
+            lost_count: 0,
             last_id: 0,
         }
     }
@@ -85,6 +101,7 @@ impl AclTable {
         let Some(entry) = self.entries.remove(number) else {
             return;
         };
+        self.lost_count -= usize::from(entry.is_lost());
         match entry.list {
             // Two ids of a snapshot may have equal lists, and the index contains only one of them.
             Some(list) => {
@@ -137,8 +154,11 @@ impl AclTable {
 
     /// Returns the list of a number.
     pub fn list(&self, number: u32) -> &Arc<[Acl]> {
-        let entry = self.entries.at(number).expect("a node uses this number");
-        entry.list.as_ref().unwrap_or(&CLOSED_LIST)
+        self.entries.at(number).expect("a node uses this number").effective_list()
+    }
+
+    pub fn has_lost(&self) -> bool {
+        self.lost_count > 0
     }
 
     /// Returns the number of lists that are still missing.
@@ -152,7 +172,9 @@ impl AclTable {
     }
 
     fn insert(&mut self, id: i64, list: Option<Arc<[Acl]>>) -> u32 {
-        let number = self.entries.insert(Entry { id, list: list.clone() });
+        let entry = Entry { id, list: list.clone() };
+        self.lost_count += usize::from(entry.is_lost());
+        let number = self.entries.insert(entry);
         if self.uses.len() <= number as usize {
             self.uses.resize(number as usize + 1, 0);
         }

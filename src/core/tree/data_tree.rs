@@ -209,7 +209,7 @@ impl Tree {
     }
 
     /// Returns the number of ACLs that are missing in the snapshot and were not set by a txn since. If it is not 0
-    /// after the whole log was applied, the snapshot is unusable.
+    /// after the whole log was applied, these ACLs are lost, and their nodes stay closed.
     pub fn acl_pending_count(&self) -> usize {
         self.acls.pending_count()
     }

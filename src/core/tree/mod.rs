@@ -30,6 +30,7 @@ mod children;
 mod name_cache;
 mod name_index;
 mod repack;
+mod repair;
 mod slots;
 
 pub use acl::{AclCheck, Schemes};
@@ -41,6 +42,7 @@ pub use node_lookup::NodeLocation;
 pub use node_ref::NodeRef;
 pub use quota::{ExceededLimit, LimitKind, Measure, NamespaceQuotas, UsageDelta, namespace};
 pub use repack::{Repack, RepackProgress};
+pub use repair::LostAclWarning;
 pub use shared::SharedTree;
 pub use snapshot::TreeSnapshot;
 pub use snapshot::loader::TreeLoader;

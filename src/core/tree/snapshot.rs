@@ -96,16 +96,14 @@ impl TreeSnapshot {
     }
 
     fn encode_acls(&self, writer: &mut Writer, out: &mut dyn io::Write) -> io::Result<()> {
-        // A list that is still missing is omitted from the table, as in the snapshot that the tree was loaded from.
-        let known = || {
-            let listed = self.view.acls.iter().filter(|(number, _)| *number != OPEN);
-            listed.filter_map(|(_, entry)| Some((entry.id, entry.list.as_ref()?)))
-        };
+        // A missing list is written as a closed one. Apache ZooKeeper would give its id to the next new ACL, which
+        // would then apply to these nodes, too.
+        let listed = || self.view.acls.iter().filter(|(number, _)| *number != OPEN);
 
-        writer.count(known().count());
-        for (id, list) in known() {
-            writer.i64(id);
-            Acl::encode_list(list, writer);
+        writer.count(listed().count());
+        for (_, entry) in listed() {
+            writer.i64(entry.id);
+            Acl::encode_list(entry.effective_list(), writer);
             flush_if_full(writer, out)?;
         }
         Ok(())

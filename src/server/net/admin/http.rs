@@ -37,7 +37,7 @@ use super::runtime_config::RuntimeConfig;
 use super::tenants;
 use super::token::AdminToken;
 use crate::config::AcceptedTls;
-use crate::monitors::limit_monitor;
+use crate::monitors::{acl_monitor, limit_monitor};
 use crate::net::client::connection_lists;
 use crate::net::client::port::ClientPort;
 use crate::net::fence::Audience;
@@ -385,6 +385,7 @@ async fn member(
 
     let access = Access::for_caller(caller, context.scope, headers, context.token.as_deref());
     if authorization::audience(access, headers, caller.address, &clients) == Audience::Administrator {
+        document.acl_warning = acl_monitor::warning(&clients, Audience::Administrator);
         document.near_limits = clients.near_limits.borrow().iter().map(limit_monitor::describe).collect();
     }
     Ok(json_answer(StatusCode::OK, &json!(document)))

@@ -1,0 +1,47 @@
+//! Warns of nodes whose ACL is lost: at the start, and when a restore or a leader brings such nodes.
+//!
+//! See also: the scan (`tree::repair`).
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tracing::warn;
+
+use crate::net::client::port::ClientPort;
+use crate::net::fence::Audience;
+use quorate_core::tree::{LostAclWarning, Tree};
+
+/// The pause after a scan is at least this long, and this multiple of its duration.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_FACTOR: u32 = 100;
+
+/// Scans the tree at once, and then whenever it has changed. Never returns.
+pub async fn run(clients: Arc<ClientPort>) {
+    let (tree, mut scanned) = (&clients.context.service.tree, None);
+    loop {
+        let started = Instant::now();
+        let state = Some(tree.read(|tree| (tree.zxid(), tree.digest())));
+
+        // An image makes writes copy nodes, so a sound tree gets none.
+        if !tree.read(Tree::has_lost_acls) {
+            scanned = None;
+            clients.lost_acls.send_replace(None);
+        } else if std::mem::replace(&mut scanned, state) != state {
+            let image = tree.read(Tree::image);
+            let scan = move || LostAclWarning::of(&image.lost_acl_paths());
+            let Ok(found) = tokio::task::spawn_blocking(scan).await else { return };
+
+            // The warning is not repeated while an administrator repairs the nodes.
+            let known = clients.lost_acls.send_replace(found.clone()).map_or(0, |known| known.count);
+            found.iter().filter(|found| found.count > known).for_each(|found| warn!("{found}"));
+        }
+        tokio::time::sleep(PAUSE_MIN.max(started.elapsed() * PAUSE_FACTOR)).await;
+    }
+}
+
+/// Returns the warning of the last scan, without the paths that a fence hides from its reader.
+pub fn warning(clients: &ClientPort, audience: Audience) -> Option<String> {
+    let mut warning = clients.lost_acls.borrow().clone()?;
+    warning.named.retain(|path| audience.can_see(path, &clients.context.service));
+    Some(warning.to_string())
+}
