@@ -3,6 +3,7 @@
 mod guards;
 mod restarts;
 mod troubleshooting;
+mod undo;
 
 use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;

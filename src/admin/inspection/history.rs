@@ -239,7 +239,7 @@ pub(super) fn check_end(files: &PastFiles<'_>, last: Zxid, applied: Option<Zxid>
 }
 
 /// Passes each change of a txn to `visit`: its operation, its path and the size of its data.
-fn visit_changes(body: &TxnBody, visit: &mut dyn FnMut(&str, &str, Option<usize>)) {
+pub(super) fn visit_changes(body: &TxnBody, visit: &mut dyn FnMut(&str, &str, Option<usize>)) {
     match body {
         TxnBody::Create(create) => {
             visit("create", &create.path, Some(create.data.as_ref().map_or(0, |data| data.len())))

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::session::client_at;
+use super::time_search::AMBIGUOUS;
 use super::{
     History, HistoryQuery, LocalHistory, Moment, PastTree, Reach, Session, SessionRecord, Traffic,
     TreeRecipe, encode_parameter,
@@ -169,9 +170,14 @@ impl Members {
 
     /// Downloads the files for the tree of a moment, and builds it.
     pub async fn tree_at(&self, moment: Moment) -> anyhow::Result<PastTree> {
+        self.subtree_at(moment, "/").await
+    }
+
+    /// Like [`tree_at`](Self::tree_at), but accepts a time that is ambiguous only for nodes outside the subtree `top`.
+    pub async fn subtree_at(&self, moment: Moment, top: &str) -> anyhow::Result<PastTree> {
         let ports = self.admin_ports().await?;
         self.check_same_ensemble(&ports).await?;
-        ports.tree_at(moment).await
+        ports.first_success(async |port| download_tree(port, moment, top).await).await
     }
 
     /// Fails if the user has named admin ports that are not those of `servers`, whose nodes an undo would overwrite.
@@ -235,7 +241,7 @@ impl<T> Replies<T> {
 impl Replies<AdminPort> {
     /// Like [`Members::tree_at`], for these ports.
     pub async fn tree_at(&self, moment: Moment) -> anyhow::Result<PastTree> {
-        self.first_success(async |port| download_tree(port, moment).await).await
+        self.first_success(async |port| download_tree(port, moment, "/").await).await
     }
 
     /// Runs a command that takes `duration` on every port at once.
@@ -291,6 +297,8 @@ impl Replies<AdminPort> {
         for (_, port) in ports {
             match attempt(port).await {
                 Ok(result) => return Ok(result),
+                // A member with a shorter history may know only one of the candidates.
+                Err(error) if format!("{error:#}").contains(AMBIGUOUS) => return Err(error),
                 Err(error) => errors.push(error),
             }
         }
@@ -298,9 +306,9 @@ impl Replies<AdminPort> {
     }
 }
 
-async fn download_tree(port: &AdminPort, moment: Moment) -> anyhow::Result<PastTree> {
-    let recipe: TreeRecipe =
-        ask(port, &format!("history_files?at={}", encode_parameter(&moment.to_string()))).await?;
+async fn download_tree(port: &AdminPort, moment: Moment, top: &str) -> anyhow::Result<PastTree> {
+    let (at, path) = (encode_parameter(&moment.to_string()), encode_parameter(top));
+    let recipe: TreeRecipe = ask(port, &format!("history_files?at={at}&path={path}")).await?;
     let dir = download_dir().context("cannot create a temporary directory")?;
     for (name, bytes) in &recipe.files {
         // The name comes from the server, and must not lead out of the directory.

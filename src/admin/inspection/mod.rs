@@ -11,6 +11,7 @@ mod members;
 mod moment;
 mod past_tree;
 mod session;
+mod time_search;
 mod traffic;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};

@@ -9,11 +9,10 @@ use std::ops::ControlFlow;
 use anyhow::{Context as _, bail, ensure};
 use quorate_base::Zxid;
 use quorate_core::tree::{Tree, Txn};
-use quorate_storage::past::PastFiles;
 use serde::{Deserialize, Serialize};
 
-use super::history::check_end;
-use super::{Gap, LocalHistory, Moment, Reach};
+use super::time_search::txns_around;
+use super::{LocalHistory, Moment, Reach};
 use crate::snapshot::load;
 
 pub struct PastTree {
@@ -39,7 +38,12 @@ pub struct TreeRecipe {
 impl LocalHistory {
     /// Builds the tree of a moment.
     pub fn tree_at(&self, moment: Moment) -> anyhow::Result<PastTree> {
-        self.build(&self.recipe(moment, None)?)
+        self.subtree_at(moment, "/")
+    }
+
+    /// Like [`tree_at`](Self::tree_at), but accepts a time that is ambiguous only for nodes outside the subtree `top`.
+    pub fn subtree_at(&self, moment: Moment, top: &str) -> anyhow::Result<PastTree> {
+        self.build(&self.subtree_recipe(moment, top, None)?)
     }
 
     /// Returns the oldest moment whose tree can be built.
@@ -50,12 +54,17 @@ impl LocalHistory {
         Ok(Reach { zxid: oldest.0, time_ms: files.first_from(oldest)?.map(|txn| txn.time_ms) })
     }
 
-    /// Finds the files for the tree of a moment. A running server names the last txn that it has `applied`.
-    pub fn recipe(&self, moment: Moment, applied: Option<Zxid>) -> anyhow::Result<TreeRecipe> {
+    /// Finds the files for [`subtree_at`](Self::subtree_at). A running server names the last txn that it has `applied`.
+    pub fn subtree_recipe(
+        &self,
+        moment: Moment,
+        top: &str,
+        applied: Option<Zxid>,
+    ) -> anyhow::Result<TreeRecipe> {
         let (files, reach) = (self.files()?, self.reach()?);
         let too_old = || format!("cannot go back to {moment}: {reach}");
         let (zxid, next) = match moment {
-            Moment::Time(time) => txns_around(&files, time, applied)?.with_context(too_old)?,
+            Moment::Time(time) => txns_around(&files, time, top, applied)?.with_context(too_old)?,
             Moment::Zxid(zxid) => {
                 ensure!(zxid.0 >= reach.zxid, too_old());
                 let is_logged = files.first_from(zxid)?.is_some_and(|txn| txn.zxid == zxid);
@@ -104,41 +113,4 @@ impl LocalHistory {
         }
         Ok(PastTree { tree, zxid, reach: recipe.reach })
     }
-}
-
-/// Returns the last txn until `time_ms`, and the next one if there is one; `None` if the logs begin later.
-fn txns_around(
-    files: &PastFiles<'_>,
-    time_ms: i64,
-    applied: Option<Zxid>,
-) -> anyhow::Result<Option<(Zxid, Option<Zxid>)>> {
-    let Some(start) = files.log_start_before(time_ms)? else { return Ok(None) };
-    let (mut last, mut next) = (Reach { zxid: start.0, time_ms: None }, None);
-    files.visit_from(start, |txn| {
-        if txn.time_ms > time_ms {
-            next = Some(Reach::of(&txn));
-            return ControlFlow::Break(());
-        }
-        last = Reach::of(&txn);
-        ControlFlow::Continue(())
-    })?;
-
-    // The time of a missing txn is unknown, so a gap after `last` may hide txns from before `time_ms`.
-    let gap = match next {
-        Some(next) => Gap::between(files, last, next),
-        None => {
-            check_end(files, Zxid(last.zxid), applied)?;
-            Gap::at_end(files, last, applied)
-        }
-    };
-    if let Some(gap) = gap {
-        bail!("cannot go back to {}: {gap}; try another member or another time", Moment::Time(time_ms));
-    }
-    let (last, next) = (Zxid(last.zxid), next.map(|next| Zxid(next.zxid)));
-
-    // The log of a running server may end with txns that it has not applied, and that may never be committed.
-    Ok(Some(match applied {
-        Some(applied) if applied <= last => (applied, None),
-        Some(_) | None => (last, next),
-    }))
 }

@@ -64,7 +64,7 @@ impl PendingPlan {
         query: UndoQuery,
     ) -> Result<Value, CallError> {
         let moment: Moment = query.to.parse().map_err(CallError::Invalid)?;
-        let past = members.tree_at(moment).await.map_err(explain)?;
+        let past = members.subtree_at(moment, &ensemble.server_path(&query.path)).await.map_err(explain)?;
         let detail = format!("compared with zxid {}, for {}; {}", past.zxid, moment.describe(), past.reach);
         let plan =
             Plan::undo(ensemble, members, &query.path, past, Omissions::default(), &mut |_| {}).await?;

@@ -5,7 +5,7 @@
 //!   the node's ACL of that moment, and also its present one.
 
 use anyhow::{Context as _, anyhow};
-use quorate_admin::inspection::{Moment, parse_id};
+use quorate_admin::inspection::{HistoryQuery, Moment, parse_id};
 use quorate_base::DigestAlgorithm::{self, Sha1, Sha3Bits256, Sha3Bits512, Sha256, Sha384, Sha512};
 use quorate_base::Zxid;
 use quorate_core::proto::{Id, perms};
@@ -43,10 +43,6 @@ enum Side {
 
 pub async fn read(session: &Session, endpoint: &Endpoint, query: PastQuery) -> Result<Value, CallError> {
     let zxid = Zxid(parse_id(&query.zxid).ok_or_else(|| CallError::Invalid("expected a zxid".to_owned()))?);
-    let moment = match query.side {
-        Side::Before => moment_before(zxid, query.time_ms),
-        Side::After => Moment::Zxid(zxid),
-    };
 
     // Closing the ACL of a node also hides the data that it had while it was open.
     let if_readable = async |client: &Client| match client.get_data(&query.path).await {
@@ -55,8 +51,19 @@ pub async fn read(session: &Session, endpoint: &Endpoint, query: PastQuery) -> R
     };
     let identities = session.run(if_readable).await?;
 
-    let past = endpoint.members().tree_at(moment).await.map_err(explain)?;
-    let node = past.tree.node(&endpoint.server_path(&query.path)?).context("the node did not exist then")?;
+    let (members, path) = (endpoint.members(), endpoint.server_path(&query.path)?);
+    let moment = match query.side {
+        Side::Before if zxid.counter() > 1 => moment_before(zxid, query.time_ms, &[]),
+        Side::Before => {
+            let limit = HistoryQuery::LIMIT_MAX;
+            let all = HistoryQuery { path: path.clone(), recursive: false, since: None, limit };
+            moment_before(zxid, query.time_ms, &members.history(&all).await.map_err(explain)?.changes)
+        }
+        Side::After => Moment::Zxid(zxid),
+    };
+
+    let past = members.subtree_at(moment, &path).await.map_err(explain)?;
+    let node = past.tree.node(&path).context("the node did not exist then")?;
     if !allows(AclCheck::Enforced, node.acl(), perms::READ, &identities) {
         return Err(anyhow!("the ACL of that time hides the data; see --auth-file and --sasl-user").into());
     }

@@ -36,15 +36,20 @@ pub async fn find(endpoint: &Endpoint, query: PointQuery) -> Result<Value, CallE
     let start = start.context("cannot find where this change began; press u, and enter a time before it")?;
 
     let first = &history.changes[start];
-    Ok(json!({"to": moment_before(Zxid(first.zxid), first.time_ms).to_string()}))
+    Ok(json!({"to": moment_before(Zxid(first.zxid), first.time_ms, &history.changes).to_string()}))
 }
 
-/// Returns the moment just before a txn.
-pub fn moment_before(zxid: Zxid, time_ms: i64) -> Moment {
-    // The first txn of an epoch has no predecessor by number.
-    match zxid.counter() {
-        0 | 1 => Moment::Time(time_ms.saturating_sub(1)),
-        _ => Moment::Zxid(Zxid(zxid.0 - 1)),
+/// Returns a moment at which a subtree was as just before a txn. Its `changes` matter only if that txn begins an epoch.
+pub fn moment_before(zxid: Zxid, time_ms: i64, changes: &[Change]) -> Moment {
+    if zxid.counter() > 1 {
+        return Moment::Zxid(Zxid(zxid.0 - 1));
+    }
+
+    // The first txn of an epoch has no predecessor by number. If the old leader's clock was ahead, going back by time
+    // would undo its last changes, too.
+    match changes.iter().rfind(|change| change.zxid < zxid.0) {
+        Some(previous) if previous.time_ms >= time_ms => Moment::Zxid(Zxid(previous.zxid)),
+        Some(_) | None => Moment::Time(time_ms.saturating_sub(1)),
     }
 }
 
@@ -62,4 +67,19 @@ fn start_of(changes: &[Change], zxid: i64) -> Option<usize> {
         }
     }
     Some(start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn undo_of_a_new_leaders_first_txn_keeps_the_changes_of_a_clock_that_was_ahead() {
+        let change = json!({
+            "zxid": "0x100000007", "time_ms": 105, "operation": "set", "path": "/a", "session": "0x1", "users": [],
+        });
+        let changes = [serde_json::from_value(change).unwrap()];
+        let before = |time_ms| moment_before(Zxid(0x2_0000_0001), time_ms, &changes);
+        assert_eq!([102, 110].map(before), [Moment::Zxid(Zxid(0x1_0000_0007)), Moment::Time(109)]);
+    }
 }

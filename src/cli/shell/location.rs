@@ -173,18 +173,20 @@ impl Locations<'_> {
         let Some(moment) = self.command.value("-at") else { return self.open(location, other).await };
         let moment: Moment = moment.parse().map_err(|error| anyhow!("--at: {error}"))?;
 
+        let top = self.top_in_tree(location, other);
+        let on_server = join(self.chroot(location), &top);
         let PastTree { tree, zxid, reach } = match location {
-            Location::Own(_) => self.connection.endpoint.members().tree_at(moment).await?,
-            Location::Context(endpoint, _) => endpoint.members().tree_at(moment).await?,
+            Location::Own(_) => self.connection.endpoint.members().subtree_at(moment, &on_server).await?,
+            Location::Context(endpoint, _) => endpoint.members().subtree_at(moment, &on_server).await?,
             Location::File { name, .. } if Path::new(name).is_dir() => {
-                data_dirs::open(Path::new(name), self.log_dir())?.history().tree_at(moment)?
+                data_dirs::open(Path::new(name), self.log_dir())?.history().subtree_at(moment, &on_server)?
             }
             Location::Remote(..) | Location::File { .. } => {
                 bail!("--at needs /path, CONTEXT:/path, or a data directory as file:DIR#/path")
             }
         };
         self.connection.screen.note(&format!("as of zxid {zxid}, for {}; {reach}", moment.describe()));
-        Source::tree(tree, self.chroot(location), &self.top_in_tree(location, other))
+        Source::tree(tree, self.chroot(location), &top)
     }
 
     pub async fn open(&self, location: &Location, other: Option<OtherPath<'_>>) -> anyhow::Result<Source> {

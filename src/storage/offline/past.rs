@@ -115,14 +115,20 @@ impl<'a> PastFiles<'a> {
         self.logs.iter().map(|log| log.zxid).rfind(|start| *start <= zxid)
     }
 
-    /// Returns the first txn of the newest log that begins at or before this time.
+    /// Returns the first txn of the newest log that begins at or before this time, as do all older logs. After a clock
+    /// was set back, a newer log may begin before that time again.
     pub fn log_start_before(&self, time_ms: i64) -> Result<Option<Zxid>, Error> {
-        for log in self.logs.iter().rev() {
-            if start_time(self.disk, log)?.is_some_and(|start| start <= time_ms) {
-                return Ok(Some(log.zxid));
+        let mut found = None;
+        for log in &self.logs {
+            match start_time(self.disk, log) {
+                Ok(Some(start)) if start > time_ms => break,
+                Ok(Some(_)) => found = Some(log.zxid),
+                Err(error) if !error.is_damage() => return Err(error),
+                // A damaged old log must not hide the newer ones.
+                Ok(None) | Err(_) => {}
             }
         }
-        Ok(None)
+        Ok(found)
     }
 
     /// Passes the txns from `zxid` on to `visit`, until that breaks. Txns that are missing or damaged are left out.

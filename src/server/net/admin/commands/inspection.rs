@@ -121,7 +121,8 @@ impl Inspection {
             "history_files" => {
                 keep_history(clients, 0);
                 let (moment, applied) = (parameters.required::<Moment>("at")?, current_zxid(clients).await?);
-                self.read(move |files| Ok(json!(files.recipe(moment, Some(applied))?))).await
+                let top = parameters.optional("path")?.unwrap_or_else(|| "/".to_owned());
+                self.read(move |files| Ok(json!(files.subtree_recipe(moment, &top, Some(applied))?))).await
             }
             "history_reach" => self.read(|files| Ok(json!(files.reach()?))).await,
             name => unreachable!("{name} is in the table of names, but has no handler"),

@@ -1,0 +1,124 @@
+//! Finds the txn that a time stands for, in logs whose clocks may run backwards.
+//!
+//! A *candidate* is a txn until that time whose successor is later. A clock that was set back passes the same time
+//! again, so there may be several, and the logs do not say which clock was right.
+//!
+//! Invariants:
+//! * a txn is returned only if all candidates have the same nodes in the subtree that is wanted.
+
+use std::ops::ControlFlow;
+
+use anyhow::bail;
+use quorate_base::Zxid;
+use quorate_core::tree::Txn;
+use quorate_storage::past::{PastFiles, PastTxn};
+
+use super::history::{check_end, visit_changes};
+use super::{Gap, Moment, Reach, path_below};
+
+/// How long before the time the search begins, so that it does not read years of logs. A day covers a wrong time zone.
+const LOOKBACK_MS: i64 = 86_400_000;
+/// Number of candidates that a refusal names.
+const CANDIDATES_SHOWN: usize = 10;
+/// The part of a refusal by which a client recognizes it.
+pub(super) const AMBIGUOUS: &str = "is ambiguous, since the clock in the log runs backwards around it";
+
+/// Returns the last txn until `time_ms`, and the next one if there is one; `None` if the logs begin later.
+pub(super) fn txns_around(
+    files: &PastFiles<'_>,
+    time_ms: i64,
+    top: &str,
+    applied: Option<Zxid>,
+) -> anyhow::Result<Option<(Zxid, Option<Zxid>)>> {
+    let (moment, search) = (Moment::Time(time_ms), TimeSearch::run(files, time_ms, top, applied)?);
+    let Some(&(last, next)) = search.candidates.last() else { return Ok(None) };
+    if search.is_ambiguous {
+        bail!(
+            "{moment} {AMBIGUOUS}: it may mean {}; give a zxid instead, which `quorate history` shows for each change",
+            search.choices().join(" or ")
+        );
+    }
+
+    // The time of a missing txn is unknown, so a gap after `last` may hide txns from before `time_ms`.
+    let gap = match next {
+        Some(next) => Gap::between(files, last, next),
+        None => {
+            check_end(files, Zxid(last.zxid), applied)?;
+            Gap::at_end(files, last, applied)
+        }
+    };
+    if let Some(gap) = gap {
+        bail!("cannot go back to {moment}: {gap}; try another member or another time");
+    }
+
+    let (last, next) = (Zxid(last.zxid), next.map(|next| Zxid(next.zxid)));
+    Ok(Some(match applied {
+        Some(applied) if applied <= last => (applied, None),
+        Some(_) | None => (last, next),
+    }))
+}
+
+#[derive(Default)]
+struct TimeSearch {
+    /// Each candidate with its successor, oldest first.
+    candidates: Vec<(Reach, Option<Reach>)>,
+    /// Whether the first txn is already later than the time, so that a candidate may have been purged.
+    begins_later: bool,
+    /// Whether the subtree may differ between the candidates.
+    is_ambiguous: bool,
+}
+
+impl TimeSearch {
+    fn run(
+        files: &PastFiles<'_>,
+        time_ms: i64,
+        top: &str,
+        applied: Option<Zxid>,
+    ) -> anyhow::Result<TimeSearch> {
+        let start = files.log_start_before(time_ms.saturating_sub(LOOKBACK_MS))?.unwrap_or(Zxid::ZERO);
+        let is_early = |txn: &Reach| txn.time_ms <= Some(time_ms);
+        let (mut search, mut previous, mut has_changed) = (TimeSearch::default(), None, false);
+        files.visit_from(start, |txn| {
+            let current = Reach::of(&txn);
+            match previous.replace(current) {
+                None => {
+                    search.begins_later = !is_early(&current);
+                    has_changed = search.begins_later;
+                }
+                Some(before) => {
+                    if is_early(&before) && !is_early(&current) {
+                        search.candidates.push((before, Some(current)));
+                    }
+                    // Only what follows the first candidate can make the others differ from it.
+                    if !has_changed && !search.candidates.is_empty() {
+                        has_changed = Gap::between(files, before, current).is_some() || may_change(&txn, top);
+                    }
+                }
+            }
+            search.is_ambiguous |= has_changed && is_early(&current);
+
+            // The log of a running server may end with txns that it has not applied, and that may never be committed.
+            let is_last = applied.is_some_and(|applied| txn.zxid >= applied);
+            if is_last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+
+        search.candidates.extend(previous.filter(is_early).map(|last| (last, None)));
+        Ok(search)
+    }
+
+    fn choices(&self) -> Vec<String> {
+        let purged = self.begins_later.then(|| "a txn before the history".to_owned());
+        let zxids =
+            self.candidates.iter().take(CANDIDATES_SHOWN).map(|(txn, _)| format!("zxid {:#x}", txn.zxid));
+        let omitted = self.candidates.len().saturating_sub(CANDIDATES_SHOWN);
+        purged.into_iter().chain(zxids).chain((omitted > 0).then(|| format!("{omitted} more"))).collect()
+    }
+}
+
+/// Returns whether a txn changes a node at or below `top`, or cannot be decoded.
+fn may_change(txn: &PastTxn, top: &str) -> bool {
+    let Ok(txn) = Txn::decode(txn.bytes.clone()) else { return true };
+    let mut is_changed = false;
+    visit_changes(&txn.body, &mut |_, path, _| is_changed |= path_below(path.as_bytes(), top).is_some());
+    is_changed
+}
