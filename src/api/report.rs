@@ -103,6 +103,9 @@ pub struct MemberDocument {
     /// Why the other members cannot reach the address at which this one listens, with the remedy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listen_warning: Option<String>,
+    /// The nodes whose ACL is lost, with the remedy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub acl_warning: Option<String>,
     /// `None` unless the server enforces tenants.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<crate::tenant::FenceReport>,
@@ -204,6 +207,18 @@ pub struct DiskReport {
     pub set_aside_bytes: u64,
     pub free_bytes: Option<u64>,
     pub reserve_bytes: Option<u64>,
+    /// Also left out while the server has no snapshot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reach: Option<ReachReport>,
+}
+
+/// The oldest moment to which a server's files let `quorate undo` go back.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ReachReport {
+    pub zxid: String,
+    /// In ms since 1970; `None` if the server has logged no txn since then.
+    pub time_ms: Option<i64>,
 }
 
 /// The size of a server's tree in relation to its memory.

@@ -1,8 +1,10 @@
 //! Measurements of a running server, and warnings about it.
 
+pub(crate) mod acl_monitor;
 pub(crate) mod fence_monitor;
 pub(crate) mod leak_monitor;
 pub(crate) mod limit_monitor;
+pub(crate) mod reach_monitor;
 pub(crate) mod reachability;
 pub(crate) mod replication_timer;
 pub(crate) mod session_recorder;
@@ -19,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use crate::runtime::effect_executor::EffectExecutor;
 use crate::startup::load::LoadedConfig;
 use crate::startup::membership::layout_of;
-use quorate_admin::inspection::SessionLog;
+use quorate_admin::inspection::{LocalHistory, SessionLog};
 
 /// Starts the tasks that watch the disk, the tree, the sessions and the election port.
 pub(crate) fn start(
@@ -31,7 +33,13 @@ pub(crate) fn start(
     let (config, clients) = (&loaded.config, &executor.clients);
     let monitor = set_aside_monitor::run(layout_of(loaded), Arc::clone(clients));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+    let layout = layout_of(loaded);
+    let history = LocalHistory { data_dir: layout.data_dir, log_dir: layout.log_dir };
+    let monitor = reach_monitor::run(history, Arc::clone(clients));
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let monitor = limit_monitor::run(Arc::clone(clients), config.connections.frame_bytes_max);
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+    let monitor = acl_monitor::run(Arc::clone(clients));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let monitor = fence_monitor::run(Arc::clone(clients));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));

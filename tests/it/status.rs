@@ -83,7 +83,7 @@ fn status_discovers_all_members_and_shows_a_dead_one() {
         assert!(row.contains(&"free"), "{table}");
     }
     let leader = found.iter().position(|row| row[2] == "leader").unwrap();
-    assert!(table.ends_with(&format!("\n\nquorum: 3 of 3 voters up, {} leads\n", leader + 1)), "{table}");
+    assert!(table.ends_with(&format!("\nquorum: 3 of 3 voters up, {} leads\n", leader + 1)), "{table}");
 
     let followers: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
     members[followers[0]].server.kill();

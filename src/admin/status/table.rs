@@ -9,13 +9,14 @@
 use std::collections::BTreeMap;
 
 use quorate_api::recovery::condition_name;
-use quorate_api::report::STANDALONE_MEMBER;
+use quorate_api::report::{ReachReport, STANDALONE_MEMBER};
 use quorate_base::{DiskCondition, MemberRole};
 use serde_json::{Value, json};
 
 use super::isolation::Isolation;
 use super::overview::{EnsembleOverview, Row};
 use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
+use crate::date;
 use quorate_api::table;
 
 const HEAD: [&str; 11] = [
@@ -47,8 +48,9 @@ pub fn text(survey: &EnsembleOverview) -> String {
     let problems = survey.problems().into_iter().map(|problem| problem.text);
     let next_step = survey.next_step().map(|step| format!("next step: {step}"));
     let isolation = Isolation::of(survey);
-    let lines = summary(survey)
+    let lines = reach_line(survey)
         .into_iter()
+        .chain(summary(survey))
         .chain(problems)
         .chain(isolation.iter().map(Isolation::summary))
         .chain(isolation.iter().flat_map(Isolation::warnings))
@@ -137,6 +139,24 @@ fn state(survey: &EnsembleOverview, row: &Row) -> String {
     }
 }
 
+fn reach(row: &Row) -> Option<&ReachReport> {
+    row.answer.info.report.as_ref()?.disk.reach.as_ref()
+}
+
+/// Returns the start of the longest history that `undo` can use, which needs a member that serves.
+fn longest_reach(survey: &EnsembleOverview) -> Option<&ReachReport> {
+    let reaches = survey.members().filter(|row| row.serves()).filter_map(reach);
+    reaches.min_by_key(|reach| reach.time_ms.unwrap_or(i64::MAX)).filter(|_| survey.has_quorum())
+}
+
+fn reach_line(survey: &EnsembleOverview) -> Option<String> {
+    let ReachReport { zxid, time_ms } = longest_reach(survey)?;
+    Some(match time_ms {
+        Some(time) => format!("undo reaches back to {} (zxid {zxid})", date::precise(*time)),
+        None => format!("undo reaches back to zxid {zxid}"),
+    })
+}
+
 /// Returns a line about the quorum; `None` for standalone servers.
 pub fn summary(survey: &EnsembleOverview) -> Option<String> {
     let Some(ensemble) = &survey.ensemble else {
@@ -206,6 +226,7 @@ pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
             .into_iter()
             .chain(has_left_ensemble(info).then(|| STANDALONE_MEMBER.to_owned()))
             .chain(info.listen_warning().map(str::to_owned))
+            .chain(acl_warning(info).cloned())
             .chain(kept)
             .chain(memory)
             .chain(near_limits)
@@ -225,6 +246,10 @@ pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
 
 fn unknown_tls_keys(info: &ServerInfo) -> &[String] {
     info.report.as_ref().map_or(&[], |report| &report.unknown_tls_keys)
+}
+
+fn acl_warning(info: &ServerInfo) -> Option<&String> {
+    info.report.as_ref()?.acl_warning.as_ref()
 }
 
 fn has_left_ensemble(info: &ServerInfo) -> bool {
@@ -262,6 +287,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "error": error(survey, row),
             "waiting": info.report.as_ref().and_then(|report| report.waiting.as_deref()).map(correct),
             "reason": info.reason().map(correct),
+            "aclWarning": acl_warning(info),
             "listenWarning": info.listen_warning(),
             "history": info.history(),
             "role": info.role.map(Role::name),
@@ -277,6 +303,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
                 "setAsideBytes": info.set_aside_bytes.unwrap_or(0),
                 "isNearlyFull": info.disk_is_low,
                 "leftEnsemble": has_left_ensemble(info),
+                "reach": reach(row),
             },
             "memory": info.report.as_ref().map(|report| report.memory),
             "notAllowed": info.not_allowed,
@@ -299,6 +326,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
         "problems": survey.problems().into_iter().map(|problem| problem.text).collect::<Vec<_>>(),
         "nextStep": survey.next_step(),
         "source": survey.source.iter().map(source).collect::<Vec<_>>(),
+        "reach": longest_reach(survey),
         "quorum": survey.has_quorum(),
         "leader": survey.leader().and_then(|leader| leader.id).map(|id| id.0),
         "members": survey.rows.iter().map(member).collect::<Vec<_>>(),
@@ -356,6 +384,16 @@ disk space unknown for a:2181: 4lw.commands.whitelist does not contain conf
         refused.rows[0].answer.info.report.get_or_insert_default().refused_by =
             Some(RefusingLeader { leader_id: 3, epoch: 5 });
         assert_eq!(state(&refused), "stays out: leader 3 refuses its history in epoch 5, see its log");
+    }
+
+    #[test]
+    fn reach_is_the_longest_of_the_serving_members() {
+        let mut survey = survey([Err(UnavailableReason::NoQuorum), Ok(9), Ok(9)]);
+        for (row, start) in survey.rows.iter_mut().zip([1, 3, 2]) {
+            let reach = ReachReport { zxid: format!("{start:#x}"), time_ms: Some(start) };
+            row.answer.info.report.get_or_insert_default().disk.reach = Some(reach);
+        }
+        assert!(text(&survey).contains("\nundo reaches back to 1970-01-01T00:00:00.002Z (zxid 0x2)\n"));
     }
 
     #[test]

@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use quorate_api::report::{
     ConfigReport, DiskReport, HistoryReport, MemberDocument, MemoryReport, PeerReport, PortCertificate,
-    RefusedServer, RefusingLeader, SourceReport, StandbyMembership, SyncedServer,
+    ReachReport, RefusedServer, RefusingLeader, SourceReport, StandbyMembership, SyncedServer,
 };
 
 use super::exposure::{machine_capacity_bytes, quorum_port_warning, root_warning};
 use super::http::AdminContext;
 use crate::net::client::port::ClientPort;
-use crate::net::fence;
 use crate::net::peer_monitor::PeerStatus;
 use crate::net::status_report::{OldEnsemble, StatusReport};
 use crate::net::tls::PortTls;
+use crate::net::{fence, lock};
 use quorate_admin::date::compact;
 use quorate_api::tenant::{FenceReport, TenantMode, TenantQuota};
 use quorate_base::{Lineage, MemberRole, Origin, ServerId};
@@ -68,6 +68,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         serving: has_leader,
         waiting: report.waiting(),
         listen_warning: report.listen_warning.clone(),
+        acl_warning: crate::monitors::acl_monitor::warning(clients, fence::Audience::Everybody),
         reason: report.outage(clients),
         history: zab.lineage.map(history_report),
         draining: clients.is_draining(),
@@ -158,6 +159,8 @@ fn disk_report(report: &StatusReport, clients: &ClientPort) -> DiskReport {
         set_aside_bytes: clients.context.stats.set_aside_bytes.value(),
         free_bytes: Some(clients.context.stats.disk_free.value()),
         reserve_bytes: Some(clients.context.stats.disk_reserve.value()),
+        reach: lock(&clients.history_reach)
+            .map(|reach| ReachReport { zxid: format!("{:#x}", reach.zxid), time_ms: reach.time_ms }),
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::R
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use quorate_admin::inspection::Client;
+use quorate_admin::inspection::{Client, Reach};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -39,6 +39,7 @@ use crate::net::workers::Workers;
 use quorate_base::{ConnId, Millis, Now, SessionId, Zxid};
 use quorate_core::replica::ServerContext;
 use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
+use quorate_core::tree::LostAclWarning;
 use quorate_core::tree::near_limits::NearLimit;
 
 /// ZooKeeper's mask at the start: client requests, server packets, sessions, warnings.
@@ -85,6 +86,8 @@ pub struct ClientPort {
     pub source: watch::Sender<SourceFindings>,
     /// The result of the last scan for nodes that approach a limit.
     pub near_limits: watch::Sender<Vec<NearLimit>>,
+    /// The result of the last scan for nodes whose ACL is lost.
+    pub lost_acls: watch::Sender<Option<LostAclWarning>>,
     pub(super) request_budget: RequestBudget,
     pub(super) shared_parts: SharedParts,
     pub(super) refusals: SessionRefusals,
@@ -110,6 +113,8 @@ pub struct ClientPort {
     pub trace_mask: AtomicI64,
     /// Until when a purge spares the files for a backup of the past, in ms of the monotonic clock.
     pub history_needed_until: AtomicU64,
+    /// The oldest moment whose tree can be built; `None` if it is unknown.
+    pub history_reach: Mutex<Option<Reach>>,
     connections: Mutex<HashMap<ConnId, Arc<ConnectionEntry>>>,
     per_address: Mutex<HashMap<IpAddr, u32>>,
 }
@@ -158,6 +163,7 @@ impl ClientPort {
             gate: RequestThrottler::new(context.limits.requests),
             context,
             source: watch::Sender::default(),
+            lost_acls: watch::Sender::default(),
             near_limits: watch::Sender::default(),
             shared_parts: SharedParts::default(),
             refusals: SessionRefusals::default(),
@@ -171,6 +177,7 @@ impl ClientPort {
             created: Instant::now(),
             queue_mark: AtomicU64::new(0),
             history_needed_until: AtomicU64::new(0),
+            history_reach: Mutex::default(),
             trace_mask: AtomicI64::new(TRACE_MASK),
             connections: Mutex::default(),
             per_address: Mutex::default(),

@@ -1,0 +1,36 @@
+//! Tracks how far back this server's history reaches, so that a status report reads no file.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_admin::inspection::{LocalHistory, Reach};
+use quorate_base::Zxid;
+
+use crate::net::client::port::ClientPort;
+use crate::net::lock;
+
+/// The files are polled, since `quorate purge` and scripts delete them, too.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Updates the reach at an interval. Never returns.
+pub async fn run(history: LocalHistory, clients: Arc<ClientPort>) {
+    let mut last_applied = Zxid::NONE;
+    loop {
+        // A history without a txn gets its time from the next one.
+        let applied = clients.context.service.tree.read(|tree| tree.zxid());
+        let known =
+            lock(&clients.history_reach).filter(|reach| reach.time_ms.is_some() || applied == last_applied);
+        last_applied = applied;
+
+        let history = history.clone();
+        let Ok(reach) = tokio::task::spawn_blocking(move || refresh(&history, known)).await else { return };
+        *lock(&clients.history_reach) = reach;
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Reads a log only if the oldest snapshot has changed. Errors are ignored, since the disk thread reports a bad disk.
+fn refresh(history: &LocalHistory, known: Option<Reach>) -> Option<Reach> {
+    let oldest = history.files().ok()?.oldest_snapshot()?;
+    known.filter(|known| known.zxid == oldest.0).or_else(|| history.reach().ok())
+}
