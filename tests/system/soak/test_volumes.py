@@ -1,5 +1,6 @@
 """What a standalone server keeps and deletes on a small volume."""
 
+import json
 import os
 import shutil
 import signal
@@ -163,6 +164,33 @@ def test_early_purge_waits_until_the_volume_is_half_full(server):
 
     server.rewrite(VOLUME_MIB // 4)
     until("old files are purged", lambda: seen - server.all_files())
+
+
+@pytest.mark.ci
+def test_other_files_shorten_the_history_only_if_it_does_not_fit(site, server):
+    def reach() -> dict:
+        command = [QUORATE, "status", "--json", "--admin", "0", f"{server.address}:2181"]
+        return json.loads(site.run(command))["reach"] or {}
+
+    def add_file(name: str, left_mib: int) -> None:
+        size = shutil.disk_usage(server.directory).free - left_mib * MIB
+        (server.directory / name).write_bytes(bytes(size))
+
+    add_file("other", left_mib=48)
+    server.settings["snapCount"] = 10
+    server.serve()
+    server.create_tree(NODE_BYTES)
+    for _ in range(10):
+        server.rewrite(1)
+    assert not within(2, lambda: "logs purged" in server.output())
+    assert len(server.files("snapshot")) > 3, "a purge would have nothing to delete"
+    start_ms = until("the status has the reach", lambda: reach().get("timeMs"))
+    assert reach()["zxid"] == "0x0"
+
+    # The reserve takes 16 MiB at most.
+    add_file("more", left_mib=20)
+    until("the status has the shorter reach", lambda: (reach().get("timeMs") or 0) > start_ms)
+    server.rewrite(10)
 
 
 @pytest.mark.ci

@@ -69,8 +69,16 @@ impl Round {
         }
 
         if self.is_purge_due || has_shrunk || tight.is_some() && self.has_new_snapshot {
-            self.purge()?;
-            self.outcome.checked_down_to = self.tightest()?.map(|it| it.usable_bytes().div_ceil(2));
+            if self.is_purge_due || self.is_refusing || self.spare_bytes()? == 0 {
+                self.purge()?;
+            }
+
+            // Each byte that is written adds to the files and takes from the usable space, so it costs two spare ones.
+            let spare_bytes = self.spare_bytes()?;
+            self.outcome.checked_down_to = self.tightest()?.map(|volume| match spare_bytes {
+                0 => volume.usable_bytes().div_ceil(2),
+                _ => volume.usable_bytes() - spare_bytes.min(volume.usable_bytes()) / 2,
+            });
         }
 
         // The files of a disk that is not whole may be all that a recovery has.
@@ -84,6 +92,10 @@ impl Round {
     fn tightest(&self) -> Result<Option<VolumeSpace>, Error> {
         let tight = self.snapshots.volumes()?.into_iter().filter(|volume| volume.is_over_half_full());
         Ok(tight.min_by_key(|volume| volume.usable_bytes()))
+    }
+
+    fn spare_bytes(&self) -> Result<u64, Error> {
+        Ok(spare_bytes(self.snapshots.volumes()?, self.snapshots.usage()?))
     }
 
     fn missing_bytes(&self) -> Result<u64, Error> {
@@ -169,12 +181,25 @@ impl Round {
     }
 }
 
+/// Returns by how much the usable space exceeds the server's own files, on volumes that are over half full. Until that
+/// is 0, no purge is early, however much other files take.
+fn spare_bytes(volumes: [VolumeSpace; 2], usage: FileUsage) -> u64 {
+    let own_bytes = match is_one_volume(volumes) {
+        true => [usage.snapshot_bytes + usage.log_bytes; 2],
+        false => [usage.snapshot_bytes, usage.log_bytes],
+    };
+    let tight = volumes.into_iter().zip(own_bytes).filter(|(volume, _)| volume.is_over_half_full());
+    tight.map(|(volume, own)| volume.usable_bytes().saturating_sub(own)).min().unwrap_or(u64::MAX)
+}
+
+fn is_one_volume([snapshots, log]: [VolumeSpace; 2]) -> bool {
+    // Quotas and bind mounts make device numbers useless for this.
+    snapshots.total_bytes == log.total_bytes && snapshots.free_bytes.abs_diff(log.free_bytes) < ROUND_BYTES
+}
+
 /// Returns whether writes would resume if only one snapshot of `kept_bytes` were left.
 fn would_resume([snapshots, log]: [VolumeSpace; 2], usage: FileUsage, kept_bytes: u64) -> bool {
-    // Quotas and bind mounts make device numbers useless for this.
-    let is_one_volume = snapshots.total_bytes == log.total_bytes
-        && snapshots.free_bytes.abs_diff(log.free_bytes) < ROUND_BYTES;
-    if is_one_volume {
+    if is_one_volume([snapshots, log]) {
         return usage.snapshot_bytes + usage.log_bytes >= kept_bytes + log.missing_bytes();
     }
     usage.snapshot_bytes.saturating_sub(kept_bytes) >= snapshots.missing_bytes()
