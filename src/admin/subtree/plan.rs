@@ -3,6 +3,7 @@
 //! Invariants:
 //! * a parent is created before its children, and deleted after them;
 //! * a node that stays, such as an ephemeral or unreadable one, keeps its ancestors;
+//! * a copy grants nobody a further permission on the root;
 //! * a plan has only what still differs, so an interrupted command can be repeated.
 
 use std::collections::HashMap;
@@ -10,14 +11,16 @@ use std::collections::HashMap;
 use anyhow::{Context as _, bail, ensure};
 use quorate_base::path::parent_of;
 use quorate_core::proto::frame::FRAME_BYTES_MAX;
-use quorate_core::proto::{Acl, ErrorCode, Op, Stat};
+use quorate_core::proto::{Acl, ErrorCode, Op, Stat, perms};
 use quorate_core::tree::NodeKind;
 
 use super::OnProgress;
 use super::change::{Action, Change, ChangeList};
 use super::compare::{Comparison, NodePair, describe, has_other_acl, kind_name};
 use super::counters::{StepBudget, later_counters};
-use super::node::{Node, counter_of, has_plain_password, is_system, is_within, join, sequence_number};
+use super::node::{
+    Node, acl_text, counter_of, has_plain_password, is_system, is_within, join, sequence_number,
+};
 use super::session::{Batch, Ensemble, NodeError};
 use super::source::{Omissions, Source};
 use super::walk::Detail;
@@ -78,6 +81,8 @@ pub struct PlanSummary {
     pub plain_passwords: Vec<String>,
     /// Parents whose counter the server has refused to advance, while the plan was applied with its risks.
     pub refused_counters: Vec<String>,
+    /// The source's ACL for the root, as text, if a copy leaves it out to keep the root closed.
+    pub skipped_root_acl: Option<String>,
 }
 
 /// Changes for a subtree on a server, which are not applied yet.
@@ -99,7 +104,8 @@ impl Plan {
     ) -> anyhow::Result<Plan> {
         source.require_top().await?;
         let target = Source::server(ensemble, path, Detail::All).await?;
-        Planner::new(ensemble, path, surplus, omissions).run(source, target, progress).await
+        let planner = Planner { keeps_root_closed: true, ..Planner::new(ensemble, path, surplus, omissions) };
+        planner.run(source, target, progress).await
     }
 
     /// Plans to make the subtree at `path` as it is in a tree of the past, in which it may not exist.
@@ -200,6 +206,9 @@ struct Planner {
     later_counters: Option<HashMap<String, u32>>,
     /// Whether the source is a file that users edit.
     is_editable: bool,
+    /// Whether the root's ACL may only get stricter. That ACL also decides who administers the ensemble, and most
+    /// sources have an open one.
+    keeps_root_closed: bool,
 }
 
 impl Planner {
@@ -215,6 +224,7 @@ impl Planner {
             budget: StepBudget::default(),
             later_counters: Some(HashMap::new()),
             is_editable: false,
+            keeps_root_closed: false,
         }
     }
 
@@ -286,7 +296,11 @@ impl Planner {
             (Some(old), Some(_)) if old.is_ephemeral() => {
                 bail!("{} is now an ephemeral node, which only its session may replace", printable(&path))
             }
-            (Some(old), Some(new)) => {
+            (Some(old), Some(mut new)) => {
+                if self.keeps_root_closed && path == "/" && grants_more(&old, &new) {
+                    self.plan.summary.skipped_root_acl =
+                        new.acl.take().map(|acl| acl.iter().map(acl_text).collect::<Vec<_>>().join(","));
+                }
                 if has_other_acl(&old, &new) {
                     self.omissions.check_acl(&new, source_top)?;
                 }
@@ -443,6 +457,16 @@ impl Planner {
         }
         self.plan.changes.push(change)
     }
+}
+
+/// Returns whether the ACL of `new` gives an identity a permission that the ACL of `old` does not.
+fn grants_more(old: &Node, new: &Node) -> bool {
+    let is_further = |entry: &Acl| {
+        let present = old.acl.as_deref().unwrap_or_default().iter();
+        let matching = present.filter(|present| present.id == entry.id || present.id.scheme == "world");
+        matching.fold(entry.perms & perms::ALL, |further, present| further & !present.perms) != 0
+    };
+    has_other_acl(old, new) && new.acl.as_deref().unwrap_or_default().iter().any(is_further)
 }
 
 /// Fails unless the parent of `path` exists. It is not created, since its ACL would be a guess.
