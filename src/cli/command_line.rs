@@ -52,7 +52,7 @@ pub(crate) fn parse(args: Vec<OsString>) -> anyhow::Result<ArgMatches> {
 pub(crate) fn may_connect(matches: &ArgMatches) -> bool {
     !matches!(
         matches.subcommand_name(),
-        Some("server" | "local" | "setup" | "sidecar" | "log" | "purge" | "init")
+        Some("server" | "local" | "setup" | "sidecar" | "log" | "purge" | "init" | "completions")
     )
 }
 
@@ -143,7 +143,7 @@ fn expand_alias(mut args: Vec<OsString>) -> Vec<OsString> {
         Some("restore") => args.insert(1, "snapshot".into()),
         Some(name) if shortcuts::is_shortcut(name) => {
             if !shell::asks_for_help(&args[1..]) {
-                args.insert(1, "shell".into());
+                args.splice(1..1, ["shell".into(), "--short-form".into()]);
             } else if shortcuts::listed().any(|form| form.name == name) {
                 args.splice(2.., ["--help".into()]);
             } else {
@@ -188,9 +188,12 @@ mod tests {
             ("--admin=a:1 backup tree.gz", "snapshot save --admin=a:1 tree.gz"),
             ("--server a bench --mix set", "bench --server a --mix set"),
             ("bench --server a lock", "bench lock --server a"),
-            ("--json ls --server a -R / --color=never", "shell --json --server a --color=never ls -R /"),
+            (
+                "--json ls --server a -R / --color=never",
+                "shell --json --short-form --server a --color=never ls -R /",
+            ),
             ("shell zk1 du / --json", "shell --server zk1 --json du /"),
-            ("find / --data --help", "shell find / --data --help"),
+            ("find / --data --help", "shell --short-form find / --data --help"),
             ("ls / --help", "ls --help"),
             ("help ls", "ls --help"),
             ("--json statsu", "statsu"),

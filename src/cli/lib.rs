@@ -23,15 +23,18 @@ macro_rules! eprintln {
     ($($line:tt)*) => { eprint!("{}\n", format_args!($($line)*)) };
 }
 
+mod activity;
 mod admin_target;
 pub mod bench;
 mod command_groups;
 pub mod command_line;
+mod completion;
 pub mod confirm;
 pub mod connection;
 mod console;
 mod context;
 pub mod data_dirs;
+mod help_layout;
 mod history;
 #[cfg(feature = "operator")]
 pub mod kubernetes;
@@ -46,6 +49,7 @@ mod program;
 pub mod promote;
 mod recipes;
 pub mod recover;
+mod result_output;
 mod runtime;
 mod sessions;
 mod setup;
@@ -59,6 +63,7 @@ mod stopped_server;
 mod tenant;
 pub mod time;
 mod top;
+mod transcript;
 mod undo;
 
 pub use program::{main, program};

@@ -17,7 +17,7 @@ use clap::{Arg, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
 
-use super::output;
+use super::{completion, output};
 
 /// Arguments of `quorate completions`.
 #[derive(Clone, Debug, clap::Args)]
@@ -30,6 +30,9 @@ pub struct CompletionsArgs {
     /// Shell to generate the script for.
     #[arg(value_enum)]
     shell: Shell,
+    /// For the scripts: print the candidates for the last of these words.
+    #[arg(last = true, hide = true)]
+    words: Vec<String>,
 }
 
 /// Arguments of `quorate man`.
@@ -50,7 +53,10 @@ pub struct ManArgs {
 
 /// Prints the script for a shell.
 pub fn completions(args: &CompletionsArgs, program: Command) -> anyhow::Result<ExitCode> {
-    output::print(&script(args.shell, &program))?;
+    match args.words.is_empty() {
+        true => output::print(&script(args.shell, &program))?,
+        false => output::print(completion::reply(program, &args.words).as_bytes())?,
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -60,7 +66,7 @@ fn script(shell: Shell, program: &Command) -> Vec<u8> {
     if shell == Shell::Fish {
         script.extend(fish_words(program).into_bytes());
     }
-    script
+    completion::with_query(shell, &String::from_utf8_lossy(&script)).into_bytes()
 }
 
 /// Returns a copy of a command without its hidden options, which the generated scripts would offer.
@@ -68,7 +74,7 @@ fn without_hidden(command: &Command) -> Command {
     // Names must be static. The process ends after it has printed the script.
     let name: &str = command.get_name().to_owned().leak();
     let mut copy = Command::new(name)
-        .args(command.get_arguments().filter(|arg| !arg.is_hide_set()).cloned())
+        .args(command.get_arguments().filter(|arg| !arg.is_hide_set()).cloned().map(completion::with_hint))
         .subcommands(command.get_subcommands().map(without_hidden))
         .disable_help_subcommand(command.is_disable_help_subcommand_set());
     if let Some(about) = command.get_about() {

@@ -9,6 +9,7 @@ mod browse;
 mod edited_files;
 mod questions;
 mod site;
+mod slips;
 pub mod terminal;
 mod transfer;
 
@@ -169,7 +170,7 @@ fn null_and_empty_data_are_distinguished() {
     below.args(["shell", "-server", &server]);
     let output = run(below, "addauth digest a:b\ncreate /mine\nsetAcl /mine auth::r\nget /mine\n");
     assert!(output.stdout.ends_with("\nnull\n"), "{}{}", output.stdout, output.stderr);
-    assert_eq!(output.stderr, "Created /mine\n");
+    assert_eq!(output.stderr, "note: paths are below the chroot /p\nCreated /mine\n");
     assert_eq!(fixture.run_ok(&["ls", "/p"]), "[container, empty, mine, null, seq-0000000001]\n");
     let output = fixture.shell(&["get", "/p/mine"], "");
     assert_eq!((output.status, output.stderr.as_str()), (1, "Insufficient permission : /p/mine\n"));

@@ -30,6 +30,7 @@ pub struct LockArgs {
 /// Runs `quorate bench lock`. Each client releases the lock as soon as it has it, and requests it again.
 pub async fn run(args: &LockArgs) -> anyhow::Result<ExitCode> {
     let (endpoint, mut sessions) = (args.server.connection.resolve()?, Vec::new());
+    crate::connection::note_chroot(&endpoint.servers);
 
     // One session more than `--waiters`, for the holder.
     for _ in 0..=args.waiters {

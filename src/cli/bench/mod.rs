@@ -95,6 +95,7 @@ async fn prepare<T>(
     endpoint: &Endpoint,
     first: impl AsyncFnOnce(Targets) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
+    crate::connection::note_chroot(&endpoint.servers);
     let targets =
         Targets::new(endpoint.servers.clone(), endpoint.transport.clone(), endpoint.ensemble().auths);
     open_or_diagnose(&endpoint.transport, &endpoint.servers.hosts(), first(targets), |_| {}).await

@@ -34,6 +34,13 @@ pub struct Endpoint {
     pub forwarded: Option<String>,
 }
 
+/// Names the chroot, if there is one, before a change. It may come from a variable or a context that the user forgot.
+pub fn note_chroot(servers: &ConnectString) {
+    if !servers.chroot.is_empty() {
+        eprintln!("note: paths are below the chroot {}", servers.chroot);
+    }
+}
+
 impl Default for Endpoint {
     fn default() -> Endpoint {
         let servers = ConnectString::parse("localhost:2181").expect("it is a connect string");

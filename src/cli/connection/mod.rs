@@ -14,5 +14,5 @@ pub mod kubernetes;
 mod options;
 
 pub use args::ConnectionArgs;
-pub use endpoint::Endpoint;
+pub use endpoint::{Endpoint, note_chroot};
 pub use options::ConnectionOptions;

@@ -54,6 +54,9 @@ pub fn run(args: &BarrierArgs) -> ExitCode {
     let (Action::Close(common) | Action::Open(common) | Action::Wait(common) | Action::Enter { common, .. }) =
         &args.action;
     common.run(async |context| {
+        if !matches!(args.action, Action::Wait(_)) {
+            context.note_chroot();
+        }
         let barrier = Barrier::new(&context.session, &context.path);
         match &args.action {
             Action::Close(_) => context.wait(barrier.close()).await?,

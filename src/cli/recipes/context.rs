@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use zookeeper_client::Acl;
 
 use super::session::open_session;
+use crate::connect_string::ConnectString;
 use crate::connection::{ConnectionArgs, Endpoint};
 use crate::output::{self, StdoutError, say};
 use crate::shell::{execute, hints};
@@ -116,6 +117,7 @@ pub(super) struct Context {
     pub signals: StopSignals,
     /// Whether the user's command was asked to end by a signal.
     pub is_interrupted: bool,
+    servers: ConnectString,
     /// When `--timeout` ends.
     deadline: Option<Instant>,
 }
@@ -152,6 +154,7 @@ impl CommonArgs {
                 connection_context: self.server.connection.context.clone().or(endpoint.context.clone()),
                 signals,
                 is_interrupted: false,
+                servers: endpoint.servers.clone(),
                 deadline,
             };
 
@@ -186,6 +189,18 @@ impl Context {
         tokio::select! {
             done = before(self.deadline, request) => Ok(done.ok_or_else(|| Stop::TimedOut(self.path.clone()))??),
             signal = self.signals.next() => Err(Stop::Signalled(signal).into()),
+        }
+    }
+
+    /// Names the chroot before a change of data.
+    pub fn note_chroot(&self) {
+        crate::connection::note_chroot(&self.servers);
+    }
+
+    /// Names the chroot of a lock, which changes no data, only on a terminal: cron would mail the line after every job.
+    pub fn hint_chroot(&self) {
+        if crate::confirm::has_terminal() {
+            self.note_chroot();
         }
     }
 
@@ -287,7 +302,7 @@ pub(super) fn with_data(mut object: Value, data: &[u8]) -> Value {
 }
 
 /// Like [`CommonArgs::run`], with an argument, or for none and for `-` the standard input. That is read first, since
-/// it may take long.
+/// it may take long. `work` writes the data.
 pub(super) fn run_with_data(
     args: &CommonArgs,
     argument: Option<&OsString>,
@@ -303,7 +318,10 @@ pub(super) fn run_with_data(
     {
         return ExitCode::from(report(&error));
     }
-    args.run(async |context| work(context, data).await)
+    args.run(async |context| {
+        context.note_chroot();
+        work(context, data).await
+    })
 }
 
 /// Returns the name of this process for other clients.

@@ -78,9 +78,10 @@ pub fn run(args: &GroupArgs) -> ExitCode {
         Action::Watch(common) => {
             common.run(async |context| context.follow(group_of(context).changes(), line_of_change).await)
         }
-        Action::Delete(common) => {
-            common.run(async |context| context.wait(group_of(context).delete()).await.map(|()| 0))
-        }
+        Action::Delete(common) => common.run(async |context| {
+            context.note_chroot();
+            context.wait(group_of(context).delete()).await.map(|()| 0)
+        }),
     }
 }
 

@@ -65,6 +65,7 @@ pub fn run(args: &QueueArgs) -> ExitCode {
             Ok(0)
         }),
         Action::Take { common, failed_to, command } => common.run(async |context| {
+            context.note_chroot();
             let queue = Queue::new(&context.session, &context.path);
             let delivery = match common.is_immediate() {
                 true => context

@@ -23,6 +23,10 @@ use crate::time::{parse_duration, parse_duration_ms};
 use quorate_base::text::without_bom;
 use quorate_security::Secret;
 
+/// The lowest `--timeout` without a unit. Lower numbers are the usual ones for seconds, and as milliseconds they hardly
+/// suffice for a handshake.
+const BARE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
 /// Arguments of `quorate shell`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = EXAMPLES, after_long_help = long_help())]
@@ -31,7 +35,7 @@ pub struct ShellArgs {
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub session_timeout: Duration,
     /// The same as in zkCli, where a bare number is milliseconds.
-    #[arg(long, value_name = "MS", value_parser = parse_duration_ms, conflicts_with = "session_timeout")]
+    #[arg(long, value_name = "MS", value_parser = parse_timeout, conflicts_with = "session_timeout")]
     pub timeout: Option<Duration>,
     /// Also accept a read-only server, which is one without a leader.
     #[arg(short = 'r', long)]
@@ -59,6 +63,9 @@ pub struct ShellArgs {
     /// Log in as the user in the variables of Bitnami's image, as its zkCli.sh does.
     #[arg(long, hide = true)]
     pub container: bool,
+    /// The command was given without `shell`, so it need not ignore surplus words as zkCli does.
+    #[arg(long, hide = true)]
+    pub short_form: bool,
 }
 
 const EXAMPLES: &str = "\
@@ -116,6 +123,17 @@ impl ShellArgs {
         }
         Ok(Connection::new(args, endpoint, connector, screen, stdin_use))
     }
+}
+
+/// Parses zkCli's session timeout, in which 0 leaves the choice to the client library.
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = parse_duration_ms(text)?;
+    if text.parse::<f64>().is_ok() && !timeout.is_zero() && timeout < BARE_TIMEOUT_MIN {
+        return Err(format!(
+            "a bare number is milliseconds, and {text} ms is too short for a session; write {text}s for seconds"
+        ));
+    }
+    Ok(timeout)
 }
 
 /// Returns `ZOO_CLIENT_USER` and its password, if `ZOO_ENABLE_AUTH` is on.

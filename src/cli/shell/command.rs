@@ -279,6 +279,17 @@ impl ParsedCommand {
         &self.words[self.words.len().min(*self.form.words.end())..]
     }
 
+    /// Returns the words that a command would ignore while it changes nodes or the membership.
+    pub fn surplus_of_change(&self) -> &[String] {
+        // The second word of `delete` counts only as the version, in the syntax of earlier versions.
+        let is_version = self.word(1).parse::<i32>().is_ok() && self.value("v") == Some(self.word(1));
+        match self.form.verb {
+            Verb::Delete if !is_version => &self.words[1..],
+            verb if self.form.changes_node() || verb == Verb::Reconfig => self.surplus(),
+            _ => &[],
+        }
+    }
+
     /// Returns the text of the given ACL; `None` without one.
     pub fn acl(&self) -> Option<&str> {
         let at = match self.form.verb {

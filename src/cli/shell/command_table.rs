@@ -134,6 +134,11 @@ impl OptionSpec {
     pub fn takes_value(&self) -> bool {
         !self.value.is_empty()
     }
+
+    /// Returns whether the option's value is a local file or directory.
+    pub fn takes_file(&self) -> bool {
+        ["dir", "file", "path"].contains(&self.value)
+    }
 }
 
 impl CommandSpec {
@@ -146,6 +151,12 @@ impl CommandSpec {
     /// Returns whether the command's first argument is a path.
     pub fn takes_path(&self) -> bool {
         self.usage.contains("path") && self.verb != Verb::Reconfig
+    }
+
+    /// Returns whether the command changes the node of its first argument, or that node's quota.
+    pub fn changes_node(&self) -> bool {
+        use Verb::{Create, DelQuota, Delete, DeleteAll, Edit, Set, SetAcl, SetQuota};
+        matches!(self.verb, Create | DelQuota | Delete | DeleteAll | Edit | Set | SetAcl | SetQuota)
     }
 
     /// Returns whether zkCli has this command, too.
@@ -277,7 +288,11 @@ pub const COMMANDS: &[CommandSpec] = &[
     form(
         Verb::DeleteAll,
         ["deleteall", "path [-b batch size]", "delete a node and all of its descendants"],
-        &[with("-b", "size", "nodes per transaction, default 1000")],
+        &[
+            with("-b", "size", "nodes per transaction, default 1000"),
+            added(flag("--dry-run", "only list the nodes that would be deleted")),
+            added(flag("--yes", "delete everything below / without asking")),
+        ],
         1..=1,
     ),
     CommandSpec {

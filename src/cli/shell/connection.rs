@@ -5,6 +5,7 @@
 //!
 //! See also: requests (`execute`).
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -15,7 +16,7 @@ use super::watches::Watches;
 use super::zkcli_format::Event;
 use crate::connect_string::ConnectString;
 use crate::connection::contexts::is_among;
-use crate::connection::{ConnectionArgs, Endpoint};
+use crate::connection::{ConnectionArgs, Endpoint, note_chroot};
 use crate::subtree::Ensemble;
 use quorate_admin::inspection::Members;
 use quorate_client::session_tunnel::SessionTunnel;
@@ -51,6 +52,8 @@ pub struct Connection {
     pub auths: Vec<(String, Vec<u8>)>,
     /// The watches of the session; `None` without one.
     pub watches: Option<Watches>,
+    /// The chroot of the last change.
+    noted_chroot: Mutex<String>,
 }
 
 impl Connection {
@@ -64,7 +67,19 @@ impl Connection {
     ) -> Connection {
         let (auths, (current, tunnel, watches)) = (endpoint.ensemble().auths, Default::default());
         let first = (endpoint.clone(), args);
-        Connection { endpoint, first, stdin_use, connector, screen, current, tunnel, auths, watches }
+        let noted_chroot = Mutex::default();
+        Connection {
+            endpoint,
+            first,
+            stdin_use,
+            connector,
+            screen,
+            current,
+            tunnel,
+            auths,
+            watches,
+            noted_chroot,
+        }
     }
 
     /// Returns the ensemble with the session's credentials, for commands that open sessions of their own.
@@ -115,6 +130,15 @@ impl Connection {
     /// Returns the client, unless the session has ended.
     pub fn client(&self) -> Option<Client> {
         self.current.borrow().clone().filter(|client| !client.state().is_terminated())
+    }
+
+    /// Names the chroot of a change, unless the previous change had the same one.
+    pub fn note_chroot(&self, servers: &ConnectString) {
+        let mut noted = self.noted_chroot.lock().unwrap_or_else(PoisonError::into_inner);
+        if *noted != servers.chroot {
+            noted.clone_from(&servers.chroot);
+            note_chroot(servers);
+        }
     }
 
     /// Shows the state of the session.

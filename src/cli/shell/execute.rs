@@ -43,6 +43,9 @@ impl CommandRunner<'_> {
         if let Some(flaw) = self.command.path_error() {
             return Err(flaw.into());
         }
+        if self.command.form.changes_node() {
+            self.connection.note_chroot(&self.connection.endpoint.servers);
+        }
 
         match self.command.form.verb {
             Verb::AddAuth => self.add_auth().await,

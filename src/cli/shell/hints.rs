@@ -18,12 +18,11 @@ use quorate_core::tree::acl::digest_id;
 
 /// Returns a probable mistake in a command that can be executed; `None` for most.
 pub fn likely_mistake(command: &ParsedCommand) -> Option<String> {
-    surplus(command).or_else(|| command.acl().and_then(plain_password))
+    surplus(command, command.surplus()).or_else(|| command.acl().and_then(plain_password))
 }
 
 /// Returns advice about surplus arguments.
-fn surplus(command: &ParsedCommand) -> Option<String> {
-    let surplus = command.surplus();
+pub fn surplus(command: &ParsedCommand, surplus: &[String]) -> Option<String> {
     if surplus.is_empty() {
         return None;
     }

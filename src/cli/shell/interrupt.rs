@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use signal_hook::consts::SIGINT;
 use signal_hook::flag;
@@ -65,6 +65,12 @@ pub async fn cancellable<T>(
             Err(_) => {}
         }
     }
+}
+
+/// Asks a question on the terminal, and fails unless the user agrees.
+pub async fn confirm(stdin_use: StdinUse, question: &str) -> anyhow::Result<()> {
+    ensure!(ask(stdin_use, question).await?, "nothing was changed; answer yes, or pass --yes");
+    Ok(())
 }
 
 /// Asks a question on the terminal.

@@ -81,6 +81,11 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
     for words in &commands {
         match ParsedCommand::parse(words, Input::Script) {
             Ok(command) => {
+                if args.short_form
+                    && let Some(flaw) = hints::surplus(&command, command.surplus_of_change())
+                {
+                    return Ok(screen.print_error(&format!("nothing was changed: {flaw}").into()));
+                }
                 needs_session |= !command.is_local();
                 needs_ensemble |= uses_connection_options(&command);
                 if command.makes_ephemeral() {

@@ -5,7 +5,7 @@
 //!
 //! See also: rewriting the command line (`command_line`).
 
-use clap::{Arg, ArgAction, Args as _, Command, Subcommand as _};
+use clap::{Arg, ArgAction, Args as _, Command, Subcommand as _, ValueHint};
 
 use super::command_table::{COMMANDS, CommandSpec, OptionSpec, Verb};
 use crate::connection::ConnectionArgs;
@@ -33,7 +33,10 @@ pub fn definition(form: &CommandSpec) -> Command {
     ConnectionArgs::augment_args(command)
         .about(first.to_uppercase() + rest)
         .long_about(None)
-        .override_usage(format!("quorate {}", form.short_usage()))
+        .override_usage(crate::help_layout::wrap_usage(
+            &format!("quorate {}", form.short_usage()),
+            "Usage: ".len(),
+        ))
         .after_help(format!("Short for `quorate shell {}`, whose other options apply, too.", form.name))
 }
 
@@ -41,6 +44,7 @@ pub fn definition(form: &CommandSpec) -> Command {
 fn option(spec: &OptionSpec) -> Option<Arg> {
     let arg = Arg::new(spec.dashed).help(spec.about);
     let arg = if spec.takes_value() { arg.value_name("VALUE") } else { arg.action(ArgAction::SetTrue) };
+    let arg = if spec.takes_file() { arg.value_hint(ValueHint::AnyPath) } else { arg };
     match spec.dashed.strip_prefix("--") {
         Some(long) => Some(arg.long(long)),
         None => Some(arg.short(spec.name().parse::<char>().ok()?)),

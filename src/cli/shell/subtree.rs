@@ -13,10 +13,14 @@ use std::pin::Pin;
 use zookeeper_client::{Acl, Client, Error};
 
 use super::execute::CommandRunner;
+use super::interrupt;
+use super::listing::Listing;
 use super::output::{CommandError, CommandOutput};
 use super::progress::Progress;
 use super::watches::{WatchKind, Watcher};
 use super::zkcli_format::{self, error_on};
+use crate::confirm::has_terminal;
+use crate::output::{printable, with_commas};
 
 /// Default number of nodes per transaction of `deleteall`, as in zkCli.
 const DELETE_BATCH: usize = 1_000;
@@ -58,6 +62,12 @@ impl CommandRunner<'_> {
     pub(super) async fn delete_all(&self) -> Result<CommandOutput, CommandError> {
         let batch = self.command.number::<i32>("b")?;
         let batch = batch.map_or(DELETE_BATCH, |batch| usize::try_from(batch).unwrap_or(0).max(1));
+        let is_dry = self.command.has("-dry-run");
+        if self.path() == "/" && !is_dry && !self.command.has("-yes") && has_terminal() {
+            self.confirm_emptying().await?;
+        }
+
+        // The nodes are listed after the question, since clients go on writing while it is open.
         let mut nodes = Vec::new();
         self.walk(&mut nodes).await?;
 
@@ -65,16 +75,47 @@ impl CommandRunner<'_> {
         let found = nodes.len();
         nodes.retain(|node| is_removable(node));
         let is_partial = nodes.len() < found;
+        if is_dry {
+            return Ok(self.list_deletions(&nodes)?);
+        }
 
         // Children first: a node with children cannot be deleted.
         nodes.reverse();
         let progress = Progress::new(self.connection.screen.reader(), "deleted");
-        let is_done = delete(&self.client, &nodes, batch, progress).await && !is_partial;
+        let is_deleted = delete(&self.client, &nodes, batch, progress).await;
+        if is_deleted && is_partial {
+            // On its own, zkCli's text reads like a refusal.
+            let count = with_commas(nodes.len() as u64);
+            self.connection
+                .screen
+                .print_hint(&format!("deleted {count} nodes; / and /zookeeper always stay"));
+        }
+
+        let is_done = is_deleted && !is_partial;
         let output = match is_done {
             true => CommandOutput::none(),
             false => CommandOutput::err("Failed to delete some node(s) in the subtree!"),
         };
         Ok(output.field("complete", is_done))
+    }
+
+    /// Fails unless the user agrees to delete everything below the root.
+    async fn confirm_emptying(&self) -> Result<(), CommandError> {
+        let mut nodes = Vec::new();
+        self.walk(&mut nodes).await?;
+        let count = with_commas(nodes.iter().filter(|node| is_removable(node)).count() as u64);
+        let question = format!("Delete all {count} nodes below / on {}?", self.connection.endpoint);
+        Ok(interrupt::confirm(self.connection.stdin_use, &question).await?)
+    }
+
+    fn list_deletions(&self, nodes: &[String]) -> anyhow::Result<CommandOutput> {
+        let mut listing = Listing::new(&self.connection.screen);
+        for node in nodes {
+            listing.push(&printable(node), || node.as_str().into())?;
+        }
+        let total =
+            format!("Would delete {} nodes on {}", with_commas(nodes.len() as u64), self.connection.endpoint);
+        Ok(listing.finish("paths")?.and_err(total))
     }
 
     /// Runs `setAcl -R`. An error for one node is reported, and the other nodes are still processed.

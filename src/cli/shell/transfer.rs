@@ -190,6 +190,7 @@ impl<'a> Transfer<'a> {
         path: &str,
     ) -> anyhow::Result<CommandOutput> {
         let ensemble = self.locations.ensemble(target)?.context("expected an ensemble")?;
+        self.connection.note_chroot(&ensemble.servers);
         let surplus = if self.command.has("-delete") { Surplus::Delete } else { Surplus::Keep };
         let mut plan = {
             let mut progress = self.progress("compared");
@@ -197,6 +198,13 @@ impl<'a> Transfer<'a> {
             let plan = Plan::copy(source, &ensemble, path, surplus, self.omissions, &mut update);
             cancellable(self.connection.stdin_use, plan).await?
         };
+
+        if let Some(acl) = &plan.summary.skipped_root_acl {
+            self.connection.screen.note(&format!(
+                "note: / stays closed and keeps its ACL; `setAcl / {}` would set that of the source",
+                printable(acl)
+            ));
+        }
 
         let name = self.locations.name(target);
         let place = format!("{} on {name}", printable(path));
@@ -237,6 +245,7 @@ impl<'a> Transfer<'a> {
             .field("deleted", deletes)
             .field("advancedCounters", advances)
             .field("ensemble", name)
+            .field("keptRootAcl", plan.summary.skipped_root_acl.is_some())
             .field("kept", kept))
     }
 
@@ -245,9 +254,7 @@ impl<'a> Transfer<'a> {
     }
 
     async fn confirm(&self, question: &str) -> anyhow::Result<()> {
-        let agrees = interrupt::ask(self.connection.stdin_use, question).await?;
-        ensure!(agrees, "nothing was changed; answer yes, or pass --yes");
-        Ok(())
+        interrupt::confirm(self.connection.stdin_use, question).await
     }
 
     /// Asks before an export replaces a file. A script may replace any file but a backup, which may be the only one.

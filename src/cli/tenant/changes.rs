@@ -27,6 +27,7 @@ pub fn add(args: &AddArgs) -> anyhow::Result<()> {
     );
 
     let endpoint = shared.connection.resolve_admin()?;
+    crate::connection::note_chroot(&endpoint.servers);
     spec.path = endpoint.server_path(args.path.as_ref().unwrap_or(&format!("/{name}")))?;
     validate_spec(&spec).map_err(anyhow::Error::msg)?;
 
