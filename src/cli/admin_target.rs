@@ -139,8 +139,12 @@ impl AdminTarget {
     /// Fails if a script would change servers that it has not named. Its author may not know of the variable or the
     /// context.
     pub fn check_intended(&self, ports: &[AdminPort], confirm: ConfirmArgs) -> anyhow::Result<()> {
+        // The variable may name the default address.
+        let has_variable = std::env::var_os("QUORATE_SERVER").is_some_and(|value| !value.is_empty());
+        let is_intended =
+            self.named_by == NamedBy::Flag || self.named_by == NamedBy::Default && !has_variable;
         ensure!(
-            self.named_by != NamedBy::Environment || confirm.yes || confirm.dry_run || has_terminal(),
+            is_intended || confirm.yes || confirm.dry_run || has_terminal(),
             "nothing was changed: only a variable or the current context names {}; pass --yes, or name it with \
              --context or --admin",
             self.describe(ports)

@@ -16,10 +16,14 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
 
+use super::activity::during;
 use super::confirm::ConfirmArgs;
 use super::output::{StdoutError, Terminal, report_failure, say};
+use super::result_output::{explain, print_result};
 use super::stopped_server::{StoppedServer, is_same_dir};
+use super::transcript::Transcript;
 use quorate_admin::backup::stopped_server::{DataDirs, find, find_below};
+use quorate_admin::environment::Console as _;
 use quorate_admin::inspection::LocalHistory;
 use quorate_admin::snapshot::replay;
 use quorate_base::ServerId;
@@ -136,6 +140,8 @@ pub struct PurgeArgs {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..))]
     keep: u32,
     #[command(flatten)]
+    form: OutputFormat,
+    #[command(flatten)]
     confirm: ConfirmArgs,
 }
 
@@ -157,6 +163,8 @@ pub struct InitArgs {
     /// Remove existing logs, snapshots, epochs and myid.
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    form: OutputFormat,
     #[command(flatten)]
     confirm: ConfirmArgs,
 }
@@ -311,20 +319,24 @@ pub fn check_files<T>(
 /// Runs `quorate purge`.
 pub fn run_purge(args: &PurgeArgs) -> anyhow::Result<ExitCode> {
     let (layout, confirm) = (args.directories.open(Purpose::Change)?.server.layout, args.confirm);
-    let run = |old, word: &str| -> anyhow::Result<usize> {
-        let files = purge(Arc::new(FileSystem), &layout, args.keep as usize, old)?;
-        files.iter().try_for_each(|path| say!("{word} {}", path.display()))?;
-        Ok(files.len())
+    let out = Transcript::new(args.form);
+    let run = |old, word: &str| -> anyhow::Result<Vec<String>> {
+        let work = || purge(Arc::new(FileSystem), &layout, args.keep as usize, old);
+        let files = during("checking the snapshots", work)?;
+        let files: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
+        files.iter().try_for_each(|path| out.print(&format!("{word} {path}")))?;
+        Ok(files)
     };
 
-    if confirm.is_interactive() && run(ExistingData::Keep, "would remove")? > 0 {
+    if confirm.is_interactive() && !run(ExistingData::Keep, "would remove")?.is_empty() {
         confirm.confirm(&format!("Remove these files from {}?", describe(&layout)))?;
     }
-    let count = match confirm.dry_run {
+    let files = match confirm.dry_run {
         true => run(ExistingData::Keep, "would remove")?,
         false => run(ExistingData::Remove, "removed")?,
     };
-    say!("{count} files")?;
+    out.print(&format!("{} files", files.len()))?;
+    out.finish(json!({"dryRun": confirm.dry_run, "files": files}))?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -333,6 +345,13 @@ pub fn run_init(args: &InitArgs) -> anyhow::Result<ExitCode> {
     let layout = args.directories.open(Purpose::Change)?.server.layout;
     let dirs = [&layout.data_dir, &layout.log_dir].map(|dir| dir.join("version-2"));
     let has_data = dirs.iter().any(|dir| dir.is_dir());
+    let result = json!({
+        "dataDir": layout.data_dir.to_string_lossy(),
+        "dataLogDir": layout.log_dir.to_string_lossy(),
+        "myid": args.myid,
+        "hadData": has_data,
+        "dryRun": args.confirm.dry_run,
+    });
 
     if args.confirm.dry_run {
         dirs.iter().try_for_each(|dir| check_writable(dir))?;
@@ -345,7 +364,8 @@ pub fn run_init(args: &InitArgs) -> anyhow::Result<ExitCode> {
             describe(&layout)
         );
         let removal = if has_data { "remove all data, and " } else { "" };
-        say!("would {removal}prepare {} for server {}", describe(&layout), args.myid)?;
+        print_result(args.form, &result)?;
+        explain!(args.form, "would {removal}prepare {} for server {}", describe(&layout), args.myid)?;
         return Ok(ExitCode::SUCCESS);
     }
     if args.force && has_data {
@@ -358,6 +378,7 @@ pub fn run_init(args: &InitArgs) -> anyhow::Result<ExitCode> {
         eprintln!("quorate: use --force to remove existing data");
     }
     initialized?;
-    say!("{} is ready for server {}", layout.data_dir.display(), args.myid)?;
+    print_result(args.form, &result)?;
+    explain!(args.form, "{} is ready for server {}", layout.data_dir.display(), args.myid)?;
     Ok(ExitCode::SUCCESS)
 }

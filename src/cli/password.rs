@@ -36,6 +36,8 @@ pub fn prompt_sasl_password(user: &str) -> anyhow::Result<Secret> {
 
 /// Asks for a credential for the admin port of `host`.
 pub fn prompt_credential(host: &str) -> anyhow::Result<Credential> {
+    // The lock keeps any progress out of the prompt.
+    let _screen = io::stderr().lock();
     let prompt = format!("USER:PASSWORD for {host}, of a user with all permissions on /: ");
     let line = prompt_password(&prompt).context("cannot read a password")?;
     eprintln!();

@@ -14,13 +14,16 @@ use quorate_admin::promote::{Promotion, PromotionOptions};
 use quorate_base::Millis;
 use quorate_client::transport::Transport;
 use quorate_server::random_id;
+use serde_json::json;
 
+use super::activity::during;
 use super::admin_target::{AdminTarget, NamedBy};
 use super::confirm::ConfirmArgs;
 use super::connection::{ConnectionArgs, ConnectionOptions};
-use super::output::Terminal;
+use super::data_dirs::OutputFormat;
 use super::password::first_line;
 use super::runtime::call;
+use super::transcript::Transcript;
 
 const NOTES: &str = "\
 With --source-auth-file the members are exchanged, and clients that still use the followed ensemble go on. If that is not
@@ -71,6 +74,8 @@ pub struct PromoteArgs {
     #[arg(long, hide = true)]
     stops_source: bool,
     #[command(flatten)]
+    form: OutputFormat,
+    #[command(flatten)]
     connection: ConnectionArgs,
 }
 
@@ -96,8 +101,10 @@ pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
     let mut named = call(target.ports())?;
     named.iter_mut().for_each(|port| port.transport = of_admin.as_ref().unwrap_or(&transport).clone());
     target.check_intended(&named, args.confirm)?;
-    let ports = call(async { Ok(with_other_standbys(named, &standby_transport, &Terminal::Full).await) })?;
+    let out = &Transcript::new(args.form);
+    let ports = call(async { Ok(with_other_standbys(named, &standby_transport, out).await) })?;
     let question = format!("Promote the standbys at {}?", target.describe(&ports));
+    let hosts: Vec<String> = ports.iter().map(|port| port.host.clone()).collect();
     let standby = |port| RemoteStandby { port, abandons_clients: args.abandon_clients };
 
     let mut promotion = Promotion {
@@ -113,7 +120,7 @@ pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
         ports: &ports.into_iter().map(standby).collect::<Vec<_>>(),
         network: &RemoteNetwork { transport, standby_transport, credential, source_credential },
         clock: &SystemClock(Instant::now()),
-        console: &Terminal::Full,
+        console: out,
     };
 
     // The question follows a dry run. The real run repeats every check, since the evidence ages while the user reads it.
@@ -123,7 +130,9 @@ pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
         args.confirm.confirm(&question)?;
         promotion.options.dry_run = false;
     }
-    call(promotion.run())?;
+    during("waiting for the standbys", || call(promotion.run()))?;
+    let dry_run = args.confirm.dry_run;
+    out.finish(json!({"promoted": !dry_run, "dryRun": dry_run, "standbys": hosts}))?;
     Ok(ExitCode::SUCCESS)
 }
 

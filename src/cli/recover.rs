@@ -5,24 +5,30 @@
 //!
 //! See also: the procedure (`api::recovery`), the files (`admin::member_disk`).
 
+use std::cell::Cell;
+use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use quorate_admin::admin_address::Admin;
 use quorate_admin::admin_port::Login;
+use quorate_admin::environment::Console;
 use quorate_admin::peers::KnownPeers;
 use quorate_admin::recovery::recover;
 use quorate_admin::status::query::AdminPortChoice;
 use quorate_server::config_pointer::ConfigSource;
 use quorate_server::recovery::read_member;
+use serde_json::json;
 
+use super::activity::{Activity, during};
 use super::admin_target::peer_transport;
 use super::confirm::ConfirmArgs;
 use super::connection::ConnectionArgs;
-use super::output::Terminal;
+use super::data_dirs::OutputFormat;
 use super::runtime::block_on;
 use super::stopped_server::StoppedServer;
+use super::transcript::Transcript;
 
 /// Arguments of `quorate recover`.
 #[derive(Debug, clap::Args)]
@@ -51,6 +57,8 @@ pub struct RecoverArgs {
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
+    form: OutputFormat,
+    #[command(flatten)]
     connection: ConnectionArgs,
 }
 
@@ -63,7 +71,8 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     );
     let files = args.files.iter().cloned().map(ConfigSource::File);
     let sources = Vec::from_iter(files.chain(args.container.then_some(ConfigSource::Container)));
-    let stopped = sources.iter().map(read_member).collect::<Result<Vec<_>, _>>()?;
+    let read = || sources.iter().map(read_member).collect::<Result<Vec<_>, _>>();
+    let (stopped, out) = (during("reading the data", read)?, &Transcript::new(args.form));
     let servers: Vec<_> = sources.iter().filter_map(StoppedServer::of_config).collect();
     let given = peer_transport(&args.connection)?;
     let transport = servers.iter().fold(given, |given, server| server.with_own_trust(given));
@@ -86,7 +95,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
         known.own.push(disk.id);
         known.memberships.extend([Some(disk.members.clone()), disk.proposed.clone()].into_iter().flatten());
     }
-    let peers = block_on(known.ask(&transport, &Terminal::Full))??;
+    let peers = block_on(known.ask(&transport, out))??;
 
     // A recovery can lose writes, so it is refused while a source or a member can still supply the data.
     if let Some(address) = peers.serving_source() {
@@ -114,6 +123,33 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
         }
     }
 
-    recover(&stopped, &running, args.confirm.mode(), &Terminal::Full)?;
+    let activity = Cell::new(args.confirm.yes.then(|| Activity::start("recovering")));
+    recover(&stopped, &running, args.confirm.mode(), &RecoveryConsole { out, activity })?;
+
+    let disks = stopped.iter().map(|member| &member.disk).map(|disk| {
+        json!({"id": disk.id.0, "condition": disk.condition.to_string(), "lastZxid": disk.last.to_string()})
+    });
+    let dry_run = args.confirm.dry_run;
+    out.finish(json!({"recovered": !dry_run, "dryRun": dry_run, "disks": Vec::from_iter(disks)}))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// A console that shows progress once the recovery is confirmed.
+struct RecoveryConsole<'a> {
+    out: &'a Transcript,
+    activity: Cell<Option<Activity>>,
+}
+
+impl Console for RecoveryConsole<'_> {
+    fn print(&self, line: &str) -> anyhow::Result<()> {
+        self.out.print(line)
+    }
+
+    fn warn(&self, line: &str) {
+        self.out.warn(line);
+    }
+
+    fn read_line(&self) -> io::Result<String> {
+        self.out.read_line().inspect(|_| self.activity.set(Some(Activity::start("recovering"))))
+    }
 }

@@ -12,6 +12,7 @@ mod backup;
 mod backup_folder;
 mod protocol_copy;
 mod restore;
+mod undo_restore;
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -25,6 +26,7 @@ use clap::Subcommand;
 use restore::RestoreArgs;
 use serde_json::json;
 
+use super::activity::during;
 use super::data_dirs::{OutputFormat, check_files};
 use super::log::acl_json;
 use super::output::{StdoutError, Terminal, say};
@@ -33,7 +35,9 @@ use super::snapshot_diff::{self, DiffArgs};
 use quorate_admin::backup::is_url;
 use quorate_admin::backup::restore::Backup;
 use quorate_admin::date::text as date;
-use quorate_admin::snapshot::{Loaded, SubtreeSize, load, load_checked, node, paths, sums};
+use quorate_admin::snapshot::{
+    Loaded, SubtreeSize, load, load_checked, node, paths, sums, warn_of_lost_acls,
+};
 use quorate_base::{Compression, Zxid};
 use quorate_core::tree::{NodeKind, Tree};
 use quorate_storage::Error;
@@ -96,7 +100,8 @@ Examples:
   quorate snapshot restore tree.gz
   quorate snapshot restore s3://backups/zookeeper
   quorate snapshot restore tree.gz --admin zk1:8080,zk2:8080,zk3:8080
-  quorate snapshot restore tree.gz --config /etc/zookeeper/zoo.cfg --epoch 1000")]
+  quorate snapshot restore tree.gz --config /etc/zookeeper/zoo.cfg --epoch 1000
+  quorate snapshot restore --undo --config /etc/zookeeper/zoo.cfg")]
     Restore(Box<RestoreArgs>),
     /// List the backups in a directory or bucket, oldest first.
     #[command(after_help = "\
@@ -191,10 +196,10 @@ pub fn run(args: &SnapshotArgs) -> anyhow::Result<ExitCode> {
 
 /// Calls `read` with a snapshot file, or with a temporary copy of the backup in a bucket.
 fn with_file<T>(path: &Path, read: impl Fn(&Path) -> T) -> anyhow::Result<T> {
-    if !is_url(path) {
-        return Ok(read(path));
-    }
-    Ok(read(call(Backup::fetch(path, &Terminal::WarningsOnly))?.file()))
+    during("reading the snapshot", || match is_url(path) {
+        true => Ok(read(call(Backup::fetch(path, &Terminal::WarningsOnly))?.file())),
+        false => Ok(read(path)),
+    })
 }
 
 fn dump(out: &mut dyn Write, loaded: &Loaded, args: &DumpArgs) -> io::Result<()> {
@@ -263,9 +268,11 @@ fn dump_json(out: &mut dyn Write, loaded: &Loaded) -> io::Result<()> {
 
 fn show_checked(path: &Path, loaded: &Loaded, form: OutputFormat) -> Result<(), StdoutError> {
     let Loaded { summary, tree, .. } = loaded;
+    let lost_acls = warn_of_lost_acls(tree, &Terminal::WarningsOnly);
     if form.json {
         let mut value =
             json!({"file": path, "whole": true, "nodes": tree.node_count(), "fuzzy": loaded.is_fuzzy()});
+        value["lostAcls"] = lost_acls.into();
         if let (Some(value), serde_json::Value::Object(more)) = (value.as_object_mut(), as_value(summary)) {
             value.extend(more);
         }

@@ -19,7 +19,7 @@ use crate::snapshot::compress::split_suffix;
 use crate::state::record::StateRecord;
 use quorate_base::{HistoryId, OldFiles, Zxid};
 
-const PREFIX: &str = "quorate-archive.";
+pub(crate) const PREFIX: &str = "quorate-archive.";
 
 /// What the names of the files of one replacement have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

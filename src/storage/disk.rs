@@ -114,6 +114,7 @@ pub struct FileSystem;
 pub(crate) mod counting;
 #[cfg(target_os = "linux")]
 mod direct;
+mod owner;
 pub(crate) mod private_dir;
 
 /// The lock lives as long as the file is open.
@@ -135,11 +136,13 @@ impl DiskFile for File {
 
 impl Disk for FileSystem {
     fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        owner::prepare_file(path);
         Ok(Box::new(File::create(path)?))
     }
 
     #[cfg(target_os = "linux")]
     fn create_in_blocks(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
+        owner::prepare_file(path);
         direct::create(path)
     }
 
@@ -210,11 +213,11 @@ impl Disk for FileSystem {
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        fs::create_dir(dir)
+        fs::create_dir(dir).map(|()| owner::transfer_dir(dir))
     }
 
     fn create_private_dir(&self, dir: &Path) -> io::Result<()> {
-        private_dir::create(dir)
+        private_dir::create(dir).map(|()| owner::transfer_dir(dir))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
@@ -233,6 +236,7 @@ impl Disk for FileSystem {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
+        owner::prepare_file(path);
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
         match file.try_lock() {
             Ok(()) => Ok(Box::new(file)),

@@ -13,7 +13,7 @@ use crate::snapshot::compress::{split_suffix, suffix};
 use quorate_base::{Compression, ServerId, Zxid};
 
 /// The subdirectory of `dataDir` and `dataLogDir` for this version of the file formats.
-const VERSION_DIR: &str = "version-2";
+pub(super) const VERSION_DIR: &str = "version-2";
 /// The name of the lock file in `dataDir` and in `dataLogDir`.
 pub const LOCK_FILE: &str = "quorate.lock";
 /// The name of [`Layout::cut_marker`].

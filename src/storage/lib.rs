@@ -16,6 +16,7 @@
 //! | `version-2/snapshot.<zxid>[.gz\|.snappy]` | `snapshot`, `compress`, `snappy` | `snapshot`, `rewrite`, `recover` |
 //! | `version-2/acceptedEpoch`, `currentEpoch` | decimal text | `epochs` |
 //! | `version-2/quorate-state`, `quorate-refusal` | `state_record` | `state_file`, `stopped`, `restore` |
+//! | `version-2/quorate-undo.*` | the next `quorate-state` | `undo_restore` |
 //! | `version-2/quorate-synced` | a zxid and its checksum | `synced_mark` |
 //! | `version-2/quorate-committed` | the same | `committed_mark` |
 //! | `version-2/quorate-cut` | empty | `offline` |
@@ -55,7 +56,7 @@ pub use disk::{Disk, FileSystem};
 pub use error::Error;
 pub use free_space::{FreeSpaceReport, VolumeSpace};
 pub use layout::{EnsembleFiles, LOCK_FILE, Layout};
-pub use offline::{inspect, past, restore, stopped};
+pub use offline::{inspect, past, restore, stopped, undo_restore};
 pub use purge::{FileUsage, Purged, Retention};
 #[cfg(any(test, feature = "sim"))]
 pub use sim_disk::SimDisk;

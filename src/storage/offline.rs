@@ -11,6 +11,7 @@ pub mod inspect;
 pub mod past;
 pub mod restore;
 pub mod stopped;
+pub mod undo_restore;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -257,6 +258,7 @@ pub fn purge(
 ) -> Result<Vec<PathBuf>, Error> {
     refuse_missing(&*disk, &layout.dirs())?;
     let _locks = lock_dirs(&*disk, layout)?;
+    undo_restore::refuse_unfinished(&*disk, layout)?;
     let snapshots = Snapshots::new(disk, layout.snapshots(), layout.logs(), Compression::None);
     match old {
         ExistingData::Keep => snapshots.purgeable(keep),

@@ -22,6 +22,7 @@ use crate::startup::replay::{logs_for, truncate_file};
 use crate::state::file::StateFile;
 use crate::state::record::StateRecord;
 use crate::state::source_record;
+use crate::undo_restore::refuse_unfinished;
 use quorate_base::{Compression, OldFiles, SnapshotBody, Zxid};
 
 /// The temporary name of a snapshot that will replace the history.
@@ -127,6 +128,7 @@ fn write_replacement(
 
 /// Returns whether a crash has interrupted an operation. Damage that prevents its completion is an error.
 pub(super) fn is_pending(disk: &dyn Disk, layout: &Layout) -> Result<bool, Error> {
+    refuse_unfinished(disk, layout)?;
     let dir = layout.snapshots();
     match read_marker(disk, layout)? {
         None => Ok(false),
@@ -150,6 +152,7 @@ fn read_marker(disk: &dyn Disk, layout: &Layout) -> Result<Option<Marker>, Error
 
 /// Completes an operation that a crash interrupted.
 pub(super) fn complete(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
+    refuse_unfinished(disk, layout)?;
     sync::complete_replacements(disk, &layout.logs())?;
     if let Some(found) = read_marker(disk, layout)? {
         tracing::warn!(marker = ?found, "completing an interrupted truncation or replacement of the history");

@@ -43,11 +43,12 @@ pub(super) struct SetAside<'a> {
 }
 
 /// A file of a numbered copy.
-struct KeptFile {
-    path: PathBuf,
+#[derive(Clone, Debug)]
+pub(super) struct KeptFile {
+    pub path: PathBuf,
     /// Its name without the prefix of the copy.
-    name: String,
-    bytes: u64,
+    pub name: String,
+    pub bytes: u64,
 }
 
 impl<'a> SetAside<'a> {
@@ -146,7 +147,11 @@ fn first_free_damaged(disk: &dyn Disk, layout: &Layout) -> Result<u32, Error> {
 }
 
 /// Returns the files whose names begin with `word` and a number, by that number.
-fn copies(disk: &dyn Disk, layout: &Layout, word: &str) -> Result<BTreeMap<u32, Vec<KeptFile>>, Error> {
+pub(super) fn copies(
+    disk: &dyn Disk,
+    layout: &Layout,
+    word: &str,
+) -> Result<BTreeMap<u32, Vec<KeptFile>>, Error> {
     let mut copies = BTreeMap::<u32, Vec<KeptFile>>::new();
     for dir in layout.dirs() {
         for entry in list_files(disk, &dir)? {

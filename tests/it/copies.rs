@@ -274,7 +274,7 @@ fn printed_restore_steps_restore_an_ensemble() {
     let steps = ensemble[0].run(&format!("snapshot restore {file} --admin {}", admins.join(",")));
     assert_eq!(steps.status, 2, "{}", steps.stderr);
     let restores =
-        steps.stdout.lines().filter_map(|line| line.trim().strip_prefix("quorate ")?.split_once("  # "));
+        steps.stdout.lines().filter_map(|line| line.trim().strip_prefix("sudo quorate ")?.split_once("  # "));
     let restores: Vec<&str> = restores.map(|(command, _)| command).collect();
     assert_eq!(restores.len(), 3, "{}", steps.stdout);
     assert!(
@@ -283,6 +283,8 @@ fn printed_restore_steps_restore_an_ensemble() {
         steps.stdout
     );
 
+    std::fs::create_dir(ensemble[0].dir.path("restore-1000")).unwrap();
+    std::fs::copy(&file, ensemble[0].dir.path("restore-1000/copy")).unwrap();
     ensemble[0].run(restores[0]).expect_failure(21); // the member is running
 
     servers.iter_mut().for_each(Server::kill);
@@ -324,6 +326,50 @@ fn printed_restore_steps_restore_an_ensemble() {
         let mut client = Client::connect(files.port);
         client.sync("/");
         assert_eq!((client.data("/kept"), client.data("/later")), (Ok(b"old".into()), Err(-101)));
+    }
+}
+
+#[test]
+fn restore_of_a_standalone_server_is_undone_and_its_clients_reconnect() {
+    for is_running in [true, false] {
+        let files = [ServerFiles::alone("")];
+        let (mut servers, [alone]) = (start(&files), &files);
+        let admin = format!("--admin 127.0.0.1:{}", alone.admin);
+        let restore = |words: &str| alone.run(&format!("snapshot restore {words} --json"));
+        let result =
+            |words| serde_json::from_str::<serde_json::Value>(&restore(words).expect_success()).unwrap();
+        alone.run(&format!("snapshot save tree {admin}")).expect_success();
+        assert_eq!(Client::connect(alone.port).create("/before", b""), 0);
+
+        if is_running {
+            let output = restore(&format!("tree {admin}"));
+            assert!(output.stderr.contains("brings back the tenants"), "{}", output.stderr);
+            assert!(output.expect_success().contains(r#""restored":true"#));
+        } else {
+            servers[0].kill();
+            assert_eq!(result("tree --config zoo.cfg")["epoch"], 1000);
+            servers = start(&files);
+        }
+        assert_eq!(Client::connect(alone.port).create("/after", b""), 0);
+        restore("--undo --config zoo.cfg").expect_failure(21);
+
+        for (undo, present, absent) in [
+            ("--undo --config zoo.cfg", "/before", "/after"),
+            ("--undo=2 --config zoo.cfg", "/after", "/before"),
+        ] {
+            let seen = zxid(alone.port);
+            servers[0].kill();
+            let names = alone.dir.names("data/version-2");
+            restore(&format!("{undo} --dry-run")).expect_success();
+            assert_eq!(alone.dir.names("data/version-2"), names);
+            assert_eq!(result(undo)["undone"], true);
+            assert!(restore("--undo --config zoo.cfg").expect_failure(2).contains("undone already"));
+
+            servers = start(&files);
+            assert!(accepts_client(alone.port, seen));
+            let mut client = Client::connect(alone.port);
+            assert_eq!((client.data(present).is_ok(), client.data(absent)), (true, Err(-101)));
+        }
     }
 }
 

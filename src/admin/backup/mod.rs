@@ -9,6 +9,7 @@ mod aws_settings;
 mod bucket;
 mod early_reply;
 pub mod folder;
+mod missing_acls;
 pub mod name;
 pub mod restore;
 mod restore_steps;
@@ -16,5 +17,6 @@ mod retention;
 pub mod save;
 pub mod stopped_server;
 mod store_client;
+pub mod undo_restore;
 
 pub use bucket::is_url;

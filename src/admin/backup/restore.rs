@@ -15,7 +15,7 @@ use hyper::body::Bytes;
 use quorate_api::refusal::KnownRefusal;
 use quorate_base::{Epoch, HistoryId};
 use quorate_storage::copy::{UNCOMPRESSED_BYTES_MAX, uncompressed};
-use quorate_storage::restore::epoch_after;
+use quorate_storage::restore::{Restored, epoch_after};
 use quorate_storage::{Error, FileSystem, Layout};
 
 use super::bucket::is_url;
@@ -26,7 +26,7 @@ use crate::admin_port::AdminPort;
 use crate::environment::Console;
 use crate::member_disk::{MemberDisk, RestoreOptions, SavedTree};
 use crate::peers::{KnownPeers, Peers};
-use crate::snapshot::{Loaded, load_checked};
+use crate::snapshot::{Loaded, load_checked, warn_of_lost_acls};
 use quorate_api::recovery::Mode;
 use quorate_api::report::STANDBY_RESTORE;
 use quorate_client::transport::Transport;
@@ -78,7 +78,7 @@ impl Backup {
         self.local.path()
     }
 
-    /// Builds the tree, and checks that a server could begin with it alone.
+    /// Builds the tree, and warns of what the backup lacks.
     pub fn load(&self, console: &dyn Console) -> Result<Loaded, Error> {
         // The name of a temporary copy would mean nothing to the administrator.
         let damaged = |offset, what| Error::Damaged { path: self.path.clone(), offset, what };
@@ -87,11 +87,7 @@ impl Backup {
             loaded => loaded?,
         };
 
-        let pending = loaded.tree.acl_pending_count();
-        if pending > 0 {
-            let what = format!("it refers to {pending} ACLs that exist only in the txn log after it");
-            return Err(damaged(0, what));
-        }
+        warn_of_lost_acls(&loaded.tree, console);
         if loaded.is_fuzzy() {
             console.warn(&format!(
                 "{} is a fuzzy snapshot, which contains its last txns only in part; a backup by `quorate snapshot save` from a \
@@ -125,14 +121,32 @@ impl Backup {
         options: RestoreOptions,
         console: &dyn Console,
     ) -> anyhow::Result<String> {
+        let restored = Backup::write(&mut loaded, layout, options)?;
+        self.report(&loaded, &restored, options, console)
+    }
+
+    /// Like [`Backup::restore_stopped`], without any output.
+    pub fn write(loaded: &mut Loaded, layout: &Layout, options: RestoreOptions) -> Result<Restored, Error> {
         let saved = SavedTree { last: loaded.last_zxid(), digest: loaded.digest };
         let member = MemberDisk { disk: Arc::new(FileSystem), layout: layout.clone() };
-        let restored = member.restore(&mut loaded.tree, saved, options)?;
+        member.restore(&mut loaded.tree, saved, options)
+    }
 
+    /// Prints the result of [`Backup::write`]. Returns where the backup was found, and what it holds.
+    pub fn report(
+        &self,
+        loaded: &Loaded,
+        restored: &Restored,
+        options: RestoreOptions,
+        console: &dyn Console,
+    ) -> anyhow::Result<String> {
         let holds = format!("{} holds {}", restored.snapshot.display(), loaded.contents());
         console.print(&holds)?;
         for path in &restored.renamed {
             console.print(&format!("kept: {}", path.display()))?;
+        }
+        if !restored.renamed.is_empty() {
+            console.print("`quorate snapshot restore --undo` brings the old data back")?;
         }
         console.print(&format!("history: {}, which must be the same on every member", restored.history))?;
         if options.epoch.is_none() {
@@ -156,7 +170,7 @@ impl Backup {
     ) -> anyhow::Result<RestoreOutcome> {
         // Frees the tree, since the whole file may be read into memory below.
         let (holds, epoch) = (loaded.contents(), loaded.last_zxid().epoch());
-        drop(loaded);
+        let repaired = loaded.into_repaired();
 
         let mut is_quorate = false;
         for port in ports {
@@ -182,7 +196,9 @@ impl Backup {
         };
 
         let file = self.local.path();
-        let content = fs::read(file).and_then(|content| uncompressed(&Bytes::from(content)));
+        let content = repaired
+            .map_or_else(|| fs::read(file), Ok)
+            .and_then(|content| uncompressed(&Bytes::from(content)));
         let content = content.with_context(|| format!("cannot read {}", file.display()))?;
         ensure!(
             content.len() as u64 <= UNCOMPRESSED_BYTES_MAX,

@@ -15,6 +15,7 @@ use quorate_base::{Address, EnsembleConfig, Epoch, MemberRole, Zxid};
 use quorate_storage::restore::epoch_after;
 use serde_json::Value;
 
+use super::bucket::is_url;
 use crate::admin_address::Admin;
 use crate::admin_port::AdminPort;
 use crate::environment::Console;
@@ -146,14 +147,16 @@ impl RestoreSteps {
 
         // All members get one epoch, above those of the ensemble and the backup. So the restored data wins every
         // election.
-        let epoch =
-            epoch_after(self.epoch.max(epoch)).map_or(String::new(), |epoch| format!(" --epoch {epoch}"));
+        let epoch = epoch_after(self.epoch.max(epoch));
+        let (copying, command) = self.copy_step(file, epoch.unwrap_or_default());
+        let epoch = epoch.map_or(String::new(), |epoch| format!(" --epoch {epoch}"));
 
         let mut text = format!(
             "An ensemble is restored while all of its members are stopped:\n\n\
-             1. Stop every member, including observers: {}.\n\n\
-             2. Copy the backup to each host, where the user that runs the server can read it. As that user, and before any\n   \
-             member is started again, run this with the path of the copy:\n\n",
+             1. {copying}\n\
+             2. Stop every member, including observers: {}.\n   With Quorate's unit, run on each host:\n\n     \
+             sudo systemctl stop quorate\n\n\
+             3. Restore each voter on its host, before any member is started again:\n\n",
             names.join(", ")
         );
 
@@ -163,32 +166,56 @@ impl RestoreSteps {
                 Some([data, log]) => format!("--data-dir {} --data-log-dir {}", quoted(data), quoted(log)),
                 None => "--config zoo.cfg".to_owned(),
             };
-            let file = quoted(file);
             // Writing to a string cannot fail.
-            let _ = writeln!(
-                text,
-                "     quorate snapshot restore {file}{epoch} {place}  # {id} on {}",
-                member.host
-            );
+            let _ = writeln!(text, "     {command}{epoch} {place}  # {id} on {}", member.host);
         }
 
         if self.members.values().any(|member| member.directories.is_none()) {
             text += "\n   zoo.cfg: the configuration file of that member. With the admin ports of all members, --admin A:8080,B:8080,…,\n   \
                      this list contains their data directories. In a container, write --container for --config zoo.cfg.\n";
         }
-        text += "\n   The old data is kept in version-2, as replaced-N.*.\n\n\
-                 3. Start every member. Observers need no restore: they sync from the leader.\n";
+        text += "\n   Every host must print the same line `history:`. On a new disk, first create the directories for the\n   \
+                 server's user, and write the member's id into the file myid of the data directory.\n   \
+                 The old data is kept, and `quorate snapshot restore --undo` brings it back.\n\n\
+                 4. Start every member. Observers need no restore: they sync from the leader.\n\n     \
+                 sudo systemctl start quorate\n";
 
         let clients: Vec<&str> =
             self.members.values().filter_map(|member| member.client.as_deref()).collect();
-        if !clients.is_empty() {
-            let _ = write!(
-                text,
-                "\n4. Check the result:\n\n     quorate shell --server {} ls /\n",
-                clients.join(",")
+        let check = match clients.is_empty() {
+            true => "status".to_owned(),
+            false => format!("shell --server {} ls /", clients.join(",")),
+        };
+        text + &format!(
+            "\n5. Check the result, with your options for TLS and the user, if any:\n\n     quorate {check}\n"
+        )
+    }
+
+    /// Returns the step that lets each voter read the backup, and the command that restores it there.
+    fn copy_step(&self, file: &Path, epoch: Epoch) -> (String, String) {
+        let source = quoted(file);
+        if is_url(file) {
+            let text = format!(
+                "Export the variables of the bucket on each voter's host, and check them:\n\n     \
+                 sudo -E quorate snapshot check {source}\n"
             );
+            return (text, format!("sudo -E quorate snapshot restore {source}"));
         }
-        text
+
+        // The copy keeps its name, which may show its zxid and compression. This machine may be one of the hosts, so
+        // the directory must differ from that of the backup.
+        let mut dir = format!("restore-{epoch}");
+        if file.parent().is_some_and(|parent| parent.ends_with(&dir)) {
+            dir += "-copy";
+        }
+        let mut text = "Copy the backup to your home directory on each voter's host:\n\n".to_owned();
+        for Member { host, .. } in self.members.values() {
+            let target = quoted(Path::new(&format!("{host}:{dir}/")));
+            let host = quoted(Path::new(host.trim_matches(['[', ']'])));
+            let _ = writeln!(text, "     ssh {host} mkdir -p -m 700 {dir} && scp -r {source} {target}");
+        }
+        let copy = Path::new(&dir).join(file.file_name().unwrap_or_default());
+        (text, format!("sudo quorate snapshot restore {}", quoted(&copy)))
     }
 }
 
@@ -222,9 +249,10 @@ mod tests {
         let steps = ensemble.steps(Path::new("/copy"), Epoch(3));
         for part in [
             "Stop every member, including observers: 1 on a, 2 on b, 3 on [::1].\n",
-            "\n     quorate snapshot restore /copy --epoch 1000 --data-dir /data  # 1 on a\n",
-            "\n     quorate snapshot restore /copy --epoch 1000 --data-dir '/it'\\''s' --data-log-dir /log  # 2 on b\n",
-            "\n     quorate snapshot restore /copy --epoch 1000 --config zoo.cfg  # 3 on [::1]\n",
+            "\n     sudo quorate snapshot restore restore-1000/copy --epoch 1000 --data-dir /data  # 1 on a\n",
+            "\n     sudo quorate snapshot restore restore-1000/copy --epoch 1000 --data-dir '/it'\\''s' --data-log-dir /log  # 2 on b\n",
+            "\n     sudo quorate snapshot restore restore-1000/copy --epoch 1000 --config zoo.cfg  # 3 on [::1]\n",
+            "\n     ssh ::1 mkdir -p -m 700 restore-1000 && scp -r /copy '[::1]:restore-1000/'\n",
             "\n   zoo.cfg: the configuration file of that member.",
             "\n     quorate shell --server a:2181,b:2181,[::1]:2181 ls /\n",
         ] {
@@ -238,7 +266,7 @@ mod tests {
         ensemble.add_observers(&EnsembleConfig::parse(membership).expect("it is a membership"));
         let steps = ensemble.steps(Path::new("/copy"), Epoch(3));
         assert!(steps.contains(" 3 on [::1], 4 on d (observer), 5 on e (observer).\n"), "{steps}");
-        assert_eq!(steps.matches(" snapshot restore ").count(), 3, "observers sync from the leader: {steps}");
+        assert_eq!(steps.matches(" --epoch ").count(), 3, "observers sync from the leader: {steps}");
 
         ensemble.learn(&stats, &view, &own(3, "relative/version-2", "/log/version-2"));
         assert!(ensemble.steps(Path::new("/copy"), Epoch(3)).contains("--config zoo.cfg  # 3 on"));

@@ -3,29 +3,34 @@
 //! See also: the procedures (`admin::backup`), the server that restores a backup at its start
 //! (`server::initial_restore`).
 
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::ensure;
 use quorate_admin::admin_port::AdminPort;
 use quorate_admin::backup::folder::BackupFolder;
 use quorate_admin::backup::restore::{Backup, RestoreOutcome, is_disk_full};
+use quorate_admin::environment::Console;
 use quorate_admin::member_disk::RestoreOptions;
 use quorate_admin::peers::KnownPeers;
 use quorate_admin::snapshot::Loaded;
 use quorate_api::report::{EMPTY_FOLDER, RestoreReport, STANDBY_RESTORE};
 use quorate_base::Epoch;
 use quorate_server::check::check_writable;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::backup::stopped_server_group;
+use super::undo_restore;
+use crate::activity::{Activity, during};
 use crate::admin_target::{AdminTarget, peer_transport};
 use crate::confirm::ConfirmArgs;
 use crate::connection::ConnectionArgs;
-use crate::data_dirs::{DataDirArgs, Purpose, describe};
+use crate::data_dirs::{DataDirArgs, OutputFormat, Purpose, describe};
 use crate::output::{Terminal, say, to_failure};
 use crate::runtime::{block_on, call};
 use crate::stopped_server::ServerKind;
+use crate::transcript::Transcript;
 
 /// Arguments of `quorate snapshot restore`.
 #[derive(Debug, clap::Args)]
@@ -33,8 +38,13 @@ use crate::stopped_server::ServerKind;
 pub struct RestoreArgs {
     /// Backup file, or a snapshot of Quorate or Apache ZooKeeper. For a directory or a path in a bucket the newest backup
     /// there, unless it has those of several ensembles. A directory without backups is searched for the `version-2` of a stopped server.
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    #[arg(value_name = "FILE", required_unless_present = "undo")]
+    file: Option<PathBuf>,
+    /// Bring back the data from before the last restore of a stopped server, or that of its files `replaced-N.*`. The
+    /// present data is kept.
+    #[arg(long, value_name = "N", require_equals = true, requires = "stopped")]
+    #[arg(conflicts_with_all = ["file", "epoch", "min_epoch", "end_sessions", "report", "server", "admin"])]
+    undo: Option<Option<u32>>,
     #[command(flatten)]
     directories: DataDirArgs,
     /// First epoch after the restore, the same for every member [default: the next multiple of 1,000].
@@ -52,13 +62,22 @@ pub struct RestoreArgs {
     #[arg(long, requires = "data_dir", conflicts_with = "dry_run", hide = true)]
     report: bool,
     #[command(flatten)]
+    form: OutputFormat,
+    #[command(flatten)]
     connection: ConnectionArgs,
 }
 
 /// Runs `quorate snapshot restore`.
 pub fn restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
+    let out = &Transcript::new(args.form);
+    let Some(file) = &args.file else {
+        let server = args.directories.open(Purpose::Replace)?.server;
+        undo_restore::run(&server, args.undo.flatten(), args.confirm, &args.connection, out)?;
+        return Ok(ExitCode::SUCCESS);
+    };
+
     if args.report {
-        let report = match restore_new(args) {
+        let report = match restore_new(args, file) {
             Ok(summary) => RestoreReport::Restored(summary),
             Err(error) => RestoreReport::Failed {
                 is_disk_full: is_disk_full(&error),
@@ -67,8 +86,8 @@ pub fn restore(args: &RestoreArgs) -> anyhow::Result<ExitCode> {
         };
         say!("{}", json!(report))?;
     } else if args.directories.are_given() {
-        restore_stopped(args)?;
-    } else if restore_running(args)? == RestoreOutcome::StepsPrinted {
+        restore_stopped(args, file, out)?;
+    } else if restore_running(args, file, out)? == RestoreOutcome::StepsPrinted {
         eprintln!("quorate: not restored: the server is a member of an ensemble");
         // Nothing was restored, and scripts must notice.
         return Ok(ExitCode::from(2));
@@ -88,53 +107,54 @@ impl RestoreArgs {
 
 /// Restores the new disk of a starting server, which has checked it. Returns where the backup was found, and what it
 /// holds.
-fn restore_new(args: &RestoreArgs) -> anyhow::Result<String> {
+fn restore_new(args: &RestoreArgs, file: &Path) -> anyhow::Result<String> {
     let terminal = &Terminal::WarningsOnly;
-    let is_empty = block_on(BackupFolder::is_empty(&args.file))?;
-    ensure!(!is_empty, "no backup in {}: {EMPTY_FOLDER}", args.file.display());
+    let is_empty = block_on(BackupFolder::is_empty(file))?;
+    ensure!(!is_empty, "no backup in {}: {EMPTY_FOLDER}", file.display());
 
-    let backup = call(Backup::fetch(&args.file, terminal))?;
+    let backup = call(Backup::fetch(file, terminal))?;
     let layout = args.directories.open(Purpose::Change)?.server.layout;
     backup.restore_stopped(backup.load(terminal)?, &layout, args.options(), terminal)
 }
 
 /// Restores the directories of a stopped server.
-fn restore_stopped(args: &RestoreArgs) -> anyhow::Result<()> {
-    let (terminal, server) = (&Terminal::Full, args.directories.open(Purpose::Replace)?.server);
+fn restore_stopped(args: &RestoreArgs, file: &Path, out: &Transcript) -> anyhow::Result<()> {
+    let server = args.directories.open(Purpose::Replace)?.server;
     ensure!(
         server.kind() != ServerKind::Standby,
         "not restored: {STANDBY_RESTORE}. If this server is no longer a standby, remove quorate.follow from its zoo.cfg"
     );
 
-    let backup = call(Backup::fetch(&args.file, terminal))?;
-    let mut loaded = backup.load(terminal)?;
+    let (backup, mut loaded) = read(file, out)?;
 
     // Members that still serve would continue with the old data, so query them before anything is written.
     let (layout, mut peers) = (&server.layout, KnownPeers::default());
     server.add_peers(&mut peers);
     if !server.has_config() && peers.memberships.is_empty() {
-        say!(
+        out.print(
             "no other server is checked: this directory lists no members. For a member of an ensemble, use --config or \
              --container"
         )?;
     }
     let transport = server.with_own_trust(peer_transport(&args.connection)?);
-    let check = |loaded: &mut Loaded, terminal: &Terminal| {
+    let check = |loaded: &mut Loaded, terminal: &dyn Console| {
         call(Backup::check_stopped(loaded, layout, args.options(), (peers.clone(), &transport), terminal))
     };
-    let epoch = check(&mut loaded, terminal)?;
+    let epoch = check(&mut loaded, out)?;
 
     // Check this before the end of a dry run, so that it fails where the real run would.
     for dir in [&layout.data_dir, &layout.log_dir] {
         check_writable(&dir.join("version-2"))?;
     }
 
+    warn_of_root_owner([&layout.data_dir, &layout.log_dir], out);
+
+    let mut result = announce(&loaded, args.confirm, out);
+    result["epoch"] = json!(epoch.0);
     if args.confirm.dry_run {
-        return Ok(say!(
-            "ready: {} would hold {}, in epoch {epoch}",
-            layout.data_dir.display(),
-            loaded.contents()
-        )?);
+        let (dir, holds) = (layout.data_dir.display(), loaded.contents());
+        out.print(&format!("ready: {dir} would hold {holds}, in epoch {epoch}"))?;
+        return out.finish(result);
     }
     if args.confirm.is_interactive() {
         args.confirm.confirm(&format!(
@@ -146,12 +166,16 @@ fn restore_stopped(args: &RestoreArgs) -> anyhow::Result<()> {
         // A member may have started while the question was open.
         check(&mut loaded, &Terminal::WarningsOnly)?;
     }
-    backup.restore_stopped(loaded, layout, args.options(), terminal).map(drop)
+
+    let restored = during("writing the data", || Backup::write(&mut loaded, layout, args.options()))?;
+    backup.report(&loaded, &restored, args.options(), out)?;
+    result["history"] = json!(restored.history.to_string());
+    result["kept"] = restored.renamed.iter().map(|path| path.to_string_lossy()).collect();
+    out.finish(result)
 }
 
-fn restore_running(args: &RestoreArgs) -> anyhow::Result<RestoreOutcome> {
-    let backup = call(Backup::fetch(&args.file, &Terminal::Full))?;
-    let loaded = backup.load(&Terminal::Full)?;
+fn restore_running(args: &RestoreArgs, file: &Path, out: &Transcript) -> anyhow::Result<RestoreOutcome> {
+    let (backup, loaded) = read(file, out)?;
     ensure!(
         !args.end_sessions,
         "--end-sessions needs the directories of a stopped server: --config or --data-dir, or --container"
@@ -166,12 +190,53 @@ fn restore_running(args: &RestoreArgs) -> anyhow::Result<RestoreOutcome> {
     );
 
     let ports = call(target.ports())?;
+    let mut result = announce(&loaded, args.confirm, out);
+    let mut upload = None;
     let confirm = async |port: &AdminPort, holds: &str| {
         target.check_found(port).await?;
         target.check_intended(&ports, args.confirm)?;
         args.confirm
             .confirm_async(&format!("Replace all data of {} with {holds}?", target.describe(&ports)))
-            .await
+            .await?;
+        upload = Some(Activity::start("sending the backup"));
+        Ok(())
     };
-    call(backup.restore_running(loaded, &ports, args.confirm.mode(), confirm, &Terminal::Full))
+    let outcome = call(backup.restore_running(loaded, &ports, args.confirm.mode(), confirm, out))?;
+    drop(upload);
+    if outcome == RestoreOutcome::StepsPrinted {
+        result["restored"] = json!(false);
+    }
+    out.finish(result).map(|()| outcome)
+}
+
+fn read(file: &Path, out: &Transcript) -> anyhow::Result<(Backup, Loaded)> {
+    let _activity = Activity::start("reading the backup");
+    let backup = call(Backup::fetch(file, out))?;
+    let loaded = backup.load(out)?;
+    Ok((backup, loaded))
+}
+
+/// Says what the restore does to tenants, and returns its result as far as the backup decides that.
+fn announce(loaded: &Loaded, confirm: ConfirmArgs, out: &Transcript) -> Value {
+    let tenants: Vec<&str> = loaded.tree.tenants().specs().map(|(name, _)| name).collect();
+    out.warn(&format!(
+        "a restore also brings back the tenants ({} in this backup) and all permissions as they were: later tenants \
+         are removed, and revoked access works again",
+        tenants.len()
+    ));
+    json!({
+        "restored": !confirm.dry_run, "dryRun": confirm.dry_run, "nodes": loaded.tree.node_count(),
+        "zxid": loaded.last_zxid().to_string(), "tenants": tenants,
+    })
+}
+
+/// Warns under `sudo` of a directory that does not show the server's user, such as a disk that was just mounted.
+fn warn_of_root_owner(dirs: [&Path; 2], out: &Transcript) {
+    let of_root = dirs.into_iter().find(|dir| dir.metadata().is_ok_and(|dir| dir.uid() == 0));
+    if let Some(dir) = of_root.filter(|_| std::env::var_os("SUDO_USER").is_some()).map(Path::display) {
+        out.warn(&format!(
+            "{dir} belongs to root, and so will the restored files; if the server runs as another user, run \
+             `chown -R USER: {dir}` before it starts"
+        ));
+    }
 }

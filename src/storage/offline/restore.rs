@@ -127,6 +127,7 @@ pub fn restore(
 pub fn preview(disk: &dyn Disk, layout: &Layout, copy: BackupInfo) -> Result<(Zxid, HistoryId), Error> {
     refuse_missing(disk, &[layout.data_dir.clone(), layout.log_dir.clone()])?;
     let _locks = lock_used_dirs(disk, layout)?;
+    super::undo_restore::refuse_unfinished(disk, layout)?;
     begin_history(layout, &Evidence::read(disk, layout)?, copy)
 }
 
@@ -198,7 +199,7 @@ pub fn misplaced_warning(layout: &Layout, file: &Path) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::collections::BTreeSet;
     use std::sync::Arc;
 
@@ -209,21 +210,21 @@ mod tests {
     use crate::store::Store;
     use quorate_base::{Recovered, ServerId, StateDecoder, Write, WriteSeq};
 
-    const EMPTY: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, b'/'];
+    pub(crate) const EMPTY: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, b'/'];
     const COPY: &[u8] = &[0, 0, 0, 0, 0, 0, 0, 0, 7, 7, 0, 0, 0, 1, b'/'];
 
-    fn layouts() -> [Layout; 2] {
+    pub(crate) fn layouts() -> [Layout; 2] {
         let one = Layout::in_dir(Path::new("/data"), ServerId(1));
         [Layout { log_dir: "/log".into(), ..one.clone() }, one]
     }
 
-    fn open(disk: &SimDisk, layout: &Layout) -> Result<(Store, Recovered), Error> {
+    pub(crate) fn open(disk: &SimDisk, layout: &Layout) -> Result<(Store, Recovered), Error> {
         let options = Options { prealloc_bytes: 512, ..Options::default() };
         Store::open(Arc::new(disk.clone()), layout.clone(), options, &StateDecoder::unread(EMPTY))
     }
 
     /// A server in epoch 5 that has accepted epoch 7, with a snapshot and logs before and after it.
-    fn written(layout: &Layout) -> SimDisk {
+    pub(crate) fn written(layout: &Layout) -> SimDisk {
         let disk = SimDisk::new(1);
         let (mut store, _) = open(&disk, layout).unwrap();
         for counter in 1..=6 {
@@ -240,7 +241,7 @@ mod tests {
         disk
     }
 
-    fn copy() -> BackupInfo {
+    pub(crate) fn copy() -> BackupInfo {
         BackupInfo {
             digest: 9,
             saved_digest: 9,
@@ -251,11 +252,11 @@ mod tests {
         }
     }
 
-    fn restored(disk: &SimDisk, layout: &Layout, copy: BackupInfo) -> Result<Restored, Error> {
+    pub(crate) fn restored(disk: &SimDisk, layout: &Layout, copy: BackupInfo) -> Result<Restored, Error> {
         restore(Arc::new(disk.clone()), layout, copy, |out| out.write_all(COPY))
     }
 
-    fn names(disk: &SimDisk, layout: &Layout) -> BTreeSet<PathBuf> {
+    pub(crate) fn names(disk: &SimDisk, layout: &Layout) -> BTreeSet<PathBuf> {
         let mut names = BTreeSet::new();
         for dir in [layout.snapshots(), layout.logs()] {
             names.extend(disk.list(&dir).unwrap().into_iter().map(|entry| dir.join(entry.name)));

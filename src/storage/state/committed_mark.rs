@@ -16,7 +16,7 @@ use crate::snapshot::Snapshots;
 use crate::state::synced_mark::{encode, read_mark};
 use quorate_base::Zxid;
 
-const FILE: &str = "quorate-committed";
+pub(crate) const FILE: &str = "quorate-committed";
 
 /// The mark of a running server.
 #[derive(Debug)]

@@ -76,7 +76,7 @@ impl Evidence {
     }
 
     /// Returns whether a server that does not keep the record has run on these files since it was written.
-    fn is_stale(&self, record: &StateRecord) -> bool {
+    pub(crate) fn is_stale(&self, record: &StateRecord) -> bool {
         // Every server writes `acceptedEpoch` first, so a current epoch above it is only a damaged file.
         let EpochFiles { accepted, current, .. } = self.epoch_files;
         let known = record.epochs;

@@ -14,8 +14,8 @@ use quorate_base::{
     Ancestors, DiskCondition, DiskState, Epoch, Epochs, HistoryId, Lineage, OldFiles, ServerId, Zxid,
 };
 
-const STATE: &str = "quorate-state";
-const REFUSAL: &str = "quorate-refusal";
+pub(crate) const STATE: &str = "quorate-state";
+pub(crate) const REFUSAL: &str = "quorate-refusal";
 /// Maximum number of links in a record. Older ones concern log files that snapshots have long made unnecessary.
 const LINKS_MAX: usize = 100;
 
@@ -85,10 +85,14 @@ impl StateRecord {
 
     /// Reads the record; `None` if there is none.
     pub(crate) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<StateRecord>, Error> {
-        let path = state_path(dir);
-        let Some(bytes) = read_file(disk, &path)? else { return Ok(None) };
+        StateRecord::load_file(disk, &state_path(dir))
+    }
+
+    /// Like [`StateRecord::load`], for a record under another name.
+    pub(crate) fn load_file(disk: &dyn Disk, path: &Path) -> Result<Option<StateRecord>, Error> {
+        let Some(bytes) = read_file(disk, path)? else { return Ok(None) };
         let record = std::str::from_utf8(&bytes).ok().and_then(StateRecord::parse);
-        record.map(Some).ok_or_else(|| Error::damaged(&path, 0, "its checksum or its content is invalid"))
+        record.map(Some).ok_or_else(|| Error::damaged(path, 0, "its checksum or its content is invalid"))
     }
 
     /// Replaces the record durably. The refusal is created before it and removed after it, so that a crash in between
@@ -109,7 +113,7 @@ impl StateRecord {
         Ok(())
     }
 
-    fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let mut lines = vec![format!("condition {}", self.state.condition)];
         lines.extend(self.state.lineage.map(|lineage| format!("history {lineage}")));
         if !self.state.ancestors.is_empty() {

@@ -13,7 +13,7 @@ use crate::disk::{Disk, DiskFile, remove_file, replace_file};
 use crate::error::Error;
 use quorate_base::Zxid;
 
-const FILE: &str = "quorate-synced";
+pub(crate) const FILE: &str = "quorate-synced";
 /// Length of the file: a zxid and its CRC-32.
 const MARK_BYTES: usize = 12;
 

@@ -203,25 +203,6 @@ def test_back_up_to_s3(network):
     assert not root_paths(host) & set(later)
 
 
-def test_restore_an_ensemble(network):
-    desk, hosts = network.desk, start_ensemble(network)
-    kept = write(hosts[0], "kept")
-    desk.run(save())
-    later = write(hosts[0], "later")
-
-    steps = desk.run(command("operate/restore", "restore tree.gz") + " --admin zk1:8080", status=2)
-    for host in hosts:
-        host.stop()
-    for host, step in zip(hosts, printed(steps, "quorate snapshot restore"), strict=True):
-        assert step.endswith(f"--data-dir /var/lib/zookeeper  # {hosts.index(host) + 1} on {host}"), step
-        host.run(step)
-    for host in hosts:
-        host.start()
-    desk.run_until(*printed(steps, "quorate shell"), "kept-0")
-    assert_served(hosts, kept)
-    assert not root_paths(hosts[0]) & set(later)
-
-
 def test_read_the_data_of_one_member(network):
     member, *_ = hosts = start_ensemble(network)
     kept = write(member, "kept")

@@ -225,7 +225,6 @@ def restore(prod, guide):
     guide.run("restore tree.gz", "Stop every member", *places, status=2)
     for host in prod.members:
         host.run(f"install -m 600 {prod.desk.directory}/tree.gz .")
-        guide.run(f"tree.gz {DATA}/", on=host)
 
     first = prod.members[0]
     systemctl("stop", first)
@@ -237,6 +236,14 @@ def restore(prod, guide):
         guide.run("--epoch 1000", "history: ", on=host)
     systemctl("start", *prod.members)
     assert prod.lost_writes() > 0, "the writes after the backup are still there"
+    prod.desk.run("quorate get /shop/hello", "world")
+
+    prod.desk.run("quorate set /shop/hello restored")
+    systemctl("stop", *prod.members)
+    for host in prod.members:
+        guide.run("--undo", "got back", on=host)
+    systemctl("start", *prod.members)
+    assert prod.lost_writes() > 0, "the writes after the restore are still there"
     prod.desk.run("quorate get /shop/hello", "world")
 
 

@@ -1,5 +1,7 @@
 """Steps of a recovery or restore that are left out, done twice, or done on one server or the wrong one."""
 
+import json
+
 import pytest
 
 from system.kit.writer import Writer, assert_served, root_paths, write
@@ -119,7 +121,7 @@ def test_commands_for_members_send_a_standby_to_the_promotion(network):
 
     first.start()
     desk.run_until(promote("--force --dry-run"))
-    desk.run(promote("--force"))
+    assert json.loads(desk.run(promote("--force") + " --json 2>/dev/null"))["promoted"]
     assert_served(standbys, paths)
 
 
@@ -176,6 +178,11 @@ def test_restore_takes_effect_or_fails(network):
         status=1,
     )
     desk.run(restore + " --admin zk1:8080 --auth-file super --dry-run", "ready: ")
+    host.run(
+        "QUORATE_SERVER=localhost:2181 " + restore + f" --auth-file {desk.directory}/super",
+        "pass --yes",
+        status=1,
+    )
     assert_served([host], later)
 
     host.stop()
