@@ -1,6 +1,7 @@
 //! Runs the user's command, and stops it with all its descendants when its guard is lost.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::pin::pin;
 use std::time::Duration;
@@ -9,12 +10,15 @@ use anyhow::Context as _;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::getpgrp;
 use quorate_recipes::{Error, Guard};
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::signal::unix::{self, SignalKind};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::context::{Context, SIGNALLED, Stop, warn};
 use super::job::Job;
-use super::reaper::{Exit, Launch};
+use super::reaper::{Exit, POLL_INTERVAL};
+
+/// The time for which a command is continued after Ctrl-Z: `top` first restores the screen, and then stops itself.
+const RESUME_PERIOD: Duration = Duration::from_secs(2);
 
 /// A command of the user.
 pub(super) struct UserCommand<'a> {
@@ -43,9 +47,14 @@ impl<'a> UserCommand<'a> {
         // `--timeout` limits only the waiting, not the command.
         context.clear_timeout();
 
-        // Ctrl-Z would stop this process, but not the command.
-        let _suspend =
-            signal(SignalKind::from_raw(Signal::SIGTSTP as i32)).context("cannot listen for SIGTSTP")?;
+        // The terminal must not stop this process, whose session would expire.
+        let listen = |signal: Signal| {
+            unix::signal(SignalKind::from_raw(signal as i32))
+                .with_context(|| format!("cannot listen for {signal}"))
+        };
+        let suspensions = listen(Signal::SIGTSTP)?;
+        let _background_access = (listen(Signal::SIGTTIN)?, listen(Signal::SIGTTOU)?);
+
         let mut variables = vec![self.variable];
         variables.extend(context.connection_context.clone().map(|name| ("QUORATE_CONTEXT", name)));
         let job = Job::prepare(variables, self.input.map(<[u8]>::to_vec))
@@ -72,8 +81,7 @@ impl<'a> UserCommand<'a> {
 
         let program = self.words.first().context("no command given")?.display().to_string();
         let limit = last_deadline.get().map_or(Duration::MAX, |deadline| deadline - Instant::now());
-        let launch = Launch { words: self.words.to_vec(), limit };
-        job.launch(&launch).await.map_err(|reason| Stop::CannotRun { program, reason })?;
+        job.launch(self.words, limit).await.map_err(|reason| Stop::CannotRun { program, reason })?;
 
         let reason = tokio::select! {
             biased;
@@ -87,6 +95,7 @@ impl<'a> UserCommand<'a> {
                 true => Error::NoContact,
                 false => return Ok(status_of(exit, &job, context)),
             },
+            never = undo_suspensions(&job, suspensions) => match never {},
         };
         let outcome =
             job.kill().await.map_or_else(|error| error.to_string(), |()| "stopped the command".to_owned());
@@ -94,10 +103,24 @@ impl<'a> UserCommand<'a> {
     }
 }
 
+/// Continues the command after each Ctrl-Z. The user's shell could not, since it sees `quorate` running.
+async fn undo_suspensions(job: &Job, mut suspensions: unix::Signal) -> Infallible {
+    loop {
+        suspensions.recv().await;
+        let end = Instant::now() + RESUME_PERIOD;
+        while Instant::now() < end {
+            sleep(POLL_INTERVAL).await;
+            job.signal(Signal::SIGCONT);
+        }
+    }
+}
+
 /// Waits until the guard can be released, and passes signals on meanwhile.
 async fn run_to_end(job: &Job, context: &mut Context) -> Exit {
     let grace = context.session.client().session_timeout() / 4;
     let exit = forwarding_signals(job, context, job.exit()).await;
+    // The report of the end may overtake the signal that has caused it.
+    context.is_interrupted |= job.take_ctrl_c();
 
     // Children may still write, as `gzip` does after `exec > >(gzip)`.
     if let Some(exit @ Exit::Code(_)) = exit

@@ -27,13 +27,15 @@ pub(super) struct Process {
 pub(super) struct Descendants {
     reaper: Pid,
     pub is_reaper_dead: bool,
+    /// The group of `quorate`, if the command has joined it. It has foreign processes, so it is never signalled.
+    pub shared_group: Option<Pid>,
     /// The id and the start of each one in the last search.
     known: BTreeSet<(Pid, u64)>,
 }
 
 impl Descendants {
     pub fn of(reaper: Pid) -> Descendants {
-        Descendants { reaper, is_reaper_dead: false, known: BTreeSet::new() }
+        Descendants { reaper, is_reaper_dead: false, shared_group: None, known: BTreeSet::new() }
     }
 
     /// Returns the descendants that have not ended.
@@ -41,9 +43,10 @@ impl Descendants {
         self.search(&process_table()).into_iter().filter(|process| !process.is_zombie).collect()
     }
 
-    /// Sends each descendant a signal that the reaper blocks.
-    pub fn signal(&mut self, signal: Signal) {
-        let found = self.search(&process_table());
+    /// Sends each descendant a signal that the reaper blocks, except those in `spared_group`.
+    pub fn signal(&mut self, signal: Signal, spared_group: Option<Pid>) {
+        let mut found = self.search(&process_table());
+        found.retain(|process| Some(process.group) != spared_group);
 
         // A signal for a group also reaches a child that was forked after the search.
         let leaders = found.iter().filter(|process| process.id == process.group).map(|process| process.id);
@@ -83,7 +86,9 @@ impl Descendants {
             cfg!(target_os = "linux")
                 && self.is_reaper_dead
                 && reaper.is_some_and(|reaper| {
-                    process.parent == getpid() && process.start >= reaper.start && process.group != getpgrp()
+                    process.parent == getpid()
+                        && process.start >= reaper.start
+                        && (process.group != getpgrp() || self.shared_group.is_some())
                 })
         };
 
@@ -114,6 +119,11 @@ impl Descendants {
 pub(super) fn adopt_orphans() {
     #[cfg(target_os = "linux")]
     let _ = nix::sys::prctl::set_child_subreaper(true);
+}
+
+/// Returns whether descendants can be found without a process group of their own.
+pub(super) fn can_find_orphans() -> bool {
+    cfg!(target_os = "linux") && read_proc().is_some()
 }
 
 /// Returns all processes, or none if they cannot be listed.

@@ -1,7 +1,8 @@
 //! A running command with all its descendants, as `quorate` controls it through a reaper.
 
 use std::cell::{RefCell, RefMut};
-use std::io::{self, BufRead as _, BufReader, PipeWriter};
+use std::ffi::OsString;
+use std::io::{self, BufRead as _, BufReader, IsTerminal as _, PipeWriter};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
@@ -9,19 +10,20 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
-use nix::sys::signal::{SigSet, Signal, killpg};
+use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::unistd::{Pid, getpgrp, getsid};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::descendants::{Descendants, Process, adopt_orphans};
-use super::reaper::{self, Exit, Launch, POLL_INTERVAL, Report, pass_terminal, send};
+use super::descendants::{Descendants, Process, adopt_orphans, can_find_orphans};
+use super::reaper::{self, Exit, Launch, POLL_INTERVAL, Report, send};
+use super::terminal::{InterruptKey, own_foreground_group, pass_terminal};
 
 /// The time after which a process counts as having survived SIGKILL.
 const KILL_WAIT: Duration = Duration::from_secs(3);
 
-/// A command and its descendants. Dropping it kills only its process group, so that daemons live on.
+/// A command and its descendants. Dropping it kills only those in the command's process group, so that daemons live on.
 pub(super) struct Job {
     /// It is waited for only in `drop`, so until then its id cannot be reused.
     reaper: Child,
@@ -29,6 +31,8 @@ pub(super) struct Job {
     /// All reports so far. The channel closes when the reaper ends.
     reports: watch::Receiver<Vec<Report>>,
     descendants: RefCell<Descendants>,
+    /// Present while the command runs in the group of this process.
+    interrupt_key: RefCell<Option<InterruptKey>>,
 }
 
 /// Processes that SIGKILL has not ended, such as those of another user.
@@ -72,17 +76,29 @@ impl Job {
         });
 
         let descendants = RefCell::new(Descendants::of(Pid::from_raw(reaper.id().cast_signed())));
-        Ok(Job { reaper, orders, reports: received, descendants })
+        Ok(Job { reaper, orders, reports: received, descendants, interrupt_key: RefCell::new(None) })
     }
 
-    /// Starts the command.
-    pub async fn launch(&self, launch: &Launch) -> io::Result<()> {
-        send(&self.orders, launch);
-        match self.first_report(Some).await {
-            Some(Report::CannotRun { errno }) => Err(io::Error::from_raw_os_error(errno)),
-            // Without a report, the command may have started and killed the reaper.
-            Some(_) | None => Ok(()),
+    /// Starts the command, with its first time limit.
+    pub async fn launch(&self, words: &[OsString], limit: Duration) -> io::Result<()> {
+        // A process in the background that changes the terminal or writes to it would be stopped by this signal.
+        SigSet::from(Signal::SIGTTOU).thread_block()?;
+
+        let shared_group = own_foreground_group().filter(|_| can_find_orphans());
+        self.descendants().shared_group = shared_group;
+        if shared_group.is_none() && io::stdin().is_terminal() && io::stdout().is_terminal() {
+            let _ = pass_terminal(|group| Some(group) == own_foreground_group(), self.group());
         }
+
+        send(&self.orders, &Launch { words: words.to_vec(), limit, group: self.command_group().as_raw() });
+        // Without a report, the command may have started and killed the reaper.
+        if let Some(Report::CannotRun { errno }) = self.first_report(Some).await {
+            return Err(io::Error::from_raw_os_error(errno));
+        }
+
+        // An earlier Ctrl-C may have missed the command, and is passed on.
+        self.interrupt_key.replace(shared_group.and_then(|_| InterruptKey::listen().ok()));
+        Ok(())
     }
 
     /// Orders the reaper to kill all processes after `limit`. The next call replaces the order.
@@ -102,7 +118,14 @@ impl Job {
 
     /// Sends a signal to all processes.
     pub fn signal(&self, signal: Signal) {
-        self.descendants().signal(signal);
+        // Many programs abort their cleanup at a second SIGINT.
+        let spared_group = (signal == Signal::SIGINT && self.take_ctrl_c()).then(getpgrp);
+        self.descendants().signal(signal, spared_group);
+    }
+
+    /// Returns whether Ctrl-C has reached both this process and the command since the last call.
+    pub fn take_ctrl_c(&self) -> bool {
+        self.interrupt_key.borrow_mut().as_mut().is_some_and(InterruptKey::take_press)
     }
 
     /// Waits until no process is left.
@@ -126,13 +149,13 @@ impl Job {
 
     /// Returns whether dropping the job would kill a process.
     pub fn has_group_members(&self) -> bool {
-        self.running().iter().any(|process| process.group == self.group())
+        !self.group_members().is_empty()
     }
 
     /// Kills all processes, and waits until they are gone.
     pub async fn kill(&self) -> Result<(), Survivors> {
         // A reaper that was stopped with its group could not report.
-        let _ = nix::sys::signal::kill(self.group(), Signal::SIGCONT);
+        let _ = kill(self.group(), Signal::SIGCONT);
 
         let deadline = Instant::now() + KILL_WAIT;
         loop {
@@ -148,9 +171,6 @@ impl Job {
 
     /// Takes the terminal back. Returns whether the job had it.
     pub fn reclaim_terminal(&self) -> bool {
-        // A process in the background that changes the terminal would be stopped by this signal.
-        let _ = SigSet::from(Signal::SIGTTOU).thread_block();
-
         // An interactive shell that is killed leaves the terminal to a group without processes.
         let is_ours = |group: Pid| group == self.group() || killpg(group, None) == Err(Errno::ESRCH);
         pass_terminal(is_ours, getpgrp()) == Ok(true)
@@ -158,6 +178,25 @@ impl Job {
 
     fn group(&self) -> Pid {
         Pid::from_raw(self.reaper.id().cast_signed())
+    }
+
+    fn command_group(&self) -> Pid {
+        self.descendants().shared_group.unwrap_or(self.group())
+    }
+
+    fn group_members(&self) -> Vec<Pid> {
+        let group = self.command_group();
+        self.running().iter().filter(|process| process.group == group).map(|process| process.id).collect()
+    }
+
+    /// Kills the descendants in a shared group one by one, and then those that they have forked meanwhile.
+    fn kill_group_members(&self) {
+        let deadline = Instant::now() + KILL_WAIT;
+        while self.group_members().into_iter().filter(|id| kill(*id, Signal::SIGKILL).is_ok()).count() > 0
+            && Instant::now() < deadline
+        {
+            std::thread::sleep(POLL_INTERVAL);
+        }
     }
 
     fn descendants(&self) -> RefMut<'_, Descendants> {
@@ -180,6 +219,9 @@ impl Job {
 impl Drop for Job {
     fn drop(&mut self) {
         self.reclaim_terminal();
+        if self.command_group() != self.group() {
+            self.kill_group_members();
+        }
         let _ = killpg(self.group(), Signal::SIGKILL);
         let _ = self.reaper.wait();
     }

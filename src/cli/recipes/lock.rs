@@ -1,14 +1,19 @@
 //! `quorate lock` and `quorate elect`.
 
 use std::ffi::OsString;
+use std::io::IsTerminal as _;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use quorate_recipes::{Contender, Election, ForeignLock, Lock};
+use quorate_recipes::{Contender, Election, ForeignLock, Guard, Lock};
 use serde_json::{Value, json};
 
 use super::child::UserCommand;
 use super::context::{CommonArgs, Context, Stop, help, own_name, printable, warn};
+
+/// A shorter wait is not worth a notice.
+const NOTICE_DELAY: Duration = Duration::from_millis(500);
 
 const EXAMPLES: &str = "
   quorate lock /locks/deploy -- ./deploy.sh          the fencing token is in $QUORATE_TOKEN
@@ -28,7 +33,7 @@ pub struct LockArgs {
     /// Share the lock with other holders that have this option.
     #[arg(long, conflicts_with = "permits")]
     shared: bool,
-    /// Hold the lock alone, as a writer that Curator's read-write lock sees; without this, its mutex does.
+    /// Act as Curator's write lock [default: as its mutex].
     #[arg(long, conflicts_with_all = ["permits", "shared", "show"])]
     write: bool,
     /// Allow this number of holders. All of them must give the same number.
@@ -112,6 +117,7 @@ async fn run_command(
     lock: &Lock,
     words: &[OsString],
 ) -> anyhow::Result<u8> {
+    context.hint_chroot();
     let unaware = context.wait(async { Ok(lock.unaware_contender().await.unwrap_or_default()) }).await?;
     if let Some(recipe) = unaware {
         warn_of_unaware(&args.path, recipe);
@@ -119,7 +125,7 @@ async fn run_command(
 
     let guard = match args.is_immediate() {
         true => context.wait(lock.try_acquire()).await?.ok_or_else(|| Stop::TimedOut(args.path.clone()))?,
-        false => context.wait(lock.acquire()).await?,
+        false => context.wait(acquire_with_notice(lock, &args.path, context.session.id())).await?,
     };
 
     // Only holders keep looking, so that a release still wakes one waiter.
@@ -135,6 +141,35 @@ async fn run_command(
         status = UserCommand::guarded(words, &guard).run(context) => status,
         never = keep_looking => never,
     }
+}
+
+/// Acquires a lock, and tells a user at a terminal once who holds it.
+async fn acquire_with_notice(lock: &Lock, path: &str, session: i64) -> quorate_recipes::Result<Guard> {
+    let notify = async {
+        while std::io::stderr().is_terminal() {
+            tokio::time::sleep(NOTICE_DELAY).await;
+            let Ok(contenders) = lock.contenders().await else { break };
+            if let Some(blockers) = describe_blockers(&contenders, session) {
+                warn(format_args!("waiting for {path}, held by {blockers}"));
+                break;
+            }
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        guard = lock.acquire() => guard,
+        never = notify => never,
+    }
+}
+
+/// Names the first holder, and counts the others before `session`; `None` if it need not wait.
+fn describe_blockers(contenders: &[Contender], session: i64) -> Option<String> {
+    let own = contenders.iter().position(|contender| contender.session == session && !contender.is_holder)?;
+    let holder = contenders[..own].iter().find(|contender| contender.is_holder)?;
+    let name = if holder.name.is_empty() { "a client".to_owned() } else { printable(holder.name.as_bytes()) };
+    let others = if own > 1 { format!("; {} more ahead of you", own - 1) } else { String::new() };
+    Some(format!("{name} (session {:#x}){others}", holder.session))
 }
 
 fn warn_of_unaware(path: &str, recipe: ForeignLock) {

@@ -17,5 +17,6 @@ pub mod lock;
 pub mod queue;
 pub mod reaper;
 mod session;
+mod terminal;
 
 pub use context::ServerArgs;

@@ -1,5 +1,5 @@
-//! The process that starts a command, leads its process group and adopts its orphans. It kills all of them if `quorate`
-//! exits or hangs, and passes the terminal to the group when the command needs it.
+//! The process that starts a command and adopts its orphans. It kills all of them if `quorate` exits or hangs. The
+//! command joins the reaper's process group, unless it shares that of `quorate` (`terminal`).
 //!
 //! The standard streams are the command's, so `quorate` and the reaper have two more pipes, with JSON in each line.
 //! `quorate` sends a [`Launch`], and then each new time limit. The reaper sends [`Report`]s.
@@ -11,7 +11,8 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write};
 use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStrExt as _;
-use std::process::ExitCode;
+use std::os::unix::process::ExitStatusExt as _;
+use std::process::{ExitCode, ExitStatus};
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::thread;
@@ -19,12 +20,12 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::spawn::{PosixSpawnAttr, PosixSpawnFileActions, PosixSpawnFlags, posix_spawnp};
-use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill, killpg};
-use nix::sys::wait::{WaitStatus, wait};
-use nix::unistd::{Pid, close, getpgid, getpgrp, getpid, getppid, tcgetpgrp, tcsetpgrp};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, killpg};
+use nix::unistd::{Pid, close, getpgid, getpgrp, getpid, getppid};
 use serde::{Deserialize, Serialize};
 
 use super::descendants::{Descendants, adopt_orphans};
+use super::terminal::pass_terminal;
 
 /// The name under which the program is the reaper.
 pub const NAME: &str = "quorate-reaper";
@@ -32,9 +33,6 @@ pub const NAME: &str = "quorate-reaper";
 pub(super) const PIPES_VARIABLE: &str = "_QUORATE_REAPER_PIPES";
 /// Interval of the checks for which there is no event.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-const TERMINAL: &str = "/dev/tty";
-/// Stands for every real-time signal, whose number `nix` does not return.
-const REAL_TIME_SIGNAL: i32 = 34;
 
 /// The order to start a command.
 #[derive(Serialize, Deserialize)]
@@ -42,6 +40,8 @@ pub(super) struct Launch {
     pub words: Vec<OsString>,
     /// The time after which the reaper kills the command, unless it gets a new limit.
     pub limit: Duration,
+    /// The process group that the command joins.
+    pub group: i32,
 }
 
 /// A message of the reaper.
@@ -90,7 +90,8 @@ fn supervise() -> anyhow::Result<()> {
 
     let (orders, reports) = open_pipes()?;
     let (mut orders, reports) = (BufReader::new(orders).lines().map_while(Result::ok), Arc::new(reports));
-    let Launch { words, mut limit } = serde_json::from_str(&orders.next().unwrap_or_default())?;
+    let Launch { words, mut limit, group: command_group } =
+        serde_json::from_str(&orders.next().unwrap_or_default())?;
 
     // A pipe has no read timeout, so another thread reads it.
     let (limits, received) = sync_channel::<Duration>(0);
@@ -98,7 +99,7 @@ fn supervise() -> anyhow::Result<()> {
         orders.map_while(|line| serde_json::from_str(&line).ok()).try_for_each(|limit| limits.send(limit))
     });
 
-    let command = spawn(&words, &mask);
+    let command = spawn(&words, Pid::from_raw(command_group), &mask);
     send(
         &*reports,
         &command.map_or_else(|errno| Report::CannotRun { errno: errno as i32 }, |_| Report::Started),
@@ -137,7 +138,7 @@ fn open_pipes() -> anyhow::Result<(File, File)> {
 }
 
 /// Starts a command with this signal mask. With `std::process::Command`, it would inherit that of the reaper.
-fn spawn(words: &[OsString], mask: &SigSet) -> nix::Result<Pid> {
+fn spawn(words: &[OsString], group: Pid, mask: &SigSet) -> nix::Result<Pid> {
     let to_c = |bytes: &[u8]| CString::new(bytes).map_err(|_| Errno::EINVAL);
     let words = words.iter().map(|word| to_c(word.as_bytes())).collect::<nix::Result<Vec<_>>>()?;
     let variables = std::env::vars_os()
@@ -149,32 +150,45 @@ fn spawn(words: &[OsString], mask: &SigSet) -> nix::Result<Pid> {
     let mut attributes = PosixSpawnAttr::init()?;
     attributes.set_sigmask(mask)?;
     attributes.set_sigdefault(&Signal::SIGPIPE.into())?;
-    attributes.set_flags(PosixSpawnFlags::POSIX_SPAWN_SETSIGMASK | PosixSpawnFlags::POSIX_SPAWN_SETSIGDEF)?;
-    let program = words.first().ok_or(Errno::ENOENT)?;
-    posix_spawnp(program, &PosixSpawnFileActions::init()?, &attributes, &words, &variables)
+    attributes.set_pgroup(group)?;
+    attributes.set_flags(
+        PosixSpawnFlags::POSIX_SPAWN_SETSIGMASK
+            | PosixSpawnFlags::POSIX_SPAWN_SETSIGDEF
+            | PosixSpawnFlags::POSIX_SPAWN_SETPGROUP,
+    )?;
+    let start = |words: &[CString]| {
+        let program = words.first().ok_or(Errno::ENOENT)?;
+        posix_spawnp(program, &PosixSpawnFileActions::init()?, &attributes, words, &variables)
+    };
+
+    // Unlike `execvp`, `posix_spawnp` does not run a script without `#!`. The shell's `exec` finds and runs it.
+    let shell = [c"/bin/sh", c"-c", cr#"exec "$0" "$@""#].map(CString::from);
+    match start(&words) {
+        Err(Errno::ENOEXEC) => start(&[&shell[..], &words].concat()),
+        started => started,
+    }
 }
 
 /// Waits for the command and for all orphans.
 fn reap(command: Pid, reports: &File) {
     loop {
-        let exit = match wait() {
-            Ok(WaitStatus::Exited(id, code)) if id == command => Exit::Code(code),
-            Ok(WaitStatus::Signaled(id, signal, _)) if id == command => Exit::Signal(signal as i32),
-            Err(Errno::EINVAL) if kill(command, None) == Err(Errno::ESRCH) => Exit::Signal(REAL_TIME_SIGNAL),
+        match wait_for_child() {
+            Ok((id, exit)) if id == command => send(reports, &Report::Ended(exit)),
             Err(Errno::ECHILD) => return send(reports, &Report::Childless),
-            Ok(_) | Err(_) => continue,
-        };
-        send(reports, &Report::Ended(exit));
+            Ok(_) | Err(_) => {}
+        }
     }
 }
 
-/// Makes `to` the foreground group of the terminal, if `is_from` accepts the present one. Returns whether it did.
-pub(super) fn pass_terminal(is_from: impl Fn(Pid) -> bool, to: Pid) -> nix::Result<bool> {
-    let terminal = File::open(TERMINAL).map_err(|_| Errno::ENOTTY)?;
-    if !is_from(tcgetpgrp(&terminal)?) {
-        return Ok(false);
-    }
-    tcsetpgrp(&terminal, to).map(|()| true)
+/// Waits for the end of any child. The `wait` of `nix` would lose the number of a real-time signal.
+#[allow(unsafe_code)]
+fn wait_for_child() -> nix::Result<(Pid, Exit)> {
+    let mut status = 0;
+    // SAFETY: the call only writes one integer to `status`.
+    let id = Errno::result(unsafe { nix::libc::wait(&raw mut status) })?;
+    let status = ExitStatus::from_raw(status);
+    let exit = status.signal().map(Exit::Signal).or(status.code().map(Exit::Code));
+    Ok((Pid::from_raw(id), exit.ok_or(Errno::EINVAL)?))
 }
 
 /// Continues the group whenever the terminal has stopped it, since no shell knows the group. If the command has asked

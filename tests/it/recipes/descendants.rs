@@ -6,7 +6,7 @@ use nix::unistd::Pid;
 
 use super::script::{Script, output_of, start};
 use crate::testkit::needs::lacks_tools;
-use crate::testkit::process::signal;
+use crate::testkit::process::{Dir, signal};
 
 /// Prints its id, and ignores SIGTERM. It keeps the output open, so `Script::end` waits for it.
 const STUBBORN: &str = r#"export JOB='trap "" TERM HUP; echo $$; exec sleep 300'"#;
@@ -119,4 +119,23 @@ async fn command_inherits_nothing_of_the_reaper() {
         let locked = output_of(&servers, &format!("quorate lock /a -- {probe}")).await;
         assert_eq!(locked, output_of(&servers, probe).await);
     }
+}
+
+#[tokio::test]
+async fn script_without_shebang_runs_by_path_and_by_name() {
+    let ((_ensemble, servers), dir) = (start(1), Dir::new());
+    let script = format!(
+        r#"cd '{}'; mkdir bin; echo 'echo "$# $1"; exit 7' >bin/job; chmod +x bin/job
+           for job in bin/job job; do PATH=$PWD/bin:$PATH quorate lock /a -- $job 'a b' c; echo $?; done"#,
+        dir.path("").display()
+    );
+    assert_eq!(output_of(&servers, &script).await, "2 a b\n7\n".repeat(2));
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn status_has_the_number_of_a_real_time_signal() {
+    let (_ensemble, servers) = start(1);
+    let script = r#"for n in 35 64; do quorate lock /a -- sh -c "kill -$n \$\$"; echo $?; done"#;
+    assert_eq!(output_of(&servers, script).await, "163\n192\n");
 }

@@ -10,6 +10,7 @@ mod outages;
 mod promises;
 mod proxy;
 pub mod script;
+mod terminal;
 mod workloads;
 
 use std::path::PathBuf;

@@ -29,6 +29,8 @@ impl Script {
 
         let mut command = Command::from(isolated("sh"));
         command.args(["-c", script]).env("PATH", path).env("QUORATE_SERVER", servers);
+        // In the foreground of a terminal, a command under a lock would share the process group of the tests.
+        command.process_group(0);
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
         Script { lines: BufReader::new(child.stdout.take().unwrap()).lines(), child }

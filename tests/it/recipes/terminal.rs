@@ -1,0 +1,129 @@
+//! Commands under a lock in the foreground of a controlling terminal, which util-linux's `script` provides.
+
+#![cfg(target_os = "linux")]
+
+use nix::sys::signal::Signal;
+use tokio::io::AsyncWriteExt as _;
+
+use super::script::{HOLD, Script, output_of, start};
+use crate::testkit::needs::lacks_tools;
+use crate::testkit::process::signal;
+
+const TOOLS: &[&str] = &["bash", "script"];
+
+/// A script of bash on a terminal.
+struct Terminal(Script);
+
+impl Terminal {
+    /// Starts `script`, in which `job` runs the given script under a lock.
+    fn open(servers: &str, script: &str, job: &str) -> Terminal {
+        let script =
+            format!(r#"job() {{ quorate lock /a --session-timeout 8s -- bash -c "$JOB"; }}; {script}"#);
+        let [script, job] = [script.as_str(), job].map(|text| text.replace('\'', r"'\''"));
+        Terminal(Script::start(
+            servers,
+            &format!("export JOB='{job}' SHELL=$(command -v bash); exec script -qc '{script}' /dev/null"),
+        ))
+    }
+
+    async fn press(&mut self, keys: &str) {
+        self.0.child.stdin.as_mut().unwrap().write_all(keys.as_bytes()).await.unwrap();
+    }
+
+    /// Returns the rest of the next line that contains `label`.
+    async fn text_after(&mut self, label: &str) -> String {
+        loop {
+            if let Some((_, rest)) = self.0.line().await.split_once(label) {
+                return rest.trim().to_owned();
+            }
+        }
+    }
+}
+
+fn is_running(id: &str) -> bool {
+    std::fs::read_to_string(format!("/proc/{id}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+}
+
+#[tokio::test]
+async fn command_and_its_pipeline_have_the_terminal_from_the_start() {
+    if lacks_tools(TOOLS) {
+        return;
+    }
+    let (_ensemble, servers) = start(1);
+    // With SIGTTIN ignored, a read in the background fails at once, as the prompt of `sudo` does.
+    let prompt = "trap '' TTIN; read word </dev/tty; echo got=$word";
+    let pager = format!("job | {{ read; {prompt}; }}");
+    for (script, job) in [("job", prompt), ("echo | job | cat", prompt), (&pager, "yes")] {
+        let mut terminal = Terminal::open(&servers, script, job);
+        terminal.press("secret\n").await;
+        assert_eq!(terminal.text_after("got=").await, "secret", "{script}");
+        terminal.0.end().await;
+    }
+}
+
+#[tokio::test]
+async fn ctrl_c_and_sigint_each_reach_the_command_once() {
+    if lacks_tools(TOOLS) {
+        return;
+    }
+    let (_ensemble, servers) = start(1);
+    let job = "trap 'echo count=$((++n))' INT; trap 'echo total=$n; exit' TERM
+               read _ _ _ id _ </proc/$PPID/stat; sleep 1; echo quorate=$id; while :; do sleep 0.05; done";
+    let mut terminal = Terminal::open(&servers, "trap 'echo caller=interrupted' INT; job; :", job);
+    let quorate = terminal.text_after("quorate=").await.parse().unwrap();
+
+    signal(quorate, Signal::SIGINT);
+    assert_eq!(terminal.text_after("count=").await, "1");
+    terminal.press("\x03").await;
+    assert_eq!(terminal.text_after("count=").await, "2");
+    signal(quorate, Signal::SIGTERM);
+    assert_eq!(terminal.text_after("total=").await, "2");
+    assert_eq!(terminal.text_after("caller=").await, "interrupted");
+}
+
+#[tokio::test]
+async fn ctrl_z_does_not_leave_the_command_stopped() {
+    if lacks_tools(TOOLS) {
+        return;
+    }
+    let (_ensemble, servers) = start(1);
+    let mut terminal =
+        Terminal::open(&servers, "set -m; job; echo status=$?", "echo ready; read code; exit $code");
+    terminal.text_after("ready").await;
+    terminal.press("\x1a7\n").await;
+    assert_eq!(terminal.text_after("status=").await, "7");
+}
+
+#[tokio::test]
+async fn only_descendants_are_killed_in_a_shared_group() {
+    if lacks_tools(TOOLS) {
+        return;
+    }
+    let (_ensemble, servers) = start(1);
+    let script = "sleep 60 & job; echo status=$?; read; kill $!; wait $!; echo bystander=$?";
+    for (end, status) in
+        [("exit", "0"), ("kill -9 $PPID; wait", "137"), ("quorate deleteall /a; wait", "123")]
+    {
+        let mut terminal = Terminal::open(&servers, script, &format!("sleep 60 & echo child=$!; {end}"));
+        let child = terminal.text_after("child=").await;
+        assert_eq!(terminal.text_after("status=").await, status);
+        assert!(!is_running(&child), "{end}");
+        terminal.press("\n").await;
+        assert_eq!(terminal.text_after("bystander=").await, "143");
+    }
+}
+
+#[tokio::test]
+async fn waiter_names_the_holder_only_on_a_terminal() {
+    if lacks_tools(TOOLS) {
+        return;
+    }
+    let (_ensemble, servers) = start(1);
+    let holder = Script::hold(&servers, &format!("lock /a --name alice {HOLD}")).await;
+    let mut terminal = Terminal::open(&servers, "job", "echo acquired");
+    assert!(terminal.text_after("waiting for /a, held by").await.starts_with("alice (session 0x"));
+    assert!(!output_of(&servers, "quorate lock /a --timeout 2s -- true 2>&1").await.contains("alice"));
+
+    holder.finish().await;
+    terminal.text_after("acquired").await;
+}
