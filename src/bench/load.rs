@@ -7,6 +7,7 @@
 //! See also: one client (`worker`), starting servers (`compare`).
 
 use std::collections::BTreeMap;
+use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -179,7 +180,8 @@ impl Load {
 
         for (server, error) in silent {
             let reason = error.root_cause();
-            eprintln!(
+            let _ = writeln!(
+                std::io::stderr(),
                 "quorate bench: {server} opened no session ({reason}); using the next server for its share of the load"
             );
         }

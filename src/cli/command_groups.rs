@@ -2,6 +2,7 @@
 
 use clap::Command;
 
+use crate::help_layout;
 use crate::shell::shortcuts;
 
 const GROUPS: [(&str, &[&str]); 5] = [
@@ -14,42 +15,50 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "kubectl",
         ],
     ),
-    ("Keep and move data", &["snapshot", "undo", "log", "promote", "recover", "purge", "init"]),
+    (
+        "Keep and move data",
+        &["backup", "restore", "snapshot", "undo", "log", "promote", "recover", "purge", "init"],
+    ),
     ("Install", &["crds", "completions", "man"]),
+];
+
+/// The aliases that `command_line` expands, with their descriptions.
+const ALIASES: [(&str, &str); 2] = [
+    ("backup", "Save a backup; short for `snapshot save`"),
+    ("restore", "Restore a backup; short for `snapshot restore`"),
 ];
 
 /// Returns the program with this list in its help.
 pub fn with_groups(program: Command) -> Command {
+    let describe = |name: &str| match ALIASES.iter().find(|(alias, _)| *alias == name) {
+        Some((_, about)) => Some((*about).to_owned()),
+        None => Some(program.find_subcommand(name)?.get_about()?.to_string()),
+    };
+    let shortcuts = Vec::from_iter(shortcuts::listed().map(|form| form.name));
+
     let mut list = String::new();
-    for (heading, names) in GROUPS {
+    for (heading, names) in GROUPS.into_iter().chain([("Read and change nodes", &shortcuts[..])]) {
+        let width = names.iter().map(|name| name.len()).fold("completions".len(), usize::max);
         list += &format!("{heading}:\n");
-        for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
-            list += &format!("  {:<13}{}\n", command.get_name(), command.get_about().unwrap_or_default());
-        }
+        list.extend(names.iter().filter_map(|name| Some(format!("  {name:width$}  {}\n", describe(name)?))));
         list.push('\n');
     }
 
-    list += "Read and change nodes, as in the shell:\n";
-    for names in shortcuts::listed().map(|form| form.name).collect::<Vec<_>>().chunks(12) {
-        list += &format!("  {}\n", names.join(", "));
-    }
-    list += "\nConnection options, such as --context and --server, and --json may stand before or after a command.\n\n";
-    program.help_template(format!(
+    list += "A command's --json and its connection options, such as --server, may also stand before it.\n\n";
+    help_layout::fit(program).help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{list}Options:\n{{options}}"
     ))
 }
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
 
     #[test]
     fn help_lists_every_command_once() {
-        let program = crate::program::Arguments::command();
+        let program = crate::program();
         let help = with_groups(program.clone()).render_help().to_string();
-        for name in program.get_subcommands().map(Command::get_name) {
+        for name in program.get_subcommands().map(Command::get_name).chain(["backup", "restore"]) {
             assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name}: {help}");
         }
     }

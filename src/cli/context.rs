@@ -11,7 +11,9 @@ use serde_json::json;
 use crate::connection::contexts::{Context, ContextFile, NO_CONTEXT};
 use crate::connection::kubernetes::KubernetesTarget;
 use crate::connection::{ConnectionOptions, Endpoint};
+use crate::data_dirs::OutputFormat;
 use crate::output::{self, printable, printable_json, say};
+use crate::result_output::{explain, print_result};
 
 /// Arguments of `quorate context`.
 #[derive(Debug, clap::Args)]
@@ -26,6 +28,9 @@ Examples:
 pub struct ContextArgs {
     #[command(subcommand)]
     command: ContextCommand,
+    /// Print JSON, one object per line.
+    #[arg(long, global = true)]
+    json: bool,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -35,7 +40,7 @@ enum ContextCommand {
 Only flags are saved, not variables.
 
 Examples:
-  quorate context add prod --server zk1:2281 --tls-ca ca.crt --sasl-user ops --sasl-password-file ops.txt
+  quorate context add prod --server zk1:2181 --sasl-user ops --sasl-password-file ops.txt
   quorate context add staging --kubernetes main --namespace zk --kube-context staging")]
     Add(Box<AddArgs>),
     /// Select the context of commands that name no ensemble.
@@ -49,11 +54,7 @@ Examples:
     },
     /// List the contexts, and mark the current one.
     #[command(alias = "ls", after_help = "Examples:\n  quorate context list")]
-    List {
-        /// Print one JSON object for each context, with all of its options.
-        #[arg(long)]
-        json: bool,
-    },
+    List,
     /// Remove a context. The files that it names stay.
     #[command(alias = "rm", after_help = "Examples:\n  quorate context remove prod")]
     Remove {
@@ -89,12 +90,13 @@ struct AddArgs {
 
 /// Runs `quorate context`.
 pub fn run(args: &ContextArgs) -> anyhow::Result<ExitCode> {
+    let form = OutputFormat { json: args.json };
     match &args.command {
-        ContextCommand::Add(args) => add(args),
-        ContextCommand::Use { name } => select(name),
-        ContextCommand::List { json: true } => print_json(),
-        ContextCommand::List { json: false } => print_table(),
-        ContextCommand::Remove { name } => remove(name),
+        ContextCommand::Add(args) => add(args, form),
+        ContextCommand::Use { name } => select(name, form),
+        ContextCommand::List if form.json => print_json(),
+        ContextCommand::List => print_table(),
+        ContextCommand::Remove { name } => remove(name, form),
     }?;
     Ok(ExitCode::SUCCESS)
 }
@@ -110,7 +112,7 @@ pub fn parse_name(name: &str) -> Result<String, String> {
     if is_valid { Ok(name.to_owned()) } else { Err(expected.to_owned()) }
 }
 
-fn add(args: &AddArgs) -> anyhow::Result<()> {
+fn add(args: &AddArgs, form: OutputFormat) -> anyhow::Result<()> {
     let (name, mut options) = (&args.name, args.options.clone());
     options.make_absolute()?;
 
@@ -133,10 +135,11 @@ fn add(args: &AddArgs) -> anyhow::Result<()> {
         ensure!(args.force || replaced.is_none(), "context {name} exists; --force replaces it");
         Ok(())
     })?;
-    Ok(say!("saved context {name}; select it with `quorate context use {name}`, or with --context")?)
+    explain!(form, "saved context {name}; select it with `quorate context use {name}`, or with --context")?;
+    Ok(print_result(form, &json!({"saved": name}))?)
 }
 
-pub fn select(name: &str) -> anyhow::Result<()> {
+pub fn select(name: &str, form: OutputFormat) -> anyhow::Result<()> {
     let mut ensemble = Endpoint::default().to_string();
     ContextFile::update(|file| {
         file.current = (name != NO_CONTEXT).then(|| name.to_owned());
@@ -145,12 +148,12 @@ pub fn select(name: &str) -> anyhow::Result<()> {
         }
         Ok(())
     })?;
-    say!("the current context is {name}: {ensemble}")?;
+    explain!(form, "the current context is {name}: {ensemble}")?;
     ["QUORATE_CONTEXT", "QUORATE_SERVER"].into_iter().for_each(warn_if_set);
-    Ok(())
+    Ok(print_result(form, &json!({"current": name, "ensemble": ensemble}))?)
 }
 
-fn remove(name: &str) -> anyhow::Result<()> {
+fn remove(name: &str, form: OutputFormat) -> anyhow::Result<()> {
     ContextFile::update(|file| {
         file.find(name)?;
         // Commands would silently go to localhost instead.
@@ -161,7 +164,8 @@ fn remove(name: &str) -> anyhow::Result<()> {
         file.contexts.remove(name);
         Ok(())
     })?;
-    Ok(say!("removed context {name}")?)
+    explain!(form, "removed context {name}")?;
+    Ok(print_result(form, &json!({"removed": name}))?)
 }
 
 fn print_json() -> anyhow::Result<()> {

@@ -11,9 +11,9 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
-use super::output;
+use super::{help_layout, output};
 use quorate_operator::plugin::{self, PluginArgs};
 
 /// The name under which kubectl looks for the plugin.
@@ -30,7 +30,10 @@ struct Plugin {
 /// Parses the command line if the program was started as the plugin. Exits after a usage error.
 pub fn plugin_args(words: &[OsString]) -> Option<PluginArgs> {
     let name = Path::new(words.first()?).file_stem()?;
-    (name == PLUGIN_FILE).then(|| Plugin::parse_from(words).args)
+    (name == PLUGIN_FILE).then(|| {
+        let matches = help_layout::fit(Plugin::command()).get_matches_from(words);
+        Plugin::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).args
+    })
 }
 
 /// Runs a command of the kubectl plugin.

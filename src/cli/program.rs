@@ -101,9 +101,11 @@ Examples:
   quorate operator                                   inside a cluster, or with $KUBECONFIG
   quorate operator --image registry.example/quorate:0.4.0 --log-level debug")]
     Operator(quorate_operator::OperatorArgs),
-    /// Manage the ensembles of a Kubernetes cluster; also a kubectl plugin, if installed as kubectl-quorate.
+    /// Manage the ensembles of a Kubernetes cluster.
     #[cfg(feature = "operator")]
     #[command(after_help = "\
+Installed as kubectl-quorate, this program is a kubectl plugin.
+
 Examples:
   quorate kubectl status main --watch                the same as `kubectl quorate status main --watch`
   quorate kubectl rollout restart main")]

@@ -72,17 +72,16 @@ pub fn run(args: &SessionsArgs) -> anyhow::Result<ExitCode> {
                 session.member = "unknown".to_owned();
             }
         }
-        print_table(&sessions.items)?;
+        output::print(to_table(&sessions.items).as_bytes())?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_table(sessions: &[Session]) -> anyhow::Result<()> {
+fn to_table(sessions: &[Session]) -> String {
     let head =
         ["SESSION", "MEMBER", "ADDRESS", "USER", "TIMEOUT", "EPHEMERALS", "REQUESTS", "WATCHES", "CONNECTED"];
     let lines: Vec<_> = [head.map(str::to_owned)].into_iter().chain(sessions.iter().map(row)).collect();
-    output::print(table(&lines).as_bytes())?;
-    Ok(())
+    table(&lines)
 }
 
 fn row(session: &Session) -> [String; 9] {

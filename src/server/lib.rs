@@ -73,14 +73,17 @@ pub struct ServerArgs {
     #[arg(long, value_name = "ADDRESSES")]
     pub follow: Option<String>,
     /// Validate the configuration and exit. Warnings of a start, such as unknown keys, are errors.
-    #[arg(long)]
+    #[arg(long, group = "query")]
     pub check: bool,
     /// Treat warnings about settings as errors: unknown keys, values that cannot be read.
     #[arg(long)]
     pub strict: bool,
     /// Print the mode of the running server with this configuration, and exit with 1 unless it serves.
-    #[arg(long, conflicts_with = "check")]
+    #[arg(long, group = "query")]
     pub status: bool,
+    /// Print the result of --check or --status as JSON.
+    #[arg(long, requires = "query")]
+    pub json: bool,
     /// Without FILE: take the configuration from the variables and volumes of ZooKeeper's common images.
     #[arg(long)]
     pub container: bool,

@@ -33,6 +33,10 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
         Failure::Unexpected("cannot probe the server: enable the admin port, or allow srvr".to_owned())
     })?;
 
+    let line = match args.json {
+        true => serde_json::json!({"serving": true, "mode": line.strip_prefix("Mode: ")}).to_string(),
+        false => line,
+    };
     writeln!(io::stdout(), "{line}")
         .map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
 }

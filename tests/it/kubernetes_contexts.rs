@@ -64,6 +64,9 @@ const TABLE: &[(&str, &str)] = &[
     ),
     // The mock refuses changes, except in a dry run.
     ("quorate kubectl restore main -n shop --dry-run", "would restore shop/main in the cluster west from …"),
+    ("quorate kubectl restore main -n shop --dry-run --json", r#"{…"dryRun":true…}"#),
+    ("quorate kubectl restore main -n shop --to new --json", r#"{…"kind":"CoordinationEnsemble"…}"#),
+    ("quorate kubectl shell main --json get /copy -n shop", r#"{…"one"…}"#),
     (
         "! script -qec 'quorate kubectl restore main -n shop' /dev/null <<<n",
         "…Restore shop/main…[y/N]…nothing was changed…",

@@ -3,6 +3,7 @@
 
 mod bench;
 mod command_list;
+mod command_surface;
 mod console;
 mod containers;
 mod contexts;

@@ -67,6 +67,7 @@ const TABLE: &[(&str, &str)] = &[
     ("quorate top --once --json", "…\"silent\":[]…"),
     ("quorate lock /lock -- quorate sessions 2>&1", "SESSION…alice…"),
     ("quorate lock /lock -- quorate sessions close --user alice --dry-run", "SESSION…alice…"),
+    ("quorate lock /lock -- quorate sessions close --user alice --dry-run --json", r#"{…"sessions":["0x…}"#),
     ("quorate history /copy/a", "…create…delete…"),
     ("call node '{\"path\": \"/app\"}' quorate console", "HTTP/1.1 200…\"stat\"…"),
     ("call sessions {} quorate console", "HTTP/1.1 200…\"silent\":[]…"),

@@ -32,6 +32,7 @@ use tokio::net::TcpListener;
 use tokio::task::LocalSet;
 
 use crate::connection::ConnectionArgs;
+use crate::data_dirs::OutputFormat;
 use crate::output::say;
 use crate::runtime::block_on;
 use crate::stop_signals::StopSignals;
@@ -59,6 +60,8 @@ pub struct ConsoleArgs {
     #[arg(long)]
     port: Option<u16>,
     #[command(flatten)]
+    form: OutputFormat,
+    #[command(flatten)]
     connection: ConnectionArgs,
 }
 
@@ -66,6 +69,9 @@ pub struct ConsoleArgs {
 pub fn run(args: &ConsoleArgs) -> anyhow::Result<ExitCode> {
     let endpoint = args.connection.resolve()?;
     let access = if args.write { Access::ReadWrite } else { Access::ReadOnly };
+    if args.write {
+        crate::connection::note_chroot(&endpoint.servers);
+    }
     let api = Rc::new(Api::new(endpoint.clone(), access));
 
     block_on(LocalSet::new().run_until(async {
@@ -76,7 +82,8 @@ pub fn run(args: &ConsoleArgs) -> anyhow::Result<ExitCode> {
         let listener = listener.with_context(|| format!("cannot listen on 127.0.0.1:{port}"))?;
 
         // Only the address goes to standard output, for scripts.
-        say!("{}", token.url(listener.local_addr()?.port()))?;
+        let url = token.url(listener.local_addr()?.port());
+        if args.form.json { say!("{}", serde_json::json!({"url": url})) } else { say!("{url}") }?;
         let mode = if args.write { "can change nodes" } else { "is read-only" };
         eprintln!(
             "Open this address in a browser. The console shows {endpoint}, and {mode}. Ctrl-C stops it."

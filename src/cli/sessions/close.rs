@@ -5,12 +5,15 @@ use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use quorate_admin::inspection::{Replies, Session, parse_id};
+use serde_json::json;
 
-use super::print_table;
+use super::to_table;
 use crate::confirm::ConfirmArgs;
 use crate::connection::ConnectionArgs;
+use crate::data_dirs::OutputFormat;
 use crate::members::warn_of_silent;
-use crate::output::{printable, say};
+use crate::output::printable;
+use crate::result_output::{explain, print_result};
 use crate::runtime::call;
 
 /// Arguments of `quorate sessions close`.
@@ -31,6 +34,8 @@ pub struct CloseArgs {
     user: Option<String>,
     #[command(flatten)]
     confirm: ConfirmArgs,
+    #[command(flatten)]
+    form: OutputFormat,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -62,15 +67,21 @@ pub fn run(args: &CloseArgs) -> anyhow::Result<ExitCode> {
         );
     }
 
-    print_table(&sessions)?;
+    let report = |closed: usize| {
+        let ids = Vec::from_iter(ids.iter().map(|id| format!("{id:#x}")));
+        print_result(args.form, &json!({"sessions": ids, "closed": closed, "dryRun": args.confirm.dry_run}))
+    };
+    explain!(args.form, "{}", to_table(&sessions).trim_end())?;
     if args.confirm.dry_run {
+        report(0)?;
         return Ok(ExitCode::SUCCESS);
     }
     args.confirm.confirm("Close these sessions, and delete their ephemeral nodes?")?;
 
     // A session that no member knows any more has ended by itself.
     let closed = call(members.close_sessions(&ids))?;
-    say!("closed {} of {}", closed.items.len(), ids.len())?;
+    report(closed.items.len())?;
+    explain!(args.form, "closed {} of {}", closed.items.len(), ids.len())?;
     ensure!(closed.items.len() == ids.len() || closed.silent.is_empty(), "{}", closed.silent.join("\n"));
     ensure!(
         args.user.is_none() || silent.is_empty() || unknown == 0,

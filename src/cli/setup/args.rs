@@ -17,6 +17,9 @@ Examples:
 pub struct SetupArgs {
     #[command(subcommand)]
     pub(super) command: SetupCommand,
+    /// Print JSON, one object per line.
+    #[arg(long, global = true)]
+    pub(super) json: bool,
 }
 
 #[derive(Debug, clap::Subcommand)]

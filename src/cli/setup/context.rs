@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::files;
 use crate::connection::contexts::{Context, ContextFile};
 use crate::connection::{ConnectionOptions, Endpoint};
+use crate::data_dirs::OutputFormat;
 
 pub const CONTEXTS: &str = "contexts.json";
 
@@ -28,7 +29,7 @@ pub fn read_context(folder: &Path) -> anyhow::Result<(String, ConnectionOptions)
 }
 
 /// Saves a folder's context among those of the user, and selects it.
-pub fn install_context(folder: &Path) -> anyhow::Result<()> {
+pub fn install_context(folder: &Path, form: OutputFormat) -> anyhow::Result<()> {
     let (name, options) = read_context(folder)?;
     options.apply(Endpoint::default())?;
 
@@ -43,5 +44,5 @@ pub fn install_context(folder: &Path) -> anyhow::Result<()> {
         file.contexts.insert(name.clone(), Context { kubernetes: None, options });
         Ok(())
     })?;
-    crate::context::select(&name)
+    crate::context::select(&name, form)
 }

@@ -16,13 +16,15 @@ use std::process::Command;
 use anyhow::{Context as _, bail, ensure};
 use quorate_security::TlsContext;
 use quorate_security::authority::IssuedCertificate;
+use serde_json::json;
 
 use super::credentials::KEY_STORES;
 use super::files;
 use super::installed_files::{FileChange, UNIT};
 use super::roster::{LABEL, Machine, MemberLabel};
 use super::settings::{CONFIG_DIR, DATA_DIR};
-use crate::output::say;
+use crate::data_dirs::OutputFormat;
+use crate::result_output::{explain, print_result};
 
 pub const START: &str = "sudo systemctl enable --now quorate";
 /// A copy of the package's unit, since the program is built from `src` alone. A test compares the two.
@@ -42,7 +44,7 @@ struct Destination {
 }
 
 /// Installs a machine's folder on this machine, or without owners below `root`.
-pub fn install_member(folder: &Path, root: Option<&Path>) -> anyhow::Result<()> {
+pub fn install_member(folder: &Path, root: Option<&Path>, form: OutputFormat) -> anyhow::Result<()> {
     let label: MemberLabel = files::read_json(&folder.join(LABEL))
         .context("expected a folder of `quorate setup new`, such as prod/zk1")?;
     let destination = Destination::below(root.unwrap_or(Path::new("/")));
@@ -67,7 +69,7 @@ pub fn install_member(folder: &Path, root: Option<&Path>) -> anyhow::Result<()> 
     let copies =
         (1..u32::MAX).map(|number| records.join(format!("replaced-{number}"))).find(|dir| !dir.exists());
     let copies = copies.context("no free name for the replaced files")?;
-    changes.iter().try_for_each(|change| change.apply(group, &copies))?;
+    changes.iter().try_for_each(|change| change.apply(group, &copies, form))?;
 
     let (Machine { id, host, .. }, my_id) = (&label.member, data.join("myid"));
     create_dir(data, 0o750, user, group)?;
@@ -97,18 +99,25 @@ pub fn install_member(folder: &Path, root: Option<&Path>) -> anyhow::Result<()> 
         );
     }
 
-    say!("installed member {id} ({host}) of {}", label.ensemble.name)?;
+    let has_news = changes.iter().any(FileChange::is_new);
+    let result =
+        json!({"ensemble": label.ensemble.name, "id": id, "host": host, "changed": has_news || is_new_disk});
+    print_result(form, &result)?;
+    explain!(form, "installed member {id} ({host}) of {}", label.ensemble.name)?;
     if is_first || is_new_disk {
         // Starting a service that runs does nothing, and succeeds.
         if had_config || has_data {
-            say!("\nIf the previous server still runs, stop it:\n  sudo systemctl stop quorate")?;
+            explain!(form, "\nIf the previous server still runs, stop it:\n  sudo systemctl stop quorate")?;
         }
-        say!("\nStart the server:\n  {START}")?;
-        Ok(say!("\nThen run on the administrator's machine, which has the context:\n  quorate status")?)
-    } else if changes.iter().any(FileChange::is_new) {
-        Ok(say!("a running server applies new certificates and logins within seconds")?)
+        explain!(form, "\nStart the server:\n  {START}")?;
+        Ok(explain!(
+            form,
+            "\nThen run on the administrator's machine, which has the context:\n  quorate status"
+        )?)
+    } else if has_news {
+        Ok(explain!(form, "a running server applies new certificates and logins within seconds")?)
     } else {
-        Ok(say!("this folder has nothing new; if you expected a change, copy it again")?)
+        Ok(explain!(form, "this folder has nothing new; if you expected a change, copy it again")?)
     }
 }
 

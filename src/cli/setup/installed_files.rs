@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 
 use super::files;
-use crate::output::say;
+use crate::data_dirs::OutputFormat;
+use crate::result_output::explain;
 
 pub const UNIT: &str = "quorate.service";
 /// The settings in the `zoo.cfg` of every package so far. Only its comments have changed.
@@ -69,7 +70,7 @@ impl FileChange {
     }
 
     /// Installs the file, a secret with this `group`. The replaced file goes to the directory `copies`.
-    pub fn apply(&self, group: Option<u32>, copies: &Path) -> anyhow::Result<()> {
+    pub fn apply(&self, group: Option<u32>, copies: &Path, form: OutputFormat) -> anyhow::Result<()> {
         let FileChange { name, text, target, original, action } = self;
         let is_public = !name.contains('/') && !name.ends_with(".pem") && name != "token";
         let (mode, group) = if is_public { (0o644, None) } else { (0o640, group) };
@@ -80,7 +81,7 @@ impl FileChange {
         match action {
             FileAction::Create => {
                 write(target)?;
-                drop(say!("created {shown}"));
+                drop(explain!(form, "created {shown}"));
             }
             FileAction::Confirm if target.is_symlink() || name == UNIT => {}
             // A copy by hand may have another owner or mode.
@@ -88,9 +89,9 @@ impl FileChange {
             FileAction::Replace(old) => {
                 files::write(&copies.join(name), old)?;
                 write(target)?;
-                drop(say!("replaced {shown}; the old one is in {}", copies.display()));
+                drop(explain!(form, "replaced {shown}; the old one is in {}", copies.display()));
             }
-            FileAction::KeepEdit => drop(say!("kept your edits in {shown}")),
+            FileAction::KeepEdit => drop(explain!(form, "kept your edits in {shown}")),
             FileAction::WriteBeside => {
                 let beside = target.with_added_extension("new");
                 if let Some(old) = files::read_optional(&beside)? {
@@ -101,7 +102,7 @@ impl FileChange {
             }
         }
         if name == UNIT && matches!(action, FileAction::Replace(_)) {
-            drop(say!("to apply the new unit: sudo systemctl daemon-reload"));
+            drop(explain!(form, "to apply the new unit: sudo systemctl daemon-reload"));
         }
         files::write(original, text)
     }

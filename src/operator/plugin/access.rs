@@ -16,6 +16,7 @@ use kube::api::Api;
 
 use super::cluster::Cluster;
 use super::forward::Forward;
+use super::output::print_stderr;
 use crate::crd::{AuthSpec, ClientSasl, ClientTls};
 use crate::render::has_sasl;
 
@@ -66,7 +67,7 @@ pub struct Credentials {
 impl Credentials {
     pub(super) fn warn_of_refusal(&self) {
         if let Some(refusal) = &self.refusal {
-            eprintln!("quorate: {refusal}; continuing without an administrator's credential");
+            print_stderr(&format!("quorate: {refusal}; continuing without an administrator's credential\n"));
         }
     }
 }
@@ -116,7 +117,7 @@ impl MemberForwards {
             return Err(errors.swap_remove(0));
         }
         for error in errors {
-            eprintln!("quorate: {error:#}; continuing without this member");
+            print_stderr(&format!("quorate: {error:#}; continuing without this member\n"));
         }
         Ok(MemberForwards(forwards))
     }
@@ -164,7 +165,7 @@ async fn credentials(
     }
 
     if user != SessionUser::Super {
-        eprintln!("quorate: {name} refuses anonymous sessions; connecting as the user super");
+        print_stderr(&format!("quorate: {name} refuses anonymous sessions; connecting as the user super\n"));
     }
     Ok(Credentials {
         auth_line: (!given.auth_file).then(|| format!("digest super:{secret}")),

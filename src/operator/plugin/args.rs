@@ -1,7 +1,7 @@
 //! The commands of `kubectl quorate`, with their flags.
 //!
 //! Invariants:
-//! * commands that show ensembles print a table, or JSON with `-o json`.
+//! * commands that show ensembles print a table, or JSON with `--json` or `-o json`.
 //!
 //! See also: the execution of the commands (`plugin`).
 
@@ -18,6 +18,9 @@ pub struct PluginArgs {
     /// Context in the kubeconfig [default: the current one]
     #[arg(long, global = true)]
     pub(super) context: Option<String>,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub(super) json: bool,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -224,6 +227,27 @@ impl PluginArgs {
             }
         }
         local.arguments.extend(words);
+
+        // The parser has taken a leading `--json`. A subcommand must precede it.
+        if self.json {
+            let at = usize::from(local.arguments.first().is_some_and(|word| word == "close"));
+            local.arguments.insert(at, "--json".to_owned());
+        }
+    }
+
+    /// Passes `--json` on to the commands that have their own flag for it.
+    pub(super) fn forward_json(&mut self) {
+        if !self.json {
+            return;
+        }
+        if let Command::Status { form, .. }
+        | Command::Members { form, .. }
+        | Command::Rollout(RolloutCommand::Status { form, .. }) = &mut self.command
+        {
+            form.output = Some("json".to_owned());
+        } else if let Command::Promote { flags, .. } = &mut self.command {
+            flags.arguments.push("--json".to_owned());
+        }
     }
 }
 
@@ -265,7 +289,7 @@ pub(super) struct PromoteFlags {
 /// The flags for output.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct PrintFlags {
-    /// Print JSON
+    /// The same as --json
     #[arg(short, long, value_name = "json", value_parser = ["json"])]
     pub(super) output: Option<String>,
     /// Print again after each change, until Ctrl-C
@@ -284,6 +308,7 @@ mod tests {
         for (line, namespace, rest) in [
             ("history main /a -n shop --json", Some("shop"), "/a --json"),
             ("history main /a -nshop --context=c --super", Some("shop"), "/a"),
+            ("shell main --json ls /", None, "--json ls /"),
             ("history main /a -n", None, "/a -n"),
             ("shell main ls / -n shop", Some("shop"), "ls /"),
             ("shell main set /a -none", None, "set /a -none"),

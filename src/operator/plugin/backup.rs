@@ -7,15 +7,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{Api, ListParams, LogParams, PostParams};
 use kube::{Resource as _, ResourceExt as _};
 
-use super::Print;
 use super::cluster::Cluster;
+use super::output::Output;
 use crate::observe::backup_run::{BackupRun, JOB_NAME, RunState};
 use crate::render::BACKUP_CONTAINER;
 
@@ -23,7 +23,8 @@ use crate::render::BACKUP_CONTAINER;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Starts a Job, waits for its end, and prints what it has printed.
-pub(super) async fn take(cluster: &Cluster, name: &str, print: &Print) -> anyhow::Result<()> {
+pub(super) async fn take(cluster: &Cluster, name: &str, output: Output<'_>) -> anyhow::Result<()> {
+    let print = output.text();
     if cluster.ensemble(name).await?.spec.backup.is_none() {
         bail!("{name} has no spec.backup, which names the folder; `quorate snapshot save` needs none");
     }
@@ -70,6 +71,6 @@ pub(super) async fn take(cluster: &Cluster, name: &str, print: &Print) -> anyhow
         let params = LogParams { container: Some(BACKUP_CONTAINER.to_owned()), ..LogParams::default() };
         print(&pods.logs(&pod.name_any(), &params).await.context("cannot read the log of the Job")?)?;
     }
-    ensure!(matches!(state, RunState::Succeeded(..)), "the Job {job} failed");
-    Ok(())
+    let RunState::Succeeded(_, report) = state else { bail!("the Job {job} failed") };
+    output.result(&serde_json::json!({"ensemble": name, "job": job, "backup": report}))
 }

@@ -69,7 +69,7 @@ impl Cluster {
         changed.map(drop).with_context(|| format!("cannot change the ensemble {name}"))
     }
 
-    /// Transfers leadership to the member in the pod `to`, or to the most up-to-date one. Returns a message for the user.
+    /// Transfers leadership, and returns the pod of the previous leader.
     pub(super) async fn transfer(&self, name: &str, to: Option<&str>) -> anyhow::Result<String> {
         let ensemble = self.ensemble(name).await?;
         let status = ensemble.status.clone().unwrap_or_default();
@@ -95,7 +95,7 @@ impl Cluster {
         admin_client::command(AdminClient::plain(&address, &token), "/v1/transfer", order)
             .await
             .with_context(|| format!("cannot transfer leadership from {leader}"))?;
-        Ok(format!("{name}: {leader} has transferred leadership\n"))
+        Ok(leader)
     }
 
     /// Reads a member's report through the proxy of the API server.

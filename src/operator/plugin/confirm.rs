@@ -4,6 +4,8 @@ use std::io::{self, IsTerminal as _};
 
 use anyhow::{Context as _, ensure};
 
+use super::output::print_stderr;
+
 /// The flags of such a command.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(super) struct ConfirmFlags {
@@ -22,7 +24,7 @@ impl ConfirmFlags {
             return Ok(());
         }
 
-        eprint!("{question} [y/N] ");
+        print_stderr(&format!("{question} [y/N] "));
         let mut reply = String::new();
         io::stdin().read_line(&mut reply).context("cannot read the confirmation")?;
         let agrees = matches!(reply.trim().to_lowercase().as_str(), "y" | "yes");

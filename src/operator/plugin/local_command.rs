@@ -21,6 +21,7 @@ use tokio::signal::unix::{self, SignalKind};
 use super::access::{self, GivenCredentials, SessionUser};
 use super::args::LocalArgs;
 use super::cluster::{Cluster, exit_code};
+use super::output::print_stderr;
 
 /// The commands that the plugin can run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,7 +168,10 @@ impl PrivateDir {
 impl Drop for PrivateDir {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
-            eprintln!("quorate: cannot delete {}, which has credentials: {error}", self.0.display());
+            print_stderr(&format!(
+                "quorate: cannot delete {}, which has credentials: {error}\n",
+                self.0.display()
+            ));
         }
     }
 }

@@ -15,6 +15,7 @@ mod cluster;
 mod confirm;
 mod forward;
 mod local_command;
+mod output;
 mod promote;
 mod recover;
 mod restore;
@@ -36,6 +37,7 @@ pub use args::PluginArgs;
 use args::{Command, RolloutCommand, SnapshotCommand};
 use cluster::Cluster;
 use local_command::LocalCommand;
+use output::Output;
 pub use target::Target;
 
 pub type Print = dyn Fn(&str) -> anyhow::Result<()>;
@@ -44,10 +46,11 @@ pub type Print = dyn Fn(&str) -> anyhow::Result<()>;
 pub fn run(mut args: PluginArgs, print: &Print) -> anyhow::Result<ExitCode> {
     normalize_no_proxy().context("cannot restart without the empty entries of NO_PROXY")?;
     args.take_trailing_flags();
+    args.forward_json();
 
     block_on(async {
         let cluster = Cluster::find(args.namespace, args.context).await?;
-        perform(&cluster, args.command, print).await
+        perform(&cluster, args.command, Output { stdout: print, is_json: args.json }).await
     })
 }
 
@@ -70,22 +73,24 @@ pub fn normalize_no_proxy() -> std::io::Result<()> {
     Ok(())
 }
 
-async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::Result<ExitCode> {
+async fn perform(cluster: &Cluster, command: Command, output: Output<'_>) -> anyhow::Result<ExitCode> {
+    let print = output.text();
     match command {
         Command::Status { name: None, all_namespaces, form } => {
-            status::list(cluster, (!all_namespaces).then_some(&cluster.namespace), &form, print).await?;
+            status::list(cluster, (!all_namespaces).then_some(&cluster.namespace), &form, output.stdout)
+                .await?;
         }
         Command::Status { name: Some(name), form, .. } => {
-            status::show(cluster, &name, &form, print, tables::ensemble, |status| status).await?;
+            status::show(cluster, &name, &form, output.stdout, tables::ensemble, |status| status).await?;
         }
         Command::Members { name, form } => {
-            status::show(cluster, &name, &form, print, tables::members, |mut status| {
+            status::show(cluster, &name, &form, output.stdout, tables::members, |mut status| {
                 status["members"].take()
             })
             .await?;
         }
         Command::Rollout(RolloutCommand::Status { name, form }) => {
-            status::show(cluster, &name, &form, print, tables::rollout, |mut status| {
+            status::show(cluster, &name, &form, output.stdout, tables::rollout, |mut status| {
                 status["rollout"].take()
             })
             .await?;
@@ -93,6 +98,7 @@ async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::
         Command::Rollout(RolloutCommand::Restart { name }) => {
             let now = Timestamp::now().to_string();
             cluster.change(&name, json!({"spec": {"rollout": {"restartAt": now}}})).await?;
+            output.result(&json!({"ensemble": name, "restartAt": now}))?;
             print(&format!(
                 "{name}: every member will be restarted; see `kubectl quorate rollout status {name}`\n"
             ))?;
@@ -101,18 +107,23 @@ async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::
             let (key, value) = tables::approval(&cluster.ensemble(&name).await?)
                 .with_context(|| format!("the rollout of {name} is not waiting for approval"))?;
             cluster.change(&name, json!({"metadata": {"annotations": {key: value}}})).await?;
+            output.result(&json!({"ensemble": name, "approved": value}))?;
             print(&format!("{name}: approved\n"))?;
         }
-        Command::Transfer { name, to } => print(&cluster.transfer(&name, to.as_deref()).await?)?,
+        Command::Transfer { name, to } => {
+            let leader = cluster.transfer(&name, to.as_deref()).await?;
+            output.result(&json!({"ensemble": name, "previousLeader": leader}))?;
+            print(&format!("{name}: {leader} has transferred leadership\n"))?;
+        }
         Command::Promote { name, flags } => return promote::run(cluster, &name, &flags, print).await,
-        Command::Backup { name } => backup::take(cluster, &name, print).await?,
+        Command::Backup { name } => backup::take(cluster, &name, output).await?,
         Command::Restore { name, to: None, file, flags } => {
-            restore::in_place(cluster, &name, file.as_deref(), flags, print).await?
+            restore::in_place(cluster, &name, file.as_deref(), flags, output).await?
         }
         Command::Restore { name, to: Some(to), file, .. } => {
-            print(&restore::manifest(&cluster.ensemble(&name).await?, &to, file.as_deref())?)?;
+            output.document(&restore::manifest(&cluster.ensemble(&name).await?, &to, file.as_deref())?)?;
         }
-        Command::Recover { name, flags } => recover::run(cluster, &name, flags, print).await?,
+        Command::Recover { name, flags } => recover::run(cluster, &name, flags, output).await?,
         Command::Shell(args) => return local_command::run(cluster, LocalCommand::Shell, &args).await,
         Command::Lock(args) => return local_command::run(cluster, LocalCommand::Lock, &args).await,
         Command::Top(args) => return local_command::run(cluster, LocalCommand::Top, &args).await,
@@ -123,8 +134,14 @@ async fn perform(cluster: &Cluster, command: Command, print: &Print) -> anyhow::
         Command::Snapshot(SnapshotCommand::Save(args)) => {
             return local_command::run(cluster, LocalCommand::SnapshotSave, &args).await;
         }
+        Command::Events { name } if output.is_json => {
+            support_bundle::events(cluster, &name)
+                .await?
+                .iter()
+                .try_for_each(|event| output.result(&json!(event)))?;
+        }
         Command::Events { name } => print(&tables::events(&support_bundle::events(cluster, &name).await?))?,
-        Command::Report { name } => support_bundle::write(cluster, &name, print).await?,
+        Command::Report { name } => support_bundle::write(cluster, &name, output).await?,
     }
     Ok(ExitCode::SUCCESS)
 }

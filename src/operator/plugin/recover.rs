@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::Print;
 use super::cluster::Cluster;
 use super::confirm::ConfirmFlags;
+use super::output::Output;
 use crate::api::recovery::{DiskEvidence, RecoveryOrder, choose, describe, possible_loss};
 use crate::base::DiskCondition;
 use crate::base::Zxid;
@@ -36,8 +37,9 @@ pub(super) async fn run(
     cluster: &Cluster,
     name: &str,
     flags: ConfirmFlags,
-    print: &Print,
+    output: Output<'_>,
 ) -> anyhow::Result<()> {
+    let print = output.text();
     let ensemble = cluster.ensemble(name).await?;
     ensure!(
         ensemble.spec.deployment.is_none(),
@@ -75,8 +77,9 @@ pub(super) async fn run(
 
     // This comes before the confirmation, so that a dry run also shows missing rights.
     cluster.check_change(name).await?;
+    let result = json!({"ensemble": name, "kept": pod, "dryRun": flags.dry_run});
     if flags.dry_run {
-        return Ok(());
+        return output.result(&result);
     }
 
     let described = cluster.describe(name);
@@ -106,6 +109,7 @@ pub(super) async fn run(
         status.ensemble_id != order.ensemble_id,
         "not recovered: the quorum was restored in the meantime"
     );
+    output.result(&result)?;
     print(&format!(
         "{name} serves again. The other members get their votes when their disks are filled.\n\
          The condition DataLossPossible stays until you remove the annotation {RECOVER}.\n"

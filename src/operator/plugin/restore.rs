@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use super::Print;
 use super::cluster::Cluster;
 use super::confirm::ConfirmFlags;
+use super::output::Output;
 use crate::crd::{
     BootstrapSpec, ConditionReason, ConditionStatus, ConditionType, CoordinationEnsemble, RestoreSource,
     RestoreSpec, RestoreVolumeSpec,
@@ -31,8 +32,9 @@ pub(super) async fn in_place(
     name: &str,
     file: Option<&str>,
     flags: ConfirmFlags,
-    print: &Print,
+    output: Output<'_>,
 ) -> anyhow::Result<()> {
+    let print = output.text();
     let ensemble = cluster.ensemble(name).await?;
     let status = ensemble.status.clone().unwrap_or_default();
 
@@ -66,7 +68,9 @@ pub(super) async fn in_place(
     let restore = source(&ensemble, file)?;
     let (location, described) = (restore_location(&restore), cluster.describe(name));
     cluster.check_change(name).await?;
+    let result = |is_serving: bool| json!({"ensemble": name, "from": location, "serving": is_serving, "dryRun": flags.dry_run});
     if flags.dry_run {
+        output.result(&result(false))?;
         return print(&format!("would restore {described} from {location}\n"));
     }
     flags.ask(&format!("Restore {described} from {location}?"))?;
@@ -79,9 +83,11 @@ pub(super) async fn in_place(
     cluster.change(name, json!({"metadata": order, "spec": {"bootstrap": bootstrap}})).await?;
     if earlier.is_some() {
         // The status has the old error until the members have tried again.
+        output.result(&result(false))?;
         return print(&format!("the members try again; see `kubectl quorate status {name}`\n"));
     }
-    wait_until_restored(cluster, name, print).await
+    wait_until_restored(cluster, name, print).await?;
+    output.result(&result(true))
 }
 
 async fn wait_until_restored(cluster: &Cluster, name: &str, print: &Print) -> anyhow::Result<()> {

@@ -18,6 +18,7 @@ use serde_json::Value;
 use super::Print;
 use super::args::PrintFlags;
 use super::cluster::{Cluster, server_status};
+use super::output::print_stderr;
 use super::tables::{self, CheckedEnsemble};
 use crate::crd::CoordinationEnsemble;
 use crate::render::ENSEMBLE;
@@ -93,7 +94,7 @@ async fn follow(
 
         // JSON is the status as it is stored, so that its warnings go to standard error.
         if form.output.is_some() && warnings != last_warnings {
-            eprint!("{warnings}");
+            print_stderr(&warnings);
         }
         if text != last_text {
             print(&format!("{}{text}", if last_text.is_empty() { "" } else { "\n" }))?;

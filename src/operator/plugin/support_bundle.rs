@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
-use super::{Print, tables};
+use super::{Output, tables};
 use crate::inject::member;
 use crate::object::ObjectKind;
 use crate::render::ENSEMBLE;
@@ -37,7 +37,8 @@ const SECRET_NAMES: &[&str] = &["password", "passwd", "secret", "token", "creden
 const HIDDEN: &str = "(hidden)";
 
 /// Prints all documents.
-pub(super) async fn write(cluster: &Cluster, name: &str, print: &Print) -> anyhow::Result<()> {
+pub(super) async fn write(cluster: &Cluster, name: &str, output: Output<'_>) -> anyhow::Result<()> {
+    let print = |yaml: &str| output.document(yaml);
     let ensemble = cluster.ensemble(name).await?;
     print(&document(&ensemble)?)?;
 

@@ -2,6 +2,7 @@
 //!
 //! See also: when writes go to the thread (`write_scheduler`), files (`storage`).
 
+use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -74,7 +75,7 @@ pub fn start(
         }
         DiskReport::Failed(failure) => {
             error!(%failure, "disk failure; stopping the server");
-            eprintln!("quorate server: {failure}");
+            let _ = writeln!(std::io::stderr(), "quorate server: {failure}");
             std::process::exit(i32::from(WRITE_FAILED));
         }
     };

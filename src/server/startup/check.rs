@@ -48,7 +48,10 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
         text += &format!("{line}\n");
     }
     text.extend(listen_warning(&loaded.config, &stored).map(|line| line + "\n"));
-    text += "configuration is valid\n";
+    let text = match args.json {
+        true => format!("{}\n", serde_json::json!({"valid": true, "notes": Vec::from_iter(text.lines())})),
+        false => text + "configuration is valid\n",
+    };
     let written = io::stdout().write_all(text.as_bytes());
     written.map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
 }
@@ -115,7 +118,8 @@ fn has_prefix(path: &Path, prefix: &str) -> bool {
 /// Returns an error if a start could not create files in `dir`, or not create `dir` itself.
 pub fn check_writable(dir: &Path) -> Result<(), Failure> {
     let failure = |source| Failure::Write { path: dir.to_owned(), source };
-    let nearest = dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir);
+    // The ancestors of a relative path do not include the working directory.
+    let nearest = dir.ancestors().find(|dir| dir.exists()).unwrap_or(Path::new("."));
     if !nearest.is_dir() {
         return Err(failure(io::ErrorKind::NotADirectory.into()));
     }

@@ -1,5 +1,7 @@
 //! Limits of the operating system for this process.
 
+use std::io::Write as _;
+
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// Number of open files reserved for everything except clients. If the limit is low, half of it is reserved.
@@ -16,7 +18,8 @@ pub fn raise_open_files() {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return };
     let wanted = files_max(hard);
     if soft < wanted && setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).is_err() {
-        eprintln!("quorate: cannot raise the limit of open files; it stays at {soft}");
+        let _ =
+            writeln!(std::io::stderr(), "quorate: cannot raise the limit of open files; it stays at {soft}");
     }
 }
 

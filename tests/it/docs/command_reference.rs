@@ -1,6 +1,6 @@
 //! Generates `docs/reference/commands.md` from the help of the program.
 
-use super::assert_generated;
+use super::{anchor, assert_generated};
 use crate::command_list::{commands, output};
 
 /// The text of the reference of commands before the help.
@@ -12,37 +12,89 @@ const INTRODUCTION: &str = "\
 `quorate COMMAND --help` prints the same texts. [Contexts](../develop/contexts.md) explains the connection options.
 ";
 
-/// Returns the paragraphs of a command's help, without the option `--help` itself.
-fn help(command: &str) -> Vec<String> {
-    let text = output(&Vec::from_iter(command.split(' ').skip(1).chain(["-h"])));
-    let paragraph = |text: &str| {
-        let lines = text.lines().map(str::trim_end).filter(|line| !line.starts_with("  -h, --help"));
-        Vec::from_iter(lines).join("\n")
-    };
-    text.split("\n\n").map(paragraph).filter(|text| text != "Options:").collect()
+/// Options that several commands have, and that the reference lists once.
+struct SharedOptions {
+    title: &'static str,
+    entries: Vec<String>,
 }
 
-/// Returns the text of the reference of commands, which has the connection options only once.
+impl SharedOptions {
+    /// Takes the options below `heading` from the help of `command`.
+    fn of(title: &'static str, command: &str, heading: &str) -> SharedOptions {
+        let paragraph = help(command).into_iter().find(|entries| entries[0] == heading).unwrap();
+        SharedOptions { title, entries: paragraph[1..].to_vec() }
+    }
+
+    /// Removes these options from a help that has all of them, or all but `--context`. Returns the link to them.
+    fn extract(&self, help: &mut [Vec<String>]) -> Option<String> {
+        // The indentation and the line breaks depend on the longest option of each command.
+        let has = |entries: &[String], entry: &str| {
+            entries.iter().any(|other| other.split_whitespace().eq(entry.split_whitespace()))
+        };
+        let all = help.concat();
+        let except = match Vec::from_iter(self.entries.iter().filter(|entry| !has(&all, entry)))[..] {
+            [] => "",
+            [entry] if entry.trim().starts_with("--context") => ", except `--context`",
+            _ => return None,
+        };
+
+        help.iter_mut().for_each(|entries| entries.retain(|entry| !has(&self.entries, entry)));
+        Some(format!("the [{}](#{}){except}", self.title.to_lowercase(), anchor(self.title)))
+    }
+}
+
+/// Returns the paragraphs of a command's help, without `--help` itself. An entry is an option, or else a line.
+fn help(command: &str) -> Vec<Vec<String>> {
+    let text = output(&Vec::from_iter(command.split(' ').skip(1).chain(["-h"])));
+    let paragraph = |text: &str| {
+        let mut entries = Vec::<String>::new();
+        for line in text.lines().map(str::trim_end) {
+            match entries.last_mut() {
+                Some(entry) if line.starts_with("        ") => *entry += &format!("\n{line}"),
+                Some(_) | None => entries.push(line.to_owned()),
+            }
+        }
+        entries.retain(|entry| !entry.starts_with("  -h, --help"));
+        entries
+    };
+    text.split("\n\n").map(paragraph).collect()
+}
+
+/// Returns the text of the reference of commands.
 fn command_reference() -> String {
-    let connection = help("quorate status").into_iter().find(|text| text.starts_with("Connection:")).unwrap();
-    let mut page = format!("{INTRODUCTION}\n## Connection options\n\n```text\n{connection}\n```\n");
+    let mut directories = SharedOptions::of("Directory options", "quorate init", "Options:");
+    directories.entries.retain(|entry| {
+        ["--config", "--container", "--data-"].iter().any(|name| entry.trim().starts_with(name))
+    });
+    let shared = [
+        SharedOptions::of("Recipe options", "quorate queue count", "Options:"),
+        directories,
+        SharedOptions::of("Plugin options", "quorate kubectl", "Options:"),
+        SharedOptions::of("Connection options", "quorate status", "Connection:"),
+    ];
+    let mut page = INTRODUCTION.to_owned();
+    for SharedOptions { title, entries } in &shared {
+        page += &format!("\n## {title}\n\n```text\n{}\n```\n", entries.join("\n"));
+    }
+
     let mut of_parent = Vec::new();
     for command in commands().keys().filter(|name| !name.contains(" help")) {
-        let (shared, mut own): (Vec<_>, Vec<_>) =
-            help(command).into_iter().partition(|text| text.starts_with("Connection:"));
+        let mut own = help(command);
+        let links = Vec::from_iter(shared.iter().filter_map(|options| options.extract(&mut own)));
+        let mut own = Vec::from_iter(own.iter().map(|entries| entries.join("\n")));
+        own.retain(|text| text != "Options:" && text != "Connection:");
 
         // A subcommand does not repeat the notes of its parent.
         let level = if command.split(' ').count() > 2 {
-            own.retain(|text| !of_parent.contains(text));
+            own.retain(|text| !of_parent.contains(text) || text.starts_with("Options:"));
             "###"
         } else {
             of_parent.clone_from(&own);
             "##"
         };
         page += &format!("\n{level} {command}\n\n```text\n{}\n```\n", own.join("\n\n"));
-        if let Some(shared) = shared.first() {
-            let except = if shared.contains("--context") { "" } else { ", except `--context`" };
-            page += &format!("\nTakes the [connection options](#connection-options){except}.\n");
+        if !links.is_empty() {
+            page += &format!("\nTakes {}.\n", links.join(" and "));
         }
     }
     page
