@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
+use clap::builder::Resettable::Reset;
 use clap::{Arg, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
@@ -73,8 +74,10 @@ fn script(shell: Shell, program: &Command) -> Vec<u8> {
 fn without_hidden(command: &Command) -> Command {
     // Names must be static. The process ends after it has printed the script.
     let name: &str = command.get_name().to_owned().leak();
+    // An option may require or exclude a hidden one or a group, which the copy lacks.
+    let detach = |arg: &Arg| arg.clone().requires(Reset).conflicts_with(Reset);
     let mut copy = Command::new(name)
-        .args(command.get_arguments().filter(|arg| !arg.is_hide_set()).cloned().map(completion::with_hint))
+        .args(command.get_arguments().filter(|arg| !arg.is_hide_set()).map(detach).map(completion::with_hint))
         .subcommands(command.get_subcommands().map(without_hidden))
         .disable_help_subcommand(command.is_disable_help_subcommand_set());
     if let Some(about) = command.get_about() {

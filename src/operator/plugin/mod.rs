@@ -89,27 +89,7 @@ async fn perform(cluster: &Cluster, command: Command, output: Output<'_>) -> any
             })
             .await?;
         }
-        Command::Rollout(RolloutCommand::Status { name, form }) => {
-            status::show(cluster, &name, &form, output.stdout, tables::rollout, |mut status| {
-                status["rollout"].take()
-            })
-            .await?;
-        }
-        Command::Rollout(RolloutCommand::Restart { name }) => {
-            let now = Timestamp::now().to_string();
-            cluster.change(&name, json!({"spec": {"rollout": {"restartAt": now}}})).await?;
-            output.result(&json!({"ensemble": name, "restartAt": now}))?;
-            print(&format!(
-                "{name}: every member will be restarted; see `kubectl quorate rollout status {name}`\n"
-            ))?;
-        }
-        Command::Rollout(RolloutCommand::Approve { name }) => {
-            let (key, value) = tables::approval(&cluster.ensemble(&name).await?)
-                .with_context(|| format!("the rollout of {name} is not waiting for approval"))?;
-            cluster.change(&name, json!({"metadata": {"annotations": {key: value}}})).await?;
-            output.result(&json!({"ensemble": name, "approved": value}))?;
-            print(&format!("{name}: approved\n"))?;
-        }
+        Command::Rollout(command) => perform_rollout(cluster, command, output).await?,
         Command::Transfer { name, to } => {
             let leader = cluster.transfer(&name, to.as_deref()).await?;
             output.result(&json!({"ensemble": name, "previousLeader": leader}))?;
@@ -144,4 +124,36 @@ async fn perform(cluster: &Cluster, command: Command, output: Output<'_>) -> any
         Command::Report { name } => support_bundle::write(cluster, &name, output).await?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn perform_rollout(
+    cluster: &Cluster,
+    command: RolloutCommand,
+    output: Output<'_>,
+) -> anyhow::Result<()> {
+    let print = output.text();
+    match command {
+        RolloutCommand::Status { name, form } => {
+            status::show(cluster, &name, &form, output.stdout, tables::rollout, |mut status| {
+                status["rollout"].take()
+            })
+            .await?;
+        }
+        RolloutCommand::Restart { name } => {
+            let now = Timestamp::now().to_string();
+            cluster.change(&name, json!({"spec": {"rollout": {"restartAt": now}}})).await?;
+            output.result(&json!({"ensemble": name, "restartAt": now}))?;
+            print(&format!(
+                "{name}: every member will be restarted; see `kubectl quorate rollout status {name}`\n"
+            ))?;
+        }
+        RolloutCommand::Approve { name } => {
+            let (key, value) = tables::approval(&cluster.ensemble(&name).await?)
+                .with_context(|| format!("the rollout of {name} is not waiting for approval"))?;
+            cluster.change(&name, json!({"metadata": {"annotations": {key: value}}})).await?;
+            output.result(&json!({"ensemble": name, "approved": value}))?;
+            print(&format!("{name}: approved\n"))?;
+        }
+    }
+    Ok(())
 }
