@@ -11,6 +11,7 @@
 //! See also: words and paths that no file may contain (`tidy`).
 
 mod command_reference;
+mod readme_figures;
 mod settings_reference;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -529,16 +530,6 @@ fn functions_named_in_the_architecture_page_exist() {
                 [format!("fn {name}("), format!("fn {name}<")].iter().any(|head| text.contains(head));
             assert!(is_there, "{name} does not exist: {step}");
         }
-    }
-}
-
-#[test]
-fn the_figures_of_the_first_page_are_the_measured_ones() {
-    let (first, measured) = (Page::read("README.md"), source("docs/benchmarks.md"));
-    let figures: Vec<&str> = first.rows().filter(|row| row.ends_with("× |")).collect();
-    assert!(!figures.is_empty());
-    for figure in figures {
-        assert!(measured.lines().any(|line| line == figure), "not in docs/benchmarks.md: {figure}");
     }
 }
 
