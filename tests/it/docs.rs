@@ -248,7 +248,10 @@ fn is_shell_option(arguments: &[&str], option: &str) -> bool {
 fn own_form(arguments: &[&str]) -> Vec<String> {
     let words = ["quorate"].iter().chain(arguments).take_while(|word| **word != "--").map(Into::into);
     let words = quorate_cli::command_line::own_form(words.collect(), &quorate_cli::program());
-    words.into_iter().skip(1).map(|word| word.into_string().unwrap()).collect()
+
+    // The rewriting adds this internal option, which no list of options has.
+    let words = words.into_iter().skip(1).filter(|word| word != "--short-form");
+    words.map(|word| word.into_string().unwrap()).collect()
 }
 
 /// Returns commands and options in code blocks that the program does not have.
