@@ -20,9 +20,12 @@ impl Terminal {
         let script =
             format!(r#"job() {{ quorate lock /a --session-timeout 8s -- bash -c "$JOB"; }}; {script}"#);
         let [script, job] = [script.as_str(), job].map(|text| text.replace('\'', r"'\''"));
+        // Tests in the background inherit an ignored SIGINT, which a shell cannot trap.
         Terminal(Script::start(
             servers,
-            &format!("export JOB='{job}' SHELL=$(command -v bash); exec script -qc '{script}' /dev/null"),
+            &format!(
+                "export JOB='{job}' SHELL=$(command -v bash); exec env --default-signal script -qc '{script}' /dev/null"
+            ),
         ))
     }
 
