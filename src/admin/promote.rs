@@ -184,7 +184,7 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
         }
 
         // The standby with the most txns is first, so that every quorum of the first election includes it. Those
-        // without a whole disk have no vote, and join once the others report the promotion.
+        // without a complete disk have no vote, and join once the others report the promotion.
         reachable.retain(|(standby, _)| standby.phase != StandbyPhase::Promoted && standby.has_whole_disk());
         reachable.sort_by_key(|(standby, _)| std::cmp::Reverse(standby.last_zxid));
 

@@ -111,7 +111,7 @@ impl RunningMember {
     }
 }
 
-/// Shows the disks. After a confirmation, the latest one continues as a new history: as the only voter, while the other stopped
+/// Shows the disks. After a confirmation, the latest one continues as a new lineage: as the only voter, while the other stopped
 /// members are retired, or with its membership if that cannot or need not change.
 pub fn recover(
     stopped: &[StoppedMember<impl MemberFiles>],
@@ -207,7 +207,7 @@ fn is_recovered(disk: &DiskEvidence, all: &[DiskEvidence]) -> bool {
         && all.iter().all(|other| other.epoch <= disk.epoch)
 }
 
-/// After a confirmation, accepts what is usable of a disk as a new history, and keeps the membership.
+/// After a confirmation, accepts what is usable of a disk as a new lineage, and keeps the membership.
 fn accept(
     kept: &StoppedMember<impl MemberFiles>,
     epoch: Epoch,
@@ -216,7 +216,7 @@ fn accept(
 ) -> anyhow::Result<()> {
     let (DiskEvidence { id, last, members, .. }, name) = (&kept.disk, kept.disk.name());
     console.print(&format!(
-        "The data of {name} up to {last} is accepted as it is, as a new history. The membership does not change."
+        "The data of {name} up to {last} is accepted as it is, as a new lineage. The membership does not change."
     ))?;
     if mode == Mode::DryRun {
         return Ok(());

@@ -106,7 +106,7 @@ pub fn condition_name(condition: DiskCondition) -> &'static str {
         DiskCondition::LogLost => "log lost",
         DiskCondition::Damaged => "damaged",
         DiskCondition::WrongTree => "wrong tree",
-        DiskCondition::Foreign { .. } => "other history",
+        DiskCondition::Foreign { .. } => "other lineage",
     }
 }
 
@@ -152,7 +152,7 @@ pub fn choose(disks: &[DiskEvidence]) -> Result<&DiskEvidence, String> {
                 "these disks are a majority of the standbys: start them, and run `quorate promote --force`"
             }
             false if disks.iter().any(|disk| disk.summary().has_other_history(&best.summary())) => {
-                "these disks are a quorum, but have different histories: if their servers elect no leader, stop those whose \
+                "these disks are a quorum, but have different lineages: if their servers elect no leader, stop those whose \
                  data you do not want, and run this command without them"
             }
             false => {

@@ -8,19 +8,19 @@ use crate::ServerId;
 /// For a member that merely lacks a quorum.
 pub const START_OR_RECOVER: &str = "Start the missing voters, or check their election ports. If their disks are lost for \
     good, see `quorate recover`";
-/// For too few whole disks, of which one has data.
+/// For too few complete disks, of which one has data.
 pub const RECOVER: &str = "If it is permanently lost, see `quorate recover`";
 /// For disks without any data.
 pub const START_OR_RESTORE: &str = "Start it, or restore a backup if its data is lost. Only if the ensemble is new, a \
     majority can begin alone: restart its members with db.autocreate=true (in a container, \
     ZOO_CFG_EXTRA=db.autocreate=true), and remove that once they serve";
-/// For disks with different histories.
-pub const CHOOSE_HISTORY: &str = "If they are lost, stop the members, move version-2 aside on those whose data you do not \
+/// For disks with different lineages.
+pub const CHOOSE_LINEAGE: &str = "If they are lost, stop the members, move version-2 aside on those whose data you do not \
     want, and run `quorate recover` on another one, with its zoo.cfg or --container";
 
 /// Returns `reason` with `remedy` in the place of this advice.
 pub fn replace(reason: &str, remedy: &str) -> String {
-    [START_OR_RECOVER, RECOVER, START_OR_RESTORE, CHOOSE_HISTORY]
+    [START_OR_RECOVER, RECOVER, START_OR_RESTORE, CHOOSE_LINEAGE]
         .iter()
         .fold(reason.to_owned(), |reason, advice| reason.replace(advice, remedy))
 }

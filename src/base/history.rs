@@ -26,7 +26,7 @@ pub struct Fingerprint(pub u32);
 /// The point at which a history has left another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Branch {
-    /// `None` if the other history had no id.
+    /// `None` if the other lineage had no id.
     pub predecessor: Option<HistoryId>,
     /// The last txn that both have.
     pub zxid: Zxid,
@@ -58,11 +58,11 @@ pub struct Lineage {
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Ancestors(Vec<HistoryId>);
 
-/// Whether another history has every committed txn of a disk.
+/// Whether another lineage has every committed txn of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Continuity {
     Continues,
-    /// The other history has left that of the disk before its last txn.
+    /// The other lineage has left that of the disk before its last txn.
     Branched,
     Foreign,
     /// The ids do not decide it.
@@ -87,7 +87,7 @@ impl HistoryId {
         HistoryId(u64::from(Fingerprint::of(digest).0) << 32 | HistoryId::derive(parts).0 >> 32)
     }
 
-    /// Returns the fingerprint of the backup that this history was restored from. For any other history it matches no
+    /// Returns the fingerprint of the backup that this history was restored from. For any other lineage it matches no
     /// backup.
     pub fn fingerprint(self) -> Fingerprint {
         Fingerprint((self.0 >> 32) as u32)
@@ -168,7 +168,7 @@ impl Ancestors {
 impl Continuity {
     /// Compares the history of a disk whose last txn is `last` with another one.
     pub fn of(own: Option<Lineage>, last: Zxid, other: Option<Lineage>) -> Continuity {
-        // A disk without txns has nothing that another history could lack.
+        // A disk without txns has nothing that another lineage could lack.
         if last <= Zxid::ZERO {
             return Continuity::Continues;
         }

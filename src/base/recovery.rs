@@ -1,4 +1,4 @@
-//! The recovery of an ensemble without a quorum of whole disks: whether it may start by itself, and its epoch.
+//! The recovery of an ensemble without a quorum of complete disks: whether it may start by itself, and its epoch.
 //!
 //! Invariants:
 //! * a recovery starts by itself only if every acknowledged txn that any disk is known to have had is on the winner's.
@@ -48,7 +48,7 @@ pub fn best_voter(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<Ser
 pub fn assess(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<ServerId>) -> Verdict {
     let winner = best_voter(disks, voters);
     let is_later = |disk: &DiskSummary| match winner.map(|winner| disks[&winner]) {
-        // The txns of another history are no reason to wait: its files are set aside.
+        // The txns of another lineage are no reason to wait: its files are set aside.
         Some(best)
             if matches!(disk.condition, DiskCondition::Foreign { .. }) && disk.has_other_history(&best) =>
         {
@@ -70,10 +70,10 @@ pub fn assess(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<ServerI
 pub fn best_remains(disks: &BTreeMap<ServerId, DiskSummary>) -> Option<ServerId> {
     let whole = || disks.values().filter(|disk| disk.condition.is_whole() && disk.last > Zxid::ZERO);
 
-    // A wrong tree or another history is the last resort: any whole disk with data is better.
+    // A wrong tree or another lineage is the last resort: any complete disk with data is better.
     let is_candidate = |disk: &DiskSummary| match disk.condition {
         DiskCondition::WrongTree => whole().next().is_none(),
-        // A whole disk of the same history is no better if it has never followed the leader that has left this one out.
+        // A complete disk of the same history is no better if it has never followed the leader that has left this one out.
         DiskCondition::Foreign { epoch, .. } => {
             let is_peer = |other: &DiskSummary| {
                 other.history.is_some() && other.history == disk.history && other.epoch < epoch

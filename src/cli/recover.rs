@@ -37,7 +37,7 @@ Asks the other members, and refuses if one of them has a leader. Shows what each
 and asks for a confirmation. Then the member with the latest data is the only voter, and the others start with empty disks.
 No file is deleted.
 
-If that disk is damaged or has a wrong tree, what is usable of it is accepted as a new history. This also works for a
+If that disk is damaged or has a wrong tree, what is usable of it is accepted as a new lineage. This also works for a
 standalone server, and without reconfigEnabled=true: the membership then stays as it is.
 
 --admin names running members that the command does not find by itself. Variables and the current context are ignored;

@@ -111,7 +111,7 @@ Examples:
     List(ListArgs),
     /// Delete old backups in a directory or bucket.
     #[command(after_help = "\
-Only backups of the same ensemble and history as the newest valid one are deleted, and those of its predecessors. That
+Only backups of the same ensemble and lineage as the newest valid one are deleted, and those of its predecessors. That
 backup and the last one of each predecessor are always kept. Other files are not touched.
 
 Examples:

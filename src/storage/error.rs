@@ -111,7 +111,7 @@ pub enum Error {
         why: String,
     },
     /// A snapshot was discarded, since the history was replaced or truncated while it was written.
-    #[error("snapshot {zxid} is discarded: the history was replaced while it was written")]
+    #[error("snapshot {zxid} is discarded: the data was replaced while it was written")]
     HistoryReplaced { zxid: Zxid },
 }
 

@@ -181,7 +181,7 @@ impl LogFile {
     fn create(disk: &dyn Disk, dir: &Path, options: &Options, link: LogLink) -> Result<LogFile, Error> {
         let zxid = link.first;
 
-        // Creating the file would truncate one that has txns of another history.
+        // Creating the file would truncate one that has txns of another lineage.
         let path = log_path(dir, zxid);
         if exists(disk, &path)? {
             let history = format!("already has a file {}", path.display());

@@ -293,7 +293,7 @@ impl Store {
                 self.state.set_membership(seal)?;
             }
             Write::State(state) => {
-                // A whole disk has a vote, which needs the complete history.
+                // A complete disk has a vote, which needs the complete history.
                 self.sync_log()?;
                 self.state.set_state(DiskState::clone(state))?;
             }

@@ -2,7 +2,7 @@
 //! replaces.
 //!
 //! Invariants:
-//! * only a whole disk is counted, except for the winner of a recovery;
+//! * only a complete disk is counted, except for the winner of a recovery;
 //! * a disk that is not whole gets nothing but a leader's snapshot, and is whole again only with that leader's epoch;
 //! * files are deleted or archived only if the leader's history is known to continue them.
 //!
@@ -182,7 +182,7 @@ impl ZabContext {
         (epoch < self.disk.epochs().current).then_some(LeaderEpoch { leader, epoch })
     }
 
-    /// Whether another history continues the one on this disk.
+    /// Whether another lineage continues the one on this disk.
     pub(super) fn continuity(&self, other: Option<Lineage>) -> Continuity {
         Continuity::of(self.disk.lineage(), self.disk_summary().last, other)
     }
@@ -227,7 +227,7 @@ impl ZabContext {
     pub(super) fn refusal_reason(&self) -> Option<String> {
         let LeaderEpoch { leader, epoch } = self.refusal()?;
         Some(format!(
-            "this member stays out: the ensemble serves epoch {epoch} under leader {leader} without the history on this disk \
+            "this member stays out: the ensemble serves epoch {epoch} under leader {leader} without the data on this disk \
              (epoch {}, last zxid {}). To join with the ensemble's data, stop this server, move the directory version-2 out of \
              dataDir and dataLogDir, and start it",
             self.disk.epochs().current,
@@ -271,7 +271,7 @@ impl ZabContext {
         if old == OldFiles::Replaced && self.may_lose_txns_up_to(applied, lineage) {
             error!(
                 leader = %from.leader, %applied,
-                "the leader's history may lack txns that this server has applied: its files are set aside as replaced-N.*; \
+                "the leader's data may lack txns that this server has applied: its files are set aside as replaced-N.*; \
                  check them for lost writes with `quorate log dump`"
             );
         }
@@ -316,7 +316,7 @@ impl ZabContext {
             && !matches!(self.disk.condition(), DiskCondition::WrongTree | DiskCondition::Restored)
     }
 
-    /// What happens to this disk's files when a snapshot of another history replaces them.
+    /// What happens to this disk's files when a snapshot of another lineage replaces them.
     fn old_files(&self, other: Option<Lineage>) -> OldFiles {
         let old = match (self.disk.condition(), self.continuity(other)) {
             (DiskCondition::Damaged, _) => OldFiles::Damaged,
@@ -373,7 +373,7 @@ impl ZabContext {
     /// Makes the disk whole, after the writes of a leader's history and epoch.
     pub(super) fn on_in_epoch(&mut self) {
         if !self.disk.is_whole() {
-            info!("this disk has the ensemble's history");
+            info!("this disk has the ensemble's data");
         }
         self.store_state(DiskState { condition: DiskCondition::Whole, ..self.disk.state.clone() });
         self.disk.bootstrap = BootstrapVote::Allowed;

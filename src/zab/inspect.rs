@@ -27,7 +27,7 @@ pub struct LearnerProgress {
     pub lag: u64,
 }
 
-/// A member refused by the leader, since the ensemble does not have its history.
+/// A member refused by the leader, since the ensemble does not have its lineage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RefusedMember {
     pub id: ServerId,
@@ -85,7 +85,7 @@ pub struct ZabStatus {
     /// Whether the disk has everything that this server has acknowledged; a voter whose disk is empty or incomplete has
     /// no vote.
     pub has_vote: bool,
-    /// Without a quorum of whole disks: the voters whose disks may have the data, and that have not reported.
+    /// Without a quorum of complete disks: the voters whose disks may have the data, and that have not reported.
     pub missing: Vec<ServerId>,
     /// Leader: the refused members.
     pub refused: Vec<RefusedMember>,

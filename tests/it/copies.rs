@@ -319,7 +319,7 @@ fn printed_restore_steps_restore_an_ensemble() {
         files.run(&format!("snapshot restore {file} --config zoo.cfg --epoch 2000")).expect_success();
     }
     let mut servers: Vec<Server> = ensemble[1..].iter().map(ServerFiles::spawn).collect();
-    servers[1].wait_for("no quorum with one history");
+    servers[1].wait_for("no quorum with one lineage");
     servers.push(ensemble[0].spawn());
     servers.iter_mut().for_each(Server::wait_until_serving);
     for files in &ensemble {
@@ -494,7 +494,7 @@ fn backup_seeds_a_new_ensemble_but_not_a_lost_disk() {
         concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/zookeeper-3.9.5/standalone/version-2/snapshot.95");
     std::fs::copy(sample, path("backup")).unwrap();
 
-    let mut server = Server::start(&files.dir, &config, &["too few whole disks"]);
+    let mut server = Server::start(&files.dir, &config, &["too few complete disks"]);
     let mut first = Client::connect(client);
     assert!(first.data("/a").is_ok(), "the new ensemble lacks the data of the backup");
     assert!(query(client, "srvr").contains("Zxid: 0x3e"), "the epoch is below 1,000");

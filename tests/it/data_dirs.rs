@@ -134,7 +134,7 @@ fn mode(port: u16) -> String {
     reply.lines().find_map(|line| line.strip_prefix("Mode: ")).unwrap_or_default().to_owned()
 }
 
-/// Checks that `quorate log check` finds a whole disk with this tree.
+/// Checks that `quorate log check` finds a complete disk with this tree.
 fn assert_whole(dir: &Dir, last: &str, nodes: u32, digest: &str) {
     let mut check = isolated(PROGRAM);
     let output =

@@ -92,7 +92,7 @@ fn standalone_start_of_a_member_warns_and_the_overruled_members_log_an_error() {
 
     // The first member has the most txns. The third one starts last, so that no leader is elected without the first.
     let warnings =
-        [&COMING_AND_GOING[..], &["another history", "set aside", "opened a new connection"]].concat();
+        [&COMING_AND_GOING[..], &["another lineage", "set aside", "opened a new connection"]].concat();
     let mut servers = Vec::from([0, 1].map(|at| files.spawn(at, "", &warnings)));
     servers.iter_mut().for_each(Server::wait_until_serving);
     servers.push(Server::start(&files.dirs[2], &files.config(2), &warnings));
@@ -156,7 +156,7 @@ fn sigterm_to_all_members_with_temporary_logs_loses_nothing() {
 
     let mut paths: Vec<String> = Vec::new();
     for round in 0..3 {
-        let mut servers = start_all(&files, more, &["too few whole disks"]);
+        let mut servers = start_all(&files, more, &["too few complete disks"]);
         let mut client = client(&files, round);
         assert_eq!(paths.iter().find(|path| client.data(path).is_err()), None);
 

@@ -196,7 +196,7 @@ fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
         assert!(ensemble.dir(id).names("data").iter().any(|name| name.starts_with("stale-")));
     }
 
-    // Here the membership stays, so one whole disk of three is left, and its recovery jumps once more.
+    // Here the membership stays, so one complete disk of three is left, and its recovery jumps once more.
     assert_eq!(std::fs::read_to_string(ensemble.dir(1).path("data/version-2/currentEpoch")).unwrap(), "2002");
 }
 

@@ -466,7 +466,8 @@ fn log_moves_to_its_own_volume_and_its_loss_is_detected() {
     // With an empty volume for the log, the server may not vote, unless the log is configured as temporary.
     std::fs::rename(dir.path("log"), dir.path("kept")).expect("the log can be moved");
     let expected = format!("{apart}quorate.temporaryLog=true\n");
-    let mut server = Server::start(&dir, &expected, &["fuzzy snapshot without a log", "too few whole disks"]);
+    let mut server =
+        Server::start(&dir, &expected, &["fuzzy snapshot without a log", "too few complete disks"]);
     assert!(server.stop().success());
     dir.remove("log");
 

@@ -312,7 +312,7 @@ fn voter_with_token(dir: &Dir, shared: &Dir, id: usize, members: &str) -> Server
         path("id"),
         path("token")
     );
-    let lost_disks = ["the ensemble has data and this disk is empty", "too few whole disks"];
+    let lost_disks = ["the ensemble has data and this disk is empty", "too few complete disks"];
     let copied_disk = "stored membership set aside";
     Server::spawn(dir, &config, &["is not reached", lost_disks[0], lost_disks[1], copied_disk])
 }

@@ -3,7 +3,7 @@
 //! In: a world with one history. Out: a stopped server with a bad disk, and the event that starts it.
 //!
 //! Invariants:
-//! * every txn that is committed, or may still be, stays on a whole disk of a voter. So the ensemble recovers by itself, and
+//! * every txn that is committed, or may still be, stays on a complete disk of a voter. So the ensemble recovers by itself, and
 //!   the oracle stays exact.
 //!
 //! See also: damage that costs txns (`matrix`, `scenarios::recoveries`).

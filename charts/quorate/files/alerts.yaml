@@ -50,7 +50,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: Ensemble {{ $labels.namespace }}/{{ $labels.ensemble }} may have lost writes
-      description: It has continued without a quorum of whole disks. Check the applications, then run the command in the condition DataLossPossible of the resource.
+      description: It has continued without a quorum of complete disks. Check the applications, then run the command in the condition DataLossPossible of the resource.
   - alert: QuorateForeignBackups
     expr: quorate_ensemble_condition{condition="ForeignBackups"} == 1
     labels: {severity: warning}

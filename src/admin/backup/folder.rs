@@ -121,7 +121,7 @@ impl BackupFolder {
                     heads.iter().take(NAMED_MAX).map(|head| folder.path_of(head)).collect();
                 paths.extend((heads.len() > NAMED_MAX).then(|| "and older ones".to_owned()));
                 bail!(
-                    "the folder has backups of {} ensembles or histories; name the file to restore. The newest of each: {}",
+                    "the folder has backups of {} ensembles or lineages; name the file to restore. The newest of each: {}",
                     heads.len(),
                     paths.join(", ")
                 )
@@ -234,7 +234,7 @@ impl BackupFolder {
         if let Some(newest) = line.foreign.last() {
             let (count, newest) = (line.foreign.len(), self.path_of(newest));
             console.warn(&format!(
-                "the folder has backups of other ensembles or histories, which are never deleted: {count}, the newest is {newest}"
+                "the folder has backups of other ensembles or lineages, which are never deleted: {count}, the newest is {newest}"
             ));
         }
     }

@@ -32,7 +32,7 @@ pub struct BackupName {
     pub(super) predecessor: Option<Predecessor>,
 }
 
-/// The backups that a history continues: those of another history, up to a time.
+/// The backups that a history continues: those of another lineage, up to a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Predecessor {
     pub time: String,

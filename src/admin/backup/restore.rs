@@ -148,7 +148,7 @@ impl Backup {
         if !restored.renamed.is_empty() {
             console.print("`quorate snapshot restore --undo` brings the old data back")?;
         }
-        console.print(&format!("history: {}, which must be the same on every member", restored.history))?;
+        console.print(&format!("lineage: {}, which must be the same on every member", restored.history))?;
         if options.epoch.is_none() {
             console.print(&format!(
                 "if this server is a member of an ensemble, restore every other member with --epoch {} before starting any",

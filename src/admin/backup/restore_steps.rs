@@ -174,7 +174,7 @@ impl RestoreSteps {
             text += "\n   zoo.cfg: the configuration file of that member. With the admin ports of all members, --admin A:8080,B:8080,…,\n   \
                      this list contains their data directories. In a container, write --container for --config zoo.cfg.\n";
         }
-        text += "\n   Every host must print the same line `history:`. On a new disk, first create the directories for the\n   \
+        text += "\n   Every host must print the same line `lineage:`. On a new disk, first create the directories for the\n   \
                  server's user, and write the member's id into the file myid of the data directory.\n   \
                  The old data is kept, and `quorate snapshot restore --undo` brings it back.\n\n\
                  4. Start every member. Observers need no restore: they sync from the leader.\n\n     \

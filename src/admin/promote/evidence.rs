@@ -201,7 +201,7 @@ impl Evidence {
         );
     }
 
-    /// Checks that a majority of the standbys has whole disks, and that none of them reaches the source.
+    /// Checks that a majority of the standbys has complete disks, and that none of them reaches the source.
     pub fn check_force(&self) -> anyhow::Result<()> {
         self.check_members()?;
 
@@ -211,7 +211,7 @@ impl Evidence {
             self.check_source_has_quorum_port()?;
         }
 
-        // A standby acknowledges a write only once a majority has stored it, so every majority of whole disks has all
+        // A standby acknowledges a write only once a majority has stored it, so every majority of complete disks has all
         // such writes.
         let voters = &self.standbys[0].future_voters;
         let counts = |standby: &&StandbyReport| {
@@ -220,7 +220,7 @@ impl Evidence {
         let (found, needed) = (self.standbys.iter().filter(counts).count(), voters.len() / 2 + 1);
         ensure!(
             found >= needed,
-            "only {found} of {} standbys are reachable and have data on a whole disk, and {needed} are needed. If the others are \
+            "only {found} of {} standbys are reachable and have complete data, and {needed} are needed. If the others are \
              lost for good, stop the standbys, and run `quorate recover` with their zoo.cfg or --container",
             voters.len().max(1)
         );
@@ -249,7 +249,7 @@ impl Evidence {
 
     /// Returns what a forced promotion may lose, and what cannot be known.
     pub fn losses(&self) -> String {
-        // The new ensemble continues with the latest whole disk. The proposals that the source has announced show how
+        // The new ensemble continues with the latest complete disk. The proposals that the source has announced show how
         // much further it had got.
         let whole = self.standbys.iter().filter(|standby| standby.has_whole_disk());
         let last = Zxid(whole.map(|standby| standby.last_zxid).max().unwrap_or(0));
@@ -266,7 +266,7 @@ impl Evidence {
             text += &format!("\nthe followed ensemble had txns up to {known} at least");
         }
 
-        text += "\nevery write that a standby has acknowledged is kept, since a majority of the standbys has whole disks";
+        text += "\nevery write that a standby has acknowledged is kept, since a majority of the standbys has complete disks";
         text += match self.serving_addresses().is_empty() {
             true => {
                 "\nit cannot be known whether the followed ensemble still acknowledges writes, nor which sessions are alive there"

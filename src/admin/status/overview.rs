@@ -105,7 +105,7 @@ impl EnsembleOverview {
     }
 
     /// Returns the number of txns that a server lacks of its leader's, which for a standby is that of the source. `None` if it
-    /// is unknown, or if the server has another history.
+    /// is unknown, or if the server has another lineage.
     pub fn lag(&self, row: &Row) -> Option<u64> {
         let leader = match row.is_standby() {
             true => self.source.iter().find(|server| server.leads()).filter(|_| row.serves()),

@@ -28,7 +28,7 @@ const HEAD: [&str; 11] = [
     "LAST ZXID",
     "LAG",
     "CONNECTIONS",
-    "HISTORY",
+    "LINEAGE",
     "DISK",
     "STATE",
 ];
@@ -111,7 +111,7 @@ fn error(survey: &EnsembleOverview, row: &Row) -> Option<String> {
     let (info, fault) = (&row.answer.info, row.answer.fault.as_ref()?);
     if let Some(by) = info.report.as_ref().and_then(|report| report.refused_by.as_ref()) {
         return Some(format!(
-            "stays out: leader {} refuses its history in epoch {}, see its log",
+            "stays out: leader {} refuses its lineage in epoch {}, see its log",
             by.leader_id, by.epoch
         ));
     }
@@ -353,7 +353,7 @@ mod tests {
         (info.connections, info.disk_free_bytes) = (Some(12), Some(77 << 30));
         info.set_aside_bytes = Some(3 << 20);
         let want = "\
-ID  ADDRESS  ROLE      VERSION          EPOCH  LAST ZXID    LAG  CONNECTIONS  HISTORY  DISK         STATE
+ID  ADDRESS  ROLE      VERSION          EPOCH  LAST ZXID    LAG  CONNECTIONS  LINEAGE  DISK         STATE
 1   a:2181   follower  zookeeper 3.9.5  -      0x100000002  3    -            -        -            serves
 2   b:2181   -         -                -      -            -    -            -        -            connection refused
 3   c:2181   leader    -                -      0x100000005  0    12           -        77 GiB free  serves
@@ -383,7 +383,7 @@ disk space unknown for a:2181: 4lw.commands.whitelist does not contain conf
         let mut refused = survey([Err(UnavailableReason::NoQuorum), Ok(1), Ok(1)]);
         refused.rows[0].answer.info.report.get_or_insert_default().refused_by =
             Some(RefusingLeader { leader_id: 3, epoch: 5 });
-        assert_eq!(state(&refused), "stays out: leader 3 refuses its history in epoch 5, see its log");
+        assert_eq!(state(&refused), "stays out: leader 3 refuses its lineage in epoch 5, see its log");
     }
 
     #[test]

@@ -24,7 +24,7 @@ const KEEP_ONE_LEADER: &str = "stop the servers whose data you do not want to ke
                                directories: each side may have writes that the other lacks";
 const STOP_OLD: &str = "stop the old ensemble for good, as `quorate promote` prints it. If it is meant to run, remove \
                         quorate.follow from the promoted servers";
-const COMPARE_HISTORIES: &str = "see the logs of the servers with the other history. After a restore or a recovery on only \
+const COMPARE_LINEAGES: &str = "see the logs of the servers with the other lineage. After a restore or a recovery on only \
                                  some of them, decide which data to keep. Give the others an empty dataDir, and keep the old one";
 const REPLACE_TREE: &str =
     "keep that server running: a leader replaces its tree. Without one, see its reason above";
@@ -71,7 +71,7 @@ impl EnsembleOverview {
             is_split.then(|| {
                 problem(format!("some members are standbys, but not {}", addresses(&left)), UNITE_STANDBYS)
             }),
-            self.different_histories().map(|text| problem(text, COMPARE_HISTORIES)),
+            self.different_histories().map(|text| problem(text, COMPARE_LINEAGES)),
             (!wrong.is_empty()).then(|| problem(format!("wrong tree: {}", addresses(&wrong)), REPLACE_TREE)),
         ];
         problems.into_iter().flatten().collect()
@@ -159,7 +159,7 @@ impl EnsembleOverview {
         leaders
     }
 
-    /// Returns a line about servers with different histories; `None` if all have the same.
+    /// Returns a line about servers with different lineages; `None` if all have the same.
     fn different_histories(&self) -> Option<String> {
         let has_history = |row: &&Row| {
             let info = &row.answer.info;
@@ -188,7 +188,7 @@ impl EnsembleOverview {
                 rows.iter().copied().filter(|row| row.answer.info.history() == Some(id)).collect();
             format!("{id} on {}", addresses(&holders))
         };
-        Some(format!("two histories: {}", ids.into_iter().map(holders).collect::<Vec<_>>().join("; ")))
+        Some(format!("two lineages: {}", ids.into_iter().map(holders).collect::<Vec<_>>().join("; ")))
     }
 }
 
@@ -239,7 +239,7 @@ mod tests {
             report(&mut survey, index).history =
                 Some(HistoryReport { id: id.to_owned(), ..HistoryReport::default() });
         }
-        assert_eq!(problems(&survey), ["two histories: aa on a:2181; bb on b:2181"]);
+        assert_eq!(problems(&survey), ["two lineages: aa on a:2181; bb on b:2181"]);
 
         (0..2).for_each(|index| report(&mut survey, index).leader_id = Some(3));
         assert!(survey.is_healthy());
@@ -283,7 +283,7 @@ mod tests {
 
         let mut electing = survey([Err(NoQuorum), Err(NoQuorum), Err(Refused)]);
         assert!(next_step(&electing).starts_with("wait some seconds"));
-        report(&mut electing, 1).reason = Some("too few disks are whole: they wait. Run it".to_owned());
+        report(&mut electing, 1).reason = Some("too few disks are complete: they wait. Run it".to_owned());
         assert_eq!(next_step(&electing), "do what b:2181 says above");
     }
 }

@@ -34,7 +34,7 @@ static TYPED: Mutex<Option<Credential>> = Mutex::new(None);
 #[command(group = stopped_server_group())]
 pub struct SaveArgs {
     /// Backup file to write, compressed if its name ends in .gz or .snappy. In a directory, `s3://BUCKET/PATH`,
-    /// `gs://BUCKET/PATH` or `az://CONTAINER/PATH` the file is named after its time, last txn and history. A path that ends in a slash is created.
+    /// `gs://BUCKET/PATH` or `az://CONTAINER/PATH` the file is named after its time, last txn and lineage. A path that ends in a slash is created.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]

@@ -48,7 +48,7 @@ pub fn list(args: &ListArgs) -> anyhow::Result<ExitCode> {
     let folder = BackupFolder::existing(&args.folder)?;
     let backups = during("listing the backups", || call(folder.backups()))?;
 
-    let mut rows = vec![["TIME", "LAST ZXID", "BYTES", "ENSEMBLE", "HISTORY", "FILE"].map(str::to_owned)];
+    let mut rows = vec![["TIME", "LAST ZXID", "BYTES", "ENSEMBLE", "LINEAGE", "FILE"].map(str::to_owned)];
     for (name, bytes) in backups {
         let (file, time, zxid) = (folder.path_of(&name), name.time, name.zxid.to_string());
         let (ensemble, history) =

@@ -22,7 +22,7 @@ use super::runtime::block_on;
 
 const NOTES: &str = "\
 One server is enough: the others are found from the membership. The exit code is 1 without a quorum, and for two leaders, two
-histories or a wrong tree. The last line then says what to do. A dash means that a value is unknown. Apache ZooKeeper reports
+lineages or a wrong tree. The last line then says what to do. A dash means that a value is unknown. Apache ZooKeeper reports
 its membership only on its admin port, or if 4lw.commands.whitelist contains conf.
 
 Examples:

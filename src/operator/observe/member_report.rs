@@ -64,7 +64,7 @@ pub struct MemberReport {
     pub is_standby: bool,
     /// `None` if the history on its disk has no id.
     pub history: Option<HistoryId>,
-    /// Id and epoch of its history, if that began without a quorum of whole disks.
+    /// Id and epoch of its history, if that began without a quorum of complete disks.
     pub recovered_history: Option<(String, Epoch)>,
     /// `None` unless the server enforces tenants.
     pub fence: Option<FenceReport>,

@@ -32,7 +32,7 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
         None if let Some(advice) = restore_advice(view) => (ALL_DISKS_LOST, format!("; {advice}")),
         None if needs_recovery(view) => ("RecoveryNeeded", format!("; {}", recovery_advice(view))),
         None if awaited_voters(view).is_empty() => {
-            let text = "; all voters are reachable, and the latest history among them will be used";
+            let text = "; all voters are reachable, and the latest data among them will be used";
             ("FillingDisks", text.to_owned())
         }
         None => ("WaitingForVoters", format!("; {}", way_out(view))),

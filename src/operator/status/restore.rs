@@ -33,7 +33,7 @@ pub(super) fn data_loss(view: &EnsembleView<'_>) -> Option<NewCondition> {
     };
 
     let text = format!(
-        "the ensemble has continued without a quorum of whole disks in epoch {epoch}: writes that only lost disks had are \
+        "the ensemble has continued without a quorum of complete disks in epoch {epoch}: writes that only lost disks had are \
          missing. After you have checked the applications: kubectl annotate -n {} ens/{} {annotation}",
         view.desired.namespace, view.desired.name
     );

@@ -109,7 +109,7 @@ pub(crate) fn find_mismatch(
                 return Ok(Some("the log volume is new"));
             }
 
-            // A temporary log is expected to be lost. The snapshots stay, without a vote: if too few whole disks are
+            // A temporary log is expected to be lost. The snapshots stay, without a vote: if too few complete disks are
             // left for a quorum, they may be the best data that remains.
             mark_condition(&FileSystem, layout, DiskCondition::LogLost)?;
             Ok(None)

@@ -229,7 +229,7 @@ pub fn read_remains<T>(
 
     let _locks = lock_used_dirs(disk, layout)?;
 
-    // Until the marker's operation is complete, the files belong to two histories, and completing it would change the
+    // Until the marker's operation is complete, the files belong to two lineages, and completing it would change the
     // disk.
     let pending = rewrite::is_pending(disk, layout);
     if matches!(pending, Ok(true)) {

@@ -19,7 +19,7 @@ use crate::state::{epochs, source_record};
 use crate::store::lock_dirs;
 use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Epochs, Origin, SourceRecord, Zxid};
 
-/// Takes the vote from a whole disk, with this reason. Any other condition stays. With [`DiskCondition::LogLost`], the
+/// Takes the vote from a complete disk, with this reason. Any other condition stays. With [`DiskCondition::LogLost`], the
 /// next start no longer expects a log.
 pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition) -> Result<(), Error> {
     let dir = layout.snapshots();

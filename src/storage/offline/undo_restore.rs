@@ -8,7 +8,7 @@
 //! * the old history is read and checked before any file changes;
 //! * no data is deleted: the present history becomes another copy;
 //! * a member's accepted epoch never decreases, and its current epoch is that of its history;
-//! * while the files of two histories are mixed, a start is refused, and the same command continues.
+//! * while the files of two lineages are mixed, a start is refused, and the same command continues.
 //!
 //! See also: the restore (`restore`), the names of copies (`set_aside`).
 
@@ -64,7 +64,7 @@ pub struct OldHistory<T> {
     record: StateRecord,
 }
 
-/// An unfinished exchange of two histories. Its file is the next `quorate-state`, under a name that shows the progress.
+/// An unfinished exchange of two lineages. Its file is the next `quorate-state`, under a name that shows the progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UndoJournal {
     /// The N of the history that comes back.

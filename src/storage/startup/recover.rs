@@ -1,4 +1,4 @@
-//! Recovery at a start: loads the history of a whole disk, or what is usable of a damaged one.
+//! Recovery at a start: loads the history of a complete disk, or what is usable of a damaged one.
 //!
 //! In: directories as a server, an administrator or a crash left them. Out: [`Recovered`], and files repaired so that
 //! txns can be appended.
@@ -62,7 +62,7 @@ pub(crate) fn recover<T>(
 ) -> Result<(Recovered<T>, StateFile, RecoveryInfo), Error> {
     let disk = &*snapshots.disk;
 
-    // An interrupted truncation or replacement has left files of two histories.
+    // An interrupted truncation or replacement has left files of two lineages.
     let interrupted = rewrite::complete(disk, layout).err();
     let mut verdict = Verdict::reach(disk, layout, options, contents, interrupted)?;
     let state_file = |verdict: &Verdict<T>| {

@@ -54,7 +54,7 @@ impl StandaloneMark {
                 if self == StandaloneMark::Remove =>
             {
                 error!(
-                    "the leader's history may lack txns that this server has applied while it ran standalone: its files \
+                    "the leader's data may lack txns that this server has applied while it ran standalone: its files \
                      are set aside as replaced-N.*; check them for lost writes with `quorate log dump`"
                 );
                 OldFiles::Replaced

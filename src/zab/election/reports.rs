@@ -120,7 +120,7 @@ impl ZabContext {
         self.standby.is_some() && notification.config.as_deref().is_some_and(has_jumped)
     }
 
-    /// Why a peer's history has replaced the one on this whole disk; `None` if it has not.
+    /// Why a peer's history has replaced the one on this complete disk; `None` if it has not.
     fn outdated_history(&self, from: ServerId, notification: &Notification) -> Option<&'static str> {
         let report =
             notification.report.as_ref().filter(|_| self.disk.is_whole() && self.is_member_id(from))?;
@@ -149,7 +149,7 @@ impl ZabContext {
         }
     }
 
-    /// Why a newer membership shows that this whole disk is not the ensemble's; `None` if it does not.
+    /// Why a newer membership shows that this complete disk is not the ensemble's; `None` if it does not.
     fn outdated_membership(
         &self,
         newer: &EnsembleConfig,

@@ -76,7 +76,7 @@ impl Follower {
             self.lineage.is_some_and(|lineage| ctx.peers.is_strange(ctx, (lineage, &self.ancestors)));
         if is_stranger && ctx.disk.is_whole() && !ctx.is_following() {
             return Some(
-                self.retry_later(ctx, "no quorum of voters is known to follow the leader's history"),
+                self.retry_later(ctx, "no quorum of voters is known to follow the leader's lineage"),
             );
         }
 
@@ -157,9 +157,9 @@ impl Follower {
                 // ZooKeeper 3.4 and 3.5 log a proposal without its digest, which changes the checksum.
                 let reason = if self.may_keep_log(ctx) {
                     "a txn in this log differs from the leader's copy, which is harmless if ZooKeeper 3.4 or 3.5 logged \
-                     one of them, and otherwise shows another history"
+                     one of them, and otherwise shows another lineage"
                 } else {
-                    "this log belongs to another history"
+                    "this log belongs to another lineage"
                 };
                 warn!(leader = %self.leader, ?anchor, "{reason}: requesting a snapshot");
                 Some(self.rejoin_for_snapshot(ctx))
@@ -185,7 +185,7 @@ impl Follower {
                 warn!(%zxid, delivered = %ctx.history.delivered(), "the log cannot be truncated there: requesting a snapshot");
                 Some(self.rejoin_for_snapshot(ctx))
             }
-            // Delivered txns are committed. A leader without them has another history.
+            // Delivered txns are committed. A leader without them has another lineage.
             Packet::Snap { zxid, .. } if zxid < ctx.history.delivered() && ctx.disk.is_whole() => {
                 ctx.on_applied_txns_missing(self.leader_epoch(), zxid);
                 Some(self.refuse_to_join(ctx))

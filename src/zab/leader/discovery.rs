@@ -220,7 +220,7 @@ impl Leader {
     }
 
     /// Sends LEADERINFO once this server's own acceptance of the epoch is durable: after a crash it could otherwise
-    /// choose the same epoch again, for another history. Only learners that sent an extension get one.
+    /// choose the same epoch again, for another lineage. Only learners that sent an extension get one.
     fn send_leader_info(&mut self, ctx: &mut ZabContext, link: LinkId) {
         let Some(learner) = self.learners.get_mut(&link) else { return };
         learner.stage = LearnerStage::EpochProposed;

@@ -166,7 +166,7 @@ impl EpochQuorum {
             let (epoch, last_zxid) = reported.unzip();
             warn!(
                 server = %id, accepted_epoch = %accepted, ?epoch, ?last_zxid, leader_epoch = %own.0,
-                "refusing a member: this ensemble does not have its history. To let it join with the ensemble's data, \
+                "refusing a member: this ensemble does not have its lineage. To let it join with the ensemble's data, \
                  stop it, move the directory version-2 out of its dataDir and dataLogDir, and start it"
             );
         }

@@ -304,14 +304,14 @@ impl LogTail {
         self.entries.binary_search_by_key(&zxid, |entry| entry.zxid).ok()
     }
 
-    /// The txn's zxid and checksum, which another history must have, too, to be equal up to it; `None` if it is not in
+    /// The txn's zxid and checksum, which another lineage must have, too, to be equal up to it; `None` if it is not in
     /// memory.
     pub(crate) fn prev_txn(&self, zxid: Zxid) -> Option<PrevTxn> {
         let txn = &self.entries[self.position(zxid)?].txn;
         Some(PrevTxn { zxid, checksum: crc32fast::hash(txn) })
     }
 
-    /// Whether another history can be equal up to the anchor. It cannot if this history has a different txn with that
+    /// Whether another lineage can be equal up to the anchor. It cannot if this history has a different txn with that
     /// zxid.
     pub(crate) fn agrees(&self, anchor: Option<PrevTxn>) -> bool {
         let own_txn = anchor.and_then(|anchor| self.prev_txn(anchor.zxid));

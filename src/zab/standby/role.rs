@@ -30,7 +30,7 @@ pub(crate) enum StandbyRole {
     Searching(Pause),
     /// Connects to one of them, or observes it.
     Connected(Box<Follower>),
-    /// The source has another history, or the settings name none. Only a restart or a promotion ends this.
+    /// The source has another lineage, or the settings name none. Only a restart or a promotion ends this.
     Stopped,
 }
 
@@ -127,7 +127,7 @@ impl Standby {
         // A foreign history stops this standby until its restart. So does a source that would remove committed txns.
         let reason = match (ctx.continuity(lineage), packet) {
             (_, Packet::Ping(_)) => return None,
-            (Continuity::Foreign, _) => "has another history",
+            (Continuity::Foreign, _) => "has another lineage",
             (Continuity::Branched, _) => "was recovered or promoted without txns that this standby has",
             (_, Packet::Diff(_, anchor) | Packet::Trunc(_, anchor)) if !ctx.history.agrees(*anchor) => {
                 "has other txns with the same zxids"

@@ -140,7 +140,7 @@ fn without_a_quorum_of_whole_disks_the_best_history_wins_once_all_have_reported(
     assert_eq!(world.leader(), Some(id(3)));
     assert!(world.canon.iter().any(|(zxid, _)| *zxid == committed));
     assert!(world.zab(id(3)).epochs().current > Epoch(1_000), "above every zxid that a client may have seen");
-    // From here on all disks are whole again, and any two of them are enough.
+    // From here on all disks are complete again, and any two of them are enough.
     world.crash(id(3), Crash::PowerLoss);
     world.settle(&[1, 2], 10_000);
 }

@@ -87,7 +87,7 @@ fn standby_with_the_id_of_a_member_does_not_serve() {
 fn standby_keeps_its_data_if_the_source_does_not_continue_it() {
     let snapshot = |counter| Packet::Snap { zxid: zxid(counter), body: Bytes::new() };
     for (of_source, first, reason) in [
-        (Some(lineage(2, Origin::Empty)), snapshot(9), "has another history"),
+        (Some(lineage(2, Origin::Empty)), snapshot(9), "has another lineage"),
         (Some(lineage(2, recovered_at(zxid(1)))), snapshot(9), "without txns that this standby has"),
         (None, snapshot(1), "lacks txns"),
         (None, Packet::Trunc(zxid(1), None), "lacks txns"),

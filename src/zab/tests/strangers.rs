@@ -20,7 +20,7 @@ fn member_of(voters: &[i64], observers: &[i64]) -> Solo {
     Solo::with(settings, ensemble(voters, observers), disk_of_history_1(DiskCondition::Whole))
 }
 
-/// The report of a whole disk with history 9, which is better than that of the member by epoch and zxid.
+/// The report of a complete disk with history 9, which is better than that of the member by epoch and zxid.
 fn later(origin: Origin) -> PeerReport {
     let lineage = Lineage { epoch: Epoch(1_000), ..lineage(9, origin) };
     let mut report = report(DiskCondition::Whole, EPOCH, Some(lineage));

@@ -254,7 +254,7 @@ tests:
     - exp_labels: {severity: critical, namespace: shop, ensemble: zk, condition: DataLossPossible}
       exp_annotations:
         summary: Ensemble shop/zk may have lost writes
-        description: It has continued without a quorum of whole disks. Check the applications, then run the command in the condition DataLossPossible of the resource.
+        description: It has continued without a quorum of complete disks. Check the applications, then run the command in the condition DataLossPossible of the resource.
   - {eval_time: 0m, alertname: QuorateForeignBackups, exp_alerts: []}
   - eval_time: 1m
     alertname: QuorateForeignBackups

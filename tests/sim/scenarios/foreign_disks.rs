@@ -88,7 +88,7 @@ fn disk_of_a_former_ensemble_is_refused() {
                 1 => {
                     world.crash(leader, Crash::Power);
                     world.run_for_ms(3_000);
-                    assert!(world.leader().is_none(), "two histories make no quorum");
+                    assert!(world.leader().is_none(), "two lineages make no quorum");
                     world.start(leader);
                 }
                 // All servers stop, and the one with the former data starts first.

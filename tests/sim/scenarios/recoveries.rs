@@ -1,4 +1,4 @@
-//! Ensembles with too few whole disks for an election: recoveries by themselves and by `quorate recover`, and restores.
+//! Ensembles with too few complete disks for an election: recoveries by themselves and by `quorate recover`, and restores.
 //!
 //! In: a world with several histories. Out: the checks of `writer` and of `invariants::histories`.
 //!

@@ -84,7 +84,7 @@ def test_member_that_has_followed_quorate_is_not_called_foreign(ensemble, apache
     switch([old], Q)
     assert_served(servers, paths)
 
-    assert "belongs to another history" not in old.output()
+    assert "belongs to another lineage" not in old.output()
     is_set_aside = any(old.data_dir.glob("**/replaced-*"))
     assert is_set_aside == ("harmless if ZooKeeper 3.4 or 3.5" in old.output()) == (apache is Z35)
 

@@ -196,7 +196,7 @@ def test_matrix(site, cell):
         force_promotion(servers)
     elif needs_recovery(servers):
         assert cell.victims == 3 or (cell.victims == 2 and cell.peer_lags), (
-            "the members wait although a whole disk has every txn"
+            "the members wait although a complete disk has every txn"
         )
         recover_ensemble(servers)
         lost = surviving_paths - stored_paths(servers, paths)

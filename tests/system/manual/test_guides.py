@@ -233,7 +233,7 @@ def restore(prod, guide):
 
     systemctl("stop", *prod.members)
     for host in prod.members:
-        guide.run("--epoch 1000", "history: ", on=host)
+        guide.run("--epoch 1000", "lineage: ", on=host)
     systemctl("start", *prod.members)
     assert prod.lost_writes() > 0, "the writes after the backup are still there"
     prod.desk.run("quorate get /shop/hello", "world")

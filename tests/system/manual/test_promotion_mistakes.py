@@ -118,7 +118,7 @@ def test_forgotten_client_and_forgotten_stop_are_named(network):
     desk.run_until(
         "quorate status new1", "the old ensemble is led by", "still has client connections", status=1
     )
-    both = desk.run("quorate status zk1,new1", "two histories", status=1)
+    both = desk.run("quorate status zk1,new1", "two lineages", status=1)
     assert " 65537 " in both, both
     assert " 65537 " not in next(line for line in both.splitlines() if "zk1:2181" in line), both
 

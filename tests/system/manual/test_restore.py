@@ -62,7 +62,7 @@ def test_printed_steps_restore_an_ensemble_and_undo_brings_back_every_write(netw
     on_each(hosts, stop)
     emptied.run(f"find {DATA} -mindepth 1 ! -name myid -delete")
     for host, line in zip(hosts, printed(steps, "sudo quorate"), strict=True):
-        run_keeping_owner(host, line, "history: ")
+        run_keeping_owner(host, line, "lineage: ")
     on_each(hosts, start)
     desk.run_until(*printed(steps, "quorate shell"), "kept-0")
     assert_served(hosts, kept)

@@ -67,7 +67,7 @@ def test_status_fails_for_a_member_that_was_recovered_behind_a_broken_network(ne
     serve([cut_off, *others])
     for name in "zk1", "zk2":
         table = network.desk.run(
-            "quorate status " + name, "two leaders", "two histories", "next step: stop the servers", status=1
+            "quorate status " + name, "two leaders", "two lineages", "next step: stop the servers", status=1
         )
         assert [line.split()[5] for line in table.splitlines()[1:4]].count("1002") == 1, table
 
@@ -80,7 +80,7 @@ def test_recover_names_the_later_disk_and_repeats_its_steps(network):
     lost.kill()
     network.desk.run_until("quorate status zk2", "no quorum", status=1)
 
-    # Two whole disks are a quorum. With a damaged one they are not.
+    # Two complete disks are a quorum. With a damaged one they are not.
     older.run_until(RECOVER + " --dry-run", "these disks are a quorum", status=1)
     older.run("rm /var/lib/zookeeper/version-2/log.*")
     older.run(RECOVER, "stop server 2, and run this command on its machine", status=1, typed="2\n")
@@ -146,7 +146,7 @@ def test_restore_of_one_member_beside_the_others_is_refused(network):
     second.stop()
     third.stop()
     first.run(restore + " --dry-run", "in epoch 1000")
-    assert first.run(restore, "history: ").count("does not reply") == 2
+    assert first.run(restore, "lineage: ").count("does not reply") == 2
     first.run(restore)
 
     # The first member runs too early, and the second one gets another backup.

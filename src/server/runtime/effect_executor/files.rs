@@ -65,7 +65,7 @@ impl EffectExecutor {
             match &written {
                 Ok(()) => info!(%zxid, ?took, "snapshot written"),
                 Err(Error::HistoryReplaced { .. }) => {
-                    info!(%zxid, "snapshot dropped: history replaced")
+                    info!(%zxid, "snapshot dropped: data replaced")
                 }
                 Err(error) if requester.is_some() => warn!(%zxid, %error, "snapshot failed"),
                 Err(error) if error.is_full() => {

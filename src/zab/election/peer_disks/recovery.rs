@@ -1,4 +1,4 @@
-//! The recovery of an ensemble that has too few whole disks for an election.
+//! The recovery of an ensemble that has too few complete disks for an election.
 //!
 //! Invariants:
 //! * a mandate needs a recent report of every voter, and ends with the election;
@@ -134,7 +134,7 @@ impl PeerDisks {
             return None;
         };
 
-        // A whole disk votes as in every election.
+        // A complete disk votes as in every election.
         ctx.peers.recovery.phase = RecoveryPhase::NotNeeded;
         if ctx.disk.is_whole() {
             return None;
@@ -189,7 +189,7 @@ impl PeerDisks {
         }
 
         let own = match ctx.disk.is_whole() {
-            true => "too few disks are whole for a quorum",
+            true => "too few disks are complete for a quorum",
             false if !ctx.disk.is_usable() => "this disk is damaged or lacks a snapshot, so it has no vote",
             false => "this disk is empty or incomplete, so it has no vote",
         };
@@ -210,7 +210,7 @@ impl PeerDisks {
                 "waiting for the observers, which may have later txns".to_owned()
             }
             RecoveryPhase::AwaitingCommand(Some(best)) => format!(
-                "no voter has a whole disk with the latest txns ({}). Correct the cause that the logs name, or accept the data \
+                "no voter has a complete disk with the latest txns ({}). Correct the cause in the logs, or accept the data \
                  that is left: stop server {best}, and run `quorate recover` with its zoo.cfg or --container, and with the \
                  others in --admin",
                 describe(&self.reported_disks(ctx))
@@ -275,11 +275,11 @@ impl PeerDisks {
         let (whole, others): (BTreeSet<ServerId>, BTreeSet<ServerId>) =
             reported.partition(|id| disks[id].condition.is_whole());
 
-        // A voter of Apache ZooKeeper that votes for another server has a whole disk, too.
+        // A voter of Apache ZooKeeper that votes for another server has a complete disk, too.
         let supporters = self.recovery.reports.iter().filter(|(_, report)| report.disk.condition.is_whole());
         let whole = whole.into_iter().chain(supporters.map(|(id, _)| *id)).collect();
 
-        // With a quorum of whole disks, or no disk known to be otherwise, an ordinary election will do.
+        // With a quorum of complete disks, or no disk known to be otherwise, an ordinary election will do.
         if !ctx.is_voter() || others.is_empty() || ctx.membership.is_quorum(&whole) {
             return RecoveryPhase::NotNeeded;
         }
@@ -354,7 +354,7 @@ fn log_recovery(best: ServerId, disks: &BTreeMap<ServerId, DiskSummary>) {
     } else {
         error!(
             %best, disks = describe(disks),
-            "too few whole disks for a quorum: recovering from the best one; writes that no disk holds any more are lost"
+            "too few complete disks for a quorum: recovering from the best one; writes that no disk holds any more are lost"
         );
     }
 }

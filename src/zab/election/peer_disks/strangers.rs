@@ -38,7 +38,7 @@ struct PeerHistory {
     has_report: bool,
     lineage: Option<Lineage>,
     ancestors: Ancestors,
-    /// The last txn of a whole disk; `None` for any other disk.
+    /// The last txn of a complete disk; `None` for any other disk.
     whole_up_to: Option<Zxid>,
     /// `None` while the peer looks for a leader.
     leader: Option<ServerId>,
@@ -132,7 +132,7 @@ impl PeerDisks {
         own_history(ctx).is_some_and(|own| are_unrelated(ctx, own, (expected, &Ancestors::default())))
     }
 
-    /// Whether the whole disks of two voters have unrelated histories.
+    /// Whether the complete disks of two voters have unrelated histories.
     pub(crate) fn has_rival_histories(&self, ctx: &ZabContext) -> bool {
         let histories: Vec<NamedHistory<'_>> = self.whole_voters(ctx).into_values().flatten().collect();
         histories.iter().any(|one| histories.iter().any(|other| are_unrelated(ctx, *one, *other)))
@@ -156,12 +156,12 @@ impl PeerDisks {
         }
 
         let named =
-            whole.iter().filter_map(|(id, it)| Some(format!("server {id} has history {}", (*it)?.0.id)));
+            whole.iter().filter_map(|(id, it)| Some(format!("server {id} has lineage {}", (*it)?.0.id)));
         let others = others.iter().map(|id| format!("server {id} has reported another ensemble id"));
         Some(format!(
-            "no quorum with one history: {}. Check the server lines, and start the missing voters. {}",
+            "no quorum with one lineage: {}. Check the server lines, and start the missing voters. {}",
             named.chain(others).collect::<Vec<_>>().join(", "),
-            absence_advice::CHOOSE_HISTORY
+            absence_advice::CHOOSE_LINEAGE
         ))
     }
 
@@ -170,7 +170,7 @@ impl PeerDisks {
         let (id, peer) =
             self.recent_peers(ctx).find(|(id, it)| it.leader == Some(*id) && self.is_stranger(ctx, *id))?;
         Some(format!(
-            "server {id} leads history {}, and this disk has history {}. If that is this server's ensemble, as after a \
+            "server {id} leads lineage {}, and this disk has lineage {}. If that is this server's ensemble, as after a \
              restore, give all members identical server lines, or stop this one and move version-2 aside",
             peer.lineage?.id,
             ctx.disk.lineage()?.id
@@ -208,7 +208,7 @@ impl PeerDisks {
         })
     }
 
-    /// The voters with whole disks, including this server, each with its history if that has an id and txns.
+    /// The voters with complete disks, including this server, each with its history if that has an id and txns.
     fn whole_voters<'a>(&'a self, ctx: &'a ZabContext) -> BTreeMap<ServerId, Option<NamedHistory<'a>>> {
         let own = ctx.disk.is_whole().then(|| (ctx.id(), ctx.history.last(), own_history(ctx)));
         let peers =
@@ -223,7 +223,7 @@ impl PeerDisks {
     }
 }
 
-/// Whether two histories are foreign to each other, and neither may be an ancestor of the other.
+/// Whether two lineages are foreign to each other, and neither may be an ancestor of the other.
 fn are_unrelated(ctx: &ZabContext, one: NamedHistory<'_>, other: NamedHistory<'_>) -> bool {
     let awaits_promotion = ctx.standby.is_some() || ctx.disk.epochs().current < ctx.disk.epoch_min();
     let may_descend = |(lineage, ancestors): NamedHistory<'_>, earlier: Lineage| {

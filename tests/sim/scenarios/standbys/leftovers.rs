@@ -35,7 +35,7 @@ fn forced_promotion_waits_for_the_whole_standby_with_the_latest_writes() {
 
         world.run_for_ms(1_000);
         world.start(whole);
-        world.promote_by_force(&[]).expect("two disks are whole");
+        world.promote_by_force(&[]).expect("two disks are complete");
         world.add_writer(&STANDBYS, 10);
         world.check_standbys();
     });

@@ -48,7 +48,7 @@ impl World {
 
         self.run_for_ms(4_000);
         for slot in STANDBYS {
-            assert!(!self.is_serving(slot), "durability: {slot:?} serves the other history");
+            assert!(!self.is_serving(slot), "durability: {slot:?} serves the other lineage");
             let reason = self.waiting_reason(slot);
             assert!(
                 reason.contains("quorate promote --force"),

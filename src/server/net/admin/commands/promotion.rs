@@ -198,7 +198,7 @@ fn check_whole(report: &StatusReport) -> Result<(), String> {
     }
 }
 
-/// Checks that no standby reaches the source, and that a majority of them has whole disks.
+/// Checks that no standby reaches the source, and that a majority of them has complete disks.
 fn check_force(report: &StatusReport, standby: &StandbyStatus) -> Result<(), String> {
     if standby.is_connected || standby.has_following_peer {
         let which = if standby.is_connected { "this" } else { "another" };
@@ -212,13 +212,13 @@ fn check_force(report: &StatusReport, standby: &StandbyStatus) -> Result<(), Str
     }
     check_whole(report)?;
 
-    // A txn reaches clients only once a majority of standbys has it. So a majority of whole disks has every such txn.
+    // A txn reaches clients only once a majority of standbys has it. So a majority of complete disks has every such txn.
     let reachable = report.peers.iter().filter(|peer| peer.outage.is_none()).map(|peer| peer.id);
     let whole: BTreeSet<ServerId> =
         reachable.filter(|id| !standby.partial_peers.contains(id)).chain([report.id]).collect();
     if !standby.members.members.is_empty() && !standby.members.is_quorum(&whole) {
         return Err(
-            "this standby does not reach the election ports of a majority of standbys with whole disks"
+            "this standby does not reach the election ports of a majority of standbys with complete disks"
                 .to_owned(),
         );
     }

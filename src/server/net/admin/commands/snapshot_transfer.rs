@@ -53,7 +53,7 @@ pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Resul
     let lineage = history().await.ok_or("event loop is not responding")?;
     let written = handle.snapshot().await.ok_or("event loop is not responding")??;
     if history().await.ok_or("event loop is not responding")? != lineage {
-        return Err("the history was replaced while the snapshot was written; try again".to_owned());
+        return Err("the data was replaced while the snapshot was written; try again".to_owned());
     }
 
     let is_streamed = parameter(query, "streaming").is_none_or(|value| value.eq_ignore_ascii_case("true"));
