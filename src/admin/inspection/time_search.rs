@@ -1,7 +1,8 @@
 //! Finds the txn that a time stands for, in logs whose clocks may run backwards.
 //!
 //! A *candidate* is a txn until that time whose successor is later. A clock that was set back passes the same time
-//! again, so there may be several, and the logs do not say which clock was right.
+//! again, so there may be several, and the logs do not say which clock was right. If the clock jumped ahead and was
+//! set back only after that time, the txns in between may be from before it, too.
 //!
 //! Invariants:
 //! * a txn is returned only if all candidates have the same nodes in the subtree that is wanted.
@@ -9,6 +10,7 @@
 use std::ops::ControlFlow;
 
 use anyhow::bail;
+use jiff::Timestamp;
 use quorate_base::Zxid;
 use quorate_core::tree::Txn;
 use quorate_storage::past::{PastFiles, PastTxn};
@@ -18,6 +20,8 @@ use super::{Gap, Moment, Reach, path_below};
 
 /// How long before the time the search begins, so that it does not read years of logs. A day covers a wrong time zone.
 const LOOKBACK_MS: i64 = 86_400_000;
+/// A shorter step back is the skew between two leaders, and no sign that a long pause before it was a jump.
+const CORRECTION_MS_MIN: i64 = 1_000;
 /// Number of candidates that a refusal names.
 const CANDIDATES_SHOWN: usize = 10;
 /// The part of a refusal by which a client recognizes it.
@@ -32,7 +36,7 @@ pub(super) fn txns_around(
 ) -> anyhow::Result<Option<(Zxid, Option<Zxid>)>> {
     let (moment, search) = (Moment::Time(time_ms), TimeSearch::run(files, time_ms, top, applied)?);
     let Some(&(last, next)) = search.candidates.last() else { return Ok(None) };
-    if search.is_ambiguous {
+    if search.is_ambiguous || search.ahead_until.is_some() {
         bail!(
             "{moment} {AMBIGUOUS}: it may mean {}; give a zxid instead, which `quorate history` shows for each change",
             search.choices().join(" or ")
@@ -66,6 +70,17 @@ struct TimeSearch {
     begins_later: bool,
     /// Whether the subtree may differ between the candidates.
     is_ambiguous: bool,
+    /// The steps that are longer than all later ones, oldest first.
+    steps: Vec<ForwardStep>,
+    /// The last txn of a clock that was ahead, if that clock may have dated a change of the subtree past the time.
+    ahead_until: Option<i64>,
+}
+
+/// The time between two txns: a pause, or a jump of the clock.
+struct ForwardStep {
+    length_ms: i64,
+    /// The time of the first change of the subtree after both this step and a candidate.
+    first_change_ms: Option<i64>,
 }
 
 impl TimeSearch {
@@ -89,9 +104,17 @@ impl TimeSearch {
                     if is_early(&before) && !is_early(&current) {
                         search.candidates.push((before, Some(current)));
                     }
-                    // Only what follows the first candidate can make the others differ from it.
-                    if !has_changed && !search.candidates.is_empty() {
-                        has_changed = Gap::between(files, before, current).is_some() || may_change(&txn, top);
+                    search.record_step(before, txn.time_ms, time_ms);
+
+                    // Only what follows the first candidate can make the others differ from it. Decoding is slow, so
+                    // after one change it is limited to the txns that a jump may have dated past the time.
+                    let longest_ms = search.steps.first().map_or(0, |step| step.length_ms);
+                    if !search.candidates.is_empty()
+                        && (!has_changed || txn.time_ms.saturating_sub(longest_ms) <= time_ms)
+                        && (Gap::between(files, before, current).is_some() || may_change(&txn, top))
+                    {
+                        has_changed = true;
+                        search.record_change(txn.time_ms);
                     }
                 }
             }
@@ -102,8 +125,45 @@ impl TimeSearch {
             if is_last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
 
+        // No txn may have been logged since the clock was corrected.
+        if let Some(last) = previous {
+            search.record_step(
+                last,
+                Timestamp::now().as_millisecond().max(time_ms.saturating_add(1)),
+                time_ms,
+            );
+        }
+
         search.candidates.extend(previous.filter(is_early).map(|last| (last, None)));
         Ok(search)
+    }
+
+    /// Records that the clock went from the txn `before` to `next_ms`, in a search for `time_ms`.
+    fn record_step(&mut self, before: Reach, next_ms: i64, time_ms: i64) {
+        let length_ms = next_ms.saturating_sub(before.time_ms.unwrap_or(next_ms));
+        if length_ms >= 0 {
+            self.steps.truncate(self.steps.partition_point(|step| step.length_ms > length_ms));
+            self.steps.push(ForwardStep { length_ms, first_change_ms: None });
+            return;
+        }
+
+        // The jump that is taken back is the last step that is long enough, so times before that stay usable. A pause
+        // hides a part of the correction, so the clock may have been ahead by the whole jump.
+        let back_ms = length_ms.saturating_neg();
+        let Some(jump) = self.steps.iter().rfind(|step| step.length_ms >= back_ms) else { return };
+        let ahead_ms = if back_ms < CORRECTION_MS_MIN { back_ms } else { jump.length_ms };
+        let may_be_early = |change_ms: i64| change_ms.saturating_sub(ahead_ms) <= time_ms;
+
+        // A step back to `time_ms` or before leads to another candidate instead.
+        if next_ms > time_ms && jump.first_change_ms.is_some_and(may_be_early) {
+            self.ahead_until = Some(before.zxid);
+        }
+    }
+
+    fn record_change(&mut self, change_ms: i64) {
+        for step in self.steps.iter_mut().rev().take_while(|step| step.first_change_ms.is_none()) {
+            step.first_change_ms = Some(change_ms);
+        }
     }
 
     fn choices(&self) -> Vec<String> {
@@ -111,7 +171,9 @@ impl TimeSearch {
         let zxids =
             self.candidates.iter().take(CANDIDATES_SHOWN).map(|(txn, _)| format!("zxid {:#x}", txn.zxid));
         let omitted = self.candidates.len().saturating_sub(CANDIDATES_SHOWN);
-        purged.into_iter().chain(zxids).chain((omitted > 0).then(|| format!("{omitted} more"))).collect()
+        let more = (omitted > 0).then(|| format!("{omitted} more"));
+        let ahead = self.ahead_until.map(|zxid| format!("a later txn up to zxid {zxid:#x}"));
+        purged.into_iter().chain(zxids).chain(more).chain(ahead).collect()
     }
 }
 

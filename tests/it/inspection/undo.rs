@@ -71,6 +71,39 @@ fn time_after_a_clock_jump_is_refused_with_its_candidates() {
 }
 
 #[test]
+fn time_between_a_clock_jump_and_its_correction_is_refused() {
+    const HOUR: i64 = 3_600_000;
+    let refused = "it may mean zxid 0x5 or a later txn up to zxid 0x7;";
+    // The times of the txns 6 and later.
+    for (times, to, expected) in [
+        (&[HOUR + 21, HOUR + 22, 40][..], "00:00:00.030", refused),
+        (&[HOUR + 21, HOUR + 22, HOUR / 2], "00:00:00.030", refused),
+        // The clock is ahead for longer than its error.
+        (
+            &[HOUR + 21, HOUR * 7 / 4, HOUR * 5 / 2, HOUR * 3 / 2],
+            "01:15",
+            "0x6 or a later txn up to zxid 0x8;",
+        ),
+        // No txn follows the correction.
+        (&[HOUR << 22, HOUR << 22], "00:00:00.030", refused),
+        // The time is before the jump.
+        (&[HOUR + 21, HOUR + 22, 40], "00:00:00.015", "as of zxid 0x4,"),
+        // A skew follows a pause.
+        (&[HOUR + 21, HOUR + 22, HOUR + 17], "00:30", "as of zxid 0x5,"),
+    ] {
+        let writes = Vec::from_iter([10, 20].iter().chain(times).map(|time_ms| ("/app", *time_ms)));
+        let fixture = with_times(&writes, 2);
+        let undo = |path: &str| fixture.run(&format!("undo {path} --yes {{server}} --to 1970-01-01T{to}Z"));
+        let output = match expected.starts_with("as of") {
+            true => undo("/app").expect_success(),
+            false => undo("/app").expect_failure(1),
+        };
+        assert!(output.contains(expected), "{times:?} {to}: {output}");
+        undo("/other").expect_success();
+    }
+}
+
+#[test]
 fn clock_skew_is_refused_only_if_it_changes_the_result() {
     let fixture = with_times(&[("/app", 10), ("/other", 31), ("/other", 29), ("/app", 32)], 100);
     let undo = |target: &str| fixture.run(&format!("undo {target} --yes --to 1970-01-01T00:00:00.030Z"));
