@@ -24,6 +24,17 @@ impl Snapshots {
         history: Option<Retention>,
         needed: Option<Zxid>,
     ) -> Result<Purged, Error> {
+        self.purge_down_to([0; 2], keep, history, needed)
+    }
+
+    /// Like [`purge_to_fit`](Self::purge_to_fit), but stops once the snapshots and the logs take at most `target_bytes`.
+    pub fn purge_down_to(
+        &self,
+        target_bytes: [u64; 2],
+        keep: usize,
+        history: Option<Retention>,
+        needed: Option<Zxid>,
+    ) -> Result<Purged, Error> {
         let keep = keep.max(KEPT_MIN);
 
         // Only a download of the past needs txns from before the current files, and it names none.
@@ -31,7 +42,7 @@ impl Snapshots {
             if needed == Some(Zxid::NONE) { Vec::new() } else { self.purge_archive(keep, history)? };
         files.extend(self.remove_archive_unless_all_fits()?);
 
-        let purged = self.purge_current_to_fit(keep, history, needed)?;
+        let purged = self.purge_current_to_fit(target_bytes, keep, history, needed)?;
         files.extend(purged.files);
         Ok(Purged { files, ..purged })
     }
@@ -49,6 +60,7 @@ impl Snapshots {
 
     fn purge_current_to_fit(
         &self,
+        target_bytes: [u64; 2],
         keep: usize,
         history: Option<Retention>,
         needed: Option<Zxid>,
@@ -70,7 +82,9 @@ impl Snapshots {
         };
 
         let fitting = self.oldest_fitting(&snapshots)?.unwrap_or(*second);
-        let oldest_kept = configured.max(fitting).min(*second).min(needed.unwrap_or(*second));
+        let within_target = self.oldest_where(&snapshots, |kind, kept, _| kept <= target_bytes[kind])?;
+        let wanted = within_target.map_or(configured, |oldest| oldest.min(configured));
+        let oldest_kept = wanted.max(fitting).min(*second).min(needed.unwrap_or(*second));
         let files = self.remove_older(generation, oldest_kept, None)?;
         Ok(Purged { is_reduced: oldest_kept > configured && !files.is_empty(), files })
     }
@@ -98,19 +112,29 @@ impl Snapshots {
 
     /// The oldest snapshot from which the files fit; -1 if all files do, and `None` if not even the newest ones do.
     fn oldest_fitting(&self, snapshots: &[NamedFile]) -> Result<Option<Zxid>, Error> {
+        // If both kinds share a volume, this leaves a third of it for the next log and the next snapshot.
+        let volumes = self.volumes()?;
+        self.oldest_where(snapshots, |kind, kept, freed| {
+            kept <= volumes[kind].usable_bytes().saturating_add(freed)
+        })
+    }
+
+    /// The oldest snapshot, or -1, at which the kept and freed bytes of snapshots (kind 0) and logs (1) are acceptable.
+    fn oldest_where(
+        &self,
+        snapshots: &[NamedFile],
+        is_acceptable: impl Fn(usize, u64, u64) -> bool,
+    ) -> Result<Option<Zxid>, Error> {
         let logs = list_logs(&*self.disk, &self.log_dir)?;
         let (snapshot_sizes, log_sizes) = (self.sizes(snapshots)?, self.sizes(&logs)?);
-        let [snapshot_volume, log_volume] = self.volumes()?;
 
-        // If both kinds share a volume, this leaves a third of it for the next log and the next snapshot.
-        let fits = |sizes: &[u64], kept_count: usize, usable_bytes: u64| {
+        let fits = |sizes: &[u64], kept_count: usize, kind: usize| {
             let (freed, kept) = sizes.split_at(sizes.len() - kept_count);
-            kept.iter().sum::<u64>() <= usable_bytes.saturating_add(freed.iter().sum())
+            is_acceptable(kind, kept.iter().sum(), freed.iter().sum())
         };
         Ok([Zxid::NONE].into_iter().chain(snapshots.iter().map(|file| file.zxid)).find(|oldest| {
             let kept_count = snapshots.iter().filter(|file| file.zxid >= *oldest).count();
-            fits(&snapshot_sizes, kept_count, snapshot_volume.usable_bytes())
-                && fits(&log_sizes, logs_for(&logs, *oldest).len(), log_volume.usable_bytes())
+            fits(&snapshot_sizes, kept_count, 0) && fits(&log_sizes, logs_for(&logs, *oldest).len(), 1)
         }))
     }
 

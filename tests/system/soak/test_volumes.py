@@ -167,6 +167,22 @@ def test_early_purge_waits_until_the_volume_is_half_full(server):
 
 
 @pytest.mark.ci
+def test_early_purge_keeps_most_of_the_history(server):
+    (server.directory / "other").write_bytes(bytes(VOLUME_MIB * MIB // 2))
+    server.settings["snapCount"] = 10
+    server.serve()
+    server.create_tree(NODE_BYTES)
+    counts = []
+    for _ in range(VOLUME_MIB // 2):
+        server.rewrite(1)
+        counts.append(len(server.files("snapshot")))
+
+    until("the log names the reason", lambda: "purged early, since space is short" in server.output())
+    assert min(counts[len(counts) // 3 :]) > max(counts) / 3, counts
+    assert not server.has_warned("keeping less")
+
+
+@pytest.mark.ci
 def test_other_files_shorten_the_history_only_if_it_does_not_fit(site, server):
     def reach() -> dict:
         command = [QUORATE, "status", "--json", "--admin", "0", f"{server.address}:2181"]

@@ -130,7 +130,12 @@ impl Round {
             .tightest()?
             .is_some_and(|it| it.usable_bytes() < 2 * self.state.tree_bytes + it.reserve_bytes);
         let needed_after = self.state.needed_after.filter(|_| !is_last_chance);
+        let is_early = !self.is_purge_due;
         let purged = match self.state.is_disk_whole {
+            true if is_early && !self.is_refusing => {
+                let target_bytes = early_target_bytes(self.snapshots.volumes()?, self.snapshots.usage()?);
+                self.snapshots.purge_down_to(target_bytes, keep, history, needed_after)?
+            }
             true => self.snapshots.purge_to_fit(keep, history, needed_after)?,
             false => {
                 let files = self.snapshots.purge_retaining(keep, history.filter(|_| !self.is_refusing))?;
@@ -144,7 +149,8 @@ impl Round {
             );
         }
         if !purged.files.is_empty() {
-            info!(files = purged.files.len(), "old snapshots and logs purged");
+            let reason = if is_early { " early, since space is short" } else { "" };
+            info!(files = purged.files.len(), "old snapshots and logs purged{reason}");
         }
         Ok(())
     }
@@ -184,12 +190,27 @@ impl Round {
 /// Returns by how much the usable space exceeds the server's own files, on volumes that are over half full. Until that
 /// is 0, no purge is early, however much other files take.
 fn spare_bytes(volumes: [VolumeSpace; 2], usage: FileUsage) -> u64 {
-    let own_bytes = match is_one_volume(volumes) {
-        true => [usage.snapshot_bytes + usage.log_bytes; 2],
-        false => [usage.snapshot_bytes, usage.log_bytes],
-    };
+    let own_bytes = own_bytes(volumes, usage);
     let tight = volumes.into_iter().zip(own_bytes).filter(|(volume, _)| volume.is_over_half_full());
     tight.map(|(volume, own)| volume.usable_bytes().saturating_sub(own)).min().unwrap_or(u64::MAX)
+}
+
+/// Returns the sizes to which an early purge reduces the snapshots and the logs. It is due when they take half of the
+/// space that they can use, and leaves three eighths, so that most of the past stays.
+fn early_target_bytes(volumes: [VolumeSpace; 2], usage: FileUsage) -> [u64; 2] {
+    let (own, sizes) = (own_bytes(volumes, usage), [usage.snapshot_bytes, usage.log_bytes]);
+    [0, 1].map(|at| {
+        let target = own[at].saturating_add(volumes[at].usable_bytes()) / 8 * 3;
+        (u128::from(target) * u128::from(sizes[at]) / u128::from(own[at].max(1))) as u64
+    })
+}
+
+/// Returns the size of the server's own files on each volume.
+fn own_bytes(volumes: [VolumeSpace; 2], usage: FileUsage) -> [u64; 2] {
+    match is_one_volume(volumes) {
+        true => [usage.snapshot_bytes + usage.log_bytes; 2],
+        false => [usage.snapshot_bytes, usage.log_bytes],
+    }
 }
 
 fn is_one_volume([snapshots, log]: [VolumeSpace; 2]) -> bool {
