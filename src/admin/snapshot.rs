@@ -85,7 +85,7 @@ pub fn load_checked(path: &Path) -> Result<Loaded, Error> {
 /// Warns of the nodes whose ACL is lost, and returns their paths.
 pub fn warn_of_lost_acls(tree: &Tree, console: &dyn Console) -> Vec<String> {
     let paths = tree.image().lost_acl_paths();
-    LostAclWarning::of(&paths).iter().for_each(|warning| console.warn(&warning.to_string()));
+    LostAclWarning::of(&paths).iter().for_each(|warning| console.warn(&warning.for_file()));
     paths
 }
 

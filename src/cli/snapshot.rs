@@ -281,12 +281,12 @@ fn show_checked(path: &Path, loaded: &Loaded, form: OutputFormat) -> Result<(), 
 
     let nodes = tree.node_count();
 
-    // ZooKeeper writes a snapshot while it applies txns. Such a file is valid, but needs its log.
+    // ZooKeeper writes a snapshot while it applies txns. Such a file is valid, and can be restored without a log.
     let note = match (tree.fuzzy_until(), summary.digest) {
-        (Some(reaches), _) => format!("fuzzy, needs the log up to {reaches}"),
+        (Some(reaches), _) => format!("fuzzy: a restore may lack changes of the last txns, up to {reaches}"),
         (None, Some((zxid, _))) if tree.is_digest_unverified() => {
             format!(
-                "the digest at {zxid} does not match: written while the next txn was applied, needs the log with that txn"
+                "fuzzy: the digest at {zxid} does not match, as is usual for a busy ZooKeeper; a restore may have a part of the next txn"
             )
         }
         (None, Some(_)) => "the digest matches".to_owned(),

@@ -282,7 +282,7 @@ impl NewBackup {
         wall_ms: i64,
         console: &dyn Console,
     ) -> anyhow::Result<(SaveReport, Vec<String>)> {
-        LostAclWarning::of(&summary.lost_acls).iter().for_each(|warning| console.warn(&warning.to_string()));
+        LostAclWarning::of(&summary.lost_acls).iter().for_each(|warning| console.warn(&warning.for_file()));
         let Some(folder) = &self.folder else {
             self.rename()?;
             let file = self.file.display().to_string();

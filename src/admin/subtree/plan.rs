@@ -12,7 +12,7 @@ use anyhow::{Context as _, bail, ensure};
 use quorate_base::path::parent_of;
 use quorate_core::proto::frame::FRAME_BYTES_MAX;
 use quorate_core::proto::{Acl, ErrorCode, Op, Stat, perms};
-use quorate_core::tree::NodeKind;
+use quorate_core::tree::{NodeKind, is_lost_acl};
 
 use super::OnProgress;
 use super::change::{Action, Change, ChangeList};
@@ -297,6 +297,8 @@ impl Planner {
                 bail!("{} is now an ephemeral node, which only its session may replace", printable(&path))
             }
             (Some(old), Some(mut new)) => {
+                // The existing node may have the only copy of an ACL that the source has lost.
+                new.acl.take_if(|acl| is_lost_acl(acl));
                 if self.keeps_root_closed && path == "/" && grants_more(&old, &new) {
                     self.plan.summary.skipped_root_acl =
                         new.acl.take().map(|acl| acl.iter().map(acl_text).collect::<Vec<_>>().join(","));

@@ -26,6 +26,11 @@ static LOST_LIST: LazyLock<Arc<[Acl]>> = LazyLock::new(|| {
     Arc::new([Id::new("world", "anyone"), Id::new("ip", "0.0.0.0")].map(|id| Acl { perms: 0, id }))
 });
 
+/// Returns whether `acl` only stands in for one that is lost.
+pub fn is_lost_acl(acl: &[Acl]) -> bool {
+    *acl == **LOST_LIST
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct AclTable {
     entries: Slots<Entry>,
@@ -55,7 +60,7 @@ impl Entry {
 
     /// Returns whether the list is missing, or was missing in an earlier snapshot.
     pub fn is_lost(&self) -> bool {
-        *self.effective_list() == *LOST_LIST
+        is_lost_acl(self.effective_list())
     }
 }
 

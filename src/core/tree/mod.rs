@@ -34,6 +34,7 @@ mod repair;
 mod slots;
 
 pub use acl::{AclCheck, Schemes};
+pub use acl_table::is_lost_acl;
 pub use apply_result::{ApplyResult, DigestMismatch, NodeChange, Outcome};
 pub use data_tree::{NodeIndex, Tree};
 pub use hint::{HINTS_MAX, Hint, Hints, PrefetchDepth};

@@ -35,6 +35,11 @@ impl LostAclWarning {
         let named = paths.iter().take(NAMED_MAX).cloned().collect();
         (!paths.is_empty()).then_some(LostAclWarning { count: paths.len(), named })
     }
+
+    /// Returns the text for a snapshot file, whose server or log may still have the ACLs.
+    pub fn for_file(&self) -> String {
+        format!("this file lacks ACLs that its server may still have; once restored from it, {self}")
+    }
 }
 
 impl fmt::Display for LostAclWarning {

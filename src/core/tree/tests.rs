@@ -425,6 +425,12 @@ proptest! {
         let start = start.index(states.len());
         let (body, end) = fuzzy(&states, start, steps.into_iter());
         let mut read = Tree::from_body(states[start].zxid(), body, None).expect("parents come first");
+        // A snapshot of the fuzzy tree has closed ACLs in place of the missing ones.
+        let mut copy = Tree::from_body(read.zxid(), read.image().to_body(), None).expect("parents come first");
+        txns[start..end].iter().for_each(|txn| copy.reapply(txn));
+        assert_agrees(&copy, &models[end]);
+        prop_assert!(!copy.has_lost_acls());
+
         txns[start..end].iter().for_each(|txn| read.reapply(txn));
         assert_agrees(&read, &models[end]);
         prop_assert_eq!((read.digest(), read.acl_pending_count()), (states[end].digest(), 0));

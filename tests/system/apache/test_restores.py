@@ -247,6 +247,14 @@ def test_running_server_takes_a_backup_that_lacks_acls(site, ensemble, as_super,
         assert contents(tree(server)) == RESTORED
         succeed("deleteall", "/app", "--server", server.endpoint, *as_super)
     assert NAMED in done.stderr
+    assert "this file lacks ACLs" in done.stderr
+
+    # An existing node keeps its ACL.
+    for path in "/app", "/app/lost":
+        succeed("create", path, "--server", server.endpoint)
+    for file in export, fuzzy:
+        succeed("import", file, "/app", "--server", server.endpoint, *as_super)
+        assert contents(tree(server)) == RESTORED | {"/app/lost": (b"x", OPEN_ACL)}
 
     assert NAMED in succeed("snapshot", "restore", fuzzy, *admin(server), *as_super).stderr
     serve([server])
