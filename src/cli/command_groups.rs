@@ -28,6 +28,14 @@ const ALIASES: [(&str, &str); 2] = [
     ("restore", "Restore a backup; short for `snapshot restore`"),
 ];
 
+/// Returns the program with its aliases as commands, for completion.
+pub fn with_aliases(program: Command) -> Command {
+    let aliases = [("backup", "save"), ("restore", "restore")].map(|(alias, name)| {
+        Some(program.find_subcommand("snapshot")?.find_subcommand(name)?.clone().name(alias))
+    });
+    program.subcommands(aliases.into_iter().flatten())
+}
+
 /// Returns the program with this list in its help.
 pub fn with_groups(program: Command) -> Command {
     let describe = |name: &str| match ALIASES.iter().find(|(alias, _)| *alias == name) {

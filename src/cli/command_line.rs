@@ -13,6 +13,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command};
 
 use super::connect_string::ConnectStringError;
@@ -40,12 +41,26 @@ pub(crate) fn parse(args: Vec<OsString>) -> anyhow::Result<ArgMatches> {
     // A bad connect string has the exit code 1 in these commands, as in zkCli.
     let is = |at: usize, name: &str| args.get(at).is_some_and(|word| word == name);
     let is_like_zkcli = is(1, "shell") || is(1, "bench") && !is(2, "lock");
-    program.try_get_matches_from(args).map_err(|error| {
+    program.try_get_matches_from(&args).map_err(|error| {
         match error.source().and_then(|source| source.downcast_ref::<ConnectStringError>()) {
             Some(invalid) if is_like_zkcli => invalid.clone().into(),
-            Some(_) | None => error.exit(),
+            Some(_) | None => with_advice(error, &args).exit(),
         }
     })
+}
+
+/// Replaces a usage error whose text would mislead.
+fn with_advice(error: clap::Error, args: &[OsString]) -> clap::Error {
+    let is_rm = args.get(1).is_some_and(|word| word == "rm" || word == "rmr");
+    let after_undo = args.iter().skip_while(|word| *word != "--undo").nth(1);
+    let advice = match (error.kind(), after_undo.and_then(|word| word.to_str()?.parse::<u32>().ok())) {
+        (ErrorKind::InvalidSubcommand, _) if is_rm => {
+            "no such command; `quorate delete` deletes a node, and `quorate deleteall` a subtree".to_owned()
+        }
+        (ErrorKind::ArgumentConflict, Some(copy)) => format!("--undo takes no file; write --undo={copy}"),
+        _ => return error,
+    };
+    clap::Error::raw(error.kind(), advice + "\n")
 }
 
 /// Returns whether the parsed command can lead to a context.

@@ -3,7 +3,8 @@
 //! Invariants:
 //! * only `y` or `yes` agrees; the end of the input does not.
 
-use std::io::{self, IsTerminal as _};
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::{Context as _, ensure};
 use quorate_api::recovery::Mode;
@@ -53,6 +54,15 @@ pub fn has_terminal() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
+/// Prints a question to standard error or, if that is redirected, to the terminal on which the user replies.
+pub fn show_question(question: &str) {
+    let prompt = format!("{question} [y/N] ");
+    let write_to_terminal = || File::options().write(true).open("/dev/tty")?.write_all(prompt.as_bytes());
+    if io::stderr().is_terminal() || !io::stdin().is_terminal() || write_to_terminal().is_err() {
+        eprint!("{prompt}");
+    }
+}
+
 /// Asks a question, and reads the reply from standard input. The read runs under `call`: an earlier step may have
 /// installed a handler for Ctrl-C, so that the signal no longer ends the process by itself.
 pub fn ask(question: &str) -> anyhow::Result<bool> {
@@ -61,7 +71,7 @@ pub fn ask(question: &str) -> anyhow::Result<bool> {
 
 /// Like [`ask`], inside a runtime.
 pub async fn ask_async(question: &str) -> anyhow::Result<bool> {
-    eprint!("{question} [y/N] ");
+    show_question(question);
     let reply = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?;
     let reply = reply.transpose().context("cannot read standard input")?.unwrap_or_default();
     Ok(matches!(reply.trim().to_lowercase().as_str(), "y" | "yes"))

@@ -54,6 +54,7 @@ pub struct ManArgs {
 
 /// Prints the script for a shell.
 pub fn completions(args: &CompletionsArgs, program: Command) -> anyhow::Result<ExitCode> {
+    let program = crate::command_groups::with_aliases(program);
     match args.words.is_empty() {
         true => output::print(&script(args.shell, &program))?,
         false => output::print(completion::reply(program, &args.words).as_bytes())?,

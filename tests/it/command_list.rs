@@ -37,3 +37,8 @@ pub fn has_subcommands(commands: &Commands, command: &str) -> bool {
 pub fn output(arguments: &[&str]) -> String {
     ProgramOutput::new(isolated(PROGRAM).args(arguments).env_clear().output().unwrap()).expect_success()
 }
+
+/// Returns whether a command is only a shorter name of another one.
+pub fn is_alias(name: &str) -> bool {
+    ["quorate backup", "quorate restore"].contains(&name)
+}

@@ -344,6 +344,7 @@ fn restore_of_a_standalone_server_is_undone_and_its_clients_reconnect() {
         if is_running {
             let output = restore(&format!("tree {admin}"));
             assert!(output.stderr.contains("brings back the tenants"), "{}", output.stderr);
+            assert!(output.stderr.contains("restore --undo"), "{}", output.stderr);
             assert!(output.expect_success().contains(r#""restored":true"#));
         } else {
             servers[0].kill();

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use crate::command_list::{commands, has_subcommands};
+use crate::command_list::{commands, has_subcommands, is_alias};
 use crate::testkit::client::Client;
 use crate::testkit::ensemble::{OWNER, PASSWORD, authenticate};
 use crate::testkit::files::{ClientAddress, EnsembleFiles, Peer};
@@ -243,7 +243,7 @@ fn missing_commands(table: &[(&str, &str)]) -> Vec<String> {
         calls.filter_map(|call| commands.keys().rfind(|name| begins_with(call, name))).collect();
 
     let exempt = Vec::from_iter(WITHOUT_CONTEXT.concat().iter().map(|name| format!("quorate {name}")));
-    let leaves = commands.keys().filter(|name| !has_subcommands(&commands, name));
+    let leaves = commands.keys().filter(|name| !has_subcommands(&commands, name) && !is_alias(name));
     let connecting = leaves.filter(|name| !exempt.iter().any(|exempt| begins_with(name, exempt)));
     connecting.filter(|name| !run.contains(name)).cloned().collect()
 }

@@ -221,6 +221,9 @@ impl Backup {
         }
 
         port.restore(content).await?;
+        if is_quorate {
+            console.warn("the old data is kept: on the stopped server, `quorate snapshot restore --undo` brings it back");
+        }
         console.print(&format!("{} holds {holds}; its clients reconnect", port.host))?;
         Ok(RestoreOutcome::Restored)
     }

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_base::{Branch, Epoch, Origin};
+use quorate_base::{Branch, Epoch, HistoryId, Origin};
 use quorate_core::tree::{Tree, Txn};
 use quorate_storage::restore::{BackupInfo, restore};
 use quorate_storage::undo_restore::{UndoJournal, UndoRequest, exchange, read_old};
@@ -19,6 +19,8 @@ pub struct RestoreUndo {
     pub copy: u32,
     /// The N that the present files get.
     pub kept_as: u32,
+    /// The lineage that a member gets back, if it is known. Unlike `copy`, it is the same on all members.
+    pub lineage: Option<HistoryId>,
     layout: Layout,
     request: UndoRequest,
     /// `None` if an interrupted run has checked it.
@@ -28,19 +30,20 @@ pub struct RestoreUndo {
 impl RestoreUndo {
     /// Reads the old data. Changes nothing.
     pub fn prepare(layout: &Layout, request: UndoRequest) -> Result<RestoreUndo, Error> {
-        let (copy, kept_as, tree) = match UndoJournal::find(&FileSystem, layout)? {
+        let (copy, kept_as, lineage, tree) = match UndoJournal::find(&FileSystem, layout)? {
             Some(journal) if request.copy.is_none_or(|copy| copy == journal.copy) => {
-                (journal.copy, journal.kept_as, None)
+                (journal.copy, journal.kept_as, None, None)
             }
             Some(_) | None => {
                 let mut old = read_old(&FileSystem, layout, request, &Tree::contents())?;
+                let lineage = old.lineage().filter(|_| request.has_peers).map(|lineage| lineage.id);
                 for (_, txn) in old.txns {
                     old.tree.apply(&Txn::decode(txn).expect("txns are validated when they are read"));
                 }
-                (old.copy, old.kept_as, Some(old.tree))
+                (old.copy, old.kept_as, lineage, Some(old.tree))
             }
         };
-        Ok(RestoreUndo { copy, kept_as, layout: layout.clone(), request, tree })
+        Ok(RestoreUndo { copy, kept_as, lineage, layout: layout.clone(), request, tree })
     }
 
     /// Returns whether this only completes an earlier run.

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::context::{Context, SIGNALLED, Stop, warn};
 use super::job::Job;
 use super::reaper::{Exit, POLL_INTERVAL};
+use super::terminal::own_foreground_group;
 
 /// The time for which a command is continued after Ctrl-Z: `top` first restores the screen, and then stops itself.
 const RESUME_PERIOD: Duration = Duration::from_secs(2);
@@ -54,6 +55,9 @@ impl<'a> UserCommand<'a> {
         };
         let suspensions = listen(Signal::SIGTSTP)?;
         let _background_access = (listen(Signal::SIGTTIN)?, listen(Signal::SIGTTOU)?);
+
+        // In a shared group, Ctrl-\ is meant for the command, which may survive it: Java only dumps its threads.
+        let _quit_key = own_foreground_group().map(|_| listen(Signal::SIGQUIT)).transpose()?;
 
         let mut variables = vec![self.variable];
         variables.extend(context.connection_context.clone().map(|name| ("QUORATE_CONTEXT", name)));

@@ -41,6 +41,8 @@ pub struct Connection {
     /// The ensemble with which the shell began, and the flags that led to it.
     first: (Endpoint, ConnectionArgs),
     pub stdin_use: StdinUse,
+    /// Whether the command was given without `shell`, so that no script expects zkCli's texts.
+    pub is_short_form: bool,
     /// The options of new sessions.
     connector: Connector,
     pub screen: Screen,
@@ -72,6 +74,7 @@ impl Connection {
             endpoint,
             first,
             stdin_use,
+            is_short_form: false,
             connector,
             screen,
             current,

@@ -29,7 +29,7 @@ pub fn surplus(command: &ParsedCommand, surplus: &[String]) -> Option<String> {
     let name = command.form.name;
     let advice = match command.form.verb {
         Verb::Set | Verb::Create => quote_data(command),
-        _ => format!("usage: {}", command.form.full_usage().lines().next().unwrap_or_default()),
+        _ => format!("usage: {}", command.form.short_usage()),
     };
     Some(format!("surplus arguments for {name}: {}\n{advice}", surplus.join(" ")))
 }

@@ -81,7 +81,7 @@ pub async fn ask(stdin_use: StdinUse, question: &str) -> anyhow::Result<bool> {
 
     // A read cannot be cancelled, and would take the next command. So it begins only when a line is there.
     let reply = cancellable(stdin_use, async {
-        eprint!("{question} [y/N] ");
+        crate::confirm::show_question(question);
         while poll(&mut [PollFd::new(io::stdin().as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) != Ok(1) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }

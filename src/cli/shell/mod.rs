@@ -93,15 +93,17 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
                     connector = connector.with_detached();
                 }
             }
+            Err(error) if args.short_form => return Ok(screen.print_typo_error(&words[0], &error)),
             Err(error) => return Ok(screen.print_script_error(&words[0], &error)),
         }
     }
 
-    let connection = if needs_ensemble {
+    let mut connection = if needs_ensemble {
         args.connection(connector, screen, StdinUse::Data)?
     } else {
         Connection::new(args.connection.clone(), Endpoint::default(), connector, screen, StdinUse::Data)
     };
+    connection.is_short_form = args.short_form;
     let mut shell = Shell::new(connection, Input::Script)?;
     if needs_session && let Err(code) = shell.begin() {
         return Ok(code);

@@ -7,6 +7,7 @@
 //! See also: single nodes (`execute`).
 
 use std::collections::VecDeque;
+use std::io::{self, IsTerminal as _};
 use std::ops::Range;
 use std::pin::Pin;
 
@@ -19,7 +20,6 @@ use super::output::{CommandError, CommandOutput};
 use super::progress::Progress;
 use super::watches::{WatchKind, Watcher};
 use super::zkcli_format::{self, error_on};
-use crate::confirm::has_terminal;
 use crate::output::{printable, with_commas};
 
 /// Default number of nodes per transaction of `deleteall`, as in zkCli.
@@ -63,7 +63,9 @@ impl CommandRunner<'_> {
         let batch = self.command.number::<i32>("b")?;
         let batch = batch.map_or(DELETE_BATCH, |batch| usize::try_from(batch).unwrap_or(0).max(1));
         let is_dry = self.command.has("-dry-run");
-        if self.path() == "/" && !is_dry && !self.command.has("-yes") && has_terminal() {
+
+        // Standard error does not count: `deleteall /$UNSET 2>/dev/null` needs the question most.
+        if self.path() == "/" && !is_dry && !self.command.has("-yes") && io::stdin().is_terminal() {
             self.confirm_emptying().await?;
         }
 
@@ -85,10 +87,11 @@ impl CommandRunner<'_> {
         let is_deleted = delete(&self.client, &nodes, batch, progress).await;
         if is_deleted && is_partial {
             // On its own, zkCli's text reads like a refusal.
-            let count = with_commas(nodes.len() as u64);
-            self.connection
-                .screen
-                .print_hint(&format!("deleted {count} nodes; / and /zookeeper always stay"));
+            let summary = format!("deleted {}; / and /zookeeper always stay", format_count(&nodes));
+            if self.connection.is_short_form {
+                return Ok(CommandOutput::err(summary).field("complete", false));
+            }
+            self.connection.screen.print_hint(&summary);
         }
 
         let is_done = is_deleted && !is_partial;
@@ -113,8 +116,7 @@ impl CommandRunner<'_> {
         for node in nodes {
             listing.push(&printable(node), || node.as_str().into())?;
         }
-        let total =
-            format!("Would delete {} nodes on {}", with_commas(nodes.len() as u64), self.connection.endpoint);
+        let total = format!("Would delete {} on {}", format_count(nodes), self.connection.endpoint);
         Ok(listing.finish("paths")?.and_err(total))
     }
 
@@ -214,6 +216,10 @@ impl CommandRunner<'_> {
             Ok(children)
         })
     }
+}
+
+fn format_count(nodes: &[String]) -> String {
+    format!("{} {}", with_commas(nodes.len() as u64), if nodes.len() == 1 { "node" } else { "nodes" })
 }
 
 /// Returns whether `deleteall` may delete a node. ZooKeeper's own nodes are kept.

@@ -230,10 +230,15 @@ fn announce(loaded: &Loaded, confirm: ConfirmArgs, out: &Transcript) -> Value {
     })
 }
 
-/// Warns under `sudo` of a directory that does not show the server's user, such as a disk that was just mounted.
+/// Warns root of a directory that does not show the server's user, such as a disk that was just mounted.
 fn warn_of_root_owner(dirs: [&Path; 2], out: &Transcript) {
-    let of_root = dirs.into_iter().find(|dir| dir.metadata().is_ok_and(|dir| dir.uid() == 0));
-    if let Some(dir) = of_root.filter(|_| std::env::var_os("SUDO_USER").is_some()).map(Path::display) {
+    // Without `sudo`, only write access for the group or for all suggests that the server has another user.
+    let is_sudo = std::env::var_os("SUDO_USER").is_some();
+    let is_root = is_sudo || Path::new("/proc/self").metadata().is_ok_and(|process| process.uid() == 0);
+    let of_root = dirs
+        .into_iter()
+        .find(|dir| dir.metadata().is_ok_and(|dir| dir.uid() == 0 && (is_sudo || dir.mode() & 0o022 != 0)));
+    if let Some(dir) = of_root.filter(|_| is_root).map(Path::display) {
         out.warn(&format!(
             "{dir} belongs to root, and so will the restored files; if the server runs as another user, run \
              `chown -R USER: {dir}` before it starts"

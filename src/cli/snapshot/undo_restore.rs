@@ -41,6 +41,10 @@ pub fn run(
     let request = UndoRequest { copy, has_peers: kind == ServerKind::Member };
     let undo = during("reading the old data", || RestoreUndo::prepare(layout, request))?;
     let (place, old, copy, kept_as) = (describe(layout), undo.to_string(), undo.copy, undo.kept_as);
+    let lineage = undo.lineage.map(|id| id.to_string());
+    if let Some(lineage) = &lineage {
+        out.print(&format!("lineage: {lineage}, which must be the same on every member"))?;
+    }
 
     // The server cannot start before an interrupted run is completed, whatever its peers do.
     if !undo.is_interrupted() {
@@ -60,12 +64,12 @@ pub fn run(
             "kept: the data until now, as replaced-{kept_as}.*; --undo={kept_as} brings it back"
         ))?;
         if request.has_peers {
-            out.print("undo the restore on every other voter before starting any")?;
+            out.print("undo the restore on every other voter before starting any; if that fails on one, start it only after the others serve")?;
         }
     }
-    out.finish(
-        json!({"undone": !confirm.dry_run, "dryRun": confirm.dry_run, "copy": copy, "keptAs": kept_as}),
-    )
+    out.finish(json!({
+        "undone": !confirm.dry_run, "dryRun": confirm.dry_run, "copy": copy, "keptAs": kept_as, "history": lineage,
+    }))
 }
 
 fn check_peers(server: &StoppedServer, connection: &ConnectionArgs, out: &Transcript) -> anyhow::Result<()> {

@@ -160,7 +160,11 @@ fn first_zxid(known: Epoch, newest: Zxid, copy: BackupInfo) -> Result<Zxid, Stri
     let epoch = match copy.epoch {
         Some(epoch) if epoch > known => Some(epoch).filter(|epoch| *epoch <= Epoch::MAX),
         Some(epoch) => {
-            return Err(format!("the epoch {epoch} is not above {known}, the last one known to this server"));
+            let remedy = epoch_after(known)
+                .map_or(String::new(), |next| format!("; restore every member with --epoch {next}"));
+            return Err(format!(
+                "the epoch {epoch} is not above {known}, the last one known to this server{remedy}"
+            ));
         }
         None if copy.epoch_min > known => Some(copy.epoch_min).filter(|epoch| *epoch <= Epoch::MAX),
         None => epoch_after(known),
@@ -362,7 +366,10 @@ pub(crate) mod tests {
 
         let at = |epoch| restored(&old, &layout, BackupInfo { epoch: Some(Epoch(epoch)), ..copy() });
         let refused = at(2_000).unwrap_err().to_string();
-        assert_eq!(refused, "/data: the epoch 2000 is not above 2000, the last one known to this server");
+        assert_eq!(
+            refused,
+            "/data: the epoch 2000 is not above 2000, the last one known to this server; restore every member with --epoch 3000"
+        );
         assert_eq!(at(2_001).unwrap().zxid, Zxid::new(Epoch(2_001), 10));
         assert_eq!(at(2_001).unwrap().zxid, Zxid::new(Epoch(2_001), 10), "the same once more");
         assert!(at(u32::MAX).is_err());

@@ -64,6 +64,13 @@ pub struct OldHistory<T> {
     record: StateRecord,
 }
 
+impl<T> OldHistory<T> {
+    /// Returns `None` if no Quorate leader has named the history.
+    pub fn lineage(&self) -> Option<Lineage> {
+        self.record.state.lineage
+    }
+}
+
 /// An unfinished exchange of two lineages. Its file is the next `quorate-state`, under a name that shows the progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UndoJournal {
@@ -255,7 +262,13 @@ fn select(
     present: &Evidence,
     all: &Copies,
 ) -> Result<(u32, Vec<KeptFile>), Error> {
-    let refused = |why: &str| Error::refused(&layout.data_dir, format!("not undone: {why}{}", choices(all)));
+    // Old data without a lineage loses an election against a member that still has the restored data.
+    let mut advice = choices(all);
+    if !copies(disk, layout, "superseded-")?.is_empty() {
+        advice += ". The files superseded-N.* hold data that a leader has replaced. To bring that back, rename them to \
+                   replaced-M.* with an unused M, and pass --undo=M";
+    }
+    let refused = |why: &str| Error::refused(&layout.data_dir, format!("not undone: {why}{advice}"));
     if let Some(copy) = request.copy {
         let files = all.get(&copy).ok_or_else(|| refused(&format!("there is no {COPY_PREFIX}{copy}.*")))?;
         return Ok((copy, files.clone()));
@@ -312,7 +325,11 @@ fn choices(all: &Copies) -> String {
     let choices: Vec<String> = all.iter().filter_map(describe).collect();
     match choices.is_empty() {
         true => String::new(),
-        false => format!(". To bring back other data that was set aside, pass {}", choices.join(" or ")),
+        false => format!(
+            ". To bring back other data that was set aside, pass {}. With --dry-run, each shows its number of \
+             nodes and the time of its last txn",
+            choices.join(" or ")
+        ),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Generates `docs/reference/commands.md` from the help of the program.
 
 use super::{anchor, assert_generated};
-use crate::command_list::{commands, output};
+use crate::command_list::{commands, is_alias, output};
 
 /// The text of the reference of commands before the help.
 const INTRODUCTION: &str = "\
@@ -78,7 +78,7 @@ fn command_reference() -> String {
     }
 
     let mut of_parent = Vec::new();
-    for command in commands().keys().filter(|name| !name.contains(" help")) {
+    for command in commands().keys().filter(|name| !name.contains(" help") && !is_alias(name)) {
         let mut own = help(command);
         let links = Vec::from_iter(shared.iter().filter_map(|options| options.extract(&mut own)));
         let mut own = Vec::from_iter(own.iter().map(|entries| entries.join("\n")));

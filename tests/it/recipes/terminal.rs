@@ -85,6 +85,33 @@ async fn ctrl_c_and_sigint_each_reach_the_command_once() {
 }
 
 #[tokio::test]
+async fn command_that_handles_sigquit_survives_the_quit_key() {
+    if lacks_tools(TOOLS) {
+        return;
+    }
+    let (_ensemble, servers) = start(1);
+    let job = "ulimit -c 0; trap 'sleep 0.3; exit 7' QUIT; echo ready; while :; do sleep 0.05; done";
+    let mut terminal = Terminal::open(&servers, "set -m; job; echo status=$?", job);
+    terminal.text_after("ready").await;
+    terminal.press("\x1c").await;
+    assert_eq!(terminal.text_after("status=").await, "7");
+}
+
+#[tokio::test]
+async fn deleteall_asks_for_the_root_although_stderr_is_redirected() {
+    if lacks_tools(TOOLS) {
+        return;
+    }
+    let (_ensemble, servers) = start(1);
+    let script =
+        "quorate create /kept x; quorate deleteall / 2>/dev/null </dev/tty; echo; echo left=$(quorate ls /)";
+    let mut terminal = Terminal::open(&servers, script, "");
+    terminal.press("n\n").await;
+    terminal.text_after("[y/N]").await;
+    assert_eq!(terminal.text_after("left=").await, "[kept, zookeeper]");
+}
+
+#[tokio::test]
 async fn ctrl_z_does_not_leave_the_command_stopped() {
     if lacks_tools(TOOLS) {
         return;

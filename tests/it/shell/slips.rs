@@ -1,11 +1,14 @@
 //! Slips of the hand: surplus words, the root, a forgotten chroot, a missing unit, and what Tab offers.
 
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
 use serde_json::json;
 
 use super::site::{BOB, Site, assert_has};
 use super::terminal::Terminal;
 use crate::testkit::needs::lacks_tools;
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, isolated, program};
+use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, free_port, isolated, program};
 
 /// Runs a command of the program, whose words are separated by spaces.
 fn quorate(site: &Site, chroot: &str, line: &str) -> ProgramOutput {
@@ -67,6 +70,51 @@ fn deleteall_has_a_dry_run_and_asks_for_the_root() {
     site.prepare(&["create -p /a/b x"]);
     assert_has(&terminal(&site, &["deleteall", "--yes", "/"]).end().0, "deleted 2 nodes");
     assert_eq!(site.ok("ls /"), "[zookeeper]\n");
+}
+
+#[test]
+fn short_forms_explain_results_and_mistakes_to_scripts() {
+    let site = Site::start();
+    site.prepare(&["create /a x"]);
+    for (line, status, text) in [
+        ("rm /a", 2, "`quorate delete`"),
+        ("restore --undo 2 --data-dir data", 2, "write --undo=2"),
+        ("deleteall / a", 1, "[--dry-run] [--yes]"),
+        ("deleteall /a --dryrun", 1, "Unrecognized option"),
+        ("deleteall /a --dry-run", 0, "Would delete 1 node on"),
+        ("deleteall /", 0, "deleted 1 node;"),
+    ] {
+        let output = quorate(&site, "", line);
+        assert_has(&output.stderr, text);
+        assert!(!output.stderr.contains("Exception") && !output.stderr.contains("Failed"), "{line}");
+        assert_eq!(output.status, status, "{line}");
+    }
+}
+
+#[test]
+fn restore_warns_root_of_a_directory_that_it_shares_with_a_group() {
+    let site = Site::start();
+    quorate(&site, "", &format!("backup tree --admin 127.0.0.1:{} --auth-file super", site.admin))
+        .expect_success();
+    let dir = site.dir.path("new");
+    fs::create_dir(&dir).unwrap();
+    fs::set_permissions(&dir, fs::Permissions::from_mode(0o775)).unwrap();
+    let is_root = fs::metadata(&dir).unwrap().uid() == 0;
+
+    let output = quorate(&site, "", "restore tree --data-dir new");
+    assert_eq!(output.stderr.contains("chown -R"), is_root, "{}", output.stderr);
+    output.expect_success();
+}
+
+#[test]
+fn refused_undo_of_a_restore_names_superseded_files() {
+    let dir = Dir::new();
+    fs::create_dir_all(dir.path("data/version-2")).unwrap();
+    dir.write("data/version-2/superseded-1.snapshot.0", "");
+    dir.write("zoo.cfg", &format!("dataDir={}\nclientPort={}\n", dir.data(), free_port()));
+    let mut command = program();
+    command.args(["restore", "--undo", "--config"]).arg(dir.path("zoo.cfg"));
+    assert_has(&super::run(command, "").expect_failure(2), "superseded-N.*");
 }
 
 #[test]
@@ -145,9 +193,10 @@ fn bash_completes_contexts_and_no_files_for_nodes() {
             _quorate "$0" "${COMP_WORDS[$#]}" "${COMP_WORDS[$# - 1]}"
             echo "${COMPREPLY[*]}"
         }
-        tab --context ''; tab ls --context = p; tab cp p; tab ls /; tab import /; tab deleteall --dr"#;
+        tab --context ''; tab ls --context = p; tab cp p; tab ls /; tab import /; tab deleteall --dr
+        tab restore --ep"#;
     let (dir, mut bash) = (Dir::new(), isolated("bash"));
     bash.args(["-c", script, PROGRAM]).env("QUORATE_CONTEXTS_FILE", dir.path("contexts.json"));
-    let offered = "no files:prod none\nno files:prod\nno files:prod:/\nno files:\n\n--dry-run\n";
+    let offered = "no files:prod none\nno files:prod\nno files:prod:/\nno files:\n\n--dry-run\n--epoch\n";
     assert_eq!(super::run(bash, "").expect_success(), offered);
 }

@@ -76,6 +76,7 @@ def test_printed_steps_restore_an_ensemble_and_undo_brings_back_every_write(netw
     on_each(hosts, stop)
     emptied.run(undo, "no data from before the restore", status=2)
     for host in complete, lagging:
+        host.run(f"{undo} --dry-run", "lineage: ")
         run_keeping_owner(host, undo, "got back")
         host.run(undo, "undone already", status=2)
     on_each(hosts, start)
