@@ -308,7 +308,8 @@ impl Replies<AdminPort> {
 
 async fn download_tree(port: &AdminPort, moment: Moment, top: &str) -> anyhow::Result<PastTree> {
     let (at, path) = (encode_parameter(&moment.to_string()), encode_parameter(top));
-    let recipe: TreeRecipe = ask(port, &format!("history_files?at={at}&path={path}")).await?;
+    let now_ms = jiff::Timestamp::now().as_millisecond();
+    let recipe: TreeRecipe = ask(port, &format!("history_files?at={at}&path={path}&now={now_ms}")).await?;
     let dir = download_dir().context("cannot create a temporary directory")?;
     for (name, bytes) in &recipe.files {
         // The name comes from the server, and must not lead out of the directory.

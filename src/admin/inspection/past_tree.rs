@@ -43,7 +43,7 @@ impl LocalHistory {
 
     /// Like [`tree_at`](Self::tree_at), but accepts a time that is ambiguous only for nodes outside the subtree `top`.
     pub fn subtree_at(&self, moment: Moment, top: &str) -> anyhow::Result<PastTree> {
-        self.build(&self.subtree_recipe(moment, top, None)?)
+        self.build(&self.subtree_recipe(moment, top, None, None)?)
     }
 
     /// Returns the oldest moment whose tree can be built.
@@ -54,17 +54,21 @@ impl LocalHistory {
         Ok(Reach { zxid: oldest.0, time_ms: files.first_from(oldest)?.map(|txn| txn.time_ms) })
     }
 
-    /// Finds the files for [`subtree_at`](Self::subtree_at). A running server names the last txn that it has `applied`.
+    /// Finds the files for [`subtree_at`](Self::subtree_at). A running server names the last txn that it has `applied`,
+    /// and the time by its caller's clock.
     pub fn subtree_recipe(
         &self,
         moment: Moment,
         top: &str,
         applied: Option<Zxid>,
+        caller_ms: Option<i64>,
     ) -> anyhow::Result<TreeRecipe> {
         let (files, reach) = (self.files()?, self.reach()?);
         let too_old = || format!("cannot go back to {moment}: {reach}");
         let (zxid, next) = match moment {
-            Moment::Time(time) => txns_around(&files, time, top, applied)?.with_context(too_old)?,
+            Moment::Time(time) => {
+                txns_around(&files, time, top, applied, caller_ms)?.with_context(too_old)?
+            }
             Moment::Zxid(zxid) => {
                 ensure!(zxid.0 >= reach.zxid, too_old());
                 let is_logged = files.first_from(zxid)?.is_some_and(|txn| txn.zxid == zxid);

@@ -33,8 +33,9 @@ pub(super) fn txns_around(
     time_ms: i64,
     top: &str,
     applied: Option<Zxid>,
+    caller_ms: Option<i64>,
 ) -> anyhow::Result<Option<(Zxid, Option<Zxid>)>> {
-    let (moment, search) = (Moment::Time(time_ms), TimeSearch::run(files, time_ms, top, applied)?);
+    let (moment, search) = (Moment::Time(time_ms), TimeSearch::run(files, time_ms, top, applied, caller_ms)?);
     let Some(&(last, next)) = search.candidates.last() else { return Ok(None) };
     if search.is_ambiguous || search.ahead_until.is_some() {
         bail!(
@@ -89,6 +90,7 @@ impl TimeSearch {
         time_ms: i64,
         top: &str,
         applied: Option<Zxid>,
+        caller_ms: Option<i64>,
     ) -> anyhow::Result<TimeSearch> {
         let start = files.log_start_before(time_ms.saturating_sub(LOOKBACK_MS))?.unwrap_or(Zxid::ZERO);
         let is_early = |txn: &Reach| txn.time_ms <= Some(time_ms);
@@ -125,13 +127,10 @@ impl TimeSearch {
             if is_last { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
 
-        // No txn may have been logged since the clock was corrected.
+        // No txn may have been logged since the clock was corrected. If it is still ahead, only the caller's shows that.
         if let Some(last) = previous {
-            search.record_step(
-                last,
-                Timestamp::now().as_millisecond().max(time_ms.saturating_add(1)),
-                time_ms,
-            );
+            let now_ms = Timestamp::now().as_millisecond().min(caller_ms.unwrap_or(i64::MAX));
+            search.record_step(last, now_ms.max(time_ms.saturating_add(1)), time_ms);
         }
 
         search.candidates.extend(previous.filter(is_early).map(|last| (last, None)));

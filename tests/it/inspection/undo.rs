@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::Fixture;
+use super::{Fixture, http};
 use crate::testkit::client::Client;
 use crate::testkit::process::{Dir, Server};
 
@@ -100,6 +100,16 @@ fn time_between_a_clock_jump_and_its_correction_is_refused() {
         };
         assert!(output.contains(expected), "{times:?} {to}: {output}");
         undo("/other").expect_success();
+    }
+}
+
+#[test]
+fn clock_that_is_still_ahead_of_the_callers_is_refused() {
+    let fixture = with_times(&[("/app", 10), ("/app", 3_600_020)], 2);
+    for (caller_ms, is_refused) in [(40, true), (3_600_040, false)] {
+        let request = format!("GET /commands/history_files?at=1970-01-01T00:00:00.030Z&now={caller_ms}");
+        let (_, reply) = http(fixture.admin, &request, "Authorization: ip\r\n");
+        assert_eq!(reply.contains("is ambiguous"), is_refused, "{reply}");
     }
 }
 

@@ -122,7 +122,11 @@ impl Inspection {
                 keep_history(clients, 0);
                 let (moment, applied) = (parameters.required::<Moment>("at")?, current_zxid(clients).await?);
                 let top = parameters.optional("path")?.unwrap_or_else(|| "/".to_owned());
-                self.read(move |files| Ok(json!(files.subtree_recipe(moment, &top, Some(applied))?))).await
+                let caller_ms = parameters.optional("now")?;
+                self.read(move |files| {
+                    Ok(json!(files.subtree_recipe(moment, &top, Some(applied), caller_ms)?))
+                })
+                .await
             }
             "history_reach" => self.read(|files| Ok(json!(files.reach()?))).await,
             name => unreachable!("{name} is in the table of names, but has no handler"),
