@@ -13,6 +13,7 @@ use super::crd::{
 };
 use super::identity::Identity;
 use super::plan::supports_tenants;
+use super::workload::Workload;
 use crate::base::{Address, Member, MemberRole, Millis, PeerAddress, ServerId};
 
 /// Maximum size of the voters' pool.
@@ -40,8 +41,8 @@ pub struct DesiredState {
     /// Image pull policy; `None` leaves it to Kubernetes.
     pub pull_policy: Option<PullPolicy>,
     pub volume_group: FsGroup,
-    /// StatefulSet of the application whose pods run the members; `None` if the members have their own pods.
-    pub application: Option<String>,
+    /// Where the members run.
+    pub workload: Workload,
     /// Size of the voters' pool; 0 hibernates the ensemble.
     pub size: u32,
     /// Number of voters in that pool. Its other pods, those with the highest ordinals, are observers.
@@ -227,17 +228,8 @@ impl DesiredState {
     /// Returns the name of the pool's StatefulSet.
     pub fn pool_name(&self, pool: Pool) -> String {
         match pool {
-            Pool::Voters => self.application.clone().unwrap_or_else(|| self.name.clone()),
+            Pool::Voters => self.workload.stateful_set.clone(),
             Pool::Observers => format!("{}-observers", self.name),
-        }
-    }
-
-    /// Returns the part of the pool's PVC names between the volume's name and the pod's ordinal.
-    pub fn pvc_base_name(&self, pool: Pool) -> String {
-        match pool {
-            // The application may have PVCs of its own under the names of its pods.
-            Pool::Voters if self.application.is_some() => format!("{}-member", self.name),
-            Pool::Voters | Pool::Observers => self.pool_name(pool),
         }
     }
 
@@ -325,12 +317,9 @@ impl DesiredState {
 
     /// Returns the DNS name of a pod's server.
     pub fn host(&self, pool: Pool, ordinal: u32) -> String {
-        let service = match (pool, &self.application) {
-            // The application's own Service names its pods, so every member has another Service.
-            (Pool::Voters, Some(_)) => self.member_service(ordinal),
-            (Pool::Voters | Pool::Observers, _) => {
-                format!("{}.{}-peers", self.pod_name(pool, ordinal), self.name)
-            }
+        let service = match pool {
+            Pool::Voters => self.workload.host(ordinal),
+            Pool::Observers => format!("{}.{}-peers", self.pod_name(pool, ordinal), self.name),
         };
         format!("{service}.{}.svc.{}", self.namespace, self.cluster_domain)
     }
@@ -357,11 +346,6 @@ impl DesiredState {
             ClientTls::Both if !has_plaintext => ClientTls::Required,
             open => open,
         }
-    }
-
-    /// Returns the name of the Service for a member in an application's pod.
-    pub fn member_service(&self, ordinal: u32) -> String {
-        format!("{}-member-{ordinal}", self.name)
     }
 }
 

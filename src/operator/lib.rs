@@ -27,6 +27,7 @@ pub mod secret;
 pub mod status;
 mod tenant;
 pub mod validate;
+pub mod workload;
 
 pub use apply::{certificates, reconfig_client, revalidate};
 pub use observe::{

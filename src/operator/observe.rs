@@ -10,6 +10,7 @@
 pub mod admin_client;
 pub mod application_issues;
 pub mod backup_run;
+mod collector;
 pub mod member_report;
 pub mod observed_state;
 pub mod ownership;
@@ -20,28 +21,28 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod, PodTemplateSpec, Secret};
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, PodTemplateSpec, Secret};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
-use kube::api::{Api, ApiResource, DynamicObject, ListParams, TypeMeta};
+use kube::api::{Api, DynamicObject, ListParams};
 use kube::{Client, ResourceExt as _};
 use serde::de::DeserializeOwned;
 
-use super::crd::{CoordinationEnsemble, IssuerType, VolumeType};
+use super::crd::{CoordinationEnsemble, VolumeType};
 use super::desired_state::{DesiredState, Pool};
 use super::identity::{GeneratedSecrets, Identity};
 use super::inject::{self, INJECT};
 use super::object::{ObjectKey, ObjectKind, Objects};
-use super::render::{self, BACKUP_OF, DETACHED, ENSEMBLE, EXTERNAL, MEMBER, MOVING_VOLUMES, STABLE_TEMPLATE};
+use super::render::{self, DETACHED, ENSEMBLE, MOVING_VOLUMES, STABLE_TEMPLATE};
 use super::secret::SecretContent;
 use crate::api::recovery::RecoveryOrder;
-use crate::apply::certificates::{CaSecret, Certificates, TlsSecret};
+use crate::apply::certificates::Certificates;
 use crate::observe::admin_client::AdminClient;
-use crate::observe::backup_run::BackupRun;
+use crate::observe::collector::ObjectCollector;
 use crate::observe::member_report::MemberReport;
 use crate::observe::observed_state::{
-    ControlAnnotations, NodeReadiness, ObservedState, PlanState, PodSummary, PvcPhase, PvcSummary, PvcUsage,
-    StatefulSetSummary,
+    ApplicationIssues, ControlAnnotations, NodeReadiness, ObservedState, PlanState, PodSummary, PvcPhase,
+    PvcSummary, PvcUsage, StatefulSetSummary,
 };
 use crate::quantity;
 use crate::runtime::cache::ObjectReader;
@@ -63,21 +64,19 @@ pub async fn observe(
     collector.read_supporting_objects().await?;
 
     let mut sets = BTreeMap::new();
-    for pool in Pool::ALL {
-        // Injected members run in the pods of the application's StatefulSet, which is read below.
-        if pool == Pool::Voters && desired.application.is_some() {
-            continue;
-        }
+    for &pool in desired.workload.managed_pools {
         let set = collector.read::<StatefulSet>(ObjectKind::StatefulSet, desired.pool_name(pool)).await?;
         sets.extend(set.map(|set| (pool, stateful_set_summary(&set))));
     }
 
-    let application = collector.application().await?;
-    sets.extend(application.iter().map(|set| (Pool::Voters, collector.members_of(set))));
-
     let pods = reader.pods(namespace, ENSEMBLE, name).await?;
-    let application =
-        application_issues::application_issues(client, desired, application.as_ref(), &pods).await?;
+    let mut application = ApplicationIssues::default();
+    if let Some(name) = desired.workload.application() {
+        let set = collector.application(name).await?;
+        sets.extend(set.iter().map(|set| (Pool::Voters, collector.members_of(set))));
+        application = application_issues::application_issues(client, desired, set.as_ref(), &pods).await?;
+    }
+
     let mut pods: Vec<PodSummary> =
         pods.iter().filter_map(|pod| pod_summary::summary(desired, pod)).collect();
     pod_diagnostics::attach_crash_logs(client, desired, &mut pods).await;
@@ -127,148 +126,6 @@ pub async fn observe(
     })
 }
 
-/// The objects with names of the ensemble, divided into managed and foreign ones.
-struct ObjectCollector<'a> {
-    reader: ObjectReader<'a>,
-    desired: &'a DesiredState,
-    objects: Objects,
-    foreign: BTreeMap<ObjectKey, String>,
-}
-
-impl ObjectCollector<'_> {
-    /// Reads and records an object. Returns `None` if it does not exist or is foreign.
-    async fn read<K: DeserializeOwned>(
-        &mut self,
-        kind: ObjectKind,
-        name: String,
-    ) -> Result<Option<K>, kube::Error> {
-        let key = ObjectKey { kind, name };
-        let Some(mut object) = self.reader.get(&self.desired.namespace, &key).await? else { return Ok(None) };
-
-        if let Some(owner) = ownership::foreign_owner(self.desired, &object.metadata) {
-            // The ensemble may be waiting for its deletion, which no watch reports.
-            self.reader.forget(&self.desired.namespace, &key);
-            self.foreign.insert(key, owner);
-            return Ok(None);
-        }
-
-        // Objects that come from a list have no `apiVersion` and `kind`.
-        let ApiResource { api_version, kind, .. } = kind.resource();
-        object.types = Some(TypeMeta { api_version, kind });
-        let read = typed(&object)?;
-        self.objects.insert(key, serde_json::to_value(&object).expect("objects serialize to JSON"));
-        Ok(Some(read))
-    }
-
-    /// Reads the objects of which only the JSON is needed.
-    async fn read_supporting_objects(&mut self) -> Result<(), kube::Error> {
-        let (reader, desired) = (self.reader, self.desired);
-        let (namespace, name) = (&desired.namespace, &desired.name);
-        for (kind, name) in [
-            (ObjectKind::ServiceAccount, render::account_name(desired)),
-            (ObjectKind::ConfigMap, render::config_name(desired)),
-            (ObjectKind::ConfigMap, render::discovery_name(desired)),
-            (ObjectKind::Service, render::peers_name(desired)),
-            (ObjectKind::Service, render::client_name(desired)),
-            (ObjectKind::PodDisruptionBudget, render::budget_name(desired)),
-            (ObjectKind::NetworkPolicy, render::budget_name(desired)),
-        ] {
-            self.read::<DynamicObject>(kind, name).await?;
-        }
-
-        let job = match self.read::<DynamicObject>(ObjectKind::CronJob, render::backup_name(desired)).await {
-            // Roles of an earlier chart do not allow it, which must not affect ensembles without backups.
-            Err(kube::Error::Api(status)) if status.is_forbidden() && desired.spec.backup.is_none() => None,
-            job => job?,
-        };
-        if job.is_some() {
-            self.read::<Secret>(ObjectKind::Secret, render::backup_name(desired)).await?;
-        }
-
-        for service in reader.labelled(ObjectKind::Service, namespace, name).await? {
-            let mut labels = service.metadata.labels.iter().flatten();
-            if labels.any(|(label, _)| [EXTERNAL, MEMBER].contains(&label.as_str())) {
-                self.read::<DynamicObject>(ObjectKind::Service, service.name_any()).await?;
-            }
-        }
-
-        // Whatever version the spec names: the plan may refuse it, and keep the tenants.
-        let has_users = render::has_sasl(&desired.spec.auth) || desired.spec.has_tenants();
-        if has_users && desired.spec.auth.credentials_secret.is_none() {
-            self.read::<Secret>(ObjectKind::Secret, render::users_name(desired)).await?;
-        }
-        Ok(())
-    }
-
-    /// Returns the Jobs of the CronJob, oldest first; `None` without a CronJob, or without the right to list Jobs.
-    async fn backup_runs(&self) -> Result<Option<Vec<BackupRun>>, kube::Error> {
-        let (reader, namespace, name) = (self.reader, &self.desired.namespace, &self.desired.name);
-        let key = ObjectKey { kind: ObjectKind::CronJob, name: render::backup_name(self.desired) };
-        let Some(schedule) = self.objects.get(&key) else { return Ok(None) };
-        let Some(jobs) = if_allowed(reader.labelled(ObjectKind::Job, namespace, name).await)? else {
-            return Ok(None);
-        };
-
-        let pods = reader.pods(namespace, BACKUP_OF, name).await?;
-        let pods: Vec<&Pod> = pods.iter().map(|pod| &**pod).collect();
-
-        // A Job of a user may have the label, too.
-        let is_own = |job: &DynamicObject| {
-            job.owner_references().iter().any(|owner| schedule["metadata"]["uid"] == owner.uid)
-        };
-        let mut runs = Vec::new();
-        for job in jobs.iter().filter(|job| is_own(job)) {
-            runs.push(BackupRun::read(reader.client(), &typed(job)?, &pods).await);
-        }
-        runs.sort_by_key(|run| run.created_ms);
-        Ok(Some(runs))
-    }
-
-    /// Returns the application's StatefulSet, if members are injected into its pods.
-    async fn application(&self) -> Result<Option<StatefulSet>, kube::Error> {
-        let Some(name) = self.desired.application.clone() else { return Ok(None) };
-        let key = ObjectKey { kind: ObjectKind::StatefulSet, name };
-        let set = self.reader.get(&self.desired.namespace, &key).await?;
-        set.map(|set| typed(&set)).transpose()
-    }
-
-    /// Summarizes the members in the pods of an application. Their template is in the ConfigMap.
-    fn members_of(&self, set: &StatefulSet) -> StatefulSetSummary {
-        let config = ObjectKey { kind: ObjectKind::ConfigMap, name: render::config_name(self.desired) };
-        application_issues::stateful_set_summary(
-            set,
-            self.objects.get(&config).and_then(render::member_template),
-        )
-    }
-
-    /// Reads the CAs, and the members' certificate, whose Secret may be foreign.
-    async fn certificates(&mut self) -> Result<Certificates, kube::Error> {
-        let pair = render::tls_secret_name(self.desired);
-        if render::issuer(self.desired) == IssuerType::Operator {
-            let authorities = self.read(ObjectKind::Secret, render::ca_secret_name(self.desired)).await?;
-            let pair = self.read(ObjectKind::Secret, pair).await?;
-            let guests = self.read(ObjectKind::Secret, render::guests_name(self.desired)).await?;
-            return Ok(Certificates {
-                authorities: SecretContent::read(authorities, CaSecret::parse),
-                pair: SecretContent::read(pair, TlsSecret::parse),
-                guests: SecretContent::read(guests, TlsSecret::parse),
-            });
-        }
-
-        if self.desired.spec.tls.issuer.cert_manager.is_some() {
-            self.read::<DynamicObject>(ObjectKind::Certificate, pair.clone()).await?;
-        }
-        let key = ObjectKey { kind: ObjectKind::Secret, name: pair };
-        let secret = self.reader.get(&self.desired.namespace, &key).await?;
-        if secret.is_none() {
-            // No watch reports the Secret when the other issuer creates it, so read it again next time.
-            self.reader.forget(&self.desired.namespace, &key);
-        }
-        let pair = secret.map(|secret| typed(&secret)).transpose()?;
-        Ok(Certificates { pair: SecretContent::read(pair, TlsSecret::parse), ..Certificates::default() })
-    }
-}
-
 /// Converts an object to its type.
 fn typed<K: DeserializeOwned>(object: &DynamicObject) -> Result<K, kube::Error> {
     let json = serde_json::to_value(object).expect("objects serialize to JSON");
@@ -308,7 +165,7 @@ pub(super) fn claim_size(claim: &PersistentVolumeClaim) -> (String, String, Opti
 fn pvc_summary(desired: &DesiredState, claim: &PersistentVolumeClaim) -> Option<PvcSummary> {
     let name = claim.metadata.name.clone()?;
     let pod = name.strip_prefix("data-").or_else(|| name.strip_prefix("datalog-"))?;
-    let ordinal = pod.strip_prefix(&desired.pvc_base_name(Pool::Voters))?.strip_prefix('-')?.parse().ok()?;
+    let ordinal = pod.strip_prefix(&desired.workload.pvc_base_name)?.strip_prefix('-')?.parse().ok()?;
 
     let labels = claim.metadata.labels.clone().unwrap_or_default();
     let status = claim.status.clone().unwrap_or_default();

@@ -13,3 +13,4 @@ pub mod kube_clients;
 pub mod lease;
 pub(crate) mod platform;
 pub mod reconcile;
+mod status_writer;

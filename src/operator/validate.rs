@@ -21,6 +21,7 @@ use super::desired_state::{
 use super::plan::supports_tls;
 use super::quantity;
 use super::render::taken_name;
+use super::workload::Workload;
 use crate::base::Millis;
 
 /// Properties of the operator and its cluster that complete a spec.
@@ -111,7 +112,7 @@ pub fn validate(
         pinned: pin,
         pull_policy: spec.image.pull_policy.or(defaults.pull_policy),
         volume_group: defaults.volume_group,
-        application: spec.deployment.as_ref().map(|deployment| deployment.stateful_set.clone()),
+        workload: Workload::new(&text(&meta.name), spec.deployment.as_ref().map(|it| &*it.stateful_set)),
         size,
         voters: voters_of(size, even_replicas),
         // Observers need a leader, which a hibernated ensemble lacks.

@@ -75,7 +75,7 @@ pub fn inject_member(
     {
         pod["metadata"]["annotations"][key] = json!(value);
     }
-    pod["metadata"]["annotations"][MEMBER] = json!(desired.member_service(ordinal));
+    pod["metadata"]["annotations"][MEMBER] = json!(desired.workload.host(ordinal));
     Ok(())
 }
 
@@ -119,7 +119,7 @@ pub fn template_of(pod: &Pod) -> PodTemplateSpec {
 
 /// Returns the pod's ordinal in the application's StatefulSet. The error names the remedy.
 pub fn ordinal(pod: &Value, desired: &DesiredState) -> Result<u32, String> {
-    let application = desired.application.as_deref().unwrap_or_default();
+    let application = desired.workload.stateful_set.as_str();
     let mut owners = pod["metadata"]["ownerReferences"].as_array().into_iter().flatten();
     let is_its = owners.any(|owner| owner["kind"] == "StatefulSet" && owner["name"] == application);
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
@@ -155,7 +155,7 @@ fn volumes(desired: &DesiredState, spec: &PodSpec, container: &Container, ordina
     let is_claimed =
         |mount: &&VolumeMount| !spec.volumes.iter().flatten().any(|volume| volume.name == mount.name);
     let claimed = mounts.filter(is_claimed).map(|mount| {
-        let claim_name = format!("{}-{}-{ordinal}", mount.name, desired.pvc_base_name(Pool::Voters));
+        let claim_name = format!("{}-{}-{ordinal}", mount.name, desired.workload.pvc_base_name);
         let source = PersistentVolumeClaimVolumeSource { claim_name, read_only: None };
         Volume { name: mount.name.clone(), persistent_volume_claim: Some(source), ..Volume::default() }
     });

@@ -47,7 +47,7 @@ pub async fn create(
 
     check_version(client, name).await?;
     let (resource, desired) = ensemble(request, name, client, defaults).await?;
-    let Some(application) = &desired.application else {
+    let Some(application) = desired.workload.application() else {
         return Err(format!(
             "the members of {name} have their own pods; use the label quorate.dev/inject for a sidecar without a vote, or \
              an ensemble with spec.deployment"

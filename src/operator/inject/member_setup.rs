@@ -42,7 +42,8 @@ impl MemberSetup {
             managed_object(client, desired, ObjectKind::StatefulSet, desired.pool_name(Pool::Voters)),
             managed_object(client, desired, ObjectKind::Service, render::client_name(desired)),
         )?;
-        let template = render::member_template(if desired.application.is_some() { &config } else { &set });
+        // Only one of the two has the template: the StatefulSet if the operator manages it, else the ConfigMap.
+        let template = [&config, &set].into_iter().find_map(render::member_template);
         Ok(template.and_then(|template| MemberSetup::parse(template, &config, &service)))
     }
 

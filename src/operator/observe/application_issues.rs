@@ -43,7 +43,7 @@ pub async fn application_issues(
     set: Option<&StatefulSet>,
     pods: &[Arc<Pod>],
 ) -> Result<ApplicationIssues, kube::Error> {
-    let Some(name) = &desired.application else { return Ok(ApplicationIssues::default()) };
+    let name = &desired.workload.stateful_set;
     let label = format!("{INJECT_MEMBER}: {}", desired.name);
     let Some(set) = set else {
         let missing = format!(

@@ -16,7 +16,6 @@ use kube::Client;
 use kube::api::{Api, ListParams, LogParams};
 
 use crate::desired_state::{DesiredState, Pool};
-use crate::inject::member;
 use crate::observe::observed_state::{PodState, PodSummary, StatefulSetSummary};
 
 /// Age at which events are ignored. A StatefulSet retries after at most 1,000 s, so an older error is over.
@@ -69,10 +68,9 @@ pub async fn last_warning(client: &Client, namespace: &str, kind: &str, name: &s
 /// Adds the last log lines of crash-looping servers to the summaries of their pods.
 pub async fn attach_crash_logs(client: &Client, desired: &DesiredState, pods: &mut [PodSummary]) {
     let api = Api::<Pod>::namespaced(client.clone(), &desired.namespace);
-    let container = if desired.application.is_some() { member::NAME } else { "server" };
     for pod in pods.iter_mut().filter(|pod| is_crash_looping(pod)) {
         let params = LogParams {
-            container: Some(container.to_owned()),
+            container: Some(desired.workload.container.to_owned()),
             previous: true,
             tail_lines: Some(LINES_MAX),
             limit_bytes: Some(LOG_BYTES_MAX),

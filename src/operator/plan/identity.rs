@@ -84,7 +84,7 @@ pub fn original(desired: &DesiredState, observed: &ObservedState) -> Option<Stri
 /// Stops the members of a copy, which would join the original ensemble otherwise.
 pub fn stop_copy(desired: &DesiredState, observed: &ObservedState, now_ms: i64) -> Vec<PlanAction> {
     let stopped = DesiredState { size: 0, voters: 0, observers: 0, ..desired.clone() };
-    let has_pods = observed.sets.values().any(|set| set.replicas > 0) && desired.application.is_none();
+    let has_pods = observed.sets.values().any(|set| set.replicas > 0);
     let Some(view) = EnsembleView::new(&stopped, observed, now_ms).filter(|_| has_pods) else {
         return Vec::new();
     };

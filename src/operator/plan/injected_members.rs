@@ -7,7 +7,10 @@
 //! See also: adding a member to a pod (`inject::member`), rejected requests of the owner (`inject::member_admission`).
 
 use super::action::{PlanAction, RolloutStage};
+use super::membership::MembershipPlan;
+use super::rollout::RolloutPlan;
 use super::view::EnsembleView;
+use super::workload_steps::WorkloadSteps;
 use super::{membership, objects, restart_gate, rollout, tls, version};
 use crate::crd::{QuorumHealth, RolloutMode};
 use crate::desired_state::{DesiredState, MEMBERS_MAX, Pool, voters_of};
@@ -16,6 +19,54 @@ use crate::render::{self, InjectedTemplates};
 
 /// Time after which a lost quorum is not expected to return by itself.
 const QUORUM_RETURNS_MS: i64 = 300_000;
+
+/// The steps for members in the pods of an application.
+pub(super) struct InjectedMembers;
+
+impl WorkloadSteps for InjectedMembers {
+    fn effective_state(&self, desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
+        (effective_state(desired, observed), String::new())
+    }
+
+    fn repairs(&self, _: &EnsembleView<'_>) -> Vec<PlanAction> {
+        // The pods of an application are left to its owner.
+        Vec::new()
+    }
+
+    fn rollout(&self, view: &EnsembleView<'_>, _: &MembershipPlan) -> RolloutPlan {
+        let (stage, message) = version::refusal(view).unwrap_or_else(|| rollout(view));
+        rollout::no_action(stage, None, message)
+    }
+
+    fn leaving_ordinals(&self, view: &EnsembleView<'_>) -> Vec<u32> {
+        // The application has fewer pods already, while the config still has their members.
+        view.ordinals(Pool::Voters).filter(|ordinal| *ordinal >= view.desired.size).collect()
+    }
+
+    fn has_service_account(&self, desired: &DesiredState) -> bool {
+        desired.spec.backup.is_some()
+    }
+
+    fn webhook_templates<'a>(&self, view: &'a EnsembleView<'_>) -> Option<InjectedTemplates<'a>> {
+        Some(template(view))
+    }
+
+    fn member_services(&self, view: &EnsembleView<'_>) -> Vec<PlanAction> {
+        // One for each pod, and for each member that is still in the config.
+        let pods = membership::in_configuration(view, Pool::Voters).max(view.desired.size);
+        let services = (0..pods).map(|at| render::member(view.desired, at));
+        services.filter_map(|service| objects::apply_if_changed(view, service)).collect()
+    }
+
+    fn member_claims(&self, view: &EnsembleView<'_>) -> Vec<PlanAction> {
+        let claims = (0..view.desired.size).flat_map(|ordinal| render::member_claims(view.desired, ordinal));
+        let is_missing = |claim: &crate::object::ManagedObject| {
+            let name = claim.key().name;
+            view.observed.claims.iter().all(|known| known.name != name)
+        };
+        claims.filter(is_missing).map(|claim| PlanAction::Create(Box::new(claim))).collect()
+    }
+}
 
 /// Returns the desired state for the current number of application pods.
 pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> DesiredState {
@@ -30,7 +81,7 @@ pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> Desi
 
     let wanted = u32::try_from(desired.spec.replicas).unwrap_or(0);
     let voters = voters_of(pods.min(wanted), desired.even_replicas);
-    let tls = tls::effective_tls(desired, observed);
+    let tls = tls::effective_tls(desired, observed, None);
     DesiredState { size: pods, voters, tls, ..desired.clone() }
 }
 
@@ -58,9 +109,8 @@ pub fn replace_blocker(
     if is_needed && view.members.is_voter(id) { restart_gate::restart_blocker(&view, id) } else { None }
 }
 
-/// Returns the stable template, and the one from which new pods get their members; `None` if members have their own pods.
-pub fn template<'a>(view: &'a EnsembleView<'_>) -> Option<InjectedTemplates<'a>> {
-    view.desired.application.as_ref()?;
+/// Returns the stable template, and the one from which new pods get their members.
+pub fn template<'a>(view: &'a EnsembleView<'_>) -> InjectedTemplates<'a> {
     let templates = view.templates(Pool::Voters);
     let is_held = view.desired.rollout.mode == RolloutMode::Paused || version::refusal(view).is_some();
     let next = if is_held { &templates.stable } else { &templates.target };
@@ -68,7 +118,7 @@ pub fn template<'a>(view: &'a EnsembleView<'_>) -> Option<InjectedTemplates<'a>>
     // The first template of a new ensemble is no better than its correction.
     let is_new = rollout::has_stable_never_worked(view);
     let stable = if is_new || is_target_proven(view) { next } else { &templates.stable };
-    Some(InjectedTemplates { stable, next })
+    InjectedTemplates { stable, next }
 }
 
 /// Returns whether all members have been healthy on the target template for long enough, or the application has no pods.
@@ -77,21 +127,8 @@ fn is_target_proven(view: &EnsembleView<'_>) -> bool {
     view.outdated().next().is_none() && ids.all(|id| view.is_healthy_for(id, view.desired.rollout.settle))
 }
 
-/// Creates the PVCs of pods that have none yet.
-pub fn claims(view: &EnsembleView<'_>) -> Vec<PlanAction> {
-    if view.desired.application.is_none() {
-        return Vec::new();
-    }
-    let claims = (0..view.desired.size).flat_map(|ordinal| render::member_claims(view.desired, ordinal));
-    let is_missing = |claim: &crate::object::ManagedObject| {
-        let name = claim.key().name;
-        view.observed.claims.iter().all(|known| known.name != name)
-    };
-    claims.filter(is_missing).map(|claim| PlanAction::Create(Box::new(claim))).collect()
-}
-
 /// Returns the stage of the rollout and its message. Only the owner of the application restarts its pods.
-pub fn rollout(view: &EnsembleView<'_>, application: &str) -> (RolloutStage, String) {
+pub fn rollout(view: &EnsembleView<'_>) -> (RolloutStage, String) {
     let outdated: Vec<&str> = view.outdated().map(|pod| pod.name.as_str()).collect();
     if outdated.is_empty() {
         if view.templates(Pool::Voters).is_target_new() && !is_target_proven(view) {
@@ -100,15 +137,9 @@ pub fn rollout(view: &EnsembleView<'_>, application: &str) -> (RolloutStage, Str
         return (RolloutStage::Done, String::new());
     }
     let message = format!(
-        "pods {} run members from an old template: run kubectl rollout restart statefulset/{application}",
-        outdated.join(", ")
+        "pods {} run members from an old template: run kubectl rollout restart statefulset/{}",
+        outdated.join(", "),
+        view.desired.workload.stateful_set
     );
     (RolloutStage::WaitingForRestart, message)
-}
-
-/// Plans the Services of the members: one for each pod, and for each member that is still in the config.
-pub fn services(view: &EnsembleView<'_>) -> Vec<PlanAction> {
-    let pods = membership::in_configuration(view, Pool::Voters).max(view.desired.size);
-    let services = (0..pods).filter_map(|at| render::member(view.desired, at));
-    services.filter_map(|service| objects::apply_if_changed(view, service)).collect()
 }

@@ -73,14 +73,7 @@ pub fn disks_to_retire(view: &EnsembleView<'_>, pool: Pool) -> Vec<String> {
     }
 
     // Without a known incarnation, any disk of that server is retired.
-    let left: Vec<u32> = if view.desired.application.is_some() {
-        // The application has fewer pods already, while the config still has their members.
-        view.ordinals(pool).filter(|ordinal| *ordinal >= view.desired.size).collect()
-    } else {
-        let existing = view.observed.sets.get(&pool).map_or(0, |set| set.replicas);
-        (in_configuration(view, pool)..existing).collect()
-    };
-    let ids = left.into_iter().map(|ordinal| view.desired.id(pool, ordinal));
+    let ids = view.steps.leaving_ordinals(view).into_iter().map(|ordinal| view.desired.id(pool, ordinal));
     let entries = ids.map(|id| view.incarnation(id).unwrap_or_else(|| any_disk_of(id)));
     entries.filter(|entry| !view.identity.retired.contains(entry)).collect()
 }

@@ -20,6 +20,7 @@ pub mod injected_members;
 mod log_volume;
 mod membership;
 mod objects;
+mod own_pods;
 pub mod recovery;
 mod repair;
 mod restart_gate;
@@ -33,6 +34,7 @@ mod view;
 pub mod volume_expansion;
 pub mod volume_migration;
 mod volumes;
+mod workload_steps;
 
 #[cfg(test)]
 mod tests;
@@ -61,15 +63,7 @@ const REQUEUE_IDLE: Duration = Duration::from_secs(10);
 pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
     let desired = bootstrap::effective_bootstrap(identity::with_restart(desired, observed), observed);
     let desired = &version::with_growth_refusal(version::effective_version(desired, observed), observed);
-    if desired.application.is_some() {
-        return (injected_members::effective_state(desired, observed), String::new());
-    }
-
-    // Volumes and certificates limit the spec in turn. The log volume comes last: it waits until the members run the
-    // template that all the other steps produce.
-    let (desired, storage) = volumes::effective_volumes(desired, observed);
-    let tls = tls::effective_tls(&desired, observed);
-    (log_volume::defer_log_volume(DesiredState { tls, ..desired }, observed), storage)
+    workload_steps::of(desired).effective_state(desired, observed)
 }
 
 /// Returns the pool and ordinal of each pod that these actions restart.
@@ -121,11 +115,10 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
         return idle;
     }
 
-    // Repairs need neither a leader nor the gate, so that a corrected spec also reaches an ensemble without a quorum. The
-    // pods of an application are left to its owner.
-    let repairs = if desired.application.is_some() { Vec::new() } else { repair::decide(&view) };
+    // Repairs need neither a leader nor the gate, so that a corrected spec also reaches an ensemble without a quorum.
+    let repairs = view.steps.repairs(&view);
     let membership = membership::decide(&view);
-    let mut rollout = rollout::decide(&view, &membership);
+    let mut rollout = view.steps.rollout(&view, &membership);
 
     // The gate judged the restart by the present pods and the present config. A repair changes the pods, and a step of the
     // membership the config or the leader, so the rollout decides again in the next plan.
@@ -158,7 +151,7 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
     actions.extend(objects::stateful_sets(&view, &replaced, &rollout));
     actions.extend(backup::decide(&view));
     actions.extend(objects::claims(&view));
-    actions.extend(injected_members::claims(&view));
+    actions.extend(view.steps.member_claims(&view));
 
     // Disruptions follow once everything that they rely on is written. No action relies on a reconfig of the same plan: pods
     // and volumes are given up only after a later view shows the reconfig as committed.

@@ -16,7 +16,7 @@ use super::action::{PlanAction, Reason};
 use super::membership;
 use super::rollout::{self, RolloutPlan};
 use super::view::EnsembleView;
-use super::{disruption, injected_members, log_volume, volume_expansion, volume_migration, volumes};
+use super::{disruption, log_volume, volume_expansion, volume_migration, volumes};
 use crate::base::{EnsembleConfig, MemberRole};
 use crate::crd::{IssuerType, Retention};
 use crate::desired_state::{DesiredState, Pool};
@@ -27,8 +27,7 @@ use crate::render;
 /// Plans the objects of an ensemble, except for the identity, the StatefulSets and the PVCs.
 pub fn supporting_objects(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     let desired = view.desired;
-    let has_own_pods = desired.application.is_none() || desired.spec.backup.is_some();
-    let account = has_own_pods.then(|| render::service_account(desired));
+    let account = view.steps.has_service_account(desired).then(|| render::service_account(desired));
     let trusted = view.observed.certificates.pair().map_or("", |pair| &pair.trusted);
     let objects = [
         render::peers(desired),
@@ -43,7 +42,7 @@ pub fn supporting_objects(view: &EnsembleView<'_>) -> Vec<PlanAction> {
 
     actions.extend(disruption::budget(view));
     actions.extend(network_policy(view));
-    actions.extend(injected_members::services(view));
+    actions.extend(view.steps.member_services(view));
     actions.extend(stale_external_services(view));
     actions.extend(users(view));
     actions.extend(secret_metadata(view));
@@ -124,7 +123,7 @@ fn config_map(view: &EnsembleView<'_>) -> ManagedObject {
         &bootstrap,
         &existing,
         in_use,
-        injected_members::template(view),
+        view.steps.webhook_templates(view),
     )
 }
 
@@ -145,8 +144,7 @@ pub fn stateful_sets(
     rollout: &RolloutPlan,
 ) -> Vec<PlanAction> {
     let mut actions = Vec::new();
-    let is_own = |pool: &Pool| *pool == Pool::Observers || view.desired.application.is_none();
-    for pool in Pool::ALL.into_iter().filter(is_own) {
+    for &pool in view.desired.workload.managed_pools {
         // A StatefulSet that is deleted for other volumes is created again by a later plan.
         let replacements = volumes::recreate_unbound(view, pool);
         if !replacements.is_empty() {

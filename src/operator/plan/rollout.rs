@@ -13,7 +13,7 @@ use super::action::{PlanAction, Reason, RolloutProgress, RolloutStage};
 use super::membership::{MembershipPlan, successor};
 use super::repair::failure_reason;
 use super::view::EnsembleView;
-use super::{disruption, identity, injected_members, log_volume, restart_gate, stranded, version};
+use super::{disruption, identity, log_volume, restart_gate, stranded, version};
 use crate::base::ServerId;
 use crate::crd::RolloutMode;
 use crate::desired_state::Pool;
@@ -51,10 +51,6 @@ enum ApprovalStep {
 /// Plans the next step of the rollout.
 pub fn decide(view: &EnsembleView<'_>, membership: &MembershipPlan) -> RolloutPlan {
     if let Some((stage, message)) = version::refusal(view) {
-        return no_action(stage, None, message);
-    }
-    if let Some(application) = &view.desired.application {
-        let (stage, message) = injected_members::rollout(view, application);
         return no_action(stage, None, message);
     }
 
@@ -328,7 +324,11 @@ fn missing_approval(view: &EnsembleView<'_>, step: ApprovalStep) -> Option<Strin
     is_missing.then(|| format!("quorate.dev/approved={approval}"))
 }
 
-fn no_action(stage: RolloutStage, member: Option<ServerId>, message: impl Into<String>) -> RolloutPlan {
+pub(super) fn no_action(
+    stage: RolloutStage,
+    member: Option<ServerId>,
+    message: impl Into<String>,
+) -> RolloutPlan {
     let progress = RolloutProgress { stage, member, message: message.into() };
     RolloutPlan { progress, ..RolloutPlan::default() }
 }

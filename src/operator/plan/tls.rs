@@ -15,10 +15,10 @@ use super::view::EnsembleView;
 use crate::api::report::PortCertificate;
 use crate::apply::certificates::{CaCertificate, CertificateStep};
 use crate::crd::{ClientTls, IssuerType, QuorumTls};
-use crate::desired_state::{DesiredState, PeerTlsMode, Pool, TlsModes};
+use crate::desired_state::{DesiredState, PeerTlsMode, TlsModes};
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::member_report::MemberReport;
-use crate::observe::observed_state::{ObservedState, PodSummary};
+use crate::observe::observed_state::{ObservedState, PodSummary, StatefulSetSummary};
 use crate::render;
 use crate::secret::SecretContent;
 
@@ -38,9 +38,7 @@ fn desired_tls(desired: &DesiredState, observed: &ObservedState) -> Option<TlsMo
 }
 
 /// Returns whether the existing pods have certificates, and the name of their settings file; `None` if there are no pods.
-fn existing_pods(desired: &DesiredState, observed: &ObservedState) -> Option<(bool, String)> {
-    // The pod template of an application is not managed by the operator.
-    let set = observed.sets.get(&Pool::Voters).filter(|_| desired.application.is_none());
+fn existing_pods(set: Option<&StatefulSetSummary>, observed: &ObservedState) -> Option<(bool, String)> {
     match (set, observed.pods.first()) {
         (Some(set), pod) if set.replicas > 0 || pod.is_some() => {
             let template = set.stable.as_ref().unwrap_or(&set.template);
@@ -52,15 +50,20 @@ fn existing_pods(desired: &DesiredState, observed: &ObservedState) -> Option<(bo
     }
 }
 
-/// Returns TLS of the next pod template; `None` without certificates.
-pub fn effective_tls(desired: &DesiredState, observed: &ObservedState) -> Option<TlsModes> {
+/// Returns TLS of the next pod template; `None` without certificates. `set` is the voters' StatefulSet, if the operator
+/// manages it.
+pub fn effective_tls(
+    desired: &DesiredState,
+    observed: &ObservedState,
+    set: Option<&StatefulSetSummary>,
+) -> Option<TlsModes> {
     if !supports_tls(&desired.version) {
         return None;
     }
 
     // Without pods there are no connections to keep, and new members start in the desired mode.
     let wanted = desired_tls(desired, observed);
-    let Some((has_certificates, settings)) = existing_pods(desired, observed) else { return wanted };
+    let Some((has_certificates, settings)) = existing_pods(set, observed) else { return wanted };
     // Members keep running without TLS until there is a certificate.
     if !has_certificates && observed.certificates.pair().is_none() {
         return None;

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use super::identity;
+use super::workload_steps::{self, WorkloadSteps};
 use crate::base::{EnsembleConfig, Millis, ServerId};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::Identity;
@@ -36,6 +37,8 @@ pub struct EnsembleView<'a> {
     /// Valid reports by server.
     pub reports: BTreeMap<ServerId, &'a MemberReport>,
     pub templates: BTreeMap<Pool, PoolTemplates>,
+    /// The steps that depend on where the members run.
+    pub(super) steps: &'static dyn WorkloadSteps,
 }
 
 /// The pod templates of a pool.
@@ -90,6 +93,7 @@ impl<'a> EnsembleView<'a> {
             split: split_brain(&reports),
             reports,
             templates: Pool::ALL.map(|pool| (pool, templates(desired, observed, pool))).into(),
+            steps: workload_steps::of(desired),
         })
     }
 

@@ -15,7 +15,7 @@ use super::names;
 use super::services::{canonical_host, external_hosts};
 use crate::apply::certificates::CertificateSpec;
 use crate::crd::{CertManagerIssuer, ClientTls, IssuerType};
-use crate::desired_state::{DesiredState, MEMBERS_MAX, Pool};
+use crate::desired_state::{DesiredState, Pool};
 use crate::object::{CustomMetadata, ManagedObject, ObjectKind};
 use crate::observe::observed_state::ObservedState;
 use crate::secret::SecretData;
@@ -43,12 +43,7 @@ pub fn certificate_spec(desired: &DesiredState, observed: &ObservedState) -> Cer
     ];
 
     names.extend(desired.spec.tls.extra_sans.iter().map(|name| canonical_host(name)));
-
-    // Injected members have a Service each, which the wildcard of the peers does not match. All get a name now, so that scaling
-    // needs no new certificate.
-    if desired.application.is_some() {
-        names.extend((0..MEMBERS_MAX).map(|ordinal| desired.host(Pool::Voters, ordinal)));
-    }
+    names.extend((0..desired.workload.hosts_outside_wildcard).map(|at| desired.host(Pool::Voters, at)));
     if desired.client_tls() != ClientTls::Disabled || desired.spec.network.external.host_template.is_some() {
         names.extend((0..desired.size).flat_map(|ordinal| external_hosts(desired, observed, ordinal)));
     }

@@ -44,8 +44,7 @@ pub fn peers(desired: &DesiredState) -> ManagedObject {
 pub fn client(desired: &DesiredState) -> ManagedObject {
     let wanted = &desired.spec.network.client_service;
     // The operator removes the second label from pods on a lost node, which Kubernetes detects only after 40 s.
-    let (key, value) =
-        if desired.application.is_some() { names::LISTED_MEMBER } else { names::SERVICE_LABEL };
+    let (key, value) = desired.workload.service_label;
     let spec = json!({
         "type": wanted.kind.unwrap_or(ServiceType::ClusterIP),
         "selector": {names::ENSEMBLE: desired.name, key: value},
@@ -126,15 +125,14 @@ pub(super) fn canonical_host(host: &str) -> String {
     host.parse::<IpAddr>().map_or_else(|_| host.to_owned(), |address| address.to_string())
 }
 
-/// Builds the headless Service of an injected member; `None` if members have their own pods.
-pub fn member(desired: &DesiredState, ordinal: u32) -> Option<ManagedObject> {
-    desired.application.as_ref()?;
+/// Builds the headless Service of an injected member.
+pub fn member(desired: &DesiredState, ordinal: u32) -> ManagedObject {
     let ports = &desired.spec.network.ports;
     let ports =
         json!([port("tcp-peer", ports.peer), port("tcp-election", ports.election), admin_port(desired)]);
-    let mut metadata = names::owned(desired, desired.member_service(ordinal));
+    let mut metadata = names::owned(desired, desired.workload.host(ordinal));
     metadata["labels"][names::MEMBER] = json!(ordinal.to_string());
-    Some(service(desired, metadata, headless(selector(desired, ordinal), ports)))
+    service(desired, metadata, headless(selector(desired, ordinal), ports))
 }
 
 /// Builds a Service with the IP families of the spec.

@@ -74,7 +74,7 @@ pub fn member_claims(desired: &DesiredState, ordinal: u32) -> Vec<ManagedObject>
     let claims = claimed.map(|(name, volume)| {
         let mut claim = claim(desired, Pool::Voters, name, volume);
         let mut metadata = names::without_instance(claim["metadata"].take());
-        metadata["name"] = json!(format!("{name}-{}-{ordinal}", desired.pvc_base_name(Pool::Voters)));
+        metadata["name"] = json!(format!("{name}-{}-{ordinal}", desired.workload.pvc_base_name));
         metadata["namespace"] = json!(desired.namespace);
         claim["metadata"] = metadata;
         ManagedObject::new::<PersistentVolumeClaim>(ObjectKind::PersistentVolumeClaim, claim)

@@ -326,7 +326,8 @@ async fn reconcile(
     let resource = match &guarded.0 {
         Ok(resource) => resource,
         Err(invalid) => {
-            let written = reconcile::report_unreadable(&context, &invalid.metadata, &invalid.error).await;
+            let written =
+                super::status_writer::report_unreadable(&context, &invalid.metadata, &invalid.error).await;
             written.map_err(|error| ReconcileError(format!("cannot write the status: {error}")))?;
             return Ok(Action::await_change());
         }

@@ -13,16 +13,13 @@ use std::time::Duration;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{Api, DynamicObject, Patch, PatchParams};
+use kube::api::{Api, DynamicObject};
 use kube::runtime::events::EventType;
 use kube::{Resource, ResourceExt};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::apply::{self, ActionExecutor};
-use crate::crd::{
-    ConditionReason, ConditionStatus, ConditionType, CoordinationEnsemble, EnsemblePhase, EnsembleStatus,
-    OpenEnum,
-};
+use crate::crd::{ConditionReason, CoordinationEnsemble, EnsembleStatus};
 use crate::desired_state::DesiredState;
 use crate::identity::GeneratedSecrets;
 use crate::ignored_restart::ignored_restart;
@@ -34,31 +31,16 @@ use crate::render::{self, ENSEMBLE, PINNED};
 use crate::runtime::cache::ObjectReader;
 use crate::runtime::controller::{ReconcileContext, ReconcileError};
 use crate::runtime::installation::{self, Service};
+use crate::runtime::status_writer::{merge_status, update_status};
 use crate::validate::validate;
 use crate::{event, status};
 
-/// Field manager of the status.
-const STATUS_MANAGER: &str = "quorate-status";
-/// Interval at which values that change with every write, such as the last zxid, reach the status.
-const REFRESH_MS: i64 = 60_000;
 /// Time until `status.operator` is read again after a query to another operator.
 const ASK_AGAIN_MS: i64 = 10_000;
 /// Time until the next reconcile of an ensemble that is deleted or invalid, unless it changes before.
 const UNMANAGED_PAUSE: Duration = Duration::from_secs(60);
 /// Time until a write that the API server rejected is retried. The ensemble's other actions do not wait longer than that either.
 const REFUSED_RETRY: Duration = Duration::from_secs(5);
-/// Conditions that are published as warnings, each with the status that is bad.
-const WARNING_CONDITIONS: &[(ConditionType, ConditionStatus)] = &[
-    (ConditionType::Degraded, ConditionStatus::True),
-    (ConditionType::QuorumLost, ConditionStatus::True),
-    (ConditionType::QuorumLost, ConditionStatus::Unknown),
-    (ConditionType::StorageHealthy, ConditionStatus::False),
-    (ConditionType::DisksComplete, ConditionStatus::False),
-    (ConditionType::SplitBrainSuspected, ConditionStatus::True),
-    (ConditionType::SpecAccepted, ConditionStatus::False),
-    (ConditionType::SoleOperator, ConditionStatus::False),
-    (ConditionType::ExternalAccessSafe, ConditionStatus::False),
-];
 
 /// State of an ensemble that is kept between two reconciles.
 #[derive(Clone, Debug, Default)]
@@ -342,83 +324,6 @@ fn record_api_error(memo: &mut ReconcileState, action: &PlanAction, outcome: &Re
     }
 }
 
-/// Writes the status if it has changed. An error is logged once, and blocks no action.
-async fn update_status(
-    context: &ReconcileContext,
-    resource: &CoordinationEnsemble,
-    new: &EnsembleStatus,
-    memo: &mut ReconcileState,
-) {
-    let old = resource.status.clone().unwrap_or_default();
-    // Every status renews the claim, and replies to a query of another operator.
-    let new = &EnsembleStatus {
-        operator: installation::claim(&old.operator, &context.defaults.namespace),
-        ..new.clone()
-    };
-
-    // Under load the zxids differ in every reconcile. They alone cause a write only once per interval.
-    let is_due = now_ms() - memo.status_written_ms > REFRESH_MS && old != *new;
-    if status::is_same(&old, new) && !is_due {
-        return;
-    }
-
-    match write_status(context, resource, new).await {
-        Ok(written) => {
-            memo.status_written_ms = now_ms();
-            memo.status_version = version(&written.metadata);
-            memo.status_error.clear();
-            // Events follow a successful write, since the old status is what keeps them from being repeated.
-            publish_warnings(context, resource, &old, new).await;
-        }
-        Err(error) => {
-            context.health.status_failed();
-            let error = error.to_string();
-            if memo.status_error != error {
-                tracing::warn!(namespace = %resource.namespace().unwrap_or_default(), name = %resource.name_any(), %error, "cannot write the status; continuing");
-                let note =
-                    format!("cannot write the status, which is out of date; the operator continues: {error}");
-                publish(context, resource, EventType::Warning, "StatusNotWritten", &note).await;
-                memo.status_error = error;
-            }
-        }
-    }
-}
-
-async fn write_status(
-    context: &ReconcileContext,
-    resource: &CoordinationEnsemble,
-    status: &EnsembleStatus,
-) -> Result<CoordinationEnsemble, kube::Error> {
-    let patch = json!({
-        "apiVersion": CoordinationEnsemble::api_version(&()),
-        "kind": CoordinationEnsemble::kind(&()),
-        "metadata": {"name": resource.name_any()},
-        "status": status,
-    });
-    let params = PatchParams::apply(STATUS_MANAGER).force();
-    let api = resources(context, &resource.metadata);
-    api.patch_status(&resource.name_any(), &params, &Patch::Apply(&patch)).await
-}
-
-/// Publishes an event for each condition that has just changed to its bad status, or to another reason for it.
-async fn publish_warnings(
-    context: &ReconcileContext,
-    resource: &CoordinationEnsemble,
-    old: &EnsembleStatus,
-    new: &EnsembleStatus,
-) {
-    for &(kind, bad) in WARNING_CONDITIONS {
-        let Some(condition) = new.condition(kind).filter(|condition| condition.status == bad) else {
-            continue;
-        };
-        let before = old.condition(kind);
-        let is_news = before.is_none_or(|before| before.status != bad || before.reason != condition.reason);
-        if is_news {
-            publish(context, resource, EventType::Warning, &condition.reason, &condition.message).await;
-        }
-    }
-}
-
 /// Publishes one event for each `kubectl rollout restart` of a StatefulSet, which the operator ignores.
 async fn warn_of_ignored_restart(
     context: &ReconcileContext,
@@ -433,47 +338,13 @@ async fn warn_of_ignored_restart(
     }
 }
 
-/// Writes a status to a resource that this operator cannot parse, although the API server accepted it. That happens when the
-/// installed CRD belongs to another version.
-pub async fn report_unreadable(
-    context: &ReconcileContext,
-    meta: &ObjectMeta,
-    error: &str,
-) -> Result<(), kube::Error> {
-    let condition = json!({
-        "type": ConditionType::SpecAccepted.name(),
-        "status": ConditionStatus::False.name(),
-        "reason": ConditionReason::Invalid.name(),
-        "message": format!("cannot parse the resource: {error}; install the CustomResourceDefinition of this operator, and correct the field"),
-        "observedGeneration": meta.generation,
-        "lastTransitionTime": status::now(now_ms()),
-    });
-    merge_status(
-        context,
-        meta,
-        json!({"status": {"phase": OpenEnum::from(EnsemblePhase::Failed), "conditions": [condition]}}),
-    )
-    .await
-}
-
-/// Changes some fields of a status.
-async fn merge_status(
-    context: &ReconcileContext,
-    meta: &ObjectMeta,
-    patch: Value,
-) -> Result<(), kube::Error> {
-    let params = PatchParams { field_manager: Some(STATUS_MANAGER.to_owned()), ..PatchParams::default() };
-    let name = meta.name.as_deref().unwrap_or_default();
-    resources(context, meta).patch_status(name, &params, &Patch::Merge(patch)).await.map(drop)
-}
-
 /// Logs a reconcile that panicked, and publishes an event.
 pub async fn report_panic(context: &ReconcileContext, resource: &CoordinationEnsemble, text: &str) {
     tracing::error!(namespace = %resource.namespace().unwrap_or_default(), name = %resource.name_any(), text, "reconcile panicked");
     publish(context, resource, EventType::Warning, "Bug", text).await;
 }
 
-async fn publish(
+pub(super) async fn publish(
     context: &ReconcileContext,
     resource: &CoordinationEnsemble,
     kind: EventType,
@@ -483,12 +354,12 @@ async fn publish(
     event::publish(&context.recorder, &resource.object_ref(&()), kind, reason, note).await;
 }
 
-fn resources(context: &ReconcileContext, meta: &ObjectMeta) -> Api<CoordinationEnsemble> {
+pub(super) fn resources(context: &ReconcileContext, meta: &ObjectMeta) -> Api<CoordinationEnsemble> {
     Api::namespaced(context.client.clone(), meta.namespace.as_deref().unwrap_or_default())
 }
 
 /// Returns the `resourceVersion` as a number, which grows with each write of a resource; 0 if it is not a number.
-fn version(meta: &ObjectMeta) -> u64 {
+pub(super) fn version(meta: &ObjectMeta) -> u64 {
     meta.resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or(0)
 }
 
@@ -497,7 +368,7 @@ fn cannot<E: std::fmt::Display>(step: &'static str) -> impl FnOnce(E) -> Reconci
     move |error| ReconcileError::new(format!("cannot {step}: {error}"))
 }
 
-fn now_ms() -> i64 {
+pub(super) fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
 }
 

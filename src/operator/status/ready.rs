@@ -116,7 +116,7 @@ fn stalled(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<
     };
     let is_final = |refusal: &String| FINAL_REFUSALS.iter().any(|part| refusal.contains(part));
     let is_refused_for_good =
-        view.desired.application.is_none() && view.observed.refusals.iter().any(is_final);
+        view.desired.workload.application().is_none() && view.observed.refusals.iter().any(is_final);
     let progress = &plan.progress;
     let RolloutProgress { stage, message, .. } = &progress.rollout;
     let (reason, ..) = stage_reasons(*stage);

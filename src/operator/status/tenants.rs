@@ -52,8 +52,9 @@ pub fn holes(desired: &DesiredState, observed: &ObservedState) -> Vec<String> {
 
     // A sidecar keeps its copy while it is not connected to any member.
     holes.extend(observed.sidecars.iter().map(|(pod, _)| format!("pod {pod} has a sidecar with all data")));
-    holes
-        .extend(desired.application.iter().map(|set| format!("the pods of StatefulSet {set} have all data")));
+    holes.extend(
+        desired.workload.application().map(|set| format!("the pods of StatefulSet {set} have all data")),
+    );
     holes.into_iter().collect()
 }
 

@@ -17,6 +17,7 @@ use crate::observe::member_report::Role;
 use crate::observe::observed_state::ObservedState;
 use crate::plan::{EnsembleView, RolloutStage, annotation, effective_state, injected_members};
 use crate::render;
+use crate::workload::Workload;
 
 fn settled() -> (World, ObservedState) {
     let mut world = World::new();
@@ -62,11 +63,12 @@ fn running_members_are_kept_while_a_lost_quorum_may_return() {
 fn template_becomes_stable_once_every_injected_member_is_healthy_on_it() {
     let (world, mut observed) = settled();
     let (mut desired, _) = effective_state(&world.desired, &observed);
-    (desired.application, desired.image) = (Some("main".to_owned()), "quorate:next".to_owned());
+    (desired.workload, desired.image) =
+        (Workload::new(&desired.name, Some("main")), "quorate:next".to_owned());
     let state = |observed: &ObservedState| {
         let view = EnsembleView::new(&desired, observed, world.now_ms).expect("the identity is valid");
-        let templates = injected_members::template(&view).expect("there is an application");
-        (templates.stable == templates.next, injected_members::rollout(&view, "main").0)
+        let templates = injected_members::template(&view);
+        (templates.stable == templates.next, injected_members::rollout(&view).0)
     };
     assert_eq!(state(&observed), (false, RolloutStage::WaitingForRestart));
 

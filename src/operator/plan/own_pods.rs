@@ -1,0 +1,56 @@
+//! Plans members that have their own pods, in StatefulSets of the operator.
+//!
+//! See also: members in the pods of an application (`injected_members`).
+
+use super::action::PlanAction;
+use super::membership::{self, MembershipPlan};
+use super::rollout::{self, RolloutPlan};
+use super::view::EnsembleView;
+use super::workload_steps::WorkloadSteps;
+use super::{log_volume, repair, tls, volumes};
+use crate::desired_state::{DesiredState, Pool};
+use crate::observe::observed_state::ObservedState;
+use crate::render::InjectedTemplates;
+
+/// The steps for members with their own pods.
+pub(super) struct OwnPods;
+
+impl WorkloadSteps for OwnPods {
+    fn effective_state(&self, desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
+        // Volumes and certificates limit the spec in turn. The log volume comes last: it waits until the members run the
+        // template that all the other steps produce.
+        let (desired, storage) = volumes::effective_volumes(desired, observed);
+        let tls = tls::effective_tls(&desired, observed, observed.sets.get(&Pool::Voters));
+        (log_volume::defer_log_volume(DesiredState { tls, ..desired }, observed), storage)
+    }
+
+    fn repairs(&self, view: &EnsembleView<'_>) -> Vec<PlanAction> {
+        repair::decide(view)
+    }
+
+    fn rollout(&self, view: &EnsembleView<'_>, membership: &MembershipPlan) -> RolloutPlan {
+        rollout::decide(view, membership)
+    }
+
+    fn leaving_ordinals(&self, view: &EnsembleView<'_>) -> Vec<u32> {
+        // The config has lost the members already, while the StatefulSet still has their pods.
+        let existing = view.observed.sets.get(&Pool::Voters).map_or(0, |set| set.replicas);
+        (membership::in_configuration(view, Pool::Voters)..existing).collect()
+    }
+
+    fn has_service_account(&self, _: &DesiredState) -> bool {
+        true
+    }
+
+    fn webhook_templates<'a>(&self, _: &'a EnsembleView<'_>) -> Option<InjectedTemplates<'a>> {
+        None
+    }
+
+    fn member_services(&self, _: &EnsembleView<'_>) -> Vec<PlanAction> {
+        Vec::new()
+    }
+
+    fn member_claims(&self, _: &EnsembleView<'_>) -> Vec<PlanAction> {
+        Vec::new()
+    }
+}
