@@ -284,7 +284,7 @@ spec:
           periodSeconds: 2
         resources:
           requests:
-            cpu: 500m
+            cpu: 200m
             memory: 64Mi
           limits:
             memory: 256Mi

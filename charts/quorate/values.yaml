@@ -23,7 +23,7 @@ watchNamespaces: []
 
 # Number of operator pods, of which one is active.
 replicas: 2
-# Default: requests of 500m CPU and 64Mi of memory, and a limit of 256Mi.
+# Default: requests of 200m CPU and 64Mi of memory, and a limit of 256Mi.
 resources: {}
 nodeSelector: {}
 tolerations: []

@@ -231,7 +231,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "frozen-operator", Exclusive => outages::frozen_operator(namespace, report);
         /// A rollout completes although the API server is down for a minute.
         "api-outage", Exclusive => outages::api_outage(namespace, report);
-        /// The manual's quick start works as printed: its application keeps writing after the leader's pod is deleted.
+        /// The manual's quick start works as printed on one node with one free CPU: its application keeps writing after the
+        /// leader's pod is deleted, and `helm upgrade` completes.
         "quick-start", Exclusive => quick_start::as_printed(namespace, report);
         /// The manual's first steps work; Prometheus has data for every panel of the dashboard, and alerts only when the quorum
         /// is lost.
@@ -256,6 +257,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "drained-nodes", Exclusive => outages::drained(namespace, report);
         /// A node is lost permanently; the status gives the command that moves its member to another node.
         "node-lost", Exclusive => outages::node_lost(namespace, report);
+        /// A node is lost with a local volume; the status gives the command that replaces it, and the old data is kept.
+        "local-volume-lost", Exclusive => outages::local_volume_lost(namespace, report);
         /// Clients keep their sessions when a node loses power that runs the leader in an application's pod, and sidecars of
         /// other applications.
         "sidecars-off", Exclusive => application::node_lost(namespace, report);

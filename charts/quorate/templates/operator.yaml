@@ -106,6 +106,9 @@ rules:
 - apiGroups: [""]
   resources: [nodes]
   verbs: [get, list, watch]
+- apiGroups: [""]
+  resources: [persistentvolumes]
+  verbs: [get]
 - apiGroups: [storage.k8s.io]
   resources: [storageclasses]
   verbs: [get, list, watch]
@@ -352,7 +355,7 @@ spec:
           {{- toYaml .Values.resources | nindent 10 }}
 {{- else }}
           requests:
-            cpu: 500m
+            cpu: 200m
             memory: 64Mi
           limits:
             memory: 256Mi

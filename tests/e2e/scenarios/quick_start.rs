@@ -7,11 +7,12 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use serde_json::json;
 use tokio::time::sleep;
 
 use crate::scenarios::CHANGE_TIMEOUT;
 use crate::scenarios::injection::without_operator;
-use crate::support::cluster::{json, kubectl, settled, until};
+use crate::support::cluster::{apply, json, kubectl, run, settled, until, wait};
 use crate::support::guide::Guide;
 use crate::support::report::Report;
 
@@ -29,13 +30,16 @@ const CLEAN_UP: &str = "Clean up";
 /// The time that a reader takes to enter the next command. The writer's pod is Ready just before its node exists.
 const READER_PAUSE: Duration = Duration::from_secs(3);
 
-/// The page works as printed on a cluster without an operator.
+/// The nodes that take no pods, so that the cluster has only `node-1`.
+const OTHER_NODES: [&str; 2] = ["node-2", "node-3"];
+
+/// The page works as printed on one small node without an operator, and the operator can be upgraded there.
 pub async fn as_printed(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let guide = Guide::open(PAGE, namespace).await?;
     let known = [LOAD_IMAGE, CREATE, START_WRITER, SEE_WRITES, DELETE_LEADER, CONNECT, CLEAN_UP];
     ensure!(guide.headings() == known, "{PAGE} has other sections than the scenario: {:?}", guide.headings());
 
-    without_operator(async {
+    without_operator(on_small_node(async {
         guide.follow(CREATE).await?;
         guide.follow(START_WRITER).await?;
         sleep(READER_PAUSE).await;
@@ -46,9 +50,40 @@ pub async fn as_printed(namespace: &str, report: &Report) -> anyhow::Result<()> 
         report.log(format!("{before} writes before the leader's pod was deleted, {after} after it rejoined"));
 
         connect(&guide).await?;
+        upgrade_operator().await?;
         clean_up(&guide, namespace).await
-    })
+    }))
     .await
+}
+
+/// Runs `steps` while pods can request one CPU in all: what a control plane leaves of a node with two.
+async fn on_small_node(steps: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    let cpus =
+        kubectl("default", &["get", "node/node-1", "-o", "jsonpath={.status.allocatable.cpu}"]).await?;
+    let requests = json!({"cpu": cpus.parse::<u32>()? - 1});
+    let container = json!({
+        "name": "sleep", "image": "quorate-kube/tools:1", "command": ["sleep", "3600"], "resources": {"requests": requests},
+    });
+    let pod = json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "control-plane"},
+        "spec": {"nodeName": "node-1", "terminationGracePeriodSeconds": 0, "containers": [container]},
+    });
+    apply("default", &pod.to_string()).await?;
+    wait("default", "pod/control-plane", "condition=Ready", CHANGE_TIMEOUT).await?;
+    kubectl("default", &[&["cordon"][..], &OTHER_NODES].concat()).await?;
+
+    let outcome = steps.await;
+    kubectl("default", &[&["uncordon"][..], &OTHER_NODES].concat()).await?;
+    kubectl("default", &["delete", "pod/control-plane"]).await?;
+    outcome
+}
+
+async fn upgrade_operator() -> anyhow::Result<()> {
+    let upgrade = ["upgrade", "quorate", crate::CHART, "--namespace=quorate-system", "--set=image.tag=next"];
+    run("helm", &upgrade, "").await?;
+    kubectl("quorate-system", &["rollout", "status", "deployment/quorate-operator", "--timeout=2m"])
+        .await
+        .map(drop)
 }
 
 /// Installs the operator, creates the ensemble `main` and connects to it, with the commands of the page.
