@@ -222,7 +222,7 @@ pub fn patch(ensemble: &str, port: u16) -> Result<String, String> {
     let mut pod = json!({"spec": {"containers": [{"name": "APPLICATION"}]}});
     inject_sidecar(&mut pod, &sidecar)?;
     let patch = json!({"spec": {"template": pod}});
-    let patch = serde_yaml::to_string(&patch).map_err(|error| error.to_string())?;
+    let patch = serde_saphyr::to_string(&patch).map_err(|error| error.to_string())?;
     Ok(format!(
         "# Replace APPLICATION by the name of your container, and add your registry to the image. Then:\n\
          # kubectl patch deployment NAME --patch-file FILE\n{patch}"

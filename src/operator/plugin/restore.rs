@@ -91,16 +91,6 @@ pub(super) async fn in_place(
 }
 
 async fn wait_until_restored(cluster: &Cluster, name: &str, print: &Print) -> anyhow::Result<()> {
-    let outcome = |ensemble: Option<&CoordinationEnsemble>| {
-        let status = ensemble?.status.as_ref()?;
-        let failure =
-            status.condition(ConditionType::Stalled).filter(|it| it.reason == ConditionReason::RestoreFailed);
-        let serves = status.condition(ConditionType::Available)?.status == ConditionStatus::True;
-        let success =
-            status.condition(ConditionType::Initialized).filter(|_| serves).map(|it| Ok(it.message.clone()));
-        success.or(failure.map(|it| Err(it.message.clone())))
-    };
-
     let ended =
         await_condition(cluster.ensembles(), name, |ensemble: Option<&_>| outcome(ensemble).is_some());
     let ended = timeout(SERVING_WAIT, ended).await;
@@ -112,6 +102,17 @@ async fn wait_until_restored(cluster: &Cluster, name: &str, print: &Print) -> an
             bail!("{error}\nCorrect the Secret, or run this command again with --file")
         }
     }
+}
+
+/// Returns what was restored, or why that failed; `None` until that is known.
+fn outcome(ensemble: Option<&CoordinationEnsemble>) -> Option<Result<String, String>> {
+    let status = ensemble?.status.as_ref()?;
+    let if_true = |kind| status.condition(kind).filter(|it| it.status == ConditionStatus::True);
+    let failure = if_true(ConditionType::Stalled).filter(|it| it.reason == ConditionReason::RestoreFailed);
+
+    // The members serve one reconcile before `Initialized` names the backup.
+    let success = if_true(ConditionType::Available).and(if_true(ConditionType::Initialized));
+    success.map(|it| Ok(it.message.clone())).or(failure.map(|it| Err(it.message.clone())))
 }
 
 /// Returns an ensemble with the same spec that begins with a backup of this one.
@@ -149,7 +150,7 @@ pub(super) fn manifest(
         "metadata": {"name": to, "namespace": ensemble.namespace()},
         "spec": without_empty(json!(spec)),
     });
-    Ok(text + &serde_yaml::to_string(&resource).context("cannot write the ensemble")?)
+    Ok(text + &serde_saphyr::to_string(&resource).context("cannot write the ensemble")?)
 }
 
 /// Returns the backup to restore: `file`, or else the newest of the ensemble, or else the one that it began with.
@@ -226,6 +227,19 @@ mod tests {
     }
 
     #[test]
+    fn restore_ends_only_once_the_status_names_the_backup() {
+        for (initialized, expected) in [("False", None), ("True", Some(Ok("Initialized".to_owned())))] {
+            let conditions = [("Available", "True"), ("Initialized", initialized)].map(|(kind, status)| {
+                json!({"type": kind, "status": status, "reason": "", "message": kind,
+                       "lastTransitionTime": "2026-01-01T00:00:00Z"})
+            });
+            let mut resource = ensemble(json!({}));
+            resource.status = serde_json::from_value(json!({"conditions": conditions})).unwrap();
+            assert_eq!(outcome(Some(&resource)), expected);
+        }
+    }
+
+    #[test]
     fn restored_manifest_has_the_spec_without_what_belongs_to_the_old_name() {
         let bucket =
             json!({"url": "s3://backups/main", "credentialsSecret": "aws", "endpoint": "http://store"});
@@ -234,6 +248,16 @@ mod tests {
         assert_eq!((new.name_any().as_str(), new.spec.replicas, &new.spec.backup), ("other", 5, &None));
         assert_eq!(json!(new.spec.bootstrap), json!({"restore": {"from": {"s3": bucket}}}));
         assert!(text.contains("no spec.tls.issuer") && !text.contains("main-certificate"), "{text}");
+    }
+
+    #[test]
+    fn manifest_quotes_strings_that_kubectl_would_read_as_other_types() {
+        for value in ["yes", "No", "on", "OFF", "y", "n", "~", "010", "0x1f", "1_000", "1e3"] {
+            let mut old = ensemble(json!({"volume": {"claimName": "backups"}}));
+            old.spec.pod.labels.insert(value.to_owned(), value.to_owned());
+            let text = manifest(&old, "other", None).expect("there are backups").replace('\'', "\"");
+            assert!(text.contains(&format!("{value:?}: {value:?}")), "{text}");
+        }
     }
 
     #[test]

@@ -132,7 +132,7 @@ fn document(object: &impl Serialize) -> anyhow::Result<String> {
         }
     }
     hide(&mut object);
-    let text = serde_yaml::to_string(&object).context("cannot write an object")?;
+    let text = serde_saphyr::to_string(&object).context("cannot write an object")?;
     Ok(format!("---\n{text}"))
 }
 
