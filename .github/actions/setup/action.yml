@@ -19,7 +19,7 @@ runs:
       with:
         go-version-file: tests/e2e/cluster/controlplane/go.mod
         cache-dependency-path: tests/e2e/cluster/controlplane/go.sum
-    - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
+    - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
       with:
         micromamba-binary-path: /usr/local/bin/micromamba
         init-shell: none
