@@ -11,6 +11,7 @@ pub mod admin_client;
 pub mod application_issues;
 pub mod backup_run;
 mod collector;
+pub mod local_volume;
 pub mod member_report;
 pub mod observed_state;
 pub mod ownership;
@@ -99,9 +100,11 @@ pub async fn observe(
     let identity = SecretContent::read(identity, Identity::parse);
     let certificates = collector.certificates().await?;
     let (reports, unreachable) = reports(desired, &pods, &identity, &certificates).await;
+    let nodes = nodes(client, &pods, &unreachable).await?;
 
     Ok(ObservedState {
-        nodes: nodes(client, &pods).await?,
+        local_volumes: local_volume::of_stranded_pods(client, desired, &pods, &nodes).await,
+        nodes,
         has_several_nodes: has_several_nodes(reader, &pods).await,
         missing_classes: missing_classes(client, desired, &claims, sets.get(&Pool::Voters)).await?,
         unexpandable_pvcs: unexpandable_pvcs(client, desired, &claims, &collector.objects).await?,
@@ -235,12 +238,17 @@ async fn reports(
     (reports, unreachable)
 }
 
-/// Returns the readiness of the nodes whose pods are not ready. Other nodes are not read: the pods of a lost
-/// node are never ready.
-async fn nodes(client: &Client, pods: &[PodSummary]) -> Result<BTreeMap<String, NodeReadiness>, kube::Error> {
+/// Returns the readiness of the nodes whose members are not ready or unreachable. A member in an application's pod stays
+/// ready on a lost node, since only the kubelet updates the status of a container.
+async fn nodes(
+    client: &Client,
+    pods: &[PodSummary],
+    unreachable: &BTreeMap<String, String>,
+) -> Result<BTreeMap<String, NodeReadiness>, kube::Error> {
     let api = Api::<Node>::all(client.clone());
     let mut nodes = BTreeMap::new();
-    for pod in pods.iter().filter(|pod| !pod.node.is_empty() && pod.ready_since_ms.is_none()) {
+    let is_down = |pod: &PodSummary| pod.ready_since_ms.is_none() || unreachable.contains_key(&pod.name);
+    for pod in pods.iter().filter(|pod| !pod.node.is_empty() && is_down(pod)) {
         if nodes.contains_key(&pod.node) {
             continue;
         }
@@ -355,6 +363,7 @@ fn control_annotations(resource: &CoordinationEnsemble) -> ControlAnnotations {
         pause: annotations.get("quorate.dev/paused").filter(|value| *value == "true").map(|_| ()),
         approved: annotations.get("quorate.dev/approved").cloned(),
         accepted_outage: annotations.get(super::plan::ACCEPT_OUTAGE).cloned(),
+        ignored_unknown: annotations.get(super::plan::unknown_features::IGNORE_UNKNOWN).cloned(),
         copy_of: annotations.get("quorate.dev/copy-of").cloned(),
         recover: annotations.get(render::RECOVER).and_then(|order| RecoveryOrder::parse(order)),
         restore: annotations

@@ -13,7 +13,9 @@ mod degraded;
 mod disks;
 mod exposure;
 mod messages;
+mod nodes;
 mod ready;
+mod restarts;
 mod restore;
 mod source;
 mod spec;
@@ -40,6 +42,7 @@ use crate::base::ServerId;
 use crate::observe::member_report::ServingState;
 use crate::observe::observed_state::{ControlAnnotations, ObservedState, PodState, PodSummary};
 use conditions::{NewCondition, QuorumState};
+pub use restarts::is_effect_of_restart;
 
 /// Reason of conditions while the members follow another ensemble.
 pub const FOLLOWING: &str = ConditionReason::Following.name();
@@ -63,7 +66,7 @@ pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now
     // `since` survives in the status, so that the duration of an outage outlasts a restart of the operator.
     let since = if old.quorum.state == quorum.health() { old.quorum.since.clone() } else { None };
 
-    let members = members(&view);
+    let members = members(&view, plan);
     let of = |pool: Pool| observed.pods.iter().filter(move |pod| pod.pool == pool);
     let is_ready = |pod: &&PodSummary| pod.ready_since_ms.is_some();
     let count = |pods: usize| i32::try_from(pods).expect("fewer than 2^31 pods");
@@ -103,6 +106,7 @@ pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now
         sidecars: sidecars(&view),
         // `reconcile` sets this claim of the operator when it writes the status.
         operator: old.operator.clone(),
+        tree_mebibytes: plan::memory_limit::tree_mebibytes(&view),
         highest_epoch_seen: highest_epoch(&view),
         highest_zxid_seen: highest_zxid(&view),
         effective: effective(&view),
@@ -261,13 +265,13 @@ fn quorum_status(view: &EnsembleView<'_>, quorum: QuorumState, since: Time) -> Q
     }
 }
 
-fn members(view: &EnsembleView<'_>) -> Vec<MemberStatus> {
+fn members(view: &EnsembleView<'_>, plan: &Plan) -> Vec<MemberStatus> {
     let with_pods = view.observed.pods.iter().map(|pod| view.id_of(pod));
     let ids: BTreeSet<ServerId> = with_pods.chain(view.members.members.keys().copied()).collect();
-    ids.into_iter().map(|id| member(view, id)).collect()
+    ids.into_iter().map(|id| member(view, plan, id)).collect()
 }
 
-fn member(view: &EnsembleView<'_>, id: ServerId) -> MemberStatus {
+fn member(view: &EnsembleView<'_>, plan: &Plan, id: ServerId) -> MemberStatus {
     let pod = view.pod_of(id);
     let report = view.reports.get(&id);
     let pool = match view.desired.locate(id) {
@@ -287,7 +291,8 @@ fn member(view: &EnsembleView<'_>, id: ServerId) -> MemberStatus {
     };
 
     // The first match wins: a failure explains more than the membership, and the membership more than the progress.
-    let failure = pod.and_then(|pod| messages::fault(view, pod));
+    let lost_node = pod.filter(|_| report.is_none()).and_then(|pod| nodes::member_fault(view, pod));
+    let failure = lost_node.or_else(|| messages::fault(view, pod?));
     let (state, message) = match (&failure, report) {
         (Some(why), _) => (MemberState::Failed, why.clone()),
         (None, _) if !is_member && !view.is_bootstrapping() => {
@@ -323,6 +328,7 @@ fn member(view: &EnsembleView<'_>, id: ServerId) -> MemberStatus {
         node: pod.map(|pod| pod.node.clone()).unwrap_or_default(),
         version: report.map(|report| report.version.clone()).unwrap_or_default(),
         template_hash: pod.map(|pod| pod.template_hash.clone()).unwrap_or_default(),
+        restarting_since: restarts::since(view, plan, id),
         message,
     }
 }

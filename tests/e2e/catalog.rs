@@ -8,8 +8,8 @@ use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, curator, drift, edits,
     faults, injection, losses, manifests, monitoring, operator_faults, outages, plugin, quick_start,
-    recovery, restores, rollouts, rules, sidecars, sizes, standbys, tenants, tls, versions, volume_restores,
-    volumes, zookeeper_chart, zookeeper_failures,
+    recovery, restores, rollouts, rules, sidecars, sizes, standbys, tenant_moves, tenants, tls, versions,
+    volume_restores, volumes, zookeeper_chart, zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -68,6 +68,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "refused-pods", Limited => versions::refused_pods(namespace, report);
         /// Growth beyond the memory limit is refused. Without that, members are OOM-killed; correcting `resources` is enough.
         "out-of-memory", Limited => faults::out_of_memory(namespace, report);
+        /// A memory limit that is too low for the data restarts no member, and the one that the status names is rolled out.
+        "lower-limit", Limited => faults::lower_limit(namespace);
         /// A rolling upgrade replaces the leader last, whichever ordinal it has, also with `dataLog`.
         "rolling-upgrade", Limited => rollouts::upgrade(namespace, coverage, report);
         /// Scaling from 3 to 5 members, also with `dataLog`, never commits a configuration with 4 voters.
@@ -159,6 +161,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "tls", Limited => tls::enabled_and_disabled(namespace, report);
         /// Certificates are renewed every half minute; a CA rotation waits for a frozen member.
         "tls-renewal", Limited => tls::renewals(namespace, report);
+        /// Clients get a new CA before the member switches to it; `caOverlap: 0s` ends the wait.
+        "ca-overlap", Unlimited => tls::ca_overlap(namespace);
         /// cert-manager issues the certificate, renews it every half minute, and issues another after its Secret is deleted.
         "cert-manager", Limited, needs [CertManager] => cert_manager::renewals(namespace, report);
         /// Every member has an external address that passes the check of the certificate, and is removed with its pod.
@@ -168,6 +172,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// A tenant in another namespace writes with its Secret alone, also after the leader is killed. Its deletion revokes
         /// the login, and keeps or deletes the data as specified.
         "tenants", Limited, needs [Keytool] => tenants::lifecycle(namespace, report);
+        /// A tenant keeps its login when another namespace is admitted and when its ensemble is recreated, moves to a restored
+        /// ensemble without a loss in the old one, and reports its quota.
+        "tenant-moves", Limited => tenant_moves::to_restored(namespace, report);
         /// Sidecars serve a Job and a Deployment on loopback and end with their pods; the membership does not change.
         "sidecars", Limited => sidecars::injected(namespace, report);
         /// An ensemble that requires TLS and a Deployment with sidecars start from one manifest, in either order.
@@ -243,6 +250,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "frozen-api", Exclusive => operator_faults::frozen_api(namespace, report);
         /// The operator works with an old CRD that lacks a field of the status, and updates it.
         "old-definition", Exclusive => operator_faults::old_crd(namespace);
+        /// An ensemble that uses a field of a newer operator stalls, and stays unchanged until an annotation names the field.
+        "newer-definition", Exclusive => operator_faults::newer_crd(namespace);
         /// An upgrade of the operator from the last release restarts no member.
         "operator-upgrade", Exclusive, needs [LastRelease] => operator_faults::operator_upgrade(namespace);
         /// An ensemble and a namespace are deleted while no operator runs; PVCs are kept or deleted as specified.

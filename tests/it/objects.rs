@@ -96,6 +96,7 @@ fn render(spec: &str) -> String {
         pods: Vec::new(),
         claims: Vec::new(),
         nodes: BTreeMap::new(),
+        local_volumes: BTreeMap::new(),
         has_several_nodes: false,
         missing_classes: Vec::new(),
         unexpandable_pvcs: Vec::new(),

@@ -68,6 +68,9 @@ pub struct EnsembleStatus {
     pub sidecars: SidecarsStatus,
     /// The operator that manages the ensemble.
     pub operator: OperatorStatus,
+    /// The last known size of the tree in memory, in MiB, with which a lower memory limit is compared.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tree_mebibytes: i64,
     /// The highest epoch that a member has reported. Never decreases.
     pub highest_epoch_seen: i64,
     /// The highest zxid that a member has reported, updated at most once a minute.
@@ -201,6 +204,9 @@ pub struct MemberStatus {
     /// Hash of the template that the pod was created from.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub template_hash: String,
+    /// Start of a planned restart; absent once the member is back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarting_since: Option<Time>,
     /// Reason why the state is not Active.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,

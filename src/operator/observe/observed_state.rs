@@ -18,6 +18,7 @@ use crate::desired_state::Pool;
 use crate::identity::{GeneratedSecrets, Identity};
 use crate::object::{ObjectKey, Objects};
 use crate::observe::backup_run::BackupRun;
+use crate::observe::local_volume::LocalVolume;
 use crate::observe::member_report::MemberReport;
 use crate::render::DefaultLimits;
 use crate::secret::SecretContent;
@@ -45,8 +46,10 @@ pub struct ObservedState {
     pub pods: Vec<PodSummary>,
     /// PVCs of the voters' pool.
     pub claims: Vec<PvcSummary>,
-    /// Nodes of the ensemble's pods that are not ready.
+    /// Nodes of the ensemble's pods that are not ready or unreachable.
     pub nodes: BTreeMap<String, NodeReadiness>,
+    /// Local volumes of the pods that have no working node, by pod name.
+    pub local_volumes: BTreeMap<String, Vec<LocalVolume>>,
     /// Whether the cluster is known to have more than one node. Nodes are listed only if three or more pods share one.
     pub has_several_nodes: bool,
     /// PVCs that should be expanded, but whose storage class does not allow it.
@@ -124,6 +127,8 @@ pub struct PodSummary {
     pub has_certificates: bool,
     /// Whether clients can authenticate to its server by SASL.
     pub has_sasl: bool,
+    /// Whether its server was started with tenants.
+    pub has_tenants: bool,
     /// Whether the pod has a PVC for the transaction log.
     pub has_log_claim: bool,
     /// Port for TLS clients, if any.
@@ -239,6 +244,8 @@ pub struct ControlAnnotations {
     pub approved: Option<String>,
     /// `quorate.dev/accept-outage`: the rollout that may restart members although the quorum needs them.
     pub accepted_outage: Option<String>,
+    /// `quorate.dev/ignore-unknown`: the features of a newer operator that this one may remove.
+    pub ignored_unknown: Option<String>,
     /// `quorate.dev/copy-of`: the original ensemble, as `shop/main` or by its id, whose copied disks this ensemble may use.
     pub copy_of: Option<String>,
     /// `quorate.dev/recover`: the disk with which the ensemble continues after its quorum was lost for good.

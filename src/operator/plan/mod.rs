@@ -12,6 +12,7 @@ mod action;
 mod backup;
 mod balance;
 pub mod bootstrap;
+pub mod ca_rotation;
 mod disruption;
 pub mod empty_start;
 pub mod endpoints;
@@ -19,6 +20,7 @@ pub mod identity;
 pub mod injected_members;
 mod log_volume;
 mod membership;
+pub mod memory_limit;
 mod objects;
 mod own_pods;
 pub mod recovery;
@@ -28,11 +30,13 @@ mod rollout;
 mod server_list;
 mod stranded;
 pub mod tls;
+pub mod unknown_features;
 mod upgrade_slot;
 mod version;
 mod view;
 pub mod volume_expansion;
 pub mod volume_migration;
+pub mod volume_replacement;
 mod volumes;
 mod workload_steps;
 
@@ -46,7 +50,7 @@ pub use repair::failure_reason;
 pub use server_list::Servers;
 pub use stranded::ACCEPT_OUTAGE;
 pub use upgrade_slot::{UpgradeSlot, UpgradeState, unpin_version};
-pub use version::{current_version, supports_tenants, supports_tls, unsupported_field};
+pub use version::{current_version, is_at_least, supports_tenants, supports_tls, unsupported_field};
 pub use view::{EnsembleView, PoolTemplates, annotation};
 
 use std::time::Duration;
@@ -114,6 +118,9 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
         // Two leaders in one epoch: whatever the cause, a change could make it worse.
         return idle;
     }
+    if unknown_features::blocker(desired, observed).is_some() {
+        return Plan { actions: Vec::from_iter(unknown_features::renew_certificates(&view)), ..idle };
+    }
 
     // Repairs need neither a leader nor the gate, so that a corrected spec also reaches an ensemble without a quorum.
     let repairs = view.steps.repairs(&view);
@@ -164,7 +171,7 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
     let waits = membership.blocks_restarts
         || rollout.progress.stage != RolloutStage::Done
         || tls::transition(&view).is_some()
-        || tls::is_ca_rotating(&view);
+        || tls::is_ca_switch_due(&view);
     let is_quiet = actions.is_empty() && !waits && view.leader.is_some() && !rollout.is_target_proven;
     let hibernates = actions.is_empty() && desired.size == 0;
 

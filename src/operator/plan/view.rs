@@ -211,7 +211,7 @@ fn valid_reports<'a>(
 
 /// Returns the server that leads in the highest epoch, if a quorum of its own config follows it there. A leader that was
 /// isolated from the others may still report itself as one.
-fn leader<'a>(reports: &BTreeMap<ServerId, &'a MemberReport>) -> Option<&'a MemberReport> {
+pub(super) fn leader<'a>(reports: &BTreeMap<ServerId, &'a MemberReport>) -> Option<&'a MemberReport> {
     let leads = |report: &&MemberReport| report.role == Role::Leader && report.leader == Some(report.id);
     let leader = reports.values().copied().filter(leads).max_by_key(|report| report.epoch)?;
 
@@ -221,7 +221,7 @@ fn leader<'a>(reports: &BTreeMap<ServerId, &'a MemberReport>) -> Option<&'a Memb
 }
 
 /// Returns two servers that both lead in the same epoch. Reports with epoch 0 are ignored: their epoch is unknown.
-fn split_brain(reports: &BTreeMap<ServerId, &MemberReport>) -> Option<(ServerId, ServerId)> {
+pub(super) fn split_brain(reports: &BTreeMap<ServerId, &MemberReport>) -> Option<(ServerId, ServerId)> {
     let is_leader = |report: &&&MemberReport| report.role == Role::Leader && report.epoch > 0;
     let leaders: Vec<_> = reports.values().filter(is_leader).collect();
     leaders.iter().enumerate().find_map(|(index, leader)| {

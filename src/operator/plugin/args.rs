@@ -103,6 +103,21 @@ Examples:
         #[command(flatten)]
         flags: ConfirmFlags,
     },
+    /// Give a member a new volume, after its local one was lost with its node
+    #[command(after_help = "\
+The node must be deleted or tainted out of service, and the other members must serve as a quorum
+with complete disks. Deletes the PVC, but keeps the PersistentVolume with its data.
+
+Examples:
+  quorate kubectl replace-volume main main-1")]
+    ReplaceVolume {
+        /// Name of the ensemble
+        name: String,
+        /// Pod of the member
+        pod: String,
+        #[command(flatten)]
+        flags: ConfirmFlags,
+    },
     /// Open a shell on an ensemble, or run one of its commands
     #[command(after_help = "Examples:\n  quorate kubectl shell main ls /")]
     Shell(LocalArgs),
@@ -130,6 +145,9 @@ Examples:
     /// Copy the data of an ensemble to this machine
     #[command(subcommand, after_help = "Examples:\n  quorate kubectl snapshot save main tree.gz")]
     Snapshot(SnapshotCommand),
+    /// List and change the tenants as the members know them, including retained data
+    #[command(subcommand, after_help = "Examples:\n  quorate kubectl tenant list main")]
+    Tenant(TenantCommand),
     /// Show the events of an ensemble and of its objects
     #[command(after_help = "Examples:\n  quorate kubectl events main")]
     Events {
@@ -175,6 +193,24 @@ pub(super) enum SnapshotCommand {
     Save(LocalArgs),
 }
 
+#[derive(Clone, Debug, clap::Subcommand)]
+pub(super) enum TenantCommand {
+    /// Show the tenants, their usage and refusals, and the servers that do not enforce
+    #[command(after_help = "Examples:\n  quorate kubectl tenant list main")]
+    List(LocalArgs),
+    /// Add a tenant that has no CoordinationTenant
+    #[command(after_help = "Examples:\n  quorate kubectl tenant add main solr --writer sasl:solr")]
+    Add(LocalArgs),
+    /// Change a tenant that has no CoordinationTenant
+    #[command(after_help = "Examples:\n  quorate kubectl tenant set main solr --bytes 1Gi")]
+    Set(LocalArgs),
+    /// Remove a tenant that has no CoordinationTenant, or the retained data of a deleted one
+    #[command(
+        after_help = "Examples:\n  quorate kubectl tenant remove main search_solr --force --delete-data --dry-run"
+    )]
+    Remove(LocalArgs),
+}
+
 /// The arguments of a command that runs on this machine.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct LocalArgs {
@@ -199,6 +235,12 @@ impl PluginArgs {
         | Command::History(local)
         | Command::Undo(local)
         | Command::Console(local)
+        | Command::Tenant(
+            TenantCommand::List(local)
+            | TenantCommand::Add(local)
+            | TenantCommand::Set(local)
+            | TenantCommand::Remove(local),
+        )
         | Command::Snapshot(SnapshotCommand::Save(local))) = &mut self.command
         else {
             return;
@@ -308,6 +350,7 @@ mod tests {
         for (line, namespace, rest) in [
             ("history main /a -n shop --json", Some("shop"), "/a --json"),
             ("history main /a -nshop --context=c --super", Some("shop"), "/a"),
+            ("tenant set main solr --nodes 5 -n shop", Some("shop"), "solr --nodes 5"),
             ("shell main --json ls /", None, "--json ls /"),
             ("history main /a -n", None, "/a -n"),
             ("shell main ls / -n shop", Some("shop"), "ls /"),
@@ -319,7 +362,10 @@ mod tests {
             let mut args =
                 PluginArgs::from_arg_matches(&parser.try_get_matches_from(line.split(' ')).unwrap()).unwrap();
             args.take_trailing_flags();
-            let (Command::History(local) | Command::Shell(local) | Command::Lock(local)) = args.command
+            let (Command::History(local)
+            | Command::Shell(local)
+            | Command::Lock(local)
+            | Command::Tenant(TenantCommand::Set(local))) = args.command
             else {
                 panic!("{line}")
             };

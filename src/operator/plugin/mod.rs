@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * commands change only the resource, and the operator applies the change. The exceptions are a leadership transfer and a
-//!   promotion, which are commands to members, a backup, which is a Job, and the commands that run as
+//!   promotion, which are commands to members, a backup, which is a Job, the replacement of a PVC, and the commands that run as
 //!   clients on this machine (`local_command`);
 //! * secrets are never printed.
 //!
@@ -18,6 +18,7 @@ mod local_command;
 mod output;
 mod promote;
 mod recover;
+mod replace_volume;
 mod restore;
 mod status;
 mod support_bundle;
@@ -34,7 +35,7 @@ use serde_json::json;
 
 pub use access::{Access, Credentials, GivenCredentials, SessionUser};
 pub use args::PluginArgs;
-use args::{Command, RolloutCommand, SnapshotCommand};
+use args::{Command, RolloutCommand, SnapshotCommand, TenantCommand};
 use cluster::Cluster;
 use local_command::LocalCommand;
 use output::Output;
@@ -104,6 +105,9 @@ async fn perform(cluster: &Cluster, command: Command, output: Output<'_>) -> any
             output.document(&restore::manifest(&cluster.ensemble(&name).await?, &to, file.as_deref())?)?;
         }
         Command::Recover { name, flags } => recover::run(cluster, &name, flags, output).await?,
+        Command::ReplaceVolume { name, pod, flags } => {
+            replace_volume::run(cluster, &name, &pod, flags, output).await?
+        }
         Command::Shell(args) => return local_command::run(cluster, LocalCommand::Shell, &args).await,
         Command::Lock(args) => return local_command::run(cluster, LocalCommand::Lock, &args).await,
         Command::Top(args) => return local_command::run(cluster, LocalCommand::Top, &args).await,
@@ -113,6 +117,15 @@ async fn perform(cluster: &Cluster, command: Command, output: Output<'_>) -> any
         Command::Console(args) => return local_command::run(cluster, LocalCommand::Console, &args).await,
         Command::Snapshot(SnapshotCommand::Save(args)) => {
             return local_command::run(cluster, LocalCommand::SnapshotSave, &args).await;
+        }
+        Command::Tenant(command) => {
+            let (command, args) = match command {
+                TenantCommand::List(args) => (LocalCommand::TenantList, args),
+                TenantCommand::Add(args) => (LocalCommand::TenantAdd, args),
+                TenantCommand::Set(args) => (LocalCommand::TenantSet, args),
+                TenantCommand::Remove(args) => (LocalCommand::TenantRemove, args),
+            };
+            return local_command::run(cluster, command, &args).await;
         }
         Command::Events { name } if output.is_json => {
             support_bundle::events(cluster, &name)

@@ -125,7 +125,7 @@ fn confirm(name: &str, print: &Print) -> anyhow::Result<()> {
 }
 
 /// Returns the reports of the members, by pod, and a line for each member without a report.
-async fn reports(
+pub(super) async fn reports(
     cluster: &Cluster,
     ensemble: &CoordinationEnsemble,
     status: &EnsembleStatus,

@@ -11,7 +11,9 @@ use kube::ResourceExt as _;
 use serde::Serialize;
 
 use crate::api::table;
-use crate::crd::{ConditionReason, ConditionStatus, ConditionType, CoordinationEnsemble, EnsembleStatus};
+use crate::crd::{
+    ConditionReason, ConditionStatus, ConditionType, CoordinationEnsemble, EnsembleStatus, MemberState,
+};
 
 /// Conditions that are False for a healthy ensemble. All others but `Progressing` are True.
 const GOOD_IF_FALSE: &[ConditionType] = &[
@@ -95,19 +97,41 @@ pub(super) fn ensemble(ensemble: &CheckedEnsemble) -> String {
     if !status.endpoints.external.is_empty() {
         text += &format!("external clients connect to {}\n", status.endpoints.external.join(","));
     }
-    if !status.operation.step.is_empty() {
-        let message = joined(&status.operation.message);
-        text += &format!("{}: {}{message}\n", status.operation.kind, status.operation.step);
+    text += &problems(&status);
+    if !status.members.is_empty() && ensemble.staleness.is_none() {
+        text += &format!("\n{}", members(ensemble));
     }
-    for problem in status.conditions.iter().filter(|condition| is_problem(condition)) {
-        let Condition { type_, status, reason, message, .. } = problem;
-        text += &format!("{type_}={status}, {reason}{}\n", joined(message));
+
+    // Different messages quote the same failure of a member, which can be as long as a paragraph.
+    for member in status.members.iter().filter(|member| member.state == MemberState::Failed) {
+        let failure = member.message.trim_end_matches('…');
+        if let Some((head, rest)) = text.split_once(failure).filter(|_| !failure.is_empty()) {
+            text = format!("{head}{failure}{}", rest.replace(&member.message, "(see above)"));
+        }
     }
-    if status.members.is_empty() || ensemble.staleness.is_some() {
-        text
-    } else {
-        text + "\n" + &members(ensemble)
+    text
+}
+
+/// Returns a line for each message that is not part of another, after all the problems that it explains.
+fn problems(status: &EnsembleStatus) -> String {
+    let operation = Some(&status.operation).filter(|operation| !operation.step.is_empty());
+    let operation = operation.map(|it| (format!("{}: {}", it.kind, it.step), &*it.message));
+    let conditions = status.conditions.iter().filter(|condition| is_problem(condition));
+    let conditions =
+        conditions.map(|it| (format!("{}={}, {}", it.type_, it.status, it.reason), &*it.message));
+    let problems: Vec<(String, &str)> = operation.into_iter().chain(conditions).collect();
+
+    let mut lines: Vec<(String, &str)> = Vec::new();
+    for (name, own) in &problems {
+        let fuller =
+            problems.iter().map(|(_, other)| *other).filter(|other| !own.is_empty() && other.contains(own));
+        let message = fuller.max_by_key(|other| other.len()).unwrap_or_default();
+        match lines.iter_mut().find(|(_, other)| *other == message) {
+            Some((names, _)) => *names += &format!("; {name}"),
+            None => lines.push((name.clone(), message)),
+        }
     }
+    lines.into_iter().map(|(names, message)| names + &joined(message) + "\n").collect()
 }
 
 fn is_problem(condition: &Condition) -> bool {
@@ -248,6 +272,32 @@ ID  POD     ROLE  VOTES  READY  IN SYNC  STATE  VERSION  NODE  MESSAGE
 ";
         assert_eq!(ensemble(&current(sample())), wanted);
         assert_eq!(ensembles(&[], Some("shop")), "no ensemble in the namespace shop\n");
+    }
+
+    #[test]
+    fn each_message_is_shown_once() {
+        let mut resource = sample();
+        let status = resource.status.as_mut().unwrap();
+        (status.members[0].state, status.members[0].message) =
+            (MemberState::Failed.into(), "no node fits".into());
+        let conditions = [
+            ("Ready", "False", "2 of 3; main-0 has failed: no node fits"),
+            ("Degraded", "True", "pod main-0: no node fits"),
+            ("Stalled", "True", "main-0 has failed: no node fits"),
+        ];
+        status.conditions = Vec::from(conditions.map(|(kind, value, message)| Condition {
+            type_: kind.into(),
+            status: value.into(),
+            message: message.into(),
+            ..status.conditions[0].clone()
+        }));
+
+        let text = ensemble(&current(resource));
+        let wanted = "
+Ready=False, MemberDown; Stalled=True, MemberDown: 2 of 3; main-0 has failed: no node fits
+Degraded=True, MemberDown: pod main-0: (see above)
+";
+        assert!(text.contains(wanted) && text.matches("no node fits").count() == 1, "{text}");
     }
 
     #[test]

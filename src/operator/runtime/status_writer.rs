@@ -8,10 +8,7 @@ use kube::runtime::events::EventType;
 use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 
-use crate::crd::{
-    ConditionReason, ConditionStatus, ConditionType, CoordinationEnsemble, EnsemblePhase, EnsembleStatus,
-    OpenEnum,
-};
+use crate::crd::{ConditionReason, ConditionStatus, ConditionType, CoordinationEnsemble, EnsembleStatus};
 use crate::runtime::controller::ReconcileContext;
 use crate::runtime::installation;
 use crate::runtime::reconcile::{ReconcileState, now_ms, publish, resources, version};
@@ -100,10 +97,12 @@ async fn publish_warnings(
     new: &EnsembleStatus,
 ) {
     for &(kind, bad) in WARNING_CONDITIONS {
-        let Some(condition) = new.condition(kind).filter(|condition| condition.status == bad) else {
+        let Some(condition) =
+            new.condition(kind).filter(|it| it.status == bad && !status::is_effect_of_restart(new, it))
+        else {
             continue;
         };
-        let before = old.condition(kind);
+        let before = old.condition(kind).filter(|it| !status::is_effect_of_restart(old, it));
         let is_news = before.is_none_or(|before| before.status != bad || before.reason != condition.reason);
         if is_news {
             publish(context, resource, EventType::Warning, &condition.reason, &condition.message).await;
@@ -118,20 +117,14 @@ pub async fn report_unreadable(
     meta: &ObjectMeta,
     error: &str,
 ) -> Result<(), kube::Error> {
-    let condition = json!({
-        "type": ConditionType::SpecAccepted.name(),
-        "status": ConditionStatus::False.name(),
-        "reason": ConditionReason::Invalid.name(),
-        "message": format!("cannot parse the resource: {error}; install the CustomResourceDefinition of this operator, and correct the field"),
-        "observedGeneration": meta.generation,
-        "lastTransitionTime": status::now(now_ms()),
-    });
-    merge_status(
-        context,
-        meta,
-        json!({"status": {"phase": OpenEnum::from(EnsemblePhase::Failed), "conditions": [condition]}}),
-    )
-    .await
+    let text = format!(
+        "cannot parse the resource: {error}; if a newer operator has managed it, upgrade this one, else correct the field"
+    );
+    let (generation, reason) = (meta.generation.unwrap_or(0), ConditionReason::Invalid.name());
+    let invalid = status::invalid_status(&EnsembleStatus::default(), generation, reason, &text, now_ms());
+    let status =
+        json!({"observedGeneration": generation, "phase": invalid.phase, "conditions": invalid.conditions});
+    merge_status(context, meta, json!({"status": status})).await
 }
 
 /// Changes some fields of a status.

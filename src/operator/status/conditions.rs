@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::{
-    FOLLOWING, backup, certificates, degraded, disks, messages, now, ready, restore, source, spec, version,
+    FOLLOWING, backup, certificates, degraded, disks, messages, now, ready, restarts, restore, source, spec,
+    version,
 };
 use crate::base::ServerId;
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType, QuorumHealth};
@@ -27,6 +28,8 @@ const FOREIGN_DISK: i32 = 78;
 const READINESS_LAG_MS: i64 = 30_000;
 /// Reason while members may serve, but the operator cannot read their reports.
 pub(super) const UNREACHABLE: &str = "VotersUnreachable";
+/// Reason while the operator restarts members.
+pub(super) const ROLLING_UPDATE: &str = "RollingUpdate";
 /// Message of conditions while the members follow another ensemble.
 pub(super) const FOLLOWING_TEXT: &str =
     "the members follow another ensemble; promote them with `kubectl quorate promote`";
@@ -78,6 +81,10 @@ impl NewCondition {
 
     pub(super) fn no(kind: ConditionType, code: &'static str, text: impl Into<String>) -> NewCondition {
         NewCondition { kind, status: ConditionStatus::False, reason: Reason::new(code, text) }
+    }
+
+    pub(super) fn undecided(kind: ConditionType, code: &'static str, text: &str) -> NewCondition {
+        NewCondition { kind, status: ConditionStatus::Unknown, reason: Reason::new(code, text) }
     }
 
     /// Returns a condition that is unknown while the operator cannot read the members' reports.
@@ -236,13 +243,14 @@ pub(super) fn all(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> 
 fn available(view: &EnsembleView<'_>, quorum: QuorumState) -> NewCondition {
     let full = disks::is_refusing_all_writes(view)
         .then(|| Reason::new(ConditionReason::DiskFull.name(), "only reads are served"));
+    let served = match view.leader.is_some_and(|leader| leader.memory.growth_refused) {
+        true => "reads are served, but only writes that do not enlarge the tree",
+        false => "reads and writes are served",
+    };
     match quorum {
-        QuorumState::Healthy | QuorumState::AtRisk => NewCondition::unless(
-            ConditionType::Available,
-            full,
-            "QuorumServing",
-            "reads and writes are served",
-        ),
+        QuorumState::Healthy | QuorumState::AtRisk => {
+            NewCondition::unless(ConditionType::Available, full, "QuorumServing", served)
+        }
         QuorumState::Starting
             if view.follows() && view.observed.pods.iter().any(|pod| pod.ready_since_ms.is_some()) =>
         {
@@ -290,13 +298,20 @@ fn progressing(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> New
     }
 
     let RolloutProgress { stage, message, .. } = &plan.progress.rollout;
-    let text = if *stage == RolloutStage::Done { "no change is in progress" } else { message };
-    match stage_reasons(*stage) {
-        (_, reason, _) if reason == ConditionReason::Idle => {
-            NewCondition::no(ConditionType::Progressing, reason, text)
-        }
-        (_, reason, _) => NewCondition::yes(ConditionType::Progressing, reason, text),
+    let (_, reason, _) = stage_reasons(*stage);
+    if let Some(id) = restarts::awaited_member(view).filter(|_| reason == ConditionReason::Idle) {
+        return NewCondition::yes(
+            ConditionType::Progressing,
+            ROLLING_UPDATE,
+            format!("restarting server {id}"),
+        );
     }
+
+    let text = if *stage == RolloutStage::Done { "no change is in progress" } else { message };
+    if reason == ConditionReason::Idle {
+        return NewCondition::no(ConditionType::Progressing, reason, text);
+    }
+    NewCondition::yes(ConditionType::Progressing, reason, text)
 }
 
 /// Returns the reasons of `Ready`, `Progressing` and `RolloutComplete` in a stage of the rollout. `Progressing` is False if its
@@ -309,7 +324,7 @@ pub(super) fn stage_reasons(stage: RolloutStage) -> (&'static str, &'static str,
         | RolloutStage::Followers
         | RolloutStage::HandOver
         | RolloutStage::Leader
-        | RolloutStage::Soak => ("RollingUpdate", "RollingUpdate", "InProgress"),
+        | RolloutStage::Soak => (ROLLING_UPDATE, ROLLING_UPDATE, "InProgress"),
         RolloutStage::WaitingForApproval => ("WaitingForApproval", "WaitingForApproval", "InProgress"),
         RolloutStage::WaitingForRestart => ("WaitingForRestart", "WaitingForRestart", "InProgress"),
         RolloutStage::Stalled => ("RolloutStalled", "DeadlineExceeded", "Stalled"),
@@ -351,7 +366,7 @@ fn quorum_lost(view: &EnsembleView<'_>, quorum: QuorumState) -> NewCondition {
         ),
         QuorumState::Unknown => NewCondition::unknown(ConditionType::QuorumLost, UNREACHABLE, view),
         QuorumState::Lost => {
-            let code = if disks::can_return(view) { "VotersRestarting" } else { "VotersUnrecoverable" };
+            let code = if disks::can_return(view) { disks::VOTERS_RESTARTING } else { "VotersUnrecoverable" };
             NewCondition::yes(ConditionType::QuorumLost, code, disks::quorum_lost_message(view))
         }
     }

@@ -1,21 +1,19 @@
 //! The condition `Degraded`, which is True if a member needs attention.
 //!
 //! Invariants:
-//! * members that start for the first time do not set it, unless their servers fail.
+//! * members that start for the first time, or restart as planned, do not set it, unless their servers fail or are late.
 //!
 //! See also: whether the spec is applied (`ready`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::conditions::{NewCondition, QuorumState, UNREACHABLE};
-use super::{certificates, disks, messages};
+use super::{certificates, disks, messages, nodes, restarts};
 use crate::base::ServerId;
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
-use crate::observe::observed_state::{NodeReadiness, PodState, PodSummary};
+use crate::observe::observed_state::{PodState, PodSummary};
 use crate::plan::{EnsembleView, Plan, Reason, RolloutStage, Servers};
 
-/// Time for which an unreachable node is expected to return by itself.
-const NODE_LOST_MS: i64 = 300_000;
 /// Age of a first pod until which no node or volume is normal, since clusters often create them on demand.
 const PLACING_MS: u64 = 120_000;
 
@@ -27,7 +25,7 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
 
     // Members that are down come before those that serve, but are at risk.
     let problem = fault
-        .or_else(|| unhealthy_members(view, quorum))
+        .or_else(|| unhealthy_members(view, plan, quorum))
         .or_else(|| oom_kills(view))
         .or_else(|| disks::full(view))
         .or_else(|| memory_limit(view))
@@ -42,30 +40,8 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
 /// Returns a known problem.
 fn fault(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
     // Causes come before their effects: a lost node also stalls a rollout and takes a member down.
-    let is_on_lost_node = |pod: &&PodSummary| match view.observed.nodes.get(&pod.node) {
-        Some(NodeReadiness::NotReady(since)) => view.now_ms - since > NODE_LOST_MS,
-        Some(NodeReadiness::Ready | NodeReadiness::Deleted) | None => false,
-    };
-    let lost = view.observed.pods.iter().filter(is_on_lost_node);
-    let (pods, nodes): (Vec<&str>, BTreeSet<&str>) = lost.map(|pod| (&*pod.name, &*pod.node)).unzip();
-    if !pods.is_empty() {
-        let text = format!(
-            "the node of pod {} is unreachable; bring it back, or, if it is shut down for good: \
-             kubectl taint node {} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute",
-            pods.join(" and of pod "),
-            Vec::from_iter(nodes).join(" ")
-        );
-        return Some(Reason::new("MemberNodeLost", text));
-    }
-
-    let is_on_deleted_node =
-        |pod: &&PodSummary| view.observed.nodes.get(&pod.node) == Some(&NodeReadiness::Deleted);
-    if let Some(PodSummary { name, node, .. }) = view.observed.pods.iter().find(is_on_deleted_node) {
-        let text = format!(
-            "node {node} of pod {name} is no longer part of the cluster; Kubernetes deletes the pod within a few minutes, and \
-             the new pod needs a node that can reach its volumes"
-        );
-        return Some(Reason::new("MemberNodeLost", text));
+    if let Some(lost) = nodes::lost(view) {
+        return Some(lost);
     }
 
     let mut killed = view.observed.pods.iter().filter(|pod| pod.recent_oom_kill(view.now_ms).is_some());
@@ -105,7 +81,7 @@ fn oom_kills(view: &EnsembleView<'_>) -> Option<Reason> {
 }
 
 /// Returns the leader's refusal of growth, or else the member whose tree is nearest to its limit.
-fn memory_limit(view: &EnsembleView<'_>) -> Option<Reason> {
+pub(super) fn memory_limit(view: &EnsembleView<'_>) -> Option<Reason> {
     let warnings = view.reports.values().filter_map(|report| Some((report, report.memory.warning()?)));
     let (report, warning) =
         warnings.min_by_key(|(report, _)| (!report.memory.growth_refused, report.memory.tree_limit_bytes))?;
@@ -141,12 +117,14 @@ fn majority_on_one_node(view: &EnsembleView<'_>) -> Option<Reason> {
 }
 
 /// Returns a message if members are not healthy that should be.
-fn unhealthy_members(view: &EnsembleView<'_>, quorum: QuorumState) -> Option<Reason> {
+fn unhealthy_members(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<Reason> {
     if matches!(quorum, QuorumState::Hibernated | QuorumState::Starting) || view.is_bootstrapping() {
         return None;
     }
 
-    let is_down = |id: &ServerId| !view.is_healthy(*id) && !is_first_start(view, *id);
+    let is_down = |id: &ServerId| {
+        !view.is_healthy(*id) && !is_first_start(view, *id) && !restarts::explains(view, plan, *id)
+    };
     let down: Vec<ServerId> = view.members.members.keys().copied().filter(is_down).collect();
     let text = format!("{} not in sync or not ready", Servers(&down).with_verb("is", "are"));
     (!down.is_empty()).then(|| Reason::new("MemberDown", text))

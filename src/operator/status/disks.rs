@@ -8,13 +8,18 @@
 use std::collections::BTreeSet;
 
 use super::conditions::NewCondition;
-use super::{ALL_DISKS_LOST, messages};
+use super::{ALL_DISKS_LOST, messages, nodes};
 use crate::base::{DiskSpace, ServerId, Zxid};
 use crate::crd::{ConditionReason, ConditionType, VolumeType};
 use crate::desired_state::{DesiredState, Pool};
 use crate::observe::member_report::DiskState;
-use crate::observe::observed_state::{NodeReadiness, PodState};
+use crate::observe::observed_state::PodState;
 use crate::plan::{EnsembleView, Reason, Servers, bootstrap};
+
+/// Reason of `DisksComplete` while members get their data again.
+pub(super) const FILLING_DISKS: &str = "FillingDisks";
+/// Reason of `QuorumLost` while the quorum may return by itself.
+pub(super) const VOTERS_RESTARTING: &str = "VotersRestarting";
 
 /// Returns the condition `DisksComplete`.
 pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
@@ -28,12 +33,12 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
     }
 
     let (code, outlook) = match view.leader {
-        Some(leader) => ("FillingDisks", format!(" until leader {} has sent its data", leader.id)),
+        Some(leader) => (FILLING_DISKS, format!(" until leader {} has sent its data", leader.id)),
         None if let Some(advice) = restore_advice(view) => (ALL_DISKS_LOST, format!("; {advice}")),
         None if needs_recovery(view) => ("RecoveryNeeded", format!("; {}", recovery_advice(view))),
         None if awaited_voters(view).is_empty() => {
             let text = "; all voters are reachable, and the latest data among them will be used";
-            ("FillingDisks", text.to_owned())
+            (FILLING_DISKS, text.to_owned())
         }
         None => ("WaitingForVoters", format!("; {}", way_out(view))),
     };
@@ -117,11 +122,11 @@ pub(super) fn full(view: &EnsembleView<'_>) -> Option<Reason> {
         false => "writes go on while a quorum has space",
     };
 
-    // An emptyDir has the free space of its node. A report does not say which of two volumes is full.
+    // An emptyDir may also lack space on its node. A report does not say which of two volumes is full.
     let has_pvc =
         view.desired.data.kind == VolumeType::Persistent && pods.any(|pod| pod.pool == Pool::Voters);
     let remedy = match view.desired.data_log {
-        _ if !has_pvc => "free up disk space on the node",
+        _ if !has_pvc => "raise the size in spec.storage, or free up disk space on the node",
         Some(_) => "raise storage.data.size or storage.dataLog.size",
         None => "raise storage.data.size",
     };
@@ -167,7 +172,7 @@ pub(super) fn quorum_lost_message(view: &EnsembleView<'_>) -> String {
         text = format!("{text}; {}, and {way_out}", with_incomplete_disks(&incomplete));
     } else if needs_recovery(view) {
         text = format!("{text}; {}", recovery_advice(view));
-    } else if view.observed.nodes.values().any(|node| *node != NodeReadiness::Ready) {
+    } else if nodes::lost(view).is_some() {
         text = format!(
             "{text}; if their disks are lost for good, run `kubectl quorate recover {}`",
             view.desired.name

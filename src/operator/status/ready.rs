@@ -19,10 +19,14 @@
 //! | a certificate is missing, or members change to TLS | False, the reason of `CertificatesReady` | False |
 //! | volumes are expanded or migrated | False, Expanding or MovingVolumes | False |
 //! | the disk of a member is full | False, DiskFull | False: rollouts and expansion go on |
+//! | the leader refuses growth | False, MemoryFull | False: rollouts go on |
+//! | a lower memory limit is too low for the data | False, RolloutStalled | the same |
 //! | volumes cannot match the spec | False, NotExpandable | the same |
+//! | a local volume is lost with its node | False, MemberVolumeLost | the same |
 //! | disk of another ensemble | False, StorageForeign | the same |
 //! | the backup cannot be restored | False, RestoreFailed | the same |
 //! | disks copied from another ensemble | False, CopiedIdentity | the same |
+//! | features of a newer operator are in use | False, UnknownFeatures | the same |
 //! | foreign object, missing storage class | False, ForeignObjects or StorageClassMissing | the same |
 //! | an application's StatefulSet is missing, or cannot run members | False, ApplicationNotFit | False |
 //! | rejected by the API server (quota, admission) | False, RefusedByApiServer | the same if the object is invalid or denied |
@@ -38,7 +42,7 @@
 //! See also: the other conditions (`conditions`), invalid specs (`super::invalid_status`).
 
 use super::conditions::{self, NewCondition, QuorumState, stage_reasons};
-use super::{certificates, disks, restore, spec};
+use super::{certificates, degraded, disks, nodes, restore, spec};
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
 use crate::plan::{EnsembleView, Plan, PlanAction, Reason, RolloutProgress, RolloutStage};
 
@@ -81,6 +85,7 @@ fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Opt
         .or(stalled)
         .or_else(|| spec::blocker(view))
         .or_else(|| disks::full(view))
+        .or_else(|| degraded::memory_limit(view).filter(|it| it.code == ConditionReason::MemoryFull))
         .or_else(|| members(view, plan))
         .or_else(|| rollout(view, plan))
         .or_else(|| certificates::problem(view))
@@ -129,6 +134,7 @@ fn stalled(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<
         .filter(|blocker| is_refused_for_good || !may_pass(blocker.code))
         .or_else(|| conditions::storage_problem(view, plan))
         .or_else(|| restore::failure(view))
+        .or_else(|| nodes::replaceable_volume(view))
         .or_else(|| is_stalled.then(|| Reason::new(reason, message.clone())))
         .or_else(|| {
             progress.scale_blocker.clone().filter(|reason| reason.code == ConditionReason::CatchUpStalled)

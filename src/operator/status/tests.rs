@@ -1,5 +1,6 @@
 //! Tests of the conditions. Each changes one part of the observed state of a settled ensemble.
 
+mod absences;
 mod argo_cd;
 mod backups;
 mod certificates;

@@ -62,6 +62,7 @@ pub async fn shared_node(namespace: &str) -> anyhow::Result<()> {
     for pod in ["main-0", "main-1", "main-2"] {
         ensure!(events.contains(&format!("restarting pod {pod}")), "no event for {pod}:\n{events}");
     }
+    ensure!(!events.contains("MemberDown"), "a planned restart has caused a warning:\n{events}");
     Ok(())
 }
 
@@ -75,6 +76,7 @@ pub async fn out_of_memory(namespace: &str, report: &Report) -> anyhow::Result<(
         .await?;
     wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
     check_growth_is_refused(namespace).await?;
+    until_reason(namespace, "Ready", "MemoryFull").await?;
 
     patch(namespace, r#"{"config": {"refuseGrowth": false}}"#).await?;
     settled(namespace, ROLLOUT_TIMEOUT).await?;
@@ -106,6 +108,37 @@ pub async fn out_of_memory(namespace: &str, report: &Report) -> anyhow::Result<(
         ensure!(stat.is_some_and(|stat| stat.data_length == 512 * 1024), "node {number} is missing");
     }
     Ok(())
+}
+
+/// A limit of 64Mi allows 9 MiB of data, so it stalls an ensemble with more. The observer starts with a limit for its volume.
+pub async fn lower_limit(namespace: &str) -> anyhow::Result<()> {
+    ensemble(namespace, "{replicas: 1, observers: {replicas: 1}, storage: {data: {size: 1Gi}}}").await?;
+    settled(namespace, ROLLOUT_TIMEOUT).await?;
+    let client = connect(&address(namespace).await?).await?;
+    let (options, data) = (CreateMode::PersistentSequential.with_acls(Acls::anyone_all()), vec![7; 500_000]);
+    for _ in 0..30 {
+        client.create("/data-", &data, &options).await?;
+    }
+    wait(namespace, "ens/main", "jsonpath={.status.treeMebibytes}=15", CHANGE_TIMEOUT).await?;
+
+    let uids = || kubectl(namespace, &["get", "pods", "-o", "jsonpath={.items[*].metadata.uid}"]);
+    let before = uids().await?;
+    patch(namespace, r#"{"resources": {"limits": {"memory": "64Mi"}}}"#).await?;
+    until_reason(namespace, "Stalled", "RolloutStalled").await?;
+    status_with(namespace, &["set resources.limits.memory to 128Mi"]).await?;
+    let restarted = || async { Ok((uids().await? != before).then_some("a member was restarted")) };
+    cluster::never(Duration::from_secs(10), restarted).await?;
+
+    patch(namespace, r#"{"resources": {"limits": {"memory": "128Mi"}}}"#).await?;
+    settled(namespace, ROLLOUT_TIMEOUT).await?;
+    let client = connect(&address(namespace).await?).await?;
+    client.create("/data-", &data, &options).await.context("cannot create a node with the named limit")?;
+    Ok(())
+}
+
+async fn until_reason(namespace: &str, kind: &str, reason: &str) -> anyhow::Result<()> {
+    let has_reason = || async { Ok((cluster::condition(namespace, kind).await?.1 == reason).then_some(())) };
+    until(&format!("{kind} has the reason {reason}"), CHANGE_TIMEOUT, has_reason).await
 }
 
 /// Tries to write more than the memory limit, which must kill no member.

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::scenarios::chaos::{self, Frozen, Isolation};
 use crate::scenarios::losses::GATEWAY;
+use crate::scenarios::plugin::plugin;
 use crate::scenarios::rollouts::leader;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 use crate::support::checker::Checker;
@@ -30,8 +31,8 @@ const API_OUTAGE: Duration = Duration::from_secs(60);
 const ISOLATION_TIME: Duration = Duration::from_secs(45);
 /// Timeout for the peers of a ready pod with a new address to reach it.
 const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for the status to report a lost node. A node counts as lost after five minutes without contact.
-const NODE_LOST_TIMEOUT: Duration = Duration::from_secs(420);
+/// Timeout for the status to report a lost node. Kubernetes needs up to 50 s to notice it.
+const NODE_LOST_TIMEOUT: Duration = Duration::from_secs(90);
 /// Storage whose volumes can be attached to any node.
 pub const NETWORK_STORAGE: &str = "storage: {data: {size: 1Gi, storageClassName: network}}";
 
@@ -161,23 +162,84 @@ pub async fn drain(node: &str) -> anyhow::Result<()> {
 pub async fn node_lost(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {NETWORK_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
+    let (_, node) = member_to_lose(namespace).await?;
+    without_node(&node, async {
+        taint_as_advised(namespace, &node).await?;
+        let time = settled(namespace, CHANGE_TIMEOUT).await?;
+        report.log(format!("all members healthy {:.0} s after the command", time.as_secs_f64()));
+        Ok(())
+    })
+    .await
+}
+
+/// A node is lost with a local volume. The status has the command that replaces it, which refuses until the node is tainted.
+pub async fn local_volume_lost(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
+    let address = address(namespace).await?;
+    let stats = Checker::start(&address).await?.end().await?;
+    let (pod, node) = member_to_lose(namespace).await?;
+    let claim = format!("pvc/data-{pod}");
+    let volume = kubectl(namespace, &["get", &claim, "-o", "jsonpath=pv/{.spec.volumeName}"]).await?;
+    let command = format!("replace-volume main {pod}");
+
+    without_node(&node, async {
+        let refusal = plugin(namespace, &command).await.err().context("replaced without the taint")?;
+        ensure!(refusal.to_string().contains("neither deleted nor tainted"), "{refusal}");
+        taint_as_advised(namespace, &node).await?;
+        let advice = format!("kubectl quorate replace-volume -n {namespace} main {pod}");
+        // The new pod has no node.
+        until("the status has the command for the new pod", CHANGE_TIMEOUT, || async {
+            let text = plugin(namespace, "status main").await?;
+            let is_pending =
+                text.lines().any(|line| line.contains(" Failed ") && line.matches(&node).count() == 1);
+            let is_advised =
+                text.contains("Stalled=True, MemberVolumeLost") && text.matches(&advice).count() == 1;
+            Ok((is_pending && is_advised).then_some(()))
+        })
+        .await?;
+
+        let objects = [claim.as_str(), volume.as_str()];
+        let before = json(namespace, &objects).await?;
+        plugin(namespace, &format!("{command} --dry-run")).await?;
+        ensure!(json(namespace, &objects).await? == before, "a dry run has changed the volume");
+
+        report.log(plugin(namespace, &command).await?);
+        settled(namespace, CHANGE_TIMEOUT).await.map(drop)
+    })
+    .await?;
+    stats.verify(&address).await?;
+
+    let old = json(namespace, &[&volume]).await?;
+    ensure!(old["status"]["phase"] == "Released", "the old volume is not kept: {old}");
+    let discard = r#"{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}"#;
+    kubectl(namespace, &["patch", &volume, "-p", discard]).await.map(drop)
+}
+
+/// Returns a pod and its node, which the clients do not need.
+async fn member_to_lose(namespace: &str) -> anyhow::Result<(String, String)> {
     let pods = pods(namespace).await?;
     let pod = pods
         .iter()
         .find(|pod| pod["spec"]["nodeName"] != GATEWAY)
         .with_context(|| format!("every member runs on {GATEWAY}"))?;
     let node = pod["spec"]["nodeName"].as_str().context("the pod runs on no node")?.to_owned();
-    chaos::cut_power(&node).await?;
-    let moved = run_suggested_command(namespace, &node, report).await;
-    kube(&["start", &node]).await?;
+    Ok((pod["metadata"]["name"].as_str().context("the pod has no name")?.to_owned(), node))
+}
+
+/// Runs steps that taint a node while it has no power.
+async fn without_node(node: &str, steps: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
+    chaos::cut_power(node).await?;
+    let outcome = steps.await;
+    kube(&["start", node]).await?;
     let taint = "node.kubernetes.io/out-of-service:NoExecute-";
-    kubectl("default", &["taint", "node", &node, taint]).await?;
+    let untainted = kubectl("default", &["taint", "node", node, taint]).await;
     wait("default", &format!("node/{node}"), "condition=Ready", CHANGE_TIMEOUT).await?;
-    moved
+    outcome.and(untainted).map(drop)
 }
 
 /// Waits until the status reports the lost node, and runs the `kubectl` command from its message.
-async fn run_suggested_command(namespace: &str, node: &str, report: &Report) -> anyhow::Result<()> {
+async fn taint_as_advised(namespace: &str, node: &str) -> anyhow::Result<()> {
     let message = until("the status names the lost node", NODE_LOST_TIMEOUT, || async {
         let main = json(namespace, &["ens/main"]).await?;
         let all = main["status"]["conditions"].as_array().cloned().unwrap_or_default();
@@ -187,10 +249,7 @@ async fn run_suggested_command(namespace: &str, node: &str, report: &Report) -> 
     .await?;
     let command = message.split("kubectl ").nth(1).context("the message has no kubectl command")?;
     ensure!(command.contains(node), "the command does not name {node}: {command}");
-    kubectl("default", &command.split_whitespace().collect::<Vec<_>>()).await?;
-    let time = settled(namespace, CHANGE_TIMEOUT).await?;
-    report.log(format!("all members healthy {:.0} s after the command", time.as_secs_f64()));
-    Ok(())
+    kubectl("default", &command.split_whitespace().collect::<Vec<_>>()).await.map(drop)
 }
 
 /// The API server is down for a minute during a rollout, which then continues.

@@ -43,12 +43,13 @@ impl World {
             pods: self.pods.clone(),
             claims: self.claims.values().cloned().collect(),
             nodes: BTreeMap::new(),
+            local_volumes: BTreeMap::new(),
             has_several_nodes: false,
             missing_classes: self.missing_classes(),
             unexpandable_pvcs: Vec::new(),
             reports: self.reports(),
             unreachable: BTreeMap::new(),
-            default_limits: crate::render::DefaultLimits::default(),
+            default_limits: self.default_limits.clone(),
             sidecars: Vec::new(),
             application: ApplicationIssues::default(),
             backup_runs: Some(self.manifests.runs.clone()),
@@ -86,7 +87,7 @@ impl World {
 
             let report = MemberReport {
                 space: crate::base::DiskSpace::Enough,
-                memory: crate::api::report::MemoryReport::default(),
+                memory: self.memory_report(pod, role),
                 needs_recovery: false,
                 history: None,
                 is_standby: disk.origin == DataOrigin::Source,
