@@ -114,8 +114,11 @@ pub struct FileSystem;
 pub(crate) mod counting;
 #[cfg(target_os = "linux")]
 mod direct;
+mod limited;
 mod owner;
 pub(crate) mod private_dir;
+
+pub use limited::LimitedFileSystem;
 
 /// The lock lives as long as the file is open.
 impl DiskLock for File {}

@@ -245,6 +245,11 @@ table! {
     CLIENT_OUTSTANDING_LIMIT = "quorate.clientOutstandingLimit".default("1000");
     /// whether a new ensemble begins with [a closed root](security.md#a-closed-root). An existing tree stays as it is
     CLOSE_ROOT = "quorate.closeRoot".default("false");
+    /// the space that `dataDir` may take, in KiB, for [a limit that the file system does not
+    /// show](../operate/sizing.md#a-directory-with-a-limit). It turns purging on
+    DATA_DIR_LIMIT_IN_KB = "quorate.dataDirLimitInKb".default("0").default_note("no limit");
+    /// the space that `dataLogDir` may take, in KiB
+    DATA_LOG_DIR_LIMIT_IN_KB = "quorate.dataLogDirLimitInKb".default("0").default_note("no limit");
     /// free space reserved for accepted writes, in KiB, but at most an eighth of the disk. See [a full
     /// disk](../operate/sizing.md#a-full-disk)
     DISK_RESERVE_IN_KB = "quorate.diskReserveInKb".default("65536");

@@ -301,6 +301,10 @@ pub struct StorageSettings {
     /// `quorate.diskReserveInKb`: disk space reserved for accepted writes, at most an eighth of the file system. 0 for
     /// none.
     pub reserve_bytes: u64,
+    /// `quorate.dataDirLimitInKb`: the space that `dataDir` may take. `None` (0, the default) for no limit.
+    pub data_dir_bytes_max: Option<u64>,
+    /// `quorate.dataLogDirLimitInKb`: the same for `dataLogDir`.
+    pub log_dir_bytes_max: Option<u64>,
     /// `forceSync`: whether writes are fsynced before they are acknowledged.
     pub force_sync: bool,
     /// `fsync.warningthresholdms`: an fsync that takes at least this long is logged. 0 or less logs all of them.

@@ -10,6 +10,8 @@ use super::validate::{ConfigValidator, DAY};
 use quorate_base::settings::{Key, keys};
 use quorate_base::{Compression, Millis};
 
+const HOUR: Millis = Millis(3_600_000);
+
 impl ConfigValidator<'_> {
     pub(super) fn storage(
         &mut self,
@@ -30,6 +32,10 @@ impl ConfigValidator<'_> {
             self.warn(setting, "a crash of the machine loses acknowledged writes");
         }
 
+        // Only purges can keep a directory within its limit.
+        let data_dir_bytes_max = self.dir_limit(keys::DATA_DIR_LIMIT_IN_KB);
+        let purge_interval = self.hours(keys::AUTOPURGE_PURGE_INTERVAL).or(data_dir_bytes_max.map(|_| HOUR));
+
         StorageSettings {
             create_directories: self.is_on(keys::DATADIR_AUTOCREATE),
             empty_disk_vote: match (identity, self.flag(keys::DB_AUTOCREATE)) {
@@ -45,15 +51,21 @@ impl ConfigValidator<'_> {
             preallocate_bytes: u64::from(preallocate_kib) * 1024,
             log_bytes_max: self.kib(keys::TXN_LOG_SIZE_LIMIT_IN_KB),
             reserve_bytes: self.number(keys::DISK_RESERVE_IN_KB, 0..=u64::MAX / 1024) * 1024,
+            data_dir_bytes_max,
+            log_dir_bytes_max: self.dir_limit(keys::DATA_LOG_DIR_LIMIT_IN_KB),
             force_sync,
             sync_warning: Millis(u64::from(self.count(keys::FSYNC_WARNING_THRESHOLD_MS, DAY))),
-            purge_interval: self.hours(keys::AUTOPURGE_PURGE_INTERVAL).filter(|_| !is_guest),
+            purge_interval: purge_interval.filter(|_| !is_guest),
             snapshots_kept: kept.max(3),
             history: HistorySettings {
                 time: self.hours(keys::HISTORY_TIME),
                 bytes_max: self.number(keys::HISTORY_SIZE_IN_MB, 0..=u64::MAX >> 20) << 20,
             },
         }
+    }
+
+    fn dir_limit(&mut self, key: &Key) -> Option<u64> {
+        Some(self.number(key, 0..=u64::MAX / 1024) * 1024).filter(|bytes| *bytes > 0)
     }
 
     fn txn_bytes_max(&mut self, frame: u32) -> u32 {
@@ -94,7 +106,7 @@ impl ConfigValidator<'_> {
             "ms" => Some(1),
             "s" => Some(1000),
             "m" => Some(60_000),
-            "" | "h" => Some(3_600_000),
+            "" | "h" => Some(HOUR.0),
             "d" => Some(86_400_000),
             _ => None,
         };

@@ -16,7 +16,8 @@ use crate::net::stats::ServerStats;
 use crate::startup::identity::StartMode;
 use quorate_base::{DiskCondition, Millis, Recovered};
 use quorate_core::tree::Tree;
-use quorate_storage::{FileSystem, Layout, OnDamage, Options, Store};
+use quorate_storage::disk::LimitedFileSystem;
+use quorate_storage::{Layout, OnDamage, Options, Store};
 
 /// The data that a start has loaded.
 pub struct LoadedData {
@@ -59,7 +60,10 @@ pub fn open(
     let is_intended = layout.log_dir.join("initialize").exists();
     let empty_disk_vote = if is_intended { EmptyDiskVote::Always } else { storage.empty_disk_vote };
 
-    let (store, mut recovered) = Store::open(Arc::new(FileSystem), layout, options, &Tree::contents())?;
+    let disk = LimitedFileSystem::default()
+        .with_limit(&layout.data_dir, storage.data_dir_bytes_max)
+        .with_limit(&layout.log_dir, storage.log_dir_bytes_max);
+    let (store, mut recovered) = Store::open(Arc::new(disk), layout, options, &Tree::contents())?;
 
     // An empty disk without the bootstrap token may replace one that had acknowledged txns.
     if start_mode == Some(StartMode::Join) && recovered.state.condition.is_whole() {
