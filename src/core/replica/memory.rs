@@ -11,12 +11,11 @@ use std::collections::VecDeque;
 use super::lock_writes::room_in_reserve;
 use crate::tree::Tree;
 use quorate_base::Zxid;
+pub use quorate_base::memory::tree_limit_bytes;
 use quorate_zab::WriteRoom;
 
 /// Memory of a node besides its name and data: its stat, and its entries in the tree's indexes.
 const NODE_BYTES: u64 = 100;
-/// Memory of a server without data or load.
-const PROGRAM_BYTES: u64 = 30 << 20;
 /// The nodes of locks may exceed the limit by one part in this many. The client that could delete data often needs one
 /// first: a lock, or the claim of a queue's element.
 const LOCK_RESERVE_DIVISOR: u64 = 16;
@@ -94,10 +93,4 @@ pub(super) fn tree_bytes(tree: &Tree) -> u64 {
 /// Returns one node's part of [`tree_bytes`].
 pub(super) fn node_bytes(path: &str, data_bytes: u32) -> i64 {
     (NODE_BYTES + path.len() as u64 + u64::from(data_bytes)).cast_signed()
-}
-
-/// Returns the largest tree for a memory limit. Buffers take a quarter of the limit, and a tree that is rewritten during
-/// a snapshot or a refill exists twice. Even a tiny limit leaves some room, or no node could ever be created.
-pub fn tree_limit_bytes(limit_bytes: u64) -> u64 {
-    ((limit_bytes / 4 * 3).saturating_sub(PROGRAM_BYTES) / 2).max(limit_bytes / 8)
 }

@@ -76,6 +76,7 @@ named_enum! {
         SpecAccepted,
         SoleOperator,
         Paused,
+        AtQuota,
     }
 }
 
@@ -99,6 +100,7 @@ named_enum! {
         Following,
         Idle,
         Invalid,
+        MemoryFull,
         /// `Available` has it during a hibernation, and after that until the members have a leader again.
         NoClientEndpoint,
         RefusedByApiServer,

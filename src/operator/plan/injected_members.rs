@@ -11,7 +11,7 @@ use super::membership::MembershipPlan;
 use super::rollout::RolloutPlan;
 use super::view::EnsembleView;
 use super::workload_steps::WorkloadSteps;
-use super::{membership, objects, restart_gate, rollout, tls, version};
+use super::{membership, objects, restart_gate, rollout, tls};
 use crate::crd::{QuorumHealth, RolloutMode};
 use crate::desired_state::{DesiredState, MEMBERS_MAX, Pool, voters_of};
 use crate::observe::observed_state::ObservedState;
@@ -34,7 +34,7 @@ impl WorkloadSteps for InjectedMembers {
     }
 
     fn rollout(&self, view: &EnsembleView<'_>, _: &MembershipPlan) -> RolloutPlan {
-        let (stage, message) = version::refusal(view).unwrap_or_else(|| rollout(view));
+        let (stage, message) = rollout::refusal(view).unwrap_or_else(|| rollout(view));
         rollout::no_action(stage, None, message)
     }
 
@@ -112,7 +112,7 @@ pub fn replace_blocker(
 /// Returns the stable template, and the one from which new pods get their members.
 pub fn template<'a>(view: &'a EnsembleView<'_>) -> InjectedTemplates<'a> {
     let templates = view.templates(Pool::Voters);
-    let is_held = view.desired.rollout.mode == RolloutMode::Paused || version::refusal(view).is_some();
+    let is_held = view.desired.rollout.mode == RolloutMode::Paused || rollout::refusal(view).is_some();
     let next = if is_held { &templates.stable } else { &templates.target };
 
     // The first template of a new ensemble is no better than its correction.

@@ -16,7 +16,7 @@ use super::action::{PlanAction, Reason};
 use super::membership;
 use super::rollout::{self, RolloutPlan};
 use super::view::EnsembleView;
-use super::{disruption, log_volume, volume_expansion, volume_migration, volumes};
+use super::{disruption, log_volume, memory_limit, volume_expansion, volume_migration, volumes};
 use crate::base::{EnsembleConfig, MemberRole};
 use crate::crd::{IssuerType, Retention};
 use crate::desired_state::{DesiredState, Pool};
@@ -164,13 +164,14 @@ pub fn stateful_sets(
         let has_no_pods =
             set.is_some_and(|set| set.replicas == 0) && view.observed.pods.iter().all(|pod| pod.pool != pool);
         let is_untried = rollout::has_stable_never_worked(view) && templates.without_log.is_none();
-        let is_good = rollout.is_target_proven || has_no_pods || is_untried;
+        let fits = memory_limit::blocker(view).is_none();
+        let is_good = fits && (rollout.is_target_proven || has_no_pods || is_untried);
 
         let replaced = replaced.iter().filter(|(at, _)| *at == pool).map(|(_, ordinal)| *ordinal);
         let next = replaced.chain(rollout::ordinals_for_target(view, pool)).min();
         let stable = if is_good { &templates.target } else { &templates.stable };
         let template =
-            next.filter(|_| !is_good).map_or(stable, |next| log_volume::template(view, pool, next));
+            next.filter(|_| fits && !is_good).map_or(stable, |next| log_volume::template(view, pool, next));
 
         // The API server rejects changes of PVC templates, so new sizes and classes need a new StatefulSet.
         if pool == Pool::Voters

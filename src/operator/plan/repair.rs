@@ -11,7 +11,7 @@
 use super::action::{PlanAction, PodRemoval, Reason};
 use super::stranded::{self, REPELLED};
 use super::view::EnsembleView;
-use super::{disruption, log_volume, recovery};
+use super::{disruption, log_volume, memory_limit, recovery};
 use crate::base::ServerId;
 use crate::crd::{QuorumHealth, VolumeType};
 use crate::observe::observed_state::{NodeReadiness, PodState, PodSummary};
@@ -33,10 +33,13 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     let mut pods = recovery::outdated_pods(view);
     pods.extend(super::bootstrap::outdated_pods(view));
     pods.extend(super::empty_start::outdated_pods(view));
-    if pods.is_empty() {
+
+    // The remaining repairs help only by the target template.
+    let has_target = memory_limit::blocker(view).is_none();
+    if has_target && pods.is_empty() {
         pods.extend(log_volume::pods_to_update(view).filter_map(failed).chain(unretried_pods(view)));
     }
-    if pods.is_empty() {
+    if has_target && pods.is_empty() {
         pods.extend(failed_pod_without_quorum(view).or_else(|| pod_blocking_scheduling(view)));
     }
 

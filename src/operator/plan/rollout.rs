@@ -13,7 +13,7 @@ use super::action::{PlanAction, Reason, RolloutProgress, RolloutStage};
 use super::membership::{MembershipPlan, successor};
 use super::repair::failure_reason;
 use super::view::EnsembleView;
-use super::{disruption, identity, log_volume, restart_gate, stranded, version};
+use super::{disruption, identity, log_volume, memory_limit, restart_gate, stranded, version};
 use crate::base::ServerId;
 use crate::crd::RolloutMode;
 use crate::desired_state::Pool;
@@ -50,7 +50,7 @@ enum ApprovalStep {
 
 /// Plans the next step of the rollout.
 pub fn decide(view: &EnsembleView<'_>, membership: &MembershipPlan) -> RolloutPlan {
-    if let Some((stage, message)) = version::refusal(view) {
+    if let Some((stage, message)) = refusal(view) {
         return no_action(stage, None, message);
     }
 
@@ -83,6 +83,11 @@ pub fn decide(view: &EnsembleView<'_>, membership: &MembershipPlan) -> RolloutPl
         (RolloutStage::Leader, pod) => restart_leader(view, leader, pod),
         (stage, pod) => restart_if_safe(view, stage, pod),
     }
+}
+
+/// Returns why the spec is not rolled out at all; `None` if it is.
+pub fn refusal(view: &EnsembleView<'_>) -> Option<(RolloutStage, String)> {
+    version::refusal(view).or_else(|| Some((RolloutStage::Stalled, memory_limit::blocker(view)?)))
 }
 
 /// Returns the pod to restart next: observers first, then followers, then the leader; the highest ordinal first.

@@ -58,10 +58,12 @@ impl UpgradeState {
         }
 
         let status = resource.status.clone().unwrap_or_default();
-        // A full disk clears `Ready`, but hinders no rollout.
+        // A full disk or memory clears `Ready`, but hinders no rollout.
         let is_whole = status.members.iter().all(|member| member.ready && member.synced);
         let is_ready = status.condition(ConditionType::Ready).is_some_and(|ready| {
-            ready.status == ConditionStatus::True || (ready.reason == ConditionReason::DiskFull && is_whole)
+            let is_full =
+                ready.reason == ConditionReason::DiskFull || ready.reason == ConditionReason::MemoryFull;
+            ready.status == ConditionStatus::True || (is_full && is_whole)
         });
         let is_paused =
             resource.spec.rollout.mode == Some(RolloutMode::Paused) || status.phase == EnsemblePhase::Paused;
@@ -133,6 +135,8 @@ mod tests {
                                        "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"}]);
         resource.status.as_mut().expect("set above").conditions = crate::object::typed(full);
         assert_eq!(UpgradeState::of(&resource, &defaults), UpgradeState::Pending, "only a disk is full");
+        resource.status.as_mut().expect("set above").conditions[0].reason = "MemoryFull".to_owned();
+        assert_eq!(UpgradeState::of(&resource, &defaults), UpgradeState::Pending, "only the memory is full");
         unpin_version(&mut resource);
         assert_eq!(pinned(&resource, &defaults).version, "0.2.0");
         assert_eq!(UpgradeState::of(&resource, &defaults), UpgradeState::NotNeeded);

@@ -177,12 +177,17 @@ pub fn supports_tls(version: &str) -> bool {
     read(version).is_none_or(|version| Some(version) >= read(FIRST_WITH_TLS))
 }
 
-/// Returns whether servers accept the setting for tenants, judged by their version and by the tag of their image.
+/// Returns whether servers accept the setting for tenants.
 pub fn supports_tenants(version: &str, image: &str) -> bool {
+    is_at_least(version, image, FIRST_WITH_TENANTS)
+}
+
+/// Returns whether servers have the minor version `first` or a later one, judged by their version and by the tag of their image.
+pub fn is_at_least(version: &str, image: &str, first: (u32, u32)) -> bool {
     let tag = image.rsplit(':').next().unwrap_or_default().trim_start_matches('v');
     // Private builds have tags such as 0.0.0-dev, which name no release.
     let of_tag = tag.split('-').next().and_then(read).filter(|release| *release != (0, 0));
-    read(version).into_iter().chain(of_tag).all(|release| release >= FIRST_WITH_TENANTS)
+    read(version).into_iter().chain(of_tag).all(|release| release >= first)
 }
 
 fn read(version: &str) -> Option<(u32, u32)> {

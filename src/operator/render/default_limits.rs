@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{LimitRange, PodTemplateSpec, ResourceRequirements};
 
-use super::pod::REQUESTS;
+use super::pod::{REQUESTS, SERVER};
 use crate::crd::EnsembleSpec;
 use crate::quantity;
 
@@ -35,6 +35,20 @@ impl DefaultLimits {
     /// Returns whether a container without a limit of its own can request this amount.
     pub fn can_request(&self, resource: &str, amount: &str) -> bool {
         self.0.get(resource).is_none_or(|limit| quantity::parse(amount) <= Some(*limit))
+    }
+
+    /// Returns the memory limit, in bytes, that the server gets in a new pod of this template; `None` if it gets none.
+    pub fn memory_limit(&self, template: &PodTemplateSpec) -> Option<u64> {
+        let limit = |resources: &Option<ResourceRequirements>| {
+            quantity::parse(&resources.as_ref()?.limits.as_ref()?.get("memory")?.0)
+        };
+        let pod = template.spec.as_ref()?;
+        let server = pod.containers.iter().find(|container| container.name == SERVER)?;
+        let of_server = limit(&server.resources).or(self.0.get("memory").copied());
+
+        // The kubelet takes 0 for no limit.
+        let lowest = of_server.into_iter().chain(limit(&pod.resources)).filter(|amount| *amount > 0).min()?;
+        u64::try_from(lowest / quantity::ONE).ok()
     }
 
     /// Removes the default requests that exceed the limits from a template of members or of a backup.

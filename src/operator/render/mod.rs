@@ -17,6 +17,7 @@ mod image;
 mod names;
 mod pod;
 mod services;
+mod size_limits;
 mod statefulset;
 mod store;
 
@@ -42,8 +43,8 @@ pub use names::{
     selector, selector_text, tenant_users, tenant_users_of, tls_secret_name, users_name,
 };
 pub use pod::{
-    CERTIFICATES, SECURE_CLIENT, TENANT_USERS, has_certificates, has_log_claim, has_users, image_group,
-    matches_spec, taken_name, template,
+    CERTIFICATES, SECURE_CLIENT, TENANT_USERS, has_certificates, has_log_claim, has_tenants, has_users,
+    image_group, matches_spec, taken_name, template,
 };
 pub use services::{EXTERNAL, client, external, member, peers};
 pub use statefulset::{StatefulSetParams, member_claims, stateful_set};

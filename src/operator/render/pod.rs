@@ -19,7 +19,7 @@ use super::config::{
     reload_mode, settings_key, settings_of,
 };
 use super::names::{self, EVICTABLE_VOLUMES, MEMBER_VERSION, RESTART_AT, TEMPLATE_HASH, non_empty};
-use super::{bootstrap, store};
+use super::{bootstrap, size_limits, store};
 use crate::crd::{ClientTls, PullPolicy, Spread, VolumeSpec, VolumeType};
 use crate::desired_state::{DesiredState, FsGroup, Pool};
 use crate::object::{self, typed};
@@ -98,6 +98,7 @@ pub fn template(desired: &DesiredState, pool: Pool) -> PodTemplateSpec {
     annotations.expect("the annotations were set above").insert(TEMPLATE_HASH.to_owned(), hash);
     add_requests(&mut template);
     add_evictable_volumes(&mut template);
+    size_limits::add_arguments(&mut template, desired);
     if let Some(restore) = &desired.bootstrap.restore {
         store::add_identity_label(&mut template, &restore.from.store);
     }
@@ -312,6 +313,13 @@ pub fn image_group(desired: &DesiredState) -> Option<i64> {
 pub fn has_certificates(template: &PodTemplateSpec) -> bool {
     let volumes = template.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.into_iter().any(|volume| volume.name == CERTIFICATES)
+}
+
+/// Reports whether the servers of a template enforce tenants.
+pub fn has_tenants(template: &PodTemplateSpec) -> bool {
+    let containers = template.spec.iter().flat_map(|spec| &spec.containers);
+    let mut mounts = containers.flat_map(|container| container.volume_mounts.iter().flatten());
+    mounts.any(|mount| mount.mount_path == TENANT_USERS_PATH)
 }
 
 /// Reports whether the pods of a template have SASL users.

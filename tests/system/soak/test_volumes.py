@@ -25,8 +25,8 @@ ENSEMBLE_KEYS = ("server.", "ssl", "secure", "admin.", "quorate.", "standalone",
 class Standalone(Pod):
     """A server with the operator's settings for files, and the model of its tree."""
 
-    def __init__(self, site: Site):
-        super().__init__(site, "server", 1, VOLUME_MIB)
+    def __init__(self, site: Site, volume_mib: int = VOLUME_MIB):
+        super().__init__(site, "server", 1, volume_mib)
         rendered = rendered_settings()
         self.settings |= {key: rendered[key] for key in rendered if not key.startswith(ENSEMBLE_KEYS)}
         self.model = Model()

@@ -80,6 +80,22 @@ fn template_becomes_stable_once_every_injected_member_is_healthy_on_it() {
 }
 
 #[test]
+fn too_low_memory_limit_is_not_injected() {
+    let (mut world, _) = settled();
+    world.tree_mib = 57;
+    for (limit, is_held) in [("128Mi", true), ("256Mi", false)] {
+        world.spec(&format!("{{resources: {{limits: {{memory: {limit}}}}}}}"));
+        let observed = world.observe();
+        let (mut desired, _) = effective_state(&world.desired, &observed);
+        desired.workload = Workload::new(&desired.name, Some("main"));
+
+        let view = EnsembleView::new(&desired, &observed, world.now_ms).expect("the identity is valid");
+        let templates = injected_members::template(&view);
+        assert_eq!(templates.stable == templates.next, is_held, "{limit}");
+    }
+}
+
+#[test]
 fn pods_beyond_the_size_of_the_ensemble_have_no_vote() {
     let (world, mut observed) = settled();
     for (pods, voters) in [(0, 0), (1, 1), (2, 1), (3, 3), (5, 3), (12, 3)] {

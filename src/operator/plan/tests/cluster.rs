@@ -41,11 +41,14 @@ const CRASH_MS: i64 = 7_000;
 
 /// Where a pod may run, and how it starts.
 pub(super) struct Placement {
+    pub(super) pool: Pool,
     /// Whether the pod must be the only one of its pool on its node.
     is_alone: bool,
     /// Whether the pod's requests fit on a node.
     fits: bool,
     has_image: bool,
+    /// Memory limit of the server, in bytes.
+    pub(super) memory_limit: Option<u64>,
     /// The version that the server reports: the tag of its image.
     pub(super) version: String,
     /// Whether the server crashes soon after each start.
@@ -57,7 +60,7 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    fn of(template: &PodTemplateSpec) -> Placement {
+    fn of(pool: Pool, template: &PodTemplateSpec) -> Placement {
         let spec = template.spec.as_ref().expect("a template has a spec");
         let container = &spec.containers[0];
         let apart = spec.affinity.as_ref().and_then(|affinity| affinity.pod_anti_affinity.as_ref());
@@ -66,11 +69,13 @@ impl Placement {
         let requests = container.resources.as_ref().and_then(|resources| resources.requests.as_ref());
         let memory = requests.and_then(|requests| quantity::parse(&requests.get("memory")?.0));
         Placement {
+            pool,
             is_alone: apart.is_some_and(|terms| !terms.is_empty()),
             fits: memory <= quantity::parse(NODE_MEMORY),
             has_image: !container.image.as_ref().is_some_and(|image| image.contains("broken")),
             crashes: container.image.as_ref().is_some_and(|image| image.contains("crashing")),
             version: container.image.iter().flat_map(|image| image.rsplit(':').next()).collect(),
+            memory_limit: None,
             since_ms: 0,
             start_ms: START_MS,
         }
@@ -221,7 +226,10 @@ impl World {
 
         let start_ms =
             START_MS * (1 + self.hostility.as_mut().map_or(0, |it| it.dice.below(12).cast_signed()));
-        self.placements.insert(uid.clone(), Placement { start_ms, ..Placement::of(&set.template) });
+        let memory_limit = self.default_limits.memory_limit(&set.template);
+        self.check_memory_limit(pool, memory_limit);
+        self.placements
+            .insert(uid.clone(), Placement { start_ms, memory_limit, ..Placement::of(pool, &set.template) });
         self.pods.push(PodSummary {
             name,
             uid,
@@ -236,6 +244,7 @@ impl World {
             address: String::new(),
             node_address: String::new(),
             has_sasl: crate::render::has_users(&set.template),
+            has_tenants: crate::render::has_tenants(&set.template),
             has_certificates: crate::render::has_certificates(&set.template),
             has_log_claim: crate::render::has_log_claim(&set.template),
             secure_client: None,

@@ -11,6 +11,7 @@
 
 mod application;
 mod balance;
+mod ca_rotation;
 mod cluster;
 mod copies;
 mod disruption;
@@ -18,6 +19,7 @@ mod edits;
 mod empty_start;
 mod hostile;
 mod manifests;
+mod memory_limits;
 mod recoveries;
 mod rollouts;
 mod tenants;
@@ -142,6 +144,7 @@ fn run(story: &str) -> String {
             "settle-with-outage" => world.settle_with(rest.parse().expect("seconds"), World::accept_outage),
             "drain" => world.drain(rest),
             "uncordon" => world.drained.clear(),
+            "tree" => world.tree_mib = rest.parse().expect("MiB"),
             "quota" => world.has_quota = true,
             "cut" => world.network = Network::Cut,
             "mend" => world.network = Network::Open,
@@ -149,6 +152,7 @@ fn run(story: &str) -> String {
             "retained" => world.list_retained(),
             "operator" => world.upgrade(rest),
             "delete-identity" => world.delete_identity(),
+            "delete-ca" => world.delete_ca(),
             "revert" => world.revert(),
             "recreate-resource" => world.recreate_resource(),
             "recreate-namespace" => world.recreate_namespace(),

@@ -14,7 +14,7 @@ const DEFECTS: [(&str, &str); 3] = [
 ];
 const CORRECTION: &str = "{resources: {requests: {memory: 512Mi}}, image: null}";
 
-fn running(spec: &str) -> World {
+pub(super) fn running(spec: &str) -> World {
     let mut world = World::new();
     world.pace = 3;
     world.spec(spec);
@@ -24,7 +24,7 @@ fn running(spec: &str) -> World {
 }
 
 /// Returns the message of `Stalled`, once that is True. A crashing server looks healthy for some seconds at a time.
-fn stall(world: &mut World) -> String {
+pub(super) fn stall(world: &mut World) -> String {
     for _ in 0..20 {
         let status = world.observe().status;
         if let Some(stalled) = condition(&status, "Stalled").filter(|stalled| stalled.status == "True") {

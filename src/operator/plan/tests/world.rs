@@ -15,6 +15,7 @@ mod facts;
 mod foreign_edits;
 mod hostile;
 mod manifests;
+mod memory;
 mod tls;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,6 +85,7 @@ pub(super) struct World {
     /// UIDs of the pods whose servers have not read the password of a rebuilt Secret yet.
     with_old_password: BTreeSet<String>,
     certificates: Certificates,
+    client_trust: tls::ClientTrust,
     /// Files that the servers have read, by the UIDs of their pods.
     files: BTreeMap<String, tls::Files>,
     pub(super) sets: BTreeMap<Pool, StatefulSetSummary>,
@@ -99,6 +101,10 @@ pub(super) struct World {
     pub(super) drained: BTreeSet<String>,
     /// Whether a quota refuses pods without limits.
     pub(super) has_quota: bool,
+    /// What the LimitRanges of the namespace give to new pods.
+    pub(super) default_limits: crate::render::DefaultLimits,
+    /// Size of the tree on every server that has the data.
+    pub(super) tree_mib: u64,
     /// Members that a rollout has restarted, and that do not serve again yet.
     pub(super) restarting: BTreeSet<ServerId>,
     pub(super) disks: BTreeMap<ServerId, Disk>,
@@ -142,6 +148,7 @@ impl World {
             ensemble_id: String::new(),
             with_old_password: BTreeSet::new(),
             certificates: Certificates::default(),
+            client_trust: tls::ClientTrust::default(),
             files: BTreeMap::new(),
             sets: BTreeMap::new(),
             pods: Vec::new(),
@@ -152,6 +159,8 @@ impl World {
             nodes: 32,
             drained: BTreeSet::new(),
             has_quota: false,
+            default_limits: crate::render::DefaultLimits::default(),
+            tree_mib: 0,
             restarting: BTreeSet::new(),
             disks: BTreeMap::new(),
             members: EnsembleConfig::default(),

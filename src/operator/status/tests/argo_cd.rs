@@ -25,6 +25,7 @@ fn statuses_for_the_argo_cd_health_check_are_current() {
         ("Degraded", "lost quorum", changed(StatusFixture::lose_leader)),
         ("Degraded", "lost quorum while paused", changed(paused_outage)),
         ("Degraded", "full disk", changed(|scene| scene.fill_disks(&["main-2"]))),
+        ("Degraded", "full memory", changed(fill_memory)),
         ("Degraded", "refused version", changed(|scene| scene.apply("{version: 9.9.0}"))),
     ];
 
@@ -39,6 +40,10 @@ fn statuses_for_the_argo_cd_health_check_are_current() {
             writeln!(file, "  {} {} {}", condition.type_, condition.status, condition.reason).unwrap();
         }
     }
+}
+
+fn fill_memory(scene: &mut StatusFixture) {
+    scene.observed.reports.get_mut("main-2").expect("it leads").memory.growth_refused = true;
 }
 
 fn changed(change: fn(&mut StatusFixture)) -> StatusFixture {

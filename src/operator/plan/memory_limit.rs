@@ -1,0 +1,60 @@
+//! Holds back a template that lowers the memory limit below what the data needs.
+//!
+//! Invariants:
+//! * such a template reaches no member: not by a rollout, a repair or hibernation;
+//! * a template whose limit is at least that of the stable one is never held back, however full the memory is.
+
+use super::view::EnsembleView;
+use crate::base::memory::{limit_bytes_for, tree_limit_bytes};
+use crate::desired_state::Pool;
+use crate::render::DefaultLimits;
+
+const MIB: u64 = 1 << 20;
+/// The limit that the status names is a multiple of this, so that it is a familiar number and seldom changes.
+const LIMIT_STEP_BYTES: u64 = 64 * MIB;
+
+/// Returns why the target template is held back, with a limit that fits; `None` if it is not.
+pub fn blocker(view: &EnsembleView<'_>) -> Option<String> {
+    let templates = Some(view.templates(Pool::Voters)).filter(|templates| templates.is_target_new())?;
+    let limit = view.observed.default_limits.memory_limit(&templates.target)?;
+    let allowed = tree_limit_bytes(limit);
+    let tree = u64::try_from(tree_mebibytes(view)).ok()?.saturating_mul(MIB);
+    if tree <= allowed || allowed >= allowed_by_stable(view) {
+        return None;
+    }
+
+    // A third more keeps the tree below the 80 % at which the status warns.
+    let fitting =
+        limit_bytes_for(tree.saturating_add(tree / 3)).div_ceil(LIMIT_STEP_BYTES) * (LIMIT_STEP_BYTES / MIB);
+    Some(format!(
+        "the tree takes {} MiB, but the new memory limit of {} MiB allows only {} MiB; set resources.limits.memory to \
+         {fitting}Mi or more, or delete unused nodes",
+        tree / MIB,
+        limit / MIB,
+        allowed / MIB
+    ))
+}
+
+/// Returns the size of the tree, rounded up; 0 if no server has reported it, which those of 0.2 never do.
+pub fn tree_mebibytes(view: &EnsembleView<'_>) -> i64 {
+    let bytes = view.reports.values().map(|report| report.memory.tree_bytes).max().unwrap_or(0);
+    let reported = bytes.div_ceil(MIB).cast_signed();
+
+    // Without a leader, the members that have the data may be the ones that are down.
+    if view.leader.is_some() { reported } else { reported.max(view.observed.status.tree_mebibytes) }
+}
+
+/// Returns the largest tree that the limit of the last complete rollout allows.
+fn allowed_by_stable(view: &EnsembleView<'_>) -> u64 {
+    let templates = view.templates(Pool::Voters);
+    let allowed = |limits: &DefaultLimits| limits.memory_limit(&templates.stable).map(tree_limit_bytes);
+
+    // A LimitRange may have changed since the pods were created, so their servers know better what they got from it.
+    let pods = view.observed.pods.iter().filter(|pod| pod.template_hash == templates.stable_hash);
+    let reports = pods.filter_map(|pod| Some(view.reports.get(&view.id_of(pod))?.memory));
+    let reported =
+        reports.filter(|it| it.tree_bytes > 0).map(|it| it.tree_limit_bytes.unwrap_or(u64::MAX)).max();
+
+    let in_template = allowed(&DefaultLimits::default());
+    in_template.or(reported).or(allowed(&view.observed.default_limits)).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,129 @@
+//! Tests of rollouts that change the memory limit, or meet a full memory. The model checks the limit of every new pod.
+
+use serde_json::json;
+
+use super::edits::{edit, fails, pick, seeds};
+use super::rollouts::{running, stall};
+use super::world::World;
+use crate::base::rng::Rng;
+use crate::render::DefaultLimits;
+use crate::status::condition;
+
+fn limit(memory: &str) -> String {
+    format!("{{resources: {{limits: {{memory: {memory}}}}}}}")
+}
+
+/// Returns an ensemble with more data than the 33 MiB that a limit of 128Mi allows.
+fn with_data(spec: &str) -> World {
+    let mut world = running(spec);
+    world.tree_mib = 57;
+    world.pass_time(1);
+    world
+}
+
+fn reason(world: &World, kind: &str) -> String {
+    condition(&world.observe().status, kind).expect("every status has it").reason.clone()
+}
+
+fn limit_range(memory: &str) -> DefaultLimits {
+    let range = json!({"spec": {"limits": [{"type": "Container", "default": {"memory": memory}}]}});
+    DefaultLimits::of([&crate::object::typed(range)])
+}
+
+#[test]
+fn lower_memory_limit_stalls_before_any_restart_and_names_one_that_fits() {
+    for spec in ["{replicas: 1}", "{observers: {replicas: 1}}", &limit("1Gi")] {
+        let mut world = with_data(spec);
+        world.spec(&limit("128Mi"));
+        world.pass_time(20);
+        let message = stall(&mut world);
+        assert!(message.contains("only 33 MiB; set resources.limits.memory to 256Mi"), "{message}");
+        assert!(!world.trace.contains("restarting pod"), "{}", world.trace);
+
+        world.spec(&limit("256Mi"));
+        world.settle(300);
+        world.quiet(60);
+        assert_eq!([reason(&world, "Ready"), reason(&world, "Degraded")], ["AllMembersSynced", "AsExpected"]);
+    }
+}
+
+#[test]
+fn growth_stalls_a_running_rollout_until_nodes_are_deleted() {
+    let mut world = running("{}");
+    world.spec(&limit("128Mi"));
+    world.pass_time(10);
+    world.tree_mib = 57;
+    world.pass_time(60);
+    stall(&mut world);
+    assert_eq!(world.trace.matches("restarting pod").count(), 1, "{}", world.trace);
+
+    world.tree_mib = 20;
+    world.settle(300);
+}
+
+#[test]
+fn too_low_memory_limit_reaches_no_pod_by_a_repair_or_hibernation() {
+    let mut world = with_data("{}");
+    world.drain("main-0");
+    world.spec(&limit("128Mi"));
+    world.pass_time(40);
+    assert!(!world.trace.contains("replacing pod"), "{}", world.trace);
+
+    world.drained.clear();
+    for spec in ["{replicas: 0, resources: null}", &limit("128Mi"), "{replicas: 3}"] {
+        world.spec(spec);
+        world.pass_time(20);
+    }
+    assert!(world.leader.is_some() && stall(&mut world).contains("256Mi"), "{}", world.trace);
+}
+
+#[test]
+fn full_memory_clears_ready_and_holds_up_no_other_rollout() {
+    let mut world = with_data(&limit("128Mi"));
+    for change in ["{pod: {labels: {team: a}}}", &limit("160Mi"), &limit("256Mi")] {
+        assert_eq!([reason(&world, "Ready"), reason(&world, "Stalled")], ["MemoryFull", "NotStalled"]);
+        world.spec(change);
+        world.settle(300);
+        world.quiet(60);
+    }
+    assert_eq!(reason(&world, "Ready"), "AllMembersSynced");
+}
+
+#[test]
+fn default_of_a_limit_range_counts_as_the_memory_limit() {
+    let mut world = with_data("{}");
+    world.default_limits = limit_range("128Mi");
+    world.spec("{pod: {labels: {team: a}}}");
+    assert!(stall(&mut world).contains("limit of 128 MiB"));
+
+    // Once the members have the default, a first limit in the spec can be a higher one.
+    world.tree_mib = 20;
+    world.settle(300);
+    world.quiet(60);
+    world.tree_mib = 57;
+    world.spec(&limit("160Mi"));
+    world.settle(300);
+    world.quiet(60);
+}
+
+#[test]
+fn random_faults_and_edits_give_no_voter_too_low_a_memory_limit() {
+    for seed in seeds("QUORATE_HOSTILE_SEEDS", 0..1) {
+        let mut dice = Rng::new(seed);
+        let mut lines = vec![format!("pace 3\nsettle 120\ntree 57\npass 30\nhostile {seed}")];
+        for _ in 0..4 {
+            lines.push(format!("spec {}", limit(pick(&mut dice, &["64Mi", "128Mi", "1Gi", "null"]))));
+            lines.extend([edit(&mut dice), format!("pass {}", 10 + dice.below(50))]);
+        }
+        lines.push(
+            "calm\nresume\nuncordon\n\
+             spec {replicas: 3, image: null, version: null, rollout: {mode: Automatic}, \
+             resources: {requests: null, limits: {memory: 256Mi}}, storage: {data: {storageClassName: fast}}}\n\
+             settle 900"
+                .to_owned(),
+        );
+        if let Some(why) = fails(&lines) {
+            panic!("seed {seed}:\n{}\n{why}", lines.join("\n"));
+        }
+    }
+}
