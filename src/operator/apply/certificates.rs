@@ -33,8 +33,10 @@ pub struct Certificates {
 pub struct CaSecret {
     /// The CA that issues certificates.
     pub current: CaCertificate,
-    /// The next CA, which issues certificates once every member trusts it.
+    /// The next CA, which issues certificates after the overlap, once every member trusts it.
     pub next: Option<CaCertificate>,
+    /// The start of the overlap: when the newest CA was published to clients, in milliseconds since 1970.
+    pub published_ms: Option<i64>,
     /// The certificates of previous CAs as PEM text, and the end of the trust in them, in milliseconds since 1970.
     pub old: Option<(String, i64)>,
     /// The value of `spec.tls.renewCAAt` for which the newest CA was created.
@@ -91,6 +93,8 @@ pub enum CertificateStep {
     CreateCa,
     /// Creates the next CA, which members trust before it issues a certificate.
     AddNextCa,
+    /// Records that clients can read the newest CA from now on.
+    StartOverlap,
     /// Issues the members' certificate by the next CA, which becomes the current one.
     ActivateNextCa,
     /// Ends the trust in the previous CA.
@@ -147,19 +151,25 @@ impl Certificates {
                 // that have not yet received the new CA would reject a new certificate.
                 let old = self.pair().map(|pair| (pair.trusted.clone(), now_ms + overlap_ms));
                 let (current, renew_ca_at) = (new_authority(order, now_ms)?, order.made_for.clone());
-                let authorities = CaSecret { current, next: None, old, renew_ca_at };
+                let authorities = CaSecret { current, next: None, published_ms: None, old, renew_ca_at };
                 if self.pair().is_some() { with_trust(authorities) } else { with_new_pair(authorities) }
             }
             CertificateStep::AddNextCa => {
                 let next = Some(new_authority(order, now_ms)?);
-                with_trust(CaSecret { next, renew_ca_at: order.made_for.clone(), ..ca_secret()? })
+                let renew_ca_at = order.made_for.clone();
+                with_trust(CaSecret { next, published_ms: None, renew_ca_at, ..ca_secret()? })
             }
+            CertificateStep::StartOverlap => Ok(UpdatedSecrets {
+                authorities: Some(CaSecret { published_ms: Some(now_ms), ..ca_secret()? }),
+                ..UpdatedSecrets::default()
+            }),
             // The previous CA stays trusted for the overlap, since members receive the new certificate one after the other.
             CertificateStep::ActivateNextCa => {
-                let CaSecret { current, next, renew_ca_at, .. } = ca_secret()?;
+                // The start of the overlap stays, so that no second one begins if only the first Secret is written.
+                let CaSecret { current, next, published_ms, renew_ca_at, .. } = ca_secret()?;
                 let old = Some((current.issued.certificate, now_ms + overlap_ms));
                 let current = next.ok_or("there is no next CA")?;
-                with_new_pair(CaSecret { current, next: None, old, renew_ca_at })
+                with_new_pair(CaSecret { current, next: None, published_ms, old, renew_ca_at })
             }
             CertificateStep::DropPreviousCa => with_trust(CaSecret { old: None, ..ca_secret()? }),
             CertificateStep::RenewCertificate => Ok(UpdatedSecrets {
@@ -193,16 +203,16 @@ impl CaSecret {
             let root = CaCertificate::new(IssuedCertificate { certificate: text, key: required(data, key)? });
             root.map(Some).map_err(|reason| format!("{certificate}: {reason}"))
         };
-        let old = text(data, "old.crt")?.zip(text(data, "oldUntil")?).map(|(certificate, until)| {
-            let until =
-                until.parse().map_err(|_| format!("oldUntil: {until:?} is not a time in milliseconds"))?;
-            Ok::<_, String>((certificate, until))
-        });
+        let time = |key: &str| -> Result<Option<i64>, String> {
+            let Some(text) = text(data, key)? else { return Ok(None) };
+            text.parse().map(Some).map_err(|_| format!("{key}: {text:?} is not a time in milliseconds"))
+        };
 
         Ok(CaSecret {
             current: optional("tls.crt", "tls.key")?.ok_or("tls.crt is missing")?,
             next: optional("next.crt", "next.key")?,
-            old: old.transpose()?,
+            published_ms: time("publishedAt")?,
+            old: text(data, "old.crt")?.zip(time("oldUntil")?),
             renew_ca_at: text(data, "renewCAAt")?.unwrap_or_default(),
         })
     }
@@ -219,7 +229,8 @@ impl CaSecret {
             ("tls.key", current.key),
             ("renewCAAt", self.renew_ca_at.clone()),
         ];
-        secret::data(current.into_iter().chain(next).chain(old))
+        let published = self.published_ms.map(|time| ("publishedAt", time.to_string()));
+        secret::data(current.into_iter().chain(next).chain(published).chain(old))
     }
 
     /// Returns the certificates of all CAs that members trust, as PEM text.

@@ -41,7 +41,8 @@ pub struct TlsSpec {
     /// Time before its expiry at which a certificate is renewed. Default: a third of certificateLifetime.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub renew_before: Option<DurationString>,
-    /// Time for which a replaced CA is still trusted. Default: 24h.
+    /// Time that clients get to load a new CA before members switch to it, and for which the replaced CA is then still trusted.
+    /// With 0s, as after a leak, members switch as soon as all of them trust the new CA. Default: 24h.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_overlap: Option<DurationString>,
     /// Rotates the operator's CA, without a restart, whenever this value changes, for example to today's date.
@@ -151,4 +152,7 @@ pub struct TlsStatus {
     /// Time at which the operator renews the certificate; absent for another issuer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_renewal: Option<Time>,
+    /// Time at which members switch to a new CA, which clients must trust by then; absent unless that time is still to come.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca_switch_at: Option<Time>,
 }

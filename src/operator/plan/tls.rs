@@ -3,17 +3,19 @@
 //! Invariants:
 //! * the TLS mode advances only after every member has reached the previous one, so that any two can connect;
 //! * a CA issues certificates only after every member trusts it; an unreachable member delays this, and nothing else;
+//! * while clients get time to load a new CA, the current one still renews certificates;
 //! * a valid certificate is replaced, never deleted.
 //!
-//! See also: issuing certificates (`certificates`), restarts (`rollout`).
+//! See also: issuing certificates (`certificates`), the time of the switch to a new CA (`ca_rotation`), restarts (`rollout`).
 
 use super::action::{PlanAction, Reason};
+use super::ca_rotation::{CaSwitch, SwitchStage, pending_switch};
 use super::identity;
 use super::objects::{apply_if_changed, settings_files};
 use super::version::supports_tls;
 use super::view::EnsembleView;
 use crate::api::report::PortCertificate;
-use crate::apply::certificates::{CaCertificate, CertificateStep};
+use crate::apply::certificates::{CaCertificate, CertificateStep, TlsSecret};
 use crate::crd::{ClientTls, IssuerType, QuorumTls};
 use crate::desired_state::{DesiredState, PeerTlsMode, TlsModes};
 use crate::object::{ObjectKey, ObjectKind};
@@ -158,8 +160,8 @@ pub fn decide(view: &EnsembleView<'_>) -> Option<PlanAction> {
 
 /// Returns the next step of the operator's own certificates, with its reason.
 ///
-/// A CA rotation adds the next CA, activates it once every member trusts it, and issues a new certificate. It drops the previous
-/// CA once every member uses that certificate and the overlap is over.
+/// A CA rotation adds the next CA, and activates it once the overlap is over and every member trusts it. It drops the previous CA
+/// once every member uses the new certificate and a second overlap is over.
 fn next_ca_step(view: &EnsembleView<'_>) -> Option<(CertificateStep, &'static str)> {
     let certificates = &view.observed.certificates;
     let authorities = match &certificates.authorities {
@@ -177,9 +179,7 @@ fn next_ca_step(view: &EnsembleView<'_>) -> Option<(CertificateStep, &'static st
     };
 
     let order = render::certificate_spec(view.desired, view.observed);
-    let renewal_ms = pair.until_ms - view.desired.certificates.renew_before.0.cast_signed();
-    let is_trusted =
-        |ca: &CaCertificate| every_certificate(view, |one| one.trusted.contains(&ca.fingerprint));
+    let is_asked = authorities.renew_ca_at != order.made_for && !order.made_for.is_empty();
 
     // A step that members are not ready for postpones those below it.
     // Members get the trusted CAs before a certificate that needs them, and one rotation ends before the next begins.
@@ -187,27 +187,52 @@ fn next_ca_step(view: &EnsembleView<'_>) -> Option<(CertificateStep, &'static st
         let text = "updating the certificate authorities that members trust";
         (true, CertificateStep::UpdateTrust, text)
     } else if pair.issuer != authorities.current.fingerprint {
-        let text =
-            "issuing the members' certificate from the new certificate authority, which every member trusts";
-        (is_trusted(&authorities.current), CertificateStep::RenewCertificate, text)
+        return switch_step(view, CertificateStep::RenewCertificate);
     } else if pair.names != order.names {
         (true, CertificateStep::RenewCertificate, "issuing the members' certificate for other names")
-    } else if view.now_ms >= renewal_ms {
+    } else if is_renewal_due(view, pair, &authorities.current) {
         (true, CertificateStep::RenewCertificate, "renewing the members' certificate before it expires")
-    } else if let Some(next) = &authorities.next {
-        let text = "switching to the new certificate authority, which every member trusts";
-        (is_trusted(next), CertificateStep::ActivateNextCa, text)
+    } else if authorities.next.is_some() && is_asked {
+        // The next CA has issued nothing yet, and its key may have leaked with the current one.
+        (
+            true,
+            CertificateStep::AddNextCa,
+            "replacing the new certificate authority, since renewCAAt changed again",
+        )
+    } else if authorities.next.is_some() {
+        return switch_step(view, CertificateStep::ActivateNextCa);
     } else if let Some((_, until_ms)) = &authorities.old {
         let is_used = every_certificate(view, |one| one.fingerprint.as_ref() == Some(&pair.fingerprint));
-        let is_over = view.now_ms >= *until_ms && is_used;
+        let is_over = (view.now_ms >= *until_ms || order.overlap.0 == 0) && is_used;
         (is_over, CertificateStep::DropPreviousCa, "ending trust in the previous certificate authority")
     } else {
-        let is_asked = authorities.renew_ca_at != order.made_for && !order.made_for.is_empty();
         let is_old = authorities.current.until_ms - view.now_ms < AUTHORITY_LEFT_MS;
         let text = "adding a new certificate authority, which members start to trust";
         (is_asked || is_old, CertificateStep::AddNextCa, text)
     };
     is_due.then_some((step, text))
+}
+
+/// Returns the next step towards a certificate from a new CA. `last` is the step that issues the certificate.
+fn switch_step(view: &EnsembleView<'_>, last: CertificateStep) -> Option<(CertificateStep, &'static str)> {
+    let CaSwitch { ca, stage } = pending_switch(view)?;
+    match stage {
+        SwitchStage::Unpublished | SwitchStage::Overlap(_) => None,
+        SwitchStage::Published => {
+            Some((CertificateStep::StartOverlap, "giving clients time to load the new certificate authority"))
+        }
+        SwitchStage::Due => {
+            let is_trusted = every_certificate(view, |one| one.trusted.contains(&ca.fingerprint));
+            let text = "switching to the new certificate authority, which every member trusts";
+            is_trusted.then_some((last, text))
+        }
+    }
+}
+
+/// Returns whether `pair` expires soon, and `ca` lasts long enough to issue a certificate that expires later.
+fn is_renewal_due(view: &EnsembleView<'_>, pair: &TlsSecret, ca: &CaCertificate) -> bool {
+    let renewal_ms = pair.until_ms - view.desired.certificates.renew_before.0.cast_signed();
+    view.now_ms >= renewal_ms && pair.until_ms < ca.until_ms
 }
 
 /// Returns the next step of the guests' certificate, which sidecars need where members accept only connections with one.
@@ -221,11 +246,10 @@ fn guest_certificate_step(view: &EnsembleView<'_>) -> Option<(CertificateStep, &
         return None;
     }
 
-    let renew_before_ms = desired.certificates.renew_before.0.cast_signed();
     let is_good = certificates.guests.present().is_some_and(|pair| {
         let is_trusted =
             pair.issuer == authorities.current.fingerprint && pair.trusted == authorities.trusted();
-        is_trusted && view.now_ms < pair.until_ms - renew_before_ms
+        is_trusted && !is_renewal_due(view, pair, &authorities.current)
     });
     (!is_good).then_some((CertificateStep::RenewGuestCertificate, "issuing a certificate for sidecars"))
 }
@@ -238,10 +262,9 @@ fn every_certificate(view: &EnsembleView<'_>, is_so: impl Fn(&PortCertificate) -
         })
 }
 
-/// Returns whether a new CA waits until every member trusts it.
-pub fn is_ca_rotating(view: &EnsembleView<'_>) -> bool {
-    let authorities = view.observed.certificates.authorities.present();
-    authorities.is_some_and(|authorities| authorities.next.is_some())
+/// Returns whether a new CA only waits until every member trusts it.
+pub fn is_ca_switch_due(view: &EnsembleView<'_>) -> bool {
+    pending_switch(view).is_some_and(|switch| switch.stage == SwitchStage::Due)
 }
 
 /// Returns whether members have certificates, or wait for them.

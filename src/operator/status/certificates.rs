@@ -9,6 +9,7 @@ use super::conditions::NewCondition;
 use super::now;
 use crate::crd::{ConditionType, IssuerType, TlsStatus};
 use crate::desired_state::PeerTlsMode;
+use crate::plan::ca_rotation::{SwitchStage, pending_switch};
 use crate::plan::{EnsembleView, Reason, supports_tls, tls};
 use crate::render;
 use crate::secret::SecretContent;
@@ -81,17 +82,37 @@ pub(super) fn expiring(view: &EnsembleView<'_>) -> Option<String> {
 }
 
 pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
-    let authorities = view.observed.certificates.authorities.present();
-    let is_rotating =
-        authorities.is_some_and(|authorities| authorities.next.is_some() || authorities.old.is_some());
+    let rotation = rotation(view);
     let (code, text) = if !tls::is_in_use(view) {
         ("NotInUse", "TLS is not in use")
-    } else if is_rotating {
-        ("CARotation", "the certificate authority is being rotated")
+    } else if let Some(text) = &rotation {
+        ("CARotation", text.as_str())
     } else {
         ("Valid", "the members' certificate is valid")
     };
     NewCondition::unless(ConditionType::CertificatesReady, problem(view), code, text)
+}
+
+/// Returns what a CA rotation waits for; `None` if there is no rotation.
+fn rotation(view: &EnsembleView<'_>) -> Option<String> {
+    let Some(switch) = pending_switch(view) else {
+        let text = "the new certificate authority is in use, and the previous one is still trusted";
+        return view.observed.certificates.authorities.present()?.old.as_ref().map(|_| text.to_owned());
+    };
+    let map = render::discovery_name(view.desired);
+    Some(match switch.stage {
+        SwitchStage::Unpublished | SwitchStage::Published => {
+            format!("publishing a new certificate authority in ConfigMap {map}")
+        }
+        SwitchStage::Overlap(until_ms) => format!(
+            "a new certificate authority is published, and members switch to it at {}: before then, let clients with TLS \
+             load it from ConfigMap {map} or their tenant's Secret",
+            now(until_ms).0
+        ),
+        SwitchStage::Due => {
+            "members switch to the new certificate authority as soon as every member trusts it".to_owned()
+        }
+    })
 }
 
 pub(super) fn status(view: &EnsembleView<'_>) -> TlsStatus {
@@ -106,5 +127,9 @@ pub(super) fn status(view: &EnsembleView<'_>) -> TlsStatus {
         ca_fingerprints: pair.trusted_fingerprints.clone(),
         not_after: Some(now(pair.until_ms)),
         next_renewal: is_own.then(|| now(renewal_ms)),
+        ca_switch_at: pending_switch(view).and_then(|switch| match switch.stage {
+            SwitchStage::Overlap(until_ms) => Some(now(until_ms)),
+            SwitchStage::Unpublished | SwitchStage::Published | SwitchStage::Due => None,
+        }),
     }
 }

@@ -92,13 +92,48 @@ pub async fn renewals(namespace: &str, report: &Report) -> anyhow::Result<()> {
     report.check_clients(Disruption::Silence, &checker.end().await?)
 }
 
+/// Clients get a new CA a day before the member switches to it, unless an administrator ends the wait.
+pub async fn ca_overlap(namespace: &str) -> anyhow::Result<()> {
+    ensemble(namespace, &format!("{{replicas: 1, {DEFAULT_STORAGE}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
+    let old = published_cas(namespace).await?;
+    let mut known = vec![new_certificate(namespace, &[]).await?];
+
+    patch(namespace, r#"{"tls": {"renewCAAt": "now"}}"#).await?;
+    let is_waiting = || async {
+        anyhow::Ok(json(namespace, &["ens/main"]).await?["status"]["tls"]["caSwitchAt"].is_string())
+    };
+    until("the status has the time of the switch", CHANGE_TIMEOUT, || async {
+        Ok(is_waiting().await?.then_some(()))
+    })
+    .await?;
+    let new = published_cas(namespace).await?.replace(&old, "");
+    ensure!(!new.is_empty(), "the new CA is not published");
+
+    // During the wait, the old CA still issues certificates. With this one, the member also loads the new CA.
+    let host = service_ip(namespace, "main-client").await?;
+    patch(namespace, &format!(r#"{{"tls": {{"extraSANs": [{host:?}]}}}}"#)).await?;
+    known.push(new_certificate(namespace, &known).await?);
+    settled(namespace, CHANGE_TIMEOUT).await?;
+    never(OBSERVATION_TIME, || async {
+        Ok((!is_waiting().await?).then_some("the member has switched early"))
+    })
+    .await?;
+    connect(&host, &old).await.context("a client with only the old CA")?;
+
+    patch(namespace, r#"{"tls": {"caOverlap": "0s"}}"#).await?;
+    new_certificate(namespace, &known).await?;
+    connect(&host, &new).await.context("a client with only the new CA")?;
+    until("the old CA and the time of the switch are gone", CHANGE_TIMEOUT, || async {
+        Ok((published_cas(namespace).await? == new && !is_waiting().await?).then_some(()))
+    })
+    .await
+}
+
 /// Reads a key of the checker with TLS, as a client that trusts the CA from the discovery ConfigMap.
 pub async fn read(namespace: &str, host: &str) -> anyhow::Result<()> {
-    let map = json(namespace, &["configmap/main-discovery"]).await?;
-    let ca = map["data"]["caCertificate"].as_str().context("the ConfigMap has no CA certificate")?;
-    let options = TlsOptions::new().with_pem_ca(ca)?;
-    let client = Client::connector().with_tls(options).secure_connect(&format!("{host}:2281")).await;
-    let (data, _) = client.context("cannot connect with TLS")?.get_data("/e2e/keys/0").await?;
+    let client = connect(host, &published_cas(namespace).await?).await?;
+    let (data, _) = client.get_data("/e2e/keys/0").await?;
     ensure!(!data.is_empty(), "/e2e/keys/0 is empty");
     Ok(())
 }
@@ -116,6 +151,18 @@ pub async fn new_certificate(namespace: &str, known: &[Value]) -> anyhow::Result
         Ok(shown.pop().filter(|newest| shown.is_empty() && !known.contains(newest)))
     })
     .await
+}
+
+async fn connect(host: &str, ca: &str) -> anyhow::Result<Client> {
+    let options = TlsOptions::new().with_pem_ca(ca)?;
+    let client = Client::connector().with_tls(options).secure_connect(&format!("{host}:2281")).await;
+    client.context("cannot connect with TLS")
+}
+
+/// Returns the CAs in the discovery ConfigMap, as PEM text.
+async fn published_cas(namespace: &str) -> anyhow::Result<String> {
+    let map = json(namespace, &["configmap/main-discovery"]).await?;
+    Ok(map["data"]["caCertificate"].as_str().context("the ConfigMap has no CA certificate")?.to_owned())
 }
 
 /// Returns the number of CAs that the members trust, from the status.

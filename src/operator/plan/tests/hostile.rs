@@ -45,10 +45,14 @@ fn story(seed: u64) -> Vec<String> {
 
 /// Returns a change of TLS between running members.
 fn tls(dice: &mut Rng) -> String {
-    match dice.below(3) {
+    match dice.below(5) {
         0 => "spec {tls: {quorum: Disabled}}".to_owned(),
         1 => "spec {tls: {quorum: Required}}".to_owned(),
-        _ => format!("spec {{tls: {{renewCAAt: '{}'}}}}", dice.below(100)),
+        2 => "delete-ca".to_owned(),
+        _ => {
+            let overlap = pick(dice, &["0s", "20s", "1m", "24h"]);
+            format!("spec {{tls: {{renewCAAt: '{}', caOverlap: {overlap}}}}}", dice.below(100))
+        }
     }
 }
 

@@ -41,6 +41,7 @@ impl World {
                 let objects = update_certificates(desired, observed, *step, self.now_ms)
                     .expect("the step can be taken");
                 objects.iter().for_each(|object| self.write(object));
+                self.check_client_trust(&observed.certificates);
                 self.say(format!("{}: {}", reason.code, reason.text));
             }
             PlanAction::Reconfigure { from, join, leave, reason } => {
@@ -222,7 +223,10 @@ impl World {
                 self.say(format!("budget: {number} may be evicted{others}"));
             }
             ObjectKind::Job => return self.take_backup(&object.json),
-            ObjectKind::ConfigMap => self.tell_links(&typed(json.clone())),
+            ObjectKind::ConfigMap => {
+                self.tell_links(&typed(json.clone()));
+                self.publish_cas(&json);
+            }
             ObjectKind::ServiceAccount
             | ObjectKind::Service
             | ObjectKind::NetworkPolicy

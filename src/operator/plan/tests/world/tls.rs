@@ -3,18 +3,23 @@
 //! In: a [`World`] and one second. Out: the files that each server has read.
 //!
 //! Invariants:
-//! * any two running servers can connect, whichever of them has newer files.
+//! * any two running servers can connect, whichever of them has newer files;
+//! * a client that loads the published CAs once in every `caOverlap` trusts the members.
 //!
 //! See also: the certificates in the reports (`tests::tls`).
+
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use super::World;
-use crate::apply::certificates::TlsSecret;
+use crate::apply::certificates::{Certificates, TlsSecret};
 use crate::desired_state::PeerTlsMode;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::observed_state::PodState;
 use crate::render;
+use crate::secret::SecretContent;
+use crate::security::certificate;
 
 /// Interval at which the kubelet updates the files of a pod, in seconds.
 const SYNC: i64 = 7;
@@ -26,7 +31,50 @@ pub(in crate::plan::tests) struct Files {
     pub(super) pair: Option<TlsSecret>,
 }
 
+/// The fingerprints of the CAs that clients can read, and since when, in milliseconds since 1970.
+pub(super) type ClientTrust = BTreeMap<String, i64>;
+
 impl World {
+    /// Deletes the Secret with the CAs, as an administrator might.
+    pub(in crate::plan::tests) fn delete_ca(&mut self) {
+        self.certificates.authorities = SecretContent::Missing;
+        self.objects.retain(|key, _| key.name != "main-ca");
+    }
+
+    /// Records the CAs of a ConfigMap, if it is the one that clients read.
+    pub(super) fn publish_cas(&mut self, map: &serde_json::Value) {
+        if map["metadata"]["name"] != "main-discovery" {
+            return;
+        }
+        let pem = map["data"]["caCertificate"].as_str().unwrap_or_default();
+        let before = std::mem::take(&mut self.client_trust);
+        for ca in certificate::parse_pem(pem).expect("a plan writes what can be read") {
+            let fingerprint = certificate::fingerprint(&ca);
+            let since_ms = before.get(&fingerprint).copied().unwrap_or(self.now_ms);
+            self.client_trust.insert(fingerprint, since_ms);
+        }
+    }
+
+    /// Checks that clients had the overlap to load the issuer of a new certificate, unless the old issuer could not go on.
+    pub(super) fn check_client_trust(&self, before: &Certificates) {
+        let Some((old, new)) = before.pair().zip(self.certificates.pair()) else { return };
+        let Some(old_since_ms) = self.client_trust.get(&old.issuer) else { return };
+        let since_ms = self.client_trust.get(&new.issuer).copied().unwrap_or(self.now_ms);
+        // No client has ever read the old issuer without the new one.
+        if since_ms <= *old_since_ms {
+            return;
+        }
+
+        let times = &self.desired.certificates;
+        let issuer =
+            before.authorities.present().map(|all| &all.current).filter(|ca| ca.fingerprint == old.issuer);
+        let left_ms = issuer.map_or(old.until_ms, |ca| ca.until_ms) - self.now_ms;
+        let is_forced =
+            left_ms <= times.renew_before.0.cast_signed() || issuer.is_none() && old.names != new.names;
+        let had_time = self.now_ms - since_ms >= times.overlap.0.cast_signed();
+        assert!(had_time || is_forced, "clients had no time to load the new CA\n{}", self.trace);
+    }
+
     /// Lets starting servers read their files, and running ones after an update by the kubelet.
     pub(in crate::plan::tests) fn read_files(&mut self) {
         let key = ObjectKey { kind: ObjectKind::ConfigMap, name: "main-config".to_owned() };
