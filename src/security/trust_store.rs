@@ -1,11 +1,12 @@
 //! Writes trust stores for Java.
 //!
 //! Invariants:
-//! * each certificate has its own alias and Java's mark of trust, without which Java ignores it.
+//! * each certificate has its own alias and Java's mark of trust, without which Java ignores it;
+//! * old updates of Java 8 can read the store.
 //!
 //! See also: reading stores (`key_store`).
 
-use p12_keystore::{Certificate, KeyStore, KeyStoreEntry};
+use p12_keystore::{Certificate, EncryptionAlgorithm, KeyStore, KeyStoreEntry, MacAlgorithm};
 
 use crate::certificate;
 
@@ -22,7 +23,14 @@ pub fn pkcs12(pem: &str, password: &str) -> Result<Vec<u8>, String> {
     if store.entries_len() == 0 {
         return Err("there is no certificate".to_owned());
     }
-    let writer = store.writer(password).encryption_iterations(ITERATIONS).mac_iterations(ITERATIONS);
+
+    // Java 8u282 cannot read a store with AES and SHA-256. Weak algorithms cost nothing here: content and password are public.
+    let writer = store
+        .writer(password)
+        .encryption_algorithm(EncryptionAlgorithm::PbeWithShaAnd3KeyTripleDesCbc)
+        .mac_algorithm(MacAlgorithm::HmacSha1)
+        .encryption_iterations(ITERATIONS)
+        .mac_iterations(ITERATIONS);
     writer.write().map_err(|error| error.to_string())
 }
 
@@ -42,5 +50,14 @@ mod tests {
             KeyStore::from_pkcs12(&bytes, "changeit", p12_keystore::Pkcs12ImportPolicy::Strict).unwrap();
         assert_eq!(store.entries_len(), 2);
         assert!(pkcs12("", "changeit").is_err());
+    }
+
+    #[test]
+    fn trust_store_has_the_algorithms_of_java_8() {
+        let ca = CertificateAuthority::new("main", SystemTime::now() + Duration::from_secs(3600)).unwrap();
+        let bytes = pkcs12(&ca.certificate(), "changeit").unwrap();
+        let has = |oid: &[u8]| bytes.windows(oid.len()).any(|window| window == oid);
+        assert!(has(b"\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01\x03"), "3DES, 1.2.840.113549.1.12.1.3");
+        assert!(has(b"\x2b\x0e\x03\x02\x1a"), "SHA-1, 1.3.14.3.2.26");
     }
 }
