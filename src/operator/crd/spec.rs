@@ -7,7 +7,7 @@
 //!
 //! See also: rules that involve several fields (`rules`), the defaults of missing fields (`validate`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::ResourceRequirements;
 use kube::CustomResource;
@@ -65,7 +65,7 @@ use super::tls::TlsSpec;
         priority = 1
     )
 )]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", remote = "Self")]
 pub struct EnsembleSpec {
     /// Version of the servers, as x.y.z. It is also the image's tag unless image.tag is set. Default: the version of
     /// the operator that created the ensemble.
@@ -130,6 +130,9 @@ pub struct EnsembleSpec {
     /// Labels and annotations of the Secrets that the operator creates.
     #[serde(default, skip_serializing_if = "is_default")]
     pub secrets: SecretsSpec,
+    /// Paths of the fields in use that this operator does not know, or whose value it does not know.
+    #[serde(skip)]
+    pub unknown_fields: BTreeSet<String>,
 }
 
 /// Labels and annotations of the Secrets that the operator creates.

@@ -18,6 +18,7 @@ use crate::crd::{CertManagerIssuer, ClientTls, IssuerType};
 use crate::desired_state::{DesiredState, Pool};
 use crate::object::{CustomMetadata, ManagedObject, ObjectKind};
 use crate::observe::observed_state::ObservedState;
+use crate::plan::unknown_features;
 use crate::secret::SecretData;
 
 /// Returns the issuer of the members' certificate.
@@ -51,6 +52,13 @@ pub fn certificate_spec(desired: &DesiredState, observed: &ObservedState) -> Cer
     // The names of a parsed certificate are sorted, too. The plan compares both lists.
     names.sort();
     names.dedup();
+
+    // The certificate may have names for a feature that this operator does not know.
+    if let Some(pair) = observed.certificates.pair()
+        && unknown_features::blocker(desired, observed).is_some()
+    {
+        names.clone_from(&pair.names);
+    }
 
     CertificateSpec {
         name: desired.name.clone(),

@@ -3,7 +3,7 @@
 use super::conditions::NewCondition;
 use super::{messages, restore, tenants};
 use crate::crd::{ConditionReason, ConditionType, RolloutMode};
-use crate::plan::{EnsembleView, Reason};
+use crate::plan::{EnsembleView, Reason, unknown_features};
 
 /// Returns what prevents the spec from being applied: the first code, and the texts of all.
 pub(super) fn blocker(view: &EnsembleView<'_>) -> Option<Reason> {
@@ -13,6 +13,7 @@ pub(super) fn blocker(view: &EnsembleView<'_>) -> Option<Reason> {
         .then(|| format!("storage class {classes} does not exist; create it, or set another one in storage"));
     let all = [
         ("CopiedIdentity", messages::copied_identity(view)),
+        ("UnknownFeatures", unknown_features::blocker(view.desired, observed)),
         ("ForeignObjects", messages::foreign_objects(view)),
         ("StorageClassMissing", class),
         ("TenantsUnsupported", tenants::unsupported(view.desired)),

@@ -6,6 +6,7 @@ mod installations;
 pub mod mock;
 mod restore;
 pub mod tls;
+mod unknown_features;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::runtime::events::Reporter;

@@ -91,6 +91,37 @@ pub async fn frozen_api(namespace: &str, report: &Report) -> anyhow::Result<()> 
     report.check_clients(Disruption::Scaling, &checker.end().await?)
 }
 
+/// The CRD has a field of a newer operator, as after a rollback. An ensemble that uses it stays unchanged.
+pub async fn newer_crd(namespace: &str) -> anyhow::Result<()> {
+    let result = with_newer_crd(namespace).await;
+    cluster::run("kubectl", &["apply", "--server-side", "--force-conflicts", "-f", CRD], "").await?;
+    result
+}
+
+async fn with_newer_crd(namespace: &str) -> anyhow::Result<()> {
+    let path = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/audit";
+    let add = serde_json::json!([{"op": "add", "path": path, "value": {"type": "boolean"}}]).to_string();
+    kubectl("default", &["patch", "crd/coordinationensembles.quorate.dev", "--type=json", "-p", &add])
+        .await?;
+    ensemble(namespace, &format!("{{replicas: 1, {DEFAULT_STORAGE}}}")).await?;
+    wait(namespace, "ens/main", "condition=Ready", READY_TIMEOUT).await?;
+    let pod = async || anyhow::Ok(json(namespace, &["pod/main-0"]).await?["metadata"]["uid"].take());
+    let before = pod().await?;
+
+    patch(namespace, r#"{"audit": true, "pod": {"labels": {"edited": "yes"}}}"#).await?;
+    wait(namespace, "ens/main", "condition=Stalled", CHANGE_TIMEOUT).await?;
+    let replacement = || async { Ok(Some(pod().await?).filter(|uid| *uid != before)) };
+    cluster::never(SEVERAL_RECONCILES, replacement).await?;
+
+    let annotation = "quorate.dev/ignore-unknown=spec.audit";
+    let status = json(namespace, &["ens/main"]).await?["status"].to_string();
+    ensure!(status.contains(annotation), "the status lacks the remedy: {status}");
+    kubectl(namespace, &["annotate", "ens/main", annotation]).await?;
+    wait(namespace, "ens/main", "condition=Ready", CHANGE_TIMEOUT).await?;
+    ensure!(pod().await? != before, "the edit was not rolled out");
+    Ok(())
+}
+
 /// The CRD lacks a field that the operator writes: the operator works, and adds the field to the CRD.
 pub async fn old_crd(namespace: &str) -> anyhow::Result<()> {
     let result = with_old_crd(namespace).await;
