@@ -34,6 +34,15 @@ spec:
     - jsonPath: .status.conditions[?(@.type=="Isolated")].status
       name: Isolated
       type: string
+    - jsonPath: .status.usage.nodes
+      name: Nodes
+      type: integer
+    - jsonPath: .status.usage.bytes
+      name: Bytes
+      type: integer
+    - jsonPath: .status.conditions[?(@.type=="AtQuota")].status
+      name: At-Quota
+      type: string
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -50,7 +59,9 @@ spec:
             description: 'An application''s part of an ensemble: a fenced path, a login, and a Secret with all that a client needs.'
             properties:
               ensemble:
-                description: The ensemble, whose spec.tenants must allow this namespace. Cannot be changed.
+                description: |-
+                  The ensemble, whose spec.tenants must allow this namespace. A change moves the login and the Secret, but copies and
+                  deletes no data.
                 properties:
                   name:
                     description: Name of the ensemble.
@@ -117,8 +128,6 @@ spec:
             - ensemble
             type: object
             x-kubernetes-validations:
-            - message: ensemble is fixed for the life of the tenant; create another tenant and copy the data
-              rule: self.ensemble == oldSelf.ensemble
             - message: path is fixed for the life of the tenant; create another tenant and copy the data
               rule: has(self.path) == has(oldSelf.path) && (!has(self.path) || self.path == oldSelf.path)
           status:
@@ -128,7 +137,7 @@ spec:
             nullable: true
             properties:
               conditions:
-                description: The conditions Ready and Isolated.
+                description: The conditions Ready, Isolated and AtQuota.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -163,6 +172,9 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              ensemble:
+                description: NAMESPACE/NAME of the ensemble to which the Secret leads. During a move, that is the old one.
+                type: string
               observedGeneration:
                 description: The generation of the spec that this status is based on.
                 format: int64
@@ -174,6 +186,36 @@ spec:
               secretName:
                 description: Name of the Secret for the application.
                 type: string
+              usage:
+                description: The usage at and below the path. It is updated about twice a minute.
+                nullable: true
+                properties:
+                  bytes:
+                    description: Size of the data of all nodes.
+                    minimum: 0.0
+                    type: integer
+                  lastRefusalTime:
+                    description: When quotaRefusals last rose. Cleared after five minutes, or when the usage falls.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  lastUpdateTime:
+                    description: When the usage last changed.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  nodes:
+                    description: Number of nodes.
+                    minimum: 0.0
+                    type: integer
+                  quotaRefusals:
+                    description: Writes beyond the quota that the leader has counted since its start.
+                    minimum: 0.0
+                    type: integer
+                  source:
+                    description: The leader's pod, and the version of the tenant's settings there. Counts of different sources are not compared.
+                    type: string
+                type: object
               user:
                 description: The SASL user.
                 type: string

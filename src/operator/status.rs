@@ -15,7 +15,7 @@ mod exposure;
 mod messages;
 mod nodes;
 mod ready;
-mod restarts;
+pub(crate) mod restarts;
 mod restore;
 mod source;
 mod spec;
@@ -42,7 +42,6 @@ use crate::base::ServerId;
 use crate::observe::member_report::ServingState;
 use crate::observe::observed_state::{ControlAnnotations, ObservedState, PodState, PodSummary};
 use conditions::{NewCondition, QuorumState};
-pub use restarts::is_effect_of_restart;
 
 /// Reason of conditions while the members follow another ensemble.
 pub const FOLLOWING: &str = ConditionReason::Following.name();

@@ -2355,7 +2355,7 @@ spec:
                     description: Whether the members enforce tenants. Also enables SASL, and needs version 0.3. A change restarts each member once.
                     type: boolean
                   namespaces:
-                    description: 'The namespaces that may have tenants. Default: only that of the ensemble.'
+                    description: The namespaces that may have tenants. That of the ensemble always may; list it to give it a bound or grants.
                     items:
                       description: A namespace that may have tenants.
                       properties:
@@ -2402,7 +2402,9 @@ spec:
                 description: TLS between members and for clients, and the certificates.
                 properties:
                   caOverlap:
-                    description: 'Time for which a replaced CA is still trusted. Default: 24h.'
+                    description: |-
+                      Time that clients get to load a new CA before members switch to it, and for which the replaced CA is then still trusted.
+                      With 0s, as after a leak, members switch as soon as all of them trust the new CA. Default: 24h.
                     maxLength: 32
                     nullable: true
                     pattern: ^([0-9]{1,6}(ms|s|m|h))+$
@@ -2703,6 +2705,11 @@ spec:
                     ready:
                       description: Whether the pod is ready.
                       type: boolean
+                    restartingSince:
+                      description: Start of a planned restart; absent once the member is back.
+                      format: date-time
+                      nullable: true
+                      type: string
                     role:
                       description: Leader, Follower, Observer, Looking, Down or Unknown.
                       type: string
@@ -2908,6 +2915,11 @@ spec:
                     items:
                       type: string
                     type: array
+                  caSwitchAt:
+                    description: Time at which members switch to a new CA, which clients must trust by then; absent unless that time is still to come.
+                    format: date-time
+                    nullable: true
+                    type: string
                   nextRenewal:
                     description: Time at which the operator renews the certificate; absent for another issuer.
                     format: date-time
@@ -2924,6 +2936,10 @@ spec:
                       accepts both) or Required.
                     type: string
                 type: object
+              treeMebibytes:
+                description: The last known size of the tree in memory, in MiB, with which a lower memory limit is compared.
+                format: int64
+                type: integer
               updatedReplicas:
                 description: Number of pods that use the target template, without observers.
                 format: int32

@@ -97,12 +97,13 @@ async fn publish_warnings(
     new: &EnsembleStatus,
 ) {
     for &(kind, bad) in WARNING_CONDITIONS {
-        let Some(condition) =
-            new.condition(kind).filter(|it| it.status == bad && !status::is_effect_of_restart(new, it))
+        let Some(condition) = new
+            .condition(kind)
+            .filter(|it| it.status == bad && !status::restarts::is_effect_of_restart(new, it))
         else {
             continue;
         };
-        let before = old.condition(kind).filter(|it| !status::is_effect_of_restart(old, it));
+        let before = old.condition(kind).filter(|it| !status::restarts::is_effect_of_restart(old, it));
         let is_news = before.is_none_or(|before| before.status != bad || before.reason != condition.reason);
         if is_news {
             publish(context, resource, EventType::Warning, &condition.reason, &condition.message).await;

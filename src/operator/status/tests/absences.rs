@@ -7,7 +7,7 @@ use crate::observe::local_volume::{LocalVolume, VolumeNodeState};
 use crate::observe::member_report::{DiskState, ServingState};
 use crate::observe::observed_state::{NodeReadiness, PodState};
 use crate::plan::{PlanAction, plan};
-use crate::status::is_effect_of_restart;
+use crate::status::restarts::is_effect_of_restart;
 
 /// Stops the server of a pod, and lets the others notice that.
 fn stop(scene: &mut StatusFixture, ordinal: usize, state: PodState) {
