@@ -6,6 +6,7 @@
 //!
 //! See also: the other steps of a rotation (`tls`), the time in the status (`status::certificates`).
 
+use super::action::PlanAction;
 use super::tls::is_in_use;
 use super::view::EnsembleView;
 use crate::apply::certificates::CaCertificate;
@@ -53,6 +54,14 @@ pub fn pending_switch<'a>(view: &EnsembleView<'a>) -> Option<CaSwitch<'a>> {
     Some(CaSwitch { ca, stage })
 }
 
+/// Plans a write of only the CAs in the discovery ConfigMap, for an ensemble whose objects otherwise stay as they are.
+pub(super) fn publish(view: &EnsembleView<'_>) -> Option<PlanAction> {
+    let trusted = &view.observed.certificates.pair()?.trusted;
+    let mut data = view.observed.objects.get(&discovery_key(view))?["data"].clone();
+    *data.get_mut("caCertificate").filter(|published| **published != *trusted)? = trusted.as_str().into();
+    Some(PlanAction::Apply(Box::new(render::discovery_with(view.desired, &data))))
+}
+
 /// Returns the stage of a switch to `ca` that must be complete before `expiry_ms`.
 fn stage(
     view: &EnsembleView<'_>,
@@ -63,9 +72,12 @@ fn stage(
     let times = &view.desired.certificates;
     let (overlap_ms, renew_before_ms) = (times.overlap.0.cast_signed(), times.renew_before.0.cast_signed());
 
+    if overlap_ms == 0 {
+        return SwitchStage::Due;
+    }
     let Some(published_ms) = published_ms else {
-        // A ConfigMap that cannot be written must neither let the CA expire nor keep a leaked one in use.
-        let is_urgent = overlap_ms == 0 || view.now_ms >= expiry_ms - renew_before_ms;
+        // A ConfigMap that cannot be written must not let the CA expire.
+        let is_urgent = view.now_ms >= expiry_ms - renew_before_ms;
         return if is_urgent || is_published(view, ca) {
             SwitchStage::Published
         } else {
@@ -81,7 +93,11 @@ fn stage(
 
 /// Returns whether the discovery ConfigMap has `ca`, or never will: it is foreign, or clients have no port with TLS.
 fn is_published(view: &EnsembleView<'_>, ca: &CaCertificate) -> bool {
-    let key = ObjectKey { kind: ObjectKind::ConfigMap, name: render::discovery_name(view.desired) };
+    let key = discovery_key(view);
     let Some(map) = view.observed.objects.get(&key) else { return view.observed.foreign.contains_key(&key) };
     map["data"]["caCertificate"].as_str().is_none_or(|trusted| trusted.contains(&ca.issued.certificate))
+}
+
+fn discovery_key(view: &EnsembleView<'_>) -> ObjectKey {
+    ObjectKey { kind: ObjectKind::ConfigMap, name: render::discovery_name(view.desired) }
 }

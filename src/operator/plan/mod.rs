@@ -119,7 +119,8 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
         return idle;
     }
     if unknown_features::blocker(desired, observed).is_some() {
-        return Plan { actions: Vec::from_iter(unknown_features::renew_certificates(&view)), ..idle };
+        let action = unknown_features::renew_certificates(&view).or_else(|| ca_rotation::publish(&view));
+        return Plan { actions: Vec::from_iter(action), ..idle };
     }
 
     // Repairs need neither a leader nor the gate, so that a corrected spec also reaches an ensemble without a quorum.

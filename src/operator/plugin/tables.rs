@@ -138,6 +138,7 @@ fn is_problem(condition: &Condition) -> bool {
     match ConditionType::parse(&condition.type_) {
         Some(ConditionType::Progressing) => false,
         Some(ConditionType::SpecAccepted) if condition.reason == ConditionReason::Warnings => true,
+        Some(ConditionType::CertificatesReady) if condition.reason == "CARotation" => true,
         Some(kind) if GOOD_IF_FALSE.contains(&kind) => condition.status != ConditionStatus::False,
         Some(_) | None => condition.status != ConditionStatus::True,
     }
@@ -322,6 +323,15 @@ shop       main  3        ?      ?       ?         ?       0.1.0    ?
 the status of shop/main is stale: no operator
 ";
         assert_eq!(ensembles(&[stale], None), wanted);
+    }
+
+    #[test]
+    fn ca_rotation_is_shown_although_certificates_are_ready() {
+        let mut resource = sample();
+        let condition = &mut resource.status.as_mut().unwrap().conditions[0];
+        [condition.type_, condition.status, condition.reason] =
+            ["CertificatesReady", "True", "CARotation"].map(str::to_owned);
+        assert!(ensemble(&current(resource)).contains("CARotation"));
     }
 
     #[test]

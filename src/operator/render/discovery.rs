@@ -76,6 +76,11 @@ pub fn discovery(desired: &DesiredState, members: &EnsembleConfig, trusted: &str
         ("caCertificate", trusted),
     ];
     let data: BTreeMap<_, _> = data.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+    discovery_with(desired, &json!(data))
+}
+
+/// Builds the same ConfigMap from its keys and values.
+pub fn discovery_with(desired: &DesiredState, data: &Value) -> ManagedObject {
     let metadata = names::owned(desired, names::discovery_name(desired));
     ManagedObject::new::<ConfigMap>(ObjectKind::ConfigMap, json!({"metadata": metadata, "data": data}))
 }

@@ -33,7 +33,7 @@ pub use config::{
     member_template, needs_users, next_member_template, peer_tls_mode, settings_of, settings_text,
 };
 pub use default_limits::DefaultLimits;
-pub use discovery::{discovery, endpoints, external_addresses};
+pub use discovery::{discovery, discovery_with, endpoints, external_addresses};
 pub use image::ServerImage;
 pub use names::{
     CHECKED_HISTORY, DETACHED, ENSEMBLE, EVICTABLE_VOLUMES, LISTED_MEMBER, MEMBER, MEMBER_VERSION,

@@ -77,6 +77,16 @@ fn ca_overlap_starts_only_when_the_ca_is_published() {
 }
 
 #[test]
+fn new_ca_is_published_despite_unknown_features() {
+    let mut world = settled();
+    world.spec("{tls: {renewCAAt: today}}");
+    world.desired.spec.unknown_fields.insert("spec.audit".to_owned());
+    world.quiet(10);
+    let expected_ms = world.now_ms + DAY_MS;
+    assert_switch_at(&mut world, expected_ms);
+}
+
+#[test]
 fn ca_overlap_ends_before_the_old_ca_expires() {
     // The days that the old CA has left at the start of the rotation, and at the switch.
     for (overlap, at_start, at_switch) in [("9000h", 364, 30), ("9000h", 10, 5), ("24h", 10, 9)] {
