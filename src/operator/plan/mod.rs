@@ -169,10 +169,7 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
     actions.extend(last);
 
     // A plan without actions may still wait for members, whose reports no watch delivers. Such waits are polled quickly.
-    let waits = membership.blocks_restarts
-        || rollout.progress.stage != RolloutStage::Done
-        || tls::transition(&view).is_some()
-        || tls::is_ca_switch_due(&view);
+    let waits = membership.blocks_restarts || is_changing(&view, &rollout.progress);
     let is_quiet = actions.is_empty() && !waits && view.leader.is_some() && !rollout.is_target_proven;
     let hibernates = actions.is_empty() && desired.size == 0;
 
@@ -194,4 +191,9 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
         },
         memory: PlanState { gate: rollout.gate, shed_ms, missing_since_ms, ..observed.memory.clone() },
     }
+}
+
+/// Returns whether a new template, TLS mode or CA is on its way to the members.
+fn is_changing(view: &EnsembleView<'_>, rollout: &RolloutProgress) -> bool {
+    rollout.stage != RolloutStage::Done || tls::transition(view).is_some() || tls::is_ca_switch_due(view)
 }
