@@ -62,6 +62,13 @@ const TABLE: &[(&str, &str)] = &[
         "quorate kubectl undo main /app --to $(quorate stat /app | sed -n 's/cZxid = //p') -n shop <<<y 2>&1 || true",
         "…shop/main in the cluster west…",
     ),
+    (
+        "quorate kubectl tenant add main solr --writer sasl:bob -n shop >&2
+         quorate kubectl tenant set main solr --nodes 77 -n shop >&2
+         quorate kubectl tenant list main --json -n shop
+         quorate kubectl tenant remove main solr --delete-data --yes -n shop >&2",
+        r#"{…"nodes":77…}"#,
+    ),
     // The mock refuses changes, except in a dry run.
     ("quorate kubectl restore main -n shop --dry-run", "would restore shop/main in the cluster west from …"),
     ("quorate kubectl restore main -n shop --dry-run --json", r#"{…"dryRun":true…}"#),
@@ -123,7 +130,7 @@ fn context_and_plugin_reach_a_secured_ensemble() {
     if lacks_tools(&["bash", "flock", "timeout"]) {
         return;
     }
-    let site = Site::start("admin.portUnification=true\nssl.clientAuth=want\n");
+    let site = Site::start("admin.portUnification=true\nssl.clientAuth=want\nquorate.tenants=true\n");
     let port = serve_objects(&std::fs::read_to_string(site.home.path("ca.pem")).unwrap());
     let kubeconfig = format!(
         "current-context: east\n\

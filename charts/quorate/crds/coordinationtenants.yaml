@@ -191,16 +191,16 @@ spec:
                 nullable: true
                 properties:
                   bytes:
-                    description: Size of their data.
+                    description: Size of the data of all nodes.
                     minimum: 0.0
                     type: integer
                   lastRefusalTime:
-                    description: When that count last rose. Cleared after five minutes, or when the usage falls.
+                    description: When quotaRefusals last rose. Cleared after five minutes, or when the usage falls.
                     format: date-time
                     nullable: true
                     type: string
                   lastUpdateTime:
-                    description: When these values last changed.
+                    description: When the usage last changed.
                     format: date-time
                     nullable: true
                     type: string

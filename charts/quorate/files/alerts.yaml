@@ -163,6 +163,12 @@ groups:
     annotations:
       summary: Clients can still use the ensemble that {{ $labels.namespace }}/{{ $labels.ensemble }} has replaced
       description: Unless the members were exchanged, their writes are missing in the new ensemble. Give them its address, and stop the old one.
+  - alert: QuorateTenantAtQuota
+    expr: sum by (namespace, ensemble, key) (increase(quorate_tenant_quota_refusals[5m]) and quorate_tenant_enforced == 1) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: The quota of the tenant {{ $labels.key }} in {{ $labels.namespace }}/{{ $labels.ensemble }} refuses writes
+      description: Delete some of its nodes, or raise spec.quota of its CoordinationTenant.
   - alert: QuorateClientsRejected
     expr: rate(connection_rejected[5m]) > 0.1
     for: 5m

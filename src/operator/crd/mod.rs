@@ -26,6 +26,7 @@ mod tenancy;
 #[allow(clippy::duplicated_attributes, reason = "each printed column is one attribute")]
 mod tenant;
 mod tls;
+mod unknown_fields;
 
 pub use auth::{AuthScheme, AuthSpec, ClientSasl};
 pub use backup::{BackupSpec, BackupTarget, BackupVolumeSpec};
@@ -56,6 +57,7 @@ pub use store::{AzureSpec, BucketSpec, GcsSpec, StoreSpec};
 pub use tenancy::{TenantNamespace, TenantQuotaSpec, TenantsSpec};
 pub use tenant::{
     CoordinationTenant, CoordinationTenantSpec, DataRetention, EnsembleReference, FenceMode, TenantStatus,
+    TenantUsage,
 };
 pub use tls::{
     CertManagerIssuer, ClientAuth, ClientTls, IssuerSpec, IssuerType, QuorumTls, TlsSpec, TlsStatus,

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct TenantsSpec {
     /// Whether the members enforce tenants. Also enables SASL, and needs version 0.3. A change restarts each member once.
     pub enabled: bool,
-    /// The namespaces that may have tenants. Default: only that of the ensemble.
+    /// The namespaces that may have tenants. That of the ensemble always may; list it to give it a bound or grants.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 1024))]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["name"]))]

@@ -1,12 +1,12 @@
 //! The custom resource `CoordinationTenant`.
 //!
 //! Invariants:
-//! * the ensemble and the path cannot change, since the data would stay behind;
+//! * the path cannot change, since the data would stay behind;
 //! * every string that a rule reads has a size limit, which keeps the rules within the API server's budget.
 //!
 //! See also: what an ensemble allows its tenants (`tenancy`), their controller (`crate::tenant`).
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -45,6 +45,13 @@ use super::tenancy::TenantQuotaSpec;
         type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Isolated\")].status"
     ),
+    printcolumn(name = "Nodes", type_ = "integer", json_path = ".status.usage.nodes"),
+    printcolumn(name = "Bytes", type_ = "integer", json_path = ".status.usage.bytes"),
+    printcolumn(
+        name = "At-Quota",
+        type_ = "string",
+        json_path = ".status.conditions[?(@.type==\"AtQuota\")].status"
+    ),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     printcolumn(
         name = "Message",
@@ -56,16 +63,13 @@ use super::tenancy::TenantQuotaSpec;
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [
     {
-        "rule": "self.ensemble == oldSelf.ensemble",
-        "message": "ensemble is fixed for the life of the tenant; create another tenant and copy the data"
-    },
-    {
         "rule": "has(self.path) == has(oldSelf.path) && (!has(self.path) || self.path == oldSelf.path)",
         "message": "path is fixed for the life of the tenant; create another tenant and copy the data"
     }
 ]))]
 pub struct CoordinationTenantSpec {
-    /// The ensemble, whose spec.tenants must allow this namespace. Cannot be changed.
+    /// The ensemble, whose spec.tenants must allow this namespace. A change moves the login and the Secret, but copies and
+    /// deletes no data.
     pub ensemble: EnsembleReference,
     /// The tenant's path. Any other than the default needs a grant in the ensemble. Cannot be changed. Default:
     /// /tenants/NAMESPACE/NAME.
@@ -136,11 +140,37 @@ pub struct TenantStatus {
     /// Name of the Secret for the application.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub secret_name: String,
+    /// NAMESPACE/NAME of the ensemble to which the Secret leads. During a move, that is the old one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub ensemble: String,
+    /// The usage at and below the path. It is updated about twice a minute.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub usage: Option<TenantUsage>,
     /// Settings of the ensemble that may keep the application out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// The conditions Ready and Isolated.
+    /// The conditions Ready, Isolated and AtQuota.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+}
+
+/// The usage of a tenant, as its quota counts it.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TenantUsage {
+    /// Number of nodes.
+    pub nodes: u64,
+    /// Size of the data of all nodes.
+    pub bytes: u64,
+    /// Writes beyond the quota that the leader has counted since its start.
+    pub quota_refusals: u64,
+    /// When quotaRefusals last rose. Cleared after five minutes, or when the usage falls.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_refusal_time: Option<Time>,
+    /// The leader's pod, and the version of the tenant's settings there. Counts of different sources are not compared.
+    pub source: String,
+    /// When the usage last changed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_update_time: Option<Time>,
 }

@@ -34,6 +34,10 @@ pub(super) enum LocalCommand {
     Undo,
     Console,
     SnapshotSave,
+    TenantList,
+    TenantAdd,
+    TenantSet,
+    TenantRemove,
 }
 
 impl LocalCommand {
@@ -47,6 +51,10 @@ impl LocalCommand {
             LocalCommand::Undo => &["undo"],
             LocalCommand::Console => &["console"],
             LocalCommand::SnapshotSave => &["snapshot", "save"],
+            LocalCommand::TenantList => &["tenant", "list"],
+            LocalCommand::TenantAdd => &["tenant", "add"],
+            LocalCommand::TenantSet => &["tenant", "set"],
+            LocalCommand::TenantRemove => &["tenant", "remove"],
         }
     }
 

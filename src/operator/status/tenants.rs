@@ -1,7 +1,7 @@
 //! The condition `Isolated`: whether every server with the ensemble's data enforces its tenants.
 //!
 //! Invariants:
-//! * isolation is claimed by the servers' reports, never by the spec;
+//! * isolation is claimed by the servers' reports, or for an unreachable one by its pod, but never by the spec;
 //! * the condition only warns: it affects neither `Ready` nor the plan.
 //!
 //! See also: `docs/internals/tenants.md`.
@@ -21,12 +21,9 @@ pub const ISOLATED: &str = ConditionType::Isolated.name();
 /// Describes each way to the tenants' data that bypasses their fences, or may do so.
 pub fn holes(desired: &DesiredState, observed: &ObservedState) -> Vec<String> {
     let mut holes = BTreeSet::new();
-    if observed.reports.is_empty() {
-        holes.insert("no member has reported that it enforces tenants".to_owned());
-    }
     for pod in observed.pods.iter().filter(|pod| pod.condition == PodState::Running) {
-        if !observed.reports.contains_key(&pod.name) {
-            holes.insert(format!("pod {} has not reported whether it enforces tenants", pod.name));
+        if !pod.has_tenants && !observed.reports.contains_key(&pod.name) {
+            holes.insert(format!("pod {} was started without tenants", pod.name));
         }
     }
 
@@ -70,6 +67,10 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
         count => format!("all members enforce tenants, except {count} in the mode Report"),
     };
     let problem = messages::list(holes(view.desired, view.observed).into_iter());
+    if problem.is_none() && view.observed.reports.is_empty() {
+        let text = "no member has reported that it enforces tenants";
+        return Some(NewCondition::undecided(ConditionType::Isolated, "NoReports", text));
+    }
     Some(NewCondition::unless(
         ConditionType::Isolated,
         problem.map(|text| Reason::new("Holes", text)),
@@ -79,7 +80,7 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
 }
 
 /// Returns why the members do not get the tenants that the spec enables.
-pub(super) fn unsupported(desired: &DesiredState) -> Option<String> {
+pub(crate) fn unsupported(desired: &DesiredState) -> Option<String> {
     (desired.spec.has_tenants() && !desired.has_tenants()).then(|| {
         format!(
             "spec.tenants needs version 0.3, but the members have version {} and image {}; upgrade them by spec.version and \

@@ -8,7 +8,7 @@
 
 use kube::ResourceExt as _;
 
-use super::state::{DEFAULT_ROOT, TenancyState, is_open};
+use super::state::{DEFAULT_ROOT, EnsembleKey, TenancyState, is_open};
 use super::status::{Readiness, ReadyReason};
 use crate::api::tenant::{TenantQuota, TenantReport};
 use crate::crd::{CoordinationTenant, FenceMode, TenantQuotaSpec};
@@ -44,7 +44,7 @@ impl<'a> Allowance<'a> {
         let listed = spec.map(|spec| spec.namespaces.as_slice()).unwrap_or_default();
         let allowance = match listed.iter().find(|listed| listed.name == namespace) {
             Some(listed) => Allowance { bound: quota(listed.quota.as_ref()), grants: &listed.paths },
-            None if listed.is_empty() && namespace == key.namespace => Allowance::default(),
+            None if namespace == key.namespace => Allowance::default(),
             None => {
                 let remedy = format!("add {namespace} to spec.tenants.namespaces of the ensemble {key}");
                 return Err(ReadyReason::NamespaceNotAllowed.because(remedy));
@@ -109,10 +109,12 @@ impl Reservations {
     }
 
     /// Checks that the path of a new entry is free.
-    pub fn check_path(&self, path: &str) -> Result<(), Readiness> {
+    pub fn check_path(&self, key: &EnsembleKey, path: &str) -> Result<(), Readiness> {
         if self.0.iter().any(|other| is_within(path, &other.path) || is_within(&other.path, path)) {
             return Err(ReadyReason::PathOverlaps.because(format!(
-                "{path} overlaps the path of another tenant, or its retained data; `quorate tenant list` shows it"
+                "{path} overlaps the path of another tenant, or its retained data; \
+                 `kubectl quorate tenant list {} -n {}` shows it",
+                key.name, key.namespace
             )));
         }
         Ok(())

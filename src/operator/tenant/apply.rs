@@ -10,9 +10,11 @@
 use hyper::{Method, StatusCode};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use k8s_openapi::jiff::Timestamp;
-use kube::ResourceExt as _;
 use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::runtime::events::EventType;
+use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 
 use super::admission::grant_advice;
@@ -23,7 +25,8 @@ use super::state::{FINALIZER, TenancyState};
 use super::status::{Readiness, ReadyReason, status};
 use crate::api::refusal::KnownRefusal;
 use crate::apply::MANAGER;
-use crate::crd::CoordinationTenant;
+use crate::crd::{ConditionStatus, ConditionType, CoordinationTenant, TenantStatus};
+use crate::event;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::admin_client;
 use crate::runtime::controller::ReconcileContext;
@@ -152,10 +155,28 @@ impl TenantExecutor<'_> {
         if status.warnings.is_empty() {
             patch["status"]["warnings"] = Value::Null;
         }
+        match &status.usage {
+            Some(usage) => patch["status"]["usage"]["lastRefusalTime"] = json!(usage.last_refusal_time),
+            None => patch["status"]["usage"] = Value::Null,
+        }
         let written =
             self.api(tenant).patch_status(&tenant.name_any(), &params(), &Patch::Merge(patch)).await;
         written.map_err(cannot_write("the status"))?;
-        tracing::info!(tenant = %tenant.owner(), reason = ?readiness.reason, detail = %readiness.message, "tenant status changed");
+
+        let old = tenant.status.clone().unwrap_or_default();
+        if old.conditions != status.conditions {
+            tracing::info!(tenant = %tenant.owner(), reason = ?readiness.reason, detail = %readiness.message, "tenant status changed");
+        }
+        if let (None, Some(Condition { reason, message, .. })) = (at_quota(&old), at_quota(&status)) {
+            event::publish(
+                &self.context.recorder,
+                &tenant.object_ref(&()),
+                EventType::Warning,
+                reason,
+                message,
+            )
+            .await;
+        }
         Ok(())
     }
 
@@ -239,6 +260,12 @@ impl WriteError {
         }
         ReadyReason::WriteFailed.because(self.to_string())
     }
+}
+
+/// Returns the condition `AtQuota` if it is true.
+fn at_quota(status: &TenantStatus) -> Option<&Condition> {
+    let condition = status.conditions.iter().find(|condition| condition.type_ == ConditionType::AtQuota);
+    condition.filter(|condition| condition.status == ConditionStatus::True)
 }
 
 fn cannot_write(what: &str) -> impl FnOnce(kube::Error) -> WriteError {

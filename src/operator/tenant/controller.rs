@@ -94,7 +94,9 @@ pub async fn reconcile(
     if listing.namespaces.is_empty() {
         return Ok(Outcome::Pending);
     }
-    let is_unused = listing.tenants.is_empty() && listing.namespaces.len() >= clients.namespaces.len();
+    let is_unused = listing.tenants.is_empty()
+        && listing.leaving.is_empty()
+        && listing.namespaces.len() >= clients.namespaces.len();
     let rest = if is_unused { Outcome::Unused } else { Outcome::Settled };
 
     let Some((state, access)) = observe::observe(context, clients, key, listing).await? else {
@@ -152,10 +154,20 @@ async fn watch(api: Api<GuardedTenant>, changes: mpsc::Sender<EnsembleKey>) {
 /// Watches tenants until the first error. The regular reconciles notice a deletion between two watches.
 async fn forward_changes(api: Api<GuardedTenant>, changes: &mpsc::Sender<EnsembleKey>) {
     let mut tenants = watcher(api, kube_clients::watches()).touched_objects().boxed();
+    let mut old_ensembles = BTreeMap::new();
     while let Some(Ok(guarded)) = tenants.next().await {
         match &guarded.0 {
-            // The receiver lives as long as this task.
-            Ok(tenant) => drop(changes.send(tenant.ensemble_key()).await),
+            Ok(tenant) => {
+                // After a move the tenant no longer names the old ensemble, which must then revoke its login.
+                let old = match tenant.old_ensemble().filter(|_| !tenant.is_deleted()) {
+                    Some(old) => old_ensembles.insert(tenant.owner(), old),
+                    None => old_ensembles.remove(&tenant.owner()),
+                };
+                for key in old.into_iter().chain([tenant.ensemble_key()]) {
+                    // The receiver lives as long as this task.
+                    drop(changes.send(key).await);
+                }
+            }
             Err(invalid) => {
                 let (namespace, name) = (guarded.namespace(), guarded.name_any());
                 tracing::warn!(namespace, name, error = %invalid.error, "cannot parse a tenant; leaving it as it is");

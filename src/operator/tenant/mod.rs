@@ -16,6 +16,7 @@ mod plan;
 mod secrets;
 mod state;
 mod status;
+mod usage;
 
 #[cfg(test)]
 mod tests;

@@ -28,7 +28,7 @@ use crate::plan::{EnsembleView, effective_state};
 use crate::render;
 use crate::runtime::controller::{ReconcileContext, ReconcileError};
 use crate::runtime::kube_clients::KubeClients;
-use crate::status::tenants::holes;
+use crate::status::tenants::{holes, unsupported};
 use crate::validate::validate;
 
 /// A tenant, or the error that occurred when it was parsed.
@@ -59,8 +59,7 @@ pub async fn list(clients: &KubeClients, key: &EnsembleKey) -> TenantListing {
         for guarded in tenants {
             let owner = format!("{}/{}", guarded.namespace().unwrap_or_default(), guarded.name_any());
             match guarded.0 {
-                Ok(tenant) if tenant.ensemble_key() == *key => listing.tenants.push(tenant),
-                Ok(_) => {}
+                Ok(tenant) => listing.add(key, tenant),
                 Err(_) => drop(listing.unreadable.insert(owner)),
             }
         }
@@ -90,11 +89,13 @@ pub async fn observe(
     let random = std::fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut state.seed));
     random.map_err(ReconcileError::new)?;
 
-    // An operator that watches both namespaces may serve these tenants, so only those without a status get one.
+    // An operator that watches both namespaces may serve these tenants, so only those without a status get one, and
+    // those that are moving from an ensemble of this operator.
     if !clients.namespaces.is_empty() && !clients.namespaces.contains(&key.namespace) {
         state.listing.tenants.retain(|tenant| {
-            !tenant.has_finalizer()
-                && tenant.status.as_ref().is_none_or(|status| status.conditions.is_empty())
+            let is_new = !tenant.has_finalizer()
+                && tenant.status.as_ref().is_none_or(|status| status.conditions.is_empty());
+            is_new || tenant.old_ensemble().is_some_and(|old| clients.namespaces.contains(&old.namespace))
         });
         return Ok(Some((state, access)));
     }
@@ -180,6 +181,12 @@ async fn query_members(view: &EnsembleView<'_>, access: &mut MemberAccess) -> Re
     if observed.orders.pause.is_some() {
         return Err("the ensemble is paused".to_owned());
     }
+    if crate::plan::unknown_features::blocker(desired, observed).is_some() {
+        return Err("the ensemble uses features of a newer operator".to_owned());
+    }
+    if let Some(problem) = unsupported(desired) {
+        return Err(format!("the ensemble's {problem}"));
+    }
     if view.follows() {
         return Err("the ensemble is a standby".to_owned());
     }
@@ -211,7 +218,7 @@ async fn query_members(view: &EnsembleView<'_>, access: &mut MemberAccess) -> Re
         if id == leader.id {
             let report =
                 reply.as_ref().map_err(|error| format!("cannot read the leader's tenants: {error}"))?;
-            replies.entries = report.tenants.clone();
+            (replies.leader, replies.entries) = (pod.clone(), report.tenants.clone());
         }
         replies.in_sync.insert(pod, reply.ok());
     }

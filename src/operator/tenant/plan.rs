@@ -1,7 +1,8 @@
 //! Plans the next writes for the tenants of one ensemble, as a pure function.
 //!
 //! Invariants:
-//! * a tenant gets its finalizer, then its entry, then its login, then its Secret;
+//! * a tenant gets its finalizer, then its entry, then its login, and its Secret once the members confirm the login;
+//! * a tenant that moves keeps its login in the old ensemble until its Secret leads to the new one;
 //! * data is deleted only by a tenant that is being deleted, asks for it, owns the entry and still has its grant;
 //! * logins and entries that no tenant claims are closed, but only if a listing would have shown their tenant.
 //!
@@ -85,13 +86,19 @@ pub fn plan(state: &TenancyState) -> TenancyPlan<'_> {
         actions: Vec::new(),
     };
 
+    for tenant in &state.listing.leaving {
+        // The plan for the new ensemble writes the tenant's status.
+        let _ = planner.claim(tenant);
+    }
+
     // Tenants that were admitted once come first, also if the ensemble has lost their entries. Those that the members
     // refuse come last, so that they reserve nothing against others.
     let listed = state.listing.tenants.iter();
     let mut tenants: Vec<_> =
         listed.filter(|tenant| !tenant.is_deleted() || tenant.has_finalizer()).collect();
     tenants.sort_by_cached_key(|tenant| {
-        let is_new = tenant.status.as_ref().is_none_or(|status| status.path.is_empty());
+        let is_new = tenant.status.as_ref().is_none_or(|status| status.path.is_empty())
+            || tenant.old_ensemble().is_some();
         let is_stuck = [ReadyReason::PathHasData, ReadyReason::Invalid]
             .iter()
             .any(|reason| reason.is_reported_by(tenant));
@@ -132,6 +139,7 @@ impl<'a> Planner<'a> {
     fn delete(&mut self, tenant: &CoordinationTenant) -> Readiness {
         let state = self.state;
         let deletes_data = tenant.spec.when_deleted == Some(DataRetention::Delete)
+            && tenant.old_ensemble().is_none()
             && check_ensemble(state).is_ok()
             && Allowance::of(state, tenant).is_ok();
         if deletes_data {
@@ -153,20 +161,8 @@ impl<'a> Planner<'a> {
     /// Plans for a tenant that is not being deleted. The error is the reason why it is not ready.
     fn serve(&mut self, tenant: &CoordinationTenant) -> Result<(), Readiness> {
         let (state, user) = (self.state, tenant.user());
-        if let Err(problem) = check_ensemble(state) {
-            self.claimed_users.insert(user);
-            return Err(problem);
-        }
-
-        // These refusals also shut out a tenant that was admitted. After the later ones it keeps what it has.
-        let allowance = Allowance::of(state, tenant)?;
-        if state.ordinary_users.contains(&user) {
-            return Err(ReadyReason::UserExists
-                .because(format!("the ensemble has a user {user}; give the tenant another name")));
-        }
+        let allowance = self.claim(tenant)?;
         let admitted = state.entry_of(tenant).filter(|entry| is_open(entry));
-        self.claimed_users.insert(user.clone());
-        self.claimed_entries.extend(admitted.map(|entry| entry.name.clone()));
 
         let secret = own_secret(state, tenant)?;
         let Some(logins) = &mut self.logins else {
@@ -176,20 +172,49 @@ impl<'a> Planner<'a> {
             logins.entry(user.clone()).or_insert_with(|| secrets::password(state, tenant, secret));
         }
         let password = logins.get(&user).cloned();
+        let login = match (&state.members, admitted.zip(password.as_ref())) {
+            (Ok(members), Some((entry, password))) => check_login(members, entry, &user, password),
+            (Ok(_), None) => {
+                Err(ReadyReason::LoginPending.because("the tenant is admitted; its login is next"))
+            }
+            (Err(problem), _) => Err(ReadyReason::EnsembleUnavailable.because(problem)),
+        };
+
+        // A pod starts as soon as its Secret exists, and a Java client never recovers from a refused login. With a login
+        // that has worked, neither a new CA nor the repair of the Secret waits for the members.
+        let has_worked = secrets::is_handed_out(state, tenant)
+            || (state.members.is_err() && tenant.serving_ensemble().as_ref() == Some(&state.key));
         if let (Some(password), Some(endpoints)) = (&password, &state.endpoints) {
             self.add_finalizer(tenant);
             let write =
                 secrets::tenant_write(tenant, secret, &secrets::client_texts(tenant, endpoints, password));
-            self.actions.extend(write.map(TenantAction::WriteSecret));
+            self.actions.extend(write.filter(|_| login.is_ok() || has_worked).map(TenantAction::WriteSecret));
         }
 
-        let members =
-            state.members.as_ref().map_err(|problem| ReadyReason::EnsembleUnavailable.because(problem))?;
-        self.admit(tenant, &allowance)?;
-        match admitted.zip(password) {
-            Some((entry, password)) => check_login(members, entry, &user, &password),
-            None => Err(ReadyReason::LoginPending.because("the tenant is admitted; its login is next")),
+        if state.members.is_ok() {
+            self.admit(tenant, &allowance)?;
         }
+        login
+    }
+
+    /// Keeps the tenant's login and entry, unless the ensemble shuts the tenant out.
+    fn claim(&mut self, tenant: &CoordinationTenant) -> Result<Allowance<'a>, Readiness> {
+        let (state, user) = (self.state, tenant.user());
+        if let Err(problem) = check_ensemble(state) {
+            self.claimed_users.insert(user);
+            return Err(problem);
+        }
+
+        // Only these refusals shut out a tenant that was admitted.
+        let allowance = Allowance::of(state, tenant)?;
+        if state.ordinary_users.contains(&user) {
+            return Err(ReadyReason::UserExists
+                .because(format!("the ensemble has a user {user}; give the tenant another name")));
+        }
+        let admitted = state.entry_of(tenant).filter(|entry| is_open(entry));
+        self.claimed_users.insert(user);
+        self.claimed_entries.extend(admitted.map(|entry| entry.name.clone()));
+        Ok(allowance)
     }
 
     /// Plans the tenant's entry.
@@ -207,7 +232,7 @@ impl<'a> Planner<'a> {
             .entry_of(tenant)
             .or_else(|| self.abandoned_entry(&path).filter(|_| allowance.names(&path)));
         if entry.is_none() {
-            self.reservations.check_path(&path)?;
+            self.reservations.check_path(&self.state.key, &path)?;
         }
 
         let held = entry.filter(|entry| is_open(entry)).map(|entry| entry.spec.quota);

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::state::{ClientEndpoints, TenancyState};
-use crate::crd::CoordinationTenant;
+use crate::crd::{CoordinationTenant, Retention};
 use crate::object::CustomMetadata;
 use crate::render::SERVICE_LABEL;
 use crate::security::hex;
@@ -59,6 +59,20 @@ pub fn belongs_to(secret: &Secret, tenant: &CoordinationTenant) -> bool {
     is_marked(secret, &tenant_purpose(tenant), tenant.uid())
 }
 
+/// Returns whether the tenant's Secret has the address of this ensemble, and the tenant's password there.
+pub fn is_handed_out(state: &TenancyState, tenant: &CoordinationTenant) -> bool {
+    let user = tenant.user();
+    let password = state.users.as_ref().and_then(|users| users.data.as_ref()?.get(&user));
+    let (Some(Ok(own)), Some(endpoints), Some(password)) =
+        (state.secrets.get(&user), &state.endpoints, password)
+    else {
+        return false;
+    };
+    let (old, wanted) = (texts(own), client_texts(tenant, endpoints, &String::from_utf8_lossy(&password.0)));
+    belongs_to(own, tenant)
+        && ["connectString", "password"].iter().all(|key| old.get(*key) == wanted.get(*key))
+}
+
 /// Returns whether a tenant names a Secret that its ensemble needs.
 pub fn has_reserved_name(tenant: &CoordinationTenant) -> bool {
     let (key, name) = (tenant.ensemble_key(), tenant.secret_name());
@@ -83,14 +97,22 @@ pub fn fingerprint(user: &str, password: &str) -> String {
     hex(&Sha256::digest(format!("{user}:{password}")))
 }
 
-/// Returns the write after which exactly these logins exist; `None` if they do, or if the Secret is foreign.
+/// Returns the write after which exactly these logins exist, in a Secret that lives as long as the ensemble's volumes;
+/// `None` if they do, or if the Secret is foreign.
 pub fn users_write(state: &TenancyState, wanted: &Texts) -> Option<SecretWrite> {
-    let old = logins(state).filter(|old| old != wanted)?;
+    let old = logins(state)?;
+    let mut is_current = old == *wanted;
     let mut metadata = metadata(state.users.as_ref(), &users_purpose(state));
     if let Some(ensemble) = &state.ensemble {
+        let is_owned = ensemble.spec.storage.retention.when_deleted == Some(Retention::Delete);
+        is_current &= state.users.as_ref().is_none_or(|secret| has_controller(secret) == is_owned);
         metadata = CustomMetadata::for_secrets(&ensemble.spec).add_to(metadata);
-        metadata["ownerReferences"] = owners(ensemble);
+        metadata["ownerReferences"] = if is_owned { owners(ensemble) } else { Value::Null };
     }
+    if is_current {
+        return None;
+    }
+
     let patch = json!({"metadata": metadata, "data": data(wanted, old.keys().map(String::as_str))});
     Some(SecretWrite {
         namespace: state.key.namespace.clone(),

@@ -50,6 +50,8 @@ pub struct TenancyState {
 #[derive(Clone, Default)]
 pub struct TenantListing {
     pub tenants: Vec<CoordinationTenant>,
+    /// The tenants that name another ensemble, but whose Secrets still lead to this one.
+    pub leaving: Vec<CoordinationTenant>,
     /// The namespaces whose listing succeeded; `None` stands for all.
     pub namespaces: BTreeSet<Option<String>>,
     /// `NAMESPACE/NAME` of the resources that cannot be parsed.
@@ -68,6 +70,8 @@ pub struct ClientEndpoints {
 /// What the members know about tenants.
 #[derive(Clone, Default)]
 pub struct MemberReplies {
+    /// Name of the leader's pod.
+    pub leader: String,
     /// The leader's entries.
     pub entries: Vec<TenantReport>,
     /// The members in sync by pod name; `None` for one that gave no list.
@@ -90,6 +94,15 @@ impl std::fmt::Display for EnsembleKey {
 }
 
 impl TenantListing {
+    /// Adds a tenant if it concerns the ensemble `key`.
+    pub fn add(&mut self, key: &EnsembleKey, tenant: CoordinationTenant) {
+        if tenant.ensemble_key() == *key {
+            self.tenants.push(tenant);
+        } else if tenant.old_ensemble().as_ref() == Some(key) && !tenant.is_deleted() {
+            self.leaving.push(tenant);
+        }
+    }
+
     /// Returns whether the listing would have the tenant `NAMESPACE/NAME` if it existed.
     pub fn covers(&self, owner: &str) -> bool {
         let namespace = owner.split_once('/').map(|(namespace, _)| namespace.to_owned());
@@ -124,6 +137,17 @@ impl CoordinationTenant {
     pub(super) fn ensemble_key(&self) -> EnsembleKey {
         let namespace = self.spec.ensemble.namespace.as_deref().unwrap_or(self.own_namespace());
         EnsembleKey { namespace: namespace.to_owned(), name: self.spec.ensemble.name.clone() }
+    }
+
+    /// Returns the ensemble to which the tenant's Secret leads, according to its status.
+    pub(super) fn serving_ensemble(&self) -> Option<EnsembleKey> {
+        let (namespace, name) = self.status.as_ref()?.ensemble.split_once('/')?;
+        Some(EnsembleKey { namespace: namespace.to_owned(), name: name.to_owned() })
+    }
+
+    /// Returns the ensemble from which the tenant is moving; `None` once its Secret leads to the one in its spec.
+    pub(super) fn old_ensemble(&self) -> Option<EnsembleKey> {
+        self.serving_ensemble().filter(|key| *key != self.ensemble_key())
     }
 
     /// Returns the owner in the tenant's entry. It has no uid, so that the same manifest gets its data back.

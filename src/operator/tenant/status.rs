@@ -1,7 +1,7 @@
 //! Computes the status of a tenant.
 //!
 //! Invariants:
-//! * a status has no value that changes with the tenant's traffic, so an idle operator writes nothing;
+//! * only the usage and `AtQuota` change with the tenant's traffic, so an idle tenant causes no write;
 //! * `Isolated` is true only for an entry that enforces, in an ensemble without holes.
 //!
 //! See also: who gets which reason (`plan`, `admission`).
@@ -9,6 +9,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::state::{TenancyState, is_open};
+use super::{secrets, usage};
 use crate::api::tenant::TenantMode;
 use crate::crd::{
     AuthScheme, ClientAuth, ClientTls, ConditionStatus, ConditionType, CoordinationEnsemble,
@@ -78,24 +79,34 @@ pub fn status(
         }
     };
 
+    let is_served = ready.reason == ReadyReason::LoginWorks || secrets::is_handed_out(state, tenant);
+    let message = match tenant.old_ensemble().filter(|_| !is_served) {
+        Some(old) => format!("{}; the Secret still leads to the ensemble {old}", ready.message),
+        None => ready.message.clone(),
+    };
     let is_ready =
         if ready.reason == ReadyReason::LoginWorks { ConditionStatus::True } else { ConditionStatus::False };
+    let mut conditions = vec![
+        condition(ConditionType::Ready, (is_ready, &format!("{:?}", ready.reason), message)),
+        condition(ConditionType::Isolated, isolation(state, tenant)),
+    ];
+    let usage = usage::sample(state, tenant, now_ms);
+    if let Some(usage) = &usage {
+        conditions.push(condition(ConditionType::AtQuota, usage::at_quota(state, tenant, usage)));
+    }
+
     TenantStatus {
         observed_generation: tenant.metadata.generation,
         path: if state.entry_of(tenant).is_some_and(is_open) { tenant.path() } else { old.path.clone() },
         user: tenant.user(),
         secret_name: tenant.secret_name(),
+        ensemble: if is_served { state.key.to_string() } else { old.ensemble.clone() },
+        usage,
         warnings: match &state.ensemble {
             Some(ensemble) if ready.reason != ReadyReason::NamespaceNotAllowed => warnings(ensemble),
             Some(_) | None => Vec::new(),
         },
-        conditions: vec![
-            condition(
-                ConditionType::Ready,
-                (is_ready, &format!("{:?}", ready.reason), ready.message.clone()),
-            ),
-            condition(ConditionType::Isolated, isolation(state, tenant)),
-        ],
+        conditions,
     }
 }
 

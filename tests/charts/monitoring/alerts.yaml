@@ -265,3 +265,19 @@ tests:
         description: This ensemble may have been recreated without its data. The condition ForeignBackups of the resource has the command that restores it.
   - {eval_time: 9m, alertname: QuorateOutOfMemory, exp_alerts: []}
   - {eval_time: 15m, alertname: QuorateDegraded, exp_alerts: []}
+- interval: 1m
+  input_series:
+  - {series: 'quorate_tenant_quota_refusals{namespace="shop", ensemble="zk", pod="zk-0", key="shop_app"}', values: '3 3 9x9'}
+  - {series: 'quorate_tenant_enforced{namespace="shop", ensemble="zk", pod="zk-0", key="shop_app"}', values: '1x11'}
+  - {series: 'quorate_tenant_quota_refusals{namespace="shop", ensemble="zk", pod="zk-0", key="shop_report"}', values: '0+1x11'}
+  - {series: 'quorate_tenant_enforced{namespace="shop", ensemble="zk", pod="zk-0", key="shop_report"}', values: '0x11'}
+  alert_rule_test:
+  - {eval_time: 1m, alertname: QuorateTenantAtQuota, exp_alerts: []}
+  - eval_time: 2m
+    alertname: QuorateTenantAtQuota
+    exp_alerts:
+    - exp_labels: {severity: warning, namespace: shop, ensemble: zk, key: shop_app}
+      exp_annotations:
+        summary: The quota of the tenant shop_app in shop/zk refuses writes
+        description: Delete some of its nodes, or raise spec.quota of its CoordinationTenant.
+  - {eval_time: 8m, alertname: QuorateTenantAtQuota, exp_alerts: []}

@@ -28,8 +28,7 @@ fn assert_hole(text: &str, change: impl Fn(&mut StatusFixture)) {
 #[test]
 fn every_hole_is_named() {
     assert_hole("pod main-1 does not enforce", |scene| report(scene).fence = None);
-    assert_hole("pod main-1 has not reported", |scene| scene.cut_off("main-1"));
-    assert_hole("no member has reported", |scene| scene.observed.reports.clear());
+    assert_hole("pod main-1 was started without tenants", |scene| scene.cut_off("main-1"));
     assert_hole("members follow", |scene| report(scene).is_standby = true);
     assert_hole("pod web has a sidecar", |scene| {
         scene.observed.sidecars.push(("web".into(), "0.3.0".into()))
@@ -47,4 +46,14 @@ fn every_hole_is_named() {
 fn invalid_spec_ends_the_claim_of_isolation() {
     let status = invalid_status(&enforcing().tell(), 3, "InvalidSpec", "a typo", 0);
     assert!(condition(&status, "Isolated").is_none_or(|isolated| isolated.status != "True"));
+}
+
+#[test]
+fn unreachable_member_that_was_started_with_tenants_is_no_hole() {
+    let mut scene = enforcing();
+    scene.observed.pods.iter_mut().for_each(|pod| pod.has_tenants = true);
+    scene.cut_off("main-1");
+    assert_eq!(scene.says("Isolated"), pair("True", "Enforced"));
+    scene.observed.reports.clear();
+    assert_eq!(scene.says("Isolated"), pair("Unknown", "NoReports"));
 }

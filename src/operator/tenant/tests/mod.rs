@@ -1,7 +1,9 @@
 //! A model of a cluster in which plans for tenants take effect.
 
+mod moves;
 mod plans;
 mod reconciles;
+mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 

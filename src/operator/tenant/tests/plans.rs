@@ -29,7 +29,10 @@ fn admission_checks_namespace_path_and_quota() {
         ("", "platform/x", "", "LoginWorks|platform_x|/tenants/platform/x"),
         ("", "a/x", "", "NamespaceNotAllowed||"),
         ("", "platform/x", "secretName: main-backup", "ForeignSecret||"),
-        (GRANTS, "platform/x", "", "NamespaceNotAllowed||"),
+        (GRANTS, "c/x", "", "NamespaceNotAllowed||"),
+        (GRANTS, "platform/x", "", "LoginWorks|platform_x|/tenants/platform/x"),
+        (GRANTS, "platform/x", "path: /app", "PathNotGranted||"),
+        ("{name: platform, quota: {nodes: 10}}", "platform/x", "quota: {nodes: 11}", "QuotaExceeded||"),
         (GRANTS, "a/x", "path: /app/x", "LoginWorks|a_x|/app/x"),
         (GRANTS, "a/x", "path: /apple", "PathNotGranted||"),
         (GRANTS, "a/taken", "", "UserExists||"),
@@ -141,7 +144,7 @@ fn faults_change_neither_data_nor_password() {
         ),
         (|world| world.state.secrets.clear(), SERVED),
         (|world| world.secret("a_x").metadata.owner_references = None, SERVED),
-        // A recreated ensemble.
+        // An ensemble that was recreated without its volumes.
         (|world| (world.state.users, world.entries) = (None, Vec::new()), SERVED),
     ];
     for (index, (event, expected)) in cases.into_iter().enumerate() {
@@ -174,7 +177,7 @@ fn retained_data_returns_to_the_same_manifest_or_by_an_exact_grant() {
 fn foreign_secrets_are_neither_changed_nor_read() {
     let events: [fn(&mut Secret); 2] = [
         |secret| secret.metadata.annotations = None,
-        |secret| secret.metadata.owner_references.as_mut().unwrap()[0].uid = "other".to_owned(),
+        |secret| secret.metadata.owner_references = yaml("[{uid: other, controller: true}]"),
     ];
     for disown in events {
         let mut world = served("");
@@ -262,4 +265,54 @@ fn retained_data_at_a_default_path_is_fenced_after_the_mode_report() {
     world.apply("a/x", "mode: Report").settle();
     world.delete("a/x").settle();
     assert_eq!(world.entries[0].spec.mode, crate::api::tenant::TenantMode::Enforce);
+}
+
+#[test]
+fn secret_appears_only_once_every_member_in_sync_has_the_login() {
+    let mut world = World::new(GRANTS);
+    world.state.members.as_mut().unwrap().in_sync.insert("main-1".to_owned(), None);
+    assert_eq!(world.apply("a/x", "path: /app").settle(), "LoginPending|a_x|/app");
+    stop_members(&mut world);
+    world.settle();
+    assert!(world.state.secrets.is_empty());
+
+    world.state.members = Ok(MemberReplies::default());
+    world.step();
+    assert_eq!(world.password("a_x"), secrets::logins(&world.state).unwrap()["a_x"]);
+}
+
+#[test]
+fn new_ca_and_repair_of_the_secret_wait_for_no_member() {
+    let mut world = served("");
+    world.state.members.as_mut().unwrap().in_sync.insert("main-1".to_owned(), None);
+    world.state.endpoints.as_mut().unwrap().trusted = "CA NEXT".to_owned();
+    world.settle();
+    let before = secrets::texts(world.secret("a_x"));
+    assert_eq!(before["ca.crt"], "CA NEXT");
+
+    stop_members(&mut world);
+    world.state.secrets.clear();
+    world.settle();
+    assert_eq!(secrets::texts(world.secret("a_x")), before);
+}
+
+#[test]
+fn logins_live_as_long_as_the_volumes() {
+    let mut world = served("");
+    world.apply("b/y", "").settle();
+    // The operator of 0.3 always set the owner.
+    for (retention, is_owned) in [("Retain", false), ("Delete", true), ("null", false)] {
+        world.edit_ensemble(&format!("storage: {{retention: {{whenDeleted: {retention}}}}}"));
+        world.settle();
+        assert_eq!(world.state.users.as_ref().unwrap().metadata.owner_references.is_some(), is_owned);
+    }
+
+    // A tenant that is deleted meanwhile must not get its login back.
+    let mut ensemble = world.state.ensemble.take().unwrap();
+    stop_members(&mut world);
+    assert!(world.delete("b/y").settle().starts_with("EnsembleNotFound|a_x|"));
+    ensemble.metadata.uid = Some("recreated".to_owned());
+    world.state.ensemble = Some(ensemble);
+    assert!(world.settle().starts_with("EnsembleUnavailable|a_x|"));
+    assert_eq!(world.password("a_x"), secrets::logins(&world.state).unwrap()["a_x"]);
 }

@@ -83,10 +83,14 @@ fn forbid(mock: &Mock, verb: &str, path: &str) {
 
 impl Cluster {
     async fn start() -> Cluster {
+        Cluster::with_version("0.3.0").await
+    }
+
+    async fn with_version(version: &str) -> Cluster {
         let mock = Mock::start().await;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ports = json!({"admin": listener.local_addr().unwrap().port()});
-        let spec = json!({"replicas": 1, "version": "0.3.0", "tenants": {"enabled": true}, "network": {"ports": ports}});
+        let spec = json!({"replicas": 1, "version": version, "tenants": {"enabled": true}, "network": {"ports": ports}});
         let (context, resource) = (operator(&mock).await, ensemble(&mock, spec));
         for _ in 0..3 {
             reconcile::run(&context, &resource, reconcile::ReconcileState::default()).await.1.unwrap();
@@ -135,6 +139,7 @@ async fn tenant_gets_ready_then_causes_no_write_until_its_deletion() {
     for expected in ["LoginPending", "LoginPending", "LoginWorks"] {
         cluster.reconcile().await;
         assert_eq!(reason(mock, TENANT), expected, "{:?}", mock.object(TENANT));
+        assert_eq!(mock.object(SECRET).is_some(), expected == "LoginWorks");
     }
     let data = &mock.object(SECRET).unwrap()["data"];
     assert_eq!(data["password"], mock.object(USERS).unwrap()["data"]["shop_app"]);
@@ -200,4 +205,37 @@ async fn controller_starts_once_it_has_its_rights() {
     };
     tokio::time::timeout(Duration::from_secs(30), served).await.unwrap();
     assert_eq!(reason(&mock, &unwatched), Value::Null);
+}
+
+#[tokio::test]
+async fn refused_writes_cause_one_event_and_leave_the_status_again() {
+    let cluster = Cluster::start().await;
+    let mock = &cluster.mock;
+    mock.put(TENANT, manifest());
+    edit(mock, TENANT, "spec: {quota: {bytes: 1Ki}}");
+    for _ in 0..3 {
+        cluster.reconcile().await;
+    }
+
+    for (bytes, refusals, is_refused) in [(900, 1, true), (910, 2, true), (10, 2, false)] {
+        if let Some(entry) = cluster.member.lock().unwrap().tenants.first_mut() {
+            (entry.bytes, entry.quota_refusals) = (bytes, refusals);
+        }
+        edit(mock, TENANT, "status: {usage: {lastUpdateTime: null}}");
+        cluster.reconcile().await;
+        let usage = &mock.object(TENANT).unwrap()["status"]["usage"];
+        assert_eq!((&usage["bytes"], usage["lastRefusalTime"].is_string()), (&json!(bytes), is_refused));
+    }
+    let objects = mock.paths().into_iter().filter_map(|path| mock.object(&path));
+    let events: Vec<_> = objects.filter(|event| event["reason"] == "WritesRefused").collect();
+    assert!(matches!(&events[..], [event] if event["series"].is_null()), "{events:?}");
+}
+
+#[tokio::test]
+async fn tenant_names_the_version_that_lacks_tenants() {
+    let cluster = Cluster::with_version("0.2.0").await;
+    cluster.mock.put(TENANT, manifest());
+    cluster.reconcile().await;
+    let status = cluster.mock.object(TENANT).unwrap()["status"].to_string();
+    assert!(status.contains("needs version 0.3, but the members have version 0.2.0"), "{status}");
 }
