@@ -114,11 +114,9 @@ pub struct FileSystem;
 pub(crate) mod counting;
 #[cfg(target_os = "linux")]
 mod direct;
-mod limited;
+pub mod limited;
 mod owner;
 pub(crate) mod private_dir;
-
-pub use limited::LimitedFileSystem;
 
 /// The lock lives as long as the file is open.
 impl DiskLock for File {}

@@ -4,10 +4,11 @@
 
 use super::machine::Replica;
 use super::membership::MembershipSource;
-use super::memory::{MemoryPolicy, MemoryStatus, tree_bytes, tree_limit_bytes};
+use super::memory::{MemoryPolicy, MemoryStatus, tree_bytes};
 use super::namespace_stats::Namespaces;
 use super::role::ServingRole;
 use crate::tree::Tree;
+use quorate_base::memory::tree_limit_bytes;
 use quorate_base::{DiskSpace, EnsembleConfig, Epochs, Millis, SessionId, Zxid};
 use quorate_zab::WriteRoom;
 use quorate_zab::{ServerState, ZabStatus};

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use super::lock_writes::room_in_reserve;
 use crate::tree::Tree;
 use quorate_base::Zxid;
-pub use quorate_base::memory::tree_limit_bytes;
+use quorate_base::memory::tree_limit_bytes;
 use quorate_zab::WriteRoom;
 
 /// Memory of a node besides its name and data: its stat, and its entries in the tree's indexes.

@@ -41,7 +41,7 @@ impl Backpressure {
     }
 
     pub fn is_disk_queue_full(&self) -> bool {
-        self.disk_bytes.load(Relaxed) > self.shares.pinned
+        self.disk_bytes.load(Relaxed) > self.shares.disk_queue
     }
 
     /// Returns whether writes must be throttled. Most of a send queue is left for the writes that have passed already.

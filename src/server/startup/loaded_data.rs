@@ -16,7 +16,7 @@ use crate::net::stats::ServerStats;
 use crate::startup::identity::StartMode;
 use quorate_base::{DiskCondition, Millis, Recovered};
 use quorate_core::tree::Tree;
-use quorate_storage::disk::LimitedFileSystem;
+use quorate_storage::disk::limited::LimitedFileSystem;
 use quorate_storage::{Layout, OnDamage, Options, Store};
 
 /// The data that a start has loaded.

@@ -14,6 +14,9 @@ use quorate_zab::PINNED_BYTES_MAX;
 
 /// Control groups of version 1 without a limit report a number beyond this one.
 pub const UNLIMITED: u64 = 1 << 60;
+/// A snapshot frees no space before the txns that were queued ahead of it are in the log. So each queue on the way to a
+/// directory with a limit holds at most this fraction (1/64) of it.
+const QUEUED_PART_OF_DIR: u64 = 64;
 
 /// The sizes of buffers and queues, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +35,8 @@ pub struct MemoryShares {
     pub log_tail: usize,
     /// The part of `log_tail` that may wait for the disk, or for a joining learner.
     pub pinned: usize,
+    /// The part of `pinned` that may wait for the disk before writes are slowed.
+    pub disk_queue: usize,
 }
 
 impl MemoryShares {
@@ -39,7 +44,16 @@ impl MemoryShares {
         let of_guest = config.guest.as_ref().and_then(|guest| guest.memory_bytes);
         let limit =
             [config.memory_limit_bytes, config.memory_high_bytes, of_guest].into_iter().flatten().min();
-        MemoryShares::new(limit, config.storage.txn_bytes_max as usize)
+        let storage = &config.storage;
+        let mut shares = MemoryShares::new(limit, storage.txn_bytes_max as usize);
+
+        for dir_bytes in [storage.data_dir_bytes_max, storage.log_dir_bytes_max].into_iter().flatten() {
+            let bytes_max = (dir_bytes / QUEUED_PART_OF_DIR).max(storage.txn_bytes_max.into()) as usize;
+            for queue in [&mut shares.requests, &mut shares.inbox, &mut shares.disk_queue] {
+                *queue = bytes_max.min(*queue);
+            }
+        }
+        shares
     }
 
     pub fn new(limit_bytes: Option<u64>, txn_bytes_max: usize) -> MemoryShares {
@@ -47,6 +61,7 @@ impl MemoryShares {
         let share = |divisor: usize, txns: usize| (limit / divisor).max(txn_bytes_max.saturating_mul(txns));
 
         // A txn that exceeds one of the fixed maximums passes alone.
+        let pinned = share(16, 3).min(PINNED_BYTES_MAX);
         MemoryShares {
             requests: share(64, 1).min(256 << 20),
             inbox: share(128, 1),
@@ -55,7 +70,8 @@ impl MemoryShares {
             // Larger than the log's tail, which a joining learner may get at once.
             send_queue: share(10, 6).min(512 << 20),
             log_tail: share(16, 3),
-            pinned: share(16, 3).min(PINNED_BYTES_MAX),
+            pinned,
+            disk_queue: pinned,
         }
     }
 }

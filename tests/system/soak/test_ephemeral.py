@@ -77,7 +77,7 @@ def test_tree_of_a_tenth_stays_within_the_size_limit(site, case):
 
 
 def test_observer_stays_within_the_size_limit_beside_voters_with_more_space(site):
-    *members, _ = create_pods(site, NODE_MIB, 1024)
+    *members, _ = create_pods(site, NODE_MIB, 4096)
     voter, _, observer = members
     observer.arguments += ARGUMENTS["observer"]
     for member in members:
@@ -92,10 +92,14 @@ def test_observer_stays_within_the_size_limit_beside_voters_with_more_space(site
             client.run(
                 [Request(CREATE, "/tree"), *loads.creates("/tree", TREE_BYTES // NODE_BYTES, NODE_BYTES)]
             )
-            client.run(loads.rewrites(model.below("/tree"), 8 * LIMIT_MIB * MIB, NODE_BYTES))
+            # The observer misses more than its volume holds, and returns during the writes.
+            for volumes, then in [(3, observer.stop), (1, observer.start), (3, observer.check_running)]:
+                client.run(loads.rewrites(model.below("/tree"), volumes * LIMIT_MIB * MIB, NODE_BYTES))
+                then()
         until("the observer serves", observer.mode)
         with Client(observer, model) as client:
             client.verify()
+    assert "disk nearly full" not in observer.output()
 
 
 @pytest.mark.parametrize(("version", "release"), [("0.3", LAST_RELEASE), ("0.2", RELEASE_0_2)])
