@@ -6,6 +6,8 @@
 //!
 //! See also: what an ensemble allows its tenants (`tenancy`), their controller (`crate::tenant`).
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::CustomResource;
 use schemars::JsonSchema;
@@ -60,7 +62,7 @@ use super::tenancy::TenantQuotaSpec;
         priority = 1
     )
 )]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", remote = "Self")]
 #[schemars(extend("x-kubernetes-validations" = [
     {
         "rule": "has(self.path) == has(oldSelf.path) && (!has(self.path) || self.path == oldSelf.path)",
@@ -92,6 +94,9 @@ pub struct CoordinationTenantSpec {
     /// Whether the data stays when the tenant is deleted: Retain or Delete. Default: Retain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub when_deleted: Option<DataRetention>,
+    /// Paths of the fields in use that this operator does not know, or whose value it does not know.
+    #[serde(skip)]
+    pub unknown_fields: BTreeSet<String>,
 }
 
 /// A reference to a CoordinationEnsemble.

@@ -1,31 +1,29 @@
 //! Parses a spec that was written for a newer operator, whose CRD stays installed after a rollback.
 //!
 //! Invariants:
-//! * a field or a value of an enum that this operator lacks is left out, and listed in `EnsembleSpec::unknown_fields`;
+//! * a field or a value of an enum that this operator lacks is left out, and listed in the spec's `unknown_fields`;
 //! * a field that is empty, or has `enabled: false`, is not in use, and is not listed.
 //!
-//! See also: what the operator does then (`plan::unknown_features`).
+//! See also: what the operator does then (`plan::unknown_features`, `tenant::plan`).
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use kube::CustomResourceExt as _;
+use kube::CustomResourceExt;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
+use super::tenant::{CoordinationTenant, CoordinationTenantSpec};
 use super::{CoordinationEnsemble, EnsembleSpec};
 
-/// This operator's schema of the spec.
-static SCHEMA: LazyLock<Value> = LazyLock::new(|| {
-    let mut crd = json!(CoordinationEnsemble::crd());
-    crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"].take()
-});
+static ENSEMBLE_SCHEMA: LazyLock<Value> = LazyLock::new(spec_schema::<CoordinationEnsemble>);
+static TENANT_SCHEMA: LazyLock<Value> = LazyLock::new(spec_schema::<CoordinationTenant>);
 
-// With `remote = "Self"`, serde derives inherent functions, which these two implementations call.
+// With `remote = "Self"`, serde derives inherent functions, which these implementations call.
 impl<'de> Deserialize<'de> for EnsembleSpec {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<EnsembleSpec, D::Error> {
         let (mut spec, mut unknown_fields) = (Value::deserialize(deserializer)?, BTreeSet::new());
-        prune(&mut spec, &SCHEMA, "spec", &mut unknown_fields);
+        prune(&mut spec, &ENSEMBLE_SCHEMA, "spec", &mut unknown_fields);
         let known = EnsembleSpec::deserialize(spec).map_err(serde::de::Error::custom)?;
         Ok(EnsembleSpec { unknown_fields, ..known })
     }
@@ -35,6 +33,27 @@ impl Serialize for EnsembleSpec {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         EnsembleSpec::serialize(self, serializer)
     }
+}
+
+impl<'de> Deserialize<'de> for CoordinationTenantSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<CoordinationTenantSpec, D::Error> {
+        let (mut spec, mut unknown_fields) = (Value::deserialize(deserializer)?, BTreeSet::new());
+        prune(&mut spec, &TENANT_SCHEMA, "spec", &mut unknown_fields);
+        let known = CoordinationTenantSpec::deserialize(spec).map_err(serde::de::Error::custom)?;
+        Ok(CoordinationTenantSpec { unknown_fields, ..known })
+    }
+}
+
+impl Serialize for CoordinationTenantSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        CoordinationTenantSpec::serialize(self, serializer)
+    }
+}
+
+/// Returns this operator's schema of a resource's spec.
+fn spec_schema<K: CustomResourceExt>() -> Value {
+    let mut crd = json!(K::crd());
+    crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"].take()
 }
 
 /// Removes the parts of `value` that `schema` lacks, and adds the paths of those in use to `unknown`. Returns whether `value`
@@ -100,7 +119,8 @@ mod tests {
     #[test]
     fn new_fields_have_no_schema_default() {
         let why =
-            "the API server adds a default to every ensemble, which then stalls under an older operator";
-        assert_eq!(count_defaults(&SCHEMA), 26, "{why}; set it in `validate`");
+            "the API server adds a default to every resource, which then stalls under an older operator";
+        assert_eq!(count_defaults(&ENSEMBLE_SCHEMA), 26, "{why}; set it in `validate`");
+        assert_eq!(count_defaults(&TENANT_SCHEMA), 0, "{why}");
     }
 }

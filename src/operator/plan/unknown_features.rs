@@ -26,8 +26,7 @@ pub fn blocker(desired: &DesiredState, observed: &ObservedState) -> Option<Strin
     let mut unknown = Vec::from_iter(desired.spec.unknown_fields.iter().cloned());
     unknown.extend(unknown_defaults(desired, observed).into_iter().flatten());
 
-    let ignored = observed.orders.ignored_unknown.as_deref().unwrap_or_default();
-    if unknown.iter().all(|feature| ignored.split(',').any(|name| name.trim() == feature)) {
+    if unknown.iter().all(|feature| is_ignored(feature, observed.orders.ignored_unknown.as_deref())) {
         return None;
     }
     Some(format!(
@@ -38,6 +37,11 @@ pub fn blocker(desired: &DesiredState, observed: &ObservedState) -> Option<Strin
         desired.name,
         unknown.join(",")
     ))
+}
+
+/// Returns whether the value of the annotation [`IGNORE_UNKNOWN`] names a feature.
+pub fn is_ignored(feature: &str, annotation: Option<&str>) -> bool {
+    annotation.unwrap_or_default().split(',').any(|name| name.trim() == feature)
 }
 
 /// Plans the next step of certificates that the operator already issues. cert-manager renews its own without a write.

@@ -167,15 +167,17 @@ impl TenantExecutor<'_> {
         if old.conditions != status.conditions {
             tracing::info!(tenant = %tenant.owner(), reason = ?readiness.reason, detail = %readiness.message, "tenant status changed");
         }
+
+        let (recorder, object) = (&self.context.recorder, tenant.object_ref(&()));
+        if !old.ensemble.is_empty() && old.ensemble != status.ensemble {
+            let message = format!(
+                "the Secret now leads to the ensemble {}, and the login in {} ends; no data was copied",
+                status.ensemble, old.ensemble
+            );
+            event::publish(recorder, &object, EventType::Normal, "Moved", &message).await;
+        }
         if let (None, Some(Condition { reason, message, .. })) = (at_quota(&old), at_quota(&status)) {
-            event::publish(
-                &self.context.recorder,
-                &tenant.object_ref(&()),
-                EventType::Warning,
-                reason,
-                message,
-            )
-            .await;
+            event::publish(recorder, &object, EventType::Warning, reason, message).await;
         }
         Ok(())
     }

@@ -24,6 +24,7 @@ use crate::identity::GeneratedSecrets;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::admin_client::{self, AdminClient};
 use crate::observe::observed_state::PlanState;
+use crate::plan::unknown_features::{self, IGNORE_UNKNOWN, is_ignored};
 use crate::plan::{EnsembleView, effective_state};
 use crate::render;
 use crate::runtime::controller::{ReconcileContext, ReconcileError};
@@ -78,6 +79,7 @@ pub async fn observe(
     let mut state = TenancyState {
         key: key.clone(),
         ensemble: None,
+        has_unknown_features: false,
         listing,
         users: None,
         ordinary_users: BTreeSet::new(),
@@ -143,12 +145,17 @@ async fn read_ensemble(
     state: &mut TenancyState,
     access: &mut MemberAccess,
 ) -> Result<MemberReplies, String> {
+    // This comes first, since the spec may be invalid without its unknown fields.
+    let ignored = ensemble.annotations().get(IGNORE_UNKNOWN).map(String::as_str);
+    state.has_unknown_features = ensemble.spec.unknown_fields.iter().any(|field| !is_ignored(field, ignored));
+
     let unreadable = |error: kube::Error| format!("cannot read the objects of the ensemble: {error}");
     let desired = validate(ensemble, &context.defaults).map_err(|_| "the ensemble's spec is invalid")?;
     let (memory, generated) = (PlanState::default(), GeneratedSecrets::default());
     let observed =
         crate::observe::observe(context.cache.reader(), ensemble, &desired, memory, generated).await;
     let observed = observed.map_err(unreadable)?;
+    state.has_unknown_features |= unknown_features::blocker(&desired, &observed).is_some();
     access.pods = observed.pods.iter().map(|pod| pod.name.clone()).collect();
 
     let secrets = Api::<Secret>::namespaced(context.client.clone(), &desired.namespace);
@@ -181,7 +188,7 @@ async fn query_members(view: &EnsembleView<'_>, access: &mut MemberAccess) -> Re
     if observed.orders.pause.is_some() {
         return Err("the ensemble is paused".to_owned());
     }
-    if crate::plan::unknown_features::blocker(desired, observed).is_some() {
+    if unknown_features::blocker(desired, observed).is_some() {
         return Err("the ensemble uses features of a newer operator".to_owned());
     }
     if let Some(problem) = unsupported(desired) {

@@ -4,6 +4,7 @@
 //! * a tenant gets its finalizer, then its entry, then its login, and its Secret once the members confirm the login;
 //! * a tenant that moves keeps its login in the old ensemble until its Secret leads to the new one;
 //! * data is deleted only by a tenant that is being deleted, asks for it, owns the entry and still has its grant;
+//! * while a tenant or its ensemble uses unknown features, the tenant keeps its entry, and its Secret gets only new CAs;
 //! * logins and entries that no tenant claims are closed, but only if a listing would have shown their tenant.
 //!
 //! See also: the ensemble's rules (`admission`), the writes (`apply`).
@@ -138,10 +139,15 @@ impl<'a> Planner<'a> {
     /// Plans a deletion. The tenant claims no login, which is therefore revoked whatever else has to wait.
     fn delete(&mut self, tenant: &CoordinationTenant) -> Readiness {
         let state = self.state;
+        // An unknown field may say what happens to the data.
+        if let Err(unknown) = check_fields(tenant) {
+            return unknown;
+        }
+
         let deletes_data = tenant.spec.when_deleted == Some(DataRetention::Delete)
             && tenant.old_ensemble().is_none()
             && check_ensemble(state).is_ok()
-            && Allowance::of(state, tenant).is_ok();
+            && (state.has_unknown_features || Allowance::of(state, tenant).is_ok());
         if deletes_data {
             if let Err(problem) = &state.members {
                 return ReadyReason::Deleting.because(format!(
@@ -161,7 +167,11 @@ impl<'a> Planner<'a> {
     /// Plans for a tenant that is not being deleted. The error is the reason why it is not ready.
     fn serve(&mut self, tenant: &CoordinationTenant) -> Result<(), Readiness> {
         let (state, user) = (self.state, tenant.user());
-        let allowance = self.claim(tenant)?;
+        let allowance = self.claim(tenant).and_then(|allowance| check_fields(tenant).map(|()| allowance));
+        if allowance.as_ref().is_err_and(|refusal| refusal.reason == ReadyReason::UnknownFeatures) {
+            self.actions.extend(secrets::ca_write(state, tenant).map(TenantAction::WriteSecret));
+        }
+        let allowance = allowance?;
         let admitted = state.entry_of(tenant).filter(|entry| is_open(entry));
 
         let secret = own_secret(state, tenant)?;
@@ -203,6 +213,15 @@ impl<'a> Planner<'a> {
         if let Err(problem) = check_ensemble(state) {
             self.claimed_users.insert(user);
             return Err(problem);
+        }
+
+        // An unknown feature may be what admits the tenant.
+        if state.has_unknown_features {
+            self.claimed_users.insert(user);
+            return Err(ReadyReason::UnknownFeatures.because(format!(
+                "the ensemble {} uses features of a newer operator, so the tenant stays as it is",
+                state.key
+            )));
         }
 
         // Only these refusals shut out a tenant that was admitted.
@@ -291,6 +310,18 @@ fn check_ensemble(state: &TenancyState) -> Result<(), Readiness> {
         None => Err(ReadyReason::EnsembleNotFound
             .because(format!("there is no ensemble {key} in the namespaces that the operator watches"))),
     }
+}
+
+/// Checks that the operator knows all fields that the tenant uses.
+fn check_fields(tenant: &CoordinationTenant) -> Result<(), Readiness> {
+    let unknown: Vec<&str> = tenant.spec.unknown_fields.iter().map(String::as_str).collect();
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    Err(ReadyReason::UnknownFeatures.because(format!(
+        "the tenant uses fields of a newer operator ({}); upgrade the operator, or remove them",
+        unknown.join(", ")
+    )))
 }
 
 /// Returns the tenant's Secret; `None` if it can be created.

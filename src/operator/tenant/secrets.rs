@@ -18,7 +18,7 @@ use sha2::{Digest as _, Sha256};
 use super::state::{ClientEndpoints, TenancyState};
 use crate::crd::{CoordinationTenant, Retention};
 use crate::object::CustomMetadata;
-use crate::render::SERVICE_LABEL;
+use crate::render::{ENSEMBLE, SERVICE_LABEL};
 use crate::security::hex;
 
 /// Annotation: name and purpose of a Secret. Unlike an owner's uid, it survives the restore of a namespace.
@@ -105,7 +105,11 @@ pub fn users_write(state: &TenancyState, wanted: &Texts) -> Option<SecretWrite> 
     let mut metadata = metadata(state.users.as_ref(), &users_purpose(state));
     if let Some(ensemble) = &state.ensemble {
         let is_owned = ensemble.spec.storage.retention.when_deleted == Some(Retention::Delete);
-        is_current &= state.users.as_ref().is_none_or(|secret| has_controller(secret) == is_owned);
+        is_current &= state.users.as_ref().is_none_or(|secret| {
+            has_controller(secret) == is_owned && secret.labels().contains_key(ENSEMBLE)
+        });
+        // Users select the remains of a deleted ensemble by this label.
+        metadata["labels"][ENSEMBLE] = json!(state.key.name);
         metadata = CustomMetadata::for_secrets(&ensemble.spec).add_to(metadata);
         metadata["ownerReferences"] = if is_owned { owners(ensemble) } else { Value::Null };
     }
@@ -146,6 +150,18 @@ pub fn tenant_write(
         patch: json!({"metadata": metadata, "data": data(wanted, outdated.into_iter())}),
         trusted: trusted.cloned(),
     })
+}
+
+/// Returns the write that updates only the CAs in a tenant's Secret; `None` if they are current or another ensemble's.
+pub fn ca_write(state: &TenancyState, tenant: &CoordinationTenant) -> Option<SecretWrite> {
+    let own = state.secrets.get(&tenant.user())?.as_ref().ok()?;
+    let trusted = &state.endpoints.as_ref()?.trusted;
+    let has_our_cas =
+        belongs_to(own, tenant) && tenant.old_ensemble().is_none() && texts(own).contains_key("ca.crt");
+    if !has_our_cas || trusted.is_empty() {
+        return None;
+    }
+    tenant_write(tenant, Some(own), &[("ca.crt".to_owned(), trusted.clone())].into())
 }
 
 /// Returns all that a client needs, except the trust store.
@@ -197,7 +213,7 @@ fn has_controller(secret: &Secret) -> bool {
     secret.owner_references().iter().any(|owner| owner.controller == Some(true))
 }
 
-/// Returns metadata without the label of the ensemble, by which an ensemble would adopt the Secret.
+/// Returns metadata without the label of the ensemble, by which an ensemble would adopt a tenant's Secret.
 fn metadata(old: Option<&Secret>, purpose: &str) -> Value {
     json!({
         "resourceVersion": old.and_then(|old| old.meta().resource_version.as_ref()),

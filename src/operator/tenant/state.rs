@@ -31,6 +31,8 @@ pub struct TenancyState {
     pub key: EnsembleKey,
     /// `None` if the ensemble is missing or being deleted.
     pub ensemble: Option<CoordinationEnsemble>,
+    /// Whether the ensemble uses features of a newer operator, so that its parsed spec is incomplete.
+    pub has_unknown_features: bool,
     pub listing: TenantListing,
     /// The Secret with the name `ENSEMBLE-tenant-users`, which may be foreign.
     pub users: Option<Secret>,

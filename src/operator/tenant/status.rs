@@ -25,6 +25,7 @@ pub enum ReadyReason {
     EnsembleNotFound,
     TenantsDisabled,
     EnsembleUnavailable,
+    UnknownFeatures,
     NamespaceNotAllowed,
     PathNotGranted,
     PathOverlaps,

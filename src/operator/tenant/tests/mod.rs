@@ -3,6 +3,7 @@
 mod moves;
 mod plans;
 mod reconciles;
+mod unknown_features;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,7 @@ impl World {
         let state = TenancyState {
             key: EnsembleKey { namespace: "platform".to_owned(), name: "main".to_owned() },
             ensemble: Some(ensemble),
+            has_unknown_features: false,
             listing: TenantListing { namespaces: [None].into(), ..TenantListing::default() },
             users: None,
             ordinary_users: BTreeSet::new(),

@@ -118,6 +118,15 @@ impl Cluster {
         Cluster { mock, context, clients, member, _server: server }
     }
 
+    async fn with_tenant() -> Cluster {
+        let cluster = Cluster::start().await;
+        cluster.mock.put(TENANT, manifest());
+        for _ in 0..3 {
+            cluster.reconcile().await;
+        }
+        cluster
+    }
+
     /// Reconciles once. The member gets the current logins only if its pod was annotated.
     async fn reconcile(&self) -> Outcome {
         let key = EnsembleKey { namespace: "shop".to_owned(), name: "zk".to_owned() };
@@ -238,4 +247,40 @@ async fn tenant_names_the_version_that_lacks_tenants() {
     cluster.reconcile().await;
     let status = cluster.mock.object(TENANT).unwrap()["status"].to_string();
     assert!(status.contains("needs version 0.3, but the members have version 0.2.0"), "{status}");
+}
+
+#[tokio::test]
+async fn unknown_field_of_the_ensemble_holds_tenants_until_the_annotation_names_it() {
+    let cluster = Cluster::with_tenant().await;
+    for (patch, expected) in [
+        ("spec: {audit: true}", "UnknownFeatures"),
+        ("spec: {replicas: -1}", "UnknownFeatures"),
+        (
+            "{spec: {replicas: 1}, metadata: {annotations: {quorate.dev/ignore-unknown: spec.audit}}}",
+            "LoginWorks",
+        ),
+    ] {
+        edit(&cluster.mock, ENSEMBLE, patch);
+        cluster.reconcile().await;
+        assert_eq!(reason(&cluster.mock, TENANT), expected, "{patch}");
+    }
+}
+
+#[tokio::test]
+async fn existing_logins_get_the_label_of_the_ensemble() {
+    let cluster = Cluster::with_tenant().await;
+    edit(&cluster.mock, USERS, "metadata: {labels: null}");
+    cluster.reconcile().await;
+    assert_eq!(cluster.mock.object(USERS).unwrap()["metadata"]["labels"]["quorate.dev/ensemble"], "zk");
+}
+
+#[tokio::test]
+async fn move_causes_one_event() {
+    let cluster = Cluster::with_tenant().await;
+    let mock = &cluster.mock;
+    edit(mock, TENANT, "status: {ensemble: shop/old}");
+    cluster.reconcile().await;
+    let objects = mock.paths().into_iter().filter_map(|path| mock.object(&path));
+    let events: Vec<_> = objects.filter(|event| event["reason"] == "Moved").collect();
+    assert!(matches!(&events[..], [event] if event.to_string().contains("shop/old")), "{events:?}");
 }
