@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use super::action::{PlanAction, Reason};
 use super::server_list::Servers;
 use super::view::EnsembleView;
-use super::{stranded, volume_migration};
+use super::{memory_limit, stranded, volume_migration};
 use crate::base::{EnsembleConfig, MemberRole, ServerId};
 use crate::crd::{ConditionReason, OperationKind, OperationStatus, OperationStep, VolumeType};
 use crate::desired_state::{Pool, voters_of};
@@ -219,7 +219,7 @@ impl MembershipDiff {
 fn has_set(view: &EnsembleView<'_>, id: ServerId) -> bool {
     let (pool, _) = view.desired.locate(id).expect("desired ids belong to a pool");
     let key = ObjectKey { kind: ObjectKind::StatefulSet, name: view.desired.pool_name(pool) };
-    !view.observed.foreign.contains_key(&key)
+    !view.observed.foreign.contains_key(&key) && !memory_limit::blocks_new_set(view, pool)
 }
 
 /// Returns the status while the volumes of a member without a vote are replaced.

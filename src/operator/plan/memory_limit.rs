@@ -1,10 +1,11 @@
 //! Holds back a template that lowers the memory limit below what the data needs.
 //!
 //! Invariants:
-//! * such a template reaches no member: not by a rollout, a repair or hibernation;
+//! * such a template reaches no member: not by a rollout, a repair, hibernation or the first observers;
 //! * a template whose limit is at least that of the stable one is never held back, however full the memory is.
 
 use super::view::EnsembleView;
+use crate::api::report::MemoryReport;
 use crate::base::memory::{limit_bytes_for, tree_limit_bytes};
 use crate::desired_state::Pool;
 use crate::render::DefaultLimits;
@@ -19,7 +20,11 @@ pub fn blocker(view: &EnsembleView<'_>) -> Option<String> {
     let limit = view.observed.default_limits.memory_limit(&templates.target)?;
     let allowed = tree_limit_bytes(limit);
     let tree = u64::try_from(tree_mebibytes(view)).ok()?.saturating_mul(MIB);
-    if tree <= allowed || allowed >= allowed_by_stable(view) {
+
+    // A growing tree needs a margin: members that have the lower limit keep it, and a quorum of them refuses growth.
+    let expected =
+        MemoryReport { tree_bytes: tree, tree_limit_bytes: Some(allowed.max(1)), growth_refused: false };
+    if expected.warning().is_none() || allowed >= allowed_by_stable(view) {
         return None;
     }
 
@@ -27,12 +32,17 @@ pub fn blocker(view: &EnsembleView<'_>) -> Option<String> {
     let fitting =
         limit_bytes_for(tree.saturating_add(tree / 3)).div_ceil(LIMIT_STEP_BYTES) * (LIMIT_STEP_BYTES / MIB);
     Some(format!(
-        "the tree takes {} MiB, but the new memory limit of {} MiB allows only {} MiB; set resources.limits.memory to \
-         {fitting}Mi or more, or delete unused nodes",
+        "the tree takes {} MiB, but the new memory limit of {} MiB allows only {} MiB, of which a fifth must stay free; \
+         set resources.limits.memory to {fitting}Mi or more, or delete unused nodes",
         tree / MIB,
         limit / MIB,
         allowed / MIB
     ))
+}
+
+/// Returns whether the creation of a pool's StatefulSet must wait, since the pool has only the template that is held back.
+pub(super) fn blocks_new_set(view: &EnsembleView<'_>, pool: Pool) -> bool {
+    !view.observed.sets.contains_key(&pool) && blocker(view).is_some()
 }
 
 /// Returns the size of the tree, rounded up; 0 if no server has reported it, which those of 0.2 never do.

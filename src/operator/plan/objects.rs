@@ -154,7 +154,7 @@ pub fn stateful_sets(
 
         let replicas = membership::pods(view, pool);
         let set = view.observed.sets.get(&pool);
-        if set.is_none() && replicas == 0 {
+        if (set.is_none() && replicas == 0) || memory_limit::blocks_new_set(view, pool) {
             continue;
         }
 

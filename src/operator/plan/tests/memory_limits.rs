@@ -37,7 +37,7 @@ fn lower_memory_limit_stalls_before_any_restart_and_names_one_that_fits() {
         world.spec(&limit("128Mi"));
         world.pass_time(20);
         let message = stall(&mut world);
-        assert!(message.contains("only 33 MiB; set resources.limits.memory to 256Mi"), "{message}");
+        assert!(message.contains("only 33 MiB") && message.contains("limits.memory to 256Mi"), "{message}");
         assert!(!world.trace.contains("restarting pod"), "{}", world.trace);
 
         world.spec(&limit("256Mi"));
@@ -45,6 +45,29 @@ fn lower_memory_limit_stalls_before_any_restart_and_names_one_that_fits() {
         world.quiet(60);
         assert_eq!([reason(&world, "Ready"), reason(&world, "Degraded")], ["AllMembersSynced", "AsExpected"]);
     }
+}
+
+#[test]
+fn lower_memory_limit_stalls_if_the_tree_would_nearly_fill_it() {
+    let mut world = running("{}");
+    world.tree_mib = 28;
+    world.spec(&limit("128Mi"));
+    assert!(stall(&mut world).contains("limits.memory to 192Mi"));
+    world.tree_mib = 26;
+    world.settle(300);
+}
+
+#[test]
+fn first_observers_wait_for_a_memory_limit_that_fits() {
+    let mut world = with_data("{}");
+    world.spec("{observers: {replicas: 1}, resources: {limits: {memory: 128Mi}}}");
+    world.pass_time(20);
+    assert!(stall(&mut world).contains("256Mi"));
+    assert_eq!(world.observe().pods.len(), 3, "{}", world.trace);
+
+    world.spec(&limit("256Mi"));
+    world.settle(300);
+    assert_eq!(world.observe().pods.len(), 4, "{}", world.trace);
 }
 
 #[test]
