@@ -110,9 +110,26 @@ fn rotation(view: &EnsembleView<'_>) -> Option<String> {
             now(until_ms).0
         ),
         SwitchStage::Due => {
-            "members switch to the new certificate authority as soon as every member trusts it".to_owned()
+            let text = "members switch to the new certificate authority as soon as every member trusts it";
+            match &pods_without_trust(view, &switch.ca.fingerprint)[..] {
+                [] => text.to_owned(),
+                pods => format!("{text}; waiting for pod {}", pods.join(", ")),
+            }
         }
     })
+}
+
+/// Returns the pods, including missing ones, that have not reported that they trust the CA with this fingerprint.
+fn pods_without_trust(view: &EnsembleView<'_>, fingerprint: &str) -> Vec<String> {
+    let has_trust = |pod: &str| {
+        view.observed.reports.get(pod).is_some_and(|report| {
+            let ports = &report.certificates;
+            !ports.is_empty() && ports.iter().all(|port| port.trusted.iter().any(|ca| ca == fingerprint))
+        })
+    };
+    let sets = view.observed.sets.iter();
+    let pods = sets.flat_map(|(&pool, set)| (0..set.replicas).map(move |at| view.desired.pod_name(pool, at)));
+    pods.filter(|pod| !has_trust(pod)).collect()
 }
 
 pub(super) fn status(view: &EnsembleView<'_>) -> TlsStatus {

@@ -129,6 +129,16 @@ fn zero_ca_overlap_still_waits_for_every_member() {
 }
 
 #[test]
+fn due_ca_switch_names_the_member_that_is_down() {
+    let mut world = rotating();
+    world.drain("main-1");
+    world.pass_time(30);
+    world.spec("{tls: {caOverlap: 0s}}");
+    world.pass_time(30);
+    assert!(message(&world).ends_with("; waiting for pod main-1"), "{}", message(&world));
+}
+
+#[test]
 fn replacement_of_a_lost_ca_waits_while_the_certificate_is_usable() {
     let lost = |spec: &str| {
         let mut world = settled();
