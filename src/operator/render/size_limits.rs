@@ -16,9 +16,9 @@ use crate::quantity;
 const FIRST_WITH_DIR_LIMITS: (u32, u32) = (0, 4);
 /// The first version whose servers accept all keys of [`frequent_purges`].
 const FIRST_WITH_HISTORY: (u32, u32) = (0, 2);
-/// A log takes a sixteenth of the volume. Four logs, and four snapshots of a tenth, then leave a third for the writes between
-/// two purges.
-const LOG_PART: u64 = 16;
+/// The retained logs and the current one take a quarter of the volume. With four snapshots of a tenth, that leaves a third for
+/// the writes between two purges.
+const LOGS_PART: u64 = 4;
 /// Each purge reads the snapshots back, so a larger volume gets fewer: the interval has a second for each 100 MiB.
 const KIB_PER_PURGE_SECOND: u64 = 100 << 10;
 
@@ -41,7 +41,10 @@ pub(super) fn add_arguments(template: &mut PodTemplateSpec, desired: &DesiredSta
     let settings = if is_at_least(&desired.version, image, FIRST_WITH_DIR_LIMITS) {
         limits.map(|(key, kib)| (key, kib.to_string())).collect()
     } else if may_purge && is_at_least(&desired.version, image, FIRST_WITH_HISTORY) {
-        frequent_purges(smallest_kib)
+        // Snapshots on a PVC take no ephemeral space, so their number stays as the spec has it.
+        let on_pvc = desired.spec.config.snapshot_retain_count.filter(|_| limit_kib(DATA).is_none());
+        let snapshots = on_pvc.and_then(|count| u64::try_from(count).ok());
+        frequent_purges(smallest_kib, snapshots.unwrap_or(keys::AUTOPURGE_SNAP_RETAIN_COUNT.default_value()))
     } else {
         Vec::new()
     };
@@ -53,14 +56,15 @@ pub(super) fn add_arguments(template: &mut PodTemplateSpec, desired: &DesiredSta
 
 /// Returns the settings for a server that cannot know the size of its volume. Nothing slows its log, so a burst of writes can
 /// still outrun the purges.
-fn frequent_purges(volume_kib: u64) -> Vec<(&'static Key, String)> {
-    let log_kib = volume_kib.div_ceil(LOG_PART).min(keys::SNAP_SIZE_LIMIT_IN_KB.default_value());
+fn frequent_purges(volume_kib: u64, snapshots: u64) -> Vec<(&'static Key, String)> {
+    let log_kib =
+        volume_kib.div_ceil(LOGS_PART * (snapshots + 1)).min(keys::SNAP_SIZE_LIMIT_IN_KB.default_value());
     let history_mib = (log_kib >> 10).min(keys::HISTORY_SIZE_IN_MB.default_value());
     let seconds = (volume_kib / KIB_PER_PURGE_SECOND).clamp(1, 3_600);
     vec![
         (keys::SNAP_SIZE_LIMIT_IN_KB, log_kib.to_string()),
         (keys::AUTOPURGE_PURGE_INTERVAL, format!("{seconds}s")),
-        (keys::AUTOPURGE_SNAP_RETAIN_COUNT, keys::AUTOPURGE_SNAP_RETAIN_COUNT.default.to_owned()),
+        (keys::AUTOPURGE_SNAP_RETAIN_COUNT, snapshots.to_string()),
         (keys::HISTORY_SIZE_IN_MB, history_mib.to_string()),
     ]
 }
@@ -90,6 +94,7 @@ mod tests {
             ("0.3", Pool::Observers, data, "version: 0.3.0"),
             ("0.3-by-tag", Pool::Observers, data, "image: {tag: 0.3.0}"),
             ("0.3-unpurged-pvc", Pool::Voters, ephemeral_log, "version: 0.3.0, config: {purgeInterval: 0h}"),
+            ("0.3-pvc", Pool::Voters, ephemeral_log, "version: 0.3.0, config: {snapshotRetainCount: 7}"),
             ("0.2", Pool::Observers, data, "version: 0.2.0"),
         ];
 
