@@ -49,8 +49,8 @@ pub(super) async fn take(cluster: &Cluster, name: &str, output: Output<'_>) -> a
     let (state, attempts) = loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let current = jobs.get_opt(&job).await.context("cannot read the Job")?;
-        let current = current
-            .with_context(|| format!("the Job {job} was deleted; see `kubectl quorate status {name}`"))?;
+        let current =
+            current.with_context(|| format!("the Job {job} was deleted; {}", cluster.status_hint(name)))?;
         let attempts = pods.list(&selector).await.context("cannot list the pods of the Job")?.items;
 
         let run = BackupRun::read(&cluster.client, &current, &Vec::from_iter(&attempts)).await;

@@ -54,6 +54,11 @@ impl Cluster {
         )
     }
 
+    /// Returns the advice to read the status of an ensemble.
+    pub(super) fn status_hint(&self, name: &str) -> String {
+        format!("see `kubectl quorate status {name} -n {}`", self.namespace)
+    }
+
     pub(super) fn ensembles(&self) -> Api<CoordinationEnsemble> {
         Api::namespaced(self.client.clone(), &self.namespace)
     }
@@ -75,7 +80,7 @@ impl Cluster {
         let status = ensemble.status.clone().unwrap_or_default();
         let leader = status.quorum.leader_pod;
         if leader.is_empty() {
-            bail!("{name} has no leader; see `kubectl quorate status {name}`");
+            bail!("{name} has no leader; {}", self.status_hint(name));
         }
 
         let id = match to {

@@ -27,6 +27,7 @@ use crate::desired_state::voters_of;
 use crate::inject::member::template_of;
 use crate::observe::pod_summary;
 use crate::render::{IDENTITY_PATH, SECURE_CLIENT, TLS_PATH, has_certificates, has_sasl, has_users};
+use crate::workload::Workload;
 
 /// The StatefulSet of a followed ensemble, as far as the names of its servers show it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,15 +113,12 @@ pub(super) async fn run(
 fn admin_ports(ensemble: &CoordinationEnsemble, name: &str, namespace: &str) -> Vec<String> {
     let network = &ensemble.spec.network;
     let (domain, port) = (network.cluster_domain.as_deref().unwrap_or("cluster.local"), network.ports.admin);
-    let service = |ordinal| match ensemble.spec.deployment {
-        Some(_) => format!("{name}-member-{ordinal}"),
-        None => format!("{name}-{ordinal}.{name}-peers"),
-    };
+    let workload = Workload::new(name, ensemble.spec.deployment.as_ref().map(|it| &*it.stateful_set));
 
     // The last of an even number of replicas has no pod until the ensemble serves by itself.
     let even_replicas = ensemble.spec.membership.even_replicas.unwrap_or(EvenReplicas::HoldAsObserver);
     (0..voters_of(ensemble.spec.replicas.try_into().unwrap_or(0), even_replicas))
-        .map(|ordinal| format!("{}.{namespace}.svc.{domain}:{port}", service(ordinal)))
+        .map(|ordinal| format!("{}.{namespace}.svc.{domain}:{port}", workload.host(ordinal)))
         .collect()
 }
 

@@ -98,7 +98,7 @@ pub(super) async fn run(
 
     let serving = timeout(SERVING_WAIT, await_condition(cluster.ensembles(), name, is_available)).await;
     let serving =
-        serving.with_context(|| format!("{name} does not serve yet; see `kubectl quorate status {name}`"))?;
+        serving.with_context(|| format!("{name} does not serve yet; {}", cluster.status_hint(name)))?;
     let status = serving
         .context("cannot watch the ensemble")?
         .and_then(|ensemble| ensemble.status)

@@ -74,8 +74,9 @@ pub(super) async fn run(
         return print(&format!("would replace {what}, and keep PersistentVolume {kept}\n"));
     }
     print(&format!(
-        "{pod} gets a new volume once a node fits it, and its data from the others; see `kubectl quorate status {name}`\n\
-         The old data stays in PersistentVolume {kept}, with the reclaim policy Retain.\n"
+        "{pod} gets a new volume once a node fits it, and its data from the others; {}\n\
+         The old data stays in PersistentVolume {kept}, with the reclaim policy Retain.\n",
+        cluster.status_hint(name)
     ))
 }
 

@@ -84,7 +84,7 @@ pub(super) async fn in_place(
     if earlier.is_some() {
         // The status has the old error until the members have tried again.
         output.result(&result(false))?;
-        return print(&format!("the members try again; see `kubectl quorate status {name}`\n"));
+        return print(&format!("the members try again; {}\n", cluster.status_hint(name)));
     }
     wait_until_restored(cluster, name, print).await?;
     output.result(&result(true))
@@ -94,8 +94,7 @@ async fn wait_until_restored(cluster: &Cluster, name: &str, print: &Print) -> an
     let ended =
         await_condition(cluster.ensembles(), name, |ensemble: Option<&_>| outcome(ensemble).is_some());
     let ended = timeout(SERVING_WAIT, ended).await;
-    let ended =
-        ended.with_context(|| format!("{name} does not serve yet; see `kubectl quorate status {name}`"))?;
+    let ended = ended.with_context(|| format!("{name} does not serve yet; {}", cluster.status_hint(name)))?;
     match outcome(ended.context("cannot watch the ensemble")?.as_ref()).context("the ensemble was deleted")? {
         Ok(restored) => print(&format!("{name} serves again: {restored}\n")),
         Err(error) => {
