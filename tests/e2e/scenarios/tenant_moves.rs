@@ -50,7 +50,9 @@ async fn play(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let (note, options) =
         (format!("/tenants/{namespace}/app/note"), CreateMode::Persistent.with_acls(Acls::anyone_all()));
     log_in(namespace, "main", &password).await?.create(&note, b"saved", &options).await?;
-    plugin(namespace, "backup main").await?;
+    let saved: Value = serde_json::from_str(&plugin(namespace, "backup main --json").await?)?;
+    // The recreated ensemble takes a newer backup by itself.
+    let file = saved["backup"]["file"].as_str().with_context(|| format!("the backup reports {saved}"))?;
 
     // The new spec also admits another team.
     let logins = json(namespace, &["secret/main-tenant-users"]).await?;
@@ -69,7 +71,7 @@ async fn play(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let is_missing = r#"jsonpath={.status.conditions[?(@.type=="Ready")].reason}=EnsembleNotFound"#;
     wait(namespace, TENANT, is_missing, READY_TIMEOUT).await?;
     log_in(namespace, "main", &password).await?.set_data(&note, b"newer", None).await?;
-    apply(namespace, &plugin(namespace, "restore main --to other").await?).await?;
+    apply(namespace, &plugin(namespace, &format!("restore main --to other --file {file}")).await?).await?;
     for condition in ["condition=Ready", "condition=RolloutComplete", "condition=Ready"] {
         wait(namespace, "ens/other", condition, CHANGE_TIMEOUT).await?;
     }
