@@ -1,8 +1,8 @@
 //! Replaces failed pods at once, whatever the state of the ensemble, since it loses nothing by that.
 //!
 //! Invariants:
-//! * a pod is replaced only if it has an old template, if it started before a recovery, or if the scheduler no longer retries
-//!   it. Otherwise the new pod would fail, too;
+//! * a pod is replaced only if it gets another template, if it started before a recovery, or if the scheduler no longer
+//!   retries it. Otherwise the new pod would fail, too;
 //! * a pod whose server may be part of a quorum is never replaced, whatever the kubelet last wrote about it;
 //! * a running voter that looks for a leader has not failed, since it may be needed to restore the quorum.
 //!
@@ -34,8 +34,11 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     pods.extend(super::bootstrap::outdated_pods(view));
     pods.extend(super::empty_start::outdated_pods(view));
 
-    // The remaining repairs help only by the target template.
+    // While the target is held back, a pod that has failed on a lower memory limit returns to the stable template.
     let has_target = memory_limit::blocker(view).is_none();
+    if !has_target && pods.is_empty() {
+        pods.extend(view.observed.pods.iter().filter(|pod| can_revert(view, pod)).filter_map(failed));
+    }
     if has_target && pods.is_empty() {
         pods.extend(log_volume::pods_to_update(view).filter_map(failed).chain(unretried_pods(view)));
     }
@@ -43,8 +46,9 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
         pods.extend(failed_pod_without_quorum(view).or_else(|| pod_blocking_scheduling(view)));
     }
 
+    let template = if has_target { "latest" } else { "stable" };
     let restart = |(pod, why): (&PodSummary, String)| {
-        let text = format!("replacing pod {} with one from the latest template: {why}", pod.name);
+        let text = format!("replacing pod {} with one from the {template} template: {why}", pod.name);
         disruption::restart(view, pod, PodRemoval::DeleteNow, Reason::new("ReplacingPod", text))
     };
     pods.into_iter().map(restart).collect()
@@ -73,6 +77,12 @@ pub fn failure_reason(view: &EnsembleView<'_>, pod: &PodSummary) -> Option<Strin
         PodState::Running if view.is_in_sync(view.id_of(pod)) => None,
         PodState::Running => crash_loop_reason(pod).map(cause),
     }
+}
+
+/// Returns whether the stable template differs from a pod's, and lacks no log volume that the pod may have.
+fn can_revert(view: &EnsembleView<'_>, pod: &PodSummary) -> bool {
+    let templates = view.templates(pod.pool);
+    pod.template_hash != templates.stable_hash && templates.without_log.is_none()
 }
 
 /// Returns whether a pod's server has a leader, or runs where the operator cannot reach it.

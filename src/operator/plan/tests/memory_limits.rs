@@ -85,6 +85,17 @@ fn growth_stalls_a_running_rollout_until_nodes_are_deleted() {
 }
 
 #[test]
+fn pod_that_fails_during_a_memory_stall_returns_to_the_stable_template() {
+    let mut world = running("{}");
+    world.spec("{image: {tag: crashing}, resources: {limits: {memory: 128Mi}}}");
+    world.pass_time(10);
+    world.tree_mib = 57;
+    world.pass_time(60);
+    assert_eq!(world.trace.matches("one from the stable template").count(), 1, "{}", world.trace);
+    assert_eq!(world.up().len(), 3, "{}", world.trace);
+}
+
+#[test]
 fn too_low_memory_limit_reaches_no_pod_by_a_repair_or_hibernation() {
     let mut world = with_data("{}");
     world.drain("main-0");
