@@ -264,7 +264,9 @@ impl<'a> Planner<'a> {
         self.reservations.reserve(tenant, quota);
         self.add_finalizer(tenant);
 
-        let adopts_data = allowance.covers(&path);
+        // In an ensemble that began again empty, the tenant's login works before its entry exists, and may create the path.
+        let was_served = tenant.serving_ensemble().as_ref() == Some(&self.state.key);
+        let adopts_data = allowance.covers(&path) || (was_served && path == tenant.default_path());
         let mode = match tenant.spec.mode {
             Some(FenceMode::Enforce) | None => TenantMode::Enforce,
             Some(FenceMode::Report) => TenantMode::Report,

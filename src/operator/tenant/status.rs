@@ -118,6 +118,9 @@ fn isolation(state: &TenancyState, tenant: &CoordinationTenant) -> (ConditionSta
         (Err(problem), _) if has_tenants => {
             (ConditionStatus::Unknown, "EnsembleUnavailable", problem.clone())
         }
+        (Err(_), _) if state.ensemble.is_none() => {
+            (ConditionStatus::Unknown, "EnsembleUnavailable", format!("there is no ensemble {}", state.key))
+        }
         (Err(_), _) | (_, None) => {
             (ConditionStatus::False, "NoFence", "the ensemble has no fence for this tenant".to_owned())
         }

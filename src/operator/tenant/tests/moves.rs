@@ -59,6 +59,7 @@ fn move_to_a_missing_ensemble_keeps_the_login_but_evades_no_revocation() {
     let (mut main, mut other) = moving();
     (other.state.ensemble, other.state.members) = (None, Err("missing".to_owned()));
     assert!(other.settle().starts_with("EnsembleNotFound"));
+    assert_eq!(json!(other.tenant("a/x"))["status"]["conditions"][1]["status"], "Unknown");
     relist(&mut other, &mut main);
     assert_eq!(main.settle(), KEPT);
     main.edit_ensemble("tenants: {namespaces: []}");

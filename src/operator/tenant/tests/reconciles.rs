@@ -284,3 +284,15 @@ async fn move_causes_one_event() {
     let events: Vec<_> = objects.filter(|event| event["reason"] == "Moved").collect();
     assert!(matches!(&events[..], [event] if event.to_string().contains("shop/old")), "{events:?}");
 }
+
+#[tokio::test]
+async fn served_tenant_adopts_its_default_path_after_the_loss_of_its_entry() {
+    let cluster = Cluster::start().await;
+    let (mock, tenant) = (&cluster.mock, TENANT.replace("/app", "/old"));
+    mock.put(&tenant, manifest());
+    for (served_by, expected) in [("shop/other", "PathHasData"), ("shop/zk", "LoginPending")] {
+        edit(mock, &tenant, &format!("status: {{ensemble: {served_by}}}"));
+        cluster.reconcile().await;
+        assert_eq!(reason(mock, &tenant), expected);
+    }
+}
