@@ -15,6 +15,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeMetrics};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
@@ -25,6 +26,9 @@ use tokio::task::yield_now;
 const TASKS_BETWEEN_LOOKS: u32 = 8;
 /// Maximum number of connections in the main pool. Each works for about a millisecond before the next task runs.
 const MAIN_CONNECTIONS_MAX: usize = 128;
+/// Time after which an idle thread for blocking work ends, which frees its pages of the allocator. Periodic checks take
+/// these threads in turn, so with tokio's 10 s none would ever end.
+const IDLE_THREAD_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Starts a pool of workers, whose threads get this name. Their number follows that of the cores, up to `count_max`.
 pub fn start(name: &str, count_max: usize) -> io::Result<Runtime> {
@@ -34,6 +38,7 @@ pub fn start(name: &str, count_max: usize) -> io::Result<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(count.min(count_max))
         .thread_name(name)
+        .thread_keep_alive(IDLE_THREAD_TIMEOUT)
         .global_queue_interval(TASKS_BETWEEN_LOOKS)
         .event_interval(TASKS_BETWEEN_LOOKS)
         .enable_all()
