@@ -68,7 +68,7 @@ impl ConnectionInfo {
 
 /// Returns every connection, in the order of their ids.
 pub fn connections(clients: &ClientPort) -> Vec<ConnectionInfo> {
-    let connection = |entry: &super::port::ConnectionEntry| ConnectionInfo {
+    let connection = |entry: &super::entry::ConnectionEntry| ConnectionInfo {
         from: entry.from,
         since: entry.connection_stats.accepted_at,
         queued: entry.queued.load(Relaxed),

@@ -12,7 +12,8 @@ use std::sync::Mutex;
 
 use tracing::warn;
 
-use super::port::{ClientPort, ConnectionEntry, ConnectionGuard};
+use super::entry::ConnectionEntry;
+use super::port::{ClientPort, ConnectionGuard};
 use crate::net::lock;
 use quorate_base::{LogThrottle, Millis, SessionId};
 use quorate_core::memory_gauge::Shortage;

@@ -24,6 +24,7 @@ mod shared_parts;
 pub mod audit;
 pub mod connection_lists;
 pub mod connection_stats;
+pub mod entry;
 pub mod four_letter;
 pub mod leaks;
 pub mod port;

@@ -1,10 +1,9 @@
-//! The connections of the client port: their list, their limits, their mailboxes.
+//! The connections of the client port: their list and their limits.
 //!
 //! Invariants:
-//! * a connection counts against the limits until its guard is dropped, however it ends;
-//! * a client that does not read its replies costs bounded memory, and is then disconnected.
+//! * a connection counts against the limits until its guard is dropped, however it ends.
 //!
-//! See also: accepting (`accept`), the task of one connection (`connection`).
+//! See also: accepting (`accept`), the task of one connection (`connection`), its shared state (`entry`).
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -19,10 +18,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use super::connection_stats::ConnectionStats;
+use super::entry::ConnectionEntry;
 use super::four_letter::config::FourLetterConfig;
 use super::leaks::SessionRefusals;
-use super::mailbox::{Mailbox, MailboxFull};
 use super::request_budget::RequestBudget;
 use super::request_throttler::RequestThrottler;
 use super::shared_parts::SharedParts;
@@ -125,27 +123,6 @@ pub enum Delivery {
     One(ConnId, ConnectionMessage),
     /// Notifies several connections of watch events of txns up to this one.
     Notify(Zxid, Vec<ConnId>),
-}
-
-/// The shared state of a connection.
-pub struct ConnectionEntry {
-    pub from: SocketAddr,
-    /// Messages of the event loop that the connection has not handled.
-    pub(super) mailbox: Mailbox,
-    /// Ends the connection at once.
-    pub(super) abort: CancellationToken,
-    /// Whether the client has shown a certificate.
-    pub has_certificate: AtomicBool,
-    /// Requests received.
-    pub received: AtomicU64,
-    /// Replies and events sent.
-    pub sent: AtomicU64,
-    /// Requests in progress.
-    pub queued: AtomicU32,
-    pub connection_stats: ConnectionStats,
-    client: Mutex<Option<Arc<Client>>>,
-    /// Every user that has logged in by SASL. `client` has only the first few, shortened.
-    pub(super) sasl_users: Mutex<Vec<String>>,
 }
 
 impl ClientPort {
@@ -457,55 +434,10 @@ impl ClientPort {
 
     fn register(self: &Arc<Self>, address: SocketAddr) -> ConnectionGuard {
         let id = ConnId(self.next.fetch_add(1, Relaxed));
-        let entry = Arc::new(ConnectionEntry {
-            from: address,
-            mailbox: Mailbox::default(),
-            abort: self.context.stop.child_token(),
-            has_certificate: AtomicBool::new(false),
-            received: AtomicU64::new(0),
-            sent: AtomicU64::new(0),
-            queued: AtomicU32::new(0),
-            connection_stats: ConnectionStats::new((self.context.now)()),
-            client: Mutex::default(),
-            sasl_users: Mutex::default(),
-        });
+        let entry = Arc::new(ConnectionEntry::new(address, &self.context));
 
         lock(&self.connections).insert(id, Arc::clone(&entry));
         ConnectionGuard { id, entry, clients: Arc::clone(self) }
-    }
-}
-
-impl ConnectionEntry {
-    /// Returns the session and the users; `None` before the session is granted.
-    pub fn client(&self) -> Option<Arc<Client>> {
-        lock(&self.client).clone()
-    }
-
-    /// Puts a message into the mailbox. Returns whether the connection's task must be woken.
-    fn deliver(&self, message: ConnectionMessage, context: &ClientPortContext) -> bool {
-        let stats = &context.stats;
-        // An immediate close bypasses the mailbox, which a stuck connection would not read.
-        if let ConnectionMessage::Close(CloseMode::Immediate) = message {
-            stats.connections_dropped.add(1);
-            self.abort.cancel();
-            return false;
-        }
-
-        // A last resort. Reading stops much earlier, but by estimates of the replies, which may be too low.
-        let bytes_max = context.service.settings.backlog_bytes_max().saturating_mul(4);
-        match self.mailbox.push(message, bytes_max) {
-            Ok(must_wake) => must_wake,
-            Err(MailboxFull { reply_bytes }) => {
-                if !self.abort.is_cancelled() {
-                    if let Some(suppressed) = context.tls.clients.record_rejection() {
-                        warn!(from = %self.from, reply_bytes, suppressed, "closing slow client: reply queue full; raise quorate.clientOutstandingInKb");
-                    }
-                    stats.connections_dropped.add(1);
-                    self.abort.cancel();
-                }
-                false
-            }
-        }
     }
 }
 

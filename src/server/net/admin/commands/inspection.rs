@@ -21,7 +21,8 @@ use tokio::sync::Semaphore;
 
 use super::{HttpResponse, parameter, refused, snapshot_transfer, success};
 use crate::monitors::session_recorder;
-use crate::net::client::port::{ClientPort, ClientPortContext, ConnectionEntry};
+use crate::net::client::entry::ConnectionEntry;
+use crate::net::client::port::{ClientPort, ClientPortContext};
 use crate::net::client::traffic::add_watches;
 use quorate_base::{ConnId, ServerId, SessionId, Zxid};
 use quorate_core::proto::request::WatcherKind;
