@@ -8,7 +8,7 @@
 //! the leader keeps the [`prefix`] and the stat of each node changed by a txn in flight, and computes the digest as
 //! that of the previous txn (or of the tree), minus the old part of every changed node, plus the new one.
 //!
-//! See also: maintaining the sum (`data_tree`).
+//! See also: maintaining the sum (`data_tree::changes`).
 
 use std::collections::VecDeque;
 
