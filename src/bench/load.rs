@@ -2,17 +2,18 @@
 //!
 //! Invariants:
 //! * each connection keeps a fixed number of requests in flight, so that the servers determine the rate;
-//! * nodes created by a load are removed at its end.
+//! * nodes created by a load are removed at its end, unless the caller keeps them.
 //!
 //! See also: one client (`worker`), starting servers (`compare`).
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -89,6 +90,10 @@ pub struct LoadState {
     /// Times without a successful request.
     pub gaps: Gaps,
     stop: CancellationToken,
+    is_paused: AtomicBool,
+    /// Shared by the clients that have requests in flight, and held exclusively during a pause.
+    turn: Arc<RwLock<()>>,
+    keeps_nodes: AtomicBool,
 }
 
 impl LoadState {
@@ -97,7 +102,21 @@ impl LoadState {
         let phase = AtomicU8::new(LoadPhase::WarmingUp as u8);
         let (answers, longest_us) = (AtomicU64::new(0), AtomicU64::new(0));
         let (gaps, stop) = (Gaps::new(Instant::now()), CancellationToken::new());
-        Arc::new(LoadState { phase, answers, longest_us, gaps, stop })
+        let (is_paused, turn, keeps_nodes) = Default::default();
+        Arc::new(LoadState { phase, answers, longest_us, gaps, stop, is_paused, turn, keeps_nodes })
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Relaxed)
+    }
+
+    /// Waits for the end of a pause. The next pause begins only after the guard is dropped.
+    pub async fn take_turn(&self) -> RwLockReadGuard<'_, ()> {
+        self.turn.read().await
+    }
+
+    pub fn keeps_nodes(&self) -> bool {
+        self.keeps_nodes.load(Ordering::Relaxed)
     }
 
     pub fn phase(&self) -> LoadPhase {
@@ -139,6 +158,7 @@ pub struct Load {
     /// When the measurement began; `None` while warming up.
     begun: Option<Instant>,
     nodes: Nodes,
+    pause: Option<OwnedRwLockWriteGuard<()>>,
 }
 
 impl Load {
@@ -200,7 +220,7 @@ impl Load {
         for (connection, route, work) in open {
             running.spawn(worker::load(connection, route, work, Arc::clone(&state)));
         }
-        Ok(Load { state, running, begun: None, nodes })
+        Ok(Load { state, running, begun: None, nodes, pause: None })
     }
 
     /// Lets the load run for a time.
@@ -238,6 +258,24 @@ impl Load {
         self.begun = Some(now);
     }
 
+    /// Stops sending, and waits for the replies in flight. Clients send no pings during the pause.
+    pub(crate) async fn pause(&mut self) {
+        if !self.state.is_paused.swap(true, Ordering::Relaxed) {
+            self.pause = Some(Arc::clone(&self.state.turn).write_owned().await);
+        }
+    }
+
+    pub(crate) fn resume(&mut self) {
+        self.state.is_paused.store(false, Ordering::Relaxed);
+        self.pause = None;
+    }
+
+    /// Like [`stop`](Self::stop), for servers whose data is removed next.
+    pub(crate) async fn stop_keeping_nodes(self) -> anyhow::Result<LoadResult> {
+        self.state.keeps_nodes.store(true, Ordering::Relaxed);
+        self.stop().await
+    }
+
     /// Stops the load and removes its nodes. Returns the results.
     pub async fn stop(mut self) -> anyhow::Result<LoadResult> {
         // Read the time and the gaps first, so that they include neither the wait for the clients nor the cleanup.
@@ -245,12 +283,15 @@ impl Load {
         let time = self.begun.map_or(Duration::ZERO, |begun| now - begun);
         let longest = self.state.gaps.longest(now);
         self.state.enter(LoadPhase::Stopped);
+        self.resume();
 
         let mut counts = Counts::default();
         while let Some(ended) = self.running.join_next().await {
             counts.add(&ended.context("a client task failed")??);
         }
-        self.nodes.remove().await?;
+        if !self.state.keeps_nodes() {
+            self.nodes.remove().await?;
+        }
         Ok(LoadResult { counts, time, longest })
     }
 }

@@ -10,6 +10,8 @@ pub struct Memory {
     pub resident: u64,
     /// The maximum since the process started.
     pub peak: u64,
+    /// The part that no file backs, if the kernel reports it.
+    pub private: Option<u64>,
 }
 
 impl Memory {
@@ -22,7 +24,7 @@ impl Memory {
             let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
             kib.map(|kib| kib * 1_024).with_context(|| format!("cannot find {key} in {path}"))
         };
-        Ok(Memory { resident: bytes("VmRSS")?, peak: bytes("VmHWM")? })
+        Ok(Memory { resident: bytes("VmRSS")?, peak: bytes("VmHWM")?, private: bytes("RssAnon").ok() })
     }
 }
 

@@ -53,6 +53,15 @@ impl Nodes {
         Ok(Nodes { servers: Arc::clone(servers), root, keys, clients })
     }
 
+    /// Returns the nodes below `root`, which another process creates and removes.
+    pub(crate) fn existing(servers: Targets, root: &str) -> Nodes {
+        Nodes { servers: Arc::new(servers), root: root.to_owned(), keys: 0, clients: 0 }
+    }
+
+    pub(crate) fn root(&self) -> &str {
+        &self.root
+    }
+
     /// Returns the parent of the keys.
     pub fn keys(&self) -> String {
         format!("{}/{KEYS}", self.root)
@@ -130,7 +139,7 @@ async fn remove_one(control: &mut Connection, path: &str) -> anyhow::Result<()> 
 }
 
 /// Returns the names of a node's children; empty if the node does not exist.
-async fn children(control: &mut Connection, path: &str) -> anyhow::Result<Vec<String>> {
+pub async fn children(control: &mut Connection, path: &str) -> anyhow::Result<Vec<String>> {
     let listed = match control.request(Op::GetChildren, |body| body.string(path).bool(false)).await? {
         Ok(listed) => listed,
         Err(NO_NODE) => return Ok(Vec::new()),

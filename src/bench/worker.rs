@@ -192,7 +192,7 @@ pub async fn load(
 
     // Errors are ignored: `Nodes::remove` removes the remaining nodes.
     let delete = &work.templates[Operation::Delete as usize];
-    if bulk(&mut connection, delete, work.oldest..work.next, &[]).await.is_ok() {
+    if state.keeps_nodes() || bulk(&mut connection, delete, work.oldest..work.next, &[]).await.is_ok() {
         drop(connection.close().await);
     }
     Ok(counts)
@@ -206,17 +206,21 @@ async fn send_requests(
     counts: &mut Counts,
     state: &LoadState,
 ) -> anyhow::Result<()> {
-    loop {
-        if state.phase() != LoadPhase::Stopped {
-            work.fill(connection);
-        } else if connection.in_flight() == 0 {
-            return Ok(());
+    while state.phase() != LoadPhase::Stopped {
+        let _turn = state.take_turn().await;
+        loop {
+            if state.phase() != LoadPhase::Stopped && !state.is_paused() {
+                work.fill(connection);
+            } else if connection.in_flight() == 0 {
+                break;
+            }
+            connection.flush().await?;
+            let frame =
+                timeout(SILENCE_MAX, connection.frame()).await.context("the server does not respond")??;
+            count(connection, frame, counts, state)?;
         }
-        connection.flush().await?;
-        let frame =
-            timeout(SILENCE_MAX, connection.frame()).await.context("the server does not respond")??;
-        count(connection, frame, counts, state)?;
     }
+    Ok(())
 }
 
 /// Counts a frame and all that arrived with it.

@@ -5,6 +5,7 @@
 //!
 //! See also: computing the figures (`bench`).
 
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Child, Command, Stdio};
 
 use nix::sys::signal::Signal;
@@ -32,6 +33,49 @@ fn single_writer_benchmark_runs_without_zookeeper() {
     // With one request at a time, the median cannot be far above the mean time per request.
     assert!(p50_ms <= 2_000.0 / rate, "{found}");
     assert_eq!(dir.names("bench"), [""; 0], "its data is gone");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+fn baseline_runs_its_own_servers_and_lock_client() {
+    let dir = Dir::new();
+    let (baseline, calls) = (dir.path("baseline"), dir.path("calls"));
+    let script = format!("#!/bin/sh\necho \"$1\" >>\"$CALLS\"\nexec '{PROGRAM}' \"$@\"\n");
+    std::fs::write(&baseline, script).unwrap();
+    std::fs::set_permissions(&baseline, std::fs::Permissions::from_mode(0o755)).unwrap();
+
+    let mut command = isolated(PROGRAM);
+    command.args("bench compare --loads pipelined,lock --rounds 1 --slices 5 --json --baseline".split(' '));
+    command.arg(baseline).arg("--data").arg(dir.path("bench"));
+    command.env("CALLS", &calls).env("QUORATE_AUTH_FILE", dir.path("of-other-servers"));
+    let output = ProgramOutput::new(command.output().unwrap()).expect_success();
+
+    let found: serde_json::Value = serde_json::from_str(&output).unwrap();
+    assert_eq!(found["rows"].as_array().unwrap().len(), 4, "{found}");
+    for row in found["rows"].as_array().unwrap() {
+        let [old, new] = ["baseline", "quorate"].map(|product| row[product][0].as_f64().unwrap());
+        assert!(new > 0.0 && (row["relative"].as_f64().unwrap() - new / old).abs() < 1e-6, "{row}");
+    }
+    assert_eq!(std::fs::read_to_string(calls).unwrap(), "--version\nserver\nserver\nbench\n");
+    assert_eq!(dir.names("bench"), [""; 0], "its data is gone");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+fn unusable_baseline_is_refused() {
+    let dir = Dir::new();
+    for (arguments, status, reason) in [
+        ("--baseline ./missing", 1, "cannot run --baseline ./missing"),
+        ("--baseline true", 1, "true is not a Quorate program"),
+        ("--baseline true --only writer", 1, "choose loads by --loads"),
+        ("--loads writer", 2, "--baseline"),
+        ("--loads writer --zookeeper lib", 2, "cannot be used with"),
+    ] {
+        let mut command = isolated(PROGRAM);
+        command.args(["bench", "compare", "--data"]).arg(dir.path("bench")).args(arguments.split(' '));
+        let stderr = ProgramOutput::new(command.output().unwrap()).expect_failure(status);
+        assert!(stderr.contains(reason), "{arguments}: {stderr}");
+    }
 }
 
 fn compare_writer(dir: &Dir, more: &str) -> Command {

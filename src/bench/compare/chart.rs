@@ -15,8 +15,10 @@ const ROW_HEIGHT: f64 = 26.0;
 const BAR_HEIGHT: f64 = 16.0;
 const TOP: f64 = 48.0;
 
-/// Draws a bar for each ratio.
-pub fn draw(ratios: &[(String, f64)]) -> String {
+/// Draws a bar for each ratio to the product `other`.
+pub fn draw(other: &str, ratios: &[(String, f64)]) -> String {
+    let other = escape(other);
+
     // The scale always includes the ratio 1, so that its mark is on the chart.
     let most = ratios.iter().map(|(_, ratio)| *ratio).fold(1.0, f64::max);
     let scale = BARS_WIDTH / most;
@@ -26,7 +28,7 @@ pub fn draw(ratios: &[(String, f64)]) -> String {
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
          font-family=\"sans-serif\" font-size=\"13\">\n\
          <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n\
-         <text x=\"16\" y=\"26\" font-size=\"16\">Quorate: how many times better than ZooKeeper</text>\n"
+         <text x=\"16\" y=\"26\" font-size=\"16\">Quorate: how many times better than {other}</text>\n"
     );
 
     for (at, (name, ratio)) in ratios.iter().enumerate() {
@@ -65,7 +67,7 @@ mod tests {
 
     #[test]
     fn bars_share_one_scale() {
-        let svg = draw(&[("reads <64>".into(), 8.0), ("sets".into(), 2.0)]);
+        let svg = draw("ZooKeeper", &[("reads <64>".into(), 8.0), ("sets".into(), 2.0)]);
         assert!(svg.contains("reads &lt;64&gt;") && svg.contains("width=\"480.0\""), "{svg}");
         assert!(svg.contains("width=\"120.0\"") && svg.ends_with("</svg>\n"), "{svg}");
     }

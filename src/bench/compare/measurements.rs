@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! * each group starts a fresh ensemble, and stops it at its end;
+//! * a load of one connection uses a follower, if there is one;
 //! * a value records whether a snapshot was taken during the measurement, and whether the host disturbed it.
 //!
 //! See also: the table (`rows`).
@@ -20,7 +21,7 @@ use super::rows::{Group, Row, Value};
 use crate::connection::{Connection, bulk, keep};
 use crate::load::{Load, LoadArgs, LoadPhase, LoadState};
 use crate::measured::LoadResult;
-use crate::memory::to_mib;
+use crate::memory::{Memory, to_mib};
 use crate::nodes::make;
 use crate::request::{Template, digits};
 use quorate_client::transport::Transport;
@@ -35,7 +36,7 @@ const THOROUGH: MeasureLimits = MeasureLimits { measured: Duration::from_secs(5)
 const QUICK: MeasureLimits = MeasureLimits { measured: Duration::from_secs(4), tries_max: 1 };
 /// A measurement counts as disturbed if the host took more than this share of CPU time. At a share of 0.1 the p99
 /// latency doubles.
-const STOLEN_MAX: f64 = 0.01;
+pub(super) const STOLEN_MAX: f64 = 0.01;
 /// Bytes of data in the nodes of a load.
 const SIZE_BYTES: u32 = 256;
 /// Nodes that a load reads and sets.
@@ -53,6 +54,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 const WHOLE_AFTER: Duration = Duration::from_secs(1);
 /// The time limit for the next snapshot.
 const SNAPSHOT_WAIT: Duration = Duration::from_secs(300);
+/// Idle time before memory counts as at rest. A server returns freed memory within seconds.
+const REST: Duration = Duration::from_secs(10);
 /// Number of watches in the large case, and number of sessions that hold them.
 const WATCHES: u64 = 200_000;
 const WATCHING: u64 = 200;
@@ -68,13 +71,14 @@ pub async fn measure(
         Group::Sets => sets(product, place).await,
         Group::Writer => writer(product, place).await,
         Group::Sessions => sessions(product, place).await,
+        Group::Memory => memory(product, place).await,
         Group::Tree => tree(product, place).await,
         Group::Scale => scale(product, place).await,
     }
 }
 
 /// Returns a load with 256 bytes of data per node.
-fn load(mix: &str, connections: u32, pipeline: u32) -> LoadArgs {
+pub(super) fn load(mix: &str, connections: u32, pipeline: u32) -> LoadArgs {
     LoadArgs {
         mix: mix.parse().expect("the built-in mixes are valid"),
         connections,
@@ -144,7 +148,7 @@ async fn paced_cell(running: &Running, args: LoadArgs, pace: MeasureLimits) -> a
 }
 
 async fn once(running: &Running, args: LoadArgs, time: Duration) -> anyhow::Result<Cell> {
-    let mut load = Load::start(&args, &running.hosts()).await?;
+    let mut load = Load::start(&args, &running.hosts_with_leader_last().await?.join(",")).await?;
     load.pass(WARM_UP).await?;
     let (cpu, before, begun) = (running.cpu()?, running.snapshots()?, cpu_time::CpuTime::now()?);
     load.measure();
@@ -162,7 +166,7 @@ async fn loads(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(
     // Warm up with all kinds of operations, so that a JVM has compiled its hot code.
     let mixed = load("read=4,set=2,create=1,delete=1", 64, 16);
     let mut mixed = Load::start(&mixed, &running.hosts()).await?;
-    mixed.pass(JVM_WARM_UP).await?;
+    mixed.pass(if let Product::ZooKeeper { .. } = product { JVM_WARM_UP } else { WARM_UP }).await?;
     mixed.stop().await?;
 
     let mut found = Vec::new();
@@ -312,6 +316,24 @@ pub async fn settle(running: &Running) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Measures the private memory of the largest member, with 200,000 nodes.
+async fn memory(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
+    let running = Running::start(product, place).await?;
+    fill(&running.hosts(), 200).await?;
+    settle(&running).await?;
+    tokio::time::sleep(REST).await;
+
+    let mut largest = 0;
+    for pid in running.pids() {
+        largest = largest.max(Memory::of(pid)?.private.context("this kernel does not report RssAnon")?);
+    }
+    running.stop().await?;
+    Ok(vec![(
+        Row::PrivateMemory,
+        Value { number: to_mib(largest), has_snapshot: false, is_disturbed: false },
+    )])
 }
 
 async fn tree(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {

@@ -1,11 +1,13 @@
-//! Starts Apache ZooKeeper or this program on this machine, measures it, and compares the results.
+//! Starts Apache ZooKeeper or a Quorate program on this machine, measures it, and compares the results.
 
 pub mod chart;
 mod cpu_time;
 mod delays;
+mod lock_client;
 pub mod measurements;
 mod product;
 mod rows;
+pub mod slices;
 pub mod storms;
 
 pub use delays::DelayArgs;
@@ -16,4 +18,4 @@ pub use rows::{Group, LEGEND, Rounds, Row, Value};
 pub const JARS: &str = "--zookeeper DIR: the directory with Apache ZooKeeper's jars is missing. Use the folder lib of \
 apache-zookeeper-3.10.0-bin.tar.gz from https://zookeeper.apache.org/releases.html, \
 or org.apache.zookeeper:zookeeper:3.10.0 and its runtime dependencies from Maven Central; \
-or use --only GROUP or --storm NAME to measure Quorate alone";
+or use --baseline FILE to compare with another Quorate, or --only GROUP or --storm NAME to measure Quorate alone";

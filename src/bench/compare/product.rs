@@ -53,6 +53,8 @@ pub enum Product {
     },
     /// This program.
     Quorate { program: PathBuf },
+    /// Another Quorate program, in ZooKeeper's place.
+    Baseline { program: PathBuf, version: String },
 }
 
 /// The directory, the size and the conditions of an ensemble.
@@ -93,11 +95,23 @@ impl Product {
         Ok(Product::ZooKeeper { java, jars, logback, version })
     }
 
+    /// Asks another Quorate program for its version.
+    pub async fn baseline(program: &Path) -> anyhow::Result<Product> {
+        let output = Command::new(program).arg("--version").stdin(Stdio::null()).output().await;
+        let output = output.with_context(|| format!("cannot run --baseline {}", program.display()))?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let version = text.strip_prefix("quorate ").and_then(|rest| rest.split_whitespace().next());
+        let version =
+            version.with_context(|| format!("--baseline {} is not a Quorate program", program.display()))?;
+        Ok(Product::Baseline { program: program.to_owned(), version: version.to_owned() })
+    }
+
     /// Returns the product's name in tables.
     pub fn name(&self) -> String {
         match self {
             Product::ZooKeeper { version, .. } => format!("ZooKeeper {version}"),
             Product::Quorate { .. } => "Quorate".to_owned(),
+            Product::Baseline { version, .. } => format!("baseline {version}"),
         }
     }
 
@@ -113,7 +127,7 @@ impl Product {
                     .arg(config);
                 command
             }
-            Product::Quorate { program } => {
+            Product::Quorate { program } | Product::Baseline { program, .. } => {
                 let mut command = Command::new(program);
                 command.args(["server", "--config"]).arg(config);
                 command
@@ -218,6 +232,16 @@ impl Running {
     pub fn hosts(&self) -> String {
         let hosts = self.members.iter().map(Member::host);
         hosts.collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns the members' addresses in an order that puts a lone client on a follower, whoever won the election.
+    pub async fn hosts_with_leader_last(&self) -> anyhow::Result<Vec<String>> {
+        let mut hosts = Vec::new();
+        for member in &self.members {
+            hosts.push((words::mode_in(&member.query("srvr").await?) == Some("leader"), member.host()));
+        }
+        hosts.sort_by_key(|(is_leader, _)| *is_leader);
+        Ok(hosts.into_iter().map(|(_, host)| host).collect())
     }
 
     /// Returns the CPU time of all members so far.

@@ -1,7 +1,7 @@
 //! The rows of the comparison: their names and units, and their medians as a table.
 //!
 //! Invariants:
-//! * a ratio above 1 means that Quorate is better, also for rows in which less is better.
+//! * "better by" above 1 means that Quorate is better, also for rows in which less is better.
 //!
 //! See also: measuring (`measurements`).
 
@@ -19,7 +19,9 @@ const DISTURBED_MARK: &str = "‡";
 /// Explains the rows, columns and marks of the table.
 pub const LEGEND: &str = "\
 64×16: 64 connections, each with 16 requests in flight
+1×1, 1×16, lock: with several members, the client is on a follower
 better by: how many times better Quorate is, by its rate, time or memory
+relative: Quorate's figure divided by that of --baseline, as the median of the rounds
 †: a snapshot was taken during the measurement
 ‡: the host took CPU time away in every attempt";
 
@@ -34,6 +36,8 @@ pub enum Group {
     Writer,
     /// Memory of idle sessions.
     Sessions,
+    /// Private memory at rest, with 200,000 nodes.
+    Memory,
     /// Memory, snapshots and restart with a million nodes.
     Tree,
     /// Growth of the cost of an operation with the tree; Quorate only.
@@ -51,6 +55,8 @@ pub enum Row {
     CpuPerSet,
     /// Creates per second.
     Creates,
+    /// CPU time of all members together for each of those.
+    CpuPerCreate,
     /// Operations per second, nine reads to a set.
     MostlyReads,
     /// p99 latency of those operations.
@@ -65,10 +71,18 @@ pub enum Row {
     CpuPerSetAlone,
     /// Sets per second of one connection with 16 requests in flight.
     SetsPipelined,
+    /// CPU time of all members together for each of those.
+    CpuPerSetPipelined,
     /// CPU time of the servers per read.
     CpuPerRead,
     /// Watch events per second.
     Events,
+    /// Hand-overs per second of a lock with one waiter.
+    HandOvers,
+    /// CPU time of all members together for each of those.
+    CpuPerHandOver,
+    /// Memory that no file backs, of an idle member with 200,000 nodes.
+    PrivateMemory,
     /// Memory with a million nodes.
     Filled,
     /// Peak memory while a snapshot is taken, as a multiple of `Filled`.
@@ -112,6 +126,7 @@ impl Row {
             Row::Sets => ("sets, 64×16", "/s", Better::More),
             Row::CpuPerSet => ("CPU of all members per set, 64×16", "µs", Better::Less),
             Row::Creates => ("creates, 64×16", "/s", Better::More),
+            Row::CpuPerCreate => ("CPU of all members per create, 64×16", "µs", Better::Less),
             Row::MostlyReads => ("90 % reads, 64×16", "/s", Better::More),
             Row::MostlyReadsP99 => ("90 % reads, 64×16, p99", "ms", Better::Less),
             Row::SetsAlone => ("sets, 1×1", "/s", Better::More),
@@ -119,8 +134,12 @@ impl Row {
             Row::SetsAloneP99 => ("sets, 1×1, p99", "ms", Better::Less),
             Row::CpuPerSetAlone => ("CPU of all members per set, 1×1", "µs", Better::Less),
             Row::SetsPipelined => ("sets, 1×16", "/s", Better::More),
+            Row::CpuPerSetPipelined => ("CPU of all members per set, 1×16", "µs", Better::Less),
             Row::CpuPerRead => ("server CPU per read, 64×16", "µs", Better::Less),
             Row::Events => ("1,000 persistent watchers, events", "/s", Better::More),
+            Row::HandOvers => ("lock with one waiter, hand-overs", "/s", Better::More),
+            Row::CpuPerHandOver => ("CPU of all members per hand-over", "µs", Better::Less),
+            Row::PrivateMemory => ("private memory with 200,000 znodes of 100 B", "MiB", Better::Less),
             Row::Filled => ("RSS with 1 M znodes of 100 B", "MiB", Better::Less),
             Row::SnapshotPeak => ("its peak during a snapshot, relative to that", "×", Better::Less),
             Row::Restart => ("restart with 1 M znodes", "s", Better::Less),
@@ -169,10 +188,10 @@ impl RowInfo {
 /// The values of all rounds, by row.
 #[derive(Debug, Default)]
 pub struct Rounds {
-    zookeeper: Values,
+    other: Values,
     quorate: Values,
-    /// ZooKeeper's name with its version.
-    name: String,
+    /// The product with which Quorate is compared.
+    other_product: Option<Product>,
 }
 
 type Values = BTreeMap<Row, Vec<Value>>;
@@ -181,13 +200,22 @@ impl Rounds {
     /// Adds a value of a round.
     pub fn add(&mut self, product: &Product, row: Row, value: Value) {
         let values = match product {
-            Product::ZooKeeper { .. } => {
-                self.name = product.name();
-                &mut self.zookeeper
+            Product::ZooKeeper { .. } | Product::Baseline { .. } => {
+                self.other_product = Some(product.clone());
+                &mut self.other
             }
             Product::Quorate { .. } => &mut self.quorate,
         };
         values.entry(row).or_default().push(value);
+    }
+
+    /// Returns the name of the product with which Quorate is compared.
+    pub fn other_name(&self) -> String {
+        self.other_product.as_ref().map_or("ZooKeeper".to_owned(), Product::name)
+    }
+
+    fn has_baseline(&self) -> bool {
+        matches!(self.other_product, Some(Product::Baseline { .. }))
     }
 
     /// Returns the factor by which Quorate is better, for each row that both have.
@@ -196,27 +224,40 @@ impl Rounds {
     }
 
     fn ratio(&self, row: Row) -> Option<f64> {
-        let (zookeeper, quorate) = (median(&self.zookeeper, row)?, median(&self.quorate, row)?);
         let ratio = match row.info().better {
-            Better::More => quorate.number / zookeeper.number,
-            Better::Less => zookeeper.number / quorate.number,
+            Better::More => self.relative(row)?,
+            Better::Less => self.relative(row)?.recip(),
             Better::Neither => return None,
         };
         ratio.is_finite().then_some(ratio)
     }
 
+    /// Returns Quorate's figure divided by that of the other product.
+    fn relative(&self, row: Row) -> Option<f64> {
+        let relative = if self.has_baseline() {
+            // The two values of a round had the same disturbances, which two medians need not have had.
+            let pairs = self.quorate.get(&row)?.iter().zip(self.other.get(&row)?);
+            middle(pairs.map(|(quorate, other)| quorate.number / other.number).collect())?
+        } else {
+            median(&self.quorate, row)?.number / median(&self.other, row)?.number
+        };
+        relative.is_finite().then_some(relative)
+    }
+
     /// Returns the medians as a table in Markdown.
     pub fn to_table(&self) -> String {
-        let other = if self.name.is_empty() { "ZooKeeper" } else { &self.name };
+        let (other, last) = (self.other_name(), if self.has_baseline() { "relative" } else { "better by" });
         let mut lines =
-            vec![format!("| What | {other} | Quorate | better by |"), "| --- | --- | --- | --- |".to_owned()];
+            vec![format!("| What | {other} | Quorate | {last} |"), "| --- | --- | --- | --- |".to_owned()];
 
         for row in self.quorate.keys() {
             let Some(quorate) = median(&self.quorate, *row) else { continue };
-            let (info, zookeeper) = (row.info(), median(&self.zookeeper, *row));
-            let zookeeper = zookeeper.map_or("–".to_owned(), |value| info.format(value));
-            let ratio = self.ratio(*row).map_or("–".to_owned(), |ratio| format!("{ratio:.1}×"));
-            lines.push(format!("| {} | {zookeeper} | {} | {ratio} |", info.name, info.format(quorate)));
+            let info = row.info();
+            let other = median(&self.other, *row).map_or("–".to_owned(), |value| info.format(value));
+            let (ratio, digits) =
+                if self.has_baseline() { (self.relative(*row), 2) } else { (self.ratio(*row), 1) };
+            let ratio = ratio.map_or("–".to_owned(), |ratio| format!("{ratio:.digits$}×"));
+            lines.push(format!("| {} | {other} | {} | {ratio} |", info.name, info.format(quorate)));
         }
 
         format!("{}\n\n{LEGEND}", lines.join("\n"))
@@ -227,31 +268,36 @@ impl Rounds {
         let numbers = |values: &Values, row: Row| -> Vec<f64> {
             values.get(&row).into_iter().flatten().map(|value| value.number).collect()
         };
+        let other = if self.has_baseline() { "baseline" } else { "zookeeper" };
         let rows = self.quorate.keys().map(|row| {
             let info = row.info();
             serde_json::json!({
                 "name": info.name,
                 "unit": info.unit,
-                "zookeeper": numbers(&self.zookeeper, *row),
+                other: numbers(&self.other, *row),
                 "quorate": numbers(&self.quorate, *row),
                 "betterBy": self.ratio(*row),
+                "relative": self.relative(*row),
             })
         });
-        serde_json::json!({ "zookeeper": self.name, "rows": rows.collect::<Vec<_>>() })
+        let name = self.other_product.as_ref().map(Product::name).unwrap_or_default();
+        serde_json::json!({ other: name, "rows": rows.collect::<Vec<_>>() })
     }
 }
 
 /// Returns the median of a row. It is marked if any of the values is.
 fn median(values: &Values, row: Row) -> Option<Value> {
     let values = values.get(&row)?;
-    let mut numbers: Vec<f64> = values.iter().map(|value| value.number).collect();
-    numbers.sort_by(f64::total_cmp);
-    let number = *numbers.get(numbers.len() / 2)?;
     Some(Value {
-        number,
+        number: middle(values.iter().map(|value| value.number).collect())?,
         has_snapshot: values.iter().any(|value| value.has_snapshot),
         is_disturbed: values.iter().any(|value| value.is_disturbed),
     })
+}
+
+fn middle(mut numbers: Vec<f64>) -> Option<f64> {
+    numbers.sort_by(f64::total_cmp);
+    numbers.get(numbers.len() / 2).copied()
 }
 
 #[cfg(test)]
@@ -261,6 +307,22 @@ mod tests {
     fn zookeeper() -> Product {
         let (java, jars, logback) = Default::default();
         Product::ZooKeeper { java, jars, logback, version: "3.9.5".into() }
+    }
+
+    #[test]
+    fn baseline_is_compared_round_by_round() {
+        let mut rounds = Rounds::default();
+        let quorate = Product::Quorate { program: Default::default() };
+        let baseline = Product::Baseline { program: Default::default(), version: "0.3.0".into() };
+        for (old, new) in [(20.0, 16.0), (30.0, 33.0), (50.0, 40.0)] {
+            let value = |number| Value { number, has_snapshot: false, is_disturbed: false };
+            rounds.add(&baseline, Row::CpuPerSet, value(old));
+            rounds.add(&quorate, Row::CpuPerSet, value(new));
+        }
+        let table = rounds.to_table();
+        assert!(table.starts_with("| What | baseline 0.3.0 | Quorate | relative |"), "{table}");
+        assert!(table.contains("| 30.0 µs | 33.0 µs | 0.80× |"), "{table}");
+        assert_eq!(rounds.to_json()["rows"][0]["betterBy"], 1.25);
     }
 
     #[test]
