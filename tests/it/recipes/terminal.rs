@@ -9,7 +9,7 @@ use super::script::{HOLD, Script, output_of, start};
 use crate::testkit::needs::lacks_tools;
 use crate::testkit::process::signal;
 
-const TOOLS: &[&str] = &["bash", "script"];
+const TOOLS: &[&str] = &["bash", "perl", "script"];
 
 /// A script of bash on a terminal.
 struct Terminal(Script);
@@ -70,8 +70,10 @@ async fn ctrl_c_and_sigint_each_reach_the_command_once() {
         return;
     }
     let (_ensemble, servers) = start(1);
-    let job = "trap 'echo count=$((++n))' INT; trap 'echo total=$n; exit' TERM
-               read _ _ _ id _ </proc/$PPID/stat; sleep 1; echo quorate=$id; while :; do sleep 0.05; done";
+    // Bash cannot count them: it loses a SIGINT that arrives just after its trap has run.
+    let job = r#"read _ _ _ id _ </proc/$PPID/stat; exec perl -le '
+        $SIG{INT} = sub { print "count=", ++$n }; $SIG{TERM} = sub { print "total=$n"; exit };
+        sleep 1; print "quorate=@ARGV"; sleep 1 while 1' $id"#;
     let mut terminal = Terminal::open(&servers, "trap 'echo caller=interrupted' INT; job; :", job);
     let quorate = terminal.text_after("quorate=").await.parse().unwrap();
 
@@ -90,7 +92,7 @@ async fn command_that_handles_sigquit_survives_the_quit_key() {
         return;
     }
     let (_ensemble, servers) = start(1);
-    let job = "ulimit -c 0; trap 'sleep 0.3; exit 7' QUIT; echo ready; while :; do sleep 0.05; done";
+    let job = r#"exec perl -le '$SIG{QUIT} = sub { sleep 1; exit 7 }; print "ready"; sleep 1 while 1'"#;
     let mut terminal = Terminal::open(&servers, "set -m; job; echo status=$?", job);
     terminal.text_after("ready").await;
     terminal.press("\x1c").await;
