@@ -88,7 +88,7 @@ fn choose(selection: &[&str]) -> anyhow::Result<Vec<&'static Scenario>> {
 
 /// Prints the cluster's rows of docs/benchmarks.md, and returns how many figures exceed their limit.
 async fn measure_figures() -> anyhow::Result<usize> {
-    prepare_cluster().await?;
+    install().await.context("cannot install the operator")?;
     support::cluster::create_namespace("figures").await?;
     let missed = scenarios::figures::measure("figures").await?;
     support::cluster::delete_namespace("figures", Duration::from_secs(120)).await?;
@@ -97,7 +97,7 @@ async fn measure_figures() -> anyhow::Result<usize> {
 
 /// Runs the scenarios, prints a summary, and returns how many failed.
 async fn run_scenarios(chosen: Vec<&'static Scenario>, coverage: Coverage) -> anyhow::Result<usize> {
-    prepare_cluster().await?;
+    install().await.context("cannot install the operator")?;
 
     let started = Instant::now();
     let outcomes = tokio::select! {
@@ -147,33 +147,6 @@ async fn run_one(scenario: &'static Scenario, coverage: Coverage) -> Outcome {
     report.log("started");
     let result = scenario.run(coverage, &report).await;
     report.finish(result, started.elapsed())
-}
-
-async fn prepare_cluster() -> anyhow::Result<()> {
-    pin_images().await.context("cannot pin the images")?;
-    install().await.context("cannot install the operator")
-}
-
-/// A DaemonSet that uses every image on every node. The kubelet deletes unused images when the disk is nearly full, even the
-/// pause image of every pod, and there is no registry to pull them from again.
-const IMAGES: &str = r#"{
-    apiVersion: apps/v1, kind: DaemonSet, metadata: {name: images}, spec: {
-        selector: {matchLabels: {app: images}}, template: {
-            metadata: {labels: {app: images}}, spec: {
-                terminationGracePeriodSeconds: 0,
-                initContainers: [
-                    {name: members, image: "quorate:dev", imagePullPolicy: Never, args: [--version]},
-                    {name: anyone, image: "quorate:anyone", imagePullPolicy: Never, args: [--version]}],
-                containers: [
-                    {name: pause, image: "quorate-kube/pause:1", imagePullPolicy: Never},
-                    {name: tools, image: "quorate-kube/tools:1", imagePullPolicy: Never,
-                     command: [sleep, "2147483647"]}]}}}}"#;
-
-async fn pin_images() -> anyhow::Result<()> {
-    support::cluster::apply("default", IMAGES).await?;
-    support::cluster::kubectl("default", &["rollout", "status", "daemonset/images", "--timeout=60s"])
-        .await
-        .map(drop)
 }
 
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/quorate");

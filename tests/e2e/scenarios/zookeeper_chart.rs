@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use crate::scenarios::{CHANGE_TIMEOUT, READY_TIMEOUT, ROLLOUT_TIMEOUT};
 use crate::support::checker::{Checker, connect};
-use crate::support::cluster::{POLL_INTERVAL, apply, client_address, json, kubectl, run, until, wait};
+use crate::support::cluster::{POLL_INTERVAL, client_address, json, kubectl, run, until, wait};
 use crate::support::report::{Disruption, Report};
 
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/charts/zookeeper");
@@ -30,14 +30,6 @@ const APPLICATION_VALUES: &str = r#"{zookeeper: {
 
 /// When a pod is deleted after the first one has been replaced: within the minute for which the takeover then pauses.
 const DELETION_DELAY: Duration = Duration::from_secs(15);
-
-/// Uses the image of Apache ZooKeeper on every node, so that the kubelet does not delete it before the rollback.
-const PINNED_IMAGE: &str = r#"{
-    apiVersion: apps/v1, kind: DaemonSet, metadata: {name: pinned}, spec: {
-        selector: {matchLabels: {app: pinned}}, template: {
-            metadata: {labels: {app: pinned}}, spec: {
-                terminationGracePeriodSeconds: 0,
-                containers: [{name: server, image: "zookeeper:e2e", imagePullPolicy: Never, args: ["2181", /tree]}]}}}}"#;
 
 /// The chart as a dependency of an application's chart, with TLS: 1, 3, 5, 3, 1 and 3 members, the last with their old disks.
 pub async fn scaled(namespace: &str, report: &Report) -> anyhow::Result<()> {
@@ -132,7 +124,6 @@ pub async fn deleted_in_takeover(namespace: &str, report: &Report) -> anyhow::Re
 
 /// Installs the release `zk` with three Apache members, and returns their address.
 async fn install_apache(namespace: &str) -> anyhow::Result<String> {
-    apply(namespace, PINNED_IMAGE).await?;
     run("helm", &["install", "zk", APACHE_CHART, "-n", namespace, "--set", "replicaCount=3"], "").await?;
     wait_for_ready_pods(namespace, "zk-zookeeper", 3).await?;
     let address = client_address(namespace, "zk-zookeeper").await?;
