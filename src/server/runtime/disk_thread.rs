@@ -1,22 +1,31 @@
 //! Starts the disk thread, and passes its reports to the event loop, the metrics and the probes.
 //!
+//! For a few writes, waking the event loop costs more than handling the report. So if the event loop of a member is
+//! waiting, the disk thread takes that step itself, and sends the acknowledgement. It has the driver only between syncs.
+//!
 //! See also: when writes go to the thread (`write_scheduler`), files (`storage`).
 
 use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{error, warn};
 
-use crate::config::Config;
+use crate::config::{Config, ServerMode};
 use crate::exit::{Failure, WRITE_FAILED};
 use crate::net::admin::health::Health;
 use crate::net::backpressure::Backpressure;
 use crate::net::stats::ServerStats;
 use crate::runtime::disk_queue::DiskQueue;
+use crate::runtime::driver::Driver;
+use crate::runtime::loan::LoanSlot;
 use quorate_base::{DiskSpace, Millis, WriteSeq};
 use quorate_storage::{DiskReport, Store};
+
+/// The report of more writes than this is left to the event loop, so that the next sync can begin meanwhile.
+const OWN_STEP_WRITES_MAX: u64 = 32;
 
 /// The syncs that the disk thread completes within its batches.
 pub struct DiskProgress {
@@ -44,10 +53,14 @@ pub fn start(
     stats: Arc<ServerStats>,
     health: Arc<Health>,
     slow_sync: Arc<AtomicU64>,
+    idle_driver: Arc<LoanSlot<Driver>>,
 ) -> Result<(DiskQueue, watch::Receiver<WriteSeq>, watch::Receiver<DiskSpace>), Failure> {
     let (durable, receiver) = watch::channel(WriteSeq(0));
     let (disk_space, disk_space_receiver) = watch::channel(DiskSpace::Enough);
     let (mut synced, mut progress) = (WriteSeq(0), DiskProgress::of(&store));
+    let runtime = Handle::current();
+    // A step of a standalone server may write inline, which would wait for the lock that this thread holds.
+    let may_step = !matches!(config.mode, ServerMode::Standalone);
 
     let report = move |report| match report {
         DiskReport::Durable { seq, took } => {
@@ -55,7 +68,8 @@ pub fn start(
             stats.sync_time.observe(millis);
             stats.write_time.observe(millis);
             stats.flush_time.observe(millis);
-            stats.batch_size.observe(seq.0 - synced.0);
+            let count = seq.0 - synced.0;
+            stats.batch_size.observe(count);
             synced = seq;
 
             let new_file_syncs = progress.take();
@@ -64,9 +78,21 @@ pub fn start(
                 warn!(?took, new_file_syncs, "slow log sync");
             }
 
-            // The new value of `durable` wakes the event loop, which may then acknowledge the writes.
             health.on_durable(seq);
-            durable.send_replace(seq);
+
+            let step = |driver: &mut Driver| {
+                let _context = runtime.enter();
+                driver.on_durable(seq);
+                !driver.has_work()
+            };
+            let is_handled =
+                may_step && count <= OWN_STEP_WRITES_MAX && idle_driver.with_value(step) == Some(true);
+
+            // The stop needs the value in any case. Only the result `true` wakes the event loop.
+            durable.send_if_modified(|durable| {
+                *durable = seq;
+                !is_handled
+            });
         }
         DiskReport::FreeSpace(report) => {
             stats.disk_free.set(report.free_bytes);

@@ -20,6 +20,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{EmptyDiskVote, ListenAddress, ServerMode};
 use crate::exit::{Failure, PortKind};
+use crate::monitors::stage_timer::StageTimer;
 use crate::net::admin::health::Health;
 use crate::net::admin::runtime_config::RuntimeConfig;
 use crate::net::admin::{self, AdminContext, DiskInfo, HttpPort};
@@ -35,6 +36,7 @@ use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
 use crate::runtime::auto_reconfig::AutoReconfig;
 use crate::runtime::credential_watcher::CredentialWatcher;
+use crate::runtime::driver::Driver;
 use crate::runtime::effect_executor::{EffectExecutor, ExecutorParts, memberships_when_joined};
 use crate::runtime::event_loop::EventLoop;
 use crate::runtime::housekeeper::Housekeeper;
@@ -57,7 +59,7 @@ use crate::startup::memory_limit::MemoryShares;
 use crate::startup::{check, config_pointer, guest, initial_restore, settings};
 use crate::{ServerArgs, clock, logs};
 use quorate_api::report::STANDALONE_MEMBER;
-use quorate_base::{EnsembleConfig, Millis, Recovered, SourceRecord};
+use quorate_base::{EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
 use quorate_core::replica::event::Event;
 use quorate_core::replica::{Replica, Settings};
 use quorate_core::tree::Tree;
@@ -176,8 +178,8 @@ impl Startup {
         };
 
         self.follow_pods(&mut event_loop, &health);
-        health.on_started(Arc::clone(&event_loop.executor.clients));
-        crate::monitors::start(&self.loaded, &event_loop.executor, &self.tasks, &self.shutdown);
+        health.on_started(Arc::clone(&event_loop.driver.executor.clients));
+        crate::monitors::start(&self.loaded, &event_loop.driver.executor, &self.tasks, &self.shutdown);
 
         // A task beside the first connections: on a separate thread every batch would cost two more wake-ups.
         let ended = self.tasks.spawn(event_loop.run()).await.expect(TASK_ENDS);
@@ -296,12 +298,14 @@ impl Startup {
         let backpressure = Arc::new(Backpressure::new(MemoryShares::of(config)));
         let slow_sync = Arc::new(AtomicU64::new(config.storage.sync_warning.0));
         let disk_progress = disk_thread::DiskProgress::of(&store);
+        let idle_driver = Arc::default();
         let (writer, durable, disk_space) = disk_thread::start(
             store,
             (config, &backpressure),
             Arc::clone(&stats),
             Arc::clone(health),
             Arc::clone(&slow_sync),
+            Arc::clone(&idle_driver),
         )?;
 
         let (loop_handle, to_loop) = (LoopHandle::new(requests), (client_inbox, Arc::clone(&stats)));
@@ -330,22 +334,21 @@ impl Startup {
         let mut executor = EffectExecutor::new(writer, snapshots, parts, identity, config);
         executor.is_outsider |= replica.inspect().zab.standby.is_some();
 
-        Ok(EventLoop {
+        let driver = Box::new(Driver {
             id: config.id(),
             replica,
             executor,
-            inbox: Inbox::new(events, client_events),
-            durable,
+            synced: WriteSeq(0),
             disk_progress,
-            disk_space,
-            requests: pending_requests,
+            stages: StageTimer::new(Arc::clone(&loop_stats)),
             pending_replies: VecDeque::new(),
             snapshot_requests: VecDeque::new(),
             housekeeper,
             stats: loop_stats,
             has_left_ensemble: self.has_left_ensemble,
-            stop: self.stop.clone(),
-        })
+        });
+        let (inbox, stop) = (Inbox::new(events, client_events), self.stop.clone());
+        Ok(EventLoop { driver, idle_driver, inbox, durable, disk_space, requests: pending_requests, stop })
     }
 
     /// Starts `quorate.autoReconfig`, which then decides when the event loop stops.
@@ -358,7 +361,7 @@ impl Startup {
             pods: pods.clone(),
             file: config.file.clone(),
             admin_port: admin.listen.port,
-            clients: Arc::clone(&event_loop.executor.clients),
+            clients: Arc::clone(&event_loop.driver.executor.clients),
             health: Arc::clone(health),
         };
 
