@@ -1,5 +1,5 @@
 //! Measures the time that the core takes for each operation, without sockets and disks. `cargo bench` runs all rows,
-//! `cargo bench -- ROW OPERATIONS` one row with fewer operations, for a profiler that counts instructions.
+//! `cargo bench -- ROW OPERATIONS` one row with fewer operations, as `tests/bench/instructions` does under cachegrind.
 //!
 //! The server is a standalone one. Each of its connections sends several requests at once, and a sync follows every few
 //! hundred writes. Only the time of the loop counts, which decides, applies and answers, not the work of the
@@ -36,7 +36,7 @@ const KEYS: u64 = 1_000;
 const NODE_BYTES: usize = 256;
 /// Operations of each round, and rounds of each row.
 const OPERATIONS: u64 = 300_000;
-const ROUNDS: usize = 5;
+const ROUNDS: u32 = 5;
 
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
@@ -150,7 +150,7 @@ impl Server {
             least = least.min(self.took);
         }
         let operations = u32::try_from(turns * CONNECTIONS * PIPELINE).expect("a small number");
-        println!("{name:8} {:5} ns", (least / operations).as_nanos());
+        println!("{name:8} {:5} ns, {} operations", (least / operations).as_nanos(), operations * ROUNDS);
     }
 }
 
