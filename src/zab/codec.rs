@@ -51,9 +51,10 @@ const INFORM_AND_ACTIVATE: i32 = 19;
 const HAND_OVER: i32 = 0x5155_4f31;
 /// "QUO2", likewise.
 const RENEW: i32 = 0x5155_4f32;
-/// "QUO3" and "QUO4", likewise.
+/// "QUO3" to "QUO5", likewise.
 const CLAIM: i32 = 0x5155_4f33;
 const DISMISS: i32 = 0x5155_4f34;
+const COMMIT_RANGE: i32 = 0x5155_4f35;
 
 /// This server's end of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -315,6 +316,7 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
         UP_TO_DATE => Packet::UpToDate,
         PROPOSAL => Packet::Proposal(record.proposal()?),
         COMMIT => Packet::Commit(record.zxid),
+        COMMIT_RANGE => commit_range(record)?,
         COMMIT_AND_ACTIVATE => {
             let leader = ServerId(record.reader("designated leader")?.i64("designated leader")?);
             Packet::CommitAndActivate { zxid: record.zxid, leader }
@@ -349,6 +351,17 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
         }
         _ => return Ok(None),
     }))
+}
+
+fn commit_range(record: QuorumPacket) -> Result<Packet, DecodeError> {
+    let (first, last) = (Zxid(record.reader("first zxid")?.i64("first zxid")?), record.zxid);
+    if !(Zxid::ZERO..last).contains(&first) || first.epoch() != last.epoch() {
+        return Err(DecodeError::Invalid {
+            field: "first zxid",
+            reason: "it does not precede the last one in its epoch",
+        });
+    }
+    Ok(Packet::CommitRange { first, last })
 }
 
 /// Decodes a ticket, which takes the place of a packet's zxid.

@@ -82,6 +82,7 @@ pub(super) struct Follower {
 struct AcceptedPackets {
     renewals: bool,
     claims: bool,
+    ranges: bool,
 }
 
 #[derive(Debug)]
@@ -212,6 +213,7 @@ impl Follower {
                     .filter(|_| self.observer_master.is_none()),
                 ancestors: Ancestors::default(),
                 accepts_claims: self.observer_master.is_some() && ctx.search.is_urgent(ctx.now()),
+                accepts_ranges: self.observer_master.is_none() && ctx.standby.is_none(),
                 ..ctx.extension()
             })),
         };
@@ -363,15 +365,20 @@ impl Follower {
         self.after_commit(ctx)
     }
 
-    /// Acknowledges the proposals that are durable, each with its own packet. Once an ACK has left, no crash may remove the
-    /// txn from this log.
+    /// Acknowledges the proposals that are durable. Once an ACK has left, no crash may remove the txn from this log.
     fn acknowledge(&mut self, ctx: &mut ZabContext) {
         let durable = ctx.history.durable();
         let (Some(link), FollowerPhase::Broadcast { .. }) = (self.link, &self.phase) else { return };
         // An observer master sends only committed txns, and expects no acknowledgement.
         if durable > self.acked && self.observer_master.is_none() {
             let logged = ctx.history.after(self.acked).take_while(|proposal| proposal.zxid <= durable);
-            let acks = logged.map(|proposal| Packet::Ack(proposal.zxid)).collect();
+            let acks = logged.map(|proposal| proposal.zxid);
+
+            // Apache ZooKeeper counts an ACK only for the txn that it names.
+            let acks = match self.accepted.ranges {
+                true => acks.last().into_iter().map(Packet::Ack).collect(),
+                false => acks.map(Packet::Ack).collect(),
+            };
             self.acked = durable;
             ctx.effects.send_all(vec![link], acks);
         }

@@ -22,8 +22,8 @@
 //!
 //! Quorate servers recognise each other by an extension of the packets that Apache ZooKeeper ignores. Among themselves
 //! they detect silence earlier, keep a link alive during a synchronization, transfer leadership without an election,
-//! and refuse members of another ensemble. A server without a vote syncs from the leader like a follower, or from a
-//! follower if an observer master port is configured.
+//! acknowledge and commit several txns with one packet, and refuse members of another ensemble. A server without a vote
+//! syncs from the leader like a follower, or from a follower if an observer master port is configured.
 //!
 //! A standby observes the leader of another ensemble, its source (`standby`).
 //!

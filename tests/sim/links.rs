@@ -104,9 +104,17 @@ impl World {
         }
     }
 
-    fn put(&mut self, process: Process, link: LinkId, item: Item) {
+    fn put(&mut self, process: Process, link: LinkId, mut item: Item) {
         let running = self.servers[process.slot.0].running.as_ref().expect("a stepping process runs");
         let Some((number, side)) = running.links.get(&link).copied() else { return };
+
+        // Every third link has single ACKs and commits, as with ZooKeeper or an earlier release at its other end.
+        if let Item::Packet(
+            Packet::LearnerInfo { mark: Some(mark), .. } | Packet::LeaderInfo { mark: Some(mark), .. },
+        ) = &mut item
+        {
+            mark.accepts_ranges &= !number.is_multiple_of(3);
+        }
         self.put_on(number, side, item);
     }
 

@@ -140,6 +140,11 @@ fn print(totals: &Totals) {
         totals.abandoned
     );
 
+    println!(
+        "simulator: {} cumulative ACKs, {} commit ranges, {} ACKs and commits on links without ranges",
+        totals.cumulative_acks, totals.commit_ranges, totals.without_ranges
+    );
+
     let by_op: Vec<String> = totals.by_op.iter().map(|(op, count)| format!("{op}: {count}")).collect();
     println!("simulator: replies by operation: {}", by_op.join(", "));
     let faults: Vec<String> =
@@ -194,6 +199,9 @@ fn assert_minimum_totals(totals: &Totals) {
         ("writes refused before execution", totals.rejected, 5_000),
         ("connections to read-only servers", totals.read_only, 100),
         ("observers behind followers", totals.syncs.by_followers, 500),
+        ("cumulative ACKs", totals.cumulative_acks, 5_000),
+        ("commit ranges", totals.commit_ranges, 5_000),
+        ("ACKs and commits on links without ranges", totals.without_ranges, 5_000),
         ("lying guests that were declared in sync", totals.liars_served, 500),
     ] {
         assert!(count >= minimum, "only {count} {what}");

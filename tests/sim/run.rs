@@ -76,6 +76,10 @@ pub struct Totals {
     pub recovery_max_us: u64,
     /// Packets that were overtaken by one sent later to another peer.
     pub overtaken: u64,
+    pub cumulative_acks: u64,
+    pub commit_ranges: u64,
+    /// ACKs and commits for peers that accept no ranges.
+    pub without_ranges: u64,
     /// Synchronized learners, by method.
     pub syncs: SyncCounts,
     /// Guests that lied about their position and were declared in sync by a member.
@@ -114,6 +118,9 @@ impl Totals {
         self.simulated_us += other.simulated_us;
         self.recovery_max_us = self.recovery_max_us.max(other.recovery_max_us);
         self.overtaken += other.overtaken;
+        self.cumulative_acks += other.cumulative_acks;
+        self.commit_ranges += other.commit_ranges;
+        self.without_ranges += other.without_ranges;
         self.syncs.diffs += other.syncs.diffs;
         self.syncs.truncations += other.syncs.truncations;
         self.syncs.snapshots += other.syncs.snapshots;
@@ -229,6 +236,9 @@ fn totals(world: &World, recovery: Micros) -> Totals {
         simulated_us: world.queue.now().0,
         recovery_max_us: recovery.0,
         overtaken: world.network.overtaken,
+        cumulative_acks: world.invariants.messages.cumulative_acks,
+        commit_ranges: world.invariants.messages.commit_ranges,
+        without_ranges: world.invariants.messages.without_ranges,
         syncs: world.syncs,
         liars_served: world.liars.iter().map(|liar| liar.served).sum(),
         incomplete_starts: world.incomplete_starts,

@@ -424,6 +424,7 @@ impl Replica {
             | Packet::UpToDate
             | Packet::Ack(_)
             | Packet::Commit(_)
+            | Packet::CommitRange { .. }
             | Packet::CommitAndActivate { .. }
             | Packet::Ping(_)
             | Packet::Pong { .. }

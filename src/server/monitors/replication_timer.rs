@@ -84,9 +84,11 @@ impl ReplicationTimer {
             })
         };
 
-        let count = |is_counted: fn(&&Packet) -> bool| packets().filter(is_counted).count() as u64;
-        self.stats.proposals_received.add(count(|packet| matches!(packet, Packet::Proposal(_))));
-        self.stats.commits_received.add(count(|packet| matches!(packet, Packet::Commit(_))));
+        // A range counts like the single commits that it replaces.
+        let commits = || packets().filter_map(committed_range);
+        self.stats.commits_received.add(commits().map(|(first, last)| last.0.abs_diff(first.0) + 1).sum());
+        let proposal_count = packets().filter(|packet| matches!(packet, Packet::Proposal(_))).count();
+        self.stats.proposals_received.add(proposal_count as u64);
 
         // Txns that arrive during the synchronization are old, and would distort the latencies.
         let (ServerState::Following(..) | ServerState::Observing(..)) = status else { return };
@@ -103,18 +105,24 @@ impl ReplicationTimer {
         let capacity = TIMED_MAX.saturating_sub(self.proposed.len());
         self.proposed.extend(proposals().take(capacity));
 
-        // An observer gets no proposals: its INFORM is the txn and the commit in one.
-        let proposed = &mut self.proposed;
-        let committed = packets().filter_map(|packet| match packet {
-            Packet::Commit(zxid) => {
-                // Drops older proposals first, such as those of an earlier leader that never committed them.
-                while proposed.pop_front_if(|(proposed_zxid, _)| *proposed_zxid < *zxid).is_some() {}
-                proposed.pop_front_if(|(oldest, _)| *oldest == *zxid)
+        let mut commits = commits().peekable();
+        let committed = std::iter::from_fn(|| {
+            loop {
+                let (first, last) = *commits.peek()?;
+                match self.proposed.pop_front_if(|(zxid, _)| *zxid <= last) {
+                    Some((zxid, made_at)) if zxid >= first => return Some(made_at),
+                    Some(_) => {} // such as a proposal that an earlier leader never committed
+                    None => drop(commits.next()),
+                }
             }
-            Packet::Inform(proposal) => Some(creation(proposal)),
-            _ => None,
         });
-        self.stats.commit_latency.observe_all(committed.filter_map(|(_, made_at)| age(now_ms, made_at)));
+        self.stats.commit_latency.observe_all(committed.filter_map(|made_at| age(now_ms, made_at)));
+
+        // An observer gets no proposals: its INFORM is the txn and the commit in one.
+        self.stats.commit_latency.observe_all(packets().filter_map(|packet| match packet {
+            Packet::Inform(proposal) => age(now_ms, Txn::time_of(&proposal.txn)),
+            _ => None,
+        }));
     }
 
     /// Records the end of an event loop iteration: the last submitted write, all txns logged so far, and the last
@@ -165,6 +173,15 @@ impl ReplicationTimer {
     }
 }
 
+/// Returns the first and the last txn that a follower's packet commits.
+fn committed_range(packet: &Packet) -> Option<(Zxid, Zxid)> {
+    match *packet {
+        Packet::Commit(zxid) => Some((zxid, zxid)),
+        Packet::CommitRange { first, last } => Some((first, last)),
+        _ => None,
+    }
+}
+
 /// Returns the age of a txn, or `None` if the leader's clock is ahead.
 fn age(now_ms: i64, made_at: i64) -> Option<u64> {
     u64::try_from(now_ms - made_at).ok()
@@ -212,5 +229,10 @@ mod tests {
         agreement.on_events(1005, following, &[packet(Packet::Commit(Zxid(2)))]);
         assert_eq!((stats.proposal_latency.count(), stats.proposal_latency.sum()), (2, 4));
         assert_eq!((stats.commit_latency.count(), stats.commit_latency.sum()), (1, 5));
+
+        let range = Packet::CommitRange { first: Zxid(4), last: Zxid(5) };
+        agreement.on_events(1007, following, &[proposal(4), proposal(5), proposal(6), range].map(packet));
+        assert_eq!((stats.commit_latency.count(), stats.commit_latency.sum()), (3, 19));
+        assert_eq!(stats.commits_received.count(), 3, "a range counts each of its txns");
     }
 }

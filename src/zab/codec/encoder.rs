@@ -10,9 +10,9 @@ use super::extension::{
     space_identity,
 };
 use super::{
-    ACK, ACK_EPOCH, CLAIM, COMMIT, COMMIT_AND_ACTIVATE, DIFF, DISMISS, FOLLOWER_INFO, HAND_OVER, INFORM,
-    INFORM_AND_ACTIVATE, LEADER_INFO, NEW_LEADER, OBSERVER_INFO, PING, PROPOSAL, PROTOCOL_VERSION, RENEW,
-    REQUEST, REVALIDATE, SIGNATURE, SNAP, SYNC, TRUNC, UP_TO_DATE,
+    ACK, ACK_EPOCH, CLAIM, COMMIT, COMMIT_AND_ACTIVATE, COMMIT_RANGE, DIFF, DISMISS, FOLLOWER_INFO,
+    HAND_OVER, INFORM, INFORM_AND_ACTIVATE, LEADER_INFO, NEW_LEADER, OBSERVER_INFO, PING, PROPOSAL,
+    PROTOCOL_VERSION, RENEW, REQUEST, REVALIDATE, SIGNATURE, SNAP, SYNC, TRUNC, UP_TO_DATE,
 };
 use crate::codec::packet::{AuthId, Claim, ForwardedRequest, Packet, PrevTxn, QuorateExtension, Ticket};
 use quorate_base::wire::Writer;
@@ -46,6 +46,7 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
         Packet::Proposal(proposal) => put(out, PROPOSAL, proposal.zxid, Some(&proposal.txn)),
         Packet::Ack(zxid) => put(out, ACK, *zxid, None),
         Packet::Commit(zxid) => put(out, COMMIT, *zxid, None),
+        Packet::CommitRange { first, last } => put(out, COMMIT_RANGE, *last, Some(&first.0.to_be_bytes())),
         Packet::CommitAndActivate { zxid, leader } => {
             put(out, COMMIT_AND_ACTIVATE, *zxid, Some(&leader.0.to_be_bytes()));
         }

@@ -34,6 +34,8 @@ const KEEPER_SCHEME: &str = "quorate-keeper";
 const RENEWALS_SCHEME: &str = "quorate-renewals";
 /// The scheme of the identity by which a leader accepts claims of sessions.
 const CLAIMS_SCHEME: &str = "quorate-claims";
+/// The scheme of the identity by which a server accepts one ACK, or one commit, for several txns.
+const RANGES_SCHEME: &str = "quorate-ranges";
 
 /// Decodes the extension after the fields of Apache ZooKeeper. Any other data is ignored, as Apache ZooKeeper does.
 pub(super) fn mark(reader: &mut Reader) -> Option<QuorateExtension> {
@@ -74,6 +76,7 @@ pub(super) fn with_identities(mark: QuorateExtension, identities: &[AuthId]) -> 
         keeper_flags,
         accepts_renewals: find(RENEWALS_SCHEME).is_some(),
         accepts_claims: find(CLAIMS_SCHEME).is_some(),
+        accepts_ranges: find(RANGES_SCHEME).is_some(),
         ..mark
     }
 }
@@ -85,7 +88,8 @@ pub(super) fn identities_of(mark: &QuorateExtension) -> impl Iterator<Item = Aut
     let renewals = mark.accepts_renewals.then(|| (RENEWALS_SCHEME, String::new()));
     let ancestors = (!mark.ancestors.is_empty()).then(|| (ANCESTORS_SCHEME, mark.ancestors.to_string()));
     let claims = mark.accepts_claims.then(|| (CLAIMS_SCHEME, String::new()));
-    [lineage, keeper, renewals, ancestors, claims]
+    let ranges = mark.accepts_ranges.then(|| (RANGES_SCHEME, String::new()));
+    [lineage, keeper, renewals, ancestors, claims, ranges]
         .into_iter()
         .flatten()
         .map(|(scheme, id)| AuthId { scheme: scheme.to_owned(), id })

@@ -90,6 +90,9 @@ pub struct QuorateExtension {
     /// In LEADERINFO: whether the sender and its leader accept [`Packet::Claim`], and that leader logs the moves of sessions.
     /// In OBSERVERINFO: whether the sender has just lost its observer master, and has sessions to claim.
     pub accepts_claims: bool,
+    /// In LEADERINFO: whether the sender counts an ACK for all earlier txns. In FOLLOWERINFO: whether it accepts
+    /// [`Packet::CommitRange`].
+    pub accepts_ranges: bool,
 }
 
 /// Orders the connections that have held one session. The default is that of the connection that opened it.
@@ -190,6 +193,8 @@ pub enum Packet {
     Ack(Zxid),
     /// COMMIT (4): this txn is committed.
     Commit(Zxid),
+    /// Replaces the COMMITs of several consecutive txns of one epoch. Only for a follower that accepts ranges.
+    CommitRange { first: Zxid, last: Zxid },
     /// COMMITANDACTIVATE (9): commits a reconfig.
     CommitAndActivate {
         zxid: Zxid,

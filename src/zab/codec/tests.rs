@@ -215,6 +215,7 @@ fn a_mark() -> impl Strategy<Value = Option<Box<QuorateExtension>>> {
             keeper_flags,
             accepts_renewals: keeper_flags.is_some(),
             accepts_claims: keeper_flags.is_some(),
+            accepts_ranges: lineage.is_some(),
         }
     });
     proptest::option::of(mark.prop_map(Box::new))
@@ -355,5 +356,16 @@ fn claims_and_dismissal_survive_a_round_trip() {
             encode(&packet, &mut bytes);
             assert_eq!(Decoder::new(side, Limits::default()).feed(&mut bytes), Ok(Some(packet)));
         }
+    }
+}
+
+#[test]
+fn commit_range_must_ascend_within_one_epoch() {
+    for (first, last, is_valid) in
+        [(1, 2, true), (2, 2, false), (3, 2, false), (-1, 2, false), (1, 1 << 32, false)]
+    {
+        let packet = Packet::CommitRange { first: Zxid(first), last: Zxid(last) };
+        let decoded = Decoder::new(Side::Learner, Limits::default()).feed(&mut bytes_of(&packet)[..].into());
+        assert_eq!(decoded.ok(), is_valid.then_some(Some(packet)));
     }
 }

@@ -30,13 +30,14 @@ impl Follower {
                 log(ctx, proposal);
                 None
             }
-            Packet::Commit(zxid) => self.on_commit(ctx, zxid),
+            Packet::Commit(zxid) => self.on_commit(ctx, zxid, zxid),
+            Packet::CommitRange { first, last } => self.on_commit(ctx, first, last),
             Packet::Inform(_) | Packet::InformAndActivate { .. } => self.on_inform(ctx, packet),
             Packet::CommitAndActivate { zxid, leader } => {
                 self.activations.push_back((zxid, leader));
 
                 // The packets after it may be for the new membership.
-                self.on_commit(ctx, zxid).or_else(|| self.after_commit(ctx))
+                self.on_commit(ctx, zxid, zxid).or_else(|| self.after_commit(ctx))
             }
             Packet::Ping(zxid) => {
                 self.reply_to_ping(ctx, zxid);
@@ -83,13 +84,15 @@ impl Follower {
         self.after_commit(ctx)
     }
 
-    fn on_commit(&mut self, ctx: &mut ZabContext, zxid: Zxid) -> Option<ZabRole> {
+    /// Commits the txns from `first` to `last`.
+    fn on_commit(&mut self, ctx: &mut ZabContext, first: Zxid, last: Zxid) -> Option<ZabRole> {
         // Commits arrive in the order of the proposals. Apache ZooKeeper exits on a mismatch; a new synchronization
         // repairs it.
-        if ctx.history.next_uncommitted().is_none_or(|next| next.zxid != zxid) {
+        let is_next = ctx.history.next_uncommitted().is_some_and(|next| next.zxid == first);
+        if !is_next || last != first && ctx.history.position(last).is_none() {
             return Some(self.resync(ctx, "commit out of order"));
         }
-        ctx.history.commit(zxid);
+        ctx.history.commit(last);
         None
     }
 

@@ -62,7 +62,11 @@ impl Follower {
         ctx.search.on_handshake_succeeded();
         self.quorate = mark.is_some();
         if let Some(mark) = mark.as_ref().filter(|_| ctx.standby.is_none()) {
-            self.accepted = AcceptedPackets { renewals: mark.accepts_renewals, claims: mark.accepts_claims };
+            self.accepted = AcceptedPackets {
+                renewals: mark.accepts_renewals,
+                claims: mark.accepts_claims,
+                ranges: mark.accepts_ranges,
+            };
         }
         self.epoch = epoch;
 

@@ -149,8 +149,12 @@ impl Leader {
         let (last, committed) = (last_to_send(ctx), ctx.history.committed());
         let mut lacking: BTreeMap<FeedPosition, Vec<LinkId>> = BTreeMap::new();
         for (link, learner) in self.learners.iter_mut().filter(|(_, learner)| learner.is_in_sync()) {
-            let position =
-                FeedPosition { kind: learner.kind, sent: learner.sent, committed: learner.last_commit_sent };
+            let position = FeedPosition {
+                kind: learner.kind,
+                sent: learner.sent,
+                committed: learner.last_commit_sent,
+                accepts_ranges: learner.accepts_ranges,
+            };
             let has_proposals = learner.kind == LearnerType::Follower && learner.sent < last;
             if !has_proposals && learner.last_commit_sent >= committed {
                 continue;

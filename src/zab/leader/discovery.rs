@@ -84,6 +84,7 @@ impl Leader {
         learner.id = id;
         learner.kind = if observer { LearnerType::Observer } else { LearnerType::Follower };
         learner.quorate = mark.is_some();
+        learner.accepts_ranges = mark.is_some_and(|mark| mark.accepts_ranges);
         learner.is_guest = is_guest;
         learner.stage = LearnerStage::Identified;
         self.on_identified(ctx, link, id, accepted)
@@ -235,6 +236,7 @@ impl Leader {
                 ancestors,
                 accepts_renewals: true,
                 accepts_claims: true,
+                accepts_ranges: true,
                 ..mark
             })
         });

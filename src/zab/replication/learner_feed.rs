@@ -29,11 +29,12 @@ pub(crate) struct FeedPosition {
     pub(crate) kind: LearnerType,
     pub(crate) sent: Zxid,
     pub(crate) committed: Zxid,
+    pub(crate) accepts_ranges: bool,
 }
 
 impl FeedPosition {
     pub(crate) fn of_observer(sent: Zxid) -> FeedPosition {
-        FeedPosition { kind: LearnerType::Observer, sent, committed: sent }
+        FeedPosition { kind: LearnerType::Observer, sent, committed: sent, accepts_ranges: false }
     }
 }
 
@@ -94,17 +95,36 @@ pub(crate) fn last_to_send(ctx: &ZabContext) -> Zxid {
 /// txns.
 pub(crate) fn feed(ctx: &mut ZabContext, learners: BTreeMap<FeedPosition, Vec<LinkId>>, leader: ServerId) {
     let (last, committed) = (last_to_send(ctx), ctx.history.committed());
-    for (FeedPosition { kind, sent, committed: last_commit }, links) in learners {
+    for (FeedPosition { kind, sent, committed: last_commit, accepts_ranges }, links) in learners {
         let commits = ctx.history.after(last_commit).take_while(|proposal| proposal.zxid <= committed);
         let commits = commits.map(|proposal| commit_packet(kind, proposal, leader));
         let packets = match kind {
             LearnerType::Follower => {
                 let proposals = ctx.history.after(sent).take_while(|proposal| proposal.zxid <= last);
-                proposals.cloned().map(Packet::Proposal).chain(commits).collect()
+                let mut packets = Vec::with_capacity(proposals.size_hint().1.unwrap_or(0) + 1);
+                packets.extend(proposals.cloned().map(Packet::Proposal));
+                match accepts_ranges {
+                    true => commits.for_each(|commit| merge_commit(&mut packets, commit)),
+                    false => packets.extend(commits),
+                }
+                packets
             }
             LearnerType::Observer => commits.collect(),
         };
         ctx.effects.send_all(links, packets);
+    }
+}
+
+/// Appends a commit, or extends the range of the previous one. That of a reconfig names a leader, so it stays apart.
+fn merge_commit(packets: &mut Vec<Packet>, commit: Packet) {
+    if let Packet::Commit(zxid) = commit
+        && let Some(previous) = packets.last_mut()
+        && let Packet::Commit(first) | Packet::CommitRange { first, .. } = *previous
+        && first.epoch() == zxid.epoch()
+    {
+        *previous = Packet::CommitRange { first, last: zxid };
+    } else {
+        packets.push(commit);
     }
 }
 
@@ -116,5 +136,26 @@ pub(crate) fn commit_packet(kind: LearnerType, proposal: &Proposal, leader: Serv
         (LearnerType::Follower, true) => Packet::CommitAndActivate { zxid, leader },
         (LearnerType::Observer, false) => Packet::Inform(proposal.clone()),
         (LearnerType::Observer, true) => Packet::InformAndActivate { leader, proposal: proposal.clone() },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commit_range_ends_at_a_reconfig_and_at_a_new_epoch() {
+        let zxid = |epoch, counter| Zxid::new(Epoch(epoch), counter);
+        let commit = |epoch, counter| Packet::Commit(zxid(epoch, counter));
+        let range = |first, last| Packet::CommitRange { first: zxid(2, first), last: zxid(2, last) };
+        let reconfig = || Packet::CommitAndActivate { zxid: zxid(2, 4), leader: ServerId(1) };
+
+        let mut packets = Vec::new();
+        for packet in
+            [commit(1, 9), commit(2, 1), commit(2, 2), commit(2, 3), reconfig(), commit(2, 5), commit(2, 6)]
+        {
+            merge_commit(&mut packets, packet);
+        }
+        assert_eq!(packets, [commit(1, 9), range(1, 3), reconfig(), range(5, 6)]);
     }
 }

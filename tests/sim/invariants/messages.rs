@@ -5,7 +5,7 @@
 //! Invariants:
 //! * a learner sends LEARNERINFO, ACKEPOCH, ACK(NEWLEADER), and only then anything else;
 //! * a leader sends LEADERINFO, one of DIFF, TRUNC and SNAP, history, NEWLEADER, UPTODATE, and only then anything else;
-//! * on one link, the zxids of proposals, commits and acks each increase by one.
+//! * on one link, the zxids of proposals, commits and acks each increase by one, unless the peer accepts ranges.
 //!
 //! See also: keeping promises (`durability`).
 
@@ -56,6 +56,7 @@ struct Sender {
     acked: Zxid,
     /// The last txn of the learner at the other end, before its synchronization.
     learner_last: Zxid,
+    peer_accepts_ranges: bool,
 }
 
 const FRESH: Sender = Sender {
@@ -65,12 +66,17 @@ const FRESH: Sender = Sender {
     committed: Zxid::ZERO,
     acked: Zxid::ZERO,
     learner_last: Zxid::ZERO,
+    peer_accepts_ranges: false,
 };
 
 /// Every link of every running server.
 #[derive(Default)]
 pub struct Messages {
     senders: BTreeMap<(Slot, LinkId), Sender>,
+    pub cumulative_acks: u64,
+    pub commit_ranges: u64,
+    /// ACKs and commits for peers that accept no ranges.
+    pub without_ranges: u64,
 }
 
 impl Messages {
@@ -85,6 +91,23 @@ impl Messages {
                     sender.on_send(packet),
                     "messages: {slot:?} sends on {link} {packet:?} in {before:?}"
                 );
+
+                match packet {
+                    Packet::Ack(_) | Packet::Commit(_) if !sender.peer_accepts_ranges => {
+                        self.without_ranges += 1
+                    }
+                    Packet::Ack(zxid) if before.acked != Zxid::ZERO && *zxid > before.acked.next() => {
+                        self.cumulative_acks += 1
+                    }
+                    Packet::CommitRange { .. } => self.commit_ranges += 1,
+                    _ => {}
+                }
+            }
+            ServerEvent::Received(
+                link,
+                Packet::LearnerInfo { mark: Some(mark), .. } | Packet::LeaderInfo { mark: Some(mark), .. },
+            ) => {
+                self.senders.entry((slot, *link)).or_insert(FRESH).peer_accepts_ranges = mark.accepts_ranges;
             }
             ServerEvent::Received(
                 link,
@@ -149,6 +172,7 @@ impl Sender {
             Packet::Proposal(_) | Packet::Commit(_) if self.phase == Syncing => (&[Syncing], Syncing),
             Packet::Proposal(_)
             | Packet::Commit(_)
+            | Packet::CommitRange { .. }
             | Packet::CommitAndActivate { .. }
             | Packet::Inform(_)
             | Packet::InformAndActivate { .. }
@@ -174,6 +198,9 @@ impl Sender {
     fn on_zxid(&mut self, packet: &Packet) -> bool {
         match packet {
             Packet::Ack(zxid) if zxid.counter() == 0 => true,
+            Packet::Ack(zxid) if self.peer_accepts_ranges => {
+                std::mem::replace(&mut self.acked, *zxid) < *zxid
+            }
             Packet::Ack(zxid) => advance_zxid(&mut self.acked, *zxid),
             Packet::Proposal(proposal) => advance_zxid(&mut self.proposed, proposal.zxid),
             Packet::Inform(proposal) | Packet::InformAndActivate { proposal, .. } => {
@@ -184,6 +211,11 @@ impl Sender {
                 // Txns that a Quorate learner already had are not proposed again.
                 let is_logged = self.extension == Extension::Present && *zxid <= self.learner_last;
                 (*zxid <= self.proposed || is_logged) && advance_zxid(&mut self.committed, *zxid)
+            }
+            Packet::CommitRange { first, last } => {
+                self.peer_accepts_ranges
+                    && first < last
+                    && (first.0..=last.0).all(|zxid| self.on_zxid(&Packet::Commit(Zxid(zxid))))
             }
             _ => true,
         }

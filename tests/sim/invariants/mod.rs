@@ -84,7 +84,7 @@ pub struct Invariants {
     pub histories: Option<histories::Histories>,
     epoch_order: epoch_order::EpochOrder,
     durability: durability::Durability,
-    messages: messages::Messages,
+    pub messages: messages::Messages,
     compatibility: compatibility::Compatibility,
     lent_sessions: lent_sessions::LentSessions,
     readiness: readiness::Readiness,

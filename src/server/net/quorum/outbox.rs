@@ -91,6 +91,7 @@ fn zxid_of(packet: &Packet) -> Option<Zxid> {
     | Packet::Inform(Proposal { zxid, .. })
     | Packet::InformAndActivate { proposal: Proposal { zxid, .. }, .. }
     | Packet::Commit(zxid)
+    | Packet::CommitRange { last: zxid, .. }
     | Packet::CommitAndActivate { zxid, .. }
     | Packet::NewLeader { zxid, .. }
     | Packet::Diff(zxid, _)
