@@ -12,6 +12,7 @@ pub mod durable;
 pub mod ensemble_config;
 mod history;
 pub mod id;
+pub mod identity;
 pub mod memory;
 pub mod metrics;
 pub mod path;

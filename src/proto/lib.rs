@@ -23,6 +23,7 @@ pub use error_code::ErrorCode;
 pub use handshake::{ConnectRequest, ConnectResponse};
 pub use multi::{MultiOp, ReadOp};
 pub use op::Op;
-pub use record::{Acl, ClientInfo, EventKind, Id, Stat, StatPersisted, WatchedEvent, perms};
+pub use quorate_base::identity::Id;
+pub use record::{Acl, ClientInfo, EventKind, Stat, StatPersisted, WatchedEvent, perms};
 pub use request::{CreateMode, CreateRequest, Request, RequestError};
 pub use response::{MultiResult, ReplyHeader, Response};

@@ -1,15 +1,14 @@
-//! Records shared by requests, responses, txns and snapshots: Stat, Acl, Id, WatchedEvent.
+//! Records shared by requests, responses, txns and snapshots: Stat, Acl, WatchedEvent.
 //!
 //! Invariants:
 //! * the order of the fields is that of the wire format, which differs between `Stat` and `StatPersisted`.
 //!
 //! See also: checking ACLs (`tree::acl`), computing a stat (`tree::node`).
 
-use std::borrow::Cow;
-
 use bytes::Buf;
 
 use super::wire_enum::wire_enum;
+use quorate_base::identity::Id;
 use quorate_base::wire::{DecodeError, FixedRecord, Reader, Writer};
 use quorate_base::{SessionId, Zxid};
 
@@ -26,16 +25,6 @@ pub mod perms {
     /// Set the ACL.
     pub const ADMIN: i32 = 16;
     pub const ALL: i32 = 31;
-}
-
-/// An identity of a connection or in an ACL entry. Null fields are decoded as empty strings, which no scheme accepts;
-/// [`Id::is_null`] distinguishes them.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Id {
-    /// `world`, `auth`, `ip`, `digest`, `super`, …
-    pub scheme: Cow<'static, str>,
-    /// The id, whose format depends on the scheme.
-    pub id: Cow<'static, str>,
 }
 
 /// One entry of an ACL list.
@@ -123,30 +112,6 @@ pub struct WatchedEvent {
     pub path: String,
     /// The txn that caused it; `Zxid::NONE` for events sent in reply to setWatches.
     pub zxid: Zxid,
-}
-
-impl Id {
-    pub fn new(scheme: impl Into<String>, id: impl Into<String>) -> Id {
-        Id { scheme: Cow::Owned(scheme.into()), id: Cow::Owned(id.into()) }
-    }
-
-    pub fn decode<B: Buf + AsRef<[u8]>>(reader: &mut Reader<B>) -> Result<Id, DecodeError> {
-        let scheme = reader.string_or("id scheme", "world")?.unwrap_or_default();
-        // A borrowed empty string marks null: an empty string on the wire is decoded as an owned one.
-        let id = reader.string_or("id", "anyone")?.unwrap_or(Cow::Borrowed(""));
-        Ok(Id { scheme, id })
-    }
-
-    /// Returns whether the id was null on the wire.
-    #[inline]
-    pub fn is_null(&self) -> bool {
-        matches!(self.id, Cow::Borrowed(""))
-    }
-
-    #[inline]
-    pub fn encode(&self, writer: &mut Writer) {
-        writer.string(&self.scheme).string(&self.id);
-    }
 }
 
 impl Acl {

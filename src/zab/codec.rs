@@ -12,13 +12,16 @@ mod extension;
 pub mod packet;
 pub(crate) mod snapshot_scanner;
 
+use std::sync::Arc;
+
 use bytes::{Buf, Bytes, BytesMut};
 
 use self::extension::{
     SNAPSHOT_REQUEST, is_disk_progress, mark, memory_limit_of, room_of, space_of, with_identities,
 };
-use crate::codec::packet::{AuthId, Claim, ForwardedRequest, Packet, PrevTxn, Proposal, Ticket};
+use crate::codec::packet::{Claim, ForwardedRequest, Packet, PrevTxn, Proposal, Ticket};
 use crate::codec::snapshot_scanner::SnapshotScanner;
+use quorate_base::identity::Id;
 use quorate_base::wire::{DecodeError, Reader};
 use quorate_base::{Epoch, ServerId, SessionId, Zxid};
 
@@ -26,6 +29,8 @@ use quorate_base::{Epoch, ServerId, SessionId, Zxid};
 const PROTOCOL_VERSION: i32 = 0x10000;
 /// Maximum number of identities in one REQUEST. Most connections have only a few.
 const IDENTITIES_MAX: usize = 4096;
+/// Size of the fields before the data of a record: type, zxid and length.
+const HEAD_BYTES: usize = 16;
 /// The signature at the end of a snapshot stream.
 pub(super) const SIGNATURE: &str = "BenWasHere";
 const REQUEST: i32 = 1;
@@ -86,6 +91,8 @@ pub struct Decoder {
     limits: Limits,
     /// The zxid of a SNAP whose stream is being scanned, and the progress of the scan.
     snapshot: Option<(Zxid, SnapshotScanner)>,
+    /// The identities of the last record that had any. Consecutive requests mostly have the same, and share them.
+    identities: Arc<Vec<Id>>,
 }
 
 /// A packet record in wire format.
@@ -93,12 +100,13 @@ struct QuorumPacket {
     kind: i32,
     zxid: Zxid,
     data: Option<Bytes>,
-    identities: Vec<AuthId>,
+    /// `None` if there are none.
+    identities: Option<Arc<Vec<Id>>>,
 }
 
 impl Decoder {
     pub fn new(side: Side, limits: Limits) -> Decoder {
-        Decoder { side, limits, snapshot: None }
+        Decoder { side, limits, snapshot: None, identities: Arc::default() }
     }
 
     /// Removes the next packet from the front of `bytes`; `None` if it is not complete yet. As in Apache ZooKeeper,
@@ -117,7 +125,7 @@ impl Decoder {
             }
 
             let Some(len) = self.record_len(bytes)? else { return Ok(None) };
-            let record = QuorumPacket::read(bytes.split_to(len).freeze())?;
+            let record = self.take_record(bytes, len)?;
 
             // Only a leader sends SNAP. The next iteration begins to scan the stream that follows the record.
             if record.kind == SNAP && self.side == Side::Learner {
@@ -140,7 +148,7 @@ impl Decoder {
     fn record_len(&self, bytes: &[u8]) -> Result<Option<usize>, DecodeError> {
         // A record is: type (4 bytes), zxid (8), data as a buffer, and a vector of identities with two strings each.
         let Some(data) = self.buffer_len(bytes, 12, "packet data")? else { return Ok(None) };
-        let mut at = 16 + data;
+        let mut at = HEAD_BYTES + data;
 
         let Some(count) = int_at(bytes, at) else { return Ok(None) };
         at += 4;
@@ -171,6 +179,50 @@ impl Decoder {
         }
     }
 
+    /// Removes a complete record of `len` bytes. Only its data is split off, since each slice of a shared buffer costs two
+    /// atomic operations.
+    fn take_record(&mut self, bytes: &mut BytesMut, len: usize) -> Result<QuorumPacket, DecodeError> {
+        let mut reader = Reader::new(&bytes[..len]);
+        let (kind, zxid) = (reader.i32("packet type")?, Zxid(reader.i64("packet zxid")?));
+        let data_len = reader.slice("packet data")?.map(<[u8]>::len);
+
+        // An identity takes at least 8 bytes: the lengths of its two strings.
+        let identities = match reader.count("authinfo", 8)? {
+            None | Some(0) => None,
+            Some(count) => Some(self.read_identities(reader, count)?),
+        };
+
+        let Some(data_len) = data_len else {
+            bytes.advance(len);
+            return Ok(QuorumPacket { kind, zxid, data: None, identities });
+        };
+        let mut data = bytes.split_to(len).freeze();
+        data.advance(HEAD_BYTES);
+        data.truncate(data_len);
+        Ok(QuorumPacket { kind, zxid, data: Some(data), identities })
+    }
+
+    fn read_identities(
+        &mut self,
+        mut reader: Reader<&[u8]>,
+        count: usize,
+    ) -> Result<Arc<Vec<Id>>, DecodeError> {
+        let mut ahead = reader.clone();
+        let mut is_next = |text: &str| ahead.slice("identity") == Ok(Some(text.as_bytes()));
+        let is_same = count == self.identities.len()
+            && self.identities.iter().all(|it| is_next(&it.scheme) && is_next(&it.id));
+
+        if !is_same {
+            let mut identities = Vec::with_capacity(count);
+            for _ in 0..count {
+                let scheme = reader.string("scheme")?.unwrap_or_default();
+                identities.push(Id::new(scheme, reader.string("id")?.unwrap_or_default()));
+            }
+            self.identities = Arc::new(identities);
+        }
+        Ok(Arc::clone(&self.identities))
+    }
+
     fn packet(&self, record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
         match self.side {
             Side::Leader => from_learner(record),
@@ -196,23 +248,20 @@ pub(super) fn int_at(bytes: &[u8], at: usize) -> Option<i32> {
 }
 
 impl QuorumPacket {
-    fn read(bytes: Bytes) -> Result<QuorumPacket, DecodeError> {
-        let mut reader = Reader::new(bytes);
-        let (kind, zxid) = (reader.i32("packet type")?, Zxid(reader.i64("packet zxid")?));
-        let data = reader.buffer("packet data")?;
-
-        // An identity takes at least 8 bytes: the lengths of its two strings.
-        let count = reader.count("authinfo", 8)?.unwrap_or(0);
-        let mut identities = Vec::with_capacity(count);
-        for _ in 0..count {
-            let scheme = reader.string("scheme")?.unwrap_or_default();
-            identities.push(AuthId { scheme, id: reader.string("id")?.unwrap_or_default() });
-        }
-        Ok(QuorumPacket { kind, zxid, data, identities })
+    fn identities(&self) -> &[Id] {
+        self.identities.as_deref().map_or(&[], Vec::as_slice)
     }
 
     fn reader(&self, field: &'static str) -> Result<Reader, DecodeError> {
         self.data.clone().map(Reader::new).ok_or(DecodeError::Null { field })
+    }
+
+    fn request(self) -> Result<ForwardedRequest, DecodeError> {
+        let mut body = self.data.ok_or(DecodeError::Null { field: "request" })?;
+        let mut reader = Reader::new(&body[..]);
+        let (session, cxid, op) = (SessionId(reader.i64("session")?), reader.i32("cxid")?, reader.i32("op")?);
+        body.advance(body.len() - reader.remaining());
+        Ok(ForwardedRequest { session, cxid, op, body, identities: self.identities.unwrap_or_default() })
     }
 
     fn proposal(self) -> Result<Proposal, DecodeError> {
@@ -223,13 +272,13 @@ impl QuorumPacket {
 }
 
 /// Checks that a txn has a header with the zxid of its packet.
-fn check_txn(zxid: Zxid, txn: &Bytes) -> Result<(), DecodeError> {
-    let mut reader = Reader::new(txn.clone());
+fn check_txn(zxid: Zxid, txn: &[u8]) -> Result<(), DecodeError> {
+    let mut reader = Reader::new(txn);
 
     // The header is: session (8 bytes), xid (4), zxid (8), time (8) and type (4).
-    reader.raw("txn header", 12)?;
+    reader.skip("txn header", 12)?;
     let inner = reader.i64("txn zxid")?;
-    reader.raw("txn header", 12)?;
+    reader.skip("txn header", 12)?;
     if inner == zxid.0 { Ok(()) } else { Err(DecodeError::Unknown { field: "txn zxid", value: inner }) }
 }
 
@@ -259,13 +308,13 @@ fn from_learner(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
         }
         PING => {
             // A report travels as an identity, which leaders that do not know it ignore in a PING.
-            if let Some(space) = record.identities.iter().find_map(space_of) {
+            if let Some(space) = record.identities().iter().find_map(space_of) {
                 return Ok(Some(Packet::SpaceReport(space)));
             }
-            if let Some(bytes) = record.identities.iter().find_map(memory_limit_of) {
+            if let Some(bytes) = record.identities().iter().find_map(memory_limit_of) {
                 return Ok(Some(Packet::MemoryLimit(bytes)));
             }
-            if record.identities.iter().any(is_disk_progress) {
+            if record.identities().iter().any(is_disk_progress) {
                 return Ok(Some(Packet::DiskProgress));
             }
 
@@ -282,12 +331,7 @@ fn from_learner(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             let (session, timeout_ms) = (SessionId(reader.i64("session")?), reader.i32("timeout")?);
             Packet::Revalidate { session, timeout_ms }
         }
-        REQUEST => {
-            let mut reader = record.reader("request")?;
-            let (session, cxid) = (SessionId(reader.i64("session")?), reader.i32("cxid")?);
-            let (op, body) = (reader.i32("op")?, reader.rest());
-            Packet::Request(ForwardedRequest { session, cxid, op, body, identities: record.identities })
-        }
+        REQUEST => Packet::Request(record.request()?),
         _ => return Ok(None),
     }))
 }
@@ -302,7 +346,7 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             }
 
             // Quorate's extension is in two places: after the version in the data, and in the packet's identities.
-            let mark = mark(&mut reader).map(|mark| Box::new(with_identities(mark, &record.identities)));
+            let mark = mark(&mut reader).map(|mark| Box::new(with_identities(mark, record.identities())));
             Packet::LeaderInfo { epoch: epoch("epoch", record.zxid.0 >> 32)?, mark }
         }
         DIFF => Packet::Diff(record.zxid, anchor(record.data)),
@@ -329,7 +373,7 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             check_txn(record.zxid, &txn)?;
             Packet::InformAndActivate { leader, proposal: Proposal { zxid: record.zxid, txn } }
         }
-        PING => record.identities.iter().find_map(room_of).map_or(Packet::Ping(record.zxid), Packet::Room),
+        PING => record.identities().iter().find_map(room_of).map_or(Packet::Ping(record.zxid), Packet::Room),
         REVALIDATE => {
             let mut reader = record.reader("session")?;
             Packet::Revalidated { session: SessionId(reader.i64("session")?), valid: reader.bool("valid")? }
@@ -379,7 +423,7 @@ fn anchor(data: Option<Bytes>) -> Option<PrevTxn> {
 fn learner_info(record: QuorumPacket) -> Result<Packet, DecodeError> {
     let observer = record.kind == OBSERVER_INFO;
     let accepted = epoch("accepted epoch", record.zxid.0 >> 32)?;
-    let Some(data) = record.data else {
+    let Some(data) = record.data.clone() else {
         return Ok(Packet::LearnerInfo { observer, accepted, id: None, config_version: None, mark: None });
     };
     let mut reader = Reader::new(data);
@@ -395,7 +439,7 @@ fn learner_info(record: QuorumPacket) -> Result<Packet, DecodeError> {
 
     let has_version = reader.remaining() >= 8;
     let config_version = if has_version { Some(Zxid(reader.i64("config version")?)) } else { None };
-    let mark = mark(&mut reader).map(|mark| Box::new(with_identities(mark, &record.identities)));
+    let mark = mark(&mut reader).map(|mark| Box::new(with_identities(mark, record.identities())));
     Ok(Packet::LearnerInfo { observer, accepted, id, config_version, mark })
 }
 

@@ -8,11 +8,14 @@
 //!
 //! See also: synchronizing them (`follower::observers`, `leader`).
 
+use std::sync::Arc;
+
 use super::context::ZabContext;
 use super::election::Looking;
 use super::machine::{Zab, ZabRole};
 use super::settings::Standing;
 use crate::codec::packet::{ForwardedRequest, Packet, QuorateExtension};
+use quorate_base::identity::Id;
 use quorate_base::{Millis, Now, ServerId, SessionId};
 
 /// Maximum number of guests that one member synchronizes at a time.
@@ -98,7 +101,10 @@ impl Packet {
 impl ForwardedRequest {
     /// Removes the identities that only a member may vouch for, such as the administrator's.
     pub(super) fn without_admin_ids(mut self) -> ForwardedRequest {
-        self.identities.retain(|identity| GUEST_SCHEMES.contains(&identity.scheme.as_str()));
+        let is_allowed = |identity: &Id| GUEST_SCHEMES.contains(&&*identity.scheme);
+        if !self.identities.iter().all(is_allowed) {
+            Arc::make_mut(&mut self.identities).retain(is_allowed);
+        }
         self
     }
 }

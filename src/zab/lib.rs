@@ -53,7 +53,7 @@ mod standalone;
 mod standby;
 
 pub use codec::packet;
-pub use codec::packet::{AuthId, Claim, ForwardedRequest, Packet, Proposal, Ticket, WriteRoom};
+pub use codec::packet::{Claim, ForwardedRequest, Packet, Proposal, Ticket, WriteRoom};
 pub use disk::LeaderEpoch;
 pub use effects::{Effect, SendOrder, ServerState, ZabEvent};
 pub use election::vote;

@@ -16,7 +16,7 @@ use super::role::ServingRole;
 use crate::proto::{Id, Op};
 use crate::tree::TxnHeader;
 use quorate_base::{Millis, Now, SessionId};
-use quorate_zab::packet::{AuthId, ForwardedRequest};
+use quorate_zab::packet::ForwardedRequest;
 
 /// A write of this server's client, or the opening of its session.
 #[derive(Debug)]
@@ -37,8 +37,7 @@ impl ClientWrite {
     }
 
     pub fn to_request(&self) -> ForwardedRequest {
-        let identity = |id: &Id| AuthId { scheme: id.scheme.to_string(), id: id.id.to_string() };
-        let (body, identities) = (self.body.clone(), self.identities.iter().map(identity).collect());
+        let (body, identities) = (self.body.clone(), Arc::clone(&self.identities));
         ForwardedRequest { session: self.session, cxid: self.xid, op: self.op.as_wire(), body, identities }
     }
 }

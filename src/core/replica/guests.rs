@@ -271,7 +271,7 @@ mod tests {
     fn guest_opens_sessions_in_its_range_only() {
         let create = |session: SessionId, timeout_ms: i32| {
             let (op, body) = (Op::CreateSession.as_wire(), Bytes::copy_from_slice(&timeout_ms.to_be_bytes()));
-            Packet::Request(ForwardedRequest { session, cxid: 0, op, body, identities: Vec::new() })
+            Packet::Request(ForwardedRequest { session, cxid: 0, op, body, identities: Default::default() })
         };
         assert_eq!(restricted(GUEST, create(RANGE_START, i32::MAX)), create(RANGE_START, 40_000));
         for foreign in

@@ -14,7 +14,8 @@ use super::{
     HAND_OVER, INFORM, INFORM_AND_ACTIVATE, LEADER_INFO, NEW_LEADER, OBSERVER_INFO, PING, PROPOSAL,
     PROTOCOL_VERSION, RENEW, REQUEST, REVALIDATE, SIGNATURE, SNAP, SYNC, TRUNC, UP_TO_DATE,
 };
-use crate::codec::packet::{AuthId, Claim, ForwardedRequest, Packet, PrevTxn, QuorateExtension, Ticket};
+use crate::codec::packet::{Claim, ForwardedRequest, Packet, PrevTxn, QuorateExtension, Ticket};
+use quorate_base::identity::Id;
 use quorate_base::wire::Writer;
 use quorate_base::{Epoch, SessionId, Zxid};
 
@@ -107,7 +108,7 @@ fn put_ticket(out: &mut BytesMut, session: SessionId, ticket: Option<Ticket>) {
 }
 
 /// Appends a PING that only carries an identity.
-fn put_report(out: &mut BytesMut, report: AuthId) {
+fn put_report(out: &mut BytesMut, report: Id) {
     put_with(out, PING, Zxid::NONE, Some(&[]), Some(report));
 }
 
@@ -156,7 +157,8 @@ fn put_anchored(out: &mut BytesMut, kind: i32, zxid: Zxid, anchor: Option<PrevTx
 }
 
 fn put(out: &mut BytesMut, kind: i32, zxid: Zxid, data: Option<&[u8]>) {
-    put_with(out, kind, zxid, data, None);
+    put_without_identities(out, kind, zxid, data);
+    out.put_i32(-1);
 }
 
 /// Encodes a record, with an identity that carries an extension.
@@ -165,15 +167,19 @@ fn put_with(
     kind: i32,
     zxid: Zxid,
     data: Option<&[u8]>,
-    identities: impl IntoIterator<Item = AuthId>,
+    identities: impl IntoIterator<Item = Id>,
 ) {
-    out.put_i32(kind);
-    out.put_i64(zxid.0);
-    put_buffer(out, data);
+    put_without_identities(out, kind, zxid, data);
     match &Vec::from_iter(identities)[..] {
         [] => out.put_i32(-1),
         identities => put_identities(identities, out),
     }
+}
+
+fn put_without_identities(out: &mut BytesMut, kind: i32, zxid: Zxid, data: Option<&[u8]>) {
+    out.put_i32(kind);
+    out.put_i64(zxid.0);
+    put_buffer(out, data);
 }
 
 fn put_request(request: &ForwardedRequest, out: &mut BytesMut) {
@@ -192,7 +198,7 @@ fn put_request(request: &ForwardedRequest, out: &mut BytesMut) {
 
 /// Encodes the identities at the end of a packet. They are never null, since Apache ZooKeeper's ACL check fails on
 /// that.
-fn put_identities(identities: &[AuthId], out: &mut BytesMut) {
+fn put_identities(identities: &[Id], out: &mut BytesMut) {
     out.put_i32(i32::try_from(identities.len()).expect("everything written was read with a 32-bit length"));
     for identity in identities {
         put_buffer(out, Some(identity.scheme.as_bytes()));

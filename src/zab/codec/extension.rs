@@ -3,7 +3,8 @@
 //! Invariants:
 //! * a server that does not know an extension reads the packet as if it were not there.
 
-use crate::codec::packet::{AuthId, QuorateExtension, WriteRoom};
+use crate::codec::packet::{QuorateExtension, WriteRoom};
+use quorate_base::identity::Id;
 use quorate_base::wire::{Reader, Writer};
 use quorate_base::{Ancestors, DiskSpace, Lineage, SessionId};
 
@@ -65,7 +66,7 @@ pub(super) fn put_mark(writer: &mut Writer, mark: Option<&QuorateExtension>) {
 }
 
 /// Adds what a server reports by the identities of its first packet.
-pub(super) fn with_identities(mark: QuorateExtension, identities: &[AuthId]) -> QuorateExtension {
+pub(super) fn with_identities(mark: QuorateExtension, identities: &[Id]) -> QuorateExtension {
     let find = |scheme: &str| identities.iter().find(|identity| identity.scheme == scheme);
     let lineage = find(LINEAGE_SCHEME).and_then(|identity| Lineage::parse(&identity.id));
     let keeper_flags = find(KEEPER_SCHEME).and_then(|identity| u16::from_str_radix(&identity.id, 16).ok());
@@ -82,7 +83,7 @@ pub(super) fn with_identities(mark: QuorateExtension, identities: &[AuthId]) -> 
 }
 
 /// The identities of LEADERINFO or FOLLOWERINFO.
-pub(super) fn identities_of(mark: &QuorateExtension) -> impl Iterator<Item = AuthId> {
+pub(super) fn identities_of(mark: &QuorateExtension) -> impl Iterator<Item = Id> {
     let lineage = mark.lineage.map(|lineage| (LINEAGE_SCHEME, lineage.to_string()));
     let keeper = mark.keeper_flags.map(|flags| (KEEPER_SCHEME, format!("{flags:x}")));
     let renewals = mark.accepts_renewals.then(|| (RENEWALS_SCHEME, String::new()));
@@ -92,38 +93,38 @@ pub(super) fn identities_of(mark: &QuorateExtension) -> impl Iterator<Item = Aut
     [lineage, keeper, renewals, ancestors, claims, ranges]
         .into_iter()
         .flatten()
-        .map(|(scheme, id)| AuthId { scheme: scheme.to_owned(), id })
+        .map(|(scheme, id)| Id::new(scheme, id))
 }
 
 /// The memory limit that a learner reports in a PING, in bytes.
-pub(super) fn memory_limit_of(identity: &AuthId) -> Option<u64> {
+pub(super) fn memory_limit_of(identity: &Id) -> Option<u64> {
     identity.id.parse().ok().filter(|_| identity.scheme == MEMORY_SCHEME)
 }
 
 /// The identity by which a learner reports its memory limit.
-pub(super) fn memory_identity(limit_bytes: u64) -> AuthId {
-    AuthId { scheme: MEMORY_SCHEME.to_owned(), id: limit_bytes.to_string() }
+pub(super) fn memory_identity(limit_bytes: u64) -> Id {
+    Id::new(MEMORY_SCHEME, limit_bytes.to_string())
 }
 
 /// Whether a learner reports progress of its disk in a PING.
-pub(super) fn is_disk_progress(identity: &AuthId) -> bool {
+pub(super) fn is_disk_progress(identity: &Id) -> bool {
     identity.scheme == PROGRESS_SCHEME
 }
 
 /// The identity by which a learner reports progress of its disk.
-pub(super) fn progress_identity() -> AuthId {
-    AuthId { scheme: PROGRESS_SCHEME.to_owned(), id: String::new() }
+pub(super) fn progress_identity() -> Id {
+    Id::new(PROGRESS_SCHEME, String::new())
 }
 
 /// The free disk space that a learner reports in a PING.
-pub(super) fn space_of(identity: &AuthId) -> Option<DiskSpace> {
+pub(super) fn space_of(identity: &Id) -> Option<DiskSpace> {
     let is_this = |space: &DiskSpace| identity.scheme == SPACE_SCHEME && identity.id == space_name(*space);
     [DiskSpace::Enough, DiskSpace::Low, DiskSpace::Scarce].into_iter().find(is_this)
 }
 
 /// The identity by which a learner reports its free disk space.
-pub(super) fn space_identity(space: DiskSpace) -> AuthId {
-    AuthId { scheme: SPACE_SCHEME.to_owned(), id: space_name(space).to_owned() }
+pub(super) fn space_identity(space: DiskSpace) -> Id {
+    Id::new(SPACE_SCHEME, space_name(space))
 }
 
 fn space_name(space: DiskSpace) -> &'static str {
@@ -135,15 +136,15 @@ fn space_name(space: DiskSpace) -> &'static str {
 }
 
 /// The room that a leader announces in a PING.
-pub(super) fn room_of(identity: &AuthId) -> Option<WriteRoom> {
+pub(super) fn room_of(identity: &Id) -> Option<WriteRoom> {
     use WriteRoom::{All, Locks, Nothing, Parents, Releases};
     let is_this = |room: &WriteRoom| identity.scheme == ROOM_SCHEME && identity.id == room_name(*room);
     [Nothing, Releases, Locks, Parents, All].into_iter().find(is_this)
 }
 
 /// The identity by which a leader announces its room.
-pub(super) fn room_identity(room: WriteRoom) -> AuthId {
-    AuthId { scheme: ROOM_SCHEME.to_owned(), id: room_name(room).to_owned() }
+pub(super) fn room_identity(room: WriteRoom) -> Id {
+    Id::new(ROOM_SCHEME, room_name(room))
 }
 
 fn room_name(room: WriteRoom) -> &'static str {

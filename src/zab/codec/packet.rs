@@ -3,8 +3,11 @@
 //! Invariants:
 //! * Apache ZooKeeper 3.8 and 3.9 servers are only sent packets that they know.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
+use quorate_base::identity::Id;
 use quorate_base::{Ancestors, DiskSpace, Epoch, Lineage, ServerId, SessionId, Zxid};
 
 /// A proposed txn. The protocol decodes only its header, reconfigs, and the txn that promotes standbys.
@@ -43,15 +46,6 @@ const CLOSE_SESSION_OP: i32 = -11;
 /// The operations that learners forward to the leader: writes of clients, and the opening and closing of sessions.
 pub(crate) const FORWARDED_OPS: [i32; 13] = [1, 2, 5, 7, 13, 14, 15, 16, 19, 20, 21, -10, -11];
 
-/// An identity of a client's connection, forwarded with a request.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct AuthId {
-    /// `ip`, `digest`, `super`, …
-    pub scheme: String,
-    /// The id, whose format depends on the scheme.
-    pub id: String,
-}
-
 /// A write that a learner forwards to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardedRequest {
@@ -63,7 +57,7 @@ pub struct ForwardedRequest {
     /// The request's body as received.
     pub body: Bytes,
     /// The connection's identities. An empty list is encoded as an empty vector, never as null.
-    pub identities: Vec<AuthId>,
+    pub identities: Arc<Vec<Id>>,
 }
 
 /// Identifies a Quorate server. It is appended to the fields that Apache ZooKeeper reads, which ignores additional data

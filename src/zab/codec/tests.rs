@@ -77,7 +77,7 @@ fn captured_packets_round_trip() {
                 body: Bytes::from(hex(
                     "00000004 2f6e6577 00000000 00000001 0000001f 00000005 776f726c64 00000006 616e796f6e65 00000001",
                 )),
-                identities: vec![],
+                identities: Default::default(),
             }),
         ),
     ];
@@ -222,8 +222,8 @@ fn a_mark() -> impl Strategy<Value = Option<Box<QuorateExtension>>> {
 }
 
 fn from_learners() -> impl Strategy<Value = Packet> {
-    let identity = ("[a-z]{0,5}", ".{0,8}").prop_map(|(scheme, id)| AuthId { scheme, id });
-    let identities = proptest::collection::vec(identity, 0..3);
+    let identity = ("[a-z]{0,5}", ".{0,8}").prop_map(|(scheme, id)| Id::new(scheme, id));
+    let identities = proptest::collection::vec(identity, 0..3).prop_map(Arc::new);
     let body = proptest::collection::vec(any::<u8>(), 0..40).prop_map(Bytes::from);
     let request = (any::<i64>(), any::<i32>(), any::<i32>(), body, identities);
     prop_oneof![
@@ -334,7 +334,9 @@ proptest! {
 /// and an epoch is an epoch.
 #[test]
 fn older_leaders_ignore_learner_extensions() {
-    let data_of = |packet: &Packet| QuorumPacket::read(bytes_of(packet).into()).expect("a record").data;
+    let data_of = |packet: &Packet| {
+        Reader::new(Bytes::from(bytes_of(packet)).slice(12..)).buffer("data").expect("a record")
+    };
     assert_eq!(data_of(&Packet::SpaceReport(DiskSpace::Low)), Some(Bytes::new()));
     assert_eq!(data_of(&Packet::MemoryLimit(1 << 28)), Some(Bytes::new()));
     assert_eq!(data_of(&Packet::DiskProgress), Some(Bytes::new()));
@@ -368,4 +370,32 @@ fn commit_range_must_ascend_within_one_epoch() {
         let decoded = Decoder::new(Side::Learner, Limits::default()).feed(&mut bytes_of(&packet)[..].into());
         assert_eq!(decoded.ok(), is_valid.then_some(Some(packet)));
     }
+}
+
+#[test]
+fn request_never_gets_the_identities_of_the_previous_one() {
+    let (ip, admin) = (("ip", "::1"), ("super", ""));
+    let lists: [&[_]; _] = [
+        &[ip, admin],
+        &[ip, admin],
+        &[ip],
+        &[],
+        &[ip],
+        &[("ip", "::2")],
+        &[("sasl", "::2")],
+        &[("sas", "l::2")],
+        &[ip],
+        &[ip, admin],
+    ];
+    let packets = lists.map(|list| {
+        let identities = Arc::new(list.iter().map(|(scheme, id)| Id::new(*scheme, *id)).collect());
+        Packet::Request(ForwardedRequest {
+            session: SessionId(1),
+            cxid: 1,
+            op: 5,
+            body: Bytes::new(),
+            identities,
+        })
+    });
+    assert_eq!(decode_in_pieces(Side::Leader, &Vec::from_iter(packets.iter().flat_map(bytes_of))), packets);
 }

@@ -6,6 +6,8 @@
 //!
 //! See also: requests of observers (`observers`), replies of the leader (`follower`).
 
+use std::sync::Arc;
+
 use super::inform::FeedTrigger;
 use super::{Follower, FollowerPhase};
 use crate::Zab;
@@ -170,7 +172,7 @@ impl Follower {
         self.observers.syncs.push_back(requester);
         let mut body = Writer::new();
         body.string(path);
-        let (body, identities) = (body.finish(), Vec::new());
+        let (body, identities) = (body.finish(), Arc::default());
         self.forward(ctx, ForwardedRequest { session, cxid, op: SYNC_OP, body, identities });
     }
 

@@ -367,7 +367,7 @@ fn learner_syncs_from_the_disk_log_beyond_the_memory_tail() {
             cxid: 1,
             op: 9,
             body: Bytes::new(),
-            identities: vec![],
+            identities: Default::default(),
         };
         solo.hear(Packet::Request(sync));
         propose(&mut solo, 2);

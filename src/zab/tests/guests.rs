@@ -265,8 +265,13 @@ fn txns_to_guests_are_batched_unless_a_client_waits() {
     commit(&mut solo, 1, far);
     guests.clone().for_each(|link| assert_eq!(informed(&mut solo, link), [1], "after a pause nobody waits"));
 
-    let request =
-        |op| ForwardedRequest { session: near, cxid: 1, op, body: Bytes::new(), identities: vec![] };
+    let request = |op| ForwardedRequest {
+        session: near,
+        cxid: 1,
+        op,
+        body: Bytes::new(),
+        identities: Default::default(),
+    };
     solo.tell(Input::Packet(LinkId(12), Packet::Request(request(5))));
     solo.tell(Input::Packet(LinkId(13), Packet::Request(request(9))));
     commit(&mut solo, 2, far);

@@ -47,7 +47,7 @@ fn forward(world: &mut World, n: i64, body: &'static [u8]) {
         cxid: 1,
         op: 5,
         body,
-        identities: vec![],
+        identities: Default::default(),
     });
     world.perform(id(n));
 }
@@ -292,7 +292,7 @@ fn observer_requests_are_forwarded_and_replies_keep_their_order() {
     solo.zab.revalidate(ours, 4_000);
     solo.zab.sync(ours, 1, "/");
     solo.observer_says(Packet::Revalidate { session: theirs, timeout_ms: 4_000 });
-    let (body, identities) = (Bytes::new(), vec![]);
+    let (body, identities) = (Bytes::new(), Default::default());
     solo.observer_says(Packet::Request(ForwardedRequest {
         session: theirs,
         cxid: 1,
@@ -325,7 +325,7 @@ fn master_reports_the_touches_of_an_observer_before_its_sync() {
     let mut solo = master(1, zxid(1), greeting(MemberRole::Observer));
     solo.observer_says(Packet::Ack(zxid(0)));
     solo.informed();
-    let (session, body, identities) = (SessionId::NONE, Bytes::new(), vec![]);
+    let (session, body, identities) = (SessionId::NONE, Bytes::new(), Default::default());
     let packets = [
         Packet::Pong { zxid: Zxid::NONE, touched: vec![(SessionId(8), 4_000)] },
         Packet::Request(ForwardedRequest { session, cxid: 0, op: 9, body, identities }),

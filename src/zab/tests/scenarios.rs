@@ -286,7 +286,7 @@ fn learner_forwards_writes_and_learns_their_result_by_delivery() {
         cxid: 1,
         op: 5,
         body,
-        identities: vec![],
+        identities: Default::default(),
     });
     world.perform(id(1));
     world.run_until(500, |world| world.canon.len() > before && world.are_level(&[1, 2, 3]));

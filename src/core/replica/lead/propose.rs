@@ -9,7 +9,7 @@ use tracing::{info, warn};
 
 use super::PendingProposal;
 use crate::proto::request::ReconfigRequest;
-use crate::proto::{ErrorCode, Id, Op, Request, keeper};
+use crate::proto::{ErrorCode, Op, Request, keeper};
 use crate::replica::deliver::PendingTxn;
 use crate::replica::event::Effect;
 use crate::replica::learn::MOVED_BODY;
@@ -80,8 +80,6 @@ impl Replica {
         origin: ReplyTo,
     ) {
         let ForwardedRequest { session, cxid, op, body, identities } = forwarded;
-        let identities: Vec<Id> =
-            identities.into_iter().map(|identity| Id::new(identity.scheme, identity.id)).collect();
 
         // Every forwarded request must become a txn, even a refused one, since the learner matches txns with its writes
         // by order.

@@ -412,7 +412,7 @@ fn learner_gets_the_reply_to_a_sync_between_the_commits_of_its_writes() {
             ensemble.queue.push_back((leader, Event::TransferLeadership(Some(ServerId(successor)))));
         }
         let request = |op: Op| {
-            let (op, body, identities) = (op.as_wire(), Bytes::new(), Vec::new());
+            let (op, body, identities) = (op.as_wire(), Bytes::new(), Default::default());
             Packet::Request(ForwardedRequest { session, cxid: 7, op, body, identities })
         };
         let requests = [Op::SetData, Op::Sync, Op::SetData, Op::Sync].map(request);

@@ -63,7 +63,8 @@ fn guest_cannot_close_sessions_of_other_servers() {
     let link = link_of_guest(&ensemble);
     let close = |ensemble: &mut TestEnsemble, session: SessionId| {
         let op = Op::CloseSession.as_wire();
-        let request = ForwardedRequest { session, cxid: 0, op, body: Bytes::new(), identities: vec![] };
+        let request =
+            ForwardedRequest { session, cxid: 0, op, body: Bytes::new(), identities: Default::default() };
         ensemble.send(link, Packet::Request(request));
         ensemble.wait(200);
         ensemble.replicas[&other].service().tree.read(|tree| tree.sessions().contains_key(&session))
@@ -87,7 +88,8 @@ fn guest_write_after_session_close_gets_session_expired() {
         [(7, Op::CloseSession, &b""[..]), (8, Op::Delete, b"\0\0\0\x02/n\xff\xff\xff\xff")]
     {
         let body = Bytes::from_static(body);
-        let request = ForwardedRequest { session, cxid, op: op.as_wire(), body, identities: vec![] };
+        let request =
+            ForwardedRequest { session, cxid, op: op.as_wire(), body, identities: Default::default() };
         ensemble.send(link, Packet::Request(request));
         ensemble.wait(200);
     }

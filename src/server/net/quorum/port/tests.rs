@@ -174,7 +174,8 @@ async fn small_packets_share_a_read_buffer() {
     let mut port = Port::open(SendQueueLimits::default()).await;
     let (mut peer, link) = port.connect().await;
     let body = Bytes::from_static(&[7; 100]);
-    let request = ForwardedRequest { session: SessionId(1), cxid: 1, op: 5, body, identities: Vec::new() };
+    let request =
+        ForwardedRequest { session: SessionId(1), cxid: 1, op: 5, body, identities: Default::default() };
     let mut bytes = BytesMut::new();
     encode(&Packet::Request(request), &mut bytes);
     let mut bodies = Vec::new();
