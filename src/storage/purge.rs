@@ -1,19 +1,20 @@
 //! Selects and removes old snapshots and logs.
 //!
 //! Invariants:
-//! * all kept snapshots are validated before anything is removed;
+//! * nothing is removed before this process has read the kept snapshots back;
 //! * every log needed to replay from the oldest kept snapshot is kept.
 //!
 //! See also: when to purge (`server`).
 
 mod archive;
+pub(crate) mod read_back;
 mod short_space;
 
 use std::path::PathBuf;
 
 use super::error::Error;
 use super::layout::{NamedFile, list_logs, list_snapshots};
-use super::snapshot::{self, Snapshots};
+use super::snapshot::Snapshots;
 use crate::offline::past::start_time;
 use crate::startup::replay::logs_for;
 use quorate_base::Zxid;
@@ -156,30 +157,6 @@ impl Snapshots {
     fn oldest_kept(&self, keep: usize) -> Result<Option<Zxid>, Error> {
         Ok(self.newest_valid(keep)?.get(keep - 1).copied())
     }
-
-    /// Reads snapshots, the newest first, until `count` are valid. Returns those.
-    fn newest_valid(&self, count: usize) -> Result<Vec<Zxid>, Error> {
-        let mut valid = Vec::new();
-        for file in list_snapshots(&*self.disk, &self.dir)?.iter().rev() {
-            // One snapshot may exist with several compressions, after the setting changed.
-            if valid.len() < count && valid.last() != Some(&file.zxid) && self.is_complete(file)? {
-                valid.push(file.zxid);
-            }
-        }
-        Ok(valid)
-    }
-
-    fn is_complete(&self, file: &NamedFile) -> Result<bool, Error> {
-        // A bad sector in an old snapshot must not stop every purge, or the disk would fill up.
-        let fault = match snapshot::check_file(&*self.disk, file) {
-            Ok(Ok(_)) => return Ok(true),
-            Ok(Err(fault)) => fault.to_string(),
-            Err(error) if error.is_damage() => error.to_string(),
-            Err(error) => return Err(error),
-        };
-        tracing::warn!(file = %file.path.display(), %fault, "damaged snapshot does not count toward the snapshots to retain");
-        Ok(false)
-    }
 }
 
 /// The files not needed to recover from the snapshot at `oldest_kept` or a later one, oldest first.
@@ -268,7 +245,8 @@ mod tests {
         disk.flip_bit(Path::new("/snapshot.3.gz"), 40, 1);
         let gone = snapshots.purge(1).unwrap();
         assert_eq!(gone, [PathBuf::from("/snapshot.0.gz"), PathBuf::from("/snapshot.1.gz")]);
-        disk.flip_bit(Path::new("/snapshot.2.gz"), 40, 1);
+        snapshots.write(Zxid(6), 1, |out| out.write_all(EMPTY)).unwrap();
+        disk.flip_bit(Path::new("/snapshot.6.gz"), 40, 1);
         assert_eq!(snapshots.purge(3).unwrap(), Vec::<PathBuf>::new());
     }
 

@@ -23,6 +23,7 @@ use super::disk::{Disk, DiskFile, sync_dir};
 use super::error::Error;
 use super::free_space::ReserveWriter;
 use super::layout::{NamedFile, snapshot_path};
+use crate::purge::read_back::ReadBacks;
 use crate::snapshot::compress::{Decoder, Encoder, is_damage};
 use crate::startup::mapped_buffer::TeeReader;
 use quorate_base::{BodyStream, ByteChunks, Compression, Zxid};
@@ -79,6 +80,7 @@ pub(super) struct Shared {
     replacement_bytes: Arc<AtomicU64>,
     /// See [`Snapshots::archive_bytes`].
     archive_bytes: Mutex<Option<[u64; 2]>>,
+    pub read_backs: Mutex<ReadBacks>,
     /// See [`Snapshots::lend_reserve`].
     pub is_reserve_lent: AtomicBool,
     /// See [`Snapshots::slow_log`].
@@ -196,6 +198,7 @@ impl Snapshots {
             }
             let path = self.path(zxid);
             self.disk.rename(&tmp, &path).map_err(Error::io("create", &path))?;
+            self.forget_read_back(zxid);
             sync_dir(&*self.disk, &self.dir)
         });
 

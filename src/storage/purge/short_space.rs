@@ -95,7 +95,12 @@ impl Snapshots {
         let generation = *self.lock_generation();
         let Some(newest) = list_snapshots(&*self.disk, &self.dir)?.pop() else { return Ok(Vec::new()) };
         let covered = self.covered_log(newest.zxid)?;
-        if covered.is_none() && self.older_than(newest.zxid)?.is_empty() || !self.is_complete(&newest)? {
+        if covered.is_none() && self.older_than(newest.zxid)?.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        // This snapshot becomes the only copy, so an earlier read is not enough.
+        if !self.read_back(generation, &newest)? {
             return Ok(Vec::new());
         }
         self.remove_older(generation, newest.zxid, covered)
