@@ -19,6 +19,8 @@ use quorate_base::prefetch::prefetch;
 pub(super) const SHARDS: usize = 1_024;
 /// Initial capacity of a shard, as a power of two.
 const LEVEL_MIN: usize = 3;
+/// Larger shards grow only when they are full: a thousand of them at nearly the same time would delay writes.
+const EARLY_LEVEL_MAX: usize = 9;
 const ENTRY_BYTES: usize = size_of::<u64>();
 /// An empty slot. Its number is that of the root, which has no name.
 const EMPTY: Entry = Entry { number: 0, hash: 0 };
@@ -131,7 +133,7 @@ impl NameIndex {
     fn add(&mut self, number: u32, hash: u32) {
         let shard = shard_of(hash);
         let Shard { level, count } = self.shards[shard];
-        if count as usize == slot_count(level as usize) {
+        if self.is_growth_due(level as usize, count as usize) {
             self.resize(shard, level as usize + 1);
         }
 
@@ -139,6 +141,15 @@ impl NameIndex {
         *count += 1;
         let level = *level as usize;
         put(self.levels[level].table_mut(shard, level), level, Entry { number, hash });
+    }
+
+    /// Returns whether a shard is full, or should follow the many that have grown. Their mapping is in memory already,
+    /// and the smaller one stays until its last shard leaves.
+    fn is_growth_due(&self, level: usize, count: usize) -> bool {
+        count == slot_count(level)
+            || level <= EARLY_LEVEL_MAX
+                && count > (1 << level) / 2
+                && self.levels.get(level + 1).is_some_and(|next| next.shard_count >= SHARDS / 8)
     }
 
     /// Removes the entry of a number.
@@ -338,6 +349,15 @@ mod tests {
             }
             assert_eq!(table.find(missing, key_of), None);
         }
+    }
+
+    #[test]
+    fn smaller_mapping_is_freed_soon_after_the_average_shard_is_full() {
+        let mut names = NameIndex::new();
+        for number in 1..=(SHARDS * slot_count(8) / 20 * 21) as u32 {
+            names.insert(number, ChildKey { parent: 7, name: format!("{number:010}").as_bytes() });
+        }
+        assert!(names.levels[8].memory.is_none());
     }
 
     #[test]
