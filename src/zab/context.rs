@@ -18,6 +18,7 @@ use crate::election::search::LeaderSearch;
 use crate::election::vote::{Vote, raw_epoch};
 use crate::replication::delivery::Delivery;
 use crate::replication::log_tail::LogTail;
+use crate::replication::rest::RestTimer;
 use crate::resources::Resources;
 use quorate_base::rng::Rng;
 use quorate_base::{
@@ -35,6 +36,7 @@ pub(super) struct ZabContext {
     pub(super) standby: Option<Standby>,
     pub(super) disk: OwnDisk,
     pub(super) history: LogTail,
+    pub(super) rest: RestTimer,
     pub(super) membership: Membership,
     pub(super) links: Links,
     pub(super) guests: GuestAdmission,
@@ -71,6 +73,7 @@ impl ZabContext {
             standby: None,
             disk,
             history,
+            rest: RestTimer::default(),
             membership,
             links: Links::default(),
             guests: GuestAdmission::new(now.wall_ms),

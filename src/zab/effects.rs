@@ -249,6 +249,10 @@ impl Effects {
     pub(super) fn pop(&mut self) -> Option<Effect> {
         self.out.pop_front()
     }
+
+    pub(super) fn shrink_to_fit(&mut self) {
+        self.out.shrink_to_fit();
+    }
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use crate::codec::packet::Packet;
 use crate::election::peer_disks::PeerDisks;
 use crate::election::vote::{Notification, PeerState};
 use crate::replication::log_tail::LogTail;
+use crate::replication::rest::TxnDemand;
 use crate::standby::Standby;
 use crate::standby::role::StandbyRole;
 use quorate_base::{EnsembleConfig, Epochs, LinkId, Millis, Now, ServerId, TxnBatch, WriteSeq, Zxid};
@@ -220,6 +221,7 @@ impl Zab {
         self.ctx.drop_links(self.ctx.links.expired(self.ctx.now(), undecided));
         Standby::inquire(&mut self.ctx);
         self.ctx.resources.sample_disk(self.ctx.now(), &self.ctx.effects);
+        self.release_txns_at_rest();
 
         match &mut self.role {
             ZabRole::Standalone(_) => None,
@@ -227,6 +229,21 @@ impl Zab {
             ZabRole::Leading(leader) => leader.on_tick(&mut self.ctx),
             ZabRole::Following(follower) => follower.on_tick(&mut self.ctx),
             ZabRole::Standby(standby) => standby.on_tick(&mut self.ctx),
+        }
+    }
+
+    fn release_txns_at_rest(&mut self) {
+        let ctx = &mut self.ctx;
+        let demand = match &self.role {
+            ZabRole::Standalone(_) => TxnDemand::Nobody,
+            ZabRole::Leading(leader) => leader.txn_demand(ctx),
+            ZabRole::Following(follower) => follower.txn_demand(ctx),
+            // Standbys elect a leader when they are promoted, and may be far apart then.
+            ZabRole::Looking(_) | ZabRole::Standby(_) => TxnDemand::Voters,
+        };
+        if ctx.rest.poll(ctx.now(), ctx.history.last(), demand) {
+            ctx.history.release(ctx.settings.recent_txn_bytes());
+            ctx.effects.shrink_to_fit();
         }
     }
 
@@ -387,6 +404,11 @@ impl Zab {
     /// Role and phase of this server.
     pub fn status(&self) -> ServerState {
         self.ctx.status()
+    }
+
+    /// Whether the last tick found that no txn was logged for some seconds, and that no learner is likely to need one.
+    pub fn is_at_rest(&self) -> bool {
+        self.ctx.rest.is_at_rest()
     }
 
     /// The committed membership.

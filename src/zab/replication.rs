@@ -5,4 +5,5 @@ pub(crate) mod disk_lag;
 pub(crate) mod learner_feed;
 pub(crate) mod log_tail;
 pub(crate) mod portion;
+pub(crate) mod rest;
 pub(crate) mod sync_plan;

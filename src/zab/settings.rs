@@ -81,6 +81,12 @@ impl Settings {
         }
     }
 
+    /// Size of the txns that stay in memory for guests with a small tree, and at rest: by default 2 MB, or about 15,000
+    /// small txns.
+    pub fn recent_txn_bytes(&self) -> usize {
+        self.commit_log_count.saturating_mul(4 << 10)
+    }
+
     /// Whether a server with this membership runs without a quorum protocol.
     pub(super) fn is_alone(&self, ensemble: &EnsembleConfig) -> bool {
         ensemble.members.len() <= 1 && self.standalone_enabled || ensemble.members.is_empty()

@@ -26,8 +26,6 @@ use quorate_zab::packet::Proposal;
 /// Number of txns that are applied under one write lock of the tree. Connections read in between, and wait for at most
 /// a few dozen microseconds.
 const TXNS_PER_HOLD: usize = 16;
-/// What a follower retains for each txn of `commitLogCount`: by default 2 MB, or about 15,000 small txns.
-const RETAINED_BYTES_PER_TXN: u64 = 4 << 10;
 
 /// A txn that is applied once it is committed.
 #[derive(Debug)]
@@ -169,10 +167,8 @@ impl Replica {
         let awaits_guests = self.settings.keeps_connections == Switch::On
             && matches!(self.status.current(), ServerState::Joining(_) | ServerState::Following(..))
             && self.zab.ensemble().is_voter(zab.id);
-        let txns = if awaits_guests { zab.commit_log_count as u64 } else { 0 };
-        self.zab.set_retained_bytes(
-            self.settings.diff_bytes(image_bytes).max(txns.saturating_mul(RETAINED_BYTES_PER_TXN)),
-        );
+        let recent_bytes = if awaits_guests { zab.recent_txn_bytes() as u64 } else { 0 };
+        self.zab.set_retained_bytes(self.settings.diff_bytes(image_bytes).max(recent_bytes));
     }
 
     /// Returns whether the tree is known to contradict a digest. Then it is neither served nor written.

@@ -188,6 +188,11 @@ impl Leading {
             | TxnBody::Multi(_) => {}
         }
     }
+
+    pub fn shrink_queues(&mut self) {
+        self.proposed.shrink_to_fit();
+        self.in_flight.shrink_if_empty();
+    }
 }
 
 impl Replica {

@@ -164,6 +164,11 @@ impl Learning {
     pub fn outstanding_count(&self) -> usize {
         self.forwarded.len()
     }
+
+    pub fn shrink_queues(&mut self) {
+        self.forwarded.shrink_to_fit();
+        self.received.shrink_to_fit();
+    }
 }
 
 /// Replaces a request by one that the leader rejects because its session has moved.

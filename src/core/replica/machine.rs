@@ -186,7 +186,11 @@ impl Replica {
     fn on_event(&mut self, now: Now, event: Event) {
         match event {
             Event::Tick | Event::Zab(Input::Tick) => {
+                let was_at_rest = self.zab.is_at_rest();
                 self.zab.step(now, Input::Tick);
+                if self.zab.is_at_rest() && !was_at_rest {
+                    self.shrink_queues();
+                }
 
                 // The other standbys may be promoted already. Then this one cannot serve until it is promoted, too, so
                 // the check in `on_status` would never run.

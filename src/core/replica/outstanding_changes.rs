@@ -147,6 +147,13 @@ impl OutstandingChanges {
         }
     }
 
+    /// Frees the memory of the records, unless one is in use.
+    pub fn shrink_if_empty(&mut self) {
+        if self.written.is_empty() && self.undo_log.is_empty() {
+            (self.records, self.by_path, self.free, self.written) = Default::default();
+        }
+    }
+
     /// Returns the digest of the tree after all outstanding changes.
     pub fn digest(&self) -> u64 {
         self.digest

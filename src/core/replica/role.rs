@@ -211,4 +211,14 @@ impl Replica {
             | ServingRole::Learning(_) => self.service.tree.read(read),
         }
     }
+
+    /// Frees the capacity that a burst of writes has left in the queues.
+    pub(super) fn shrink_queues(&mut self) {
+        self.effects.shrink_to_fit();
+        match &mut self.role {
+            ServingRole::Idle | ServingRole::ReadOnly(_) => {}
+            ServingRole::Leading(leading) => leading.shrink_queues(),
+            ServingRole::Learning(learning) => learning.shrink_queues(),
+        }
+    }
 }

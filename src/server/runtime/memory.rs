@@ -8,9 +8,12 @@
 //!
 //! See also: the choice of the allocator (`src/main.rs`), moving nodes (`tree::repack`).
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::net::admin::health::Health;
@@ -22,19 +25,44 @@ const REPACK_PAUSE: Duration = Duration::from_micros(500);
 /// Size of an allocation that makes the allocator purge when it is freed. Nothing is written to it, so it uses no
 /// memory.
 const LARGE_BYTES: usize = 8 << 20;
+/// The intervals after the last txn in which the workers collect their pages: before and after the replica shrinks its
+/// queues. There are several, since a task cannot choose its worker.
+const COLLECT_INTERVALS: Range<u32> = 2..8;
+/// A thread collects its pages after this many allocations above 1 KiB (`mi_option_generic_collect`).
+const COLLECT_ALLOCATIONS: usize = 10_000;
 
 /// Repacks the tree and triggers the allocator's purge regularly until `shutdown`.
 pub async fn trim_periodically(health: Arc<Health>, shutdown: CancellationToken) {
+    let (mut last_zxid, mut idle_intervals) = (None, 0_u32);
     while shutdown.run_until_cancelled(tokio::time::sleep(TRIM_INTERVAL)).await.is_some() {
         let (clients, shutdown) = (health.clients(), shutdown.clone());
         let trim = move || {
-            if let Some(clients) = clients {
-                repack_if_due(&clients.context.service.tree, &shutdown);
+            let tree = clients.as_ref().map(|clients| &clients.context.service.tree);
+            if let Some(tree) = tree {
+                repack_if_due(tree, &shutdown);
             }
             drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE_BYTES)));
+            tree.map(|tree| tree.read(Tree::zxid))
         };
-        drop(tokio::task::spawn_blocking(trim).await); // fails only when the runtime ends
+        let zxid = tokio::task::spawn_blocking(trim).await.ok().flatten(); // fails only when the runtime ends
+
+        idle_intervals = if zxid == last_zxid { idle_intervals.saturating_add(1) } else { 0 };
+        last_zxid = zxid;
+        if COLLECT_INTERVALS.contains(&idle_intervals) {
+            let workers = 0..Handle::current().metrics().num_workers();
+            let mut tasks: JoinSet<()> = workers.map(|_| collect_pages()).collect();
+            while tasks.join_next().await.is_some() {}
+        }
     }
+}
+
+/// Makes this worker give up its empty pages, which takes a fraction of a millisecond. A page whose blocks other threads
+/// have freed otherwise stays with its thread until that is busy again.
+async fn collect_pages() {
+    // Without this block, each round could free its page and take a new one.
+    let allocate = || std::hint::black_box(Vec::<u8>::with_capacity(2 << 10));
+    let _first = allocate();
+    (0..COLLECT_ALLOCATIONS).for_each(|_| drop(allocate()));
 }
 
 fn repack_if_due(tree: &SharedTree, shutdown: &CancellationToken) {

@@ -27,6 +27,7 @@ use crate::lease::{LocalRequester, Renewer, Requester};
 use crate::replication::sync_plan::StateSummary;
 use crate::standby::Standby;
 use crate::standby::source_lag::SourceLag;
+use crate::replication::rest::TxnDemand;
 use quorate_base::{LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
 
 /// The observers of a follower, and pending requests to the leader.
@@ -156,6 +157,13 @@ impl Observer {
 }
 
 impl Follower {
+    pub(crate) fn txn_demand(&self, ctx: &ZabContext) -> TxnDemand {
+        if self.observers.links.values().any(Observer::is_live) {
+            return TxnDemand::Observers;
+        }
+        if ctx.status().is_serving() { TxnDemand::Nobody } else { TxnDemand::Voters }
+    }
+
     /// Adds a new connection of an observer.
     pub(crate) fn on_observer_up(&mut self, ctx: &mut ZabContext, link: LinkId) {
         let is_master = ctx.has_observer_masters() && ctx.member_role() == MemberRole::Participant;

@@ -17,6 +17,7 @@ use crate::codec::packet::{Packet, Proposal};
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
 use crate::replication::learner_feed::{LearnerType, commit_packet};
+use crate::replication::rest::TxnDemand;
 use quorate_base::{LinkId, LogPosition, ServerId, TxnBatch, Zxid};
 
 /// Size of one part, in bytes, from memory or from the log.
@@ -148,6 +149,16 @@ impl Leader {
     /// Keeps the txns in memory that joining learners still need.
     pub(super) fn pin(&self, ctx: &mut ZabContext) {
         ctx.history.pin(self.learners.values().filter_map(LearnerHandler::pinned_after).min());
+    }
+
+    pub(crate) fn txn_demand(&self, ctx: &ZabContext) -> TxnDemand {
+        let mut learners = self.learners.values().filter(|learner| learner.is_identified());
+        if learners.clone().any(|learner| learner.kind == LearnerType::Observer) {
+            return TxnDemand::Observers;
+        }
+        let have_all = learners.all(|learner| learner.is_in_sync() && learner.has_acked_all())
+            && ctx.membership.voters().is_subset(&self.in_sync_voters(ctx));
+        if have_all { TxnDemand::Nobody } else { TxnDemand::Voters }
     }
 
     /// The txn after which a joining learner may need the log.

@@ -271,6 +271,29 @@ impl LogTail {
         self.keep_bytes = usize::try_from(bytes).map_or(KEPT_BYTES_MAX, |bytes| bytes.min(KEPT_BYTES_MAX));
     }
 
+    /// Releases the txns beyond `kept_bytes` that only the size of the tree has kept. New txns are kept as before.
+    pub(crate) fn release(&mut self, kept_bytes: usize) {
+        self.unsynced.shrink_to_fit();
+
+        // A rare writer must not cause a copy after each txn.
+        if self.bytes / 2 < kept_bytes {
+            return;
+        }
+        let keep_bytes = self.keep_bytes;
+        self.keep_bytes = keep_bytes.min(kept_bytes);
+        self.trim();
+        self.keep_bytes = keep_bytes;
+        self.entries.shrink_to_fit();
+
+        // The remaining txns are scattered over larger buffers and pages, and would keep all of those in memory.
+        if self.bytes <= kept_bytes {
+            let mut packed = Vec::with_capacity(self.bytes);
+            self.entries.iter().for_each(|entry| packed.extend_from_slice(&entry.txn));
+            let mut packed = Bytes::from(packed);
+            self.entries.iter_mut().for_each(|entry| entry.txn = packed.split_to(entry.txn.len()));
+        }
+    }
+
     fn trim(&mut self) {
         // Only delivered txns go that can be read from the log, and none after the pin. `keep` of them stay, and more
         // while they fit `keep_bytes`, unless they exceed `bytes_max`.
@@ -470,6 +493,23 @@ mod tests {
         assert_eq!(held_after_ten(8, 7 * bytes), 8);
         assert_eq!(held_after_ten(2, u64::MAX), 10);
         assert_eq!(held_after_ten(0, u64::MAX), 0, "nobody learns");
+    }
+
+    #[test]
+    fn release_keeps_commit_log_count_and_pinned_txns_unchanged() {
+        for (keep, pin, first) in [(1, None, 18), (5, None, 16), (1, Some(zxid(1, 9)), 10)] {
+            let txns: Vec<_> = (1..=20).map(|at| (zxid(1, at), Bytes::from(at.to_string()))).collect();
+            let mut history = LogTail::new(Zxid::ZERO, txns.clone(), keep);
+            history.set_retained_bytes(u64::MAX);
+            history.pin(pin);
+            history.commit(zxid(1, 20));
+            history.deliver(None, None, &mut Portion::new(99));
+
+            history.release(6);
+            let kept = history.after(Zxid::ZERO).map(|entry| (entry.zxid, entry.txn.clone()));
+            assert_eq!(kept.collect::<Vec<_>>(), txns[first - 1..]);
+            assert!(history.check_invariants().is_ok());
+        }
     }
 
     #[test]
