@@ -447,13 +447,15 @@ impl Replica {
         // `zab` never sees an invalid packet, only the loss of its link.
         match invalid {
             None => self.zab.step(now, Input::Packet(link, packet)),
-            Some(reason) => {
-                tracing::warn!(?link, reason, "invalid packet from a server: closing the link");
-                self.effects.push(Effect::DropLink(link));
-                self.guests.on_link_closed(link);
-                self.zab.step(now, Input::LinkDown(link));
-            }
+            Some(reason) => self.on_invalid_packet(now, link, &reason),
         }
+    }
+
+    fn on_invalid_packet(&mut self, now: Now, link: LinkId, reason: &str) {
+        tracing::warn!(?link, reason, "invalid packet from a server: closing the link");
+        self.effects.push(Effect::DropLink(link));
+        self.guests.on_link_closed(link);
+        self.zab.step(now, Input::LinkDown(link));
     }
 }
 

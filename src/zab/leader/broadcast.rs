@@ -153,7 +153,7 @@ impl Leader {
                 kind: learner.kind,
                 sent: learner.sent,
                 committed: learner.last_commit_sent,
-                accepts_ranges: learner.accepts_ranges,
+                accepts_ranges: learner.accepts_ranges(),
             };
             let has_proposals = learner.kind == LearnerType::Follower && learner.sent < last;
             if !has_proposals && learner.last_commit_sent >= committed {

@@ -137,7 +137,7 @@ impl Leader {
     fn finish_catch_up(&mut self, ctx: &mut ZabContext, link: LinkId) {
         let Some(learner) = self.learners.get_mut(&link) else { return };
         learner.stage = LearnerStage::InSync;
-        let is_quorate = learner.quorate;
+        let is_quorate = learner.is_quorate();
         self.feed(ctx, ctx.id());
         if is_quorate {
             // The learner serves clients once it has delivered the txn in this ping.

@@ -9,6 +9,7 @@
 
 use tracing::warn;
 
+use super::learner::Dialect;
 use super::{Leader, LeaderPhase, LearnerHandler, LearnerStage};
 use crate::codec::packet::{Packet, QuorateExtension};
 use crate::context::ZabContext;
@@ -83,8 +84,7 @@ impl Leader {
         let learner = self.learners.get_mut(&link).expect("the packet is from a known learner");
         learner.id = id;
         learner.kind = if observer { LearnerType::Observer } else { LearnerType::Follower };
-        learner.quorate = mark.is_some();
-        learner.accepts_ranges = mark.is_some_and(|mark| mark.accepts_ranges);
+        learner.dialect = Dialect::of(mark.as_deref());
         learner.is_guest = is_guest;
         learner.stage = LearnerStage::Identified;
         self.on_identified(ctx, link, id, accepted)
@@ -189,7 +189,7 @@ impl Leader {
     /// have been replaced, and would keep the guest from its successor.
     fn can_start_guest_sync(&self, ctx: &ZabContext) -> bool {
         let is_synchronizing = |learner: &LearnerHandler| {
-            learner.is_in_sync() && learner.quorate && ctx.membership.is_voter(learner.id)
+            learner.is_in_sync() && learner.is_quorate() && ctx.membership.is_voter(learner.id)
         };
         let joining = self.learners.values().filter(|learner| learner.is_guest && !learner.is_in_sync());
         self.phase == LeaderPhase::Broadcast
@@ -227,7 +227,7 @@ impl Leader {
         learner.stage = LearnerStage::EpochProposed;
         let mark = match learner.is_guest {
             true => Some(ctx.extension_for_guest()),
-            false => learner.quorate.then(|| ctx.extension()),
+            false => learner.is_quorate().then(|| ctx.extension()),
         };
         let (lineage, ancestors) = (self.lineage, ctx.ancestors_of(self.lineage));
         let mark = mark.map(|mark| {

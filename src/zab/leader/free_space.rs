@@ -36,7 +36,7 @@ impl Zab {
             let is_default = learner.room.is_none() && room == WriteRoom::All;
             let is_needed = !is_default || learner.resources.space() != DiskSpace::Enough;
             if is_needed
-                && learner.quorate
+                && learner.is_quorate()
                 && learner.is_in_sync()
                 && learner.room.replace(room) != Some(room)
             {

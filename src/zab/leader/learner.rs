@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use super::confirmations::PingCounter;
 use super::syncs::PendingSync;
 use crate::WriteRoom;
+use crate::codec::packet::QuorateExtension;
 use crate::inspect::LearnerProgress;
 use crate::replication::learner_feed::LearnerType;
 use crate::resources::Resources;
@@ -80,13 +81,30 @@ impl OldestPending {
     }
 }
 
+/// The packets that a learner accepts, according to its first one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Apache,
+    Quorate,
+    QuorateWithRanges,
+}
+
+impl Dialect {
+    pub(super) fn of(mark: Option<&QuorateExtension>) -> Dialect {
+        match mark {
+            None => Dialect::Apache,
+            Some(mark) if mark.accepts_ranges => Dialect::QuorateWithRanges,
+            Some(_) => Dialect::Quorate,
+        }
+    }
+}
+
 /// A learner's connection and its progress.
 #[derive(Debug)]
 pub(super) struct LearnerHandler {
     pub(super) id: ServerId,
     pub(super) kind: LearnerType,
-    pub(super) quorate: bool,
-    pub(super) accepts_ranges: bool,
+    pub(super) dialect: Dialect,
     pub(super) is_guest: bool,
     pub(super) stage: LearnerStage,
     pub(super) connected: Millis,
@@ -112,8 +130,7 @@ impl LearnerHandler {
         LearnerHandler {
             id: ServerId::NOBODY,
             kind: LearnerType::Follower,
-            quorate: false,
-            accepts_ranges: false,
+            dialect: Dialect::Apache,
             is_guest: false,
             stage: LearnerStage::Connected,
             connected: now,
@@ -128,6 +145,14 @@ impl LearnerHandler {
             unacked: OldestPending::default(),
             pings: PingCounter::default(),
         }
+    }
+
+    pub(super) fn is_quorate(&self) -> bool {
+        self.dialect != Dialect::Apache
+    }
+
+    pub(super) fn accepts_ranges(&self) -> bool {
+        self.dialect == Dialect::QuorateWithRanges
     }
 
     pub(super) fn is_identified(&self) -> bool {
@@ -175,7 +200,7 @@ impl LearnerHandler {
             | LearnerStage::NewLeaderAcked
             | LearnerStage::CatchingUp(_)
             | LearnerStage::InSync => true,
-            LearnerStage::EpochAccepted { .. } => self.quorate,
+            LearnerStage::EpochAccepted { .. } => self.is_quorate(),
             LearnerStage::Connected
             | LearnerStage::Identified
             | LearnerStage::EpochProposed
@@ -197,7 +222,7 @@ impl LearnerHandler {
     /// Records a ping sent to it, which belongs to the current confirmation round, if any.
     pub(super) fn on_ping(&mut self, round: Option<u64>) {
         // Other learners do not reply to pings, or their reply confirms nothing.
-        if self.is_in_sync() || self.has_up_to_date() && !self.quorate {
+        if self.is_in_sync() || self.has_up_to_date() && !self.is_quorate() {
             self.pings.on_ping(round);
         }
     }
@@ -222,7 +247,7 @@ impl LearnerHandler {
         };
 
         let lag = u64::try_from(lag_txns).unwrap_or(0);
-        let (id, quorate, synced, acked) = (self.id, self.quorate, self.is_in_sync(), self.acked);
+        let (id, quorate, synced, acked) = (self.id, self.is_quorate(), self.is_in_sync(), self.acked);
         LearnerProgress { id, link, votes, quorate, synced, acked, lag }
     }
 }

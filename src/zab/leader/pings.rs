@@ -17,7 +17,7 @@ impl Leader {
     pub(super) fn ping(&mut self, ctx: &mut ZabContext, targets: PingTargets) {
         self.feed(ctx, ctx.id()); // a ping may name a txn, which the learner must have before
         let due = self.learners.iter().filter(|(_, learner)| {
-            learner.accepts_pings() && (targets == PingTargets::All || learner.quorate)
+            learner.accepts_pings() && (targets == PingTargets::All || learner.is_quorate())
         });
         for link in due.map(|(link, _)| *link).collect::<Vec<_>>() {
             self.ping_one(ctx, link);
@@ -32,7 +32,7 @@ impl Leader {
 
         // A Quorate learner serves clients after the first ping with a txn's zxid, so it gets none before it is in
         // sync.
-        let is_in_sync = !learner.quorate || learner.is_in_sync();
+        let is_in_sync = !learner.is_quorate() || learner.is_in_sync();
         let zxid = if is_in_sync { self.last_proposed } else { Zxid::NONE };
         ctx.effects.send(link, Packet::Ping(zxid), SendOrder::InOrder);
     }

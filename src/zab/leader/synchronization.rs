@@ -46,7 +46,7 @@ impl Leader {
         let LearnerStage::EpochAccepted { last, current, needs_snapshot } = learner.stage else { return };
 
         self.quorum.on_admitted(learner.id);
-        let summary = StateSummary { last, current, quorate: learner.quorate };
+        let summary = StateSummary { last, current, quorate: learner.is_quorate() };
 
         // No learner drops a txn for a tree that lacks it: the txn may be committed.
         let sends_tree = needs_snapshot && ctx.history.delivered() >= last;
@@ -64,7 +64,7 @@ impl Leader {
         info!(learner = %learner.id, %last, point = %sync_point, ?plan, "synchronizing a learner");
         if let Some(common) = start_sync(ctx, link, plan, sync_point, summary) {
             // An Apache ZooKeeper learner has applied everything in its log, so it needs no commits for that.
-            let applied = if learner.quorate { sync_point.min(common) } else { common };
+            let applied = if learner.is_quorate() { sync_point.min(common) } else { common };
             (learner.sent, learner.last_commit_sent) = (common, applied);
             self.send_missing_txns(ctx, link);
         } else {

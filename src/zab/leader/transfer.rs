@@ -254,7 +254,13 @@ impl Leader {
         let rank = |learner: &&LearnerHandler| {
             let has_rejoined = learner.connected > earliest + SAME_ELECTION_MS
                 && now.since(learner.connected) < STALE_NAME_MS;
-            (Reverse(learner.resources.space()), learner.quorate, !has_rejoined, learner.acked, learner.id)
+            (
+                Reverse(learner.resources.space()),
+                learner.is_quorate(),
+                !has_rejoined,
+                learner.acked,
+                learner.id,
+            )
         };
         candidates.max_by_key(rank).map(|learner| learner.id)
     }
@@ -303,7 +309,7 @@ impl Leader {
         info!(%to, "transferring leadership");
         let (leader, zxid) = (to, ctx.history.last());
         let vote = Vote { leader, zxid, round: ctx.search.vote().round + 1, epoch: raw_epoch(self.epoch) };
-        let is_quorate = self.learners.values().any(|learner| learner.id == to && learner.quorate);
+        let is_quorate = self.learners.values().any(|learner| learner.id == to && learner.is_quorate());
 
         // An Apache ZooKeeper successor cannot take over without an election. In that one, this server votes for it.
         if !is_quorate {
@@ -313,7 +319,7 @@ impl Leader {
 
         // Followers in sync join the successor without an election. The others look for a leader.
         for (link, learner) in
-            self.learners.iter().filter(|(_, learner)| learner.quorate && learner.is_in_sync())
+            self.learners.iter().filter(|(_, learner)| learner.is_quorate() && learner.is_in_sync())
         {
             if learner.kind == LearnerType::Follower {
                 let packet = Packet::TransferLeadership { leader, last: zxid, round: vote.round };
@@ -322,7 +328,9 @@ impl Leader {
         }
 
         // The remaining links stay open for a while, so that the packet above arrives.
-        self.dismiss_learners(ctx, |it| !it.quorate || !it.is_in_sync() || it.kind == LearnerType::Observer);
+        self.dismiss_learners(ctx, |it| {
+            !it.is_quorate() || !it.is_in_sync() || it.kind == LearnerType::Observer
+        });
         ctx.links.linger(ctx.now());
         Some(follow_or_lead(ctx, vote))
     }
@@ -330,7 +338,7 @@ impl Leader {
     /// Ends the links of these learners, so that they look for the next leader. This one must propose nothing more.
     pub(super) fn dismiss_learners(&self, ctx: &mut ZabContext, matches: impl Fn(&LearnerHandler) -> bool) {
         for (link, learner) in self.learners.iter().filter(|(_, learner)| matches(learner)) {
-            if learner.quorate && learner.is_in_sync() {
+            if learner.is_quorate() && learner.is_in_sync() {
                 ctx.dismiss(*link);
             } else {
                 ctx.drop_link(*link);
