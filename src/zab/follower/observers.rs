@@ -24,10 +24,10 @@ use crate::context::ZabContext;
 use crate::effects::{SendOrder, ZabEvent};
 use crate::inspect::LearnerProgress;
 use crate::lease::{LocalRequester, Renewer, Requester};
+use crate::replication::rest::TxnDemand;
 use crate::replication::sync_plan::StateSummary;
 use crate::standby::Standby;
 use crate::standby::source_lag::SourceLag;
-use crate::replication::rest::TxnDemand;
 use quorate_base::{LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
 
 /// The observers of a follower, and pending requests to the leader.
