@@ -79,7 +79,7 @@ fn without_hidden(command: &Command) -> Command {
     let detach = |arg: &Arg| arg.clone().requires(Reset).conflicts_with(Reset);
     let mut copy = Command::new(name)
         .args(command.get_arguments().filter(|arg| !arg.is_hide_set()).map(detach).map(completion::with_hint))
-        .subcommands(command.get_subcommands().map(without_hidden))
+        .subcommands(command.get_subcommands().filter(|sub| !sub.is_hide_set()).map(without_hidden))
         .disable_help_subcommand(command.is_disable_help_subcommand_set());
     if let Some(about) = command.get_about() {
         copy = copy.about(about.clone());
@@ -125,7 +125,8 @@ fn write_pages(command: &Command, dir: &Path) -> anyhow::Result<()> {
     let page = Man::new(command.clone());
     page.generate_to(dir)
         .with_context(|| format!("cannot write {}", dir.join(page.get_filename()).display()))?;
-    let mut subcommands = command.get_subcommands().filter(|sub| sub.get_name() != "help");
+    let mut subcommands =
+        command.get_subcommands().filter(|sub| sub.get_name() != "help" && !sub.is_hide_set());
     subcommands.try_for_each(|sub| write_pages(sub, dir))
 }
 
@@ -155,7 +156,7 @@ mod tests {
 
     fn walk(command: &Command, visit: &mut impl FnMut(&Command)) {
         // What prints help needs no examples.
-        for sub in command.get_subcommands().filter(|sub| sub.get_name() != "help") {
+        for sub in command.get_subcommands().filter(|sub| sub.get_name() != "help" && !sub.is_hide_set()) {
             visit(sub);
             walk(sub, visit);
         }

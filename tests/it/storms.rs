@@ -98,6 +98,10 @@ fn failover_restores_the_watches_of_every_session() {
     assert_eq!(rows.number("failover: watches"), 18_900.0);
     assert!(rows.number("failover: elections") >= 1.0, "{rows:?}");
     assert!(rows.number("failover: resumed sessions") >= 3.0, "a third was on the leader: {rows:?}");
+    assert_eq!(rows.number("failover: lost sessions"), 0.0);
+    let times =
+        ["survivors serve a sample of their clients", "survivors serve all their clients", "duration"];
+    assert!(times.map(|name| rows.number(&format!("failover: {name}"))).is_sorted(), "{rows:?}");
 }
 
 #[test]
@@ -248,6 +252,7 @@ fn bad_arguments_are_refused_before_any_connection() {
         (&storm, "close --size 10", "--size applies only to the storms: large-node"),
         (&storm, "close --sessions 1 --pids 0", "--pids: 0 is not a process"),
         (compare, "--storm failover", "add --members 3"),
+        (compare, "--storm failover --members 3 --sessions 300", "needs 300 open files"),
         (compare, "--storm close", "but the limit is 256"),
         (compare, "--only writer --sessions 5", "--sessions applies only to the storms"),
     ] {

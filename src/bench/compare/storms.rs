@@ -40,7 +40,11 @@ pub async fn measure(
         }
         let run = StormRun::new(*plan, crate::Targets::plain(&running.hosts())?, running.pids()).await?;
         if plan.storm == Storm::Failover {
-            return failover(&run, async { running.member_in(&["leader"]).await?.kill().await }).await;
+            let kill_leader = async {
+                let leader = running.member_in(&["leader"]).await?;
+                leader.kill().await.map(|()| leader.host())
+            };
+            return failover(&run, kill_leader).await;
         }
         run.measure().await
     };

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::StormRun;
 use super::session::{Session, SessionOptions};
@@ -50,12 +51,25 @@ impl<T: Send + 'static> Crowd<T> {
     where
         F: Future<Output = anyhow::Result<T>> + Send,
     {
+        Crowd::open_part(run, 0..run.plan.sessions, options, script).await
+    }
+
+    /// Like [`Crowd::open`], for the sessions with these numbers.
+    pub async fn open_part<F>(
+        run: &StormRun,
+        numbers: impl Iterator<Item = u64>,
+        options: SessionOptions,
+        script: impl Fn(Client) -> F + Send + Sync + 'static,
+    ) -> anyhow::Result<Crowd<T>>
+    where
+        F: Future<Output = anyhow::Result<T>> + Send,
+    {
         let (step, arrivals) = (watch::Sender::new(()), Arc::new(Semaphore::new(0)));
         let mut crowd = Crowd { tasks: JoinSet::new(), step, arrivals };
         let (script, turns) = (Arc::new(script), Arc::new(Semaphore::new(PARALLEL_SESSIONS)));
         let count = run.plan.sessions;
 
-        for number in 0..count {
+        for number in numbers {
             let (nodes, script, turns) = (run.nodes.clone(), Arc::clone(&script), Arc::clone(&turns));
             let (step, arrivals) = (crowd.step.subscribe(), Arc::clone(&crowd.arrivals));
             crowd.tasks.spawn(async move {
@@ -109,6 +123,24 @@ impl Client {
         self.turn = None;
         self.arrivals.add_permits(1);
         Ok(self.session.idle(self.step.changed()).await??)
+    }
+
+    /// Like [`Client::next_step`], but reconnects as soon as the connection closes, not only at the next ping.
+    pub async fn next_step_connected(&mut self) -> anyhow::Result<()> {
+        self.turn = None;
+        self.arrivals.add_permits(1);
+        loop {
+            let ping_interval = self.session.ping_interval();
+            tokio::select! {
+                biased;
+                changed = self.step.changed() => return Ok(changed?),
+                read = timeout(ping_interval, self.session.connection.event()) => match read {
+                    Ok(Ok(())) => {}
+                    Ok(Err(_)) => self.session.reconnect().await?,
+                    Err(_) => self.session.ping().await?,
+                },
+            }
+        }
     }
 
     /// Waits until few other sessions work on the current step.

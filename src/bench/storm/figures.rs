@@ -14,8 +14,11 @@ pub enum Figure {
     Nodes,
     Watches,
     ResumedSessions,
+    LostSessions,
     Replies,
     ReceivedBytes,
+    SampleServed,
+    SurvivorsServed,
     Seconds,
     Rate,
     RateAlone,
@@ -71,8 +74,15 @@ impl Figure {
             Figure::Nodes => count("nodes", "nodes"),
             Figure::Watches => count("watches", "watches"),
             Figure::ResumedSessions => count("resumedSessions", "resumed sessions"),
+            Figure::LostSessions => count("lostSessions", "lost sessions"),
             Figure::Replies => count("replies", "replies"),
             Figure::ReceivedBytes => count("receivedBytes", "received bytes"),
+            Figure::SampleServed => {
+                less("sampleServedSeconds", "survivors serve a sample of their clients", "s")
+            }
+            Figure::SurvivorsServed => {
+                less("survivorsServedSeconds", "survivors serve all their clients", "s")
+            }
             Figure::Seconds => less("seconds", "duration", "s"),
             Figure::Rate => rate("operationsPerSecond", "requests"),
             Figure::RateAlone => rate("operationsPerSecondAlone", "requests without the bystander"),

@@ -8,6 +8,8 @@
 mod bystander;
 mod clickhouse;
 mod crowd;
+mod crowd_process;
+mod failover;
 mod figures;
 mod flood;
 mod herd;
@@ -18,9 +20,10 @@ mod watches;
 
 use std::sync::Arc;
 
+pub use crowd_process::CrowdArgs;
+pub use failover::failover;
 pub use figures::{Better, Figure, Figures, Recovery};
 pub use plan::{SizeArgs, Storm, StormPlan};
-pub use watches::failover;
 
 use super::memory::{Memory, to_mib};
 use super::nodes::Nodes;

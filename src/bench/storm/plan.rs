@@ -60,7 +60,7 @@ pub struct SizeArgs {
     /// Ephemeral nodes of each session in expiry and close [default: 10].
     #[arg(long, value_parser = value_parser!(u64).range(1..=1_000))]
     ephemerals: Option<u64>,
-    /// Timeout of the sessions in expiry [default: 30].
+    /// Timeout of the sessions in expiry and failover [default: 30].
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(1..=600))]
     session_timeout: Option<u64>,
     /// Watches of each session in watches and failover [default: 400].
@@ -75,7 +75,8 @@ pub struct SizeArgs {
     /// Duration of clickhouse before the measurement [default: 30].
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(0..=86_400))]
     warm_up: Option<u64>,
-    /// Duration of the measurement in clickhouse, and of each of the three in flood [default: 10].
+    /// Duration of the measurement in clickhouse, and of each of the three in flood [default: 10]. In failover, how long
+    /// the sessions must stay alive afterwards [default: 0].
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(1..=86_400))]
     duration: Option<u64>,
     /// Time after which a storm fails, including its preparation [default: 1200].
@@ -111,12 +112,12 @@ impl SizeArgs {
             ),
             ("nodes", self.nodes, &[Watches, Failover, LargeList, Clickhouse, Restart]),
             ("ephemerals", self.ephemerals, &[Expiry, Close]),
-            ("session-timeout", self.session_timeout, &[Expiry]),
+            ("session-timeout", self.session_timeout, &[Expiry, Failover]),
             ("watches", self.watches, &[Watches, Failover]),
             ("size", self.size, &[LargeNode, Flood]),
             ("slow", self.slow, &[LargeNode, LargeList]),
             ("warm-up", self.warm_up, &[Clickhouse]),
-            ("duration", self.duration, &[Clickhouse, Flood]),
+            ("duration", self.duration, &[Clickhouse, Flood, Failover]),
             ("time-limit", self.time_limit, Storm::value_variants()),
         ];
 
@@ -155,7 +156,7 @@ impl SizeArgs {
             size: self.size.unwrap_or(if storm == Storm::Flood { 100 } else { 1_000_000 }) as usize,
             slow_percent: self.slow.unwrap_or(if storm == Storm::LargeNode { 10 } else { 0 }),
             warm_up: seconds(self.warm_up, 30),
-            duration: seconds(self.duration, 10),
+            duration: seconds(self.duration, if storm == Storm::Failover { 0 } else { 10 }),
             time_limit: seconds(self.time_limit, 1_200),
         }
     }
@@ -172,7 +173,8 @@ impl StormPlan {
         }
 
         let (files, _) = getrlimit(Resource::RLIMIT_NOFILE).context("cannot read the limit of open files")?;
-        let needed = sessions + OTHER_FILES;
+        // In a failover, at least two members survive and share the sessions. Their clients have several processes.
+        let needed = if storm == Storm::Failover { sessions.div_ceil(2) } else { sessions } + OTHER_FILES;
         ensure!(
             needed <= files,
             "the storm {storm} with {sessions} sessions needs {needed} open files, but the limit is {files}; \

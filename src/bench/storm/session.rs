@@ -32,12 +32,25 @@ const WATCHES_PER_REQUEST: u64 = 2_000;
 pub struct SessionOptions {
     pub timeout: Duration,
     pub buffers: SocketBuffers,
+    pub on_expiry: OnExpiry,
+}
+
+/// The reaction to an expired session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnExpiry {
+    Fail,
+    /// Opens a new session with the same watches, as an application would.
+    Replace,
 }
 
 impl Default for SessionOptions {
     /// Requests a timeout that outlasts a storm. A server may grant less.
     fn default() -> SessionOptions {
-        SessionOptions { timeout: Duration::from_secs(300), buffers: SocketBuffers::Default }
+        SessionOptions {
+            timeout: Duration::from_secs(300),
+            buffers: SocketBuffers::Default,
+            on_expiry: OnExpiry::Fail,
+        }
     }
 }
 
@@ -46,9 +59,11 @@ pub struct Session {
     pub connection: Connection,
     /// How often the session has moved to a new connection.
     pub reconnections: u64,
+    /// How often the session has expired and was replaced.
+    pub expirations: u64,
     nodes: Nodes,
     route: HostProvider,
-    buffers: SocketBuffers,
+    options: SessionOptions,
     /// The keys with a data watch.
     watched: Range<u64>,
     rng: Rng,
@@ -57,11 +72,20 @@ pub struct Session {
 impl Session {
     /// Opens the session with this number. Sessions are distributed over the servers.
     pub async fn open(nodes: &Nodes, number: u64, options: SessionOptions) -> anyhow::Result<Session> {
-        let (route, buffers) = (HostProvider::new(&nodes.servers, number), options.buffers);
+        let route = HostProvider::new(&nodes.servers, number);
         let state = SessionState::new(options.timeout);
-        let connection = route.open_with(state, buffers).await?;
+        let connection = route.open_with(state, options.buffers).await?;
         let (nodes, rng) = (nodes.clone(), Rng::new(number));
-        Ok(Session { connection, reconnections: 0, nodes, route, buffers, watched: 0..0, rng })
+        Ok(Session {
+            connection,
+            reconnections: 0,
+            expirations: 0,
+            nodes,
+            route,
+            options,
+            watched: 0..0,
+            rng,
+        })
     }
 
     /// Repeats a request until a server replies. Returns the reply's body, or its error code.
@@ -97,11 +121,19 @@ impl Session {
     pub async fn idle<T>(&mut self, until: impl Future<Output = T>) -> anyhow::Result<T> {
         let mut until = pin!(until);
         loop {
-            match timeout(self.connection.session().timeout / 3, &mut until).await {
+            match timeout(self.ping_interval(), &mut until).await {
                 Ok(output) => return Ok(output),
-                Err(_) => self.request(Op::Ping, |body| body).await?,
-            };
+                Err(_) => self.ping().await?,
+            }
         }
+    }
+
+    pub fn ping_interval(&self) -> Duration {
+        self.connection.session().timeout / 3
+    }
+
+    pub async fn ping(&mut self) -> anyhow::Result<()> {
+        self.request(Op::Ping, |body| body).await.map(drop)
     }
 
     /// Sets a data watch on each of these keys, none of which may change afterwards.
@@ -133,17 +165,28 @@ impl Session {
         Ok(())
     }
 
-    /// Resumes the session on the next server that accepts it, and restores its watches. Fails if it has expired.
+    /// Resumes the session on a server that accepts it, and restores its watches.
     pub async fn reconnect(&mut self) -> anyhow::Result<()> {
         self.reconnections += 1;
+        let mut state = self.connection.session();
         loop {
             // The random pause keeps thousands of sessions from reconnecting at the same moment.
             sleep(Duration::from_millis(self.rng.below(RECONNECT_PAUSE_MS))).await;
-            self.route.advance();
 
-            let (route, state) = (&self.route, self.connection.session());
-            match route.open_with(state, self.buffers).await {
-                Ok(connection) => self.connection = connection,
+            // ZooKeeper's client shuffles its servers, so the sessions of a dead one spread over all others.
+            let others = self.nodes.servers.hosts.len() as u64 - 1;
+            for _ in 0..=self.rng.below(others.max(1)) {
+                self.route.advance();
+            }
+
+            match self.route.open_with(state, self.options.buffers).await {
+                Ok(connection) => (state, self.connection) = (connection.session(), connection),
+                Err(error) if error.is::<SessionRefused>() && self.options.on_expiry == OnExpiry::Replace => {
+                    self.expirations += 1;
+                    state = SessionState::new(self.options.timeout);
+                    state.zxid = self.connection.session().zxid;
+                    continue;
+                }
                 Err(error) if error.is::<SessionRefused>() => {
                     return Err(error)
                         .context("a session has expired; raise maxSessionTimeout on the servers");

@@ -63,8 +63,11 @@ pub struct BenchArgs {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 enum BenchCommand {
-    /// Compare Quorate with Apache ZooKeeper on this machine.
+    /// Compare Quorate with Apache ZooKeeper, or with another Quorate, on this machine.
     Compare(Box<CompareArgs>),
+    /// Hold the sessions of one member in the storm failover.
+    #[command(hide = true)]
+    Crowd(Box<quorate_bench::storm::CrowdArgs>),
     /// Measure how often a lock changes hands.
     Lock(Box<lock::LockArgs>),
     /// Put servers through a storm, such as thousands of sessions that expire at once.
@@ -111,6 +114,7 @@ pub fn run(args: &BenchArgs) -> anyhow::Result<ExitCode> {
         Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")?;
     match &args.command {
         Some(BenchCommand::Compare(compare)) => return runtime.block_on(compare::run(compare)),
+        Some(BenchCommand::Crowd(crowd)) => return runtime.block_on(crowd.run()).map(|()| ExitCode::SUCCESS),
         Some(BenchCommand::Lock(lock)) => return runtime.block_on(lock::run(lock)),
         Some(BenchCommand::Storm(storm)) => return runtime.block_on(storm::run(storm)),
         None => {}

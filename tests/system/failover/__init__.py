@@ -1,0 +1,1 @@
+"""The failover of an ensemble with very many sessions and watches."""
