@@ -52,6 +52,8 @@ pub(super) struct BatchWriter {
     pub(super) pace: LogPace,
     report: Box<dyn FnMut(DiskReport) + Send>,
     space_check: SpaceCheck,
+    /// Whether no batch has come since the last check of the space.
+    is_idle: bool,
 }
 
 impl fmt::Debug for BatchWriter {
@@ -63,7 +65,13 @@ impl fmt::Debug for BatchWriter {
 impl BatchWriter {
     pub(super) fn new(store: Store, report: impl FnMut(DiskReport) + Send + 'static) -> BatchWriter {
         let space_check = SpaceCheck { deadline: Instant::now(), bytes: 0 };
-        BatchWriter { pace: LogPace::new(store.snapshots()), store, report: Box::new(report), space_check }
+        BatchWriter {
+            pace: LogPace::new(store.snapshots()),
+            store,
+            report: Box::new(report),
+            space_check,
+            is_idle: true,
+        }
     }
 
     /// Performs writes with one sync. `on_written` is called before the report, since other threads may use the
@@ -97,6 +105,7 @@ impl BatchWriter {
 
         batch.iter().for_each(|(_, write)| self.space_check.count(write));
         self.pace.on_written(txn_bytes(batch));
+        self.is_idle = false;
         Ok(())
     }
 
@@ -108,6 +117,9 @@ impl BatchWriter {
 
             // No batch follows the last txns before a pause.
             self.store.raise_committed_mark();
+            if std::mem::replace(&mut self.is_idle, true) {
+                self.store.shrink_buffer();
+            }
 
             match self.store.free_space() {
                 Ok(room) => {

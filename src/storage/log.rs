@@ -170,6 +170,12 @@ impl Log {
         Ok(progress.map(|progress| LogProgress { open: None, ..progress }))
     }
 
+    pub(super) fn shrink_buffer(&mut self) {
+        if let Some(file) = &mut self.file {
+            file.buffer.shrink();
+        }
+    }
+
     /// Continues after `last`, once the files were truncated or replaced.
     pub(super) fn reset(&mut self, last: Zxid) {
         assert!(self.file.is_none(), "the log is rolled before its files are changed");

@@ -229,6 +229,11 @@ impl Store {
         Arc::clone(&self.counting.syncs)
     }
 
+    /// Frees the memory that large writes have needed.
+    pub(super) fn shrink_buffer(&mut self) {
+        self.log.shrink_buffer();
+    }
+
     /// Returns the error after which nothing more is written, if there was one.
     pub(super) fn failure(&self) -> Result<(), Error> {
         self.failure.clone().map_or(Ok(()), Err)

@@ -16,8 +16,10 @@ use crate::disk::BLOCK_BYTES;
 /// buffer grows.
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 const _: () = assert!(HUGE_PAGE_BYTES.is_multiple_of(BLOCK_BYTES));
+/// A buffer up to this size has ordinary pages.
+const SMALL_BYTES: usize = 32 << 10;
 
-/// A growing buffer that stays aligned. It uses huge pages if the system provides them.
+/// A growing buffer that stays aligned. A large one uses huge pages if the system provides them.
 #[derive(Debug)]
 pub(crate) struct AlignedBuffer {
     memory: MmapMut,
@@ -32,12 +34,15 @@ impl AlignedBuffer {
     }
 
     fn with_capacity(capacity: usize) -> AlignedBuffer {
-        let capacity = capacity.max(1).next_multiple_of(HUGE_PAGE_BYTES);
+        let map = |bytes| MmapMut::map_anon(bytes).expect("the system has memory for the write buffer");
+        if capacity <= SMALL_BYTES {
+            return AlignedBuffer { memory: map(SMALL_BYTES), start: 0, len: 0 };
+        }
+        let capacity = capacity.next_multiple_of(HUGE_PAGE_BYTES);
 
         // The mapping is only aligned to ordinary pages, so it gets one huge page more, and the content begins at a
         // boundary inside it.
-        let memory = MmapMut::map_anon(capacity + HUGE_PAGE_BYTES)
-            .expect("the system has memory for the write buffer");
+        let memory = map(capacity + HUGE_PAGE_BYTES);
         let start = memory.as_ptr().align_offset(HUGE_PAGE_BYTES);
         // A system without huge pages refuses the advice, and ordinary pages work, too.
         #[cfg(target_os = "linux")]
@@ -69,12 +74,23 @@ impl AlignedBuffer {
         self.len -= count;
     }
 
+    /// Frees the huge pages, if the content fits into a small buffer.
+    pub(crate) fn shrink(&mut self) {
+        if self.len <= SMALL_BYTES && self.memory.len() > SMALL_BYTES {
+            self.reallocate(self.len);
+        }
+    }
+
     fn reserve(&mut self, added: usize) {
         if self.memory.len() - self.start - self.len < added {
-            let mut grown = AlignedBuffer::with_capacity((self.len + added).max(2 * self.len));
-            grown.append_with(self.len, |out| std::mem::take(out).copy_from_slice(self));
-            *self = grown;
+            self.reallocate((self.len + added).max(2 * self.len));
         }
+    }
+
+    fn reallocate(&mut self, capacity: usize) {
+        let mut new = AlignedBuffer::with_capacity(capacity);
+        new.append_with(self.len, |out| std::mem::take(out).copy_from_slice(self));
+        *self = new;
     }
 }
 
@@ -112,6 +128,11 @@ mod tests {
             assert_eq!(buffer.as_ptr().align_offset(BLOCK_BYTES), 0, "round {round}");
         }
         assert!(buffer[..] == expected[..] && expected.len() > HUGE_PAGE_BYTES);
+
+        buffer.drop_front(expected.len() - 100);
+        buffer.shrink();
+        assert_eq!(buffer[..], expected[expected.len() - 100..]);
+        assert_eq!((buffer.memory.len(), buffer.as_ptr().align_offset(BLOCK_BYTES)), (SMALL_BYTES, 0));
     }
 
     #[test]
