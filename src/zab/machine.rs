@@ -242,7 +242,7 @@ impl Zab {
             ZabRole::Looking(_) | ZabRole::Standby(_) => TxnDemand::Voters,
         };
         if ctx.rest.poll(ctx.now(), ctx.history.last(), demand) {
-            ctx.history.release(ctx.settings.recent_txn_bytes());
+            ctx.history.release(ctx.settings.txn_bytes_at_rest());
             ctx.effects.shrink_to_fit();
         }
     }

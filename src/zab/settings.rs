@@ -81,10 +81,15 @@ impl Settings {
         }
     }
 
-    /// Size of the txns that stay in memory for guests with a small tree, and at rest: by default 2 MB, or about 15,000
+    /// Size of the txns that stay in memory for guests with a small tree: by default 2 MB, or about 15,000
     /// small txns.
     pub fn recent_txn_bytes(&self) -> usize {
         self.commit_log_count.saturating_mul(4 << 10)
+    }
+
+    /// Size of the txns that stay in memory at rest. An observer master may get the guests of another one at any time.
+    pub(super) fn txn_bytes_at_rest(&self) -> usize {
+        self.recent_txn_bytes() / if self.observer_bytes_max.is_some() { 1 } else { 8 }
     }
 
     /// Whether a server with this membership runs without a quorum protocol.
