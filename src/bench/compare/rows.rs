@@ -297,12 +297,18 @@ fn median(values: &Values, row: Row) -> Option<Value> {
 
 fn middle(mut numbers: Vec<f64>) -> Option<f64> {
     numbers.sort_by(f64::total_cmp);
-    numbers.get(numbers.len() / 2).copied()
+    Some(numbers.get(numbers.len() / 2)?.midpoint(numbers[(numbers.len() - 1) / 2]))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn median_of_an_even_count_lies_between_two_values() {
+        let medians = [vec![], vec![9.0, 1.0, 2.0], vec![9.0, 1.0, 2.0, 4.0]].map(middle);
+        assert_eq!(medians, [None, Some(2.0), Some(3.0)]);
+    }
 
     fn zookeeper() -> Product {
         let (java, jars, logback) = Default::default();

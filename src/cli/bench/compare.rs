@@ -16,6 +16,7 @@ use clap::ValueEnum as _;
 
 use crate::data_dirs::given_or_default;
 use crate::output::say;
+use crate::stop_signals::StopSignals;
 use quorate_bench::compare::slices::{self, SlicedLoad};
 use quorate_bench::compare::{
     DelayArgs, EnsembleSetup, Group, JARS, LEGEND, Product, Rounds, Row, Value, chart, measurements, storms,
@@ -37,7 +38,7 @@ Examples:
 
 /// Arguments of `quorate bench compare`.
 #[derive(Clone, Debug, clap::Args)]
-#[command(after_help = format!("The table:\n{LEGEND}\n\n{EXAMPLES}"))]
+#[command(after_help = format!("The table:\n  {}\n\n{EXAMPLES}", LEGEND.replace('\n', "\n  ")))]
 #[command(mut_args = super::accept_units)]
 pub struct CompareArgs {
     /// Directory with Apache ZooKeeper's jars; those of 3.10 need Java 17. Without it, --only and --storm
@@ -94,6 +95,17 @@ pub struct CompareArgs {
 /// Runs `quorate bench compare`.
 pub async fn run(args: &CompareArgs) -> anyhow::Result<ExitCode> {
     check(args)?;
+
+    // Dropping the comparison ends the servers and loads that it has started.
+    let mut signals = StopSignals::listen().context("cannot listen for signals")?;
+    tokio::select! {
+        biased;
+        signal = signals.next() => Ok(ExitCode::from(128 + signal as u8)),
+        status = compare(args) => status,
+    }
+}
+
+async fn compare(args: &CompareArgs) -> anyhow::Result<ExitCode> {
     let storms = args.sizes.plan(&args.storm)?;
 
     let dir = given_or_default(args.data.as_deref(), "bench")?;
