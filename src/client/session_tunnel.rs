@@ -11,6 +11,7 @@
 //! See also: finding a server (`dialer`), restoring watches (`watches`), `docs/internals/session-tunnel.md`.
 
 mod dialer;
+mod quick_ack;
 mod watches;
 
 use std::net::Ipv4Addr;
@@ -21,8 +22,8 @@ use anyhow::{anyhow, ensure};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use quorate_api::http::AnyStream;
 use quorate_proto::frame::next_frame;
+use quorate_security::TlsContext;
 use quorate_security::authority::{CertificateAuthority, CertificateRequest};
-use quorate_security::{TlsContext, TlsStream};
 use tokio::io::{self, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
@@ -31,6 +32,7 @@ use tokio::time::{sleep, timeout};
 use zookeeper_client::{Client, Connector, Error, TlsOptions};
 
 use self::dialer::Dialer;
+use self::quick_ack::QuickAckStream;
 use self::watches::WatchRestorer;
 use crate::handshake::framed;
 use crate::transport::Transport;
@@ -138,11 +140,8 @@ impl Relay {
     /// Serves one connection of the client library.
     async fn serve(self: Arc<Relay>, stream: TcpStream) -> anyhow::Result<()> {
         stream.set_nodelay(true)?;
-        let mut library = timeout(PROOF_WAIT, self.identity.tls.accept(stream, &[])).await??;
-
-        // The library uses Nagle's algorithm, so its request would wait 40 ms for the handshake's acknowledgement.
-        #[cfg(target_os = "linux")]
-        let _ = library.get_ref().0.set_quickack(true);
+        let library = timeout(PROOF_WAIT, self.identity.tls.accept(stream, &[])).await??;
+        let mut library = QuickAckStream::new(library);
 
         // A read-only session looks for a writable server on further connections.
         let length = library.read_u32().await?;
@@ -165,7 +164,7 @@ impl Relay {
     }
 
     /// Passes frames in both directions, until the library closes its connection.
-    async fn forward(&self, library: TlsStream, server: AnyStream) -> anyhow::Result<()> {
+    async fn forward(&self, library: QuickAckStream, server: AnyStream) -> anyhow::Result<()> {
         let watches = || self.watches.lock().expect("no holder panics");
         watches().on_connect();
         let (mut from_library, mut to_library) = io::split(library);

@@ -6,6 +6,8 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use futures_util::future::join;
+
 use crate::contender::{
     Contender, ForeignLock, LockState, MUTEX, READER, WRITER, is_reader, states_of_sequential,
 };
@@ -207,13 +209,23 @@ impl Lock {
 
     /// Creates a node in `dir`, and waits until no earlier one conflicts with it.
     async fn wait_in_line(&self, dir: &str, label: &'static str) -> Result<OwnedNode> {
-        let node =
-            OwnedNode::create(&self.session, dir, Naming::Sequential(label), self.name.as_bytes()).await?;
-        // The node that is watched may be a waiter that gives up, so each wake-up needs a new list.
-        while let Some(blocker) = blocker_of(&node, dir, self.session.children(dir).await?)? {
+        // The list is requested right behind the create, which saves a round trip. It lacks the node if the create had
+        // to be repeated.
+        let create = OwnedNode::create(&self.session, dir, Naming::Sequential(label), self.name.as_bytes());
+        let list = async { self.session.client.list_children(dir).await.unwrap_or_default() };
+        let (node, mut names) = join(create, list).await;
+        let node = node?;
+        if !names.iter().any(|name| name == node.name()) {
+            names = self.session.children(dir).await?;
+        }
+
+        while let Some(blocker) = blocker_of(&node, dir, names)? {
             if let Some((.., watcher)) = self.session.watch_existing(&child_of(dir, &blocker)).await? {
                 watcher.changed().await;
             }
+
+            // The blocker may have been a waiter that gave up, and someone may have deleted this contender's node.
+            names = self.session.children(dir).await?;
         }
         Ok(node)
     }

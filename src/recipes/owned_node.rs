@@ -6,6 +6,7 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
+use futures_util::FutureExt as _;
 use zookeeper_client::{self as zk, CreateMode};
 
 use crate::error::{Error, Result};
@@ -54,6 +55,7 @@ enum Deletion {
 }
 
 impl OwnedNode {
+    /// Creates a node. The first poll sends the request, so the caller can pipeline others behind it.
     pub(crate) async fn create(
         session: &Session,
         parent: &str,
@@ -68,14 +70,23 @@ impl OwnedNode {
         let create =
             Create { session: session.clone(), path: child_of(parent, &name), naming, data: data.to_vec() };
 
-        // In a task, so that dropping this future cannot leave a node without a handle: the task's result is then
-        // dropped, which deletes the node.
-        let task = session.runtime.spawn(async move {
+        let mut creating = Box::pin(async move {
             let (path, czxid) = create.run().await?;
             Ok(OwnedNode { session: create.session, path, czxid, deletion })
         });
-        // The task ends early only with the runtime, which takes the session with it.
-        task.await.unwrap_or(Err(Error::SessionExpired))
+
+        // This poll sends the request.
+        let polled = {
+            let _timers = session.runtime.enter();
+            creating.as_mut().now_or_never()
+        };
+        if let Some(created) = polled {
+            return created;
+        }
+
+        // In a task, so that dropping this future cannot leave a node without a handle: the task's result is then
+        // dropped, which deletes the node. The task ends early only with the runtime, which takes the session with it.
+        session.runtime.spawn(creating).await.unwrap_or(Err(Error::SessionExpired))
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -98,15 +109,21 @@ impl OwnedNode {
 impl Drop for OwnedNode {
     fn drop(&mut self) {
         // Sent at once, so that this session's next request finds the node gone.
-        match self.deletion {
-            Deletion::ByName => drop(self.session.client.delete(&self.path, None)),
-            Deletion::IfSameCzxid => {}
+        let reply = match self.deletion {
+            Deletion::ByName => Some(self.session.client.delete(&self.path, None)),
+            Deletion::IfSameCzxid => None,
             Deletion::Done => return,
-        }
+        };
 
         let (session, path, czxid, deletion) =
             (self.session.clone(), self.path.clone(), self.czxid, self.deletion);
         self.session.runtime.spawn(async move {
+            if let Some(reply) = reply
+                && let Ok(()) | Err(zk::Error::NoNode) = reply.await
+            {
+                return;
+            }
+
             // That request may be lost with the connection. If the session has expired, its nodes are gone.
             if let Ok(Some(_)) = session.stat(&path).await {
                 let _ = delete(&session, &path, czxid, deletion).await;

@@ -42,6 +42,40 @@ async fn reader_does_not_overtake_a_waiting_writer() {
 }
 
 #[tokio::test]
+async fn waiter_whose_node_was_deleted_does_not_get_the_lock() {
+    let (servers, path) = (Servers::start(1), new_path());
+    let [session] = servers.sessions().await;
+    let lock = Lock::new(&session, &path).with_name("c");
+    let holder = lock.acquire().await.unwrap();
+    let mut waiter = pin!(lock.acquire());
+    assert_pending(&mut waiter).await;
+    until("one waits", async || roles(&lock).await == "Cc").await;
+
+    let names = session.client().list_children(&path).await.unwrap();
+    let name = names.iter().find(|name| !holder.path().ends_with(*name)).unwrap();
+    session.client().delete(&format!("{path}/{name}"), None).await.unwrap();
+    drop(holder);
+    assert!(matches!(soon(waiter).await, Err(Error::NodeDeleted(_))));
+}
+
+#[tokio::test]
+async fn lock_pipelines_its_delete_create_and_list() {
+    let servers = Servers::start(1);
+    let proxy = servers.proxy(None).await;
+    let session = servers.sessions_behind(&proxy, 1).await.remove(0);
+    let lock = Lock::new(&session, &new_path());
+    let guard = lock.acquire().await.unwrap();
+
+    // No request gets a reply from here on.
+    proxy.state.is_silent.store(true, SeqCst);
+    let before = proxy.state.requests.load(SeqCst);
+    drop(guard);
+    until("the delete is sent", async || proxy.state.requests.load(SeqCst) == before + 1).await;
+    assert_pending(lock.acquire()).await;
+    until("the create and the list are sent", async || proxy.state.requests.load(SeqCst) == before + 3).await;
+}
+
+#[tokio::test]
 async fn semaphore_serves_waiters_in_order() {
     let (servers, path) = (Servers::start(1), new_path());
     let [session] = servers.sessions().await;
