@@ -1,4 +1,4 @@
-"""The storm `failover` of `quorate bench compare`. Its times need an idle machine, so `tests/figures` judges them."""
+"""The storm `failover` of `quorate bench compare`. `tests/figures` judges its times."""
 
 import json
 import os
@@ -42,7 +42,7 @@ def test_killed_leader_costs_none_of_30000_sessions(site):
     if resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 16_000:
         pytest.skip("needs 16,000 open files")
 
-    # Linux connects slowly once half of these ports lead to one server. The setting belongs to the site's network.
+    # Linux connects slowly once half of these ports lead to one server. Each site has its own range.
     Path("/proc/sys/net/ipv4/ip_local_port_range").write_text("1024 65535")
 
     # The sessions stay for longer than their timeout, in case the new leader does not hear of them.
