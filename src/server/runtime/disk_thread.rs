@@ -85,13 +85,8 @@ pub fn start(
                 driver.on_durable(seq);
                 !driver.has_work()
             };
-            let is_handled =
-                may_step && count <= OWN_STEP_WRITES_MAX && idle_driver.with_value(step) == Some(true);
-
-            // The stop needs the value in any case. Only the result `true` wakes the event loop.
-            durable.send_if_modified(|durable| {
-                *durable = seq;
-                !is_handled
+            publish(&durable, seq, || {
+                may_step && count <= OWN_STEP_WRITES_MAX && idle_driver.with_value(step) == Some(true)
             });
         }
         DiskReport::FreeSpace(report) => {
@@ -113,4 +108,33 @@ pub fn start(
     let writer =
         writer.map_err(|error| Failure::Unexpected(format!("cannot start the disk thread: {error}")))?;
     Ok((writer, receiver, disk_space_receiver))
+}
+
+/// Stores the last durable write, and wakes the receiver unless `try_handle` has done its work.
+fn publish(durable: &watch::Sender<WriteSeq>, seq: WriteSeq, try_handle: impl FnOnce() -> bool) {
+    // The value comes first: the step may let the event loop end, and the stop would then wait for it forever.
+    durable.send_if_modified(|durable| {
+        *durable = seq;
+        false
+    });
+    if !try_handle() {
+        durable.send_replace(seq);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durable_write_is_visible_before_its_step_and_wakes_only_without_one() {
+        let (sender, receiver) = watch::channel(WriteSeq(0));
+        for (seq, is_handled) in [(WriteSeq(1), true), (WriteSeq(2), false)] {
+            publish(&sender, seq, || {
+                assert_eq!(*receiver.borrow(), seq);
+                is_handled
+            });
+            assert_eq!(receiver.has_changed().unwrap(), !is_handled);
+        }
+    }
 }
