@@ -373,8 +373,11 @@ impl Standby {
         ctx.effects.write(ctx.membership.write());
         ctx.standby = None;
         info!("promoted: a reconfig has made this server a member");
-        ctx.disk.on_source_left(current.version.epoch());
-        ctx.effects.write(Write::Source(Box::new(SourceRecord::Left(ctx.disk.epoch_min()))));
+        let (epoch, own) = (current.version.epoch(), current.clone());
+        ctx.effects.write(Write::Source(Box::new(SourceRecord::Left(epoch))));
+
+        // A membership that came with a vote may be of an epoch that this server has missed.
+        Standby::promise(ctx, epoch, own);
     }
 
     pub(super) fn check_invariants(ctx: &ZabContext) -> Check {
