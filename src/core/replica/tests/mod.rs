@@ -13,6 +13,7 @@ mod lease;
 mod local;
 mod lock_writes;
 mod memory;
+mod moved_sessions;
 mod order;
 mod portions;
 mod prepare;
