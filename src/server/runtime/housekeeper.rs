@@ -113,7 +113,8 @@ impl Housekeeper {
 
         let Some(volumes) = self.outcome.volumes.filter(|_| self.policy.interval.is_some()) else { return };
         let needs_reserve = self.outcome.needs_reserve && state.is_log_applied;
-        let has_begun = (needs_reserve || is_snapshot_due(&state, volumes)) && replica.begin_snapshot();
+        let is_due = needs_reserve || self.outcome.needs_snapshot || is_snapshot_due(&state, volumes);
+        let has_begun = is_due && replica.begin_snapshot();
         if has_begun && needs_reserve {
             self.snapshots.lend_reserve();
         }
@@ -168,10 +169,20 @@ impl Housekeeper {
     }
 }
 
-/// Whether the log has outgrown a sixteenth of its usable space, and also the tree, unless there is no room for that.
+/// A snapshot that does not fit easily is left to a round, which can make room first.
 fn is_snapshot_due(state: &LogState, [snapshots, log]: [VolumeSpace; 2]) -> bool {
+    is_log_long(state, log) && fits_easily(state.tree_bytes, snapshots)
+}
+
+/// Whether a snapshot leaves a quarter of the usable space for the txns that are logged meanwhile.
+fn fits_easily(snapshot_bytes: u64, volume: VolumeSpace) -> bool {
+    snapshot_bytes < volume.usable_bytes() / 4 * 3
+}
+
+/// Whether the log has outgrown a sixteenth of its usable space, and also the tree, unless there is no room for that.
+fn is_log_long(state: &LogState, log: VolumeSpace) -> bool {
     let limit = state.tree_bytes.clamp(log.usable_bytes() / 16, log.usable_bytes() / 3);
-    state.log_bytes >= limit.max(ROUND_BYTES) && state.tree_bytes < snapshots.usable_bytes()
+    state.log_bytes >= limit.max(ROUND_BYTES)
 }
 
 #[cfg(test)]

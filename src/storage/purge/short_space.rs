@@ -90,7 +90,7 @@ impl Snapshots {
     }
 
     /// Removes all but the newest snapshot and the txns after it, if that snapshot is valid: the last resort of a
-    /// server that refuses writes.
+    /// server that refuses writes, or has no room for its next snapshot.
     pub fn purge_all_but_newest(&self) -> Result<Vec<PathBuf>, Error> {
         let generation = *self.lock_generation();
         let Some(newest) = list_snapshots(&*self.disk, &self.dir)?.pop() else { return Ok(Vec::new()) };

@@ -116,6 +116,18 @@ def test_tree_of_a_tenth_is_never_refused(site, server, layout):
     server.verify_after_crash()
 
 
+def test_older_snapshot_makes_way_before_writes_are_refused(server):
+    server.serve()
+    # Two snapshots of this tree fit, but not three.
+    server.create_tree(VOLUME_MIB * MIB // 5)
+    for _ in range(VOLUME_MIB):
+        server.rewrite(1)
+
+    assert server.has_warned("purged all but the newest snapshot")
+    until("two snapshots are kept again", lambda: len(server.files("snapshot")) >= 2)
+    server.verify_after_crash()
+
+
 def test_volume_filled_by_earlier_release_recovers(server, release):
     server.fill_without_purging(release, 2 * MIB)
 

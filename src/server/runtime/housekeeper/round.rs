@@ -2,7 +2,7 @@
 
 use tracing::{error, info, warn};
 
-use super::{PurgePolicy, ROUND_BYTES};
+use super::{PurgePolicy, ROUND_BYTES, fits_easily, is_log_long};
 use crate::clock;
 use quorate_base::Millis;
 use quorate_core::replica::LogState;
@@ -18,6 +18,8 @@ const RESERVE_INTERVAL: Millis = Millis(2_000);
 pub(super) struct RoundOutcome {
     /// The space for snapshots and for the log; `None` if it is unknown.
     pub volumes: Option<[VolumeSpace; 2]>,
+    /// Whether a snapshot must begin now, while it still fits.
+    pub needs_snapshot: bool,
     /// Whether only a snapshot into the reserve lets writes resume.
     pub needs_reserve: bool,
     /// The files need not be looked at again while this much is usable. `None` below half of the volume.
@@ -43,7 +45,7 @@ pub(super) struct Round {
 
 impl Round {
     pub(super) fn run(mut self) -> RoundOutcome {
-        self.outcome.needs_reserve = false;
+        (self.outcome.needs_snapshot, self.outcome.needs_reserve) = (false, false);
         if let Err(error) = self.check()
             && !matches!(error, Error::HistoryReplaced { .. })
             && self.policy.interval.is_some()
@@ -82,10 +84,10 @@ impl Round {
         }
 
         // The files of a disk that is not whole may be all that a recovery has.
-        if self.is_refusing && self.state.is_disk_whole && !self.state.is_snapshot_running {
-            self.end_refusal()?;
+        if !self.state.is_disk_whole || self.state.is_snapshot_running {
+            return Ok(());
         }
-        Ok(())
+        if self.is_refusing { self.end_refusal() } else { self.make_room_for_snapshot() }
     }
 
     /// The volume with the least usable space, of those that are over half full.
@@ -155,16 +157,41 @@ impl Round {
         Ok(())
     }
 
+    /// Gives the space of the older snapshots to one that is due. Without that snapshot, the log would grow until writes
+    /// are refused, and the same files would go then.
+    fn make_room_for_snapshot(&mut self) -> Result<(), Error> {
+        let ([volume, log], tree_bytes) = (self.snapshots.volumes()?, self.state.tree_bytes);
+        if !is_log_long(&self.state, log) || fits_easily(tree_bytes, volume) {
+            return Ok(());
+        }
+
+        self.purge()?;
+        let ([volume, _], usage) = (self.snapshots.volumes()?, self.snapshots.usage()?);
+        let older_bytes = usage.snapshot_bytes.saturating_sub(usage.newest.1);
+        // A compressed snapshot can be far smaller than the tree.
+        let expected_bytes = usage.newest.1.min(tree_bytes);
+        if !fits_easily(expected_bytes, volume) && tree_bytes < volume.usable_bytes() + older_bytes {
+            self.purge_all_but_newest()?;
+        }
+        self.outcome.needs_snapshot = tree_bytes < self.snapshots.volumes()?[0].usable_bytes();
+        Ok(())
+    }
+
+    fn purge_all_but_newest(&self) -> Result<(), Error> {
+        let files = self.snapshots.purge_all_but_newest()?.len();
+        if files > 0 {
+            warn!(files, "disk nearly full: purged all but the newest snapshot and the log after it");
+        }
+        Ok(())
+    }
+
     /// Reduces the files to one snapshot if that can let writes resume, and names the remedy if not.
     fn end_refusal(&mut self) -> Result<(), Error> {
         let (usage, tree_bytes) = (self.snapshots.usage()?, self.state.tree_bytes);
         if self.missing_bytes()? > 0
             && would_resume(self.snapshots.volumes()?, usage, usage.newest.1.min(tree_bytes))
         {
-            let files = self.snapshots.purge_all_but_newest()?.len();
-            if files > 0 {
-                warn!(files, "disk nearly full: purged all but the newest snapshot and the log after it");
-            }
+            self.purge_all_but_newest()?;
         }
 
         // Only a snapshot at the end of the log lets that go, and there may be space for just one.
