@@ -32,9 +32,10 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 const SERVE_WAIT: Duration = Duration::from_secs(300);
 /// Time after which a server that does not stop is killed.
 const STOP_WAIT: Duration = Duration::from_secs(30);
-/// The settings of every member, of both products.
+/// The settings of every member, of both products. With ZooKeeper's default backlog of 50, a failover would mostly
+/// measure how long TCP waits before it repeats a dropped connection attempt.
 const SETTINGS: &str = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientCnxns=0\nadmin.enableServer=false\n\
-                        maxSessionTimeout=600000\n4lw.commands.whitelist=srvr,mntr\n";
+                        maxSessionTimeout=600000\nclientPortListenBacklog=4096\n4lw.commands.whitelist=srvr,mntr\n";
 /// A logback configuration that disables logging.
 const LOGBACK: &str = "<configuration><root level=\"OFF\"/></configuration>\n";
 
