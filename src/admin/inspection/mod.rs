@@ -3,6 +3,7 @@
 //! A server reports only on itself, on its admin port. `Members` queries all servers, and combines their replies.
 //! The past is read from a server's files by the same code, whether it runs or not.
 
+#[cfg(feature = "tools")]
 mod close_sessions;
 mod gap;
 mod history;
@@ -20,6 +21,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 pub use close_sessions::CLOSED_PER_REQUEST;
 pub use gap::Gap;
 pub use history::{Change, History, HistoryQuery, LocalHistory, Reach};
+#[cfg(feature = "tools")]
 pub use members::{Members, Replies, TrafficMeter, is_unknown_command};
 pub use moment::Moment;
 pub use past_tree::{PastTree, TreeRecipe};
