@@ -106,6 +106,15 @@ impl Snapshots {
         self.remove_older(generation, newest.zxid, covered)
     }
 
+    /// The size of the logs that [`purge_all_but_newest`](Self::purge_all_but_newest) would remove.
+    pub fn old_log_bytes(&self) -> Result<u64, Error> {
+        let Some(newest) = list_snapshots(&*self.disk, &self.dir)?.pop() else { return Ok(0) };
+        let logs = list_logs(&*self.disk, &self.log_dir)?;
+        let is_one_covered = self.covered_log(newest.zxid)?.is_some();
+        let old_count = logs.len() - logs_for(&logs, newest.zxid).len() + usize::from(is_one_covered);
+        logs.iter().take(old_count).map(|log| self.used_bytes(log)).sum()
+    }
+
     pub fn usage(&self) -> Result<FileUsage, Error> {
         let snapshots = list_snapshots(&*self.disk, &self.dir)?;
         Ok(FileUsage {
@@ -232,11 +241,15 @@ mod tests {
             ("asa", &[1]),
             ("asar", &[1]),
             ("asara", &[1, 3]),
+            ("arsarsa", &[3]),
         ] {
             let disk = SimDisk::new(1);
             let store = store_after(&disk, script);
+            let log_bytes = || store.snapshots().usage().unwrap().log_bytes;
+            let kept_bytes = log_bytes() - store.snapshots().old_log_bytes().unwrap();
             store.snapshots().purge_all_but_newest().unwrap();
             assert_eq!(logs(&store), kept, "{script}");
+            assert_eq!(log_bytes(), kept_bytes, "{script}");
 
             drop(store);
             let recovered = open(&disk).1;

@@ -157,8 +157,8 @@ impl Round {
         Ok(())
     }
 
-    /// Gives the space of the older snapshots to one that is due. Without that snapshot, the log would grow until writes
-    /// are refused, and the same files would go then.
+    /// Gives the space of the older files to a snapshot that is due. Without that snapshot, the log would grow until
+    /// writes are refused, and the same files would go then.
     fn make_room_for_snapshot(&mut self) -> Result<(), Error> {
         let ([volume, log], tree_bytes) = (self.snapshots.volumes()?, self.state.tree_bytes);
         if !is_log_long(&self.state, log) || fits_easily(tree_bytes, volume) {
@@ -166,11 +166,8 @@ impl Round {
         }
 
         self.purge()?;
-        let ([volume, _], usage) = (self.snapshots.volumes()?, self.snapshots.usage()?);
-        let older_bytes = usage.snapshot_bytes.saturating_sub(usage.newest.1);
-        // A compressed snapshot can be far smaller than the tree.
-        let expected_bytes = usage.newest.1.min(tree_bytes);
-        if !fits_easily(expected_bytes, volume) && tree_bytes < volume.usable_bytes() + older_bytes {
+        let (usage, old_log_bytes) = (self.snapshots.usage()?, self.snapshots.old_log_bytes()?);
+        if fits_only_without_older(tree_bytes, self.snapshots.volumes()?, usage, old_log_bytes) {
             self.purge_all_but_newest()?;
         }
         self.outcome.needs_snapshot = tree_bytes < self.snapshots.volumes()?[0].usable_bytes();
@@ -245,6 +242,26 @@ fn is_one_volume([snapshots, log]: [VolumeSpace; 2]) -> bool {
     snapshots.total_bytes == log.total_bytes && snapshots.free_bytes.abs_diff(log.free_bytes) < ROUND_BYTES
 }
 
+/// Returns whether the next snapshot lacks room, and would have it without the files before the newest one.
+fn fits_only_without_older(
+    tree_bytes: u64,
+    volumes @ [volume, _]: [VolumeSpace; 2],
+    usage: FileUsage,
+    old_log_bytes: u64,
+) -> bool {
+    // A compressed snapshot can be far smaller than the tree.
+    if fits_easily(usage.newest.1.min(tree_bytes), volume) {
+        return false;
+    }
+
+    let room_bytes = volume.usable_bytes() + usage.snapshot_bytes.saturating_sub(usage.newest.1);
+    match is_one_volume(volumes) {
+        true => tree_bytes < room_bytes + old_log_bytes,
+        // The txns that are logged meanwhile need no room beside the snapshot.
+        false => (volume.usable_bytes()..room_bytes).contains(&tree_bytes),
+    }
+}
+
 /// Returns whether writes would resume if only one snapshot of `kept_bytes` were left.
 fn would_resume([snapshots, log]: [VolumeSpace; 2], usage: FileUsage, kept_bytes: u64) -> bool {
     if is_one_volume([snapshots, log]) {
@@ -269,13 +286,31 @@ mod tests {
     use super::*;
     use quorate_base::Zxid;
 
+    fn volume(free_mib: u64) -> VolumeSpace {
+        VolumeSpace { free_bytes: free_mib << 20, total_bytes: 1 << 30, reserve_bytes: 64 << 20 }
+    }
+
+    #[test]
+    fn older_files_make_way_only_if_the_snapshot_needs_and_gets_their_space() {
+        let usage =
+            FileUsage { snapshot_bytes: 130 << 20, log_bytes: 90 << 20, newest: (Zxid(1), 100 << 20) };
+        let reserve_mib = 1024 - (volume(1024).usable_bytes() >> 20);
+        for (case, usable_mib, expected) in [
+            ("ample room", [140, 140], false),
+            ("no room for txns", [110, 110], true),
+            ("txns go elsewhere", [110, 800], false),
+            ("the old snapshot is enough", [80, 800], true),
+            ("old logs are needed too", [30, 30], true),
+            ("old logs are elsewhere", [30, 800], false),
+            ("nothing is enough", [10, 10], false),
+        ] {
+            let volumes = usable_mib.map(|mib| volume(reserve_mib + mib));
+            assert_eq!(fits_only_without_older(100 << 20, volumes, usage, 50 << 20), expected, "{case}");
+        }
+    }
+
     #[test]
     fn last_resort_counts_only_what_it_frees_on_the_short_volume() {
-        let volume = |free_mib: u64| VolumeSpace {
-            free_bytes: free_mib << 20,
-            total_bytes: 1 << 30,
-            reserve_bytes: 64 << 20,
-        };
         let usage = FileUsage { snapshot_bytes: 40 << 20, log_bytes: 10 << 20, newest: (Zxid(1), 20 << 20) };
         let outcomes = [[50, 50], [40, 40], [900, 70], [900, 60], [60, 900]]
             .map(|free| would_resume(free.map(volume), usage, 20 << 20));
