@@ -37,15 +37,6 @@ pub enum DiskReport {
     Failed(Error),
 }
 
-/// The log file after a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AfterBatch {
-    /// Further writes are appended to it.
-    Continue,
-    /// The next write starts a new file.
-    RollLog,
-}
-
 /// The store, and the receiver of its reports.
 pub(super) struct BatchWriter {
     pub(super) store: Store,
@@ -79,18 +70,13 @@ impl BatchWriter {
     pub(super) fn perform(
         &mut self,
         batch: &[(WriteSeq, Write)],
-        after: AfterBatch,
         on_written: impl FnOnce(),
     ) -> Result<(), Error> {
         // The disk may hold any part of the failed batch. A later write could leave a gap behind it.
         self.store.failure()?;
 
         let started = Instant::now();
-        let mut performed = self.store.perform(batch);
-        if after == AfterBatch::RollLog {
-            performed = performed.and_then(|seq| self.store.roll().map(|()| seq));
-        }
-
+        let performed = self.store.perform(batch);
         on_written();
         match performed {
             Ok(seq) if !batch.is_empty() => {
@@ -107,6 +93,12 @@ impl BatchWriter {
         self.pace.on_written(txn_bytes(batch));
         self.is_idle = false;
         Ok(())
+    }
+
+    /// Ends the log file.
+    pub(super) fn roll(&mut self) -> Result<(), Error> {
+        self.store.failure()?;
+        self.store.roll().inspect_err(|failure| (self.report)(DiskReport::Failed(failure.clone())))
     }
 
     /// Checks the free disk space if that is due; returns the time until the next check.

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use super::batch_writer::{AfterBatch, BatchWriter, DiskReport, txn_bytes};
+use super::batch_writer::{BatchWriter, DiskReport, txn_bytes};
 use super::error::Error;
 use super::store::Store;
 use crate::log::group_commit::GroupCommit;
@@ -48,6 +48,15 @@ enum DiskRequest {
     Roll,
 }
 
+/// The log file after a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AfterBatch {
+    /// Further writes are appended to it.
+    Continue,
+    /// The next write starts a new file.
+    RollLog,
+}
+
 impl DiskWriter {
     /// Starts the thread. `report` is called on the thread that performs the writes.
     pub fn start(store: Store, report: impl FnMut(DiskReport) + Send + 'static) -> io::Result<DiskWriter> {
@@ -77,7 +86,7 @@ impl DiskWriter {
         if batch_writer.pace.is_pause_due() {
             return Err(WriterBusy(writes));
         }
-        if batch_writer.perform(&writes, AfterBatch::Continue, || {}).is_ok() {
+        if batch_writer.perform(&writes, || {}).is_ok() {
             batch_writer.check_free_space();
         }
         Ok(())
@@ -159,28 +168,33 @@ fn run(state: &WriterState, inbox: &Receiver<DiskRequest>) -> Result<(), Error> 
 
         // Collect what is queued, and what `group` expects soon. A roll ends the batch, since later writes belong in
         // the next file.
-        let mut count = first.len();
         let mut after = add_to_batch(first, &mut batch);
         let mut bytes = txn_bytes(&batch);
         while after == AfterBatch::Continue && batch.len() < group.target_batch() && bytes < bytes_max {
             let wait = group.wait(batch.len(), synced.elapsed());
             let Ok(order) = inbox.recv_timeout(wait) else { break };
-            count += order.len();
             let earlier = batch.len();
             after = add_to_batch(order, &mut batch);
             bytes += txn_bytes(&batch[earlier..]);
         }
 
-        let (started, mut arrived) = (Instant::now(), 0);
+        let (started, count, mut arrived) = (Instant::now(), batch.len(), 0);
 
         // `queued` falls to 0 before the report: the event loop then finds the disk idle, and may write inline. What
         // remains arrived during the sync.
         let on_written = || arrived = state.queued.fetch_sub(count, Ordering::AcqRel) - count;
-        state.batch_writer().perform(&batch, after, on_written)?;
+        state.batch_writer().perform(&batch, on_written)?;
 
         synced = Instant::now();
-        group.on_synced(batch.len(), synced - started, arrived);
+        let rolls = usize::from(after == AfterBatch::RollLog);
+        group.on_synced(count, synced - started, arrived - rolls);
         batch.clear();
+
+        // A roll takes two more syncs, for which the report of the batch need not wait.
+        if after == AfterBatch::RollLog {
+            state.batch_writer().roll()?;
+            state.queued.fetch_sub(1, Ordering::AcqRel);
+        }
     }
 }
 
@@ -258,6 +272,33 @@ mod tests {
         let logs: Vec<_> =
             logs.iter().filter(|it| it.name.starts_with("log.")).map(|it| &it.name[..]).collect();
         assert_eq!(logs, ["log.1", "log.7d1"]);
+    }
+
+    #[test]
+    fn batch_is_reported_before_the_roll_that_ends_it() {
+        let disk = SimDisk::new(1);
+        let ((reports, seen), faulty) = (channel(), disk.clone());
+        let fail_after_batch = move |report| match report {
+            DiskReport::Durable { .. } => {
+                faulty.set_faults(DiskFaults { sync_per_mille: 1_000, ..DiskFaults::default() });
+                reports.send("durable").unwrap();
+            }
+            DiskReport::Failed(_) => reports.send("failed").unwrap(),
+            DiskReport::FreeSpace(_) => {}
+        };
+        let writer = DiskWriter::start(open(&disk), fail_after_batch).unwrap();
+
+        // The thread finds both requests at once.
+        let held = writer.state.batch_writer();
+        writer.write(vec![(WriteSeq(1), append(1))]);
+        writer.roll();
+        drop(held);
+
+        assert!(writer.stop().is_err(), "the roll syncs after the report");
+        assert_eq!(seen.iter().collect::<Vec<_>>(), ["durable", "failed"]);
+        disk.crash();
+        disk.set_faults(DiskFaults::default());
+        assert_eq!(reopen(&disk).1.txns.len(), 1);
     }
 
     #[test]
