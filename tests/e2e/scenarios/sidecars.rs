@@ -116,6 +116,12 @@ pub async fn faults(namespace: &str, report: &Report) -> anyhow::Result<()> {
         Ok::<_, anyhow::Error>(pods["items"][0].clone())
     };
     let name = pod().await?["metadata"]["name"].as_str().context("the Deployment has no pod")?.to_owned();
+    // The shell exits if it cannot open its first session.
+    until("the application has a session", CHANGE_TIMEOUT, || async {
+        let log = kubectl(namespace, &["logs", &name, "-c", "reader"]).await?;
+        Ok(log.contains("SyncConnected").then_some(()))
+    })
+    .await?;
     kill_command(namespace, &name, "sidecar").await?;
     until("the sidecar has restarted", CHANGE_TIMEOUT, || async {
         let status = pod().await?["status"]["initContainerStatuses"][0].clone();
