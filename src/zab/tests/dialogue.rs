@@ -157,6 +157,26 @@ fn epoch_needs_a_quorum_of_the_proposed_membership_too() {
 }
 
 #[test]
+fn requested_tree_is_sent_only_if_it_has_all_txns_of_the_learner() {
+    for is_committed in [false, true] {
+        let (mut solo, last) = (leading_two(), Zxid::new(Epoch(2), 1));
+        let now = Now { mono: Millis(solo.now), wall_ms: 0 };
+        solo.zab.propose(now, Proposal { zxid: last, txn: txn(last, 1, b"x") });
+        solo.tell(Input::Tick);
+        if is_committed {
+            solo.tell(Input::Packet(LinkId(2), Packet::Ack(last)));
+        }
+
+        solo.greeted_by(3);
+        solo.sent.clear();
+        solo.tell(Input::Packet(LinkId(3), Packet::AckEpochForSnapshot { current: Epoch(2), last }));
+        assert!(solo.has_sent(|packet| matches!(packet, Packet::NewLeader { .. })), "{:?}", solo.sent);
+        let keeps_log = solo.has_sent(|packet| matches!(packet, Packet::Diff(..)));
+        assert_eq!(keeps_log, !is_committed, "the learner keeps a txn that the tree lacks");
+    }
+}
+
+#[test]
 fn leader_steps_down_when_learners_ahead_of_it_leave_no_quorum() {
     let mut solo = Solo::new(ensemble(&[1, 2, 3], &[]));
     solo.be_elected(&[2, 3]);

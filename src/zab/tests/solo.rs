@@ -10,7 +10,7 @@
 use super::*;
 use crate::Vote;
 use crate::codec::packet::QuorateExtension;
-use quorate_base::{DiskState, OldFiles, SessionId, Write};
+use quorate_base::{DiskState, OldFiles, SessionId, Write, WriteSeq};
 
 /// The link under test.
 pub(super) const LINK: LinkId = LinkId(1);
@@ -36,6 +36,7 @@ pub(super) struct Solo {
     /// The start of each completed renewal of the lease.
     pub(super) renewed: Vec<Millis>,
     pub(super) is_disk_hanging: bool,
+    pub(super) last_write: WriteSeq,
     pub(super) log: Vec<(Zxid, Bytes)>,
     /// The stored state of the disk.
     pub(super) state: DiskState,
@@ -83,6 +84,7 @@ impl Solo {
             synced: 0,
             renewed: Vec::new(),
             is_disk_hanging: false,
+            last_write: WriteSeq(0),
             log: Vec::new(),
             state: disk.state,
             old_files: Vec::new(),
@@ -97,7 +99,7 @@ impl Solo {
         let now = Now { mono: Millis(self.now), wall_ms: 0 };
         self.zab.step(now, input);
         self.zab.finish_step(now);
-        let mut written = None;
+        let earlier_write = self.last_write;
         while let Some(effect) = self.zab.pop_effect() {
             match effect {
                 Effect::Send(link, packet) => {
@@ -111,7 +113,7 @@ impl Solo {
                     }
                 }
                 Effect::Write(seq, write) => {
-                    written = Some(seq);
+                    self.last_write = seq;
                     match write {
                         Write::Append { zxid, txn } => self.log.push((zxid, txn)),
                         Write::State(state) => self.state = *state,
@@ -146,8 +148,8 @@ impl Solo {
                 Effect::Dial(_) | Effect::Event(_) => {}
             }
         }
-        if let Some(seq) = written.filter(|_| !self.is_disk_hanging) {
-            self.tell(Input::Synced(seq));
+        if self.last_write != earlier_write && !self.is_disk_hanging {
+            self.tell(Input::Synced(self.last_write));
         }
     }
 

@@ -8,6 +8,7 @@ use super::histories::{disk_of_history_1, lineage, recovered_at};
 use super::solo::{LINK, Solo, reconfig, zxid};
 use super::*;
 use crate::codec::packet::QuorateExtension;
+use crate::{PROMOTION_PATH, PromotionStep};
 use quorate_base::{DiskCondition, OldFiles};
 
 /// Server 100, which follows an ensemble whose members it knows only by their addresses.
@@ -70,6 +71,28 @@ fn standby_does_not_adopt_the_source_membership() {
     solo.hear(Packet::Inform(reconfig(zxid(1)).1));
     assert_eq!(solo.delivered, vec![zxid(1)]);
     assert_eq!(solo.zab.ensemble(), &ensemble(&[-2, -3, -4], &[]));
+}
+
+#[test]
+fn txns_that_arrive_together_with_a_promotion_are_delivered_only_up_to_it() {
+    let mut solo = standby();
+    connect(&mut solo, -3);
+    synchronize(&mut solo, &ensemble(&[1, 2, 3], &[]));
+    solo.hear(Packet::UpToDate);
+    let now = Now { mono: Millis(solo.now), wall_ms: 0 };
+    solo.zab.promote(now, PromotionStep::Announce("id".to_owned())).unwrap();
+
+    // Only these txns become durable, so no election follows, whose winner would commit its whole log.
+    solo.is_disk_hanging = true;
+    for (counter, path) in [(1, "/before"), (2, PROMOTION_PATH), (3, "/after")] {
+        let mut body = Writer::new();
+        body.string(path).string("id");
+        let proposal = Proposal { zxid: zxid(counter), txn: txn(zxid(counter), 1, &body.finish()) };
+        solo.hear(Packet::Inform(proposal));
+    }
+    solo.tell(Input::Synced(solo.last_write));
+    assert!(!solo.zab.is_following());
+    assert_eq!(solo.delivered, [zxid(1), zxid(2)], "the promotion is the last txn of the source");
 }
 
 /// Two servers with one id might create the same session id.
