@@ -37,7 +37,10 @@ impl Loaded {
         let (nodes, sessions) = (tree.node_count(), tree.sessions().len());
         format!("{nodes} nodes with {bytes} bytes of data, and {sessions} sessions, up to {last}")
     }
+}
 
+#[cfg_attr(not(feature = "tools"), expect(dead_code, reason = "only backups and restores repair a tree"))]
+impl Loaded {
     /// Returns the tree as an uncompressed snapshot, unless every running server can restore the file as it is.
     pub(crate) fn into_repaired(mut self) -> Option<Vec<u8>> {
         if self.summary.last_processed.is_some() && !self.is_fuzzy() && !self.tree.has_dangling_references() {

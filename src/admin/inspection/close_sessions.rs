@@ -7,11 +7,9 @@ use anyhow::Context as _;
 use hyper::Method;
 use tokio::time::timeout;
 
-use super::{Members, Replies, parse_id};
+use super::{CLOSED_PER_REQUEST, Members, Replies, parse_id};
 use crate::admin_port::AdminPort;
 
-/// Maximum number of sessions in one request. Each takes three of the server's file descriptors.
-pub const CLOSED_PER_REQUEST: usize = 16;
 const REPLY_WAIT: Duration = Duration::from_secs(10);
 
 impl Members {

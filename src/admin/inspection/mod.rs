@@ -17,8 +17,6 @@ mod traffic;
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-#[cfg(feature = "tools")]
-pub use close_sessions::CLOSED_PER_REQUEST;
 pub use gap::Gap;
 pub use history::{Change, History, HistoryQuery, LocalHistory, Reach};
 #[cfg(feature = "tools")]
@@ -30,6 +28,9 @@ pub use traffic::{
     ClientTraffic, Counts, Grouping, SLOWEST_MAX, SlowRequest, SortKey, Traffic, TrafficRow, TrafficSample,
     View,
 };
+
+/// Maximum number of sessions that one request closes. Each takes three of the server's file descriptors.
+pub const CLOSED_PER_REQUEST: usize = 16;
 
 /// Encodes a value for the query of a URL.
 pub fn encode_parameter(value: &str) -> String {
