@@ -102,7 +102,7 @@ async fn kill_at_each_write(
     let mut survivor = interposer.operator(NEVER)?;
     // A short wait between two restarts saves time, since the wait itself is not tested here.
     ensemble(namespace, "{replicas: 3, storage: {data: {size: 1Gi}}, rollout: {settleSeconds: 1}}").await?;
-    settled(namespace, CHANGE_TIMEOUT).await?;
+    supervise(&interposer, &mut survivor, settled(namespace, CHANGE_TIMEOUT)).await?;
     for (round, fatal) in (writes.first..).step_by(writes.stride as usize).enumerate() {
         survivor.kill().await?;
         let created = PodWatch::start(namespace).await?;
@@ -121,26 +121,16 @@ async fn kill_at_each_write(
         };
         survivor = interposer.operator(NEVER)?;
         let crash = || format!("after a crash at write {fatal}");
-        loop {
-            tokio::select! {
-                completed = wait_for_change(namespace, change) => break completed.with_context(crash)?,
-                // An operator that cannot renew its lease exits, and Kubernetes would restart it.
-                _ = survivor.wait() => survivor = interposer.operator(NEVER)?,
-            }
-        }
+        supervise(&interposer, &mut survivor, wait_for_change(namespace, change))
+            .await
+            .with_context(crash)?;
         let stats = checker.end().await?;
         report.check_clients(Disruption::Restarts, &stats)?;
         let seen = &stats.memberships;
         ensure!(seen.iter().all(|(voters, _)| *voters != 4), "a configuration had four voters: {seen:?}");
         check(namespace, change, created).await.with_context(crash)?;
         if let Change::ScaleUp = change {
-            kubectl(namespace, &["scale", "ens/main", "--replicas=3"]).await?;
-            wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", CHANGE_TIMEOUT).await?;
-            until("only three pods are left", CHANGE_TIMEOUT, || async {
-                Ok((pods(namespace).await?.len() == 3).then_some(()))
-            })
-            .await?;
-            settled(namespace, CHANGE_TIMEOUT).await?;
+            supervise(&interposer, &mut survivor, scale_down(namespace)).await?;
         }
         if !was_killed {
             survivor.kill().await?;
@@ -150,6 +140,31 @@ async fn kill_at_each_write(
         }
     }
     unreachable!("the range of writes has no end")
+}
+
+/// Runs `work`, and meanwhile restarts the operator as Kubernetes would: it exits if it cannot renew its lease.
+async fn supervise<T>(
+    interposer: &Interposer,
+    operator: &mut Child,
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    tokio::pin!(work);
+    loop {
+        tokio::select! {
+            result = &mut work => return result,
+            _ = operator.wait() => *operator = interposer.operator(NEVER)?,
+        }
+    }
+}
+
+async fn scale_down(namespace: &str) -> anyhow::Result<()> {
+    kubectl(namespace, &["scale", "ens/main", "--replicas=3"]).await?;
+    wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=3", CHANGE_TIMEOUT).await?;
+    until("only three pods are left", CHANGE_TIMEOUT, || async {
+        Ok((pods(namespace).await?.len() == 3).then_some(()))
+    })
+    .await?;
+    settled(namespace, CHANGE_TIMEOUT).await.map(drop)
 }
 
 async fn start_change(namespace: &str, change: Change, round: usize) -> anyhow::Result<()> {
