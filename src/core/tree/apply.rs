@@ -294,8 +294,8 @@ impl Tree {
         // A known error of an Apache ZooKeeper leader is not a mismatch. It is remembered, since the digests of the
         // next txns may have it, too.
         let found = self.digest;
-        let mismatch = expected
-            .filter(|expected| *expected != found && !self.has_known_digest_error(&txn.body, *expected));
+        let mismatch =
+            expected.filter(|expected| *expected != found && !self.has_known_digest_error(txn, *expected));
         let difference = expected.filter(|_| mismatch.is_none()).map(|expected| expected.wrapping_sub(found));
 
         self.apply_state.digest_off = difference.unwrap_or(0);
@@ -309,24 +309,20 @@ impl Tree {
         self.mismatch_count += u64::from(self.in_doubt);
     }
 
-    /// Returns whether the digest of an Apache ZooKeeper leader has a known error. If a plain create request has the
-    /// flags of a container, the leader computes the digest of its txn, and of those that it prepares meanwhile, as if
-    /// the node were a container, but no server creates one.
-    fn has_known_digest_error(&self, body: &TxnBody, expected: u64) -> bool {
-        let difference = expected.wrapping_sub(self.digest);
+    /// Returns whether the digest of an Apache ZooKeeper leader has a known error. The operation of a create request
+    /// decides whether the node is a container. But the leader goes by the request's flags when it computes the digest
+    /// of this txn, and of those that it prepares meanwhile.
+    fn has_known_digest_error(&self, txn: &Txn, expected: u64) -> bool {
+        let body = &txn.body;
         let bodies = if let TxnBody::Multi(bodies) = body { bodies } else { std::slice::from_ref(body) };
-        let known_errors: Vec<u64> =
-            bodies.iter().filter_map(|body| self.known_error(body)).take(QUIRKS_MAX).collect();
+        let creates = bodies.iter().filter_map(|body| self.possible_digest_errors(txn.header.session, body));
 
-        // The txn does not show which creates had the flags, so every subset is tried. `chosen` has a bit for each.
-        let is_sum = |chosen: u32| {
-            let chosen = (0..).zip(&known_errors).filter(|(index, _)| chosen & (1 << index) != 0);
-            chosen.fold(0, |sum: u64, (_, error)| sum.wrapping_add(*error)) == difference
-        };
-
-        // Either the error of the previous txn persists, or any of this txn's creates have caused the difference.
-        difference == self.apply_state.digest_off
-            || (1..1_u32 << known_errors.len()).any(is_sum)
+        // The error of the previous txn may persist. The flags are not in the txn, so every combination is tried.
+        let mut sums = vec![0, self.apply_state.digest_off];
+        for errors in creates.take(QUIRKS_MAX) {
+            sums = sums.iter().flat_map(|sum| errors.iter().map(|error| sum.wrapping_add(*error))).collect();
+        }
+        sums.contains(&expected.wrapping_sub(self.digest))
             || bodies.iter().any(|body| self.changes_exhausted_node(body))
     }
 
@@ -351,20 +347,22 @@ impl Tree {
         }
     }
 
-    /// Returns the possible digest error of a plain create.
-    fn known_error(&self, body: &TxnBody) -> Option<u64> {
+    /// Returns the digest error of a create for each kind of node that its flags may have named, 0 for the actual one.
+    fn possible_digest_errors(&self, session: SessionId, body: &TxnBody) -> Option<Vec<u64>> {
         let TxnBody::Create(create) = body else { return None };
-        // Any session will do: it matters only for an ephemeral node.
-        if create.kind.node_kind(SessionId(1)) != NodeKind::Persistent {
-            return None;
-        }
+        let flagged: &[NodeKind] = match create.kind.node_kind(session) {
+            NodeKind::Persistent => &[NodeKind::Persistent, NodeKind::Container],
+            NodeKind::Container => &[NodeKind::Persistent, NodeKind::Container, NodeKind::Ephemeral(session)],
+            NodeKind::Ephemeral(_) | NodeKind::Ttl(_) => return None,
+        };
 
-        // The difference between the node's part of the digest as a container, and as it is.
         let node = self.node(&create.path)?;
         let sums = node.sums(&create.path);
-        let container =
-            StatPersisted { ephemeral_owner: NodeKind::Container.as_owner(), ..*node.stat_persisted() };
-        Some(u64::from(sums.with(&create.path, &container).part).wrapping_sub(u64::from(sums.part)))
+        let error_as = |kind: &NodeKind| {
+            let stat = StatPersisted { ephemeral_owner: kind.as_owner(), ..*node.stat_persisted() };
+            u64::from(sums.with(&create.path, &stat).part).wrapping_sub(u64::from(sums.part))
+        };
+        Some(flagged.iter().map(error_as).collect())
     }
 }
 

@@ -90,6 +90,23 @@ fn apache_digest_of_a_plain_node_with_container_flags_is_accepted() {
 }
 
 #[test]
+fn apache_digests_of_pipelined_creates_with_contradicting_flags_are_accepted() {
+    let (container, ephemeral) = (CreateKind::Container, CreateKind::Create { ephemeral: true });
+    let (mut by_operation, mut by_flags) = (Tree::new(), Tree::new());
+    let mut is_accepted = |path: &str, operation: CreateKind, flags: CreateKind| {
+        let zxid = by_flags.zxid().0 + 1;
+        by_flags.apply(&txn(zxid, create(path, flags)));
+        let digest = Some(by_flags.digest());
+        by_operation.apply(&Txn { digest, ..txn(zxid, create(path, operation)) }).mismatch.is_none()
+    };
+    assert!(is_accepted("/a", container, PLAIN));
+    assert!(is_accepted("/b", container, ephemeral));
+    assert!(is_accepted("/c", PLAIN, container));
+    assert!(is_accepted("/d", PLAIN, PLAIN));
+    assert!(!is_accepted("/e", PLAIN, ephemeral), "these flags would be in the txn");
+}
+
+#[test]
 fn digest_after_create_matches_zookeeper() {
     let mut tree = Tree::new();
     let header = TxnHeader { zxid: Zxid(0x1_0000_0002), time: 0x1a2_04d1_361c, ..header(1) };
