@@ -26,6 +26,8 @@ use crate::support::report::{Disruption, Report};
 /// than a scale-up, and takes longer.
 const SCALE_UP_LANES: u32 = 1;
 const UPGRADE_LANES: u32 = 3;
+/// Exit status of an operator that has lost its lease.
+const LEASE_LOST: i32 = 1;
 
 /// Runs both changes while the cluster's own operator is scaled to 0.
 pub async fn at_every_write(namespace: &str, report: &Report) -> anyhow::Result<()> {
@@ -152,7 +154,11 @@ async fn supervise<T>(
     loop {
         tokio::select! {
             result = &mut work => return result,
-            _ = operator.wait() => *operator = interposer.operator(NEVER)?,
+            status = operator.wait() => {
+                let status = status?;
+                ensure!(status.code() == Some(LEASE_LOST), "the operator ended with {status}");
+                *operator = interposer.operator(NEVER)?;
+            }
         }
     }
 }
