@@ -176,6 +176,10 @@ pub fn fix(args: &FixArgs) -> anyhow::Result<ExitCode> {
     if let Some((end, torn)) = &fixed.torn {
         say!("{}: incomplete write at offset {end}, removed on the next start: {torn}", to.display())?;
     }
+    if count > 0 && !args.confirm.dry_run {
+        let log = args.file.display();
+        say!("next, move the copy to {log}; until then `quorate recover` drops the txns from the damage on")?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -119,10 +119,11 @@ fn corruption_is_reported_with_file_and_offset() {
         output.stdout
     );
     assert!(
-        output.stdout.ends_with("log.97.fixed has 14 txns, 1 of them with a corrected checksum\n"),
+        output.stdout.contains("log.97.fixed has 14 txns, 1 of them with a corrected checksum\n"),
         "{}",
         output.stdout
     );
+    assert!(output.stdout.contains("next, move the copy to version-2/log.97;"), "{}", output.stdout);
     assert_eq!(quorate(&dir, &["log", "check", "version-2/log.97.fixed"]).status, 0);
     assert_eq!(
         quorate(&dir, &["log", "check", "version-2/log.97"]).status,
