@@ -317,7 +317,8 @@ table! {
     SUPER_PASSWORD_FILE = "quorate.superPasswordFile".default_note("no such user");
     /// whether `dataLogDir` may be empty after a restart. A voter then writes a snapshot when it gets SIGTERM, so
     /// give it the time for that. If all voters have lost their logs, the latest snapshot then continues without a
-    /// command, unless it is an observer's
+    /// command, unless it is an observer's.
+    /// Needs `quorate.ensembleIdFile`
     TEMPORARY_LOG = "quorate.temporaryLog".default("false")
         .default_note("`false`: the members wait for `quorate recover`");
     /// whether the server enforces [tenants](../operate/tenants.md). It needs `super` or the admin token, and a
