@@ -135,6 +135,7 @@ impl DiskSummary {
 
 impl fmt::Display for DiskSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} up to {} in epoch {}", self.condition.name(), self.last, self.epoch)
+        let condition = if self.condition.is_whole() { "Complete" } else { self.condition.name() };
+        write!(f, "{condition} up to {} in epoch {}", self.last, self.epoch)
     }
 }

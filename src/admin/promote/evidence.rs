@@ -160,7 +160,7 @@ impl Evidence {
 
         if let Some(partial) = following().find(|standby| standby.is_whole == Some(false)) {
             bail!(
-                "the disk of standby {} is not whole: wait until the followed ensemble has filled it",
+                "the disk of standby {} is not complete: wait until the followed ensemble has filled it",
                 partial.id
             );
         }

@@ -89,7 +89,7 @@ fn restore_advice(view: &EnsembleView<'_>) -> Option<String> {
 
 fn recovery_advice(view: &EnsembleView<'_>) -> String {
     format!(
-        "the latest txns are on a disk that is not whole: keep every PVC, and run `kubectl quorate recover {}`",
+        "the latest txns are on a disk that is not complete: keep every PVC, and run `kubectl quorate recover {}`",
         view.desired.name
     )
 }

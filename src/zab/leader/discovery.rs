@@ -136,7 +136,7 @@ impl Leader {
             return false;
         };
         if let Some(suppressed) = ctx.rejections.record(ctx.now()) {
-            warn!(history = %expected.id, suppressed, "ignoring a learner of another ensemble; check its server lines");
+            warn!(lineage = %expected.id, suppressed, "ignoring a learner of another ensemble; check its server lines");
         }
         true
     }

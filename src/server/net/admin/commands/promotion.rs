@@ -194,7 +194,7 @@ fn check_in_sync(report: &StatusReport, clients: &ClientPort) -> Result<(), Stri
 fn check_whole(report: &StatusReport) -> Result<(), String> {
     match report.replica.zab.disk.condition {
         condition if condition.is_whole() => Ok(()),
-        condition => Err(format!("this standby's disk is not intact (condition: {})", condition.name())),
+        condition => Err(format!("this standby's disk is not complete (condition: {})", condition.name())),
     }
 }
 
