@@ -68,10 +68,15 @@ fn is_settled(desired: &DesiredState, observed: &ObservedState, set: &StatefulSe
     is_asked && is_in_force && pods.all(|pod| pod.template_hash == hash)
 }
 
-/// Returns the pod that gets its log volume next.
+/// Returns the pod to restart next while some lack their log volume.
 pub fn next<'a>(view: &EnsembleView<'a>) -> Option<&'a PodSummary> {
     view.templates(Pool::Voters).without_log.as_ref()?;
-    without_claim(view).min_by_key(|pod| pod.ordinal)
+    let next = without_claim(view).min_by_key(|pod| pod.ordinal)?;
+
+    // If the target changes while a member starts with its volume, the rollout no longer waits for that outdated pod. So it
+    // goes first again, or two members would be down.
+    let mut earlier = view.outdated().filter(|pod| pod.pool == Pool::Voters && pod.ordinal < next.ordinal);
+    earlier.find(|pod| !view.is_steady(view.id_of(pod))).or(Some(next))
 }
 
 /// Returns the template for a pod that is created now: with the log volume only if it is the pod's turn.
