@@ -219,6 +219,8 @@ def new_debian(root):
             notice = ""
             while "READY=1" not in notice:
                 notice += notices.recv(4096).decode() + "\n"
+            # Unread notices would fill the socket's queue, and block systemd-nspawn.
+            notices.close()
             yield Debian(root, re.search("X_NSPAWN_LEADER_PID=(.*)", notice)[1])
         finally:
             container.terminate()
