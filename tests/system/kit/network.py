@@ -17,12 +17,13 @@ import threading
 import time
 import types
 from collections.abc import Iterable
+from pathlib import Path
 
 SUBNET = "10.77.0"
 ROUTER = f"{SUBNET}.254"
 # The test's own namespace, in the place of a `Host`.
 LOOPBACK = types.SimpleNamespace(address="127.0.0.1", prefix=())
-CLONE_NEWNET = 0x40000000
+CLONE_FS, CLONE_NEWNS, CLONE_NEWNET = 0x200, 0x20000, 0x40000000
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 
 
@@ -36,6 +37,26 @@ def new_namespace():
             yield
         finally:
             _libc("setns", previous.fileno(), CLONE_NEWNET)
+
+
+@contextlib.contextmanager
+def resolve_names(addresses: dict[str, str], file: Path):
+    """Makes this thread, and all that it starts within the block, resolve names by a new hosts `file`."""
+    lines = [f"{address} {name}\n" for name, address in addresses.items()]
+    # The machine's own entries stay, since installers may need them.
+    file.write_text("".join(lines) + Path("/etc/hosts").read_text())
+    directory = os.getcwd()
+    with open("/proc/thread-self/ns/mnt") as previous:
+        _libc("unshare", CLONE_NEWNS)
+        try:
+            subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+            subprocess.run(["mount", "--bind", file, "/etc/hosts"], check=True)
+            yield
+        finally:
+            # `setns` refuses a thread that shares its root with others, and resets the working directory.
+            _libc("unshare", CLONE_FS)
+            _libc("setns", previous.fileno(), CLONE_NEWNS)
+            os.chdir(directory)
 
 
 def enable_routing() -> None:
