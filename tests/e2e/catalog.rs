@@ -4,6 +4,7 @@
 //! list, so the longest of a slice should come first.
 
 use crate::scenarios::losses::OperatorNode;
+use crate::scenarios::versions::{LAST_RELEASE, OLDER_RELEASE};
 use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, curator, drift, edits,
@@ -64,6 +65,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "accepted-outage", Unlimited => versions::accepted_outage(namespace);
         /// An ensemble of the last release that requires TLS and SASL is upgraded and rolled back.
         "secured-rollback", Limited, needs [LastRelease] => versions::secured_rollback(namespace);
+        /// Such an ensemble of 0.3.0 is upgraded to this version, one release at a time, and rolled back in the same way.
+        "older-rollback", Limited, needs [LastRelease, OlderRelease] => versions::older_rollback(namespace);
         /// A pod that a quota refuses stalls the rollout, and a corrected spec reaches it.
         "refused-pods", Limited => versions::refused_pods(namespace, report);
         /// Growth beyond the memory limit is refused. Without that, members are OOM-killed; correcting `resources` is enough.
@@ -253,7 +256,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// An ensemble that uses a field of a newer operator stalls, and stays unchanged until an annotation names the field.
         "newer-definition", Exclusive => operator_faults::newer_crd(namespace);
         /// An upgrade of the operator from the last release restarts no member.
-        "operator-upgrade", Exclusive, needs [LastRelease] => operator_faults::operator_upgrade(namespace);
+        "operator-upgrade", Exclusive, needs [LastRelease] => operator_faults::operator_upgrade(namespace, LAST_RELEASE);
+        /// An upgrade of the operator from 0.3.0 restarts no member.
+        "older-operator", Exclusive, needs [OlderRelease] => operator_faults::operator_upgrade(namespace, OLDER_RELEASE);
         /// An ensemble and a namespace are deleted while no operator runs; PVCs are kept or deleted as specified.
         "deletion", Exclusive => faults::deletion(namespace);
     }

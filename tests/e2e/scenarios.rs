@@ -88,8 +88,10 @@ pub enum Requirement {
     Kazoo,
     /// Java's `keytool` on this machine.
     Keytool,
-    /// The image `quorate:0.3.0`, with the real program of that release.
+    /// The image `quorate:0.4.0`, with the real program of that release.
     LastRelease,
+    /// The image `quorate:0.3.0`, with the real program of that release.
+    OlderRelease,
     /// The program `prometheus` on this machine.
     Prometheus,
     /// The image `seaweedfs:e2e`, an S3 store.

@@ -12,7 +12,6 @@ use anyhow::ensure;
 use serde_json::Value;
 
 use crate::scenarios::chaos::{self, Isolation};
-use crate::scenarios::versions::LAST_RELEASE;
 use crate::scenarios::volume_restores::message;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
 use crate::support::checker::Checker;
@@ -147,8 +146,8 @@ async fn with_old_crd(namespace: &str) -> anyhow::Result<()> {
 }
 
 /// A new image of the operator restarts no member until the spec of the ensemble names that image, too.
-pub async fn operator_upgrade(namespace: &str) -> anyhow::Result<()> {
-    let result = with_next_operator(namespace).await;
+pub async fn operator_upgrade(namespace: &str, release: &str) -> anyhow::Result<()> {
+    let result = with_next_operator(namespace, release).await;
     crate::install().await?;
     result
 }
@@ -165,11 +164,11 @@ async fn install_operator(tag: &str) -> anyhow::Result<()> {
     kubectl(OPERATOR_NAMESPACE, &status).await.map(drop)
 }
 
-async fn with_next_operator(namespace: &str) -> anyhow::Result<()> {
-    install_operator(LAST_RELEASE).await?;
+async fn with_next_operator(namespace: &str, release: &str) -> anyhow::Result<()> {
+    install_operator(release).await?;
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
-    let version = format!("jsonpath={{.status.version.current}}={LAST_RELEASE}");
+    let version = format!("jsonpath={{.status.version.current}}={release}");
     wait(namespace, "ens/main", &version, READY_TIMEOUT).await?;
 
     let before = uids(namespace).await?;

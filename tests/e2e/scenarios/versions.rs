@@ -1,4 +1,4 @@
-//! Scenarios with the real program of the last release, and of rollouts that a mistake stalls.
+//! Scenarios with the real programs of earlier releases, and of rollouts that a mistake stalls.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::support::cluster::{
 };
 use crate::support::report::{Disruption, Report};
 
-pub const LAST_RELEASE: &str = "0.3.0";
+pub const OLDER_RELEASE: &str = "0.3.0";
+pub const LAST_RELEASE: &str = "0.4.0";
 const THIS_RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// How long a stalled rollout is watched. The operator of 0.2 gave up the next member after a minute.
 const STALL: Duration = Duration::from_secs(80);
@@ -42,14 +43,24 @@ pub async fn readme_path(namespace: &str, report: &Report) -> anyhow::Result<()>
 
 /// An ensemble of the last release that requires TLS and SASL keeps its data through an upgrade and a rollback.
 pub async fn secured_rollback(namespace: &str) -> anyhow::Result<()> {
+    roll_secured(namespace, LAST_RELEASE, &[THIS_RELEASE, LAST_RELEASE]).await
+}
+
+/// The same from the release before the last one. The operator allows only one minor version for each step.
+pub async fn older_rollback(namespace: &str) -> anyhow::Result<()> {
+    roll_secured(namespace, OLDER_RELEASE, &[LAST_RELEASE, THIS_RELEASE, LAST_RELEASE, OLDER_RELEASE]).await
+}
+
+/// Creates a secured ensemble of the version `first`, and rolls out each of `steps` in turn.
+async fn roll_secured(namespace: &str, first: &str, steps: &[&str]) -> anyhow::Result<()> {
     let secured = "tls: {client: Required}, auth: {clientSasl: Required}";
-    ensemble(namespace, &format!("{{version: {LAST_RELEASE}, {secured}}}")).await?;
+    ensemble(namespace, &format!("{{version: {first}, {secured}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
 
-    for version in [THIS_RELEASE, LAST_RELEASE] {
-        plugin(namespace, &format!("shell main create /before-{version} kept")).await?;
+    for (step, version) in steps.iter().enumerate() {
+        plugin(namespace, &format!("shell main create /before-{step} kept")).await?;
         roll_to(namespace, version).await?;
-        let data = plugin(namespace, &format!("shell main get /before-{version}")).await?;
+        let data = plugin(namespace, &format!("shell main get /before-{step}")).await?;
         ensure!(data.contains("kept"), "after the rollout of {version} the node has: {data}");
     }
     Ok(())

@@ -6,14 +6,8 @@ import pytest
 
 from system.disks.steps import all_files, configure, converge, start
 from system.kit.ensemble import by_role, serve
-from system.kit.programs import LAST_RELEASE, QUORATE, RELEASE_0_2, released
+from system.kit.programs import QUORATE, RELEASES, released
 from system.kit.writer import Writer, assert_served
-
-RELEASES = [
-    pytest.param(LAST_RELEASE, id="last_release", marks=pytest.mark.ci),
-    pytest.param(RELEASE_0_2, id="0.2"),
-    pytest.param("f70b9b6f", id="format_1"),
-]
 
 
 def await_writes(writers):
@@ -21,7 +15,7 @@ def await_writes(writers):
         writer.wait_for_writes(31)
 
 
-@pytest.mark.parametrize("commit", RELEASES)
+@pytest.mark.parametrize("commit", [*RELEASES, pytest.param("f70b9b6f", id="format_1")])
 def test_rolling_upgrade_and_rollback_lose_nothing(site, commit):
     old, new = os.environ.get("QUORATE_OLD_BIN") or released(commit), QUORATE
     servers = configure(site, snapCount=200)

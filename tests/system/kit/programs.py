@@ -15,7 +15,15 @@ CACHE = Path(os.environ["CONF_HOME"])
 KAZOO = CACHE / "kazoo-2.11.0"
 QUORATE = os.environ["QUORATE_BIN"]
 RELEASE_0_2 = "4e78c043"
-LAST_RELEASE = "e90fbcd6"
+RELEASE_0_3 = "e90fbcd6"
+# 0.4.0. A case that needs a release to lack a feature names that release instead.
+LAST_RELEASE = "c343ccc7"
+# The parameters of a case for every release that must open what this version writes.
+RELEASES = [
+    pytest.param(LAST_RELEASE, id="last_release", marks=pytest.mark.ci),
+    pytest.param(RELEASE_0_3, id="0.3"),
+    pytest.param(RELEASE_0_2, id="0.2"),
+]
 
 # Dozens of these JVMs run at once under a light load, so they are tuned for a cheap start.
 JAVA = [

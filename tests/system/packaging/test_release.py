@@ -19,7 +19,7 @@ import tempfile
 
 import pytest
 
-from system.kit.programs import TESTS, install_shell, released
+from system.kit.programs import RELEASE_0_3, TESTS, install_shell, released
 from system.packaging.unit import try_unit
 
 ROOT = TESTS.parent
@@ -271,7 +271,7 @@ def try_package(release, debian):
     debian.run("apt-get", "-qy", "install", f"/{first.name}")
     debian.run("systemctl", "start", "quorate")
     assert debian.greeting() == "hello", "a removed package leaves its data"
-    try_unit(debian, [released()])
+    try_unit(debian, [released(), released(RELEASE_0_3)])
 
     output = debian.run("apt-get", "-qy", "purge", "quorate")
     assert "data in /var/lib/quorate stays" in output, output

@@ -12,13 +12,12 @@ from system.kit.client import OK, THROTTLED, Client
 from system.kit.clock import until
 from system.kit.ensemble import Ensemble, Server, connect_string, full_disks
 from system.kit.limits import MIB, volume
-from system.kit.programs import QUORATE, released
+from system.kit.programs import QUORATE, RELEASE_0_3, released
 from system.kit.writer import in_session
 from system.refusals.causes import MemoryLimit
 from system.refusals.clients import Library
 
 CONNECTION_LOSS = -4
-RELEASE_0_3 = "e90fbcd6"
 # Longer than Curator's retries, and than a full member waits before it sends its clients away.
 REFUSAL_SECONDS = 8
 

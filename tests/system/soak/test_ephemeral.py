@@ -13,7 +13,7 @@ import pytest
 
 from system.kit.clock import until
 from system.kit.limits import MIB
-from system.kit.programs import LAST_RELEASE, RELEASE_0_2, released
+from system.kit.programs import RELEASE_0_2, RELEASE_0_3, released
 from system.soak import loads
 from system.soak.client import CREATE, Client, Model, Request
 from system.soak.pods import create_pods
@@ -102,7 +102,7 @@ def test_observer_stays_within_the_size_limit_beside_voters_with_more_space(site
     assert "disk nearly full" not in observer.output()
 
 
-@pytest.mark.parametrize(("version", "release"), [("0.3", LAST_RELEASE), ("0.2", RELEASE_0_2)])
+@pytest.mark.parametrize(("version", "release"), [("0.3", RELEASE_0_3), ("0.2", RELEASE_0_2)])
 def test_earlier_release_stays_within_the_size_limit_at_5_mib_per_second(site, version, release):
     server = Standalone(site, NODE_MIB)
     server.arguments += ARGUMENTS[version]

@@ -10,7 +10,7 @@ import pytest
 
 from system.kit.clock import until, within
 from system.kit.limits import MIB, volume
-from system.kit.programs import LAST_RELEASE, QUORATE, RELEASE_0_2, released
+from system.kit.programs import QUORATE, RELEASES, released
 from system.kit.site import Site
 from system.soak import loads
 from system.soak.client import CREATE, Client, Model, Request
@@ -92,7 +92,7 @@ def server(site) -> Standalone:
     return Standalone(site)
 
 
-@pytest.fixture(params=[pytest.param(LAST_RELEASE, marks=pytest.mark.ci), RELEASE_0_2])
+@pytest.fixture(params=RELEASES)
 def release(request) -> str:
     return released(request.param)
 
