@@ -17,6 +17,7 @@ mod jks;
 mod key_store;
 pub mod sasl;
 mod settings;
+mod short_key;
 mod tls;
 mod tls_configs;
 pub mod trust_store;

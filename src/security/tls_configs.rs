@@ -20,6 +20,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::certificate;
 use crate::key_store::{KeyPair, StoreKind, StoreSettings, TrustedCertificates};
 use crate::settings::{ClientAuth, Protocol, Revocation, TlsSettings, name_of};
+use crate::short_key::ShortKey;
 use crate::tls::TlsError;
 use crate::trust_verifier::TrustVerifier;
 use crate::version_1::readable;
@@ -155,6 +156,10 @@ fn own_key(
     provider: &CryptoProvider,
 ) -> Result<(Arc<SingleCertAndKey>, OwnCertificate), String> {
     let KeyPair { chain, key } = own;
+    if let Some(short) = ShortKey::of(&chain[0]) {
+        return Err(short.to_string());
+    }
+
     let expires = certificate::expires(&chain[0]).map_err(|error| error.to_string())?;
     let own = OwnCertificate { expires, fingerprint: certificate::fingerprint(&chain[0]) };
 

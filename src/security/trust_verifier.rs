@@ -26,6 +26,7 @@ use rustls::{
 use crate::certificate::{is_authority, validity};
 use crate::key_store::TrustedCertificates;
 use crate::settings::{ClientAuth, Revocation};
+use crate::short_key::ShortKey;
 use crate::version_1::{is_issued_by, is_version_1, readable};
 
 /// Verifies the certificates of servers and clients.
@@ -122,6 +123,25 @@ impl TrustVerifier {
         })
     }
 
+    /// Runs the verification of a chain, and names a short key as the cause of a failure.
+    fn naming_short_keys<T>(
+        &self,
+        certificate: &CertificateDer<'_>,
+        issuers: &[CertificateDer<'_>],
+        verify: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let refusal = |short: ShortKey| Error::from(CertificateError::Other(OtherError(Arc::new(short))));
+
+        // The peer's own key would fail only later, at the signature of the handshake.
+        if let Some(short) = ShortKey::of(certificate) {
+            return Err(refusal(short));
+        }
+        verify().map_err(|error| {
+            let chain = Vec::from_iter(std::iter::once(certificate).chain(issuers));
+            ShortKey::of_issuers(&chain, &self.store).map_or(error, refusal)
+        })
+    }
+
     /// Verifies the certificates that rustls would refuse: those in the store itself, and those of version 1. Returns
     /// `false` for all others, which rustls verifies.
     fn is_accepted(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
@@ -182,19 +202,21 @@ impl ServerCertVerifier for TrustVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if self.is_accepted(certificate, now)? {
-            return Ok(ServerCertVerified::assertion());
-        }
+        self.naming_short_keys(certificate, issuers, || {
+            if self.is_accepted(certificate, now)? {
+                return Ok(ServerCertVerified::assertion());
+            }
 
-        let issued = self.issued.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-        match issued.servers.verify_server_cert(certificate, issuers, name, ocsp_response, now) {
-            // rustls checks the name last, so everything else is valid. `tls` checks the names itself, since a host may
-            // have several.
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            other => other,
-        }
+            let issued = self.issued.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+            match issued.servers.verify_server_cert(certificate, issuers, name, ocsp_response, now) {
+                // rustls checks the name last, so everything else is valid. `tls` checks the names itself, since a host
+                // may have several.
+                Err(Error::InvalidCertificate(
+                    CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+                )) => Ok(ServerCertVerified::assertion()),
+                other => other,
+            }
+        })
     }
 
     signature_checks!();
@@ -215,11 +237,13 @@ impl ClientCertVerifier for TrustVerifier {
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.is_accepted(certificate, now)? {
-            return Ok(ClientCertVerified::assertion());
-        }
-        let issued = self.issued.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-        issued.clients.verify_client_cert(certificate, issuers, now)
+        self.naming_short_keys(certificate, issuers, || {
+            if self.is_accepted(certificate, now)? {
+                return Ok(ClientCertVerified::assertion());
+            }
+            let issued = self.issued.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+            issued.clients.verify_client_cert(certificate, issuers, now)
+        })
     }
 
     signature_checks!();

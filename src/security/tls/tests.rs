@@ -2,6 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::UnixTime;
+use rustls::server::danger::ClientCertVerifier as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -10,6 +13,7 @@ use crate::authority::{CertificateAuthority, CertificateRequest};
 use crate::certificate;
 use crate::key_store::StoreSettings;
 use crate::settings::{Protocol, Revocation};
+use crate::trust_verifier::TrustVerifier;
 
 /// Returns the time in `seconds` from now.
 fn within(seconds: i64) -> SystemTime {
@@ -46,6 +50,12 @@ impl Drop for Files {
     fn drop(&mut self) {
         std::fs::remove_dir_all(&self.0).expect("it was there");
     }
+}
+
+/// Returns a PEM store of `tests/data/stores`.
+fn sample_store(name: &str) -> Option<StoreSettings> {
+    let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/stores");
+    Some(StoreSettings::pem(format!("{stores}/{name}.pem")))
 }
 
 fn request(name: &str) -> CertificateRequest<'_> {
@@ -214,15 +224,35 @@ async fn client_auth_without_a_trust_store_rejects_every_client() {
     assert_eq!(meet(&client, &server(ClientAuth::Want)).await, (Ok(()), Ok(None)));
 }
 
+#[tokio::test]
+async fn key_that_is_too_short_is_named_as_the_cause() {
+    const REASON: &str =
+        "the RSA key of CN=short is too short for TLS: it has 1024 bits, and needs at least 2048";
+    let load = |key_store| {
+        let (key_store, trust_store) = (sample_store(key_store), sample_store("short"));
+        TlsContext::load(TlsSettings { key_store, trust_store, ..TlsSettings::default() })
+    };
+    let refusal = load("short").err().expect("its own key is short").to_string();
+    assert!(refusal.ends_with(REASON), "{refusal}");
+
+    let issued = load("short-issuer").expect("its own key is long");
+    let refusal = meet(&issued, &issued).await.0.expect_err("the key of the issuer is short").to_string();
+    assert!(refusal.ends_with(REASON), "{refusal}");
+
+    // rustls cannot sign with a short key, so the verifier gets this client's certificate without a handshake.
+    let trusted = sample_store("short").expect("a store").trusted().expect("a certificate");
+    let (short, provider) = (trusted.certificates[0].clone(), Arc::new(aws_lc_rs::default_provider()));
+    let verifier =
+        TrustVerifier::new(trusted, ClientAuth::Need, Revocation::Off, &provider).expect("a store");
+    let refusal = verifier.verify_client_cert(&short, &[], UnixTime::now()).expect_err("a short key");
+    assert_eq!(reason(&refusal), format!("the certificate of the peer is refused: {REASON}"));
+}
+
 /// `openssl x509 -req` issued these certificates, which have no extensions.
 #[tokio::test]
 async fn certificates_of_version_1_are_accepted_from_a_trusted_issuer() {
-    let store = |name: &str| {
-        let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/stores");
-        Some(StoreSettings::pem(format!("{stores}/{name}.pem")))
-    };
     let tls = |protocol, trust, revocation| {
-        let (key_store, trust_store, protocols) = (store("member"), trust, vec![protocol]);
+        let (key_store, trust_store, protocols) = (sample_store("member"), trust, vec![protocol]);
         let server_names = HostnameVerification::Off;
         let settings = TlsSettings {
             key_store,
@@ -235,9 +265,9 @@ async fn certificates_of_version_1_are_accepted_from_a_trusted_issuer() {
         TlsContext::load(settings).expect("good settings")
     };
     for protocol in [Protocol::Tls12, Protocol::Tls13] {
-        let end = tls(protocol, store("authority"), Revocation::Off);
+        let end = tls(protocol, sample_store("authority"), Revocation::Off);
         assert_eq!(meet(&end, &end).await, (Ok(()), Ok(Some("CN=member".to_owned()))), "{protocol:?}");
-        let (_, refused) = meet(&end, &tls(protocol, store("partner"), Revocation::Off)).await;
+        let (_, refused) = meet(&end, &tls(protocol, sample_store("partner"), Revocation::Off)).await;
         assert!(refused.expect_err("another issuer").to_string().contains("not in the trust store"));
     }
 
@@ -245,9 +275,10 @@ async fn certificates_of_version_1_are_accepted_from_a_trusted_issuer() {
     let files = Files::new("version-1");
     let other = CertificateAuthority::new("other", within(DAY)).expect("an authority");
     let list = other.revoke(&[13], within(DAY)).expect("a list");
-    let authority = std::fs::read_to_string(store("authority").expect("a store").path).expect("it is there");
+    let authority =
+        std::fs::read_to_string(sample_store("authority").expect("a store").path).expect("it is there");
     let trust = files.write("lists.pem", &(authority + &other.certificate() + &list));
-    let end = tls(Protocol::Tls13, store("authority"), Revocation::Off);
+    let end = tls(Protocol::Tls13, sample_store("authority"), Revocation::Off);
     let (_, refused) = meet(&end, &tls(Protocol::Tls13, Some(trust), Revocation::Lists)).await;
     let refused = refused.expect_err("nobody knows whether it is revoked").to_string();
     assert!(refused.contains("is refused: revocation lists do not cover X.509 version 1"), "{refused}");
