@@ -102,14 +102,8 @@ impl SessionId {
     pub const NONE: SessionId = SessionId(0);
     /// Size of a guest's range of session ids.
     pub const GUEST_RANGE: i64 = 1 << 20;
-    /// The server id is in the highest byte of a session id, followed by 40 bits of milliseconds and a 16-bit counter.
+    /// The server id is in the highest byte of a session id.
     pub const SERVER_SHIFT: u32 = 56;
-
-    /// Returns the first id of a server at this wall clock time.
-    pub fn first_at(server: ServerId, wall_ms: i64) -> SessionId {
-        let below = (1 << SessionId::SERVER_SHIFT) - 1;
-        SessionId(server.0 << SessionId::SERVER_SHIFT | (wall_ms << 16) & below)
-    }
 }
 
 #[cfg(test)]

@@ -6,33 +6,22 @@
 //! * a session never expires before its timeout has passed since the last touch, and is due at most one tick after
 //!   that;
 //! * time during which this process was paused, and so could not receive a touch, does not count;
-//! * an id is never assigned twice, and never if the replicated table contains it;
 //! * a session that is closing is never revived.
 //!
 //! See also: the replicated table of sessions (`tree`), proposing their creation and end (`replica`).
 
+mod ids;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_base::rng::Rng;
+pub use self::ids::SessionIds;
 use quorate_base::{Millis, ServerId, SessionId};
 
-const SERVER_SHIFT: u32 = SessionId::SERVER_SHIFT;
-/// The bits below the server id.
-const COUNTER_MASK: i64 = (1 << SERVER_SHIFT) - 1;
-/// A guest requests another range when it has fewer ids left than this.
-const RANGE_REFILL_AT: i64 = 1 << 10;
-/// Minimum distance by which ids are advanced if the clock went back: more than the number of sessions that one process
-/// opens.
-const CLOCK_BACK_GAP: i64 = 1 << 24;
-/// Maximum random addition to that distance: about four hours of clock time in an id.
-const CLOCK_BACK_SPREAD: u64 = 0xff_ffff_0000;
 /// Maximum time between two steps that counts for expiry. The event loop ticks every 25 ms, so a longer gap means that
 /// the process was paused or starved.
 const STEP_MAX: Millis = Millis(250);
 /// Maximum number of local sessions that expire at one tick.
 const LOCAL_EXPIRY_PORTION: usize = 1024;
-/// As the owner of a znode this id marks a container, so no session may have it.
-const CONTAINER_OWNER: i64 = i64::MIN;
 /// ZooKeeper XORs this into a session id to get the seed of its password.
 const PASSWORD_SALT: i64 = 0xB341_5C00;
 
@@ -71,68 +60,6 @@ impl TimeoutLimits {
     pub fn negotiate(self, requested_ms: i32) -> Millis {
         let requested = Millis(u64::try_from(requested_ms).unwrap_or(0));
         requested.max(self.min).min(self.max)
-    }
-}
-
-/// Assigns the ids of new sessions of this server.
-#[derive(Clone, Debug)]
-pub struct SessionIds {
-    server_byte: i64,
-    counter: i64,
-    rng: Rng,
-    /// The end of a range that another server has assigned; `None` for this server's own ids.
-    end: Option<i64>,
-}
-
-impl SessionIds {
-    /// Starts at the wall clock time, with a random counter: two starts may see the same time, and must not reuse ids
-    /// of local sessions, which are in no table. `seed` determines the counter, and by how much ids are advanced if the
-    /// clock went back.
-    ///
-    /// As in ZooKeeper, an id has the server in its highest byte, then 40 bits of the time in ms, and then a 16-bit
-    /// counter, which may overflow into the time.
-    pub fn new(server: ServerId, wall_ms: i64, seed: u64) -> SessionIds {
-        let server_byte = server.0 << SERVER_SHIFT;
-        let mut rng = Rng::new(seed);
-        let random = (rng.next_u64() & 0xffff) as i64;
-        SessionIds { server_byte, counter: (wall_ms << 16 | random) & COUNTER_MASK, rng, end: None }
-    }
-
-    /// Uses the ids of a range that another server has assigned to this one.
-    pub fn assign_range(&mut self, first: SessionId) {
-        (self.server_byte, self.counter) = (first.0 & !COUNTER_MASK, first.0 & COUNTER_MASK);
-        self.end = Some(self.counter + SessionId::GUEST_RANGE);
-    }
-
-    /// Returns whether an assigned range has hardly any ids left.
-    pub fn is_range_low(&self) -> bool {
-        self.end.is_some_and(|end| end - self.counter < RANGE_REFILL_AT)
-    }
-
-    /// Advances beyond this server's known sessions if the clock went back behind them. The distance is large and
-    /// random, since later ids may belong to closed sessions that no table contains, and must not be assigned again.
-    pub fn skip_past(&mut self, used: impl Iterator<Item = SessionId>) {
-        if self.end.is_some() {
-            return; // no other server uses an assigned range
-        }
-
-        let own_ids = used.filter(|id| id.0 & !COUNTER_MASK == self.server_byte);
-        let highest = own_ids.map(|id| id.0 & COUNTER_MASK).max();
-        if let Some(highest) = highest.filter(|highest| *highest >= self.counter) {
-            let distance = CLOCK_BACK_GAP + (self.rng.next_u64() & CLOCK_BACK_SPREAD) as i64;
-            self.counter = highest.wrapping_add(distance) & COUNTER_MASK;
-        }
-    }
-
-    pub fn next_id(&mut self) -> SessionId {
-        loop {
-            let id = self.server_byte | self.counter;
-            self.counter = self.counter.wrapping_add(1) & COUNTER_MASK;
-            // 0 means "no session", and the other value marks a container.
-            if id != SessionId::NONE.0 && id != CONTAINER_OWNER {
-                return SessionId(id);
-            }
-        }
     }
 }
 
@@ -447,8 +374,7 @@ impl LocalSessions {
     /// Returns whether a leader accepts writes of a session that its tracker does not know: the session is local here,
     /// or belongs to another server and may be local there. An unknown session of this server has ended.
     pub fn may_write(&self, session: SessionId) -> bool {
-        let is_own = session.0 & !COUNTER_MASK == self.server.0 << SERVER_SHIFT;
-        self.mode != SessionMode::Global && (self.has(session) || !is_own)
+        self.mode != SessionMode::Global && (self.has(session) || !ids::is_of_server(session, self.server))
     }
 }
 
@@ -497,50 +423,10 @@ mod tests {
         assert_eq!(negotiated, [4_000, 4_000, 4_000, 4_000, 10_000, 40_000, 40_000]);
     }
 
-    /// Behaviour 25: the top byte of a session id is the id of the server that created the session.
-    #[test]
-    fn session_id_has_server_id_clock_and_counter() {
-        let mut ids = SessionIds::new(ServerId(3), 0x12_3456_789a, 1);
-        let first = ids.next_id();
-        assert_eq!(first.0 >> 16, 0x0312_3456_789a);
-        assert_eq!(ids.next_id(), SessionId(first.0 + 1));
-    }
-
-    #[test]
-    fn two_starts_within_a_millisecond_give_different_ids() {
-        let first = |seed| SessionIds::new(ServerId(3), 0x12_3456_789a, seed).next_id();
-        let ids: BTreeSet<SessionId> = (0..100).map(first).collect();
-        assert!(ids.len() > 90, "{} different ids of 100", ids.len());
-    }
-
-    #[test]
-    fn id_of_a_global_session_is_not_reused() {
-        let taken = [SessionId(0x0300_0000_0005_0009), SessionId(0x0400_0000_0009_0000)];
-        let mut ids = SessionIds::new(ServerId(3), 4, 1);
-        ids.skip_past(taken.into_iter());
-        let id = ids.next_id();
-        assert!(id.0 >= taken[0].0 + (1 << 24), "those just behind it may be closed and forgotten: {id}");
-        ids.skip_past(taken.into_iter().chain([id]));
-        assert_eq!(ids.next_id(), SessionId(id.0 + 1));
-        let mut again = SessionIds::new(ServerId(3), 4, 2);
-        again.skip_past(taken.into_iter());
-        assert_ne!(again.next_id(), id);
-    }
-
     impl SessionTracker {
         fn expire(&mut self, now: Millis) -> Vec<SessionId> {
             std::iter::from_fn(|| self.pop_expired(now)).collect()
         }
-    }
-
-    #[test]
-    fn zero_and_the_container_marker_are_never_session_ids() {
-        let at_its_zero = |server: i64| {
-            let server_byte = server << SERVER_SHIFT;
-            SessionIds { server_byte, counter: 0, rng: Rng::new(1), end: None }.next_id()
-        };
-        assert_eq!(at_its_zero(0), SessionId(1));
-        assert_eq!(at_its_zero(128), SessionId(i64::MIN + 1));
     }
 
     /// Behaviour 18: a session expires no earlier than its timeout, and at most one tick later.

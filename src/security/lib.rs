@@ -41,6 +41,19 @@ pub fn backup_token(admin_token: &str) -> String {
     hex(&Sha256::digest(format!("quorate backup\n{admin_token}")))
 }
 
+/// Returns bytes from a generator that is fit for secrets.
+pub fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    let random = rustls::crypto::aws_lc_rs::default_provider().secure_random;
+    random.fill(&mut bytes).expect("the system provides random bytes");
+    bytes
+}
+
+/// Compares two secrets in a time that does not show where their first difference is.
+pub fn is_same_secret(a: &[u8], b: &[u8]) -> bool {
+    a.len() == b.len() && a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
+}
+
 /// Returns the hexadecimal digits of bytes.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()

@@ -40,6 +40,11 @@ pub fn seed() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
+/// Returns a secret that is independent of every [`seed`].
+pub fn secret() -> [u8; 32] {
+    quorate_security::random_bytes()
+}
+
 /// Returns 128 random bits in hexadecimal.
 pub fn random_id() -> String {
     format!("{:016x}{:016x}", seed(), seed())

@@ -40,10 +40,6 @@ impl Clock {
         self.now.mono
     }
 
-    pub(super) fn wall_ms(&self) -> i64 {
-        self.now.wall_ms
-    }
-
     /// Begins a step at `now`.
     pub(super) fn set(&mut self, now: Now) {
         let previous = std::mem::replace(&mut self.now, now).mono;

@@ -76,7 +76,7 @@ impl ZabContext {
             rest: RestTimer::default(),
             membership,
             links: Links::default(),
-            guests: GuestAdmission::new(now.wall_ms),
+            guests: GuestAdmission::default(),
             resources: Resources::new(),
             search: LeaderSearch::new(vote),
             peers: PeerDisks::default(),

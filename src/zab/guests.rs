@@ -1,12 +1,9 @@
-//! Guests: servers outside the membership. A member sends them all committed txns, and assigns them ids for their
-//! clients' sessions.
+//! Guests: servers outside the membership, to which a member sends all committed txns.
 //!
 //! Invariants:
-//! * a guest never acts as the administrator, nor under a member's id;
-//! * no session id is assigned twice, nor given to a client of this server: ids contain the time, and this server's own
-//!   begin with that of its start.
+//! * a guest never acts as the administrator, nor under a member's id.
 //!
-//! See also: synchronizing them (`follower::observers`, `leader`).
+//! See also: synchronizing them (`follower::observers`, `leader`), their clients' sessions (`replica::guests`).
 
 use std::sync::Arc;
 
@@ -25,19 +22,12 @@ const GUESTS_AT_ONCE: usize = 4;
 const TREE_BYTES_PER_SECOND: u64 = 50 << 20;
 /// Default of `observerMaster.sizeLimit`, in bytes, which limits the txns queued for a guest.
 const GUEST_BYTES_MAX: usize = 32 << 20;
-/// The time between a server's start and that in the first ids that it assigns to guests. After a restart, ids that
-/// were assigned ahead of the clock are not assigned again: a thousand guests take 16 s.
-const LEND_AHEAD_MS: i64 = 20_000;
 /// Identities of clients that a guest vouches for.
 pub const GUEST_SCHEMES: [&str; 2] = ["ip", "digest"];
-/// The part of the time that an assigned range covers.
-const LENT_MS: i64 = SessionId::GUEST_RANGE >> 16;
 
 /// What a member has given to its guests so far, in all of its roles.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct GuestAdmission {
-    /// The time in the next session ids that are assigned to a guest, in ms.
-    next_id_range_ms: i64,
     /// When this server may bring further guests in sync.
     next_sync_at: Millis,
     /// Whether this server is about to stop.
@@ -45,14 +35,6 @@ pub(super) struct GuestAdmission {
 }
 
 impl GuestAdmission {
-    pub(super) fn new(wall_ms: i64) -> GuestAdmission {
-        GuestAdmission {
-            next_id_range_ms: wall_ms + LEND_AHEAD_MS,
-            next_sync_at: Millis(0),
-            is_closed: false,
-        }
-    }
-
     pub(super) fn close(&mut self) {
         self.is_closed = true;
     }
@@ -71,13 +53,6 @@ impl GuestAdmission {
     pub(super) fn on_tree_sent(&mut self, now: Millis, tree_bytes: u64) {
         let took = Millis(tree_bytes.saturating_mul(1_000) / TREE_BYTES_PER_SECOND);
         self.next_sync_at = self.next_sync_at.max(now) + took;
-    }
-
-    /// Returns the time in the first id of an unused range.
-    fn take_id_range(&mut self, wall_ms: i64) -> i64 {
-        let from_ms = self.next_id_range_ms.max(wall_ms);
-        self.next_id_range_ms = from_ms + LENT_MS;
-        from_ms
     }
 }
 
@@ -110,10 +85,9 @@ impl ForwardedRequest {
 }
 
 impl ZabContext {
-    /// The extension for a guest, with a range of session ids that no other server uses.
-    pub(super) fn extension_for_guest(&mut self) -> QuorateExtension {
-        let from_ms = self.guests.take_id_range(self.clock.wall_ms());
-        QuorateExtension { sessions: Some(SessionId::first_at(self.id(), from_ms)), ..self.extension() }
+    /// The extension for a guest. The replica fills in the guest's session ids.
+    pub(super) fn extension_for_guest(&self) -> QuorateExtension {
+        QuorateExtension { sessions: Some(SessionId::NONE), ..self.extension() }
     }
 
     /// Whether a guest introduces itself with a member's id, for which its acknowledgements would count.
@@ -151,17 +125,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn id_ranges_stay_apart_when_the_clock_goes_back() {
-        let mut guests = GuestAdmission::new(0);
-        assert_eq!(
-            [0, 90_000, 5].map(|wall_ms| guests.take_id_range(wall_ms)),
-            [20_000, 90_000, 90_000 + LENT_MS]
-        );
-    }
-
-    #[test]
     fn sent_tree_delays_the_next_guest() {
-        let mut guests = GuestAdmission::new(0);
+        let mut guests = GuestAdmission::default();
         guests.on_tree_sent(Millis(1_000), 100 << 20);
         assert!(!guests.may_sync(Millis(2_999), 0));
         assert!(guests.may_sync(Millis(3_000), 3) && !guests.may_sync(Millis(3_000), 4));

@@ -76,7 +76,8 @@ impl Server {
     fn start(operations: u64) -> Server {
         let now = Now { mono: Millis(1_000), wall_ms: 1_000_000 };
         let recovered = Recovered::default();
-        let replica = Replica::new(now, settings(), recovered, 1).expect("a server without data starts");
+        let replica =
+            Replica::new(now, settings(), recovered, 1, b"secret").expect("a server without data starts");
         let (conns, last, took) = (Vec::new(), WriteSeq(0), Duration::ZERO);
         let mut server = Server { now, replica, conns, unsynced: 0, last, took, operations };
         server.step(Event::Tick);

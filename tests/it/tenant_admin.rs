@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
+use crate::server::http;
 use crate::testkit::client::{Client, query};
 use crate::testkit::ensemble::authenticate;
 use crate::testkit::keys::TestCertificates;
@@ -278,6 +279,54 @@ fn removed_tenant_user_is_disconnected_and_no_other() {
         solr.try_create("/a", b"").is_err()
     });
     assert!(is_refused("solr") && alice.data("/").is_ok());
+}
+
+#[test]
+fn session_id_cannot_be_derived_from_a_neighbour_or_a_restart() {
+    let site = Site::new();
+    let mut ids = Vec::new();
+    for _ in 0..2 {
+        let _server = site.start(ON);
+        ids.extend((0..4).map(|_| Client::connect(site.port).session));
+    }
+
+    // Ids that follow a counter or the clock differ only in their low bits.
+    ids.sort_unstable();
+    assert!(ids.windows(2).all(|pair| pair[1] - pair[0] > 1 << 30), "{ids:x?}");
+}
+
+#[test]
+fn reports_show_a_session_id_only_to_administrators() {
+    let (site, metrics) = (Site::new(), free_port());
+    site.dir.write("users/bob", "b");
+    let _server = site.start(&format!(
+        "{ON}4lw.commands.whitelist=srvr,mntr,ruok\nmetricsProvider.httpPort={metrics}\n\
+         metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n"
+    ));
+    assert_eq!(site.put("a", "/a", None), 200);
+    let mut alice = site.login("alice", "a");
+    assert_eq!(alice.create_ephemeral("/a/lock"), 0);
+    alice.watch("/a/lock");
+    let forms = [format!("{:x}", alice.session), alice.session.to_string()];
+    let shows_id = |text: &str| forms.iter().any(|form| text.contains(form));
+
+    // The server lists its commands, so that a new one is checked, too.
+    let list = site.get("/commands", "ip").1;
+    let commands = list.split('"').filter(|part| part.starts_with("/commands/"));
+    let paths = Vec::from_iter(commands.chain(["/v1/member", "/v1/config", "/v1/tenants", "/readyz"]));
+    assert!(paths.len() > 40 && shows_id(&site.get("/commands/sessions", TOKEN).1));
+    for credential in ["ip", "digest bob:b"] {
+        for path in &paths {
+            assert!(!shows_id(&site.get(path, credential).1), "{path} for {credential}");
+        }
+    }
+
+    for word in ["srvr", "mntr", "ruok", "isro", "stat", "cons", "dump", "wchc", "wchp"] {
+        assert!(!shows_id(&query(site.port, word)), "{word}");
+    }
+    let (status, text) = http(metrics, "GET /metrics", "");
+    assert!(status == 200 && !shows_id(&text));
+    assert_eq!(site.login("bob", "b").data("/a/lock"), Err(NO_AUTH));
 }
 
 #[test]

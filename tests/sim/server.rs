@@ -307,7 +307,7 @@ impl Server {
             addresses.for_each(|address| address.host.push_str(".second"));
         }
         (self.configure)(&mut settings);
-        let replica = Replica::new(now, settings, recovered, seed);
+        let replica = Replica::new(now, settings, recovered, seed, &seed.to_be_bytes());
         let mut replica = replica.unwrap_or_else(|err| panic!("server {} cannot start: {err}", self.id));
         replica.set_disk_reserve(crate::files::RESERVE_BYTES);
         if self.empty_disk == EmptyDisk::AsksPeers {

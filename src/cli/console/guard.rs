@@ -15,6 +15,8 @@ use std::io::{self, Read as _};
 use hyper::header::{HOST, ORIGIN};
 use hyper::{Method, Request};
 
+use quorate_security::is_same_secret;
+
 /// The random first component of every path.
 pub struct Token(String);
 
@@ -45,14 +47,8 @@ impl Token {
         }
 
         let parts = request.uri().path().strip_prefix('/').and_then(|path| path.split_once('/'));
-        let parts = parts.filter(|(token, _)| self.is_equal(token));
+        let parts = parts.filter(|(token, _)| is_same_secret(self.0.as_bytes(), token.as_bytes()));
         parts.map(|(_, rest)| rest).ok_or("wrong token; open the address that `quorate console` has printed")
-    }
-
-    /// Compares in a time that does not depend on the length of the common prefix.
-    fn is_equal(&self, given: &str) -> bool {
-        let difference = self.0.bytes().zip(given.bytes()).fold(0, |bits, (own, other)| bits | (own ^ other));
-        given.len() == self.0.len() && difference == 0
     }
 }
 

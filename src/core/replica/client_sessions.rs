@@ -128,8 +128,9 @@ impl Replica {
         if request.session == SessionId::NONE {
             let is_local = self.locals.mode() != SessionMode::Global;
             let kind = if is_local { SessionKind::Local } else { SessionKind::Replicated };
-            let client = new_client(self.ids.next_id(), kind);
-            return self.open_session(now, conn, client);
+            let is_global = |id| self.service.tree.read(|tree| tree.sessions().contains_key(&id));
+            let session = self.ids.next_id(|id| is_global(id) || self.locals.has(id));
+            return self.open_session(now, conn, new_client(session, kind));
         }
 
         // The password is checked first. ZooKeeper closes the session's connection before it checks, so that a client

@@ -208,11 +208,6 @@ impl Replica {
     fn on_applied(&mut self, now: Now, due: &PendingTxn, applied: &ApplyResult) {
         let PendingTxn { txn, origin, .. } = due;
 
-        // The session may be one that this server opened before its last start, and its id must not be assigned again.
-        if let TxnBody::CreateSession { .. } = txn.body {
-            self.ids.skip_past(std::iter::once(txn.header.session));
-        }
-
         self.complete(now, *origin, txn, applied);
         self.disconnect_closed_sessions(*origin, applied);
         self.drop_client_if_moved(*origin, txn);

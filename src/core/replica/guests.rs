@@ -5,7 +5,7 @@
 //! * a session of a guest's client has a timeout within the limits of the ensemble;
 //! * a guest serves no client that a member would refuse for a missing credential.
 //!
-//! See also: assigning session ids to guests and synchronizing them (`zab`).
+//! See also: the ranges of session ids (`session::ids`), synchronizing guests (`zab`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::learn::moved_write;
 use super::machine::in_ms;
 use super::settings::Settings;
 use crate::proto::Op;
-use crate::session::TimeoutLimits;
+use crate::session::{SessionIds, TimeoutLimits};
 use crate::tree::Schemes;
 use crate::tree::acl::SchemeState;
 use quorate_base::wire::{DecodeError, Reader, Writer};
@@ -38,12 +38,14 @@ pub(super) struct Guests {
 }
 
 impl Guests {
-    /// Records the sessions that a packet gives to a guest, and adds the policy for the guest's clients to LEADERINFO.
-    pub fn on_sent(&mut self, link: LinkId, packet: &mut Packet, settings: &Settings) {
+    /// Records the sessions that a packet gives to a guest. LEADERINFO gets the guest's range of session ids, and the
+    /// policy for its clients.
+    pub fn on_sent(&mut self, link: LinkId, packet: &mut Packet, ids: &mut SessionIds, settings: &Settings) {
         match packet {
             Packet::LeaderInfo { mark: Some(mark), .. } => {
-                let Some(first) = mark.sessions else { return };
-                self.ranges.insert(link, first);
+                let Some(first) = &mut mark.sessions else { return };
+                *first = ids.next_range();
+                self.ranges.insert(link, *first);
                 mark.client_policy = Some(ClientPolicy::of(settings).encode());
             }
             Packet::Revalidated { session, valid: true } | Packet::Claimed(session, Some(_))

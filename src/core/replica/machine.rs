@@ -357,7 +357,7 @@ impl Replica {
         } else if let Packet::Claimed(session, ticket) = packet {
             self.on_observer_claimed(link, *session, ticket);
         }
-        self.guests.on_sent(link, packet, &self.settings);
+        self.guests.on_sent(link, packet, &mut self.ids, &self.settings);
     }
 
     /// Applies the rules on sessions to a learner's packet.

@@ -56,9 +56,6 @@ impl Replica {
         self.clients.close_all(CloseMode::Immediate, &mut self.effects);
         self.role = ServingRole::Idle;
 
-        // The snapshot may have sessions whose ids this server would assign next.
-        self.ids.skip_past(tree.sessions().keys().copied());
-
         let digest = tree.digest();
         self.replace_tree(tree);
 

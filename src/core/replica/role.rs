@@ -110,10 +110,6 @@ impl Replica {
             return;
         }
 
-        // The tree may have sessions that this server opened before its last start.
-        let ids = &mut self.ids;
-        self.service.tree.read(|tree| ids.skip_past(tree.sessions().keys().copied()));
-
         self.role = ServingRole::Idle;
         match status {
             ServerState::Looking | ServerState::Discovering | ServerState::Joining(_) => {}

@@ -56,8 +56,8 @@ pub enum NodeKind {
 }
 
 impl NodeKind {
-    /// Decodes an owner field. The value range of TTL nodes does not overlap with session ids, except those of a server
-    /// with the id 255 during a few hours in 1970.
+    /// Decodes an owner field. Quorate gives no session an id in the range of TTL nodes, and ZooKeeper only on a server
+    /// with the id 255, during a few hours in 1970.
     pub fn of_owner(owner: i64) -> NodeKind {
         let ttl_ms = owner & TTL_MS_MAX;
         match owner {

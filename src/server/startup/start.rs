@@ -472,7 +472,7 @@ fn replica(
     identity: Option<&DiskIdentity>,
     empty_disk_vote: EmptyDiskVote,
 ) -> Result<Replica, Failure> {
-    let replica = Replica::new(clock::now(), settings, recovered, clock::seed());
+    let replica = Replica::new(clock::now(), settings, recovered, clock::seed(), &clock::secret());
     let mut replica = replica.map_err(|error| Failure::InvalidData(error.to_string()))?;
 
     // By default an empty disk waits for its peers' reports before it votes: they may have data that it has lost.

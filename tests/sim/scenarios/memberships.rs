@@ -144,7 +144,8 @@ fn start_copy(world: &mut World, slot: Slot, change: impl Fn(&mut Settings)) -> 
     let mut settings = world.setup.settings(server.id);
     change(&mut settings);
     let mut now = Now { mono: Millis(1_000), wall_ms: server.clock.now(world.queue.now()).wall_ms };
-    let mut replica = Replica::new(now, settings, recovered, seed).expect("its files can be used");
+    let mut replica =
+        Replica::new(now, settings, recovered, seed, &seed.to_be_bytes()).expect("its files can be used");
 
     for _ in 0..WATCHED_MS / TICK_MS {
         now = Now { mono: now.mono + Millis(TICK_MS), wall_ms: now.wall_ms + TICK_MS as i64 };

@@ -15,26 +15,26 @@ use crate::replica::snapshot_scheduler::SnapshotScheduler;
 use crate::replica::space::OwnSpace;
 use crate::replica::transfer::Transfer;
 use crate::session::{LocalSessions, SessionIds, SessionMode};
-use crate::tree::{Tree, Txn};
+use crate::tree::Tree;
 use quorate_base::{DiskCondition, Epoch, Millis, Now, Recovered, Zxid};
 use quorate_zab::{Reconfig, Standing, Zab, ZabRecovered};
 
 impl Replica {
-    /// Creates a server from the recovered data of its disk.
+    /// Creates a server from the recovered data of its disk. `seed` is for jitter, which peers and clients may infer.
+    /// `secret` determines the [session ids](SessionIds::new).
     pub fn new(
         now: Now,
         settings: Settings,
         mut recovered: Recovered<Tree>,
         seed: u64,
+        secret: &[u8],
     ) -> Result<Replica, RecoverError> {
         let EffectiveMembership { ensemble: current, proposed, source } =
             EffectiveMembership::new(&settings, &recovered)?;
         let (mut tree, snapshot_zxid) = tree_of(&mut recovered, source)?;
 
         let snapshots = schedule_snapshots(&settings, &recovered, &tree, seed);
-
-        // Even if the clock went back, new sessions must not reuse the ids of old ones.
-        let ids = SessionIds::new(settings.zab.id, now.wall_ms.max(time_of_last(&recovered)), seed);
+        let ids = SessionIds::new(settings.zab.id, secret);
 
         // A standalone server ignores `localSessionsEnabled`, as in ZooKeeper.
         let rule =
@@ -134,10 +134,4 @@ fn schedule_snapshots(
         snapshots.require_after(recovered.last_zxid());
     }
     snapshots
-}
-
-/// Returns the time of the last txn in the log; 0 without one.
-fn time_of_last<T>(recovered: &Recovered<T>) -> i64 {
-    let last = recovered.txns.last().and_then(|(_, txn)| Txn::decode(txn.clone()).ok());
-    last.map_or(0, |txn| txn.header.time)
 }

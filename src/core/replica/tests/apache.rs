@@ -40,7 +40,7 @@ impl Member {
         settings.ensemble = EnsembleConfig::parse(MEMBERS).expect("a membership");
         let now = Now { mono: Millis(1_000), wall_ms: WALL_MS };
         let recovered = Recovered::default();
-        let replica = Replica::new(now, settings, recovered, SEED).expect("it recovers");
+        let replica = Replica::new(now, settings, recovered, SEED, &secret(now)).expect("it recovers");
         let mut member = Member { replica, now, effects: Vec::new() };
         member.step(Event::Tick);
         for (from, state) in [(2, PeerState::Following), (3, PeerState::Leading)] {

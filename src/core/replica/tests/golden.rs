@@ -19,6 +19,7 @@ fn assert_exchange(server: &mut TestServer, id: ConnId, sent: &str, expected: &s
 #[test]
 fn session_matches_captured_bytes() {
     let mut server = TestServer::new();
+    server.replica.ids.assign_range(SessionId(0x0100_0022_edf3_0000)); // the id in the recording
     let id = server.accept();
     let step =
         |server: &mut TestServer, sent: &str, expected: &str| assert_exchange(server, id, sent, expected);

@@ -130,10 +130,14 @@ pub(super) fn settings() -> Settings {
     }
 }
 
-/// When servers start, and the seed under which ids begin at the first of that millisecond: they give the session ids
-/// of the observed exchange.
+/// When servers start.
 const WALL_MS: i64 = 0x22_edf3;
 const SEED: u64 = 59_587;
+
+/// Returns the secret of a server that starts at this time.
+fn secret(now: Now) -> [u8; 8] {
+    now.wall_ms.to_be_bytes()
+}
 
 impl TestServer {
     pub fn new() -> TestServer {
@@ -147,7 +151,7 @@ impl TestServer {
     /// Starts a server at this time, in ms since 1970.
     pub fn at(wall_ms: i64, settings: Settings, recovered: Recovered<Tree>) -> TestServer {
         let now = Now { mono: Millis(1_000), wall_ms };
-        let replica = Replica::new(now, settings, recovered, SEED).expect("it recovers");
+        let replica = Replica::new(now, settings, recovered, SEED, &secret(now)).expect("it recovers");
         let mut server = TestServer {
             replica,
             now,

@@ -20,7 +20,8 @@ fn standalone_server_serves_only_after_its_last_portion() {
     let mut settings = settings();
     settings.zab.portion_txns = PORTION_TXNS;
     let recovered = Recovered { txns: server.txns.clone(), ..Recovered::default() };
-    let mut replica = Replica::new(server.now, settings, recovered, SEED).expect("it recovers");
+    let mut replica =
+        Replica::new(server.now, settings, recovered, SEED, &secret(server.now)).expect("it recovers");
     for applied in [3, 6, 9, 12, 15, 18, 20] {
         let serves =
             replica.step(server.now, Event::Tick).any(|it| it == Effect::Status(ServerState::Standalone));
@@ -37,7 +38,8 @@ fn snapshot_follows_a_start_that_has_replayed_txns() {
 
     for (txns, expected) in [(Vec::new(), 0), (server.txns.clone(), 1)] {
         let recovered = Recovered { txns, ..Recovered::default() };
-        let mut replica = Replica::new(server.now, settings(), recovered, SEED).expect("it recovers");
+        let mut replica =
+            Replica::new(server.now, settings(), recovered, SEED, &secret(server.now)).expect("it recovers");
         let snapshots =
             replica.step(server.now, Event::Tick).filter(|it| matches!(it, Effect::TakeSnapshot(_)));
         assert_eq!(snapshots.count(), expected);

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::replica::{RestoreError, RuntimeSettings};
-use quorate_base::RecoveredSnapshot;
 use quorate_zab::{Input, Standing};
 
 fn session_of(response: &Bytes) -> SessionId {
@@ -307,27 +306,15 @@ fn orphaned_ephemerals_are_deleted_by_a_close_session_txn() {
 }
 
 #[test]
-fn closed_session_id_is_not_reused_after_the_clock_goes_back() {
-    let later = Recovered::default();
-    let mut server = TestServer::at(WALL_MS + 40 * 86_400_000, settings(), later);
-    let (gone, last) = (server.client(), server.client());
-    let ids = [gone, last].map(|id| server.session(id));
-    server.frames(gone, [empty_request(1, Op::CloseSession)]);
-    let image = server.replica.service().tree.read(Tree::image);
-    let (zxid, digest) = (image.zxid(), None);
-    let body = Tree::from_body(zxid, image.to_body(), digest).expect("its own snapshot");
-    let snapshot = RecoveredSnapshot { zxid, body, digest };
-    server.now.wall_ms += 10;
-    server.frames(last, [empty_request(1, Op::CloseSession)]);
-    let txns = server.txns.iter().filter(|(zxid, _)| *zxid > snapshot.zxid).cloned().collect();
-    let recovered = Recovered { snapshot: Some(snapshot), txns, ..Recovered::default() };
-    let mut again = TestServer::at(WALL_MS, settings(), recovered);
-    let conn = again.client();
-    assert!(
-        ids.iter().all(|id| again.session(conn) > *id),
-        "{:?} is not beyond {ids:?}",
-        again.session(conn)
-    );
+fn id_of_a_recovered_session_is_not_assigned_again() {
+    let mut server = TestServer::new();
+    let conn = server.client();
+
+    // With the same secret, the second process draws the same id first.
+    let recovered = Recovered { txns: server.txns.clone(), ..Recovered::default() };
+    let mut again = TestServer::with(settings(), recovered);
+    let other = again.client();
+    assert_ne!(again.session(other), server.session(conn));
 }
 
 #[test]

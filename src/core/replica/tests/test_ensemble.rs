@@ -95,7 +95,8 @@ impl TestEnsemble {
     pub(super) fn start(&mut self, id: i64, recovered: Recovered<Tree>) {
         let mut settings = settings_of(id);
         (self.change)(&mut settings);
-        let replica = Replica::new(self.now, settings, recovered, id as u64).expect("it recovers");
+        let replica =
+            Replica::new(self.now, settings, recovered, id as u64, &secret(self.now)).expect("it recovers");
         self.replicas.insert(id, replica);
         self.down.remove(&id);
     }

@@ -15,7 +15,7 @@ use hyper::{HeaderMap, StatusCode};
 
 use crate::net::lock;
 use quorate_base::text::without_bom;
-use quorate_security::backup_token;
+use quorate_security::{backup_token, is_same_secret};
 
 /// The token of the admin port.
 #[derive(Debug)]
@@ -65,11 +65,11 @@ impl AdminToken {
     /// Returns whether a request has the token for backups.
     pub(super) fn permits_backup(&self, headers: &HeaderMap) -> bool {
         let expected = format!("Bearer {}", backup_token(&lock(&self.current)));
-        headers.get(AUTHORIZATION).is_some_and(|value| is_equal(value.as_bytes(), expected.as_bytes()))
+        headers.get(AUTHORIZATION).is_some_and(|value| is_same_secret(value.as_bytes(), expected.as_bytes()))
     }
 
     fn accepts(&self, presented: &[u8]) -> bool {
-        is_equal(presented, lock(&self.current).as_bytes())
+        is_same_secret(presented, lock(&self.current).as_bytes())
     }
 }
 
@@ -82,25 +82,12 @@ fn first_line(file: &Path) -> io::Result<String> {
     Ok(token)
 }
 
-/// Compares in constant time, so that the time does not show where the first difference is.
-fn is_equal(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len() && a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b)) == 0
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn token_comparison_requires_an_exact_match() {
-        assert!(is_equal(b"abc", b"abc"));
-        for other in [&b"abd"[..], b"ab", b"abcd", b""] {
-            assert!(!is_equal(other, b"abc"));
-        }
-    }
-
-    #[test]
-    fn admin_token_is_reloaded_from_its_file() {
+    fn admin_token_must_match_exactly_and_is_reloaded_from_its_file() {
         let file = std::env::temp_dir().join(format!("quorate-token-{}", std::process::id()));
         fs::write(&file, "first\n").expect("written");
         let token = AdminToken::load(&file).expect("a token");
@@ -109,6 +96,7 @@ mod tests {
             AdminToken::check(Some(&token), &HeaderMap::from_iter([header])).is_ok()
         };
         assert!(accepts("first") && !accepts("second"));
+        assert!(!["firsu", "firs", "firsts"].into_iter().any(accepts), "a similar token is accepted");
         fs::write(&file, "second\n").expect("written");
         assert!(token.reload() && !token.reload());
         assert!(!accepts("first") && accepts("second"));
