@@ -6,6 +6,11 @@
 pub trait Mechanism: std::fmt::Debug + Send + Sync {
     /// Starts an exchange with one client.
     fn begin(&self) -> Box<dyn Exchange>;
+
+    /// Returns whether a user can log in with this password. Never, if the mechanism has no passwords.
+    fn is_password(&self, _user: &str, _password: &str) -> bool {
+        false
+    }
 }
 
 /// The server's end of an exchange.

@@ -17,7 +17,7 @@ use quorate_security::sasl::{Client, SaslService};
 use quorate_security::{Protocol, Secret, StoreFormat, StoreSettings, TlsContext, TlsSettings};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use zookeeper_client::{Client as Session, Connector, Error, SaslOptions};
+use zookeeper_client::{Client as Session, Connector, Error, OneshotWatcher, SaslOptions, Stat};
 
 use crate::connect_string::ConnectString;
 use crate::session_tunnel::SessionTunnel;
@@ -221,6 +221,17 @@ impl Transport {
 pub fn is_without_reply(error: &Error) -> bool {
     use Error::{ClientClosed, ConnectionLoss, Custom, NoHosts, SessionExpired, Timeout};
     matches!(error, ClientClosed | ConnectionLoss | Custom(_) | NoHosts | SessionExpired | Timeout)
+}
+
+/// Reads a node and watches it. A server may mask the membership in the reply to such a read, so that node is read again.
+pub async fn watch_data(session: &Session, path: &str) -> Result<(Vec<u8>, Stat, OneshotWatcher), Error> {
+    let (data, stat, watcher) = session.get_and_watch_data(path).await?;
+    let full_path = [session.path(), path].map(|part| part.trim_end_matches('/')).concat();
+    if full_path != "/zookeeper/config" {
+        return Ok((data, stat, watcher));
+    }
+    let (data, stat) = session.get_data(path).await?;
+    Ok((data, stat, watcher))
 }
 
 /// Closes a session, and waits until the server has confirmed it. A dead server must not block the program.

@@ -11,6 +11,7 @@ use zookeeper_client::{self as zk, Acl, Acls, Client, CreateMode, CreateOptions,
 
 use crate::error::{Error, Result, unless};
 use crate::session_builder::SessionBuilder;
+use quorate_client::transport::watch_data;
 
 /// The longest wait for an unresponsive server. It suits the 40 s that servers grant at most by default.
 const CONNECTION_TIMEOUT_MAX: Duration = Duration::from_secs(5);
@@ -178,7 +179,7 @@ impl Session {
 
     /// Reads a node and watches it. A missing node gets no watch, which would stay for good if its name is unique.
     pub(crate) async fn watch_existing(&self, path: &str) -> Result<Option<(Vec<u8>, Stat, OneshotWatcher)>> {
-        unless(zk::Error::NoNode, self.retry(path, || self.client.get_and_watch_data(path)).await)
+        unless(zk::Error::NoNode, self.retry(path, || watch_data(&self.client, path)).await)
     }
 
     /// Watches the creation of a node. Returns `None` if it exists.

@@ -32,7 +32,7 @@ pub use settings::{
 };
 pub use tls::{
     FileVersion, HandshakeError, HandshakeFault, ReloadResult, TlsContext, TlsError, TlsStream, file_version,
-    peer_certificate,
+    peer_certificate, queue_record,
 };
 
 /// Returns the token that permits backups and nothing else. It is derived from the admin token, which it does not

@@ -6,7 +6,7 @@
 //!
 //! See also: timeouts and log lines (`net`).
 
-use std::io;
+use std::io::{self, Write as _};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -283,6 +283,15 @@ impl TlsContext {
 /// Returns the certificate of the peer, or `None` if it sent none.
 pub fn peer_certificate(stream: &TlsStream) -> Option<&CertificateDer<'static>> {
     stream.get_ref().1.peer_certificates().and_then(<[_]>::first)
+}
+
+/// Encrypts bytes, so that a record ends with them, and leaves the write to the next flush. Returns how many it has
+/// taken, which are fewer if the queue of records is full.
+pub fn queue_record(stream: &mut TlsStream, bytes: &[u8]) -> io::Result<usize> {
+    match stream {
+        TlsStream::Client(stream) => stream.get_mut().1.writer().write(bytes),
+        TlsStream::Server(stream) => stream.get_mut().1.writer().write(bytes),
+    }
 }
 
 fn check_names(certificate: &CertificateDer<'_>, hosts: &[Host]) -> Result<(), HandshakeError> {

@@ -6,7 +6,9 @@
 //!
 //! See also: handshakes by themselves (`security`).
 
+mod digest_logins;
 mod flood;
+mod membership;
 mod tools;
 
 use std::io::{Read as _, Write as _};

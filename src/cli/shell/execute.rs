@@ -22,6 +22,7 @@ use super::null_data::NullNode;
 use super::output::{Base64, CommandError, CommandOutput, FailureCode, acl_json, data_json};
 use super::watches::{WatchKind, Watcher};
 use super::zkcli_format::{self, error_on};
+use quorate_client::transport::watch_data;
 use quorate_core::proto::{ErrorCode, Op};
 
 /// Timeout of `sync`, as in zkCli.
@@ -252,7 +253,7 @@ impl CommandRunner<'_> {
     async fn get(&self) -> Result<CommandOutput, CommandError> {
         let path = self.path();
         let read = match self.command.has("w") {
-            true => self.client.get_and_watch_data(path).await.map(|(data, stat, watcher)| {
+            true => watch_data(&self.client, path).await.map(|(data, stat, watcher)| {
                 self.watch(WatchKind::Data, path, Watcher::once(watcher));
                 (data, stat)
             }),

@@ -20,7 +20,7 @@ const NODE: &str = "/zookeeper/config";
 
 impl CommandRunner<'_> {
     pub(super) async fn config(&self) -> Result<CommandOutput, CommandError> {
-        // A sidecar hides the members from a read that sets a watch, so the text needs a read of its own.
+        // A server may hide the members from a read that sets a watch, so the text needs a read of its own.
         if self.command.has("w") {
             let (_, _, watcher) = self.client.get_and_watch_config().await.map_err(error_on(NODE))?;
             self.watch(WatchKind::Data, NODE, Watcher::once(watcher));

@@ -69,6 +69,7 @@ pub struct ConnectionCore {
     /// The SASL exchange in progress, if there is one.
     exchange: Option<Box<dyn Exchange>>,
     address: IpAddr,
+    transport: Transport,
     state: ConnectionPhase,
     dialect: Dialect,
     refusals: RefusalRewriter,
@@ -94,6 +95,16 @@ pub struct ConnectionCore {
     /// Size of the last write to the socket without its shared parts: the expected size of the next one.
     written_bytes: usize,
     events: Vec<Event>,
+}
+
+/// Whether a connection is encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    Plain,
+    Tls {
+        /// Whether `clientPort` takes TLS, whichever port the client has used. The membership publishes that port.
+        has_tls_client_port: bool,
+    },
 }
 
 /// The last operation of a connection, as `cons` shows it.
@@ -138,6 +149,7 @@ impl ConnectionCore {
             is_admitted,
             exchange: None,
             address: peer,
+            transport: Transport::Plain,
             state: ConnectionPhase::Handshake,
             dialect: Dialect::ZooKeeper,
             refusals: RefusalRewriter::default(),
@@ -156,6 +168,11 @@ impl ConnectionCore {
             written_bytes: 0,
             events: Vec::new(),
         }
+    }
+
+    /// Sets the transport, which is plain by default.
+    pub fn with_transport(self, transport: Transport) -> ConnectionCore {
+        ConnectionCore { transport, ..self }
     }
 
     /// Adds authenticated identities. They apply to every request that is read after this call.

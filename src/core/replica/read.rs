@@ -15,11 +15,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::membership_mask::MaskRule;
 use self::set_watches::{set_watches, take_first_watches};
 use super::ServerContext;
 use super::event::AfterReply;
 use super::keeper;
 use super::namespace_stats::NamespaceTallies;
+use super::prepare::CONFIG_PATH;
 use crate::proto::keeper::KeeperRead;
 use crate::proto::request::{AddWatchMode, ReadRequest, WatcherRequest};
 use crate::proto::response::{NAME_BYTES, Names};
@@ -35,6 +37,8 @@ pub enum LocalRequest {
     Read(Request),
     /// A read of ClickHouse Keeper.
     Keeper(Box<KeeperRead>),
+    /// A `getData` of the membership with a watch, whose reply may hide the members.
+    MaskedMembership(MaskRule),
     /// A request that cannot be decoded or is refused. Its reply has this code and the zxid of the tree.
     Error(ErrorCode),
     /// A lock's write for which the disks have no room. Its reply is `ThrottledOp`, if the connection stays open.
@@ -80,6 +84,7 @@ impl LocalRequest {
         match self {
             LocalRequest::Read(request) => request.read_path(),
             LocalRequest::Keeper(read) => read.path(),
+            LocalRequest::MaskedMembership(_) => Some(CONFIG_PATH),
             LocalRequest::Error(_)
             | LocalRequest::RefusedLockWrite
             | LocalRequest::FencedMulti(_)
@@ -147,6 +152,7 @@ pub fn execute(
         }
         LocalRequest::Read(request) => from_tree(xid, read(tree, context, request, hint)),
         LocalRequest::Keeper(read) => from_tree(xid, keeper::read::execute(tree, context, read)),
+        LocalRequest::MaskedMembership(rule) => from_tree(xid, membership_mask::read(tree, context, *rule)),
         LocalRequest::Error(code) => from_tree(xid, Err(*code)),
         LocalRequest::RefusedLockWrite => from_tree(xid, Err(ErrorCode::ThrottledOp)),
         LocalRequest::FencedMulti(count) => {
@@ -205,6 +211,7 @@ pub fn estimate_reply_bytes(tree: &Tree, local: &LocalRequest, written_bytes: us
     match local {
         LocalRequest::Read(request) => estimate_read_bytes(tree, request, written_bytes),
         LocalRequest::Keeper(read) => keeper::read::estimate_bytes(tree, read, written_bytes),
+        LocalRequest::MaskedMembership(_) => find(tree, CONFIG_PATH).map_or(0, |node| data_bytes(&node)),
         LocalRequest::Error(_)
         | LocalRequest::RefusedLockWrite
         | LocalRequest::FencedMulti(_)
@@ -249,9 +256,6 @@ pub(super) fn read(
 ) -> Result<Response, ErrorCode> {
     match request {
         Request::Exists(read) => exists(tree, context, read, hint),
-        Request::GetData(read) if context.is_masked(read) => data(tree, context, read, hint).map(|node| {
-            Response::Data { data: node.data().map(membership_mask::to_masked), stat: node.stat() }
-        }),
         Request::GetData(read) => data(tree, context, read, hint)
             .map(|node| Response::Data { data: node.data_for_reply(), stat: node.stat() }),
         Request::GetAcl { path } => read_acl(tree, context, path.as_deref()),

@@ -17,9 +17,9 @@ use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 
 use super::{Exchange, Mechanism, SaslStep};
-use crate::hex;
 use crate::jaas::LoginModule;
 use crate::settings::Secret;
+use crate::{hex, is_same_secret, random_bytes};
 use quorate_base::text::without_bom;
 
 /// Number of random bytes in a nonce: 40 characters, as in Java.
@@ -123,6 +123,12 @@ impl AcceptedUsers {
         self.ordinary.0.get(user).or_else(|| self.tenants.0.get(user))
     }
 
+    /// Returns the password with which a user can log in. An empty one is a template that was not filled in, and
+    /// everybody knows it.
+    fn usable_password(&self, user: &str) -> Option<&str> {
+        self.password(user).map(Secret::reveal).filter(|password| !password.is_empty())
+    }
+
     /// Returns the users of tenants that can log in.
     fn tenant_logins(&self) -> impl Iterator<Item = (&String, &Secret)> {
         self.tenants
@@ -193,6 +199,15 @@ impl Mechanism for DigestMd5 {
     fn begin(&self) -> Box<dyn Exchange> {
         Box::new(Server { scope: self.scope, users: Arc::clone(&self.users), nonce: None })
     }
+
+    fn is_password(&self, user: &str, password: &str) -> bool {
+        let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
+        let expected = users.usable_password(user);
+
+        // Hashes are compared, so that the time shows neither the password's length nor whether the user exists.
+        let [given, known] = [password, expected.unwrap_or_default()].map(sha2::Sha256::digest);
+        is_same_secret(&given, &known) && expected.is_some()
+    }
 }
 
 /// The server's end of one exchange.
@@ -239,9 +254,8 @@ impl Exchange for Server {
             authzid: fields.get("authzid").map(String::as_str),
         };
 
-        // An empty password is a template that was not filled in, and everybody knows it.
         let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
-        let password = users.password(proof.user).map(Secret::reveal).filter(|password| !password.is_empty());
+        let password = users.usable_password(proof.user);
 
         // Computed for an unknown user, too, so that the time does not show whether the user exists.
         // Some clients, such as the library of our own tools, hash UTF-8 where the RFC asks for Latin-1.
@@ -354,10 +368,7 @@ fn latin_1_or_utf_8(text: &str) -> Vec<u8> {
 }
 
 fn nonce() -> String {
-    let mut bytes = [0; NONCE_BYTES];
-    let random = rustls::crypto::aws_lc_rs::default_provider().secure_random;
-    random.fill(&mut bytes).expect("the system provides random bytes");
-    STANDARD.encode(bytes)
+    STANDARD.encode(random_bytes::<NONCE_BYTES>())
 }
 
 /// Returns the fields `name=value`, where a value may be quoted, or `None` if the text has another form.

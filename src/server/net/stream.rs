@@ -34,6 +34,10 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {
     /// Returns the underlying socket, for its addresses and options, and to check whether the peer has closed it.
     fn socket(&self) -> &TcpStream;
 
+    fn as_tls(&mut self) -> Option<&mut TlsStream> {
+        None
+    }
+
     /// Splits the connection, for a task that reads and one that writes.
     fn into_halves(self: Box<Self>) -> (ReadHalf, WriteHalf) {
         let (read, write) = tokio::io::split(self);
@@ -55,6 +59,10 @@ impl Stream for TcpStream {
 impl Stream for TlsStream {
     fn socket(&self) -> &TcpStream {
         self.get_ref().0
+    }
+
+    fn as_tls(&mut self) -> Option<&mut TlsStream> {
+        Some(self)
     }
 }
 

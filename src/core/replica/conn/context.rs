@@ -11,11 +11,12 @@ use crate::replica::meters::Meters;
 use crate::replica::prepare::Switch;
 use crate::tree::{AclCheck, Schemes, SharedTree, Tree};
 use crate::watch::Watches;
-use quorate_base::{LogThrottle, Millis};
+use quorate_base::{LogThrottle, Millis, ServerId};
 
 /// The tree, the watches and the settings, which connections share with their replica.
 #[derive(Debug)]
 pub struct ServerContext {
+    pub id: ServerId,
     pub tree: SharedTree,
     pub watches: Watches,
     pub settings: ClientSettings,
@@ -34,9 +35,10 @@ pub struct ServerContext {
 }
 
 impl ServerContext {
-    pub fn new(tree: Tree, settings: ClientSettings) -> ServerContext {
+    pub fn new(id: ServerId, tree: Tree, settings: ClientSettings) -> ServerContext {
         let memory = Arc::default();
         ServerContext {
+            id,
             tree: SharedTree::new(tree),
             watches: Watches::new(settings.acl_check, settings.backlog_bytes_max())
                 .with_memory(Arc::clone(&memory)),

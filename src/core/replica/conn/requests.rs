@@ -9,11 +9,12 @@
 use bytes::Bytes;
 use tracing::warn;
 
-use super::{ConnectionCore, ConnectionPhase};
+use super::{ConnectionCore, ConnectionPhase, Transport};
 use crate::proto::request::RequestHeader;
 use crate::proto::{ErrorCode, Op, Request, RequestError};
 use crate::replica::event::{AfterReply, CloseMode, RequestKind};
 use crate::replica::read::LocalRequest;
+use crate::replica::read::membership_mask::{MaskRule, tracks_members};
 use crate::tree::acl::EnsembleMatch;
 use quorate_base::wire::DecodeError;
 use quorate_base::{Millis, Zxid};
@@ -43,6 +44,7 @@ impl ConnectionCore {
         if !is_of_connection {
             // The client has not satisfied a required scheme. Until it has, it may only authenticate.
             if !self.is_admitted {
+                self.record_failed_digest_login(now);
                 return Some((
                     header.xid,
                     RequestKind::Local(self.refuse(ErrorCode::SessionClosedRequireSaslAuth)),
@@ -104,6 +106,12 @@ impl ConnectionCore {
             Request::Auth { scheme, auth } => {
                 RequestKind::Local(self.on_auth(now, scheme.as_deref(), auth.as_deref())?)
             }
+            Request::GetData(ref read)
+                if tracks_members(read)
+                    && let Some(rule) = self.mask_rule() =>
+            {
+                RequestKind::Local(LocalRequest::MaskedMembership(rule))
+            }
             Request::GetData(ref read) => {
                 let setting = self.read_keeper_setting(read.path.as_deref());
                 RequestKind::Local(setting.unwrap_or(LocalRequest::Read(request)))
@@ -125,6 +133,16 @@ impl ConnectionCore {
         })
     }
 
+    /// Returns when this client gets the membership masked; `None` for never.
+    fn mask_rule(&self) -> Option<MaskRule> {
+        match self.transport {
+            _ if self.service.is_guest => Some(MaskRule::Always),
+            Transport::Plain => None,
+            Transport::Tls { has_tls_client_port: false } => Some(MaskRule::Always),
+            Transport::Tls { has_tls_client_port: true } => Some(MaskRule::UnlessUsable),
+        }
+    }
+
     /// Handles a credential. It counts for every later request, and its reply keeps its place in the order. Returns
     /// `None` if the client expects another ensemble: then the connection closes without an error, so that the client
     /// tries its next server.
@@ -143,7 +161,10 @@ impl ConnectionCore {
             return Some(accepted);
         }
 
-        let added = schemes.authenticate(scheme, auth, self.address).and_then(|identities| {
+        let added = schemes.authenticate(scheme, auth, self.address).and_then(|mut identities| {
+            if let (Some("digest"), Some(credential)) = (scheme, auth) {
+                identities.extend(self.digest_login(credential).into_iter().flatten());
+            }
             self.add_auth(identities).map_err(|error| {
                 if let Some(suppressed) = self.service.rejections.record(now) {
                     warn!(conn = %self.id, %error, suppressed, "closing client connection: credential refused");

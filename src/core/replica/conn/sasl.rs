@@ -1,8 +1,10 @@
-//! SASL on a connection: a client authenticates by an exchange of tokens.
+//! Logins of SASL users: by an exchange of tokens, or, for clients without SASL, by a `digest` credential over TLS.
 //!
 //! Invariants:
 //! * an identity counts for every request read after the last token, and for none before;
-//! * a client that fails gets an error and is disconnected, unless the settings let it stay without an identity.
+//! * a client that fails the exchange gets an error and is disconnected, unless the settings let it stay without an
+//!   identity;
+//! * a `digest` credential is a login only where the password was encrypted, and the client could not work otherwise.
 //!
 //! See also: the content of the tokens (`security::sasl`).
 
@@ -10,12 +12,16 @@ use std::sync::Arc;
 
 use tracing::warn;
 
-use super::ConnectionCore;
+use super::{ConnectionCore, Transport};
 use crate::proto::{ErrorCode, Id};
 use crate::replica::event::AfterReply;
 use crate::replica::read::LocalRequest;
 use quorate_base::Millis;
 use quorate_base::sasl::{Mechanism, SaslStep};
+
+/// How many `digest` credentials of a connection are tried as logins. A wrong one does not end the connection, as a failed
+/// exchange does, so without a limit one handshake would allow thousands of guesses.
+const DIGEST_LOGINS_MAX: usize = 16;
 
 #[derive(Clone, Debug)]
 pub struct Sasl {
@@ -25,6 +31,15 @@ pub struct Sasl {
     pub super_users: Vec<String>,
     /// `allowSaslFailedClients`: whether a client that fails stays connected, if nothing requires an identity.
     pub keeps_failed: bool,
+}
+
+impl Sasl {
+    /// Returns the identities of a user who has logged in.
+    fn identities_of(&self, user: &str) -> Vec<Id> {
+        let is_super = self.super_users.iter().any(|name| name == user);
+        let schemes = std::iter::once("sasl").chain(is_super.then_some("super"));
+        schemes.map(|scheme| Id::new(scheme, user.to_owned())).collect()
+    }
 }
 
 impl PartialEq for Sasl {
@@ -52,17 +67,13 @@ impl ConnectionCore {
         let exchange = self.exchange.get_or_insert_with(|| sasl.mechanism.begin());
         let reason = match exchange.step(token) {
             SaslStep::Challenge(token) => return answer(Some(token)),
-            SaslStep::Done { token, user } => {
-                let is_super = sasl.super_users.contains(&user);
-                let id = Id::new("sasl", user.clone());
-                match self.add_auth(std::iter::once(id).chain(is_super.then(|| Id::new("super", user)))) {
-                    Ok(()) => {
-                        self.exchange = None;
-                        return answer(token);
-                    }
-                    Err(_) => "too many identities",
+            SaslStep::Done { token, user } => match self.add_auth(sasl.identities_of(&user)) {
+                Ok(()) => {
+                    self.exchange = None;
+                    return answer(token);
                 }
-            }
+                Err(_) => "too many identities",
+            },
             SaslStep::Failed(reason) => reason,
         };
 
@@ -74,7 +85,7 @@ impl ConnectionCore {
         }
 
         // With `allowSaslFailedClients` the client gets a successful reply, and continues without the identity.
-        let is_required = self.schemes().required.iter().any(|scheme| scheme == "sasl");
+        let is_required = self.is_sasl_enforced();
         if sasl.keeps_failed && !is_required {
             return answer(None);
         }
@@ -83,5 +94,41 @@ impl ConnectionCore {
         let code = if is_required { ErrorCode::SessionClosedRequireSaslAuth } else { ErrorCode::AuthFailed };
         self.start_draining();
         LocalRequest::Sasl { err: code.as_wire(), token: None, then: AfterReply::Close }
+    }
+
+    /// Returns the identities of the SASL user whose name and password are in a `digest` credential, if that is a login.
+    pub(super) fn digest_login(&self, credential: &[u8]) -> Option<Vec<Id>> {
+        let sasl = self.service.settings.sasl.as_ref()?;
+        let (user, password) = std::str::from_utf8(credential).ok()?.split_once(':')?;
+        let is_login = self.transport != Transport::Plain
+            && self.is_sasl_enforced()
+            && self.digest_count() < DIGEST_LOGINS_MAX
+            && sasl.mechanism.is_password(user, password);
+        is_login.then(|| sasl.identities_of(user))
+    }
+
+    /// Counts and logs the refusal of a client that has tried to log in by `digest`. That cannot happen at the credential,
+    /// which a client of SASL may add for its ACLs.
+    pub(super) fn record_failed_digest_login(&self, now: Millis) {
+        if !self.is_sasl_enforced() || self.digest_count() == 0 {
+            return;
+        }
+
+        self.service.meters.auth_failures.add(1);
+        if let Some(suppressed) = self.service.rejections.record(now) {
+            let reason = match self.transport {
+                Transport::Plain => "a digest credential is a login only over TLS",
+                Transport::Tls { .. } => "unknown user or wrong password",
+            };
+            warn!(conn = %self.id, from = %self.address, reason, suppressed, "client failed to authenticate by digest");
+        }
+    }
+
+    fn is_sasl_enforced(&self) -> bool {
+        self.schemes().required.iter().any(|scheme| scheme == "sasl")
+    }
+
+    fn digest_count(&self) -> usize {
+        self.identities().iter().filter(|id| id.scheme == "digest").count()
     }
 }

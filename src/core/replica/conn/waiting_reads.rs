@@ -83,6 +83,7 @@ impl ConnectionCore {
                 LocalRequest::HeaderOnly { .. } | LocalRequest::Sasl { .. } => Arc::default(),
                 LocalRequest::Read(_)
                 | LocalRequest::Keeper(_)
+                | LocalRequest::MaskedMembership(_)
                 | LocalRequest::Error(_)
                 | LocalRequest::RefusedLockWrite
                 | LocalRequest::FencedMulti(_)
@@ -219,7 +220,6 @@ impl ConnectionCore {
         // Most reads are `getData`, whose data is encoded straight from the tree.
         let mut failure = None;
         if let LocalRequest::Read(Request::GetData(request)) = &read.local
-            && !context.is_masked(request)
             && let Ok(node) = read::data(tree, &context, request, hint)
                 .map_err(|code| failure = Some(LocalRequest::Error(code)))
         {

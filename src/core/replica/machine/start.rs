@@ -70,8 +70,8 @@ impl Replica {
 
         zab.set_retained_bytes(settings.diff_bytes(tree.image_bytes()));
         let is_guest = settings.zab.standing == Standing::Guest;
-        let service =
-            Arc::new(ServerContext { is_guest, ..ServerContext::new(tree, settings.clients.clone()) });
+        let service = ServerContext::new(settings.zab.id, tree, settings.clients.clone());
+        let service = Arc::new(ServerContext { is_guest, ..service });
 
         Ok(Replica {
             lease: LeaseRenewer::new(Millis(settings.zab.tick.0 * settings.zab.sync_limit_ticks)),

@@ -31,16 +31,18 @@ use self::read_buffer::ReadBuffer;
 use self::tap::Tap;
 use super::cork::Cork;
 use super::four_letter::{self, FourLetterWord};
+use super::frame_writer::FrameWriter;
 use super::frames::{FrameError, FrameIter};
 use super::port::{ClientPort, ConnectionGuard};
 use super::request_budget::Reservation;
 use super::shared_parts::HeldParts;
-use crate::net::stream::{AnyStream, Progress, read_up_to, try_write, writable_or_read};
+use crate::config::AcceptedTls;
+use crate::net::stream::{AnyStream, Progress, read_up_to, writable_or_read};
 use crate::net::tls::HANDSHAKE;
 use quorate_base::Millis;
 use quorate_core::proto::Id;
 use quorate_core::proto::reply_bytes::ReplyBytes;
-use quorate_core::replica::conn::ConnectionCore;
+use quorate_core::replica::conn::{ConnectionCore, Transport};
 use quorate_core::replica::event::CloseMode;
 use quorate_core::tree::Tree;
 
@@ -101,7 +103,8 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
     // The identities in the certificate count from the first request.
     let now = (clients.context.clock)();
     let mut conn =
-        ConnectionCore::new(now, admitted.id, admitted.entry.from.ip(), Arc::clone(&clients.context.service));
+        ConnectionCore::new(now, admitted.id, admitted.entry.from.ip(), Arc::clone(&clients.context.service))
+            .with_transport(transport_of(&mut stream, &clients));
     if let Err(error) = conn.add_auth(proven) {
         clients.context.tls.clients.log_rejection("client", admitted.entry.from, &error);
         conn.on_disconnect(now);
@@ -113,6 +116,7 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         stream,
         admitted,
         input: ReadBuffer::new(bytes),
+        output: FrameWriter::default(),
         requests: LoopRequests::default(),
         reservation: Reservation::default(),
         cork: Cork::default(),
@@ -137,6 +141,15 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         CloseMode::Immediate => {}
         CloseMode::Graceful => Box::pin(lingering_close(stream, &[])).await,
         CloseMode::Delayed(delay) => Box::pin(delayed_close(stream, delay)).await,
+    }
+}
+
+fn transport_of(stream: &mut AnyStream, clients: &ClientPort) -> Transport {
+    if stream.as_tls().is_none() {
+        return Transport::Plain;
+    }
+    Transport::Tls {
+        has_tls_client_port: clients.context.tls.clients.security().accepts != AcceptedTls::Plain,
     }
 }
 
@@ -206,6 +219,7 @@ struct Connection {
     stream: AnyStream,
     admitted: ConnectionGuard,
     input: ReadBuffer,
+    output: FrameWriter,
     requests: LoopRequests,
     reservation: Reservation,
     /// Delays replies until the next message of the event loop.
@@ -419,7 +433,7 @@ impl Connection {
         let mut own = [IoSlice::new(&bytes.own.bytes)];
         let mut remaining = &mut own[..];
         let written = if bytes.is_contiguous() {
-            match try_write(&mut self.stream, &mut remaining).await {
+            match self.output.try_write(&mut self.stream, &mut remaining).await {
                 Ok(false) => Box::pin(self.write(&bytes, remaining.to_vec(), clients)).await,
                 written => written.map(drop),
             }
@@ -479,7 +493,7 @@ impl Connection {
 
             match progress {
                 Progress::Writable(_turn) => {
-                    if try_write(&mut self.stream, &mut parts).await? {
+                    if self.output.try_write(&mut self.stream, &mut parts).await? {
                         return Ok(());
                     }
                     turn.set(clients.context.workers.take_turn());

@@ -16,6 +16,7 @@ pub mod accept;
 mod connection;
 mod cork;
 pub mod ensemble_proxy;
+mod frame_writer;
 mod frames;
 mod mailbox;
 mod request_throttler;

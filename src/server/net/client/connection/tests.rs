@@ -49,6 +49,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         tenants: quorate_core::replica::prepare::Switch::Off,
     };
     let service = ServerContext {
+        id: config.id(),
         tree: SharedTree::new(Tree::new()),
         watches: Watches::new(AclCheck::Enforced, usize::MAX),
         settings,

@@ -1,0 +1,125 @@
+//! Clients without SASL, which give a SASL user's name and password as a `digest` credential.
+//!
+//! See also: real clients (`tests/system/clients`).
+
+use quorate::tree::acl::digest_id;
+
+use crate::testkit::client::Client;
+use crate::testkit::ensemble::authenticate;
+use crate::testkit::keys::{TestCertificates, Tunnel};
+use crate::testkit::process::{Dir, Server, free_port};
+
+const ENFORCED: &str = "enforce.auth.enabled=true\nenforce.auth.schemes=sasl\n";
+const FAILURE: &str = "client failed to authenticate by digest";
+/// The credential of a tenant's user. Only the first colon ends the name.
+const SHOP: &str = "shop:pass:word";
+const NO_NODE: i32 = -101;
+const NO_AUTH: i32 = -102;
+const LOGIN_REQUIRED: i32 = -124;
+
+/// A server with both client ports, and with the users `shop`, `root` and `empty`.
+struct Site {
+    server: Server,
+    plain: u16,
+    tls: Tunnel,
+    dir: Dir,
+}
+
+impl Site {
+    fn start(more: &str) -> Site {
+        let (dir, plain, secure) = (Dir::new(), free_port(), free_port());
+        let keys = TestCertificates::new(&dir);
+        for folder in ["users", "apps"] {
+            std::fs::create_dir(dir.path(folder)).unwrap();
+        }
+        for (file, password) in [("apps/shop", "pass:word"), ("users/root", "r"), ("users/empty", "")] {
+            dir.write(file, password);
+        }
+        dir.write("secret", "secret");
+
+        let config = format!(
+            "dataDir={}\nclientPort={plain}\nsecureClientPort={secure}\nadmin.enableServer=false\nssl.clientAuth=none\n{}\
+             java.security.auth.login.config={path}users\nsuperUser=root\nquorate.superPasswordFile={path}secret\n\
+             quorate.tenants=true\nquorate.tenantUsers={path}apps\n{more}",
+            dir.data(),
+            keys.lines("ssl", "server"),
+            path = dir.path("").display()
+        );
+        let server = Server::start(&dir, &config, &[FAILURE]);
+        let site = Site { server, plain, tls: keys.tunnel(secure, None), dir };
+
+        let mut owner = Client::connect(site.plain);
+        assert_eq!(authenticate(&mut owner, "shop", "pass:word"), 0);
+        assert_eq!(owner.create_for("/of-sasl", "sasl", "shop"), 0);
+        assert_eq!(owner.create_for("/of-digest", "digest", &digest_id(SHOP)), 0);
+        site
+    }
+}
+
+/// Connects, and adds `digest` credentials, of which none may fail.
+fn connect_as(port: u16, credentials: &[&str]) -> Client {
+    let mut client = Client::connect(port);
+    for credential in credentials {
+        assert_eq!(client.authenticate("digest", credential).unwrap(), 0, "{credential}");
+    }
+    client
+}
+
+#[test]
+fn digest_credential_over_tls_has_the_rights_of_the_user_and_of_the_digest() {
+    let site = Site::start(ENFORCED);
+
+    // ClickHouse's order: the credential, the feature flags, and then its own nodes.
+    let mut shop = connect_as(site.tls.port, &[SHOP]);
+    assert!(matches!(shop.data("/keeper/feature_flags"), Ok(_) | Err(NO_NODE)));
+    assert!(shop.data("/of-sasl").is_ok() && shop.data("/of-digest").is_ok());
+    assert_eq!(shop.create_for("/of-other", "sasl", "other"), 0);
+    assert_eq!(shop.data("/of-other"), Err(NO_AUTH));
+    assert!(connect_as(site.tls.port, &["root:r"]).data("/of-other").is_ok());
+
+    // As with SASL, the login belongs to the connection.
+    let resume = || Client::reconnect(site.tls.port, shop.session, &shop.password);
+    assert_eq!(resume().data("/of-sasl"), Err(LOGIN_REQUIRED));
+    let mut resumed = resume();
+    assert_eq!(resumed.authenticate("digest", SHOP).unwrap(), 0);
+    assert!(resumed.data("/of-sasl").is_ok());
+}
+
+#[test]
+fn wrong_password_gives_only_a_digest_identity() {
+    let mut site = Site::start(ENFORCED);
+    for wrong in ["shop:pass", "shop:", "shop", "empty:", "nobody:pass:word", "nobody:", "root:pass:word"] {
+        assert_eq!(connect_as(site.tls.port, &[wrong]).data("/"), Err(LOGIN_REQUIRED), "{wrong}");
+    }
+    site.server.wait_for("unknown user or wrong password");
+
+    // Other credentials may come before and after the login, but one connection cannot try many passwords.
+    assert!(connect_as(site.tls.port, &["other:a", SHOP, "other:b"]).data("/of-sasl").is_ok());
+    let guesses = Vec::from_iter((0..16).map(|guess| format!("shop:{guess}")));
+    let guesses = Vec::from_iter(guesses.iter().map(String::as_str).chain([SHOP]));
+    assert_eq!(connect_as(site.tls.port, &guesses).data("/"), Err(LOGIN_REQUIRED));
+}
+
+#[test]
+fn digest_credential_is_no_login_without_tls_or_where_sasl_is_optional() {
+    let mut enforced = Site::start(ENFORCED);
+    assert_eq!(connect_as(enforced.plain, &[SHOP]).data("/of-digest"), Err(LOGIN_REQUIRED));
+    enforced.server.wait_for("a digest credential is a login only over TLS");
+    drop(enforced);
+
+    let optional = Site::start("");
+    let mut shop = connect_as(optional.tls.port, &[SHOP]);
+    assert_eq!((shop.data("/of-sasl"), shop.data("/of-digest")), (Err(NO_AUTH), Ok(Vec::new())));
+}
+
+#[test]
+fn removed_login_ends_the_connection_of_its_digest_client() {
+    let site = Site::start(ENFORCED);
+    let [mut shop, mut root] = [SHOP, "root:r"].map(|credential| connect_as(site.tls.port, &[credential]));
+    site.dir.remove("apps");
+
+    // An idle session would expire only after the time that this waits.
+    assert!(shop.is_closed());
+    assert!(root.data("/").is_ok());
+    assert_eq!(connect_as(site.tls.port, &[SHOP]).data("/of-digest"), Err(LOGIN_REQUIRED));
+}
