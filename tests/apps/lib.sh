@@ -3,6 +3,9 @@
 #
 # tests/system/apps starts a script in an empty directory, with the addresses of the ensemble in ZK_HOSTS. Scripts need not
 # clean up: all their processes are killed with their PID namespace.
+#
+# On a secure ensemble, BUNDLE is the folder of the system's tenant. The files tenant.properties, tenant.sh and tenant.xml then
+# have the code blocks of the manual's section "NAME as a tenant".
 # shellcheck disable=SC2034 # The scripts use the variables.
 set -uo pipefail
 : "${KIT_PYTHON:?start the systems with tests/system/run apps}"
@@ -11,6 +14,8 @@ set -uo pipefail
 HERE=$(dirname "$(realpath "$0")")
 LIB=$SYSTEMS_HOME/lib/$(basename "$HERE")
 RUN=$PWD
+
+is_tenant() { [ -n "${BUNDLE:-}" ]; }
 
 # Options for a small JVM that starts fast, with the limit that the manual gives for Java clients. The file with performance
 # data is named after the process id, so JVMs in different PID namespaces would collide, and print a warning on stdout.

@@ -13,6 +13,8 @@ SECTION_OF = {"chdb": "clickhouse", "tutorial": "tutorial programs"}
 # The files in a system's folder that pin its versions.
 PACKAGE_LISTS = ("pom.xml", "requirements.txt", "debian.txt")
 CONFIGURATION_SUFFIXES = (".conf", ".properties", ".xml", ".yaml", ".yml")
+# The subsection with a system's settings for the secure ensemble.
+AS_TENANT = re.compile(r"^### (\w+) as a tenant\n(.*?)(?=^##|\Z)", re.MULTILINE | re.DOTALL)
 
 
 class Section:
@@ -29,6 +31,22 @@ class Section:
 def server_settings():
     """Returns the lines that the page adds to zoo.cfg."""
     return sections()[SERVERS].settings
+
+
+def tenant_settings():
+    """Returns the code blocks for the secure ensemble by their language, for each system in lower case."""
+    return {
+        name.lower(): dict(re.findall(r"^```(\w+)\n(.*?)^```", text, re.MULTILINE | re.DOTALL))
+        for name, text in AS_TENANT.findall(PAGE.read_text())
+    }
+
+
+def write_tenant_settings(tenant, bundle, directory):
+    """Writes each code block of a tenant to tenant.LANGUAGE, with the path and the password of its bundle."""
+    password = (bundle / "password").read_text().strip()
+    for language, text in tenant_settings()[tenant].items():
+        text = re.sub(r"/etc/[\w-]+/bundle", str(bundle), text).replace(":PASSWORD<", f":{password}<")
+        (directory / f"tenant.{language}").write_text(text)
 
 
 def without_script(systems):
@@ -68,7 +86,7 @@ def unused(system, directory, hosts):
 
 def sections():
     """Returns the sections of the page by their titles in lower case."""
-    texts = re.split(r"^## ", PAGE.read_text(), flags=re.MULTILINE)[1:]
+    texts = re.split(r"^## ", AS_TENANT.sub("", PAGE.read_text()), flags=re.MULTILINE)[1:]
     return {section.name: section for section in map(Section, texts)}
 
 

@@ -62,12 +62,17 @@ def test_rolling_restarts_behind_a_sidecar(site, ensemble, name):
     check_script(script, directory, lambda is_due, is_spared: is_due or is_spared, restart_in_turn, running)
 
 
-def prepare(site, ensemble, name):
-    """Installs a system. Returns its empty directory, and a serving ensemble."""
+def install_system(name, directory):
+    """Installs a system. Returns the directory for its run, which is then empty."""
     install("env", f"SYSTEMS_HOME={HOME}", APPS / "setup", name, *DEPENDENCIES.get(name, []))
-    directory = HOME / "run" / name
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
+    return directory
+
+
+def prepare(site, ensemble, name):
+    """Installs a system. Returns its empty directory, and a serving ensemble."""
+    directory = install_system(name, HOME / "run" / name)
     # On a real disk, whose syncs take time.
     site.directory = directory / "ensemble"
 
