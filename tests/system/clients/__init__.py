@@ -1,1 +1,1 @@
-"""The examples of docs/develop/connecting.md, built and run as printed."""
+"""Client libraries on the ensemble of `quorate setup`, with the code and options of connecting.md."""

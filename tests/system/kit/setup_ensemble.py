@@ -1,6 +1,7 @@
 """The secure ensemble that `quorate setup` writes, installed as in docs/operate/three-machines.md."""
 
 import re
+import shlex
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -48,6 +49,10 @@ class SetupEnsemble:
     def quorate(self, arguments: str, *parts: str, **options) -> str:
         """Runs `quorate ARGUMENTS` in the administrator's shell, with the checks of `Host.run`."""
         return self.desk.run(f"quorate {arguments}", *parts, **options)
+
+    def read(self, command: str) -> str:
+        """Returns the output of a command of `quorate shell`, on a member that has all earlier writes."""
+        return self.quorate(f"shell -e 'sync /' -e {shlex.quote(command)}").partition("\n")[2].strip()
 
     def install_folder(self, member: Host) -> None:
         member.run(f"cp -r {self.desk.directory}/prod/{member} . && sudo quorate setup install {member}")
