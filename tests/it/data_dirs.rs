@@ -5,7 +5,7 @@
 //! each); `quorate-8b9ffc1`, the same members after that release had run them, with identities and separate volumes for
 //! the logs; `quorate-f70b9b6f`, the same once more, and the disks of a standby, a promotion, a restore and a recovery;
 //! `quorate-4e78c043`, the members in format 2, a backup and an export; `quorate-e90fbcd6`, the same with a tenant, and
-//! contexts; and a snapshot of a busy ZooKeeper 3.9.5.
+//! contexts; `quorate-c343ccc7`, the same with an archive on member 3; and a snapshot of a busy ZooKeeper 3.9.5.
 //! Out: the log of a start, and the tree.
 //!
 //! Invariants:
@@ -40,7 +40,7 @@ struct Sample {
     stored: &'static str,
 }
 
-const SAMPLES: [Sample; 5] = [
+const SAMPLES: [Sample; 6] = [
     Sample {
         folder: "quorate-e0d202a",
         last: "0x100000044",
@@ -81,6 +81,14 @@ const SAMPLES: [Sample; 5] = [
         epoch: 5,
         stored: "data/quorate.dynamic.10000002a",
     },
+    Sample {
+        folder: "quorate-c343ccc7",
+        last: "0x800000006",
+        nodes: 46,
+        digest: "0x16529555de",
+        epoch: 8,
+        stored: "data/quorate.dynamic.10000002a",
+    },
 ];
 
 /// The folder, last txn, number of nodes and digest of disks that are a quorum by themselves. The standby is not promoted
@@ -105,12 +113,16 @@ impl Ports {
     }
 }
 
-fn copy_all(from: &Path, to: &Path) {
+pub fn copy_all(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let path = entry.unwrap().path();
         let to = to.join(path.file_name().unwrap());
-        if path.is_dir() { copy_all(&path, &to) } else { assert!(fs::copy(&path, &to).unwrap() > 0) }
+        if path.is_dir() {
+            copy_all(&path, &to);
+        } else {
+            fs::copy(&path, &to).unwrap();
+        }
     }
 }
 
@@ -209,7 +221,7 @@ fn assert_opens_and_serves(sample: &Sample) {
 
 #[test]
 fn released_backup_and_export_open_whole() {
-    for release in ["quorate-4e78c043", "quorate-e90fbcd6"] {
+    for release in ["quorate-4e78c043", "quorate-e90fbcd6", "quorate-c343ccc7"] {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release);
         let expected = fs::read_to_string(folder.join("export.jsonl")).unwrap();
         for file in ["file:backup.gz", "file:export.jsonl"] {
@@ -222,12 +234,23 @@ fn released_backup_and_export_open_whole() {
 
 #[test]
 fn released_contexts_are_listed() {
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/quorate-e90fbcd6/contexts.json");
-    let output =
-        isolated(PROGRAM).args(["context", "list"]).env("QUORATE_CONTEXTS_FILE", file).output().unwrap();
-    let table = String::from_utf8_lossy(&output.stdout);
-    assert!(table.contains("*        prod     127.0.0.1:28871,127.0.0.1:28872"), "{table}");
-    assert!(table.contains("staging  127.0.0.1:28873/app"), "{table}");
+    for release in ["quorate-e90fbcd6", "quorate-c343ccc7"] {
+        let file = format!("{}/tests/data/{release}/contexts.json", env!("CARGO_MANIFEST_DIR"));
+        let output =
+            isolated(PROGRAM).args(["context", "list"]).env("QUORATE_CONTEXTS_FILE", file).output().unwrap();
+        let table = String::from_utf8_lossy(&output.stdout);
+        assert!(table.contains("*        prod     127.0.0.1:28871,127.0.0.1:28872"), "{table}");
+        assert!(table.contains("staging  127.0.0.1:28873/app"), "{table}");
+    }
+}
+
+#[test]
+fn released_archive_is_read_by_history() {
+    let (dir, _) = copy_of("quorate-c343ccc7/3");
+    let mut history = isolated(PROGRAM);
+    history.args(["history", "/by-0.3", "--data-dir", "data", "--data-log-dir", "log"]);
+    let output = history.current_dir(dir.path("")).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("0x500000008  create"), "{output:?}");
 }
 
 #[test]

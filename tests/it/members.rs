@@ -7,7 +7,7 @@ use crate::testkit::files::{EnsembleFiles, Peer};
 use crate::testkit::process::{ProgramOutput, Server, program, run_with};
 
 /// Warnings of members that do not start or stop at the same moment.
-const COMING_AND_GOING: [&str; 4] =
+pub const COMING_AND_GOING: [&str; 4] =
     ["no voter", "member unreachable", "leaving the leader", "waiting for server"];
 const LEFT_ENSEMBLE: &str = "standalone on the disk of an ensemble's member";
 

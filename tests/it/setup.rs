@@ -1,5 +1,8 @@
 //! `quorate setup`: its folders, their installation below `--root`, and the same ensemble by `quorate local --secure`.
 //!
+//! In: `tests/data/setup-c343ccc7`, which 0.4.0 wrote by `setup new prod 127.0.0.1 127.0.0.2 127.0.0.3 --app shop` and
+//! `setup install prod/127.0.0.1 --root m1`. Its clock showed 2020, so the members' certificates have always been expired.
+//!
 //! See also: machines with users and a service (`tests/system/manual`).
 
 use std::collections::BTreeMap;
@@ -11,7 +14,9 @@ use std::process::{Child, Command, Stdio};
 
 use nix::sys::signal::Signal;
 
-use crate::testkit::process::{Dir, PROGRAM, isolated, signal};
+use crate::data_dirs::copy_all;
+use crate::members::COMING_AND_GOING;
+use crate::testkit::process::{Dir, PROGRAM, Server, free_port, isolated, signal};
 
 const PACKAGED_CONFIG: &str = include_str!("../../manifests/artifacts/deb/zoo.cfg");
 const PACKAGED_UNIT: &str = include_str!("../../manifests/artifacts/deb/quorate.service");
@@ -26,6 +31,13 @@ impl Workspace {
     fn with_ensemble() -> Workspace {
         let work = Workspace(Dir::new());
         work.run("setup new prod zk1 zk2 zk3 --app shop");
+        work
+    }
+
+    /// Returns a workspace with a copy of the folders that 0.4.0 wrote.
+    fn with_released_ensemble() -> Workspace {
+        let work = Workspace(Dir::new());
+        copy_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/setup-c343ccc7"), &work.0.path(""));
         work
     }
 
@@ -191,6 +203,96 @@ fn install_replaces_packaged_and_own_files_but_keeps_edits() {
     assert!(work.run(INSTALL).contains("merge the changes"));
     assert_eq!(work.read(CONFIG), edited);
     assert!(work.read(&format!("{CONFIG}.new")).contains("server.4=zk4:2888:3888:participant;;2281"));
+}
+
+#[test]
+fn released_folders_are_installed_and_extended() {
+    let work = Workspace::with_released_ensemble();
+    let before = work.files("prod/admin");
+    for line in [
+        "install prod/admin",
+        "install prod/admin/apps/shop",
+        "install prod/127.0.0.1 --root m1",
+        "install prod/127.0.0.2 --root m2",
+        "add-app prod/admin billing",
+        "add-member prod/admin 127.0.0.4",
+        "add-member prod/admin 127.0.0.4 --joined",
+        "renew prod/admin",
+        "install prod/127.0.0.4 --root m4",
+        "install prod/127.0.0.1 --root m1",
+    ] {
+        let output = work.run(&format!("setup {line}"));
+        assert!(!output.contains("warning"), "{line}: {output}");
+    }
+
+    // The machine that 0.4.0 installed has all changes, and the running applications need none.
+    for name in ["zoo.cfg", "member.pem", "server.pem", "apps/billing"] {
+        assert_eq!(
+            work.read(&format!("m1/etc/quorate/{name}")),
+            work.read(&format!("prod/127.0.0.1/{name}"))
+        );
+    }
+    assert!(work.read("m1/etc/quorate/zoo.cfg").contains("server.4=127.0.0.4:2888:3888:participant;;2281"));
+    for name in
+        ["ca.crt", "members-ca.crt", "super-password", "token", "apps/shop/password", "apps/shop/jaas.conf"]
+    {
+        let name = format!("prod/admin/{name}");
+        assert_eq!(work.read(&name), before[&work.0.path(&name)], "{name}");
+    }
+}
+
+/// Installs the folder of the member at `127.0.0.ID`, and starts its server. Only paths and listeners are changed: all
+/// members share this machine, so each listens on its own address.
+fn start_member(work: &Workspace, id: u8, ports: [u16; 3], expected_warnings: &[&str]) -> Server {
+    let [quorum, election, client] = ports;
+    work.run(&format!("setup install prod/127.0.0.{id} --root m{id}"));
+    let mut config = work
+        .read(&format!("m{id}/etc/quorate/zoo.cfg"))
+        .replace("=/", &format!("=m{id}/"))
+        .replace("quorumListenOnAllIPs=true", &format!("admin.serverPort={}", free_port()))
+        .replace("httpsPort=7000", &format!("httpsPort={}", free_port()));
+    for host in ["127.0.0.1", "127.0.0.2", "127.0.0.3"] {
+        let moved = format!("{host}:{quorum}:{election}:participant;;{host}:{client}");
+        config = config.replace(&format!("{host}:2888:3888:participant;;2281"), &moved);
+    }
+    work.write(&format!("m{id}.cfg"), &config);
+
+    let mut command = work.command(&format!("server --stop-with-stdin --config m{id}.cfg"));
+    command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    Server::run(&mut command, expected_warnings)
+}
+
+#[test]
+fn released_folders_start_an_ensemble_that_accepts_the_released_bundle() {
+    let work = Workspace::with_released_ensemble();
+    copy_all(&work.0.path("prod/admin/apps/shop"), &work.0.path("bundle"));
+    let ports: [u16; 3] = std::array::from_fn(|_| free_port());
+    let client = ports[2];
+
+    let mut alone = start_member(&work, 1, ports, &["certificate expired", "waiting for server"]);
+    alone.wait_for("certificate expired");
+    assert!(alone.stop().success());
+
+    // rustls ignores the dates of a trusted authority, so this also works after the authorities expire in 2039.
+    work.run("setup renew prod/admin");
+
+    // A member that cannot reach a peer yet sends a plain `srvr` to its client port. The audit log has the refusal below.
+    let warnings = [&COMING_AND_GOING[..], &["the peer does not speak TLS", "znode=/outside"]].concat();
+    let mut servers = [1, 2, 3].map(|id| start_member(&work, id, ports, &warnings));
+    servers.iter_mut().for_each(Server::wait_until_serving);
+
+    let login = |folder: &str, user: &str, password: &str| {
+        format!(
+            "--context none --tls-ca {folder}/ca.crt --sasl-user {user} --sasl-password-file {folder}/{password}"
+        )
+    };
+    let (admin, app) = (login("prod/admin", "super", "super-password"), login("bundle", "shop", "password"));
+    work.run(&format!("create /shop --server 127.0.0.1:{client} {admin}"));
+    let server = work.read("bundle/connectString").replace(":2281", &format!(":{client}"));
+    work.run(&format!("create /hello world --server {server} {app}"));
+    let error = work.output(&format!("create /outside --server 127.0.0.1:{client} {app}")).unwrap_err();
+    assert!(error.contains("Insufficient permission"), "{error}");
+    assert!(servers.iter_mut().all(|server| server.stop().success()));
 }
 
 /// A running `quorate local`.
