@@ -9,8 +9,8 @@ use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, curator, drift, edits,
     faults, injection, losses, manifests, monitoring, operator_faults, outages, plugin, quick_start,
-    recovery, restores, rollouts, rules, sidecars, sizes, standbys, tenant_moves, tenants, tls, versions,
-    volume_restores, volumes, zookeeper_chart, zookeeper_failures,
+    recovery, restores, rollouts, rules, sidecars, sizes, standbys, tenant_curator, tenant_moves, tenants,
+    tls, versions, volume_restores, volumes, zookeeper_chart, zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -175,6 +175,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// A tenant in another namespace writes with its Secret alone, also after the leader is killed. Its deletion revokes
         /// the login, and keeps or deletes the data as specified.
         "tenants", Limited, needs [Keytool] => tenants::lifecycle(namespace, report);
+        /// An application with Curator's defaults, a tenant's Secret and the manual's options for TLS keeps its session through
+        /// two rollouts, on an ensemble that requires TLS and on one with both ports.
+        "tenant-curator", Limited, needs [CuratorImage] => tenant_curator::two_rollouts(namespace, report);
         /// A tenant keeps its login when another namespace is admitted and when its ensemble is recreated, moves to a restored
         /// ensemble without a loss in the old one, and reports its quota.
         "tenant-moves", Limited => tenant_moves::to_restored(namespace, report);

@@ -29,6 +29,7 @@ pub mod rules;
 pub mod sidecars;
 pub mod sizes;
 pub mod standbys;
+pub mod tenant_curator;
 pub mod tenant_moves;
 pub mod tenants;
 pub mod tls;

@@ -43,9 +43,10 @@ public class LatchHolder {
             String server = client.getZookeeperClient().getZooKeeper().toString().replaceAll(".*remoteserver:\\S*/(\\S+).*", "$1");
             System.out.println(String.format(
                 "{\"writes\": %d, \"errors\": %d, \"suspensions\": %d, \"longestMs\": %d, \"hasLatch\": %b, "
-                    + "\"server\": \"%s\", \"connectString\": \"%s\"}",
+                    + "\"server\": \"%s\", \"connectString\": \"%s\", \"session\": \"%x\"}",
                 writes, errors, suspensions.getAndSet(0), longestNanos / 1_000_000, latch.hasLeadership(),
-                server, client.getZookeeperClient().getCurrentConnectionString()));
+                server, client.getZookeeperClient().getCurrentConnectionString(),
+                client.getZookeeperClient().getZooKeeper().getSessionId()));
         }
     }
 }

@@ -121,7 +121,8 @@ impl Phases<'_> {
     }
 }
 
-async fn read_samples(namespace: &str) -> anyhow::Result<Vec<Value>> {
+/// Returns the figures that the pod `holder` has printed, one sample for each second.
+pub async fn read_samples(namespace: &str) -> anyhow::Result<Vec<Value>> {
     Ok(kubectl(namespace, &["logs", "holder", "-c", "holder"])
         .await?
         .lines()
