@@ -21,3 +21,7 @@ else:
     @pytest.mark.parametrize("file", kazoo_suite.passing_tests())
     def test_kazoo(site, product, file):
         kazoo_suite.check(site, [product] * 3, [file], arguments=CLICKHOUSE)
+
+    @pytest.mark.parametrize("file", kazoo_suite.passing_tests())
+    def test_kazoo_over_tls(site, product, file):
+        kazoo_suite.check(site, [product] * 3, [file], arguments=CLICKHOUSE, client_tls=True)

@@ -449,7 +449,7 @@ class Generator:
             else:
                 st = {"k": k}
             st["s"] = s
-            if not self.without & {k, *ops_of(st)}:
+            if not self.without & {k, st.get("how"), *ops_of(st)}:
                 out.append(st)
         return out
 

@@ -1,10 +1,12 @@
 """Runs the same steps on Apache ZooKeeper and on the target, and finds the first one whose results differ."""
 
 import collections
+import enum
 
 from system.conformance.common import CLICKHOUSE, FIRST_PORT, start_on_loopback
 from system.conformance.fuzz.generator import PROFILES
 from system.conformance.fuzz.sessions import Down, Sessions
+from system.kit import security
 from system.kit.clock import LIMIT_SECONDS
 from system.kit.ensemble import serve, start
 from system.kit.programs import Product
@@ -17,6 +19,23 @@ DOWN = "server is down"
 
 # The index of a step, or the number of steps if the final trees differ, and what each side replied.
 Difference = collections.namedtuple("Difference", "index reference target")
+
+
+class Tls(enum.StrEnum):
+    """The value of `ssl.clientAuth` on a TLS port."""
+
+    # As `quorate setup` writes it.
+    ANONYMOUS = "none"
+    # Each session has the identity of a certificate, which shows in whoAmI and in ACLs.
+    CERTIFICATE = "need"
+
+
+def use_tls_port(site, members, tls: Tls) -> None:
+    """Makes all further connections to the members use TLS."""
+    certificate = site.certificates / "client.pem" if tls == Tls.CERTIFICATE else None
+    for member in members:
+        member.tls = security.client_context(site.certificates / "ca.pem", certificate)
+    serve(members)
 
 
 def connect(site, ensemble, bug=None) -> Sessions:
@@ -40,12 +59,17 @@ def run(sessions, step):
         return {step["s"]: [{"is": DOWN, "why": repr(error)}]}
 
 
-def compare(site, products, seed, steps, bug=None) -> Difference | None:
+def compare(site, products, seed, steps, bug=None, tls: Tls | None = None) -> Difference | None:
     """Returns the first difference of a target with these products, in whose replies `bug` is planted."""
     settings = SETTINGS | PROFILES[seed % len(PROFILES)]
     options = {"size": len(products), "properties": PROPERTIES, "arguments": CLICKHOUSE}
+    if tls:
+        settings["ssl.clientAuth"], options["has_tls_port"] = tls, True
+
     reference = start_on_loopback(site, Product.ZOOKEEPER, settings, name="reference", **options)
     target = start_on_loopback(site, products, settings, name="target", first_port=FIRST_PORT + 50, **options)
+    if tls:
+        use_tls_port(site, [*reference, *target], tls)
     sides = connect(site, reference), connect(site, target, bug)
 
     for index, step in enumerate(steps):

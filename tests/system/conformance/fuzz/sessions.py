@@ -38,15 +38,23 @@ class Connection(client.Connection):
         self.socket.settimeout(timeout)
         try:
             length = int.from_bytes(self.read(4))
-            return CLOSED if length > 1 << 28 else self.read(length)
+            if length > 1 << 28:
+                return CLOSED
+            data = self.read(length)
         except TimeoutError:
             return SILENT
         except OSError:
             return CLOSED
 
+        # kazoo and the C client poll the socket after a frame, so they would miss the rest of its record.
+        if self.server.tls and self.server.product == "quorate":
+            assert not self.socket.pending(), f"{self.server} continues a TLS record after {data[:40].hex()}"
+        return data
+
     def half_close(self):
         with contextlib.suppress(OSError):
-            self.socket.shutdown(socket.SHUT_WR)
+            # The method of an SSLSocket would also stop decrypting the frames that still arrive.
+            socket.socket.shutdown(self.socket, socket.SHUT_WR)
 
 
 class Slot:

@@ -1,6 +1,7 @@
 """A plugin for kazoo's pytest, which gives its harness a new ensemble of the kit for each class of tests."""
 
 import atexit
+import functools
 import importlib
 import itertools
 import json
@@ -64,6 +65,8 @@ class Cluster(list):
             table[key.removeprefix("zookeeper.")] = value
         if OPTIONS.quorum_tls:
             self.settings |= security.quorum_tls(SITE.certificates)
+        if OPTIONS.client_tls:
+            self.settings |= {"clientPort": None, "clientPortAddress": None, "ssl.clientAuth": "none"}
         if jaas_config:
             self.jaas = SITE.directory / "jaas.conf"
             self.jaas.write_text(jaas_config)
@@ -81,6 +84,9 @@ class Cluster(list):
             arguments=OPTIONS.arguments,
             has_tls_port=True,
         )
+        if OPTIONS.client_tls:
+            for server in self.ensemble:
+                server.tls = security.client_context(SITE.certificates / "ca.pem", None)
         self[:], self.is_started = map(Member, self.ensemble), False
 
     def start(self):
@@ -134,6 +140,32 @@ def pytest_runtest_call():
     return (yield)
 
 
+def use_tls_by_default():
+    """Changes the defaults of KazooClient itself, since some tests create clients without the harness."""
+    client = importlib.import_module("kazoo.client").KazooClient
+    authority = str(SITE.certificates / "ca.pem")
+    client.__init__ = functools.partialmethod(client.__init__, use_ssl=True, ca=authority)
+
+    # kazoo parses all of the machine's authorities for each connection. The clients that earlier tests leave
+    # behind reconnect in a loop, and with that cost they starve the others in eventlet's only thread.
+    os.environ["SSL_CERT_FILE"] = authority
+
+    # kazoo 2.11's `command` passes the port as the TLS host name, and so fails before it connects. Many tests
+    # call it for the server's version.
+    utils = importlib.import_module("kazoo.handlers.utils")
+    connect = utils.create_tcp_connection
+
+    def connect_by_name(module, address, hostname=None, *arguments, **options):
+        return connect(
+            module, address, address[0] if isinstance(hostname, int) else hostname, *arguments, **options
+        )
+
+    utils.create_tcp_connection = connect_by_name
+
+
 # Only kazoo's own cluster uses these packages, to create key stores. One of them would need a C compiler.
 sys.modules.update({name: types.ModuleType(name) for name in ("jks", "OpenSSL")})
 importlib.import_module("kazoo.testing.harness").ZookeeperCluster = Cluster
+
+if OPTIONS.client_tls:
+    use_tls_by_default()
