@@ -29,7 +29,7 @@ PLAIN = {
         func main() { client, _, _ := CLIENT; client.Create("/hello", nil, 0, zk.WorldACL(zk.PermAll)) }""",
     "Rust": """use zookeeper_client::*;
         #[tokio::main]
-        async fn main() -> Result<()> {
+        async fn main() -> Result<(), Error> {
             CLIENT.mkdir("/hello", &CreateMode::Persistent.with_acls(Acls::anyone_all())).await
         }""",
 }
