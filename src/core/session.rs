@@ -10,11 +10,10 @@
 //!
 //! See also: the replicated table of sessions (`tree`), proposing their creation and end (`replica`).
 
-mod ids;
+pub mod ids;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use self::ids::SessionIds;
 use quorate_base::{Millis, ServerId, SessionId};
 
 /// Maximum time between two steps that counts for expiry. The event loop ticks every 25 ms, so a longer gap means that
