@@ -50,6 +50,11 @@ impl Client {
     }
 
     pub fn reconnect(port: u16, session: i64, password: &[u8]) -> Client {
+        Client::try_reconnect(port, session, password).unwrap()
+    }
+
+    /// Like `reconnect`, for a server that may close the connection without a reply.
+    pub fn try_reconnect(port: u16, session: i64, password: &[u8]) -> std::io::Result<Client> {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut client = Client { stream, xid: 0, session: 0, timeout: 0, password: Vec::new() };
@@ -60,13 +65,13 @@ impl Client {
         request.extend(session.to_be_bytes());
         request.extend(buffer(password));
         request.push(0);
-        client.send(&request).unwrap();
-        let reply = client.receive().unwrap();
+        client.send(&request)?;
+        let reply = client.receive()?;
         assert_eq!(reply.len(), 37, "{reply:?}");
         client.timeout = i32::from_be_bytes(reply[4..8].try_into().unwrap());
         client.session = i64::from_be_bytes(reply[8..16].try_into().unwrap());
         client.password = reply[20..36].to_vec();
-        client
+        Ok(client)
     }
 
     /// Creates a node with an open ACL. Returns the error code.

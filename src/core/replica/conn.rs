@@ -68,6 +68,8 @@ pub struct ConnectionCore {
     is_admitted: bool,
     /// The SASL exchange in progress, if there is one.
     exchange: Option<Box<dyn Exchange>>,
+    /// The session, once its client is refused for a wrong `digest` login over TLS.
+    failed_digest_login: Option<NegotiatedSession>,
     address: IpAddr,
     transport: Transport,
     state: ConnectionPhase,
@@ -148,6 +150,7 @@ impl ConnectionCore {
             schemes: None,
             is_admitted,
             exchange: None,
+            failed_digest_login: None,
             address: peer,
             transport: Transport::Plain,
             state: ConnectionPhase::Handshake,

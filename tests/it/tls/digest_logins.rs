@@ -2,6 +2,8 @@
 //!
 //! See also: real clients (`tests/system/clients`).
 
+use std::time::{Duration, Instant};
+
 use quorate::tree::acl::digest_id;
 
 use crate::testkit::client::Client;
@@ -15,6 +17,7 @@ const FAILURE: &str = "client failed to authenticate by digest";
 const SHOP: &str = "shop:pass:word";
 const NO_NODE: i32 = -101;
 const NO_AUTH: i32 = -102;
+const SESSION_EXPIRED: i32 = -112;
 const LOGIN_REQUIRED: i32 = -124;
 
 /// A server with both client ports, and with the users `shop`, `root` and `empty`.
@@ -63,6 +66,27 @@ fn connect_as(port: u16, credentials: &[&str]) -> Client {
         assert_eq!(client.authenticate("digest", credential).unwrap(), 0, "{credential}");
     }
     client
+}
+
+/// Resumes the session of `client` and logs in, as a library does after each disconnect. Returns `None` if the server closes
+/// the connection instead, and otherwise the result of a read.
+fn resume_as_shop(port: u16, client: &Client) -> Option<Result<Vec<u8>, i32>> {
+    let mut resumed = Client::try_reconnect(port, client.session, &client.password).ok()?;
+    if resumed.session != client.session {
+        return Some(Err(SESSION_EXPIRED));
+    }
+    assert_eq!(resumed.authenticate("digest", SHOP).unwrap(), 0);
+    Some(resumed.data("/of-sasl"))
+}
+
+/// Resumes until the result is the expected one.
+#[track_caller]
+fn resume_until(port: u16, client: &Client, expected: Option<Result<Vec<u8>, i32>>) {
+    let started = Instant::now();
+    while resume_as_shop(port, client) != expected {
+        assert!(started.elapsed() < Duration::from_secs(30), "never {expected:?}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
 }
 
 #[test]
@@ -122,4 +146,28 @@ fn removed_login_ends_the_connection_of_its_digest_client() {
     assert!(shop.is_closed());
     assert!(root.data("/").is_ok());
     assert_eq!(connect_as(site.tls.port, &[SHOP]).data("/of-digest"), Err(LOGIN_REQUIRED));
+}
+
+#[test]
+fn session_of_a_removed_login_expires_although_its_client_reconnects() {
+    let site = Site::start(&format!("{ENFORCED}tickTime=300\n"));
+    let mut shop = connect_as(site.tls.port, &[SHOP]);
+    assert_eq!(shop.create_ephemeral("/lock"), 0);
+    site.dir.remove("apps");
+
+    resume_until(site.tls.port, &shop, Some(Err(LOGIN_REQUIRED)));
+    resume_until(site.tls.port, &shop, Some(Err(SESSION_EXPIRED)));
+    assert_eq!(connect_as(site.tls.port, &["root:r"]).data("/lock"), Err(NO_NODE));
+}
+
+#[test]
+fn refused_session_resumes_once_its_login_is_back() {
+    let site = Site::start(ENFORCED);
+    let shop = connect_as(site.tls.port, &[SHOP]);
+    std::fs::rename(site.dir.path("apps"), site.dir.path("away")).unwrap();
+    resume_until(site.tls.port, &shop, Some(Err(LOGIN_REQUIRED)));
+    resume_until(site.tls.port, &shop, None);
+
+    std::fs::rename(site.dir.path("away"), site.dir.path("apps")).unwrap();
+    resume_until(site.tls.port, &shop, Some(Ok(Vec::new())));
 }

@@ -14,7 +14,7 @@ use tracing::warn;
 
 use super::{ConnectionCore, Transport};
 use crate::proto::{ErrorCode, Id};
-use crate::replica::event::AfterReply;
+use crate::replica::event::{AfterReply, NegotiatedSession};
 use crate::replica::read::LocalRequest;
 use quorate_base::Millis;
 use quorate_base::sasl::{Mechanism, SaslStep};
@@ -107,12 +107,13 @@ impl ConnectionCore {
         is_login.then(|| sasl.identities_of(user))
     }
 
-    /// Counts and logs the refusal of a client that has tried to log in by `digest`. That cannot happen at the credential,
-    /// which a client of SASL may add for its ACLs.
-    pub(super) fn record_failed_digest_login(&self, now: Millis) {
+    /// Records the refusal of a client that has tried to log in by `digest`. The credential itself is no failure, since a
+    /// client of SASL may add one for its ACLs.
+    pub(super) fn record_failed_digest_login(&mut self, now: Millis) {
         if !self.is_sasl_enforced() || self.digest_count() == 0 {
             return;
         }
+        self.failed_digest_login = self.granted().filter(|_| self.transport != Transport::Plain);
 
         self.service.meters.auth_failures.add(1);
         if let Some(suppressed) = self.service.rejections.record(now) {
@@ -122,6 +123,11 @@ impl ConnectionCore {
             };
             warn!(conn = %self.id, from = %self.address, reason, suppressed, "client failed to authenticate by digest");
         }
+    }
+
+    /// Returns the session if its client was refused for a wrong `digest` login over TLS.
+    pub fn failed_digest_login(&self) -> Option<NegotiatedSession> {
+        self.failed_digest_login
     }
 
     fn is_sasl_enforced(&self) -> bool {

@@ -131,6 +131,9 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
 
     // However the connection has ended, its watches and its share of the limits must be released.
     let now = (clients.context.clock)();
+    if let Some(granted) = connection.conn.failed_digest_login() {
+        clients.failed_logins.insert(now, granted.session, granted.timeout);
+    }
     connection.reservation = Reservation::default();
     connection.requests.disconnect(&mut connection.conn, now, &connection.admitted).await;
 

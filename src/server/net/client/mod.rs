@@ -16,6 +16,7 @@ pub mod accept;
 mod connection;
 mod cork;
 pub mod ensemble_proxy;
+pub mod failed_logins;
 mod frame_writer;
 mod frames;
 mod mailbox;

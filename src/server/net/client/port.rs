@@ -19,6 +19,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use super::entry::ConnectionEntry;
+use super::failed_logins::FailedLogins;
 use super::four_letter::config::FourLetterConfig;
 use super::leaks::SessionRefusals;
 use super::request_budget::RequestBudget;
@@ -89,6 +90,7 @@ pub struct ClientPort {
     pub(super) request_budget: RequestBudget,
     pub(super) shared_parts: SharedParts,
     pub(super) refusals: SessionRefusals,
+    pub failed_logins: FailedLogins,
     pub traffic: TrafficProbes,
     pub recorder: SessionRecorder,
     is_serving: AtomicBool,
@@ -144,6 +146,7 @@ impl ClientPort {
             near_limits: watch::Sender::default(),
             shared_parts: SharedParts::default(),
             refusals: SessionRefusals::default(),
+            failed_logins: FailedLogins::default(),
             traffic: TrafficProbes::default(),
             recorder: SessionRecorder::default(),
             is_serving: AtomicBool::new(false),

@@ -89,7 +89,8 @@ impl LoopRequests {
         for event in events.drain(..) {
             match &event {
                 Event::ClientConnected(_, request) => {
-                    if !admitted.has_memory_for(request.session, conn.identities())
+                    if clients.is_refused_for_login(request.session)
+                        || !admitted.has_memory_for(request.session, conn.identities())
                         || !clients.try_admit_session(request.session)
                     {
                         stats.connections_rejected.add(1);
