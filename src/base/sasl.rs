@@ -7,10 +7,21 @@ pub trait Mechanism: std::fmt::Debug + Send + Sync {
     /// Starts an exchange with one client.
     fn begin(&self) -> Box<dyn Exchange>;
 
-    /// Returns whether a user can log in with this password. Never, if the mechanism has no passwords.
-    fn is_password(&self, _user: &str, _password: &str) -> bool {
-        false
+    /// Checks the text `USER:PASSWORD`. It is always wrong if the mechanism has no passwords.
+    fn check_credential(&self, _credential: &str) -> CredentialState {
+        CredentialState::Wrong
     }
+}
+
+/// What a user's name and password are worth.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CredentialState {
+    Valid {
+        user: String,
+    },
+    /// They were valid earlier in the life of this process.
+    Revoked,
+    Wrong,
 }
 
 /// The server's end of an exchange.

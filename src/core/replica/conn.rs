@@ -36,6 +36,7 @@ use self::context::ServerContext;
 use self::counts::SentCounts;
 use self::keeper::Dialect;
 use self::refusals::RefusalRewriter;
+use self::sasl::RevokedLogin;
 use self::waiting_reads::WaitingRead;
 use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSession};
 use super::lease::SessionLease;
@@ -68,8 +69,7 @@ pub struct ConnectionCore {
     is_admitted: bool,
     /// The SASL exchange in progress, if there is one.
     exchange: Option<Box<dyn Exchange>>,
-    /// The session, once its client is refused for a wrong `digest` login over TLS.
-    failed_digest_login: Option<NegotiatedSession>,
+    revoked_login: Option<Box<RevokedLogin>>,
     address: IpAddr,
     transport: Transport,
     state: ConnectionPhase,
@@ -150,7 +150,7 @@ impl ConnectionCore {
             schemes: None,
             is_admitted,
             exchange: None,
-            failed_digest_login: None,
+            revoked_login: None,
             address: peer,
             transport: Transport::Plain,
             state: ConnectionPhase::Handshake,

@@ -7,7 +7,7 @@
 //! See also: TLS, which encrypts connections (`tls`). ZooKeeper does not use the integrity and encryption of
 //! DIGEST-MD5.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock};
@@ -16,7 +16,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 
-use super::{Exchange, Mechanism, SaslStep};
+use super::{CredentialState, Exchange, Mechanism, SaslStep};
 use crate::jaas::LoginModule;
 use crate::settings::Secret;
 use crate::{hex, is_same_secret, random_bytes};
@@ -116,6 +116,8 @@ impl Users {
 struct AcceptedUsers {
     ordinary: Users,
     tenants: Users,
+    /// The fingerprints of the logins that were valid before any change of the users.
+    earlier: BTreeSet<[u8; 32]>,
 }
 
 impl AcceptedUsers {
@@ -127,6 +129,14 @@ impl AcceptedUsers {
     /// everybody knows it.
     fn usable_password(&self, user: &str) -> Option<&str> {
         self.password(user).map(Secret::reveal).filter(|password| !password.is_empty())
+    }
+
+    /// Records the present logins, before the users change.
+    fn record_logins(&mut self) {
+        let names = self.ordinary.0.keys().chain(self.tenants.0.keys());
+        let logins =
+            Vec::from_iter(names.filter_map(|user| Some(fingerprint(user, self.usable_password(user)?))));
+        self.earlier.extend(logins);
     }
 
     /// Returns the users of tenants that can log in.
@@ -147,7 +157,7 @@ pub struct DigestMd5 {
 
 impl DigestMd5 {
     pub fn new(scope: SaslService, users: Users) -> DigestMd5 {
-        let users = AcceptedUsers { ordinary: users, tenants: Users::default() };
+        let users = AcceptedUsers { ordinary: users, tenants: Users::default(), earlier: BTreeSet::new() };
         DigestMd5 { scope, users: Arc::new(RwLock::new(users)) }
     }
 
@@ -164,6 +174,7 @@ impl DigestMd5 {
     pub fn replace(&self, users: Users) -> bool {
         let mut current = self.users.write().unwrap_or_else(PoisonError::into_inner);
         let differ = current.ordinary != users;
+        current.record_logins();
         current.ordinary = users;
         differ
     }
@@ -177,17 +188,16 @@ impl DigestMd5 {
         let revoked =
             current.tenant_logins().filter(|(user, password)| users.0.get(*user) != Some(*password));
         let revoked = revoked.map(|(user, _)| user.clone()).collect();
+        current.record_logins();
         current.tenants = users;
         Some(revoked)
     }
 
     /// Returns the users of tenants that can log in, each with the SHA-256 of `USER:PASSWORD` in hex.
     pub fn tenant_fingerprints(&self) -> BTreeMap<String, String> {
-        let fingerprint = |(user, password): (&String, &Secret)| {
-            let login = format!("{user}:{}", password.reveal());
-            (user.clone(), hex(&<sha2::Sha256 as sha2::Digest>::digest(login)))
-        };
-        self.users.read().unwrap_or_else(PoisonError::into_inner).tenant_logins().map(fingerprint).collect()
+        let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
+        let logins = users.tenant_logins();
+        logins.map(|(user, password)| (user.clone(), hex(&fingerprint(user, password.reveal())))).collect()
     }
 
     pub fn has_user(&self, user: &str) -> bool {
@@ -200,14 +210,26 @@ impl Mechanism for DigestMd5 {
         Box::new(Server { scope: self.scope, users: Arc::clone(&self.users), nonce: None })
     }
 
-    fn is_password(&self, user: &str, password: &str) -> bool {
+    fn check_credential(&self, credential: &str) -> CredentialState {
+        let Some((user, password)) = credential.split_once(':') else { return CredentialState::Wrong };
         let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
         let expected = users.usable_password(user);
 
         // Hashes are compared, so that the time shows neither the password's length nor whether the user exists.
-        let [given, known] = [password, expected.unwrap_or_default()].map(sha2::Sha256::digest);
-        is_same_secret(&given, &known) && expected.is_some()
+        let [given, known] = [password, expected.unwrap_or_default()].map(|it| fingerprint(user, it));
+        if is_same_secret(&given, &known) && expected.is_some() {
+            CredentialState::Valid { user: user.to_owned() }
+        } else if users.earlier.contains(&given) {
+            CredentialState::Revoked
+        } else {
+            CredentialState::Wrong
+        }
     }
+}
+
+/// Returns the SHA-256 of `USER:PASSWORD`.
+fn fingerprint(user: &str, password: &str) -> [u8; 32] {
+    sha2::Sha256::digest(format!("{user}:{password}")).into()
 }
 
 /// The server's end of one exchange.

@@ -12,7 +12,7 @@ mod gssapi;
 pub use digest_md5::{Client, DigestMd5, SaslService, Users};
 #[cfg(feature = "kerberos")]
 pub use gssapi::Gssapi;
-pub use quorate_base::sasl::{Exchange, Mechanism, SaslStep};
+pub use quorate_base::sasl::{CredentialState, Exchange, Mechanism, SaslStep};
 
 /// How a Kerberos principal, `primary[/instance]@realm`, is mapped to an id.
 ///

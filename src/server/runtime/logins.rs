@@ -30,14 +30,9 @@ struct LastRead(Option<Result<Users, String>>);
 impl Logins {
     /// Reads the files again. `clients` is `None` while the server starts.
     pub fn reload(&mut self, sasl: &Sasl, mechanism: &DigestMd5, clients: Option<&ClientPort>) {
-        let users = || [mechanism.users(), mechanism.tenant_users()];
-        let previous = users();
         self.reload_tenants(sasl, mechanism);
         self.reload_ordinary(sasl, mechanism);
 
-        if let Some(clients) = clients.filter(|_| users() != previous) {
-            clients.failed_logins.clear();
-        }
         if let Some(clients) = clients.filter(|_| !self.revoked.is_empty()) {
             clients.close_sasl_users(&self.revoked);
         }

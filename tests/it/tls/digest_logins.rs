@@ -117,6 +117,15 @@ fn wrong_password_gives_only_a_digest_identity() {
     }
     site.server.wait_for("unknown user or wrong password");
 
+    // Somebody who knows only a session's id cannot shut its client out.
+    let shop = connect_as(site.tls.port, &[SHOP]);
+    for _ in 0..3 {
+        let mut stranger = Client::reconnect(site.tls.port, shop.session, &shop.password);
+        assert_eq!(stranger.authenticate("digest", "shop:guess").unwrap(), 0);
+        assert!(stranger.data("/") == Err(LOGIN_REQUIRED) && stranger.is_closed());
+    }
+    assert_eq!(resume_as_shop(site.tls.port, &shop), Some(Ok(Vec::new())));
+
     // Other credentials may come before and after the login, but one connection cannot try many passwords.
     assert!(connect_as(site.tls.port, &["other:a", SHOP, "other:b"]).data("/of-sasl").is_ok());
     let guesses = Vec::from_iter((0..16).map(|guess| format!("shop:{guess}")));

@@ -17,7 +17,7 @@ use crate::proto::{ErrorCode, Id};
 use crate::replica::event::{AfterReply, NegotiatedSession};
 use crate::replica::read::LocalRequest;
 use quorate_base::Millis;
-use quorate_base::sasl::{Mechanism, SaslStep};
+use quorate_base::sasl::{CredentialState, Mechanism, SaslStep};
 
 /// How many `digest` credentials of a connection are tried as logins. A wrong one does not end the connection, as a failed
 /// exchange does, so without a limit one handshake would allow thousands of guesses.
@@ -31,6 +31,18 @@ pub struct Sasl {
     pub super_users: Vec<String>,
     /// `allowSaslFailedClients`: whether a client that fails stays connected, if nothing requires an identity.
     pub keeps_failed: bool,
+}
+
+/// A `digest` credential that was a login until its user was removed or got a new password.
+pub struct RevokedLogin {
+    pub granted: NegotiatedSession,
+    pub credential: String,
+}
+
+impl std::fmt::Debug for RevokedLogin {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RevokedLogin").field("granted", &self.granted).finish_non_exhaustive()
+    }
 }
 
 impl Sasl {
@@ -97,23 +109,35 @@ impl ConnectionCore {
     }
 
     /// Returns the identities of the SASL user whose name and password are in a `digest` credential, if that is a login.
-    pub(super) fn digest_login(&self, credential: &[u8]) -> Option<Vec<Id>> {
-        let sasl = self.service.settings.sasl.as_ref()?;
-        let (user, password) = std::str::from_utf8(credential).ok()?.split_once(':')?;
-        let is_login = self.transport != Transport::Plain
+    pub(super) fn digest_login(&mut self, credential: &[u8]) -> Option<Vec<Id>> {
+        let may_log_in = self.transport != Transport::Plain
             && self.is_sasl_enforced()
-            && self.digest_count() < DIGEST_LOGINS_MAX
-            && sasl.mechanism.is_password(user, password);
-        is_login.then(|| sasl.identities_of(user))
+            && self.digest_count() < DIGEST_LOGINS_MAX;
+        let sasl = self.service.settings.sasl.as_ref().filter(|_| may_log_in)?;
+        let credential = std::str::from_utf8(credential).ok()?;
+
+        match sasl.mechanism.check_credential(credential) {
+            CredentialState::Valid { user } => Some(sasl.identities_of(&user)),
+            CredentialState::Revoked => {
+                let (granted, credential) = (self.granted()?, credential.to_owned());
+                self.revoked_login = Some(Box::new(RevokedLogin { granted, credential }));
+                None
+            }
+            CredentialState::Wrong => None,
+        }
+    }
+
+    /// Takes the revoked login that the client has tried, unless another credential has admitted it.
+    pub fn take_revoked_login(&mut self) -> Option<RevokedLogin> {
+        self.revoked_login.take().filter(|_| !self.is_admitted).map(|login| *login)
     }
 
     /// Records the refusal of a client that has tried to log in by `digest`. The credential itself is no failure, since a
     /// client of SASL may add one for its ACLs.
-    pub(super) fn record_failed_digest_login(&mut self, now: Millis) {
+    pub(super) fn record_failed_digest_login(&self, now: Millis) {
         if !self.is_sasl_enforced() || self.digest_count() == 0 {
             return;
         }
-        self.failed_digest_login = self.granted().filter(|_| self.transport != Transport::Plain);
 
         self.service.meters.auth_failures.add(1);
         if let Some(suppressed) = self.service.rejections.record(now) {
@@ -123,11 +147,6 @@ impl ConnectionCore {
             };
             warn!(conn = %self.id, from = %self.address, reason, suppressed, "client failed to authenticate by digest");
         }
-    }
-
-    /// Returns the session if its client was refused for a wrong `digest` login over TLS.
-    pub fn failed_digest_login(&self) -> Option<NegotiatedSession> {
-        self.failed_digest_login
     }
 
     fn is_sasl_enforced(&self) -> bool {

@@ -37,6 +37,7 @@ use super::port::{ClientPort, ConnectionGuard};
 use super::request_budget::Reservation;
 use super::shared_parts::HeldParts;
 use crate::config::AcceptedTls;
+use crate::net::lock;
 use crate::net::stream::{AnyStream, Progress, read_up_to, writable_or_read};
 use crate::net::tls::HANDSHAKE;
 use quorate_base::Millis;
@@ -131,8 +132,8 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
 
     // However the connection has ended, its watches and its share of the limits must be released.
     let now = (clients.context.clock)();
-    if let Some(granted) = connection.conn.failed_digest_login() {
-        clients.failed_logins.insert(now, granted.session, granted.timeout);
+    if let Some(login) = connection.conn.take_revoked_login() {
+        lock(&clients.revoked_sessions).insert(now, login);
     }
     connection.reservation = Reservation::default();
     connection.requests.disconnect(&mut connection.conn, now, &connection.admitted).await;

@@ -16,11 +16,11 @@ pub mod accept;
 mod connection;
 mod cork;
 pub mod ensemble_proxy;
-pub mod failed_logins;
 mod frame_writer;
 mod frames;
 mod mailbox;
 mod request_throttler;
+mod revoked_sessions;
 mod shared_parts;
 
 pub mod audit;

@@ -19,11 +19,11 @@ use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
 use super::entry::ConnectionEntry;
-use super::failed_logins::FailedLogins;
 use super::four_letter::config::FourLetterConfig;
 use super::leaks::SessionRefusals;
 use super::request_budget::RequestBudget;
 use super::request_throttler::RequestThrottler;
+use super::revoked_sessions::RevokedSessions;
 use super::shared_parts::SharedParts;
 use super::token_bucket::{SessionRequest, TokenBucket};
 use super::traffic::TrafficProbes;
@@ -90,7 +90,7 @@ pub struct ClientPort {
     pub(super) request_budget: RequestBudget,
     pub(super) shared_parts: SharedParts,
     pub(super) refusals: SessionRefusals,
-    pub failed_logins: FailedLogins,
+    pub(super) revoked_sessions: Mutex<RevokedSessions>,
     pub traffic: TrafficProbes,
     pub recorder: SessionRecorder,
     is_serving: AtomicBool,
@@ -146,7 +146,7 @@ impl ClientPort {
             near_limits: watch::Sender::default(),
             shared_parts: SharedParts::default(),
             refusals: SessionRefusals::default(),
-            failed_logins: FailedLogins::default(),
+            revoked_sessions: Mutex::default(),
             traffic: TrafficProbes::default(),
             recorder: SessionRecorder::default(),
             is_serving: AtomicBool::new(false),

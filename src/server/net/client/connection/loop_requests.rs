@@ -89,7 +89,7 @@ impl LoopRequests {
         for event in events.drain(..) {
             match &event {
                 Event::ClientConnected(_, request) => {
-                    if clients.is_refused_for_login(request.session)
+                    if clients.is_revoked(request.session)
                         || !admitted.has_memory_for(request.session, conn.identities())
                         || !clients.try_admit_session(request.session)
                     {
