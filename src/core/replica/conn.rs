@@ -15,6 +15,7 @@
 pub mod auth_info;
 pub mod context;
 mod counts;
+mod handshake;
 mod keeper;
 mod lease;
 mod prefetch;
@@ -40,13 +41,13 @@ use self::sasl::RevokedLogin;
 use self::waiting_reads::WaitingRead;
 use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSession};
 use super::lease::SessionLease;
+use crate::proto::Id;
 use crate::proto::reply_bytes::ReplyBytes;
 use crate::proto::response::encode_reply;
-use crate::proto::{ConnectRequest, ConnectResponse, Id, Op};
 use crate::tree::{HINTS_MAX, Schemes};
 use crate::watch::{ClosedWatches, Overflow, Watcher};
 use quorate_base::sasl::Exchange;
-use quorate_base::{ConnId, Millis, SessionId, Zxid};
+use quorate_base::{ConnId, Millis, Zxid};
 
 /// High watermark of unsent replies: no further read is answered above it. It may be exceeded by the size of one reply,
 /// and for reads that a write follows by that of [`READS_PER_HOLD`] replies.
@@ -423,44 +424,6 @@ impl ConnectionCore {
             | ConnectionPhase::AwaitingSession(_)
             | ConnectionPhase::Open(_)
             | ConnectionPhase::Draining(_) => None,
-        }
-    }
-
-    fn on_connect(&mut self, now: Millis, frame: Bytes) {
-        match ConnectRequest::decode(frame) {
-            Ok(request) => {
-                self.warn_of_keeper_handshake(now, &request);
-                if request.session == SessionId::NONE {
-                    self.counts.on_request(Op::CreateSession.as_wire());
-                }
-                self.state = ConnectionPhase::AwaitingSession(Vec::new());
-                self.events.push(Event::ClientConnected(self.id, request));
-            }
-            Err(_) => self.state = ConnectionPhase::Closed(CloseMode::Immediate),
-        }
-    }
-
-    fn on_connected(&mut self, now: Millis, response: &ConnectResponse) {
-        response.encode(&mut self.output.own);
-        if response.is_refusal() {
-            self.state = ConnectionPhase::Closed(CloseMode::Graceful);
-            return;
-        }
-
-        let timeout = Millis(u64::try_from(response.timeout_ms).unwrap_or(0));
-        let open = ConnectionPhase::Open(NegotiatedSession { session: response.session, timeout });
-        let ConnectionPhase::AwaitingSession(frames) = std::mem::replace(&mut self.state, open) else {
-            panic!("a session is granted only to a connection that has requested one");
-        };
-
-        self.touch_reported_at = now; // opening or resuming the session has counted as activity
-        self.last_operation.op = Op::CreateSession.as_wire();
-        self.last_operation.xid = 0;
-
-        // These frames were already read from the socket, so all are handled, whatever `can_read` returns.
-        let mut frames = frames.into_iter();
-        while frames.len() > 0 {
-            self.on_frames(now, &mut frames);
         }
     }
 

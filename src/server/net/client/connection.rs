@@ -8,6 +8,7 @@
 //! See also: decoding requests (`replica::conn`), limits on connections (`port`).
 
 mod accounting;
+mod closing;
 mod loop_requests;
 mod read_buffer;
 mod tap;
@@ -20,17 +21,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout, timeout_at};
 use tracing::{debug, warn};
 
 use self::accounting::note_sizes;
+use self::closing::{answer_word, delayed_close, lingering_close};
 use self::loop_requests::LoopRequests;
 use self::read_buffer::ReadBuffer;
 use self::tap::Tap;
 use super::cork::Cork;
-use super::four_letter::{self, FourLetterWord};
+use super::four_letter::FourLetterWord;
 use super::frame_writer::FrameWriter;
 use super::frames::{FrameError, FrameIter};
 use super::port::{ClientPort, ConnectionGuard};
@@ -55,10 +56,6 @@ const WRITE_WAIT: Duration = Duration::from_secs(60);
 const SLOW_WRITE: Duration = Duration::from_secs(1);
 /// How long a connection that has more to do works before it lets other tasks run.
 const TURN: Duration = Duration::from_millis(1);
-/// Timeout of a graceful close.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of bytes that a graceful close reads and discards.
-const LINGER_BYTES_MAX: usize = 64 << 10;
 
 /// Serves a connection until it ends. `proven` are the identities in the client's certificate.
 pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: ConnectionGuard) {
@@ -155,66 +152,6 @@ fn transport_of(stream: &mut AnyStream, clients: &ClientPort) -> Transport {
     Transport::Tls {
         has_tls_client_port: clients.context.tls.clients.security().accepts != AcceptedTls::Plain,
     }
-}
-
-async fn delayed_close(stream: AnyStream, delay: Millis) {
-    sleep(delay.as_duration()).await;
-    lingering_close(stream, &[]).await;
-}
-
-/// Waits for the argument of a four-letter word, if it has one, sends the reply and closes the connection.
-async fn answer_word(
-    word: FourLetterWord,
-    mut stream: AnyStream,
-    mut bytes: BytesMut,
-    admitted: ConnectionGuard,
-) {
-    let clients = Arc::clone(&admitted.clients);
-    let abort = admitted.entry.abort.clone();
-
-    clients.context.stats.packets_received.add(1);
-    clients.context.stats.bytes_received.add(4);
-    admitted.entry.received.fetch_add(1, Relaxed);
-    admitted.entry.connection_stats.on_word();
-
-    // Only `stmk` has an argument.
-    let length = 4 + word.argument_bytes(&clients.context.four_letter);
-    let read = tokio::select! {
-        () = abort.cancelled() => return,
-        read = timeout(LINGER_TIMEOUT, read_up_to(&mut stream, &mut bytes, length)) => read,
-    };
-    let Ok(Ok(())) = read else { return };
-
-    let answer = four_letter::answer(word, &bytes[4..], &clients).await;
-
-    // Released before the write, so that a slow reader does not count against the connection limits.
-    drop(admitted);
-    clients.context.stats.packets_sent.add(1);
-    tokio::select! {
-        () = abort.cancelled() => {}
-        () = lingering_close(stream, answer.as_bytes()) => {}
-    }
-}
-
-/// Writes the last bytes and closes the connection. Unread input would make the system send a reset, by which the
-/// client could lose these bytes, so the input is read and discarded first.
-async fn lingering_close(mut stream: AnyStream, last: &[u8]) {
-    let drain = async {
-        stream.write_all(last).await?;
-        stream.shutdown().await?;
-        let mut remaining = LINGER_BYTES_MAX;
-
-        // On the heap, so that the task of the connection stays small.
-        let mut bytes = vec![0; 4096];
-        loop {
-            let count = stream.read(&mut bytes).await?;
-            remaining = remaining.saturating_sub(count);
-            if count == 0 || remaining == 0 {
-                return io::Result::Ok(());
-            }
-        }
-    };
-    drop(timeout(LINGER_TIMEOUT, drain).await); // errors do not matter: the client is disconnected
 }
 
 /// A connection that speaks the client protocol.
