@@ -146,7 +146,7 @@ def force_promotion(standbys):
     """Promotes standbys whose source is stopped."""
     until(
         f"{standbys} have lost the source",
-        lambda: all(standby.readiness() and not standby.mode() for standby in standbys),
+        lambda: all(standby.has_started() and not standby.mode() for standby in standbys),
     )
     status, output = promote(standbys, "--force")
     assert status == 0, output

@@ -67,7 +67,7 @@ def assert_disk_has_no_vote(site, damage):
 
     damage(victim)
     spawn([victim, lagging])
-    until("both have started", lambda: victim.readiness() and lagging.readiness())
+    until("both have started", lambda: victim.has_started() and lagging.has_started())
     has_elected = within(WATCH_SECONDS, lambda: are_serving([victim, lagging]))
     start([intact])
     assert_served(servers, paths)

@@ -183,7 +183,7 @@ def test_matrix(site, cell):
 
     spawn([first, peer])
     if cell.third_is_late:
-        until("two have started", lambda: first.readiness() and peer.readiness())
+        until("two have started", lambda: first.has_started() and peer.has_started())
         if within(WATCH_SECONDS, lambda: are_serving([first, peer])):
             assert_served([first, peer], paths)
     third.start()

@@ -130,7 +130,7 @@ def test_forced_promotion_counts_only_whole_disks(site):
     damaged, lagging, whole = standbys
     damage_txn(damaged, "/early-005")
     spawn([damaged, lagging])
-    until("both have started", lambda: damaged.readiness() and lagging.readiness())
+    until("both have started", lambda: damaged.has_started() and lagging.has_started())
     status, output = promote(standbys, "--force", "--dry-run")
     assert status != 0, "a damaged disk counts towards the majority:\n" + output
 

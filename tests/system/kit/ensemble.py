@@ -201,6 +201,10 @@ class Server:
             return self.http("/readyz")[1]
         return ""
 
+    def has_started(self) -> bool:
+        """Returns whether the server has loaded its data. Its admin port replies before that."""
+        return self.readiness() not in ("", "server is starting")
+
     def describe(self) -> str:
         if not self.is_running():
             return f"{self}: status {self.process and self.process.returncode}"
