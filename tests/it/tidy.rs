@@ -88,7 +88,7 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ),
     (
         "pure core",
-        "src/core/replica/meters.rs",
+        "src/core/replica/reports/meters.rs",
         "Mutex",
         "connections count reads in parallel; no decision depends on it",
     ),

@@ -2,7 +2,9 @@
 //!
 //! See also: the order of a client's requests (`request_queue`), the connection itself (`conn`).
 
+pub(crate) mod client_requests;
 mod fence_sync;
+pub(crate) mod forwarding;
 mod reply_buffer;
 pub(super) mod request_queue;
 
@@ -14,8 +16,8 @@ use rustc_hash::FxHashMap;
 use self::reply_buffer::ReplyBuffer;
 use self::request_queue::PendingRequest;
 use super::event::{AfterReply, CloseMode, ConnectionMessage, Effect};
-use super::lease::SessionLease;
-use super::session_closes::SessionCloses;
+use super::sessions::lease::SessionLease;
+use super::sessions::session_closes::SessionCloses;
 use crate::proto::ConnectRequest;
 use crate::tree::{SharedTree, Tree};
 use quorate_base::{ConnId, Millis, SessionId};

@@ -40,7 +40,7 @@ use self::refusals::RefusalRewriter;
 use self::sasl::RevokedLogin;
 use self::waiting_reads::WaitingRead;
 use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSession};
-use super::lease::SessionLease;
+use super::sessions::lease::SessionLease;
 use crate::proto::Id;
 use crate::proto::reply_bytes::ReplyBytes;
 use crate::proto::response::encode_reply;

@@ -13,7 +13,7 @@ use tracing::error;
 use super::event::{CloseMode, Effect};
 use super::machine::{Replica, ReplyTo};
 use super::prepare::Switch;
-use super::role::ServingRole;
+use super::roles::role::ServingRole;
 use super::snapshot_scheduler::SnapshotTrigger;
 use crate::proto::Op;
 use crate::tree::{

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::keeper::KeeperOffer;
-use super::lease::SessionLease;
 use super::read::{LocalRequest, Reply};
+use super::sessions::lease::SessionLease;
 use crate::proto::request::ReconfigRequest;
 use crate::proto::{ConnectRequest, ConnectResponse, Id, Op, Request};
 use crate::tree::{ExceededLimit, NodeIndex, NodeLocation, Schemes, TreeSnapshot};

@@ -4,7 +4,7 @@
 
 use super::clients::SessionKind;
 use super::machine::Replica;
-use super::role::ServingRole;
+use super::roles::role::ServingRole;
 use crate::tree::Tree;
 use quorate_zab::invariants::{Check, ensure};
 

@@ -17,20 +17,20 @@ use std::sync::Arc;
 use super::ServerContext;
 use super::clients::Clients;
 use super::event::{Effect, Event};
-use super::guests::Guests;
 use super::install::ReceivedSnapshot;
-use super::lead::PendingProposal;
-use super::learn::Validity;
-use super::lease::LeaseRenewer;
+use super::limits::space::OwnSpace;
 use super::membership::MembershipSource;
-use super::namespace_stats::Namespaces;
-use super::pause::{Pause, PauseCause, ServiceTerms};
 use super::prepare::Switch;
-use super::role::{ServingRole, StatusTracker};
+use super::reports::namespace_stats::Namespaces;
+use super::roles::lead::PendingProposal;
+use super::roles::learn::Validity;
+use super::roles::pause::{Pause, PauseCause, ServiceTerms};
+use super::roles::role::{ServingRole, StatusTracker};
+use super::roles::transfer::Transfer;
+use super::sessions::guests::Guests;
+use super::sessions::lease::LeaseRenewer;
 use super::settings::{RuntimeSettings, Settings};
 use super::snapshot_scheduler::{SnapshotScheduler, SnapshotTrigger};
-use super::space::OwnSpace;
-use super::transfer::Transfer;
 use crate::session::LocalSessions;
 use crate::session::ids::SessionIds;
 use crate::tree::{Tree, TreeSnapshot, Txn};
@@ -71,7 +71,7 @@ pub struct Replica {
 
 /// The client of this server that waits for a txn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ReplyTo {
+pub(crate) enum ReplyTo {
     Request(ConnId),
     /// A client's connect request.
     Connect(ConnId),

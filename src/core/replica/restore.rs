@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::event::{CloseMode, Effect};
 use super::machine::Replica;
-use super::role::ServingRole;
+use super::roles::role::ServingRole;
 use crate::tree::Tree;
 use quorate_base::{Now, Zxid};
 use quorate_zab::effects::ServerState;

@@ -7,7 +7,7 @@
 
 use super::ClientSettings;
 use super::keeper::KeeperSettings;
-use super::memory::MemoryPolicy;
+use super::limits::memory::MemoryPolicy;
 use super::prepare::{Rules, Switch};
 use super::snapshot_scheduler::SnapshotPolicy;
 use crate::session::{SessionMode, TimeoutLimits};

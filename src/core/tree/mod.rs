@@ -21,20 +21,15 @@ mod paths;
 pub mod quota;
 pub mod shared;
 pub mod snapshot;
+mod tables;
 pub mod tenant;
 pub mod txn;
 
-mod acl_table;
 mod apply;
-mod children;
-mod name_cache;
-mod name_index;
 mod repack;
 mod repair;
-mod slots;
 
 pub use acl::{AclCheck, Schemes};
-pub use acl_table::is_lost_acl;
 pub use apply_result::{ApplyResult, DigestMismatch, NodeChange, Outcome};
 pub use data_tree::{NodeIndex, Tree};
 pub use hint::{HINTS_MAX, Hint, Hints, PrefetchDepth};
@@ -47,6 +42,7 @@ pub use repair::LostAclWarning;
 pub use shared::SharedTree;
 pub use snapshot::TreeSnapshot;
 pub use snapshot::loader::TreeLoader;
+pub use tables::acl_table::is_lost_acl;
 pub(crate) use txn::listed_bytes;
 pub use txn::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn, Txn, TxnBody, TxnHeader};
 

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
     use crate::proto::StatPersisted;
     use crate::tree::Tree;
-    use crate::tree::acl_table::OPEN;
+    use crate::tree::tables::acl_table::OPEN;
 
     #[test]
     fn counters_data_and_lists_are_reported_from_80_percent() {

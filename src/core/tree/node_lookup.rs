@@ -7,9 +7,9 @@
 //! See also: txns in flight (`replica::outstanding_changes`), preparing the write (`replica::prepare`).
 
 use super::data_tree::{NodeIndex, Tree};
-use super::name_index::ChildKey;
 use super::node_ref::NodeRef;
 use super::paths::split;
+use super::tables::name_index::ChildKey;
 use quorate_base::Zxid;
 
 /// Results of lookups for a write, so that later steps need not repeat them.

@@ -14,9 +14,9 @@
 use rustc_hash::FxHashMap;
 
 use super::data_tree::Tree;
-use super::name_index::SHARDS;
 use super::node::Node;
-use super::slots::PAGE_SLOTS;
+use super::tables::name_index::SHARDS;
+use super::tables::slots::PAGE_SLOTS;
 
 /// A repack is due once the freed nodes amount to the tree's size divided by this.
 const FREED_DIVISOR: u64 = 16;

@@ -17,11 +17,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::loader::TreeLoader;
-use super::acl_table::{Entry, OPEN};
 use super::data_tree::{ROOT, Tree};
 use super::node::Node;
 use super::paths::path_by;
-use super::slots::Frozen;
+use super::tables::acl_table::{Entry, OPEN};
+use super::tables::slots::Frozen;
 use super::txn::Txn;
 use crate::proto::Acl;
 use quorate_base::wire::{DecodeError, Writer};

@@ -287,7 +287,11 @@ fn replayed(txns: &[Txn]) -> Tree {
 fn acl_id(tree: &Tree, path: &str) -> i64 {
     let number = tree.find(path).expect("it is there");
     let (parts, _) = tree.at(number).unpack();
-    if parts.acl == acl_table::OPEN { -1 } else { tree.acls.freeze().at(parts.acl).expect("in use").id }
+    if parts.acl == tables::acl_table::OPEN {
+        -1
+    } else {
+        tree.acls.freeze().at(parts.acl).expect("in use").id
+    }
 }
 
 /// A snapshot as Apache ZooKeeper writes it while txns go on: sessions and ACL table first, then the nodes depth first,
@@ -301,7 +305,7 @@ fn fuzzy(states: &[Tree], start: usize, mut steps: impl Iterator<Item = usize>) 
         writer.i64(session.0).i32(*timeout_ms);
     }
     let table = begin.acls.freeze();
-    let lists: Vec<_> = table.iter().filter(|(number, _)| *number != acl_table::OPEN).collect();
+    let lists: Vec<_> = table.iter().filter(|(number, _)| *number != tables::acl_table::OPEN).collect();
     writer.count(lists.len());
     for (_, entry) in lists {
         writer.i64(entry.id);

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::action::PlanAction;
 use super::objects::{apply_if_changed, settings_files};
-use super::rollout::RolloutPlan;
+use super::restarts::rollout::RolloutPlan;
 use super::view::EnsembleView;
 use super::{bootstrap, empty_start, membership, recovery};
 use crate::base::{EnsembleConfig, Member, MemberRole, ServerId, Zxid};

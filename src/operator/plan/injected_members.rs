@@ -8,10 +8,11 @@
 
 use super::action::{PlanAction, RolloutStage};
 use super::membership::MembershipPlan;
-use super::rollout::RolloutPlan;
+use super::restarts::rollout::RolloutPlan;
+use super::restarts::{restart_gate, rollout};
 use super::view::EnsembleView;
 use super::workload_steps::WorkloadSteps;
-use super::{membership, objects, restart_gate, rollout, tls};
+use super::{membership, objects, tls};
 use crate::crd::{QuorumHealth, RolloutMode};
 use crate::desired_state::{DesiredState, MEMBERS_MAX, Pool, voters_of};
 use crate::observe::observed_state::ObservedState;

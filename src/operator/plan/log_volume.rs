@@ -11,7 +11,7 @@
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use super::action::PlanAction;
-use super::version::FIRST_WITH_TLS;
+use super::restarts::version::FIRST_WITH_TLS;
 use super::view::{EnsembleView, template_hash};
 use super::volumes;
 use crate::crd::VolumeType;

@@ -10,9 +10,10 @@
 use std::collections::BTreeSet;
 
 use super::action::{PlanAction, Reason};
+use super::restarts::stranded;
 use super::server_list::Servers;
 use super::view::EnsembleView;
-use super::{memory_limit, stranded, volume_migration};
+use super::{memory_limit, volume_migration};
 use crate::base::{EnsembleConfig, MemberRole, ServerId};
 use crate::crd::{ConditionReason, OperationKind, OperationStatus, OperationStep, VolumeType};
 use crate::desired_state::{Pool, voters_of};

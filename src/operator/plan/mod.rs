@@ -10,10 +10,8 @@
 
 mod action;
 mod backup;
-mod balance;
 pub mod bootstrap;
 pub mod ca_rotation;
-mod disruption;
 pub mod empty_start;
 pub mod endpoints;
 pub mod identity;
@@ -24,15 +22,10 @@ pub mod memory_limit;
 mod objects;
 mod own_pods;
 pub mod recovery;
-mod repair;
-mod restart_gate;
-mod rollout;
+mod restarts;
 mod server_list;
-mod stranded;
 pub mod tls;
 pub mod unknown_features;
-mod upgrade_slot;
-mod version;
 mod view;
 pub mod volume_expansion;
 pub mod volume_migration;
@@ -44,19 +37,22 @@ mod workload_steps;
 mod tests;
 
 pub use action::{Plan, PlanAction, PodRemoval, Progress, Reason, RolloutProgress, RolloutStage};
-pub use disruption::max_unavailable;
 pub use objects::{external, rests_on};
-pub use repair::failure_reason;
+pub use restarts::disruption::max_unavailable;
+pub use restarts::repair::failure_reason;
+pub use restarts::stranded::ACCEPT_OUTAGE;
+pub use restarts::upgrade_slot::{UpgradeSlot, UpgradeState, unpin_version};
+pub use restarts::version::{
+    current_version, is_at_least, supports_tenants, supports_tls, unsupported_field,
+};
 pub use server_list::Servers;
-pub use stranded::ACCEPT_OUTAGE;
-pub use upgrade_slot::{UpgradeSlot, UpgradeState, unpin_version};
-pub use version::{current_version, is_at_least, supports_tenants, supports_tls, unsupported_field};
 pub use view::{EnsembleView, PoolTemplates, annotation};
 
 use std::time::Duration;
 
 use super::desired_state::{DesiredState, Pool};
 use crate::observe::observed_state::{ObservedState, PlanState};
+use restarts::{balance, stranded, version};
 
 /// Requeue interval while a change is in progress.
 const REQUEUE_ACTIVE: Duration = Duration::from_secs(1);

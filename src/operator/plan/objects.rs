@@ -14,9 +14,10 @@ use serde_json::Value;
 
 use super::action::{PlanAction, Reason};
 use super::membership;
-use super::rollout::{self, RolloutPlan};
+use super::restarts::disruption;
+use super::restarts::rollout::{self, RolloutPlan};
 use super::view::EnsembleView;
-use super::{disruption, log_volume, memory_limit, volume_expansion, volume_migration, volumes};
+use super::{log_volume, memory_limit, volume_expansion, volume_migration, volumes};
 use crate::base::{EnsembleConfig, MemberRole};
 use crate::crd::{IssuerType, Retention};
 use crate::desired_state::{DesiredState, Pool};

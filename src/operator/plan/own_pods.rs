@@ -4,10 +4,11 @@
 
 use super::action::PlanAction;
 use super::membership::{self, MembershipPlan};
-use super::rollout::{self, RolloutPlan};
+use super::restarts::repair;
+use super::restarts::rollout::{self, RolloutPlan};
 use super::view::EnsembleView;
 use super::workload_steps::WorkloadSteps;
-use super::{log_volume, repair, tls, volumes};
+use super::{log_volume, tls, volumes};
 use crate::desired_state::{DesiredState, Pool};
 use crate::observe::observed_state::ObservedState;
 use crate::render::InjectedTemplates;

@@ -12,7 +12,7 @@ use super::action::{PlanAction, Reason};
 use super::ca_rotation::{CaSwitch, SwitchStage, pending_switch};
 use super::identity;
 use super::objects::{apply_if_changed, settings_files};
-use super::version::supports_tls;
+use super::restarts::version::supports_tls;
 use super::view::EnsembleView;
 use crate::api::report::PortCertificate;
 use crate::apply::certificates::{CaCertificate, CertificateStep, TlsSecret};

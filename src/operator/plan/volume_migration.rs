@@ -10,8 +10,9 @@
 use std::collections::BTreeSet;
 
 use super::action::{PlanAction, PodRemoval, Reason};
+use super::objects;
+use super::restarts::disruption;
 use super::view::EnsembleView;
-use super::{disruption, objects};
 use crate::base::ServerId;
 use crate::desired_state::{DesiredState, Pool};
 use crate::observe::observed_state::{

@@ -6,7 +6,7 @@ use super::action::PlanAction;
 use super::injected_members::InjectedMembers;
 use super::membership::MembershipPlan;
 use super::own_pods::OwnPods;
-use super::rollout::RolloutPlan;
+use super::restarts::rollout::RolloutPlan;
 use super::view::EnsembleView;
 use crate::desired_state::DesiredState;
 use crate::observe::observed_state::ObservedState;

@@ -21,7 +21,7 @@ use super::status_report::StatusReport;
 use super::tls::{PortTls, ServerTls};
 use quorate_base::metrics::{Histogram, SizeStats, Summary};
 use quorate_core::replica::ServerContext;
-use quorate_core::replica::namespace_stats::{NamespaceTallies, SizeTally};
+use quorate_core::replica::reports::namespace_stats::{NamespaceTallies, SizeTally};
 use quorate_core::tree::NamespaceQuotas;
 use quorate_core::tree::acl::EnsembleMatch;
 use quorate_zab::LearnerProgress;

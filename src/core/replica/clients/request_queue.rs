@@ -14,7 +14,7 @@ use super::{Client, Clients, SessionKind};
 use crate::proto::{Id, Request};
 use crate::replica::event::{AfterReply, ClientRequest, RequestKind};
 use crate::replica::keeper::reply::ReplyShape;
-use crate::replica::lock_writes::may_be_of_lock;
+use crate::replica::limits::lock_writes::may_be_of_lock;
 use crate::replica::read::{LocalRequest, Reply};
 use quorate_base::{ConnId, SessionId, Zxid};
 

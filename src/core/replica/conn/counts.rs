@@ -2,7 +2,7 @@
 //! batches, since all threads share those.
 
 use super::ConnectionCore;
-use crate::replica::namespace_stats::NamespaceTallies;
+use crate::replica::reports::namespace_stats::NamespaceTallies;
 use quorate_base::Millis;
 
 #[derive(Debug, Default)]

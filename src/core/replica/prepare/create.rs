@@ -6,7 +6,7 @@ use super::checks::{byte_count, check_acl_count, validate, weak_parent};
 use super::{Checked, Switch, TxnPreparer};
 use crate::proto::request::{CreateMode, CreateRequest};
 use crate::proto::{ErrorCode, Op, StatPersisted, perms};
-use crate::replica::memory::node_bytes;
+use crate::replica::limits::memory::node_bytes;
 use crate::replica::outstanding_changes::NodeState;
 use crate::tree::digest::{self, NodeChecksums};
 use crate::tree::txn::{CreateKind, CreateTxn};

@@ -17,7 +17,7 @@ use crate::proto::reply_bytes::{PORTION_SHARED_BYTES_MIN, SHARED_BYTES_MIN};
 use crate::proto::response::{MultiResult, Names, encode_portion};
 use crate::proto::{ErrorCode, Op, ReadOp, Response};
 use crate::replica::MultiReadLimits;
-use crate::replica::namespace_stats::NamespaceTallies;
+use crate::replica::reports::namespace_stats::NamespaceTallies;
 use crate::tree::Tree;
 use quorate_base::settings::{Key, keys};
 

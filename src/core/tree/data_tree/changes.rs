@@ -10,10 +10,10 @@ use super::{ROOT, Tree};
 use crate::proto::{Acl, StatPersisted};
 use crate::tree::digest::{NodeChecksums, NodeContent};
 use crate::tree::listed_bytes;
-use crate::tree::name_index::ChildKey;
 use crate::tree::node::{Node, NodeFields, NodeKind, pack_into};
 use crate::tree::paths::split;
 use crate::tree::quota::{UsageDelta, data_bytes};
+use crate::tree::tables::name_index::ChildKey;
 use quorate_base::{SessionId, Zxid};
 
 const CONFIG_PATH: &str = "/zookeeper/config";

@@ -10,11 +10,11 @@ use bytes::Bytes;
 
 use super::END;
 use crate::proto::{Acl, StatPersisted};
-use crate::tree::acl_table::OPEN_ID;
 use crate::tree::data_tree::{NewChild, ROOT, Tree};
 use crate::tree::digest::NodeContent;
-use crate::tree::name_index::{ChildKey, NameIndex};
 use crate::tree::paths::split;
+use crate::tree::tables::acl_table::OPEN_ID;
+use crate::tree::tables::name_index::{ChildKey, NameIndex};
 use quorate_base::wire::{DecodeError, Reader};
 use quorate_base::{ByteChunks, SessionId, Zxid};
 

@@ -10,7 +10,7 @@
 use super::world::World;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::observed_state::{ObservedState, PodState};
-use crate::plan::disruption::{budget, removal};
+use crate::plan::restarts::disruption::{budget, removal};
 use crate::plan::{EnsembleView, PlanAction, PodRemoval};
 
 fn settled(spec: &str) -> (World, ObservedState) {

@@ -29,7 +29,8 @@ mod world;
 
 use std::fs;
 
-use super::{EnsembleView, effective_state, restart_gate};
+use super::restarts::restart_gate;
+use super::{EnsembleView, effective_state};
 use crate::base::ServerId;
 use crate::observe::member_report::DiskState;
 use crate::observe::observed_state::ObservedState;

@@ -23,7 +23,7 @@ use quorate_base::{LogThrottle, Now, SessionId};
 use quorate_core::proto::{ConnectResponse, Op};
 use quorate_core::replica::ServerLease;
 use quorate_core::replica::event::{ConnectionMessage, Event};
-use quorate_core::replica::meters::Meters;
+use quorate_core::replica::reports::meters::Meters;
 use quorate_core::replica::{ClientSettings, ServerContext};
 use quorate_core::tree::{AclCheck, Schemes, SharedTree, Tree};
 use quorate_core::watch::Watches;

@@ -1,0 +1,317 @@
+//! A server that orders writes: the leader of an ensemble, or a standalone server.
+//!
+//! In: writes of its own clients and of its learners' clients, and the clock. Out: one proposal for each.
+//!
+//! Invariants:
+//! * a session ends only by a proposal, and however many expire at once, a write waits for one portion of them;
+//! * a write is accepted only if the disks of a quorum have room for it (`space`).
+//!
+//! See also: turning writes into proposals (`propose`), the replication of proposals (`zab`).
+
+mod propose;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use self::propose::ProposalRequest;
+use super::reap::Reaper;
+use super::role::ServingRole;
+use crate::proto::{Id, Request};
+use crate::replica::clients::forwarding::ClientWrite;
+use crate::replica::deliver::PendingTxn;
+use crate::replica::limits::memory::GrowthLimit;
+use crate::replica::limits::space::QuorumSpace;
+use crate::replica::machine::{Replica, ReplyTo};
+use crate::replica::outstanding_changes::OutstandingChanges;
+use crate::replica::prepare::{PrepRequest, Requester, Rules, Switch};
+use crate::replica::sessions::claims::SessionHolders;
+use crate::replica::sessions::session_closes::{CLOSE_PORTION, close_cost};
+use crate::replica::settings::Settings;
+use crate::session::SessionTracker;
+use crate::tree::{ApplyResult, NodeLocation, Outcome, Tree, TxnBody, TxnHeader};
+use quorate_base::wire::Writer;
+use quorate_base::{ConnId, LinkId, Millis, Now, ServerId, SessionId, Zxid};
+use quorate_zab::WriteRoom;
+use quorate_zab::effects::ServerState;
+use quorate_zab::packet::{ForwardedRequest, Proposal};
+
+/// Size of a buffer that many txns share, which costs less than a buffer for each.
+const TXNS_BYTES: usize = 64 << 10;
+
+/// Maximum number of deferred changes that one call proposes.
+const DEFERRED_PORTION: usize = 1024;
+
+/// The state of a leader or standalone server, besides the tree.
+#[derive(Debug)]
+pub(crate) struct Leading {
+    /// Expiry and owners of all global sessions.
+    pub tracker: SessionTracker,
+    pub holders: SessionHolders,
+    /// The time of the last tick, by which sessions expire. Only then has the event loop handled all earlier touches.
+    last_tick: Millis,
+    /// The last txn of the latest portion of expiry.
+    expiry_portion_end: Zxid,
+    /// Owners of ephemeral nodes that were no sessions when this leader began, and are not closed yet. Ordered by id.
+    orphans: VecDeque<SessionId>,
+    pub space: QuorumSpace,
+    pub growth: GrowthLimit,
+    /// The settings that requests are checked against.
+    rules: Rules,
+    in_flight: OutstandingChanges,
+    /// Proposals that are not applied, oldest first, without their data, which is in the encoded txns.
+    proposed: VecDeque<PendingTxn>,
+    /// Proposals that are deferred during a leadership transfer. If the transfer fails, they are submitted.
+    waiting: VecDeque<PendingProposal>,
+    reaper: Reaper,
+    /// The buffer of [`TXNS_BYTES`] for encoded txns.
+    writer: Writer,
+}
+
+/// A change that needs a proposal, or a sync that must keep its place among them.
+#[derive(Debug)]
+pub(crate) enum PendingProposal {
+    /// A write of this server's client that may have to wait, or the opening of its session.
+    OwnWrite(ClientWrite),
+    /// A sync of this server's client.
+    OwnSync,
+    /// Records that a session has changed hands (`claims`).
+    Move { session: SessionId, xid: i32 },
+    /// A decoded write of this server's client, which is proposed at once.
+    Write {
+        conn: ConnId,
+        session: SessionId,
+        xid: i32,
+        identities: Arc<Vec<Id>>,
+        request: Request,
+        seen: Option<NodeLocation>,
+    },
+    /// A write of this server's client that cannot be decoded.
+    Malformed { conn: ConnId, session: SessionId, xid: i32 },
+    /// A write from a learner, or the opening or closing of a session there.
+    Forwarded(ServerId, ForwardedRequest),
+    /// Deletes a container or TTL node.
+    DeleteExpired(String),
+    /// Closes the root of a new tree.
+    CloseRoot,
+    /// A sync from a learner.
+    LearnerSync(LinkId),
+}
+
+impl Leading {
+    /// Creates the state of a new leader of this tree. Every session gets its full timeout.
+    fn new(now: Millis, settings: &Settings, tree: &Tree) -> Leading {
+        let sessions = tree
+            .sessions()
+            .iter()
+            .map(|(session, timeout_ms)| (*session, Millis(u64::try_from(*timeout_ms).unwrap_or(0))));
+        let owners = tree.ephemeral_owners().map(|(session, _)| session);
+        Leading {
+            tracker: SessionTracker::new(settings.zab.tick, now, sessions),
+            holders: SessionHolders::default(),
+            last_tick: now,
+            expiry_portion_end: Zxid::ZERO,
+            orphans: owners.filter(|session| !tree.sessions().contains_key(session)).collect(),
+            space: QuorumSpace::default(),
+            growth: GrowthLimit::default(),
+            rules: settings.rules(),
+            in_flight: OutstandingChanges::new(tree),
+            proposed: VecDeque::new(),
+            waiting: VecDeque::new(),
+            reaper: Reaper::new(settings.reaping, now),
+            writer: Writer::with_capacity(TXNS_BYTES),
+        }
+    }
+
+    /// Returns the txn that was prepared for this proposal. Decodes the proposal if an earlier leader made it.
+    pub fn due(&mut self, proposal: Proposal) -> PendingTxn {
+        match self.proposed.pop_front_if(|due| due.txn.header.zxid == proposal.zxid) {
+            Some(mut own) => {
+                own.txn.reattach_data(proposal.txn, own.data_bytes);
+                own
+            }
+            None => PendingTxn::read(proposal),
+        }
+    }
+
+    /// Removes applied txns from the outstanding changes, and closed sessions from the tracker.
+    pub fn on_applied(&mut self, applied: &[ApplyResult]) {
+        if let Some(last) = applied.last() {
+            self.in_flight.applied(last.zxid);
+            self.growth.on_applied(last.zxid);
+        }
+        for outcome in applied.iter().flat_map(|applied| applied.outcomes.iter()) {
+            if let Outcome::SessionClosed(session) = outcome {
+                self.tracker.remove(*session);
+                self.holders.on_session_closed(*session);
+            }
+        }
+    }
+
+    /// Removes the writes of this server's clients: those that are proposed, and those that are deferred. The first have no
+    /// bodies, since nobody dismisses a leader, and so they are never sent again.
+    pub fn take_own_writes(&mut self) -> (VecDeque<ClientWrite>, VecDeque<ClientWrite>) {
+        let proposed = self.proposed.drain(..).filter(|due| due.origin != ReplyTo::Nobody).map(|due| {
+            let (TxnHeader { session, cxid: xid, .. }, op) = (due.txn.header, due.txn.body.op());
+            ClientWrite {
+                session,
+                xid,
+                origin: due.origin,
+                op,
+                body: Bytes::new(),
+                identities: Arc::default(),
+            }
+        });
+        let own = |proposal| if let PendingProposal::OwnWrite(write) = proposal { Some(write) } else { None };
+        (proposed.collect(), self.waiting.drain(..).filter_map(own).collect())
+    }
+
+    pub fn outstanding_count(&self) -> usize {
+        self.proposed.len()
+    }
+
+    /// Opens or closes the session of a proposed txn. Later requests must see that before the txn is applied.
+    fn track_session(&mut self, now: Millis, requester: Requester<'_>, txn: &TxnBody) {
+        match txn {
+            TxnBody::CreateSession { timeout_ms } => {
+                let timeout = Millis(u64::try_from(*timeout_ms).unwrap_or(0));
+                self.tracker.open(now, requester.session, timeout, requester.server);
+            }
+            TxnBody::CloseSession { .. } => self.tracker.close(requester.session),
+            TxnBody::Error { .. }
+            | TxnBody::Create(_)
+            | TxnBody::Delete { .. }
+            | TxnBody::SetData(_)
+            | TxnBody::SetAcl { .. }
+            | TxnBody::Check { .. }
+            | TxnBody::Multi(_) => {}
+        }
+    }
+
+    pub fn shrink_queues(&mut self) {
+        self.proposed.shrink_to_fit();
+        self.in_flight.shrink_if_empty();
+    }
+}
+
+impl Replica {
+    /// Starts to order writes. Ephemeral nodes without a session are deleted by txns, so that all servers delete them.
+    pub(crate) fn start_leading(&mut self, now: Now) {
+        let leading = self.service.tree.read(|tree| Leading::new(now.mono, &self.settings, tree));
+        self.role = ServingRole::Leading(Box::new(leading));
+        self.update_quorum_space();
+        self.update_growth_limit();
+
+        // As in ZooKeeper, replies carry the zxid at which the epoch begins until its first txn is applied.
+        if let ServerState::Leading(epoch) = self.status.current() {
+            self.service.tree.write(|tree| tree.begin_epoch(epoch));
+        }
+
+        // This txn precedes all others. If it is lost with its leader, so are they, and the next leader repeats it.
+        if self.settings.closes_root == Switch::On && self.service.tree.read(is_new) {
+            self.submit(now, PendingProposal::CloseRoot);
+        }
+        self.close_expired(now);
+    }
+
+    /// Closes expired sessions, and deletes containers and TTL nodes that are due.
+    pub(crate) fn on_leading_tick(&mut self, now: Now) {
+        self.update_growth_limit();
+        let ServingRole::Leading(leading) = &mut self.role else { return };
+        leading.last_tick = now.mono;
+        self.close_expired(now);
+
+        // Reaping can wait, so it neither uses the last free space nor adds to the deferred proposals.
+        let may_reap = self.disk_room() == WriteRoom::All && self.zab.next_zxid().is_some();
+        let (ServingRole::Leading(leading), true) = (&mut self.role, may_reap) else { return };
+        for path in leading.reaper.poll(now, &self.service.tree) {
+            self.submit(now, PendingProposal::DeleteExpired(path));
+        }
+    }
+
+    /// Proposes the end of a portion of the expired sessions, once the previous portion is applied. So expiry advances
+    /// as fast as the ensemble commits, and no queue of it forms in front of clients' writes or of pings.
+    fn close_expired(&mut self, now: Now) {
+        let ServingRole::Leading(leading) = &self.role else { return };
+        let is_pending =
+            leading.proposed.front().is_some_and(|due| due.txn.header.zxid <= leading.expiry_portion_end);
+        if is_pending || self.disk_room() == WriteRoom::Nothing {
+            return; // with a full disk, sessions expire once there is space for their txns
+        }
+
+        // An expired session refuses requests, so it is taken only if its end can be proposed at once.
+        let mut work = 0;
+        while work < CLOSE_PORTION
+            && let ServingRole::Leading(leading) = &mut self.role
+            && let Some(zxid) = self.zab.next_zxid()
+        {
+            // Orphans are closed like expired sessions, so that every server deletes their nodes by the same txn.
+            let expired = leading.tracker.pop_expired(leading.last_tick);
+            let Some(session) = expired.or_else(|| leading.orphans.pop_front()) else { return };
+            leading.expiry_portion_end = zxid;
+            self.service.meters.sessions_expired.add(u64::from(expired.is_some()));
+            work += self.service.tree.read(|tree| close_cost(tree, session));
+
+            let requester = Requester { session, server: self.settings.zab.id, identities: &[] };
+            let (request, origin) = (PrepRequest::CloseSession, ReplyTo::Nobody);
+            self.propose(now, ProposalRequest { requester, cxid: 0, request, origin });
+        }
+    }
+
+    fn update_growth_limit(&mut self) {
+        if let ServingRole::Leading(leading) = &mut self.role
+            && self.settings.memory.refuses_growth
+        {
+            leading.growth.set_memory_limit(self.zab.quorum_memory_limit());
+        }
+    }
+
+    /// Returns whether a change would be proposed at once. Overtaking a deferred one would break its client's order.
+    #[inline]
+    pub(crate) fn can_propose(&self) -> bool {
+        matches!(&self.role, ServingRole::Leading(leading) if leading.waiting.is_empty())
+            && self.zab.next_zxid().is_some()
+    }
+
+    /// Proposes a change, or defers it.
+    pub(crate) fn submit(&mut self, now: Now, proposal: PendingProposal) {
+        if self.can_propose() {
+            self.propose_pending(now, proposal);
+        } else if let ServingRole::Leading(leading) = &mut self.role {
+            leading.waiting.push_back(proposal);
+        }
+    }
+
+    /// Proposes a portion of the deferred changes if this server can propose again, and continues with expiry. The
+    /// commit of a portion is the next step.
+    pub(crate) fn resume(&mut self, now: Now) {
+        for _ in 0..DEFERRED_PORTION {
+            let ServingRole::Leading(leading) = &mut self.role else { return };
+            let Some(proposal) = leading.waiting.pop_front_if(|_| self.zab.next_zxid().is_some()) else {
+                break;
+            };
+            self.propose_pending(now, proposal);
+        }
+        self.close_expired(now);
+    }
+
+    /// Extends the sessions whose activity a learner has reported.
+    pub(crate) fn on_learner_touched(&mut self, now: Now, sessions: &[(SessionId, i32)]) {
+        let ServingRole::Leading(leading) = &mut self.role else { return };
+        for (session, timeout_ms) in sessions {
+            let timeout = Millis(u64::try_from(*timeout_ms).unwrap_or(0));
+            leading.tracker.touch(now.mono, *session, timeout);
+        }
+    }
+}
+
+/// Returns whether no client has used a tree. A snapshot from the start of an epoch has no counter in its zxid, so the
+/// content is checked, too.
+fn is_new(tree: &Tree) -> bool {
+    let root = tree.node("/").expect("the root always exists");
+    let stat = root.stat_persisted();
+    let is_untouched =
+        root.child_count() == 1 && (stat.version, stat.aversion, stat.pzxid) == (0, 0, Zxid::ZERO);
+    tree.zxid().counter() == 0 && tree.sessions().is_empty() && is_untouched
+}

@@ -1,0 +1,177 @@
+//! Which connection holds a session: the leader's tickets, and the txns that tell later epochs of a move.
+//!
+//! Invariants:
+//! * a resume always gets its session, and no claim of an older connection takes it away;
+//! * if a session has left a holder of this epoch, the move is proposed before its next write or sync, and at once
+//!   unless the disks are nearly full.
+//!
+//! See also: the reasons (`docs/internals/replication.md`), the claims themselves (`pause`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::proto::ErrorCode;
+use crate::replica::event::CloseMode;
+use crate::replica::machine::Replica;
+use crate::replica::prepare::Switch;
+use crate::replica::roles::lead::PendingProposal;
+use crate::replica::roles::role::ServingRole;
+use crate::tree::{Txn, TxnBody};
+use quorate_base::{Epoch, Millis, Now, ServerId, SessionId};
+use quorate_zab::{Claim, Ticket, WriteRoom};
+
+/// The xid of a move is `i32::MIN` plus its ticket's number. Up to this number it stays far from the xids of clients, so no
+/// learner takes the txn for that of a forwarded write.
+const NUMBER_MAX: u32 = 1 << 30;
+
+/// A leader's record of the sessions that were resumed or claimed in its epoch.
+#[derive(Debug, Default)]
+pub(crate) struct SessionHolders {
+    holders: BTreeMap<SessionId, Holder>,
+    unlogged_moves: BTreeSet<SessionId>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Holder {
+    ticket: Ticket,
+    /// The ticket with which a kept connection has claimed the session; `None` if the holder has opened or resumed it.
+    claimed_with: Option<Ticket>,
+}
+
+impl SessionHolders {
+    pub fn on_session_closed(&mut self, session: SessionId) {
+        self.holders.remove(&session);
+        self.unlogged_moves.remove(&session);
+    }
+
+    /// Returns the claimant's ticket if it gets the session, which the server `owner` has had so far.
+    fn decide(
+        &mut self,
+        epoch: Epoch,
+        session: SessionId,
+        owner: Option<ServerId>,
+        claim: Claim,
+    ) -> Option<Ticket> {
+        let holder = owner.map(|_| self.holders.get(&session).copied().unwrap_or_default());
+        let claimed_with = match (claim, holder) {
+            (Claim::Resume { .. }, _) => None,
+            (Claim::Kept(ticket), None) => Some(ticket),
+            (Claim::Kept(ticket), Some(holder)) if ticket == holder.ticket => return Some(ticket),
+            (Claim::Kept(ticket), Some(Holder { claimed_with: Some(older), .. }))
+                if older < ticket && ticket.epoch < epoch =>
+            {
+                Some(ticket)
+            }
+            (Claim::Kept(_), Some(_)) => return None,
+        };
+
+        let number = holder.map_or(1, |holder| NUMBER_MAX.min(holder.ticket.number + 1));
+        let ticket = Ticket { epoch, number };
+        self.holders.insert(session, Holder { ticket, claimed_with });
+        self.unlogged_moves.extend(holder.map(|_| session));
+        Some(ticket)
+    }
+
+    /// Returns the xid of the txn that must precede the session's next request; `None` if none is needed.
+    #[inline]
+    fn take_move(&mut self, session: SessionId) -> Option<i32> {
+        let holder = self.holders.get(&self.unlogged_moves.take(&session)?)?;
+        Some(i32::MIN.wrapping_add_unsigned(holder.ticket.number))
+    }
+}
+
+impl Replica {
+    /// Leader: decides a claim for a connection of `server`. Returns the connection's ticket if it gets the session.
+    pub(crate) fn decide_claim(
+        &mut self,
+        now: Now,
+        server: ServerId,
+        session: SessionId,
+        claim: Claim,
+    ) -> Option<Ticket> {
+        let ServingRole::Leading(leading) = &mut self.role else { return None };
+        if !leading.tracker.is_alive(session) {
+            return None;
+        }
+        let (epoch, owner) = (self.zab.epochs().current, leading.tracker.owner(session));
+        let ticket = leading.holders.decide(epoch, session, owner, claim)?;
+
+        // The client of a kept connection may be dead, so only a resume counts as traffic.
+        if let Claim::Resume { timeout_ms } = claim {
+            leading.tracker.reopen(now.mono, session, Millis(u64::try_from(timeout_ms).unwrap_or(0)), server);
+        } else {
+            leading.tracker.set_owner(session, server);
+        }
+
+        // Clients whose locks are refused for space reconnect again and again, which must not use up the reserve.
+        if self.disk_room() == WriteRoom::All {
+            self.log_move(now, session);
+        }
+        Some(ticket)
+    }
+
+    /// Leader: proposes the session's last move, unless the log has it. Precedes each write and sync.
+    #[inline]
+    pub(crate) fn log_move(&mut self, now: Now, session: SessionId) {
+        if let ServingRole::Leading(leading) = &mut self.role
+            && let Some(xid) = leading.holders.take_move(session)
+            && self.settings.keeps_connections == Switch::On
+            && !self.is_standalone()
+        {
+            self.submit(now, PendingProposal::Move { session, xid });
+        }
+    }
+
+    /// Marks a connection if this txn records that a later one has its session. As in ZooKeeper, it stays open until it
+    /// writes, or until the leader changes.
+    #[inline]
+    pub(crate) fn mark_if_superseded(&mut self, txn: &Txn) {
+        let moved_to = Ticket { epoch: txn.header.zxid.epoch(), number: txn.header.cxid.abs_diff(i32::MIN) };
+        if matches!(txn.body, TxnBody::Error { err } if err == ErrorCode::SessionMoved.as_wire())
+            && moved_to.number <= NUMBER_MAX
+            && let Some(conn) = self.clients.conn_of(txn.header.session)
+            && self.clients.client(conn).and_then(|client| client.ticket).is_some_and(|own| own < moved_to)
+        {
+            self.clients.on_superseded(conn);
+            if self.is_paused() {
+                self.drop_client(conn, CloseMode::Graceful);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SESSION: SessionId = SessionId(7);
+    const RESUME: Claim = Claim::Resume { timeout_ms: 4_000 };
+
+    fn kept(epoch: u32, number: u32) -> Claim {
+        Claim::Kept(Ticket { epoch: Epoch(epoch), number })
+    }
+
+    /// Decides claims in epoch 2. Returns the number of each ticket, and whether a move must be logged.
+    fn decide<const N: usize>(claims: [Claim; N]) -> ([Option<u32>; N], bool) {
+        let (mut holders, mut owner) = (SessionHolders::default(), None);
+        let tickets =
+            claims.map(|claim| holders.decide(Epoch(2), SESSION, owner.replace(ServerId(1)), claim));
+        (tickets.map(|ticket| Some(ticket?.number)), holders.take_move(SESSION).is_some())
+    }
+
+    #[test]
+    fn resume_outranks_a_claim_in_either_order() {
+        assert_eq!(decide([RESUME, kept(1, 9)]), ([Some(1), None], false));
+        assert_eq!(decide([kept(1, 9), RESUME, kept(2, 1)]), ([Some(1), Some(2), None], true));
+    }
+
+    #[test]
+    fn later_connection_of_the_previous_epoch_wins_in_either_order() {
+        assert_eq!(decide([kept(1, 2), kept(1, 1), kept(1, 2)]), ([Some(1), None, None], false));
+        assert_eq!(decide([kept(1, 1), kept(1, 2), kept(2, 1)]), ([Some(1), Some(2), None], true));
+    }
+
+    #[test]
+    fn holder_keeps_its_ticket_on_another_link() {
+        assert_eq!(decide([kept(0, 0), kept(2, 1)]), ([Some(1), Some(1)], false));
+    }
+}

@@ -1,0 +1,10 @@
+//! When members restart, and in which order: rollouts, repairs, and the checks before them.
+
+pub(crate) mod balance;
+pub(crate) mod disruption;
+pub(crate) mod repair;
+pub(crate) mod restart_gate;
+pub(crate) mod rollout;
+pub(crate) mod stranded;
+pub(crate) mod upgrade_slot;
+pub(crate) mod version;
