@@ -26,7 +26,7 @@ use crate::status::loopback;
 use crate::status::server_info::{Role, ServerReply, WAIT};
 use quorate_api::http::{self, AnyStream, Reply};
 use quorate_api::refusal::KnownRefusal;
-use quorate_api::report::{HISTORY_HEADER, MemberDocument};
+use quorate_api::report::{LINEAGE_HEADER, MemberDocument};
 use quorate_client::transport::Transport;
 use quorate_security::{HandshakeError, HandshakeFault};
 
@@ -242,7 +242,7 @@ impl AdminPort {
             {
                 take(&chunk)?;
             }
-            Ok(reply.head.headers.get(HISTORY_HEADER).and_then(|value| Lineage::parse(value.to_str().ok()?)))
+            Ok(reply.head.headers.get(LINEAGE_HEADER).and_then(|value| Lineage::parse(value.to_str().ok()?)))
         };
         download.await.with_context(|| format!("cannot take a snapshot of {}", self.host))
     }

@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use quorate_base::{
-    Branch, DiskCondition, EnsembleConfig, Epoch, HistoryId, Origin, Recovered, SourceRecord, Zxid,
+    Branch, DiskCondition, EnsembleConfig, Epoch, LineageId, Origin, Recovered, SourceRecord, Zxid,
 };
 use quorate_core::replica::Settings;
 use quorate_core::replica::membership::{EffectiveMembership, MembershipSource};
@@ -149,7 +149,7 @@ impl MemberDisk {
 
         let condition = match stored {
             _ if membership.lost.is_some() => DiskCondition::Damaged,
-            DiskCondition::Whole if tree.zxid() <= Zxid::ZERO => DiskCondition::Empty,
+            DiskCondition::Complete if tree.zxid() <= Zxid::ZERO => DiskCondition::Empty,
             stored => stored,
         };
         let lost = membership.lost.map(|version| format!("its membership of version {version} is lost"));
@@ -189,7 +189,7 @@ impl MemberDisk {
         })
     }
 
-    /// Replaces the history with one snapshot of all that is usable of it, as a new and whole history in this epoch or a later
+    /// Replaces the history with one snapshot of all that is usable of it, as a new and complete history in this epoch or a later
     /// one. A standby leaves its source.
     pub fn begin_epoch(&self, epoch: Epoch) -> Result<Restored, Error> {
         let (disk, layout) = (&*self.disk, &self.layout);
@@ -237,7 +237,7 @@ impl MemberDisk {
         tree: &mut Tree,
         saved: SavedTree,
         options: RestoreOptions,
-    ) -> Result<(Zxid, HistoryId), Error> {
+    ) -> Result<(Zxid, LineageId), Error> {
         preview(&*self.disk, &self.layout, options.apply(tree, saved))
     }
 

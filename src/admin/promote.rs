@@ -185,7 +185,8 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
 
         // The standby with the most txns is first, so that every quorum of the first election includes it. Those
         // without a complete disk have no vote, and join once the others report the promotion.
-        reachable.retain(|(standby, _)| standby.phase != StandbyPhase::Promoted && standby.has_whole_disk());
+        reachable
+            .retain(|(standby, _)| standby.phase != StandbyPhase::Promoted && standby.has_complete_disk());
         reachable.sort_by_key(|(standby, _)| std::cmp::Reverse(standby.last_zxid));
 
         // In parallel, since each standby waits for the lost source until a timeout, while no client can write.

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use quorate_base::recovery::next_epoch;
-use quorate_base::{DiskCondition, EnsembleConfig, Epoch, HistoryId, ServerId, Zxid};
+use quorate_base::{DiskCondition, EnsembleConfig, Epoch, LineageId, ServerId, Zxid};
 use serde_json::Value;
 
 use crate::environment::Console;
@@ -89,7 +89,8 @@ impl RunningMember {
     /// Like [`RunningMember::of_report`], for a report that is known to have every key.
     pub fn of_document(place: &str, report: &MemberDocument) -> Option<RunningMember> {
         // An older server reports only whether its disk is complete, and no condition.
-        let of_older = if report.disk.complete? { DiskCondition::Whole } else { DiskCondition::Incomplete };
+        let of_older =
+            if report.disk.complete? { DiskCondition::Complete } else { DiskCondition::Incomplete };
         let disk = DiskEvidence {
             id: ServerId(report.id),
             place: place.to_owned(),
@@ -98,7 +99,7 @@ impl RunningMember {
             is_standby: report.is_standby(),
             epoch: Epoch(report.epoch),
             last: parse_zxid("lastZxid", &report.last_zxid).ok()?,
-            history: report.history.as_ref().and_then(|history| HistoryId::parse(&history.id)),
+            history: report.history.as_ref().and_then(|history| LineageId::parse(&history.id)),
             members: report.own_members().ok()?,
             proposed: report.proposed_members().ok()?,
             time: report.last_txn_time.clone().filter(|time| !time.is_empty()),
@@ -158,7 +159,7 @@ pub fn recover(
     let is_only_voter = best.members.voters().all(|voter| voter.id == id);
     let are_all_left = best.members.voters().all(|voter| disks.iter().any(|disk| disk.id == voter.id));
     let is_static = !kept.missing_lines.is_empty();
-    if !best.condition.is_whole() && (is_only_voter || is_static) || is_static && are_all_left {
+    if !best.condition.is_complete() && (is_only_voter || is_static) || is_static && are_all_left {
         return accept(kept, epoch, mode, console);
     }
 
@@ -201,7 +202,7 @@ pub fn recover(
 /// Returns whether an earlier run has made this disk the only voter, and no other disk is in a later epoch.
 fn is_recovered(disk: &DiskEvidence, all: &[DiskEvidence]) -> bool {
     let members = &disk.members;
-    disk.condition.is_whole()
+    disk.condition.is_complete()
         && members.members.len() > 1
         && *members == next_members(members, disk.id, members.version.epoch())
         && all.iter().all(|other| other.epoch <= disk.epoch)

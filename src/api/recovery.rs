@@ -12,7 +12,7 @@ use std::fmt;
 
 use quorate_base::recovery::best_remains;
 use quorate_base::{
-    DiskCondition, DiskSummary, EnsembleConfig, Epoch, HistoryId, MemberRole, ServerId, Zxid,
+    DiskCondition, DiskSummary, EnsembleConfig, Epoch, LineageId, MemberRole, ServerId, Zxid,
 };
 
 use crate::table;
@@ -43,7 +43,7 @@ pub struct DiskEvidence {
     /// The last txn in its log.
     pub last: Zxid,
     /// `None` if its history has no id.
-    pub history: Option<HistoryId>,
+    pub history: Option<LineageId>,
     /// Time of the last txn; `None` if it has none after its snapshot.
     pub time: Option<String>,
     /// The last membership that it knows.
@@ -100,7 +100,7 @@ impl DiskEvidence {
 /// Returns the condition of a disk, for tables.
 pub fn condition_name(condition: DiskCondition) -> &'static str {
     match condition {
-        DiskCondition::Whole => "complete",
+        DiskCondition::Complete => "complete",
         DiskCondition::Empty => "empty",
         DiskCondition::Restored | DiskCondition::Incomplete => "being filled",
         DiskCondition::LogLost => "log lost",
@@ -145,13 +145,13 @@ pub fn choose(disks: &[DiskEvidence]) -> Result<&DiskEvidence, String> {
     )?;
 
     // A recovery is needless if these disks can elect a leader, which loses nothing.
-    let complete = disks.iter().filter(|disk| disk.condition.is_whole()).map(|disk| disk.id).collect();
+    let complete = disks.iter().filter(|disk| disk.condition.is_complete()).map(|disk| disk.id).collect();
     if !best.members.members.is_empty() && best.memberships().all(|members| members.is_quorum(&complete)) {
         let reason = match best.is_standby {
             true => {
                 "these disks are a majority of the standbys: start them, and run `quorate promote --force`"
             }
-            false if disks.iter().any(|disk| disk.summary().has_other_history(&best.summary())) => {
+            false if disks.iter().any(|disk| disk.summary().has_other_lineage(&best.summary())) => {
                 "these disks are a quorum, but have different lineages: if their servers elect no leader, stop those whose \
                  data you do not want, and run this command without them"
             }
@@ -166,12 +166,12 @@ pub fn choose(disks: &[DiskEvidence]) -> Result<&DiskEvidence, String> {
 
 /// Returns what the kept disk lacks, as a sentence. `seen` is the highest zxid that any member is known to have had.
 pub fn possible_loss(disks: &[DiskEvidence], kept: &DiskEvidence, seen: Zxid) -> String {
-    let is_read = |id: &ServerId| disks.iter().any(|disk| disk.id == *id && disk.condition.is_whole());
+    let is_read = |id: &ServerId| disks.iter().any(|disk| disk.id == *id && disk.condition.is_complete());
     let voters = kept.memberships().flat_map(EnsembleConfig::voters).map(|voter| voter.id);
     let unread: BTreeSet<ServerId> = voters.filter(|id| !is_read(id)).collect();
     let DiskEvidence { id, last, .. } = kept;
 
-    if !kept.condition.is_whole() && kept.members.voters().all(|voter| voter.id == *id) {
+    if !kept.condition.is_complete() && kept.members.voters().all(|voter| voter.id == *id) {
         let had = if seen > *last { format!(" The disk had txns up to {seen}.") } else { String::new() };
         return format!("Writes after {last} may be missing.{had}");
     }
@@ -185,7 +185,7 @@ pub fn possible_loss(disks: &[DiskEvidence], kept: &DiskEvidence, seen: Zxid) ->
 
     let unseen = unread.iter().filter(|id| disks.iter().all(|disk| disk.id != **id));
     let unseen: Vec<String> = unseen.map(ServerId::to_string).collect();
-    if !kept.condition.is_whole() && !unseen.is_empty() {
+    if !kept.condition.is_complete() && !unseen.is_empty() {
         return format!(
             "Server {id} can read only the writes up to {last}. Servers {} may have more: compare their disks first, unless \
              they are lost.",
@@ -225,7 +225,7 @@ mod tests {
         DiskEvidence {
             id: ServerId(id),
             place: format!("zk{id}"),
-            condition: DiskCondition::Whole,
+            condition: DiskCondition::Complete,
             has_leader: false,
             is_standby: false,
             epoch: Epoch(epoch),

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 
 /// The header of a snapshot that has the `Lineage` of its history.
-pub const HISTORY_HEADER: &str = "quorate-history";
+pub const LINEAGE_HEADER: &str = "quorate-history";
 
 /// The four-letter word with which a Quorate server sends its [`MemberDocument`] on the client port.
 pub const MEMBER_WORD: &str = "memb";
@@ -57,7 +57,7 @@ pub struct MemberDocument {
     /// Why it accepts no clients, as `/readyz` says it; `None` if it does, and from an older server.
     pub reason: Option<String>,
     /// `None` if the history on its disk has no id.
-    pub history: Option<HistoryReport>,
+    pub history: Option<LineageReport>,
     pub draining: bool,
     /// Whether it has a stop signal, and runs on while the quorum needs it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -148,7 +148,7 @@ pub struct StandbyMembership {
 /// The identity of the history on a disk.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct HistoryReport {
+pub struct LineageReport {
     pub id: String,
     /// After a recovery or a promotion: the id of the earlier history, and the last txn that both have.
     pub predecessor: Option<String>,
@@ -304,8 +304,9 @@ pub struct StandbyReport {
     /// Whether it is in sync with its source.
     pub is_connected: bool,
     pub is_serving: bool,
-    /// Whether its disk has every txn that it has stored; `None` from an older server, which counts as whole.
-    pub is_whole: Option<bool>,
+    /// Whether its disk has every txn that it has stored; `None` from an older server, which counts as complete.
+    #[serde(rename = "is_whole")]
+    pub is_complete: Option<bool>,
     pub last_zxid: i64,
     /// The last proposal that the source has announced to it.
     pub last_proposed: i64,
@@ -408,8 +409,8 @@ impl StandbyReport {
         self.last_zxid > 0
     }
 
-    pub fn has_whole_disk(&self) -> bool {
-        self.has_data() && self.is_whole != Some(false)
+    pub fn has_complete_disk(&self) -> bool {
+        self.has_data() && self.is_complete != Some(false)
     }
 }
 

@@ -4,14 +4,14 @@
 
 use std::fmt;
 
-use crate::{Ancestors, Epoch, HistoryId, Lineage, ServerId, Zxid};
+use crate::{Ancestors, Epoch, Lineage, LineageId, ServerId, Zxid};
 
 /// Whether a disk has every txn that its server has acknowledged, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum DiskCondition {
     /// It has. Only such a disk has a vote.
     #[default]
-    Whole,
+    Complete,
     /// It has no data, and may replace a disk that had. Never stored.
     Empty,
     /// Its log was declared temporary, and is gone.
@@ -47,7 +47,7 @@ pub struct DiskSummary {
     /// The last txn that it has, or is known to have had; 0 for none.
     pub last: Zxid,
     /// `None` if its history has no id, or that is not reported.
-    pub history: Option<HistoryId>,
+    pub history: Option<LineageId>,
 }
 
 /// What happens to the files of a history that a snapshot replaces.
@@ -58,7 +58,7 @@ pub enum OldFiles {
     /// They stay for the tools of the past until a purge: the new history continues them.
     Archived {
         /// The id of the new history.
-        history: HistoryId,
+        history: LineageId,
         /// Their last txn that is known to be committed.
         committed: Zxid,
     },
@@ -71,14 +71,14 @@ pub enum OldFiles {
 }
 
 impl DiskCondition {
-    pub fn is_whole(self) -> bool {
-        self == DiskCondition::Whole
+    pub fn is_complete(self) -> bool {
+        self == DiskCondition::Complete
     }
 
     /// Returns the name in reports and files.
     pub fn name(self) -> &'static str {
         match self {
-            DiskCondition::Whole => "Whole",
+            DiskCondition::Complete => "Whole",
             DiskCondition::Empty => "Empty",
             DiskCondition::LogLost => "LogLost",
             DiskCondition::Restored => "Restored",
@@ -91,14 +91,14 @@ impl DiskCondition {
 
     /// Parses the text that `Display` writes.
     pub fn parse(text: &str) -> Option<DiskCondition> {
-        use DiskCondition::{Damaged, Empty, Foreign, Incomplete, LogLost, Restored, Whole, WrongTree};
+        use DiskCondition::{Complete, Damaged, Empty, Foreign, Incomplete, LogLost, Restored, WrongTree};
         if let ["Foreign", leader, epoch] = text.split(' ').collect::<Vec<_>>()[..] {
             return Some(Foreign {
                 leader: ServerId(leader.parse().ok()?),
                 epoch: Epoch(epoch.parse().ok()?),
             });
         }
-        let plain = [Whole, Empty, LogLost, Restored, Incomplete, Damaged, WrongTree];
+        let plain = [Complete, Empty, LogLost, Restored, Incomplete, Damaged, WrongTree];
         plain.into_iter().find(|condition| condition.name() == text)
     }
 }
@@ -122,20 +122,20 @@ impl DiskState {
 
 impl DiskSummary {
     /// Returns whether both histories have an id, and the ids differ.
-    pub fn has_other_history(&self, other: &DiskSummary) -> bool {
+    pub fn has_other_lineage(&self, other: &DiskSummary) -> bool {
         self.history.zip(other.history).is_some_and(|(own, other)| own != other)
     }
 
-    /// Returns the order of histories, as in an election. A disk that is not whole may lack the initial history of its
+    /// Returns the order of histories, as in an election. A disk that is not complete may lack the initial history of its
     /// current epoch, so only its txns count.
     pub fn rank(&self) -> (Epoch, Zxid) {
-        (if self.condition.is_whole() { self.epoch } else { self.last.epoch() }, self.last)
+        (if self.condition.is_complete() { self.epoch } else { self.last.epoch() }, self.last)
     }
 }
 
 impl fmt::Display for DiskSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let condition = if self.condition.is_whole() { "Complete" } else { self.condition.name() };
+        let condition = if self.condition.is_complete() { "Complete" } else { self.condition.name() };
         write!(f, "{condition} up to {} in epoch {}", self.last, self.epoch)
     }
 }

@@ -263,7 +263,7 @@ impl<T> Recovered<T> {
     pub fn last_zxid(&self) -> Zxid {
         let of_snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.zxid);
         let of_log = self.txns.last().map(|(zxid, _)| *zxid);
-        let empty = if self.state.condition.is_whole() { Zxid::ZERO } else { Zxid::NONE };
+        let empty = if self.state.condition.is_complete() { Zxid::ZERO } else { Zxid::NONE };
         of_log.or(of_snapshot).unwrap_or(empty)
     }
 }

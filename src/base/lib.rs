@@ -10,9 +10,9 @@ mod digest_algorithm;
 mod disk_state;
 pub mod durable;
 pub mod ensemble_config;
-mod history;
 pub mod id;
 pub mod identity;
+mod lineage;
 pub mod memory;
 pub mod metrics;
 pub mod path;
@@ -35,6 +35,6 @@ pub use durable::{
     RecoveredSnapshot, SnapshotBody, SourceRecord, StateDecoder, TxnBatch, Write, WriteSeq,
 };
 pub use ensemble_config::{Address, EnsembleConfig, EnsembleConfigError, Member, MemberRole, PeerAddress};
-pub use history::{Ancestors, Branch, Continuity, Fingerprint, HistoryId, Lineage, Origin};
 pub use id::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};
+pub use lineage::{Ancestors, Branch, Continuity, Fingerprint, Lineage, LineageId, Origin};
 pub use time::{LogThrottle, Millis, Now};

@@ -31,7 +31,7 @@ pub fn next_epoch(highest: Epoch) -> Epoch {
 pub fn best_voter(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<ServerId>) -> Option<ServerId> {
     let may_win = |disk: &DiskSummary| match disk.condition {
         // A disk that has never been in an epoch may be that of a new ensemble, and then proves nothing about this one.
-        DiskCondition::Whole => disk.last > Zxid::ZERO || disk.epoch > Epoch(0),
+        DiskCondition::Complete => disk.last > Zxid::ZERO || disk.epoch > Epoch(0),
         DiskCondition::LogLost | DiskCondition::Restored => true,
         // No other voter could have the txns that an administrator has cut.
         DiskCondition::Incomplete => voters.len() == 1,
@@ -50,7 +50,7 @@ pub fn assess(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<ServerI
     let is_later = |disk: &DiskSummary| match winner.map(|winner| disks[&winner]) {
         // The txns of another lineage are no reason to wait: its files are set aside.
         Some(best)
-            if matches!(disk.condition, DiskCondition::Foreign { .. }) && disk.has_other_history(&best) =>
+            if matches!(disk.condition, DiskCondition::Foreign { .. }) && disk.has_other_lineage(&best) =>
         {
             false
         }
@@ -68,20 +68,20 @@ pub fn assess(disks: &BTreeMap<ServerId, DiskSummary>, voters: &BTreeSet<ServerI
 /// Returns the disk that an administrator should keep. Each summary ends with the last txn that is usable, which on a
 /// damaged disk may be far from the last one that it had.
 pub fn best_remains(disks: &BTreeMap<ServerId, DiskSummary>) -> Option<ServerId> {
-    let whole = || disks.values().filter(|disk| disk.condition.is_whole() && disk.last > Zxid::ZERO);
+    let complete = || disks.values().filter(|disk| disk.condition.is_complete() && disk.last > Zxid::ZERO);
 
     // A wrong tree or another lineage is the last resort: any complete disk with data is better.
     let is_candidate = |disk: &DiskSummary| match disk.condition {
-        DiskCondition::WrongTree => whole().next().is_none(),
+        DiskCondition::WrongTree => complete().next().is_none(),
         // A complete disk of the same history is no better if it has never followed the leader that has left this one out.
         DiskCondition::Foreign { epoch, .. } => {
             let is_peer = |other: &DiskSummary| {
                 other.history.is_some() && other.history == disk.history && other.epoch < epoch
             };
-            disk.last > Zxid::ZERO && whole().all(is_peer)
+            disk.last > Zxid::ZERO && complete().all(is_peer)
         }
         DiskCondition::Damaged => true,
-        DiskCondition::Whole
+        DiskCondition::Complete
         | DiskCondition::Empty
         | DiskCondition::LogLost
         | DiskCondition::Restored
@@ -89,14 +89,14 @@ pub fn best_remains(disks: &BTreeMap<ServerId, DiskSummary>) -> Option<ServerId>
     };
 
     let candidates = disks.iter().filter(|(_, disk)| is_candidate(disk));
-    candidates.max_by_key(|(id, disk)| (disk.rank(), disk.condition.is_whole(), **id)).map(|(id, _)| *id)
+    candidates.max_by_key(|(id, disk)| (disk.rank(), disk.condition.is_complete(), **id)).map(|(id, _)| *id)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::HistoryId;
-    use DiskCondition::{Damaged, Empty, Foreign, Incomplete, LogLost, Whole, WrongTree};
+    use crate::LineageId;
+    use DiskCondition::{Complete, Damaged, Empty, Foreign, Incomplete, LogLost, WrongTree};
 
     /// Assesses the disks of servers 1, 2, …, with their last txns in epoch 1. The first three are voters.
     fn verdict(disks: &[(DiskCondition, u32)]) -> Verdict {
@@ -110,18 +110,18 @@ mod tests {
     }
 
     #[test]
-    fn recovery_starts_by_itself_only_with_a_whole_or_temporary_winner() {
-        assert_eq!(verdict(&[(Whole, 9), (Empty, 0), (Damaged, 9)]), Verdict::Continue(ServerId(1)));
+    fn recovery_starts_by_itself_only_with_a_complete_or_temporary_winner() {
+        assert_eq!(verdict(&[(Complete, 9), (Empty, 0), (Damaged, 9)]), Verdict::Continue(ServerId(1)));
         assert_eq!(verdict(&[(LogLost, 4), (LogLost, 7), (Empty, 0)]), Verdict::Continue(ServerId(2)));
         assert_eq!(verdict(&[(Incomplete, 4)]), Verdict::Continue(ServerId(1)));
         assert_eq!(verdict(&[(Damaged, 9), (WrongTree, 8), (Incomplete, 3)]), Verdict::NeedsCommand);
-        assert_eq!(verdict(&[(Whole, 0), (Empty, 0), (Empty, 0)]), Verdict::NoData);
+        assert_eq!(verdict(&[(Complete, 0), (Empty, 0), (Empty, 0)]), Verdict::NoData);
     }
 
     #[test]
     fn later_txns_on_any_disk_of_the_same_history_need_manual_recovery() {
-        assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (Damaged, 6)]), Verdict::NeedsCommand);
-        assert_eq!(verdict(&[(Whole, 5), (Empty, 0), (Empty, 0), (Whole, 6)]), Verdict::NeedsCommand);
+        assert_eq!(verdict(&[(Complete, 5), (Empty, 0), (Damaged, 6)]), Verdict::NeedsCommand);
+        assert_eq!(verdict(&[(Complete, 5), (Empty, 0), (Empty, 0), (Complete, 6)]), Verdict::NeedsCommand);
     }
 
     #[test]
@@ -130,7 +130,7 @@ mod tests {
             condition,
             epoch: Epoch(1),
             last: Zxid::new(Epoch(1), counter),
-            history: id.map(HistoryId),
+            history: id.map(LineageId),
         };
         let (one, two) = (ServerId(1), ServerId(2));
         for (id, left_out_in, expected, kept) in [
@@ -140,7 +140,7 @@ mod tests {
             (None, 1_001, Verdict::NeedsCommand, one),
         ] {
             let foreign = Foreign { leader: one, epoch: Epoch(left_out_in) };
-            let disks = BTreeMap::from([(one, disk(Whole, 5, Some(7))), (two, disk(foreign, 6, id))]);
+            let disks = BTreeMap::from([(one, disk(Complete, 5, Some(7))), (two, disk(foreign, 6, id))]);
             assert_eq!((assess(&disks, &[one, two].into()), best_remains(&disks)), (expected, Some(kept)));
         }
     }

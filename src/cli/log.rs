@@ -253,7 +253,7 @@ fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<()
         Some(zxid) => say!("a start loads snapshot {zxid} and replays {count} txns")?,
         None => say!("a start finds no snapshot and replays {count} txns")?,
     }
-    if !condition.is_whole() {
+    if !condition.is_complete() {
         say!(
             "the disk is {}: a member has no vote until it has synchronized with a leader",
             condition.name()

@@ -17,14 +17,14 @@ use crate::error::Error;
 use crate::layout::{NamedFile, list_files, list_snapshots, zxid_in_name};
 use crate::snapshot::compress::split_suffix;
 use crate::state::record::StateRecord;
-use quorate_base::{HistoryId, OldFiles, Zxid};
+use quorate_base::{LineageId, OldFiles, Zxid};
 
 pub(crate) const PREFIX: &str = "quorate-archive.";
 
 /// What the names of the files of one replacement have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ArchiveLabel {
-    pub history: HistoryId,
+    pub history: LineageId,
     /// The last txn that is known to be committed. A log may have later ones, which must not be read.
     pub committed: Zxid,
     /// The snapshot that replaced the files. The txns after `committed` and up to this one are unknown.
@@ -69,7 +69,7 @@ impl ArchiveLabel {
     fn parse(text: &str) -> Option<ArchiveLabel> {
         let [history, committed, successor] = text.split('-').collect::<Vec<_>>()[..] else { return None };
         let (committed, successor) = (zxid_in_name(committed, "")?, zxid_in_name(successor, "")?);
-        Some(ArchiveLabel { history: HistoryId::parse(history)?, committed, successor })
+        Some(ArchiveLabel { history: LineageId::parse(history)?, committed, successor })
     }
 }
 

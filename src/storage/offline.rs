@@ -231,7 +231,7 @@ pub fn check_truncation(disk: &dyn Disk, order: &Truncation, data_dir: Option<&P
     }
 }
 
-/// Truncates a log file in place, if [`check_truncation`] allows it. The disk is no longer whole afterwards.
+/// Truncates a log file in place, if [`check_truncation`] allows it. The disk is no longer complete afterwards.
 pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Error> {
     check_truncation(disk, order, None)?;
     let dir = parent(&order.path);
@@ -240,11 +240,11 @@ pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Erro
     // The state may be in another directory, so the marker stays with the log. Earlier releases know only the refusal.
     let marker = dir.join(CUT_MARKER);
     replace_file(disk, &marker, b"").map_err(Error::io("write", &marker))?;
-    if epochs::are_in(disk, dir) && load_refusal(disk, dir)?.is_whole() {
+    if epochs::are_in(disk, dir) && load_refusal(disk, dir)?.is_complete() {
         store_refusal(disk, dir, DiskCondition::Incomplete)?;
     }
 
-    // The marker is durable before the log gets shorter, so that a crash cannot leave a cut log that counts as whole.
+    // The marker is durable before the log gets shorter, so that a crash cannot leave a cut log that counts as complete.
     truncate_file(disk, &order.path, order.end)
 }
 
@@ -348,7 +348,7 @@ mod tests {
         assert_eq!(disk.read(Path::new("/data/myid")).unwrap(), b"7\n");
         let careful = Options { db_autocreate: false, ..Options::default() };
         let (store, found) = open(&disk, layout(), careful);
-        assert!(found.state.condition.is_whole(), "the server looks where the mark was made");
+        assert!(found.state.condition.is_complete(), "the server looks where the mark was made");
         let again = initialize(&disk, &layout(), ServerId(8), ExistingData::Remove).unwrap_err();
         assert!(matches!(again, Error::Locked { .. }), "{again}");
         drop(store);

@@ -35,7 +35,7 @@ pub(super) struct ZabContext {
     /// `None` unless this server follows another ensemble, or has joined it without a vote.
     pub(super) standby: Option<Standby>,
     pub(super) disk: OwnDisk,
-    pub(super) history: LogTail,
+    pub(super) log_tail: LogTail,
     pub(super) rest: RestTimer,
     pub(super) membership: Membership,
     pub(super) links: Links,
@@ -53,13 +53,13 @@ impl ZabContext {
         settings: Settings,
         now: Now,
         disk: OwnDisk,
-        history: LogTail,
+        log_tail: LogTail,
         membership: Membership,
         seed: u64,
     ) -> ZabContext {
         let vote = Vote {
             leader: settings.id,
-            zxid: history.last(),
+            zxid: log_tail.last(),
             round: 0,
             epoch: raw_epoch(disk.epochs().current),
         };
@@ -72,7 +72,7 @@ impl ZabContext {
             effects: Effects::default(),
             standby: None,
             disk,
-            history,
+            log_tail,
             rest: RestTimer::default(),
             membership,
             links: Links::default(),
@@ -191,14 +191,14 @@ impl ZabContext {
     pub(super) fn deliver(&mut self) {
         Standby::commit_up_to_promotion(self);
         let (last, ahead_bytes_max) = (Standby::delivery_limit(self), self.ahead_bytes_max());
-        let due = self.history.deliver(last, ahead_bytes_max, self.delivery.portion_mut());
+        let due = self.log_tail.deliver(last, ahead_bytes_max, self.delivery.portion_mut());
         if !due.is_empty() {
             self.effects.emit(ZabEvent::Deliver(due));
         }
 
         // A standby completes a sync only while a quorum of standbys reports. Otherwise the others may have been
         // promoted without it, and have later writes.
-        let delivered = self.history.delivered();
+        let delivered = self.log_tail.delivered();
         while Standby::has_quorum(self)
             && let Some(completion) = self.delivery.pop_completion(delivered)
         {
@@ -208,7 +208,7 @@ impl ZabContext {
 
     /// Whether the tree has every txn that is known to be committed.
     pub(super) fn has_delivered_all(&self) -> bool {
-        self.history.delivered() >= self.history.committed()
+        self.log_tail.delivered() >= self.log_tail.committed()
     }
 
     /// Reports the end of a sync or a renewal of this server once everything up to `after` is delivered.
@@ -220,7 +220,7 @@ impl ZabContext {
     /// Drops pending syncs, which only a serving role can complete.
     pub(super) fn stop_serving(&mut self) {
         self.delivery.drop_completions();
-        self.history.pin(None);
+        self.log_tail.pin(None);
         self.standby.iter_mut().for_each(Standby::on_serving_stopped);
     }
 
@@ -270,7 +270,7 @@ impl ZabContext {
     pub(super) fn load_proposed_from_log(&mut self) -> bool {
         let version = self.membership.last_seen().version;
         let logged: Vec<EnsembleConfig> =
-            self.history.reconfigs_after(version).filter_map(membership_of).collect();
+            self.log_tail.reconfigs_after(version).filter_map(membership_of).collect();
         let mut is_any = false;
         for ensemble in logged {
             is_any |= self.membership.propose(ensemble);

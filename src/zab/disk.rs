@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //! * only a complete disk is counted, except for the winner of a recovery;
-//! * a disk that is not whole gets nothing but a leader's snapshot, and is whole again only with that leader's epoch;
+//! * a disk that is not complete gets nothing but a leader's snapshot, and is complete again only with that leader's epoch;
 //! * files are deleted or archived only if the leader's history is known to continue them.
 //!
 //! See also: the conditions (`docs/internals/disks.md`), their proof (`quorate-storage`).
@@ -16,7 +16,7 @@ use crate::codec::packet::Packet;
 use crate::election::bootstrap_vote::BootstrapVote;
 use crate::election::vote::{Vote, raw_epoch};
 use quorate_base::{
-    Ancestors, Branch, Continuity, DiskCondition, DiskState, DiskSummary, Epoch, Epochs, HistoryId, Lineage,
+    Ancestors, Branch, Continuity, DiskCondition, DiskState, DiskSummary, Epoch, Epochs, Lineage, LineageId,
     MemberRole, Millis, OldFiles, Origin, ServerId, SnapshotBody, Write, Zxid,
 };
 
@@ -82,8 +82,8 @@ impl OwnDisk {
         self.state.condition
     }
 
-    pub(super) fn is_whole(&self) -> bool {
-        self.state.condition.is_whole()
+    pub(super) fn is_complete(&self) -> bool {
+        self.state.condition.is_complete()
     }
 
     /// Whether the files are intact and the tree is right, so that a server without peers may continue them.
@@ -107,7 +107,7 @@ impl OwnDisk {
     /// Lets a disk without data vote, since the ensemble is new.
     pub(super) fn allow_vote(&mut self) {
         if self.state.condition == DiskCondition::Empty {
-            self.state.condition = DiskCondition::Whole;
+            self.state.condition = DiskCondition::Complete;
         }
         self.bootstrap = BootstrapVote::Allowed;
     }
@@ -116,14 +116,14 @@ impl OwnDisk {
 impl ZabContext {
     /// This disk, as the other servers compare it.
     pub(super) fn disk_summary(&self) -> DiskSummary {
-        let last = self.history.last().max(self.disk.reached);
+        let last = self.log_tail.last().max(self.disk.reached);
         let history = self.disk.lineage().map(|lineage| lineage.id);
         DiskSummary { condition: self.disk.condition(), epoch: self.disk.epochs().current, last, history }
     }
 
     /// Whether this server is counted in an election and in the epoch of its winner.
     pub(super) fn has_vote(&self) -> bool {
-        self.disk.is_whole() || self.peers.mandate().is_some()
+        self.disk.is_complete() || self.peers.mandate().is_some()
     }
 
     /// This server's vote for itself.
@@ -131,7 +131,7 @@ impl ZabContext {
         let unknown = i64::MIN;
         let epoch = raw_epoch(self.disk_summary().rank().0);
         let (zxid, round) = if self.has_vote() {
-            (self.history.last(), self.search.round())
+            (self.log_tail.last(), self.search.round())
         } else {
             (Zxid::NONE, ROUND_WITHOUT_VOTE)
         };
@@ -160,10 +160,10 @@ impl ZabContext {
     /// candidate may have chosen the same one.
     pub(super) fn epoch_reply(&self, leader: ServerId, epoch: Epoch) -> Packet {
         let is_new_epoch = epoch > self.disk.epochs().accepted;
-        if self.disk.is_whole() {
+        if self.disk.is_complete() {
             return Packet::AckEpoch {
                 current: is_new_epoch.then_some(self.disk.epochs().current),
-                last: self.history.last(),
+                last: self.log_tail.last(),
             };
         }
 
@@ -209,14 +209,14 @@ impl ZabContext {
     /// Whether this voter knows that it has applied a txn after `zxid`. The start of an epoch is not a txn.
     pub(super) fn has_applied_after(&self, zxid: Zxid) -> bool {
         let is_later = |applied: Zxid| applied > zxid && applied.counter() > 0;
-        self.is_voter() && (is_later(self.disk.last_applied) || is_later(self.history.delivered()))
+        self.is_voter() && (is_later(self.disk.last_applied) || is_later(self.log_tail.delivered()))
     }
 
     /// Records that a leader goes back to `zxid`, below an applied txn, so that its snapshot sets these files aside.
     pub(super) fn on_applied_txns_missing(&mut self, from: LeaderEpoch, zxid: Zxid) {
         if !matches!(self.disk.condition(), DiskCondition::Foreign { .. }) {
             warn!(
-                leader = %from.leader, %zxid, applied = %self.disk.last_applied.max(self.history.delivered()),
+                leader = %from.leader, %zxid, applied = %self.disk.last_applied.max(self.log_tail.delivered()),
                 "the leader goes back below txns that this server has applied: its files will be set aside"
             );
         }
@@ -231,7 +231,7 @@ impl ZabContext {
              (epoch {}, last zxid {}). To join with the ensemble's data, stop this server, move the directory version-2 out of \
              dataDir and dataLogDir, and start it",
             self.disk.epochs().current,
-            self.history.last()
+            self.log_tail.last()
         ))
     }
 
@@ -258,7 +258,7 @@ impl ZabContext {
         // A leader that has just restarted sends an old tree, and the txns after it. Nothing is missing then, but the copy
         // is kept all the same, since those txns may not arrive.
         let goes_back = self.has_applied_after(zxid) && self.disk.is_usable();
-        let applied = self.disk.last_applied.max(self.history.delivered());
+        let applied = self.disk.last_applied.max(self.log_tail.delivered());
         if goes_back && !self.peers.has_reported_txn(from.leader, applied) {
             self.on_applied_txns_missing(from, zxid);
         }
@@ -279,7 +279,7 @@ impl ZabContext {
         // Until the txns after the tree are durable, too, this disk may lack what its server has acknowledged.
         if old == OldFiles::Replaced {
             self.give_up_vote(DiskCondition::Foreign { leader: from.leader, epoch: from.epoch });
-        } else if zxid < self.history.last() || self.disk.condition() == DiskCondition::Empty {
+        } else if zxid < self.log_tail.last() || self.disk.condition() == DiskCondition::Empty {
             self.give_up_vote(DiskCondition::Incomplete);
         }
 
@@ -288,14 +288,14 @@ impl ZabContext {
             self.set_lineage(None, Ancestors::default());
         }
 
-        // The snapshot replaces damaged or foreign files, but does not make the disk whole: `on_in_epoch` does that,
+        // The snapshot replaces damaged or foreign files, but does not make the disk complete: `on_in_epoch` does that,
         // after NEWLEADER.
         let (body, digest) = snapshot;
         let seq = self.effects.write(Write::Replace { zxid, body, digest, old });
-        self.history.replace(zxid, seq);
+        self.log_tail.replace(zxid, seq);
 
         let condition = match self.disk.condition() {
-            intact @ (DiskCondition::Whole | DiskCondition::LogLost | DiskCondition::Restored) => intact,
+            intact @ (DiskCondition::Complete | DiskCondition::LogLost | DiskCondition::Restored) => intact,
             DiskCondition::Empty
             | DiskCondition::Incomplete
             | DiskCondition::Damaged
@@ -344,7 +344,7 @@ impl ZabContext {
     fn continued_files(&self, lineage: Option<Lineage>, zxid: Zxid, applied: Zxid) -> OldFiles {
         // An epoch has one sequence of txns, so a log that ends in that of the snapshot agrees with the snapshot. Any
         // other log may end with proposals that a later leader has dropped.
-        let last = self.history.last();
+        let last = self.log_tail.last();
         let committed = if last.epoch() == zxid.epoch() { last } else { applied }.min(zxid);
 
         // No tool asks a guest for the past.
@@ -370,19 +370,19 @@ impl ZabContext {
         }
     }
 
-    /// Makes the disk whole, after the writes of a leader's history and epoch.
+    /// Makes the disk complete, after the writes of a leader's history and epoch.
     pub(super) fn on_in_epoch(&mut self) {
-        if !self.disk.is_whole() {
+        if !self.disk.is_complete() {
             info!("this disk has the ensemble's data");
         }
-        self.store_state(DiskState { condition: DiskCondition::Whole, ..self.disk.state.clone() });
+        self.store_state(DiskState { condition: DiskCondition::Complete, ..self.disk.state.clone() });
         self.disk.bootstrap = BootstrapVote::Allowed;
         self.peers.end_recovery();
     }
 
     /// The lineage of the history that this server continues as the leader of the epoch after `promised`.
     pub(super) fn lineage_as_leader(&mut self, promised: Epoch) -> Lineage {
-        let (own, last) = (self.disk.lineage(), self.history.last());
+        let (own, last) = (self.disk.lineage(), self.log_tail.last());
         let branch = Branch { predecessor: own.map(|own| own.id), zxid: last };
 
         // Each candidate after a promotion derives the same id, so one that fails leaves no foreign disk behind.
@@ -392,7 +392,7 @@ impl ZabContext {
             let parts =
                 [branch.predecessor.map_or(0, |id| id.0), self.disk.epoch_min().0.into(), members.into()];
             return Lineage {
-                id: HistoryId::derive(parts),
+                id: LineageId::derive(parts),
                 epoch: self.disk.epoch_min(),
                 origin: Origin::Promotion(branch),
             };
@@ -405,7 +405,7 @@ impl ZabContext {
             None if last > Zxid::ZERO => Origin::Unknown,
             None => Origin::Empty,
         };
-        Lineage { id: HistoryId(self.rng.next_u64()), epoch: promised, origin }
+        Lineage { id: LineageId(self.rng.next_u64()), epoch: promised, origin }
     }
 
     fn store_state(&mut self, state: DiskState) {

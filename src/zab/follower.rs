@@ -209,7 +209,7 @@ impl Follower {
             mark: Some(Box::new(QuorateExtension {
                 lineage: ctx
                     .peers
-                    .history_shared_with(ctx, self.leader)
+                    .lineage_shared_with(ctx, self.leader)
                     .filter(|_| self.observer_master.is_none()),
                 ancestors: Ancestors::default(),
                 accepts_claims: self.observer_master.is_some() && ctx.search.is_urgent(ctx.now()),
@@ -367,11 +367,11 @@ impl Follower {
 
     /// Acknowledges the proposals that are durable. Once an ACK has left, no crash may remove the txn from this log.
     fn acknowledge(&mut self, ctx: &mut ZabContext) {
-        let durable = ctx.history.durable();
+        let durable = ctx.log_tail.durable();
         let (Some(link), FollowerPhase::Broadcast { .. }) = (self.link, &self.phase) else { return };
         // An observer master sends only committed txns, and expects no acknowledgement.
         if durable > self.acked && self.observer_master.is_none() {
-            let logged = ctx.history.after(self.acked).take_while(|proposal| proposal.zxid <= durable);
+            let logged = ctx.log_tail.after(self.acked).take_while(|proposal| proposal.zxid <= durable);
             let acks = logged.map(|proposal| proposal.zxid);
 
             // Apache ZooKeeper counts an ACK only for the txn that it names.
@@ -439,7 +439,7 @@ impl Follower {
         ensure(self.is_serving() == ctx.status().is_serving(), "the status says whether a learner serves")?;
         if let FollowerPhase::Broadcast { serve_from, serving: true, .. } = self.phase {
             ensure(
-                serve_from <= ctx.history.delivered(),
+                serve_from <= ctx.log_tail.delivered(),
                 "a learner serves only once its tree has caught up",
             )?;
             ensure(
@@ -448,7 +448,7 @@ impl Follower {
             )?;
         }
         let mut observers = self.observers.links.values().filter(|observer| observer.is_live());
-        let committed = ctx.history.committed().max(Zxid::new(self.epoch, 0));
+        let committed = ctx.log_tail.committed().max(Zxid::new(self.epoch, 0));
         ensure(observers.all(|observer| observer.sent <= committed), "an observer gets only committed txns")
     }
 
@@ -463,7 +463,7 @@ impl Follower {
 /// Appends a proposal to the log, and records a membership that it proposes.
 fn log(ctx: &mut ZabContext, proposal: Proposal) {
     let reconfig = membership_of(&proposal);
-    ctx.history.append(&mut ctx.effects, proposal);
+    ctx.log_tail.append(&mut ctx.effects, proposal);
     if let Some(ensemble) = reconfig {
         ctx.set_proposed_membership(ensemble);
     }

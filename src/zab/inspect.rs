@@ -98,7 +98,7 @@ impl Zab {
 
     /// Txns that are durable but not delivered: without a leader it is unknown whether they are committed.
     pub fn undelivered(&self) -> impl Iterator<Item = &Proposal> {
-        let history = &self.ctx.history;
+        let history = &self.ctx.log_tail;
         history.after(history.delivered()).take_while(|proposal| proposal.zxid <= history.durable())
     }
 }
@@ -108,10 +108,10 @@ impl ZabStatus {
         ZabStatus {
             status: ctx.status(),
             epochs: ctx.disk.epochs(),
-            last_logged: ctx.history.last(),
-            last_durable: ctx.history.durable(),
-            last_committed: ctx.history.committed(),
-            last_delivered: ctx.history.delivered(),
+            last_logged: ctx.log_tail.last(),
+            last_durable: ctx.log_tail.durable(),
+            last_committed: ctx.log_tail.committed(),
+            last_delivered: ctx.log_tail.delivered(),
             vote: ctx.search.vote(),
             round: ctx.search.round(),
             source: None,

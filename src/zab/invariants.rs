@@ -19,7 +19,7 @@ impl Zab {
     /// Checks the state after [`Zab::finish_step`].
     pub fn check_invariants(&self) -> Check {
         let (ctx, status, epochs) = (&self.ctx, self.status(), self.epochs());
-        ctx.history.check_invariants()?;
+        ctx.log_tail.check_invariants()?;
         ctx.effects.check_invariants()?;
         Standby::check_invariants(ctx)?;
 
@@ -36,7 +36,7 @@ impl Zab {
         | ServerState::Observing(_, epoch) = status
         {
             ensure(epoch == epochs.current, "a server serves only in its current epoch")?;
-            ensure(ctx.disk.is_whole(), "a server serves only with a complete disk")?;
+            ensure(ctx.disk.is_complete(), "a server serves only with a complete disk")?;
             ensure(ctx.peers.mandate().is_none(), "a mandate ends with the election")?;
         }
 
@@ -45,7 +45,7 @@ impl Zab {
             (ZabRole::Leading(leader), None) => leader.check_invariants(ctx),
             (ZabRole::Looking(looking), None) => looking.check_invariants(ctx),
             (ZabRole::Standalone(_), None) => {
-                ensure(ctx.history.ahead_bytes() == 0, "a standalone server delivers only durable txns")
+                ensure(ctx.log_tail.ahead_bytes() == 0, "a standalone server delivers only durable txns")
             }
             (ZabRole::Following(_) | ZabRole::Standby(_), None) => {
                 ensure(!status.is_serving(), "a standby serves only with a source")

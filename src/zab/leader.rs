@@ -269,7 +269,7 @@ impl Leader {
 
         // An exhausted epoch makes no more proposals. Those in progress are committed before the leader steps down.
         let is_exhausted = self.last_proposed.counter() >= ctx.settings.epoch_txns_max;
-        if is_exhausted && ctx.history.next_uncommitted().is_none() {
+        if is_exhausted && ctx.log_tail.next_uncommitted().is_none() {
             self.dismiss_learners(ctx, |_| true);
             return Some(self.step_down(ctx, "the epoch's counter is exhausted: a new epoch is needed"));
         }
@@ -299,10 +299,10 @@ impl Leader {
     /// several syncs in a row, and each of them gets the whole time limit.
     fn last_disk_progress(&self, ctx: &ZabContext) -> Millis {
         let is_awaited =
-            |logged: Zxid| self.phase != LeaderPhase::Broadcast || logged <= ctx.history.committed();
+            |logged: Zxid| self.phase != LeaderPhase::Broadcast || logged <= ctx.log_tail.committed();
         let voters = self.learners.values().filter(|learner| ctx.membership.is_voter(learner.id));
         let disks = voters.map(|learner| (learner.acked, learner.resources.disk_progress()));
-        let disks = disks.chain([(ctx.history.durable(), ctx.resources.disk_progress())]);
+        let disks = disks.chain([(ctx.log_tail.durable(), ctx.resources.disk_progress())]);
         disks.filter(|(logged, _)| is_awaited(*logged)).map(|(_, at)| at).max().unwrap_or(Millis(0))
     }
 
@@ -374,7 +374,7 @@ impl Leader {
         let is_own = vote.leader == from || vote.leader == ServerId::NOBODY;
         if notification.state == PeerState::Looking && is_own && ctx.membership.is_voter(from) {
             let summary = match notification.report.as_ref().map(|report| report.disk.condition) {
-                None | Some(DiskCondition::Whole) => {
+                None | Some(DiskCondition::Complete) => {
                     (vote.leader == from).then_some((vote.as_disk().epoch, vote.zxid))
                 }
                 Some(DiskCondition::Foreign { .. }) => None,
@@ -446,7 +446,7 @@ impl Leader {
     pub(super) fn check_invariants(&self, ctx: &ZabContext) -> Check {
         let is_established = self.phase == LeaderPhase::Broadcast;
         ensure(
-            is_established || ctx.history.last() <= self.quorum.initial_zxid(),
+            is_established || ctx.log_tail.last() <= self.quorum.initial_zxid(),
             "the first proposal follows a quorum for NEWLEADER",
         )?;
         ensure(!is_established || ctx.is_voter(), "a leader that has lost its vote steps down")?;
@@ -479,7 +479,7 @@ impl Leader {
         let identified =
             identified.map(|(link, learner)| learner.progress(*link, current, self.last_proposed));
         status.peers = identified.collect();
-        status.outstanding = ctx.history.after(ctx.history.committed()).count();
+        status.outstanding = ctx.log_tail.after(ctx.log_tail.committed()).count();
         status.pending_syncs = self.pending_sync_count();
         status.transferring = self.transferring();
         let refused = self.quorum.refused().filter(|member| current.role(member.id).is_some());

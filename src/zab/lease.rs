@@ -59,7 +59,7 @@ impl Renewer {
     pub(super) fn complete(self, ctx: &mut ZabContext, closing: Vec<SessionId>) {
         match self {
             Renewer::Local(started) => {
-                ctx.complete_sync(ctx.history.committed(), ZabEvent::LeaseRenewed(started, closing));
+                ctx.complete_sync(ctx.log_tail.committed(), ZabEvent::LeaseRenewed(started, closing));
             }
             Renewer::Learner(link) if ctx.links.is_live(link) => {
                 ctx.effects.send(link, Packet::Renewed { closing }, SendOrder::InOrder);

@@ -131,7 +131,7 @@ impl Zab {
 
         // A logged reconfig may be committed or not. Until a leader's history decides that, elections need a quorum of
         // both memberships.
-        for ensemble in ctx.history.reconfigs_after(ctx.history.base()).filter_map(membership_of) {
+        for ensemble in ctx.log_tail.reconfigs_after(ctx.log_tail.base()).filter_map(membership_of) {
             ctx.membership.propose(ensemble);
         }
 
@@ -241,8 +241,8 @@ impl Zab {
             // Standbys elect a leader when they are promoted, and may be far apart then.
             ZabRole::Looking(_) | ZabRole::Standby(_) => TxnDemand::Voters,
         };
-        if ctx.rest.poll(ctx.now(), ctx.history.last(), demand) {
-            ctx.history.release(ctx.settings.txn_bytes_at_rest());
+        if ctx.rest.poll(ctx.now(), ctx.log_tail.last(), demand) {
+            ctx.log_tail.release(ctx.settings.txn_bytes_at_rest());
             ctx.effects.shrink_to_fit();
         }
     }
@@ -366,7 +366,7 @@ impl Zab {
 
     fn on_synced(&mut self, seq: WriteSeq) -> Option<ZabRole> {
         self.ctx.effects.on_synced(seq);
-        self.ctx.history.on_synced(seq);
+        self.ctx.log_tail.on_synced(seq);
         match &mut self.role {
             ZabRole::Looking(looking) => looking.on_synced(&mut self.ctx),
             ZabRole::Leading(leader) => leader.on_synced(&mut self.ctx),
@@ -398,7 +398,7 @@ impl Zab {
 
     /// The last txn known to be committed.
     pub fn committed(&self) -> Zxid {
-        self.ctx.history.committed()
+        self.ctx.log_tail.committed()
     }
 
     /// Role and phase of this server.
@@ -437,7 +437,7 @@ impl Zab {
     /// Size of the txns in memory, in bytes.
     #[cfg(test)]
     pub(super) fn kept_bytes(&self) -> usize {
-        self.ctx.history.bytes()
+        self.ctx.log_tail.bytes()
     }
 
     /// A copy of the state for metrics, admin commands and tests.

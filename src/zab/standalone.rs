@@ -16,7 +16,7 @@ pub(super) struct Standalone;
 impl Standalone {
     /// Starts the role, and commits the whole recovered history.
     pub(super) fn start(ctx: &mut ZabContext) -> Standalone {
-        ctx.history.commit(ctx.history.last());
+        ctx.log_tail.commit(ctx.log_tail.last());
         Standalone::finish_step(ctx);
         Standalone
     }
@@ -31,7 +31,7 @@ impl Standalone {
 
     /// The zxid of the next proposal; `None` once all epochs are used.
     pub(super) fn next_zxid(ctx: &ZabContext) -> Option<Zxid> {
-        let last = ctx.history.last().max(Zxid::new(ctx.disk.epoch_min(), 0));
+        let last = ctx.log_tail.last().max(Zxid::new(ctx.disk.epoch_min(), 0));
         if last.counter() < Zxid::LAST_COUNTER {
             return Some(last.next());
         }
@@ -41,7 +41,7 @@ impl Standalone {
     /// Logs a txn, which is committed as soon as it is durable.
     pub(super) fn propose(ctx: &mut ZabContext, proposal: Proposal) {
         let zxid = proposal.zxid;
-        ctx.history.append(&mut ctx.effects, proposal);
-        ctx.history.commit(zxid);
+        ctx.log_tail.append(&mut ctx.effects, proposal);
+        ctx.log_tail.commit(zxid);
     }
 }

@@ -101,7 +101,7 @@ pub enum PromotionError {
 pub struct StandbyStatus {
     /// The membership of its own ensemble.
     pub members: EnsembleConfig,
-    /// The other standbys whose disks are known to be empty or not whole.
+    /// The other standbys whose disks are known to be empty or not complete.
     pub partial_peers: BTreeSet<ServerId>,
     /// Whether another standby is known to be in sync with the source.
     pub has_following_peer: bool,
@@ -279,14 +279,14 @@ impl Standby {
         Standby::create(ctx, promotions);
         Standby::follow_source(ctx);
         Standby::divergence_reason(ctx).iter().for_each(|reason| error!("{reason}"));
-        ctx.standby.iter_mut().for_each(|standby| standby.check.recovered = ctx.history.last());
+        ctx.standby.iter_mut().for_each(|standby| standby.check.recovered = ctx.log_tail.last());
         if has_peers { INQUIRY_WAIT } else { Millis(0) }
     }
 
     fn create(ctx: &mut ZabContext, promotions: Vec<String>) {
         ctx.standby = Some(Standby {
             has_joined: false,
-            is_new: ctx.history.last() <= Zxid::ZERO,
+            is_new: ctx.log_tail.last() <= Zxid::ZERO,
             promoted_peers: BTreeSet::new(),
             own: ctx.membership.current().clone(),
             promotions,
@@ -313,7 +313,7 @@ impl Standby {
         info!(members = %current.lines().join(" "), "joining the followed ensemble without a vote");
 
         // A proposed membership without its txn in the log was never acknowledged.
-        let proposed = proposed.filter(|proposed| proposed.version <= ctx.history.last());
+        let proposed = proposed.filter(|proposed| proposed.version <= ctx.log_tail.last());
         ctx.membership = Membership::new(current, proposed, Reconfig::Enabled);
         ctx.load_proposed_from_log();
     }
@@ -389,8 +389,8 @@ impl Standby {
             Standby::id_conflict(ctx).is_none(),
             "a standby does not serve under the id of a member of its source",
         )?;
-        ensure(ctx.history.ahead_bytes() == 0, "a standby delivers only durable txns")?;
-        let is_confirmed = Standby::delivery_limit(ctx).is_none_or(|limit| ctx.history.delivered() <= limit);
+        ensure(ctx.log_tail.ahead_bytes() == 0, "a standby delivers only durable txns")?;
+        let is_confirmed = Standby::delivery_limit(ctx).is_none_or(|limit| ctx.log_tail.delivered() <= limit);
         ensure(is_confirmed, "a quorum of standbys has every txn that one of them serves")
     }
 
@@ -415,20 +415,20 @@ impl Standby {
         }
 
         // One step delivers at most a portion, so the search need not look further ahead.
-        let (delivered, committed) = (ctx.history.delivered(), ctx.history.committed());
-        let portion = ctx.history.after(delivered).take(ctx.settings.portion_txns);
+        let (delivered, committed) = (ctx.log_tail.delivered(), ctx.log_tail.committed());
+        let portion = ctx.log_tail.after(delivered).take(ctx.settings.portion_txns);
         let mut due = portion.take_while(|proposal| proposal.zxid <= committed);
         let found = due.find(|proposal| standby.is_promoted_by(proposal)).map(|proposal| proposal.zxid);
         drop(due);
         standby.promotion_txn = standby.promotion_txn.or(found);
         if let Some(last) = standby.promotion_txn {
-            ctx.history.limit_commit(last);
+            ctx.log_tail.limit_commit(last);
         }
     }
 
     /// Leaves the source if the txn that promotes this standby is delivered.
     pub(super) fn leave_if_promoted(ctx: &mut ZabContext) -> Option<ZabRole> {
-        ctx.standby.as_ref()?.promotion_txn.filter(|last| *last <= ctx.history.delivered())?;
+        ctx.standby.as_ref()?.promotion_txn.filter(|last| *last <= ctx.log_tail.delivered())?;
         ctx.effects.emit(ZabEvent::Promoted);
         Standby::leave_source(ctx, Standby::epoch_after_source(ctx));
         Some(ZabRole::Looking(Looking::start(ctx)))

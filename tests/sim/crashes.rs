@@ -7,7 +7,7 @@
 //! * a start recovers everything acknowledged, a prefix of the writes in progress, and nothing else: the tree
 //!   equals the one that the server had at that zxid, node by node and in its digest;
 //! * a crash never prevents a start, and the next start recovers what is written after it;
-//! * the disk is whole after every crash, also if it has written the blocks of a batch in another order.
+//! * the disk is complete after every crash, also if it has written the blocks of a batch in another order.
 //!
 //! See also: random crashes in whole ensembles (`nemesis`), flipped bits (`storage`).
 
@@ -413,7 +413,7 @@ fn check_recovery(workload: &Workload, mode: WriteMode, crashed: &CrashState, di
 
     // The start must find a state that the crash may have left.
     assert!(
-        found.state.condition.is_whole(),
+        found.state.condition.is_complete(),
         "{context}: the start finds the disk {}",
         found.state.condition
     );
@@ -446,7 +446,7 @@ fn check_recovery(workload: &Workload, mode: WriteMode, crashed: &CrashState, di
         "{context}: found {last} and then {}",
         again.last_zxid()
     );
-    assert!(again.state.condition.is_whole(), "{context}: the second start finds damage");
+    assert!(again.state.condition.is_complete(), "{context}: the second start finds damage");
 }
 
 /// Repeats the steps with a power failure after every `stride`th disk operation, and with every kind of loss.

@@ -39,7 +39,7 @@ impl World {
     pub fn write(&mut self, process: Process, seq: WriteSeq, write: Write) {
         let running = self.servers[process.slot.0].running.as_mut().expect("a stepping process runs");
         let is_idle = running.batch.is_empty();
-        let loses_vote = matches!(&write, Write::State(state) if !state.condition.is_whole());
+        let loses_vote = matches!(&write, Write::State(state) if !state.condition.is_complete());
         running.queued.push_back((seq, write));
         self.servers[process.slot.0].lacks_data |= loses_vote;
         if is_idle {

@@ -82,7 +82,7 @@ impl World {
     /// Sends a packet.
     pub fn send(&mut self, process: Process, link: LinkId, mut packet: Packet) {
         if let Packet::LeaderInfo { mark: Some(mark), .. } = &mut packet {
-            mark.lineage.take_if(|_| self.setup.hides_history_ids);
+            mark.lineage.take_if(|_| self.setup.hides_lineage_ids);
         }
         self.put(process, link, Item::Packet(packet));
     }

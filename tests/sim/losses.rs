@@ -20,10 +20,10 @@ use crate::queue::Micros;
 use crate::world::{Repair, SimEvent, World};
 
 impl World {
-    /// Records what a start has found. Only a disk that is not whole may have less than was durable.
+    /// Records what a start has found. Only a disk that is not complete may have less than was durable.
     pub fn on_disk_judged(&mut self, slot: Slot, condition: DiskCondition) {
         let server = &mut self.servers[slot.0];
-        if condition.is_whole()
+        if condition.is_complete()
             || condition == DiskCondition::Empty && !server.lacks_data && server.flipped.is_empty()
         {
             return;
@@ -41,7 +41,7 @@ impl World {
         self.invariants.on_disk_replaced(&mut self.observed, slot);
     }
 
-    /// Records that a server has started with whole data, but without its latest membership.
+    /// Records that a server has started with complete data, but without its latest membership.
     pub fn on_membership_judged(&mut self, slot: Slot) {
         let condition = self.replica(slot).expect("it was started").inspect().zab.disk.condition;
         let found = self.observed.server(slot).durable.clone();
@@ -103,7 +103,7 @@ impl World {
             .filter(|path| path.starts_with(lost))
             .for_each(|path| damage::remove(&server.disk, path));
 
-        // Nothing may be left that tells this disk from a new one. Without only its logs, it is whole if a snapshot has
+        // Nothing may be left that tells this disk from a new one. Without only its logs, it is complete if a snapshot has
         // every txn.
         if lost != file && !lost.starts_with("/log") {
             (server.empty_disk, server.lacks_data) = (self.setup.lost_disk, true);

@@ -101,7 +101,7 @@ impl History {
                 self.base = *zxid;
                 self.txns.clear();
             }
-            Write::State(state) => self.is_incomplete = !state.condition.is_whole(),
+            Write::State(state) => self.is_incomplete = !state.condition.is_complete(),
             Write::Source(_) => {}
             Write::Ensemble { .. } => {}
         }
@@ -261,7 +261,7 @@ impl Observations {
     pub fn on_started(&mut self, slot: Slot, recovered: &Recovered<Tree>) {
         let base = recovered.snapshot.as_ref().map_or(Zxid::ZERO, |snapshot| snapshot.zxid);
         let txns = recovered.txns.iter().map(|(zxid, txn)| LoggedTxn::new(*zxid, txn.clone())).collect();
-        let is_incomplete = !recovered.state.condition.is_whole();
+        let is_incomplete = !recovered.state.condition.is_complete();
         let epochs = recovered.epochs;
         let history = History { base, txns, epochs, is_incomplete, was_incomplete: false };
         let count = self.count_up_to(base);

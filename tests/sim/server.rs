@@ -204,7 +204,7 @@ pub struct Server {
     pub is_powered_off: bool,
     /// Files and directories of its disk with damage that no start has found yet.
     pub flipped: Vec<PathBuf>,
-    /// Whether its disk is not whole, and no leader has filled it yet.
+    /// Whether its disk is not complete, and no leader has filled it yet.
     pub lacks_data: bool,
     /// Events that its frozen process must handle later, in order; `None` if it is not frozen.
     pub frozen: Option<Vec<SimEvent>>,

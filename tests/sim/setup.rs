@@ -94,7 +94,7 @@ pub struct Setup {
     /// Whether promotions, recoveries and restores begin other histories. The checks that assume one are off then.
     pub has_histories: bool,
     /// Whether leaders send no id of their history, like earlier releases.
-    pub hides_history_ids: bool,
+    pub hides_lineage_ids: bool,
     /// Number of servers of a second ensemble on the same network. They have the last slots, and the ids of the first servers.
     pub neighbours: usize,
     /// Whether each ensemble has an ensemble id.
@@ -188,7 +188,7 @@ impl Setup {
             },
             has_log_dir: seed % 7 < 3,
             has_histories: false,
-            hides_history_ids: false,
+            hides_lineage_ids: false,
             has_endless_snapshots: false,
             neighbours: 0,
             has_ensemble_ids: false,

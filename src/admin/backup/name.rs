@@ -11,7 +11,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use quorate_base::{Fingerprint, HistoryId, Zxid};
+use quorate_base::{Fingerprint, LineageId, Zxid};
 
 /// Maximum length of an ensemble id, so that a name fits every file system.
 const ENSEMBLE_BYTES_MAX: usize = 64;
@@ -25,7 +25,7 @@ pub struct BackupName {
     /// `None` for a backup of an earlier release.
     pub(super) fingerprint: Option<Fingerprint>,
     /// `None` also if the server has reported none.
-    pub history: Option<HistoryId>,
+    pub history: Option<LineageId>,
     pub ensemble: Option<EnsembleId>,
     /// Without a history: the time at which the zxids in the folder last went back. Earlier backups are of another ensemble.
     pub(super) since: Option<String>,
@@ -36,7 +36,7 @@ pub struct BackupName {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Predecessor {
     pub time: String,
-    pub history: Option<HistoryId>,
+    pub history: Option<LineageId>,
 }
 
 /// An id that the administrator or the operator gives to an ensemble.
@@ -61,13 +61,13 @@ impl BackupName {
         for part in parts {
             match part.split_once('-')? {
                 ("f", value) => name.fingerprint = u32::from_str_radix(value, 16).ok().map(Fingerprint),
-                ("h", value) => name.history = HistoryId::parse(value),
+                ("h", value) => name.history = LineageId::parse(value),
                 ("e", value) => name.ensemble = value.parse().ok(),
                 ("s", value) => name.since = Some(value.to_owned()),
                 ("p", value) => {
                     let (time, history) = value.split_once('-').unwrap_or((value, ""));
                     name.predecessor =
-                        Some(Predecessor { time: time.to_owned(), history: HistoryId::parse(history) });
+                        Some(Predecessor { time: time.to_owned(), history: LineageId::parse(history) });
                 }
                 _ => return None,
             }

@@ -13,7 +13,7 @@ use std::{fs, io};
 use anyhow::{Context as _, bail, ensure};
 use hyper::body::Bytes;
 use quorate_api::refusal::KnownRefusal;
-use quorate_base::{Epoch, HistoryId};
+use quorate_base::{Epoch, LineageId};
 use quorate_storage::copy::{UNCOMPRESSED_BYTES_MAX, uncompressed};
 use quorate_storage::restore::{Restored, epoch_after};
 use quorate_storage::{Error, FileSystem, Layout};
@@ -230,7 +230,7 @@ impl Backup {
 }
 
 /// Checks that no member serves, and that the restored history would win against those of the members that run.
-fn check_peers(peers: &Peers, epoch: Epoch, history: HistoryId) -> anyhow::Result<()> {
+fn check_peers(peers: &Peers, epoch: Epoch, history: LineageId) -> anyhow::Result<()> {
     if let Some((id, address)) = peers.serving_member() {
         bail!(
             "not restored: server {id} serves at {address}. Stop every member first. If the others are restored already, just \
@@ -244,7 +244,7 @@ fn check_peers(peers: &Peers, epoch: Epoch, history: HistoryId) -> anyhow::Resul
     // A member that runs with other data must lose the election, so the restored epoch has to be above its own. A
     // member with the same history is restored already.
     let reports = peers.running().filter_map(|(reply, _)| Some((reply, reply.info.report.as_ref()?)));
-    for (reply, report) in reports.filter(|(reply, _)| reply.info.history() != Some(&history.to_string())) {
+    for (reply, report) in reports.filter(|(reply, _)| reply.info.lineage() != Some(&history.to_string())) {
         let reached = Epoch(report.accepted_epoch);
         ensure!(
             reached < epoch,

@@ -51,7 +51,7 @@ impl<'a> Line<'a> {
     /// Returns the line of `head` among `backups`, which are sorted, oldest first.
     pub fn of(head: &'a BackupName, backups: impl IntoIterator<Item = &'a BackupName>) -> Line<'a> {
         let (own, mut foreign): (Vec<_>, Vec<_>) =
-            backups.into_iter().partition(|backup| is_same_history(head, backup));
+            backups.into_iter().partition(|backup| is_same_lineage(head, backup));
         let mut histories = vec![own];
 
         // Each round takes at least `last` out of `foreign`, so it ends even if the records form a cycle.
@@ -59,7 +59,7 @@ impl<'a> Line<'a> {
         while let Some(Predecessor { time, history }) = predecessor
             && let Some(&last) = foreign.iter().rfind(|one| one.history == *history && one.time == *time)
         {
-            let is_inherited = |one: &mut &BackupName| one.time <= *time && is_same_history(last, one);
+            let is_inherited = |one: &mut &BackupName| one.time <= *time && is_same_lineage(last, one);
             histories.push(foreign.extract_if(.., is_inherited).collect());
             predecessor = last.predecessor.as_ref();
         }
@@ -120,7 +120,7 @@ pub fn link(
 }
 
 /// Returns the time at which the zxids of a history last went back, up to the backup `head`. That shows a new start, or an older
-/// copy of the disks, which has the same history id.
+/// copy of the disks, which has the same lineage id.
 fn last_rollback<'a>(
     head: &'a BackupName,
     backups: impl IntoIterator<Item = &'a BackupName>,
@@ -161,7 +161,7 @@ fn find_predecessor(
     oldest: Option<&OldestNode>,
     backups: &[BackupName],
 ) -> Option<Predecessor> {
-    let (own, others): (Vec<_>, Vec<_>) = backups.iter().partition(|backup| is_same_history(new, backup));
+    let (own, others): (Vec<_>, Vec<_>) = backups.iter().partition(|backup| is_same_lineage(new, backup));
     // The evidence of a missed rollback may be deleted later. So the history names itself instead, and inherits nothing.
     let end_at = |last: &BackupName| {
         let last = if has_missed_rollback(last, backups.iter()) { new } else { last };
@@ -227,7 +227,7 @@ fn may_be_same_ensemble(one: &BackupName, other: &BackupName) -> bool {
 }
 
 /// Returns whether nothing in the names says that `other` is of another ensemble or history than the later backup `last`.
-fn is_same_history(last: &BackupName, other: &BackupName) -> bool {
+fn is_same_lineage(last: &BackupName, other: &BackupName) -> bool {
     let lacks_record = other.since.is_none() && last.since.as_ref().is_some_and(|since| *since <= other.time);
     may_be_same_ensemble(last, other)
         && last.history == other.history

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_base::{Branch, Epoch, HistoryId, Origin};
+use quorate_base::{Branch, Epoch, LineageId, Origin};
 use quorate_core::tree::{Tree, Txn};
 use quorate_storage::restore::{BackupInfo, restore};
 use quorate_storage::undo_restore::{UndoJournal, UndoRequest, exchange, read_old};
@@ -20,7 +20,7 @@ pub struct RestoreUndo {
     /// The N that the present files get.
     pub kept_as: u32,
     /// The lineage that a member gets back, if it is known. Unlike `copy`, it is the same on all members.
-    pub lineage: Option<HistoryId>,
+    pub lineage: Option<LineageId>,
     layout: Layout,
     request: UndoRequest,
     /// `None` if an interrupted run has checked it.

@@ -158,7 +158,7 @@ impl Evidence {
             );
         }
 
-        if let Some(partial) = following().find(|standby| standby.is_whole == Some(false)) {
+        if let Some(partial) = following().find(|standby| standby.is_complete == Some(false)) {
             bail!(
                 "the disk of standby {} is not complete: wait until the followed ensemble has filled it",
                 partial.id
@@ -215,7 +215,7 @@ impl Evidence {
         // such writes.
         let voters = &self.standbys[0].future_voters;
         let counts = |standby: &&StandbyReport| {
-            standby.has_whole_disk() && (voters.is_empty() || voters.contains(&standby.id))
+            standby.has_complete_disk() && (voters.is_empty() || voters.contains(&standby.id))
         };
         let (found, needed) = (self.standbys.iter().filter(counts).count(), voters.len() / 2 + 1);
         ensure!(
@@ -251,8 +251,8 @@ impl Evidence {
     pub fn losses(&self) -> String {
         // The new ensemble continues with the latest complete disk. The proposals that the source has announced show how
         // much further it had got.
-        let whole = self.standbys.iter().filter(|standby| standby.has_whole_disk());
-        let last = Zxid(whole.map(|standby| standby.last_zxid).max().unwrap_or(0));
+        let complete = self.standbys.iter().filter(|standby| standby.has_complete_disk());
+        let last = Zxid(complete.map(|standby| standby.last_zxid).max().unwrap_or(0));
         let of_pings = self.standbys.iter().map(|standby| Zxid(standby.last_proposed));
         let known = of_pings.chain([self.last_zxid()]).max().unwrap_or(last);
 
@@ -360,21 +360,21 @@ mod tests {
     }
 
     #[test]
-    fn only_a_whole_ensemble_with_all_clients_is_promoted() {
+    fn only_a_complete_ensemble_with_all_clients_is_promoted() {
         let is_refused =
             |standbys: &[StandbyReport], text| refusal(standbys).is_some_and(|error| error.contains(text));
-        let whole = standbys();
-        assert_eq!(refusal(&whole), None);
-        assert!(is_refused(&whole[..2], "server 102 of the new ensemble is missing"));
-        let mut lost = whole.clone();
+        let complete = standbys();
+        assert_eq!(refusal(&complete), None);
+        assert!(is_refused(&complete[..2], "server 102 of the new ensemble is missing"));
+        let mut lost = complete.clone();
         lost[1].is_serving = false;
         assert!(is_refused(&lost, "standby 101 does not serve"));
         lost[1].is_connected = false;
         assert!(is_refused(&lost, "standby 101 is not connected"));
-        let mut different = whole.clone();
+        let mut different = complete.clone();
         different[2].future_members.pop();
         assert!(is_refused(&different, "100 and 102 differ"));
-        let mut busy = whole;
+        let mut busy = complete;
         busy.iter_mut().for_each(|standby| standby.sessions_elsewhere.extend([7]));
         assert!(is_refused(&busy, "1 of the sessions, such as 0x7,"));
         assert_eq!(
@@ -431,9 +431,9 @@ mod tests {
         ] {
             assert!(losses.contains(part), "{losses}");
         }
-        lost[0].is_whole = Some(false);
+        lost[0].is_complete = Some(false);
         assert!(evidence(&lost[..2]).check_force().is_err() && evidence(&lost).check_force().is_ok());
-        (lost[0].is_whole, lost[0].last_zxid) = (Some(true), 0);
+        (lost[0].is_complete, lost[0].last_zxid) = (Some(true), 0);
         assert!(
             evidence(&lost[..2]).check_force().is_err_and(|error| error.to_string().contains("only 1 of 3"))
         );

@@ -119,7 +119,7 @@ impl EnsembleOverview {
         let (own, of_leader) = (&row.answer.info, &leader.answer.info);
         let (own_zxid, last) = (own.zxid?, of_leader.zxid?);
         let is_member = row.id.is_some() || row.is_standby() || self.ensemble.is_none();
-        let is_foreign = own.history().zip(of_leader.history()).is_some_and(|(own, other)| own != other);
+        let is_foreign = own.lineage().zip(of_leader.lineage()).is_some_and(|(own, other)| own != other);
         let behind = match own_zxid.epoch() == last.epoch() {
             _ if is_foreign && !row.serves() || row.leads() && !std::ptr::eq(row, leader) => return None,
             true => last.0.saturating_sub(own_zxid.0),

@@ -196,7 +196,7 @@ impl ServerInfo {
     }
 
     /// Returns the id of the history on its disk.
-    pub fn history(&self) -> Option<&str> {
+    pub fn lineage(&self) -> Option<&str> {
         Some(&self.report.as_ref()?.history.as_ref()?.id)
     }
 

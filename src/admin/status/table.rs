@@ -63,7 +63,7 @@ pub fn text(survey: &EnsembleOverview) -> String {
 fn cells(row: &Row, lag: Option<u64>, state: String) -> [String; 11] {
     let info = &row.answer.info;
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-    let flaw = info.condition().filter(|condition| !condition.is_whole()).map(condition_name);
+    let flaw = info.condition().filter(|condition| !condition.is_complete()).map(condition_name);
     let disk: Vec<String> = flaw.map(str::to_owned).into_iter().chain(disk(info)).collect();
     [
         or_dash(row.id.map(|id| id.to_string())),
@@ -74,7 +74,7 @@ fn cells(row: &Row, lag: Option<u64>, state: String) -> [String; 11] {
         or_dash(info.zxid.map(|zxid| zxid.to_string())),
         or_dash(lag.map(|lag| lag.to_string())),
         or_dash(info.connections.map(|count| count.to_string())),
-        or_dash(info.history().map(|id| id.chars().take(HISTORY_DIGITS).collect())),
+        or_dash(info.lineage().map(|id| id.chars().take(HISTORY_DIGITS).collect())),
         or_dash((!disk.is_empty()).then(|| disk.join(", "))),
         state,
     ]
@@ -289,7 +289,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "reason": info.reason().map(correct),
             "aclWarning": acl_warning(info),
             "listenWarning": info.listen_warning(),
-            "history": info.history(),
+            "history": info.lineage(),
             "role": info.role.map(Role::name),
             "version": info.version,
             "epoch": info.epoch.map(|epoch| epoch.0),

@@ -71,7 +71,7 @@ impl EnsembleOverview {
             is_split.then(|| {
                 problem(format!("some members are standbys, but not {}", addresses(&left)), UNITE_STANDBYS)
             }),
-            self.different_histories().map(|text| problem(text, COMPARE_LINEAGES)),
+            self.different_lineages().map(|text| problem(text, COMPARE_LINEAGES)),
             (!wrong.is_empty()).then(|| problem(format!("wrong tree: {}", addresses(&wrong)), REPLACE_TREE)),
         ];
         problems.into_iter().flatten().collect()
@@ -160,14 +160,14 @@ impl EnsembleOverview {
     }
 
     /// Returns a line about servers with different lineages; `None` if all have the same.
-    fn different_histories(&self) -> Option<String> {
-        let has_history = |row: &&Row| {
+    fn different_lineages(&self) -> Option<String> {
+        let has_lineage = |row: &&Row| {
             let info = &row.answer.info;
-            info.history().is_some()
+            info.lineage().is_some()
                 && info.role != Some(Role::Standalone)
                 && info.zxid.is_some_and(|zxid| zxid.0 > 0)
         };
-        let rows: Vec<&Row> = self.rows.iter().filter(has_history).collect();
+        let rows: Vec<&Row> = self.rows.iter().filter(has_lineage).collect();
 
         // An Apache leader has no id to give, so its followers may keep different ones for the same data.
         let leader_of = |row: &Row| -> Option<(ServerId, u32)> {
@@ -177,15 +177,15 @@ impl EnsembleOverview {
         let has_apache_leader = !self.rows.iter().any(|row| row.leads() && row.answer.info.is_quorate());
         let is_different = |one: &Row, other: &Row| {
             let has_same_leader = leader_of(one).is_some() && leader_of(one) == leader_of(other);
-            one.answer.info.history() != other.answer.info.history()
+            one.answer.info.lineage() != other.answer.info.lineage()
                 && !(has_apache_leader && has_same_leader)
         };
         rows.iter().find(|one| rows.iter().any(|other| is_different(one, other)))?;
 
-        let ids: BTreeSet<&str> = rows.iter().filter_map(|row| row.answer.info.history()).collect();
+        let ids: BTreeSet<&str> = rows.iter().filter_map(|row| row.answer.info.lineage()).collect();
         let holders = |id: &str| {
             let holders: Vec<&Row> =
-                rows.iter().copied().filter(|row| row.answer.info.history() == Some(id)).collect();
+                rows.iter().copied().filter(|row| row.answer.info.lineage() == Some(id)).collect();
             format!("{id} on {}", addresses(&holders))
         };
         Some(format!("two lineages: {}", ids.into_iter().map(holders).collect::<Vec<_>>().join("; ")))
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
     use crate::status::overview::tests::survey;
     use crate::status::server_info::UnavailableReason::{NoQuorum, Refused};
-    use quorate_api::report::{HistoryReport, MemberDocument};
+    use quorate_api::report::{LineageReport, MemberDocument};
 
     fn report(survey: &mut EnsembleOverview, index: usize) -> &mut MemberDocument {
         survey.rows[index].answer.info.report.get_or_insert_default()
@@ -237,7 +237,7 @@ mod tests {
         let mut survey = survey([Ok(1), Ok(1), Ok(1)]);
         for (index, id) in ["aa", "bb"].into_iter().enumerate() {
             report(&mut survey, index).history =
-                Some(HistoryReport { id: id.to_owned(), ..HistoryReport::default() });
+                Some(LineageReport { id: id.to_owned(), ..LineageReport::default() });
         }
         assert_eq!(problems(&survey), ["two lineages: aa on a:2181; bb on b:2181"]);
 

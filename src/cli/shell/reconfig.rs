@@ -36,10 +36,10 @@ impl CommandRunner<'_> {
     pub(super) async fn reconfigure(&self) -> Result<CommandOutput, CommandError> {
         let (add, remove) = (self.command.value("add"), self.command.value("remove"));
         let (file, members) = (self.command.value("file"), self.command.value("members"));
-        let has_whole = file.is_some() || members.is_some();
+        let has_complete = file.is_some() || members.is_some();
 
         // These checks come before any request, and have zkCli's texts.
-        if !has_whole && add.is_none() && remove.is_none() {
+        if !has_complete && add.is_none() && remove.is_none() {
             return Err(ParseError::Usage(self.command.form).to_string().into());
         }
 
@@ -47,7 +47,7 @@ impl CommandRunner<'_> {
         let version = self.command.value("v").map(|text| i64::from_str_radix(text, 16));
         let version =
             version.transpose().map_err(|_| "-v must be followed by a long (configuration version)")?;
-        if has_whole && (add.is_some() || remove.is_some()) {
+        if has_complete && (add.is_some() || remove.is_some()) {
             let why = "Can't use -file or -members together with -add or -remove (mixing incremental and \
                        non-incremental modes is not allowed)";
             return Err(why.into());

@@ -54,7 +54,7 @@ impl Replica {
             is_snapshot_running: self.snapshots.is_writing,
             snapshot_count: self.snapshots.ended_count,
             needed_after: self.zab.log_needed_after(),
-            is_disk_whole: self.zab.disk_condition().is_whole(),
+            is_disk_whole: self.zab.disk_condition().is_complete(),
         }
     }
 
@@ -63,10 +63,10 @@ impl Replica {
         self.zab.on_log_paused(pause);
     }
 
-    /// Starts a snapshot before the policy asks for one, unless one is running or the disk is not whole. A later step
+    /// Starts a snapshot before the policy asks for one, unless one is running or the disk is not complete. A later step
     /// returns its `Effect::TakeSnapshot`. Returns whether it has started.
     pub fn begin_snapshot(&mut self) -> bool {
-        let begins = self.zab.disk_condition().is_whole() && self.snapshots.begin();
+        let begins = self.zab.disk_condition().is_complete() && self.snapshots.begin();
         if begins {
             let (bytes, image) = self.committed_tree(|tree| (tree.image_bytes(), tree.image()));
             self.snapshots.on_replaced(bytes);
@@ -80,7 +80,7 @@ impl Replica {
     pub fn final_snapshot(&self) -> Option<TreeSnapshot> {
         let ensemble = self.zab.ensemble();
         let has_vote = ensemble.members.is_empty() || ensemble.is_voter(self.settings.zab.id);
-        let may_win = has_vote && !self.zab.is_following() && self.zab.disk_condition().is_whole();
+        let may_win = has_vote && !self.zab.is_following() && self.zab.disk_condition().is_complete();
 
         // A tree from a fuzzy snapshot has parts of later txns until all of those are applied.
         let has_exact_data = |tree: &Tree| tree.zxid() > Zxid::ZERO && tree.fuzzy_until().is_none();

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 
 use crate::api::report::{MemberDocument, MemoryReport, PortCertificate, SourceReport, parse_zxid};
 use crate::api::tenant::FenceReport;
-use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, HistoryId, ServerId, Zxid};
+use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, LineageId, ServerId, Zxid};
 use crate::desired_state::PeerTlsMode;
 
 /// Report of a member about itself.
@@ -63,7 +63,7 @@ pub struct MemberReport {
     /// Whether the server has not been promoted yet.
     pub is_standby: bool,
     /// `None` if the history on its disk has no id.
-    pub history: Option<HistoryId>,
+    pub history: Option<LineageId>,
     /// Id and epoch of its history, if that began without a quorum of complete disks.
     pub recovered_history: Option<(String, Epoch)>,
     /// `None` unless the server enforces tenants.
@@ -137,7 +137,7 @@ impl MemberReport {
             memory: document.memory,
             needs_recovery: document.disk.needs_recovery,
             is_standby: document.is_standby(),
-            history: document.history.as_ref().and_then(|history| HistoryId::parse(&history.id)),
+            history: document.history.as_ref().and_then(|history| LineageId::parse(&history.id)),
             recovered_history: document
                 .history
                 .and_then(|history| Some((history.id, Epoch(history.recovery_epoch?)))),
@@ -194,7 +194,8 @@ fn disk_state(document: &MemberDocument, start: StartMode, members: &EnsembleCon
         None => members.voters().map(|voter| voter.id).filter(|voter| voter.0 != document.id).collect(),
     };
     let condition = document.disk.condition.as_deref().and_then(DiskCondition::parse);
-    let condition = condition.filter(|condition| !condition.is_whole()).unwrap_or(DiskCondition::Incomplete);
+    let condition =
+        condition.filter(|condition| !condition.is_complete()).unwrap_or(DiskCondition::Incomplete);
     DiskState::Incomplete { condition, missing_voters }
 }
 

@@ -154,7 +154,7 @@ fn evidence(pod: &str, report: &MemberReport) -> DiskEvidence {
         id: report.id,
         place: pod.to_owned(),
         condition: match report.disk {
-            DiskState::Complete => DiskCondition::Whole,
+            DiskState::Complete => DiskCondition::Complete,
             DiskState::Incomplete { condition, .. } => condition,
         },
         has_leader: report.leader.is_some(),

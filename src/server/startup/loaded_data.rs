@@ -66,13 +66,13 @@ pub fn open(
     let (store, mut recovered) = Store::open(Arc::new(disk), layout, options, &Tree::contents())?;
 
     // An empty disk without the bootstrap token may replace one that had acknowledged txns.
-    if start_mode == Some(StartMode::Join) && recovered.state.condition.is_whole() {
+    if start_mode == Some(StartMode::Join) && recovered.state.condition.is_complete() {
         recovered.state.condition = DiskCondition::Empty;
     }
 
     let (last, txns, took) = (recovered.last_zxid(), recovered.txn_count(), started.elapsed());
     let disk = recovered.state.condition;
-    info!(%last, txns, ?took, epochs = ?recovered.epochs, may_vote = disk.is_whole(), %disk, "data loaded");
+    info!(%last, txns, ?took, epochs = ?recovered.epochs, may_vote = disk.is_complete(), %disk, "data loaded");
     Ok(LoadedData { store, recovered, empty_disk_vote, took })
 }
 

@@ -26,7 +26,7 @@ use crate::state::record::{StateRecord, refusal_path, state_path};
 use crate::state::synced_mark::mark_path;
 use crate::state::{dynamic_config, epochs, source_record};
 use crate::store::{Options, lock_dirs, lock_used_dirs};
-use quorate_base::{Compression, DiskCondition, DiskState, Epoch, Epochs, HistoryId, Lineage, Origin, Zxid};
+use quorate_base::{Compression, DiskCondition, DiskState, Epoch, Epochs, Lineage, LineageId, Origin, Zxid};
 
 /// A restored tree begins in the next epoch that is a multiple of this. Members whose epochs differ by some elections
 /// choose the same one, and a member that missed the restore is behind all of them.
@@ -56,7 +56,7 @@ pub struct BackupInfo {
 pub struct Restored {
     /// The first zxid of the history.
     pub zxid: Zxid,
-    pub history: HistoryId,
+    pub history: LineageId,
     /// The snapshot that it begins with.
     pub snapshot: PathBuf,
     /// The old history's files, under their new names.
@@ -91,7 +91,7 @@ pub fn restore(
     }
 
     let (dir, old) = (layout.snapshots(), Evidence::read(disk, layout)?);
-    let (zxid, id) = begin_history(layout, &old, copy)?;
+    let (zxid, id) = begin_lineage(layout, &old, copy)?;
 
     // The archive is not the past of the copy, which may need its space.
     archive::remove_all(disk, &dir, &layout.logs())?;
@@ -109,7 +109,7 @@ pub fn restore(
     let epochs = Epochs { accepted: epoch, current: epoch };
     let succeeded = old.state.lineage.filter(|_| matches!(copy.origin, Origin::Recovery(_)));
     let ancestors = old.state.ancestors.of_successor(succeeded);
-    let state = DiskState { condition: DiskCondition::Whole, lineage, ancestors };
+    let state = DiskState { condition: DiskCondition::Complete, lineage, ancestors };
     let record = StateRecord::new(state, epochs, zxid);
     dynamic_config::remove_proposed(disk, layout)?;
     StateRecord { membership: old.membership(), ..record }.store(disk, &dir)?;
@@ -124,21 +124,21 @@ pub fn restore(
 
 /// Returns the first zxid and the id of the history that [`restore`] would begin, or why it would refuse. Changes
 /// nothing.
-pub fn preview(disk: &dyn Disk, layout: &Layout, copy: BackupInfo) -> Result<(Zxid, HistoryId), Error> {
+pub fn preview(disk: &dyn Disk, layout: &Layout, copy: BackupInfo) -> Result<(Zxid, LineageId), Error> {
     refuse_missing(disk, &[layout.data_dir.clone(), layout.log_dir.clone()])?;
     let _locks = lock_used_dirs(disk, layout)?;
     super::undo_restore::refuse_unfinished(disk, layout)?;
-    begin_history(layout, &Evidence::read(disk, layout)?, copy)
+    begin_lineage(layout, &Evidence::read(disk, layout)?, copy)
 }
 
 /// The first zxid and the id of a copy's history, which begins above every epoch of which the disk or the backup has a
 /// trace.
-fn begin_history(layout: &Layout, old: &Evidence, copy: BackupInfo) -> Result<(Zxid, HistoryId), Error> {
+fn begin_lineage(layout: &Layout, old: &Evidence, copy: BackupInfo) -> Result<(Zxid, LineageId), Error> {
     let newest = old.named_zxids().max().unwrap_or(Zxid::ZERO);
     let known = old.epochs(newest).accepted.max(copy.last.epoch());
     let zxid = first_zxid(known, newest, copy).map_err(|reason| Error::refused(&layout.data_dir, reason))?;
     let parts = [copy.digest, copy.last.0.cast_unsigned(), zxid.epoch().0.into()];
-    Ok((zxid, HistoryId::of_restore(copy.saved_digest, parts)))
+    Ok((zxid, LineageId::of_restore(copy.saved_digest, parts)))
 }
 
 /// Returns those of the files that are there, readable or not.
@@ -283,7 +283,7 @@ pub(crate) mod tests {
             let (store, found) = open(&disk, &layout).unwrap();
             let snapshot = found.snapshot.unwrap();
             let lineage = found.state.lineage.unwrap();
-            assert!(found.state.condition.is_whole());
+            assert!(found.state.condition.is_complete());
             assert_eq!((lineage.epoch, lineage.origin), (Epoch(1_000), Origin::Restore));
             assert_eq!((snapshot.zxid, snapshot.body), (zxid, Bytes::from_static(COPY).into()));
             assert_eq!(

@@ -25,7 +25,7 @@ pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition
     let dir = layout.snapshots();
     create_dirs(disk, &dir)?;
     let evidence = Evidence::read(disk, layout)?;
-    if !evidence.state.condition.is_whole() && evidence.state.condition != condition {
+    if !evidence.state.condition.is_complete() && evidence.state.condition != condition {
         return Ok(());
     }
 
@@ -153,7 +153,7 @@ pub fn retire(disk: &dyn Disk, layout: &Layout, now_seconds: i64, reason: &str) 
     let (data_dir, state) = (&layout.data_dir, state_path(&layout.snapshots()));
     move_files(data_dir, &stale(data_dir), &dynamic_config::paths_in_data(disk, layout)?)?;
 
-    // The state goes last: after an interruption it shows that the rest is not whole.
+    // The state goes last: after an interruption it shows that the rest is not complete.
     for (top, dir) in [(&layout.log_dir, layout.logs()), (data_dir, layout.snapshots())] {
         let files = list_files(disk, &dir)?.into_iter().map(|entry| dir.join(entry.name));
         let (last, first): (Vec<_>, Vec<_>) = files.partition(|path| *path == state);
@@ -190,7 +190,7 @@ fn update_record(
 mod tests {
     use super::*;
     use crate::sim_disk::SimDisk;
-    use quorate_base::{Branch, DiskState, HistoryId, Lineage, ServerId};
+    use quorate_base::{Branch, DiskState, Lineage, LineageId, ServerId};
 
     fn layout() -> Layout {
         Layout::in_dir(Path::new("/d"), ServerId(1))
@@ -208,8 +208,8 @@ mod tests {
     /// Returns a disk with a record, whose history has begun after epoch 1,000 if it has an origin.
     fn recorded(epoch: u32, origin: Option<Origin>) -> SimDisk {
         let (disk, epochs) = disk_in(epoch);
-        let lineage = origin.map(|origin| Lineage { id: HistoryId(1), epoch: Epoch(1_000), origin });
-        let record = StateRecord::new(DiskState::new(DiskCondition::Whole, lineage), epochs, Zxid::NONE);
+        let lineage = origin.map(|origin| Lineage { id: LineageId(1), epoch: Epoch(1_000), origin });
+        let record = StateRecord::new(DiskState::new(DiskCondition::Complete, lineage), epochs, Zxid::NONE);
         record.store(&disk, &layout().snapshots()).unwrap();
         disk
     }

@@ -205,7 +205,7 @@ impl UndoJournal {
         sync_dirs(disk, layout)?;
 
         epochs::write(disk, &dir, record.epochs)?;
-        if !record.state.condition.is_whole() {
+        if !record.state.condition.is_complete() {
             store_refusal(disk, &dir, record.state.condition)?;
         }
         rename(disk, &path, &state_path(&dir))?;
@@ -359,7 +359,7 @@ fn kept_evidence(disk: &dyn Disk, files: &[KeptFile]) -> Result<Evidence, Error>
         }
         (evidence.state, evidence.record) = (record.state.clone(), Some(record));
     }
-    if evidence.state.condition.is_whole() && (is_cut || find(files, REFUSAL).is_some()) {
+    if evidence.state.condition.is_complete() && (is_cut || find(files, REFUSAL).is_some()) {
         evidence.state.condition = DiskCondition::Incomplete;
     }
     Ok(evidence)

@@ -253,7 +253,7 @@ mod tests {
 
             drop(store);
             let recovered = open(&disk).1;
-            assert!(recovered.state.condition.is_whole(), "{script}");
+            assert!(recovered.state.condition.is_complete(), "{script}");
             assert_eq!(recovered.last_zxid().0, script.matches('a').count() as i64);
         }
     }

@@ -160,7 +160,7 @@ fn check_without_snapshot<T>(
     evidence: &Evidence,
     history: &History<T>,
 ) -> Result<(), Error> {
-    let is_whole = evidence.state.condition.is_whole();
+    let is_whole = evidence.state.condition.is_complete();
     if options.trust_empty && is_whole {
         return Ok(());
     }

@@ -85,7 +85,7 @@ impl StateFile {
     pub(crate) fn set_state(&mut self, state: DiskState) -> Result<(), Error> {
         let condition = match state.condition {
             // Each start decides whether an empty disk may vote.
-            DiskCondition::Empty if self.record.end <= Zxid::ZERO => DiskCondition::Whole,
+            DiskCondition::Empty if self.record.end <= Zxid::ZERO => DiskCondition::Complete,
             DiskCondition::Empty => DiskCondition::Incomplete,
             other => other,
         };

@@ -1,4 +1,4 @@
-//! The proof that a disk is whole: what its records say that a start must find, and whether the files have that.
+//! The proof that a disk is complete: what its records say that a start must find, and whether the files have that.
 //!
 //! Invariants:
 //! * nothing is changed on disk;
@@ -64,11 +64,11 @@ impl Evidence {
             Some(_) | None => {}
         }
 
-        // Without a record, or under an earlier release, only `quorate-refusal` shows that the disk is not whole.
+        // Without a record, or under an earlier release, only `quorate-refusal` shows that the disk is not complete.
         evidence.state = record.as_ref().map(|record| record.state.clone()).unwrap_or_default();
-        if evidence.state.condition.is_whole() {
+        if evidence.state.condition.is_complete() {
             evidence.state.condition = match load_refusal(disk, &dir)? {
-                DiskCondition::Whole if is_cut => DiskCondition::Incomplete,
+                DiskCondition::Complete if is_cut => DiskCondition::Incomplete,
                 condition => condition,
             };
         }

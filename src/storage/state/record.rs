@@ -1,7 +1,7 @@
 //! The format of `quorate-state`, and of `quorate-refusal`, which shows its condition to earlier releases.
 //!
 //! Invariants:
-//! * `quorate-refusal` exists whenever the stored condition is not whole;
+//! * `quorate-refusal` exists whenever the stored condition is not complete;
 //! * both files are removed together with the history when `version-2` is emptied.
 //!
 //! See also: when the record is written (`state::file`), what it proves (`proof`).
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use crate::disk::{Disk, exists, read_file, remove_file, replace_file};
 use crate::error::Error;
 use quorate_base::{
-    Ancestors, DiskCondition, DiskState, Epoch, Epochs, HistoryId, Lineage, OldFiles, ServerId, Zxid,
+    Ancestors, DiskCondition, DiskState, Epoch, Epochs, Lineage, LineageId, OldFiles, ServerId, Zxid,
 };
 
 pub(crate) const STATE: &str = "quorate-state";
@@ -96,10 +96,10 @@ impl StateRecord {
     }
 
     /// Replaces the record durably. The refusal is created before it and removed after it, so that a crash in between
-    /// leaves a disk that is not whole.
+    /// leaves a disk that is not complete.
     pub(crate) fn store(&self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
         let condition = self.state.condition;
-        if !condition.is_whole() {
+        if !condition.is_complete() {
             store_refusal(disk, dir, condition)?;
         }
 
@@ -107,7 +107,7 @@ impl StateRecord {
         replace_file(disk, &path, self.text().as_bytes()).map_err(Error::io("replace", &path))?;
 
         let refusal = refusal_path(dir);
-        if condition.is_whole() && exists(disk, &refusal).unwrap_or(true) {
+        if condition.is_complete() && exists(disk, &refusal).unwrap_or(true) {
             remove_file(disk, &refusal)?;
         }
         Ok(())
@@ -171,7 +171,7 @@ impl StateRecord {
                 "old" => record.old_files = OldFiles::Replaced,
                 "archive" => {
                     record.old_files =
-                        OldFiles::Archived { history: HistoryId::parse(first)?, committed: zxid(second)? }
+                        OldFiles::Archived { history: LineageId::parse(first)?, committed: zxid(second)? }
                 }
                 "log" => record.open_log = Some(zxid(value)?),
                 "link" => record.links.push(LogLink { first: zxid(first)?, before: zxid(second)? }),
@@ -180,7 +180,7 @@ impl StateRecord {
             }
         }
 
-        // Every record begins with its condition. Without one, the default would make the disk whole.
+        // Every record begins with its condition. Without one, the default would make the disk complete.
         body.starts_with("condition ").then_some(record)
     }
 }
@@ -193,7 +193,7 @@ pub(crate) fn refusal_path(dir: &Path) -> PathBuf {
     dir.join(REFUSAL)
 }
 
-/// Returns the condition that `quorate-refusal` stands for. Whatever the file holds, the disk is not whole.
+/// Returns the condition that `quorate-refusal` stands for. Whatever the file holds, the disk is not complete.
 pub(crate) fn load_refusal(disk: &dyn Disk, dir: &Path) -> Result<DiskCondition, Error> {
     let foreign = |bytes: &[u8]| {
         let words: Vec<&str> = std::str::from_utf8(bytes).ok()?.split_whitespace().collect();
@@ -202,14 +202,14 @@ pub(crate) fn load_refusal(disk: &dyn Disk, dir: &Path) -> Result<DiskCondition,
         Some(DiskCondition::Foreign { leader, epoch })
     };
     match read_file(disk, &refusal_path(dir)) {
-        Ok(None) => Ok(DiskCondition::Whole),
+        Ok(None) => Ok(DiskCondition::Complete),
         Ok(Some(bytes)) => Ok(foreign(&bytes).unwrap_or(DiskCondition::Incomplete)),
         Err(error) if error.is_damage() => Ok(DiskCondition::Incomplete),
         Err(error) => Err(error),
     }
 }
 
-/// Writes `quorate-refusal` for a condition that is not whole. An empty file takes no block, so this works on a full
+/// Writes `quorate-refusal` for a condition that is not complete. An empty file takes no block, so this works on a full
 /// disk.
 pub(crate) fn store_refusal(disk: &dyn Disk, dir: &Path, condition: DiskCondition) -> Result<(), Error> {
     let text = if let DiskCondition::Foreign { leader, epoch } = condition {
@@ -234,7 +234,7 @@ mod tests {
 
     fn record() -> StateRecord {
         let condition = DiskCondition::Foreign { leader: ServerId(3), epoch: Epoch(7) };
-        let lineage = Some(Lineage { id: HistoryId(0xab), epoch: Epoch(2), origin: Origin::Restore });
+        let lineage = Some(Lineage { id: LineageId(0xab), epoch: Epoch(2), origin: Origin::Restore });
         let ancestors = Ancestors::parse("2 1").unwrap();
         let epochs = Epochs { accepted: Epoch(5), current: Epoch(4) };
         StateRecord {
@@ -278,7 +278,7 @@ mod tests {
         assert_eq!(load_refusal(&disk, dir).unwrap(), record.state.condition);
         for (stored, read) in [
             (DiskCondition::WrongTree, DiskCondition::Incomplete),
-            (DiskCondition::Whole, DiskCondition::Whole),
+            (DiskCondition::Complete, DiskCondition::Complete),
         ] {
             record.state.condition = stored;
             record.store(&disk, dir).unwrap();

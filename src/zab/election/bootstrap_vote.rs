@@ -57,11 +57,11 @@ impl Zab {
     /// bootstrap token lists, or all of them without a token. Must be called before the first step.
     pub fn defer_bootstrap_vote(&mut self, token: Option<&BTreeSet<ServerId>>) {
         let ctx = &mut self.ctx;
-        let is_blank = ctx.history.last() == Zxid::ZERO && ctx.disk.epochs().current == Epoch(0);
+        let is_blank = ctx.log_tail.last() == Zxid::ZERO && ctx.disk.epochs().current == Epoch(0);
         let mut awaited = ctx.membership.voters();
         awaited.retain(|id| *id != ctx.id() && token.is_none_or(|listed| listed.contains(id)));
 
-        if ctx.disk.is_whole() && is_blank && !awaited.is_empty() {
+        if ctx.disk.is_complete() && is_blank && !awaited.is_empty() {
             if !ctx.is_following() {
                 info!(?awaited, "empty disk: asking the other servers for data before voting");
             }
@@ -116,7 +116,7 @@ impl ZabContext {
     /// Evaluates the notification of a standby. Returns whether this server has lost its vote, with which it could
     /// begin an empty ensemble in the place of the standbys.
     pub(crate) fn on_bootstrap_standby(&mut self, from: ServerId, notification: &Notification) -> bool {
-        let is_blank = self.history.last() == Zxid::ZERO && self.disk.epochs().accepted == Epoch(0);
+        let is_blank = self.log_tail.last() == Zxid::ZERO && self.disk.epochs().accepted == Epoch(0);
         let has_data = notification.report.as_ref().is_some_and(|report| report.disk.last > Zxid::ZERO);
         let is_revoked = matches!(self.disk.bootstrap, BootstrapVote::Revoked);
 

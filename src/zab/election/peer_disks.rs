@@ -7,7 +7,7 @@ mod strangers;
 use std::collections::BTreeSet;
 
 use self::recovery::Recovery;
-use self::strangers::PeerHistories;
+use self::strangers::PeerLineages;
 use quorate_base::{Millis, ServerId};
 
 /// How long a report counts. Every Quorate server that looks for a leader notifies the voters at least every two
@@ -16,7 +16,7 @@ const REPORT_MS: Millis = Millis(5_000);
 
 #[derive(Debug, Default)]
 pub(crate) struct PeerDisks {
-    histories: PeerHistories,
+    lineages: PeerLineages,
     recovery: Recovery,
     /// Peers that have connected before a round began, and have no report of this server yet.
     unreported: BTreeSet<ServerId>,
@@ -38,12 +38,12 @@ mod tests {
     use crate::context::ZabContext;
     use crate::election::vote::{Notification, PeerRole, PeerState, Vote};
     use crate::tests::at;
-    use quorate_base::{Ancestors, DiskCondition, Epoch, HistoryId, Lineage, Origin};
+    use quorate_base::{Ancestors, DiskCondition, Epoch, Lineage, LineageId, Origin};
 
     fn server_with_lineage(id: u64) -> ZabContext {
         let mut ctx = ZabContext::with_voters(3);
         ctx.set_lineage(
-            Some(Lineage { id: HistoryId(id), epoch: Epoch(0), origin: Origin::Empty }),
+            Some(Lineage { id: LineageId(id), epoch: Epoch(0), origin: Origin::Empty }),
             Ancestors::default(),
         );
         ctx
@@ -71,9 +71,9 @@ mod tests {
 
     #[test]
     fn mandate_needs_the_report_of_every_voter() {
-        let (mut ctx, whole) = (server_with_lineage(1), server_with_lineage(1));
+        let (mut ctx, complete) = (server_with_lineage(1), server_with_lineage(1));
         ctx.give_up_vote(DiskCondition::Incomplete);
-        ctx.peers.on_report(ctx.now(), ServerId(2), &notification_of(&whole, PeerState::Looking));
+        ctx.peers.on_report(ctx.now(), ServerId(2), &notification_of(&complete, PeerState::Looking));
         assert_eq!(PeerDisks::assess_recovery(&mut ctx), None);
         assert_eq!(ctx.peers.missing_voters(), [ServerId(3)]);
 

@@ -81,7 +81,7 @@ impl ZabContext {
         // Earlier releases order disks by this epoch, and a refused history is better only than none.
         let epoch = if self.refusal().is_some() { Epoch(0) } else { report.disk.rank().0 };
         let history =
-            Some(DiskHistory { is_complete: self.disk.is_whole(), epoch, last: self.history.last() });
+            Some(DiskHistory { is_complete: self.disk.is_complete(), epoch, last: self.log_tail.last() });
 
         let config = Some(self.membership.current().to_string());
         self.effects
@@ -123,7 +123,7 @@ impl ZabContext {
     /// Why a peer's history has replaced the one on this complete disk; `None` if it has not.
     fn outdated_history(&self, from: ServerId, notification: &Notification) -> Option<&'static str> {
         let report =
-            notification.report.as_ref().filter(|_| self.disk.is_whole() && self.is_member_id(from))?;
+            notification.report.as_ref().filter(|_| self.disk.is_complete() && self.is_member_id(from))?;
         let own_id = self.disk.lineage().map(|own| own.id);
 
         // A restore on a single member by mistake must not stop an ensemble, so the new history needs a leader first.
@@ -156,7 +156,7 @@ impl ZabContext {
         notification: &Notification,
     ) -> Option<&'static str> {
         let known = self.membership.last_seen();
-        if !self.disk.is_whole() || newer.version <= known.version || newer.lines() == known.lines() {
+        if !self.disk.is_complete() || newer.version <= known.version || newer.lines() == known.lines() {
             return None;
         }
 

@@ -251,7 +251,7 @@ impl Notification {
     /// The sender's disk; `None` from Apache ZooKeeper.
     pub(crate) fn disk(&self) -> Option<DiskSummary> {
         let of_history = |DiskHistory { is_complete, epoch, last }| {
-            let condition = if is_complete { DiskCondition::Whole } else { DiskCondition::Incomplete };
+            let condition = if is_complete { DiskCondition::Complete } else { DiskCondition::Incomplete };
             DiskSummary { condition, epoch, last, history: None }
         };
         self.report.as_ref().map(|report| report.disk).or(self.history.map(of_history))
@@ -274,7 +274,7 @@ fn take_block<T>(bytes: &mut Bytes, start: &[u8; 8], decode: fn(&mut Reader) -> 
 impl Vote {
     /// The disk of the candidate, for a server that reports nothing but its vote.
     pub(crate) fn as_disk(&self) -> DiskSummary {
-        let condition = if self.zxid >= Zxid::ZERO { DiskCondition::Whole } else { DiskCondition::Empty };
+        let condition = if self.zxid >= Zxid::ZERO { DiskCondition::Complete } else { DiskCondition::Empty };
         let epoch = Epoch(u32::try_from(self.epoch).unwrap_or(0));
         DiskSummary { condition, epoch, last: self.zxid.max(Zxid::ZERO), history: None }
     }
@@ -459,7 +459,8 @@ mod tests {
             (0..=Epoch::MAX.0).prop_map(|epoch| PeerRole::Promoted(Epoch(epoch)))
         ];
         let foreign = DiskCondition::Foreign { leader: ServerId(2), epoch: Epoch(7) };
-        let condition = prop_oneof![Just(DiskCondition::Whole), Just(DiskCondition::Damaged), Just(foreign)];
+        let condition =
+            prop_oneof![Just(DiskCondition::Complete), Just(DiskCondition::Damaged), Just(foreign)];
         let (disk, text) = ((condition, any::<u32>(), any::<i64>()), || proptest::option::of(".{1,40}"));
         let parts = (role, disk, proptest::option::of(a_lineage()), text(), text());
         parts.prop_map(|(role, (condition, epoch, last), lineage, ensemble_id, proposed)| {

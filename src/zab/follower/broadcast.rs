@@ -24,7 +24,7 @@ impl Follower {
         match packet {
             Packet::Proposal(proposal) => {
                 // A leader proposes only in its own epoch. After a gap, an ACK would cover txns that this log lacks.
-                if proposal.zxid.epoch() != self.epoch || !ctx.history.may_follow(proposal.zxid) {
+                if proposal.zxid.epoch() != self.epoch || !ctx.log_tail.may_follow(proposal.zxid) {
                     return Some(self.resync(ctx, "gap between two proposals"));
                 }
                 log(ctx, proposal);
@@ -88,11 +88,11 @@ impl Follower {
     fn on_commit(&mut self, ctx: &mut ZabContext, first: Zxid, last: Zxid) -> Option<ZabRole> {
         // Commits arrive in the order of the proposals. Apache ZooKeeper exits on a mismatch; a new synchronization
         // repairs it.
-        let is_next = ctx.history.next_uncommitted().is_some_and(|next| next.zxid == first);
-        if !is_next || last != first && ctx.history.position(last).is_none() {
+        let is_next = ctx.log_tail.next_uncommitted().is_some_and(|next| next.zxid == first);
+        if !is_next || last != first && ctx.log_tail.position(last).is_none() {
             return Some(self.resync(ctx, "commit out of order"));
         }
-        ctx.history.commit(last);
+        ctx.log_tail.commit(last);
         None
     }
 
@@ -114,14 +114,14 @@ impl Follower {
         let FollowerPhase::Broadcast { serve_from, is_in_sync, serving } = &mut self.phase else {
             return None;
         };
-        let delivered = ctx.history.delivered();
+        let delivered = ctx.log_tail.delivered();
         *serving |= *is_in_sync && delivered >= *serve_from && !Standby::is_ahead_of_quorum(ctx);
         let is_serving = *serving;
 
         // A proposed membership takes effect once its txn is delivered, whether by COMMIT or by COMMITANDACTIVATE. One
         // with counter 0 has no txn, and is activated with the epoch.
         let is_committed = |ensemble: &&EnsembleConfig| {
-            ensemble.version.counter() != 0 && ensemble.version <= ctx.history.delivered()
+            ensemble.version.counter() != 0 && ensemble.version <= ctx.log_tail.delivered()
         };
         if let Some(ensemble) = ctx.membership.proposed().filter(is_committed).cloned() {
             ctx.activate(ensemble);
@@ -167,7 +167,7 @@ impl Follower {
         round: i64,
     ) -> Option<ZabRole> {
         // Voters with more txns than this server could not follow it.
-        if leader == ctx.id() && ctx.history.last() != last {
+        if leader == ctx.id() && ctx.log_tail.last() != last {
             return Some(self.resync(ctx, "leadership was transferred to a server that is not in sync"));
         }
         info!(%leader, "the leader transfers leadership");

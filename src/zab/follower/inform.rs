@@ -66,8 +66,8 @@ impl GuestBatch {
 impl NewCommits {
     fn after(ctx: &ZabContext, fed: Zxid) -> NewCommits {
         let mut commits = NewCommits::default();
-        let committed = ctx.history.committed();
-        for proposal in ctx.history.after(fed).take_while(|proposal| proposal.zxid <= committed) {
+        let committed = ctx.log_tail.committed();
+        for proposal in ctx.log_tail.after(fed).take_while(|proposal| proposal.zxid <= committed) {
             commits.sessions.extend(proposal.session());
             commits.bytes += proposal.txn.len();
             commits.has_reconfig |= is_reconfig(proposal);
@@ -87,7 +87,7 @@ impl Observers {
 impl Observer {
     /// Sends this observer the committed txns that it lacks, if it is in sync.
     pub(super) fn catch_up(&mut self, ctx: &mut ZabContext, link: LinkId, leader: ServerId) {
-        let committed = ctx.history.committed();
+        let committed = ctx.log_tail.committed();
         if self.is_live() && self.sent < committed {
             feed(ctx, BTreeMap::from([(FeedPosition::of_observer(self.sent), vec![link])]), leader);
             self.sent = committed;
@@ -113,7 +113,7 @@ impl Follower {
     /// Sends the observers in sync what was committed since the last call. The others get it later from the history.
     /// Must be called before these txns are delivered, after which they may no longer be in memory.
     pub(super) fn feed_observers(&mut self, ctx: &mut ZabContext, trigger: FeedTrigger) {
-        let committed = ctx.history.committed();
+        let committed = ctx.log_tail.committed();
         let previous = std::mem::replace(&mut self.observers.fed, committed);
         let is_batch_left = trigger == FeedTrigger::Tick && self.observers.guest_batch.is_on;
         if !self.has_observers() || previous == committed && !is_batch_left {

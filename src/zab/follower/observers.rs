@@ -289,7 +289,7 @@ impl Follower {
                 ctx.effects.emit(ZabEvent::SessionClaimed(session, ticket));
             }
             (Some(Requester::Local(requester)), _) => {
-                ctx.complete_sync(ctx.history.committed(), requester.to_event())
+                ctx.complete_sync(ctx.log_tail.committed(), requester.to_event())
             }
             (Some(Requester::LagProbe), _) => {
                 Standby::source_lag(ctx).into_iter().for_each(SourceLag::on_probe_reply)
@@ -313,7 +313,7 @@ impl Follower {
             self.observers.pinged = now;
         }
 
-        let (is_serving, committed) = (self.is_serving(), ctx.history.committed());
+        let (is_serving, committed) = (self.is_serving(), ctx.log_tail.committed());
         self.feed_observers(ctx, FeedTrigger::Tick);
         self.pass_on_room(ctx);
 
@@ -425,6 +425,6 @@ impl Follower {
             observer.is_joining() || is_gathering && observer.is_guest && observer.is_live()
         };
         let lagging = self.observers.links.values().filter(needs_more);
-        ctx.history.pin(lagging.map(|observer| observer.sent).min());
+        ctx.log_tail.pin(lagging.map(|observer| observer.sent).min());
     }
 }

@@ -29,7 +29,7 @@ const REFUSED_PAUSE_TICKS: u64 = 2;
 impl SyncProgress {
     /// The start, after this log was reduced to its common part with the leader's.
     fn new(ctx: &ZabContext, committed: Zxid) -> SyncProgress {
-        SyncProgress { committed, acked: ctx.history.last(), ensemble: None }
+        SyncProgress { committed, acked: ctx.log_tail.last(), ensemble: None }
     }
 }
 
@@ -78,7 +78,7 @@ impl Follower {
         // The server at this address may not be the one that was elected. A standby has its own checks of its source.
         let is_stranger =
             self.lineage.is_some_and(|lineage| ctx.peers.is_strange(ctx, (lineage, &self.ancestors)));
-        if is_stranger && ctx.disk.is_whole() && !ctx.is_following() {
+        if is_stranger && ctx.disk.is_complete() && !ctx.is_following() {
             return Some(
                 self.retry_later(ctx, "no quorum of voters is known to follow the leader's lineage"),
             );
@@ -145,8 +145,8 @@ impl Follower {
         }
 
         match packet {
-            // A disk that is not whole may lack txns or have damaged files, so nothing is appended to it.
-            Packet::Diff(..) | Packet::Trunc(..) if !ctx.disk.is_whole() => {
+            // A disk that is not complete may lack txns or have damaged files, so nothing is appended to it.
+            Packet::Diff(..) | Packet::Trunc(..) if !ctx.disk.is_complete() => {
                 Some(self.resync(ctx, "expected SNAP"))
             }
             // Applied txns were committed, and this disk may have their only copy.
@@ -156,7 +156,7 @@ impl Follower {
             }
             // The same zxid may name different txns in the two logs, so no common prefix can be trusted.
             Packet::Diff(_, anchor) | Packet::Trunc(_, anchor)
-                if !ctx.history.agrees(anchor) || !self.may_keep_log(ctx) =>
+                if !ctx.log_tail.agrees(anchor) || !self.may_keep_log(ctx) =>
             {
                 // ZooKeeper 3.4 and 3.5 log a proposal without its digest, which changes the checksum.
                 let reason = if self.may_keep_log(ctx) {
@@ -170,13 +170,13 @@ impl Follower {
             }
             Packet::Diff(zxid, _) => {
                 // These txns are in the leader's history, which is committed with its epoch.
-                let committed = ctx.history.last().min(zxid);
+                let committed = ctx.log_tail.last().min(zxid);
                 self.continue_log(ctx, committed);
                 None
             }
-            Packet::Trunc(zxid, _) if ctx.history.can_truncate(zxid) => {
+            Packet::Trunc(zxid, _) if ctx.log_tail.can_truncate(zxid) => {
                 // The removed txns were never committed, and neither was a membership that one of them proposed.
-                ctx.history.truncate(&mut ctx.effects, zxid);
+                ctx.log_tail.truncate(&mut ctx.effects, zxid);
                 ctx.withdraw_above(zxid);
                 self.continue_log(ctx, zxid);
                 None
@@ -186,11 +186,11 @@ impl Follower {
                 Some(self.leave(ctx, "it lacks committed txns"))
             }
             Packet::Trunc(zxid, _) => {
-                warn!(%zxid, delivered = %ctx.history.delivered(), "the log cannot be truncated there: requesting a snapshot");
+                warn!(%zxid, delivered = %ctx.log_tail.delivered(), "the log cannot be truncated there: requesting a snapshot");
                 Some(self.rejoin_for_snapshot(ctx))
             }
             // Delivered txns are committed. A leader without them has another lineage.
-            Packet::Snap { zxid, .. } if zxid < ctx.history.delivered() && ctx.disk.is_whole() => {
+            Packet::Snap { zxid, .. } if zxid < ctx.log_tail.delivered() && ctx.disk.is_complete() => {
                 ctx.on_applied_txns_missing(self.leader_epoch(), zxid);
                 Some(self.refuse_to_join(ctx))
             }
@@ -267,14 +267,14 @@ impl Follower {
         };
         match packet {
             Packet::Proposal(proposal) => {
-                if !ctx.history.may_follow(proposal.zxid) {
+                if !ctx.log_tail.may_follow(proposal.zxid) {
                     return Some(self.resync(ctx, "gap between two proposals"));
                 }
                 log(ctx, proposal);
                 None
             }
             Packet::Commit(zxid) | Packet::CommitAndActivate { zxid, .. } => {
-                if ctx.history.after(sync.committed).next().is_none_or(|next| next.zxid != zxid) {
+                if ctx.log_tail.after(sync.committed).next().is_none_or(|next| next.zxid != zxid) {
                     return Some(self.resync(ctx, "commit out of order"));
                 }
 
@@ -370,7 +370,7 @@ impl Follower {
 
         // An Apache ZooKeeper learner serves from UPTODATE on. A Quorate leader may still send missing txns, and marks
         // their end with a ping.
-        ctx.history.commit(sync.committed);
+        ctx.log_tail.commit(sync.committed);
         self.phase = FollowerPhase::Broadcast {
             serve_from: sync.committed,
             is_in_sync: !self.quorate,

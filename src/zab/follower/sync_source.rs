@@ -130,7 +130,7 @@ impl Follower {
     /// Whether an observer master is behind: its synchronization would remove txns that this server has delivered.
     pub(super) fn is_master_behind(&self, ctx: &ZabContext, sync: &Packet) -> bool {
         let (Packet::Trunc(zxid, _) | Packet::Snap { zxid, .. }) = sync else { return false };
-        self.observer_master.is_some() && *zxid < ctx.history.delivered()
+        self.observer_master.is_some() && *zxid < ctx.log_tail.delivered()
     }
 
     /// Logs a committed txn. An Apache ZooKeeper master may repeat txns of the synchronization.
@@ -155,8 +155,8 @@ impl Follower {
         }
 
         // A txn that the log already has is only committed.
-        if zxid > ctx.history.last() {
-            if !ctx.history.may_follow(zxid) {
+        if zxid > ctx.log_tail.last() {
+            if !ctx.log_tail.may_follow(zxid) {
                 return Some(self.resync(ctx, "gap between two txns"));
             }
             log(ctx, proposal);
@@ -177,7 +177,7 @@ impl Follower {
                 // Guests and standbys treat every leader alike.
                 let leader = leader.filter(|_| ctx.standing() == Standing::Member);
                 self.activations.extend(leader.map(|leader| (zxid, leader)));
-                ctx.history.commit(zxid);
+                ctx.log_tail.commit(zxid);
 
                 // The packets after a reconfig may be for the new membership.
                 leader.and_then(|_| self.after_commit(ctx))

@@ -31,7 +31,7 @@ impl Leader {
         self.uncommitted.add(proposal.zxid, ctx.now());
         self.renewals.on_proposed(&proposal);
         let reconfig = membership_of(&proposal);
-        ctx.history.append(&mut ctx.effects, proposal);
+        ctx.log_tail.append(&mut ctx.effects, proposal);
         // Written after the txn, so that no disk has the proposed membership without its txn.
         if let Some(ensemble) = reconfig {
             ctx.set_proposed_membership(ensemble);
@@ -83,7 +83,7 @@ impl Leader {
 
         // One pass stops at a reconfig, since the txns after it are counted by the new membership.
         while let Some(zxid) = self.next_commit(ctx) {
-            ctx.history.commit(zxid);
+            ctx.log_tail.commit(zxid);
             self.uncommitted.complete(zxid);
             if let Some(ensemble) =
                 ctx.membership.proposed().cloned().filter(|proposed| proposed.version <= zxid)
@@ -105,19 +105,19 @@ impl Leader {
     /// The last txn up to which a quorum has everything on disk; `None` if nothing can be committed. Servers log and
     /// acknowledge txns in their order, so an acknowledgement includes all earlier txns.
     fn next_commit(&self, ctx: &ZabContext) -> Option<Zxid> {
-        let first = ctx.history.next_uncommitted()?.zxid;
+        let first = ctx.log_tail.next_uncommitted()?.zxid;
 
         // A reconfig changes who counts, so it is committed alone. It also waits for the leader's own disk, and for a
         // step that can deliver it, so that it is delivered at the moment it takes effect.
         let reconfig =
             ctx.membership.proposed().map(|proposed| proposed.version).filter(|version| *version >= first);
         let can_deliver =
-            |version| ctx.history.durable() >= version && ctx.history.fits(version, ctx.delivery.portion());
+            |version| ctx.log_tail.durable() >= version && ctx.log_tail.fits(version, ctx.delivery.portion());
         let limit = match reconfig {
             Some(version) if version == first && !can_deliver(version) => return None,
             Some(version) if version == first => version,
-            Some(version) => ctx.history.before(version),
-            None => ctx.history.last(),
+            Some(version) => ctx.log_tail.before(version),
+            None => ctx.log_tail.last(),
         };
 
         // Collect how far each server has logged, the leader included.
@@ -126,8 +126,8 @@ impl Leader {
         });
         let mut logged: Vec<(Zxid, ServerId)> =
             followers.map(|learner| (learner.acked.min(limit), learner.id)).collect();
-        if ctx.history.durable() >= first {
-            logged.push((ctx.history.durable().min(limit), ctx.id()));
+        if ctx.log_tail.durable() >= first {
+            logged.push((ctx.log_tail.durable().min(limit), ctx.id()));
         }
 
         // Going from the longest log down, every server seen so far has the current txn. The first quorum thus gives
@@ -146,7 +146,7 @@ impl Leader {
         self.reply_to_syncs(ctx, leader);
 
         // Learners at the same position are grouped, so that their packets are encoded only once.
-        let (last, committed) = (last_to_send(ctx), ctx.history.committed());
+        let (last, committed) = (last_to_send(ctx), ctx.log_tail.committed());
         let mut lacking: BTreeMap<FeedPosition, Vec<LinkId>> = BTreeMap::new();
         for (link, learner) in self.learners.iter_mut().filter(|(_, learner)| learner.is_in_sync()) {
             let position = FeedPosition {

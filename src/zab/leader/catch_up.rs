@@ -37,7 +37,7 @@ impl Leader {
     /// Sends the remaining txns from memory if it has all of them, or else reads the next part from the log.
     fn catch_up(&mut self, ctx: &mut ZabContext, link: LinkId, position: LogPosition) {
         let Some(learner) = self.learners.get_mut(&link) else { return };
-        if learner.last_commit_sent >= ctx.history.base() {
+        if learner.last_commit_sent >= ctx.log_tail.base() {
             return self.catch_up_from_memory(ctx, link);
         }
 
@@ -54,13 +54,13 @@ impl Leader {
 
     /// Sends the next part. After the last one, the learner gets every new txn.
     fn catch_up_from_memory(&mut self, ctx: &mut ZabContext, link: LinkId) {
-        let committed = ctx.history.committed();
+        let committed = ctx.log_tail.committed();
         let Some(learner) = self.learners.get_mut(&link) else { return };
 
         // Only committed txns are sent in parts, up to the first one that exceeds the size.
         let (mut part, mut bytes) = (Vec::new(), 0);
         for proposal in
-            ctx.history.after(learner.last_commit_sent).take_while(|proposal| proposal.zxid <= committed)
+            ctx.log_tail.after(learner.last_commit_sent).take_while(|proposal| proposal.zxid <= committed)
         {
             bytes += proposal.txn.len();
             part.push(proposal.clone());
@@ -93,7 +93,7 @@ impl Leader {
 
     /// Sends a part of the log that was read for a learner.
     pub(crate) fn on_log_read(&mut self, ctx: &mut ZabContext, link: LinkId, part: Result<TxnBatch, String>) {
-        let committed = ctx.history.committed();
+        let committed = ctx.log_tail.committed();
         let Some(learner) = self.learners.get_mut(&link) else { return };
 
         // The read is asynchronous, so its result counts only if the learner still waits for it.
@@ -113,7 +113,7 @@ impl Leader {
 
         // The base of the txns in memory may have moved during the read, so it is compared again.
         match next {
-            Ok(_) if learner.last_commit_sent >= ctx.history.base() => self.catch_up_from_memory(ctx, link),
+            Ok(_) if learner.last_commit_sent >= ctx.log_tail.base() => self.catch_up_from_memory(ctx, link),
             Ok(position) if learner.last_commit_sent > previous => self.expect_ack(ctx, link, position),
             // Without progress the leader would read the same part again and again.
             Ok(_) => self.drop_learner(ctx, link, &format!("no txns after {previous} in the log")),
@@ -148,7 +148,7 @@ impl Leader {
 
     /// Keeps the txns in memory that joining learners still need.
     pub(super) fn pin(&self, ctx: &mut ZabContext) {
-        ctx.history.pin(self.learners.values().filter_map(LearnerHandler::pinned_after).min());
+        ctx.log_tail.pin(self.learners.values().filter_map(LearnerHandler::pinned_after).min());
     }
 
     pub(crate) fn txn_demand(&self, ctx: &ZabContext) -> TxnDemand {
@@ -172,7 +172,7 @@ impl Leader {
 
     /// Drops txns kept for joining learners once they exceed the memory limit. Those learners get them from the log.
     pub(super) fn limit_pinned_bytes(&mut self, ctx: &mut ZabContext) {
-        while ctx.history.bytes() > ctx.settings.pinned_bytes_max {
+        while ctx.log_tail.bytes() > ctx.settings.pinned_bytes_max {
             let pinning = self.learners.values_mut().filter(|learner| learner.pinned_after().is_some());
             // The learner that is furthest behind needs the most memory.
             let Some(learner) = pinning.min_by_key(|learner| learner.pinned_after()) else { return };

@@ -206,7 +206,7 @@ impl Leader {
     /// current quorum would be lost.
     fn on_later_promise(&mut self, ctx: &mut ZabContext, id: ServerId, accepted: Epoch) -> Option<ZabRole> {
         let role = ctx.membership.current().role(id)?;
-        if !self.quorum.admits_later_promise(id, role, accepted, (self.epoch, ctx.history.last())) {
+        if !self.quorum.admits_later_promise(id, role, accepted, (self.epoch, ctx.log_tail.last())) {
             return None;
         }
 

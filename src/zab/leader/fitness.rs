@@ -38,7 +38,7 @@ impl Leader {
 
     /// The best voter that has logged a txn which this disk lacks, if the other voters commit without this server.
     fn successor_with_working_disk(&self, ctx: &ZabContext) -> Option<ServerId> {
-        let (committed, durable) = (ctx.history.committed(), ctx.history.durable());
+        let (committed, durable) = (ctx.log_tail.committed(), ctx.log_tail.durable());
         let mut others = self.in_sync_voters(ctx);
         others.remove(&ctx.id());
 

@@ -37,7 +37,7 @@ impl Leader {
     /// Completes the confirmed renewals. The learners must have been fed.
     pub(super) fn complete_renewals(&mut self, ctx: &mut ZabContext) {
         let Renewals { pending, closes } = &mut self.renewals;
-        while closes.pop_front_if(|(zxid, _)| *zxid <= ctx.history.committed()).is_some() {}
+        while closes.pop_front_if(|(zxid, _)| *zxid <= ctx.log_tail.committed()).is_some() {}
 
         // Until a reconfig is committed, it is open which quorum may elect the next leader.
         if ctx.membership.proposed().is_some() {

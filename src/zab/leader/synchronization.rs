@@ -33,7 +33,7 @@ impl Leader {
     /// history: all of it is committed together with the epoch, even txns that no earlier leader committed.
     fn sync_point(&self, ctx: &ZabContext) -> Zxid {
         if self.phase == LeaderPhase::Broadcast {
-            ctx.history.committed()
+            ctx.log_tail.committed()
         } else {
             self.quorum.initial_zxid()
         }
@@ -49,10 +49,10 @@ impl Leader {
         let summary = StateSummary { last, current, quorate: learner.is_quorate() };
 
         // No learner drops a txn for a tree that lacks it: the txn may be committed.
-        let sends_tree = needs_snapshot && ctx.history.delivered() >= last;
+        let sends_tree = needs_snapshot && ctx.log_tail.delivered() >= last;
         let plan = match sends_tree {
             true => SyncPlan::Snap,
-            false => sync_plan::plan(&ctx.history, sync_point, ctx.disk.epochs().current, summary),
+            false => sync_plan::plan(&ctx.log_tail, sync_point, ctx.disk.epochs().current, summary),
         };
 
         // A tree that lacks the backlog would be followed by all of its txns in one step.
@@ -71,7 +71,7 @@ impl Leader {
             learner.stage = LearnerStage::SendingSnapshot;
 
             // Txns delivered while the tree is being sent are sent after it, so they are pinned from here on.
-            let delivered = ctx.history.delivered();
+            let delivered = ctx.log_tail.delivered();
             (learner.sent, learner.last_commit_sent) = (delivered, delivered);
             self.pin(ctx);
         }
@@ -140,7 +140,7 @@ impl Leader {
 
         // A quorum has this leader's whole history in the new epoch, so every later leader will have it, too: it is
         // committed.
-        ctx.history.commit(self.quorum.initial_zxid());
+        ctx.log_tail.commit(self.quorum.initial_zxid());
         ctx.deliver();
 
         // The history may end with a reconfig that the previous leader did not commit. It is committed now, too.

@@ -86,7 +86,7 @@ impl Leader {
 
     /// The last committed txn. Before the first one of the epoch that is its start, which is never committed itself.
     fn committed_in_epoch(&self, ctx: &ZabContext) -> Zxid {
-        ctx.history.committed().max(Zxid::new(self.epoch, 0))
+        ctx.log_tail.committed().max(Zxid::new(self.epoch, 0))
     }
 
     /// Completes the due syncs of this server.
@@ -94,7 +94,7 @@ impl Leader {
         let committed = self.committed_in_epoch(ctx);
         while self.syncs.pop_front_if(|sync| sync.is_due(committed, self.confirmations.confirmed())).is_some()
         {
-            ctx.complete_sync(ctx.history.committed(), ZabEvent::SyncCompleted);
+            ctx.complete_sync(ctx.log_tail.committed(), ZabEvent::SyncCompleted);
         }
     }
 
@@ -106,7 +106,7 @@ impl Leader {
             while let Some(sync) = learner.syncs.pop_front_if(|sync| sync.is_due(committed, confirmed_round))
             {
                 // The learner must have every txn that was proposed before its sync when it gets the reply.
-                let unsent = ctx.history.after(learner.last_commit_sent);
+                let unsent = ctx.log_tail.after(learner.last_commit_sent);
                 let earlier: Vec<_> = unsent.take_while(|txn| txn.zxid <= sync.after).cloned().collect();
                 earlier.into_iter().for_each(|txn| send_committed(ctx, *link, learner, txn, leader));
                 ctx.effects.send(*link, Packet::Sync, SendOrder::InOrder);

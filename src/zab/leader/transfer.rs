@@ -300,14 +300,15 @@ impl Leader {
     /// them. A disk that hangs may stop the delivery, so then the commit is enough.
     pub(super) fn continue_transfer(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         let Transfer { target: to, .. } = self.transfer?;
-        let last = ctx.history.last();
-        let finished = if ctx.is_disk_hanging() { ctx.history.committed() } else { ctx.history.delivered() };
+        let last = ctx.log_tail.last();
+        let finished =
+            if ctx.is_disk_hanging() { ctx.log_tail.committed() } else { ctx.log_tail.delivered() };
         if finished < last || self.acked_of(to) < last {
             return None;
         }
 
         info!(%to, "transferring leadership");
-        let (leader, zxid) = (to, ctx.history.last());
+        let (leader, zxid) = (to, ctx.log_tail.last());
         let vote = Vote { leader, zxid, round: ctx.search.vote().round + 1, epoch: raw_epoch(self.epoch) };
         let is_quorate = self.learners.values().any(|learner| learner.id == to && learner.is_quorate());
 

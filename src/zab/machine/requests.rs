@@ -8,7 +8,7 @@ use crate::election::Looking;
 use crate::follower::Follower;
 use crate::standalone::Standalone;
 use quorate_base::{
-    Ancestors, DiskCondition, HistoryId, Lineage, LinkId, Millis, Now, OldFiles, Origin, SessionId,
+    Ancestors, DiskCondition, Lineage, LineageId, LinkId, Millis, Now, OldFiles, Origin, SessionId,
     SnapshotBody, Write, Zxid,
 };
 
@@ -31,9 +31,9 @@ impl Zab {
         // After a crash the files may be those of either history, so they have no id until the snapshot is durable.
         self.ctx.set_lineage(None, Ancestors::default());
         let seq = self.ctx.effects.write(Write::Replace { zxid, body, digest, old: OldFiles::Replaced });
-        self.ctx.history.replace(zxid, seq);
+        self.ctx.log_tail.replace(zxid, seq);
 
-        let id = HistoryId::of_restore(digest, [digest, zxid.0.cast_unsigned()]);
+        let id = LineageId::of_restore(digest, [digest, zxid.0.cast_unsigned()]);
         let lineage =
             Lineage { id, epoch: zxid.epoch().max(self.ctx.disk.epochs().current), origin: Origin::Restore };
         self.ctx.set_lineage(Some(lineage), Ancestors::default());
@@ -41,22 +41,22 @@ impl Zab {
 
     /// Whether the disk has all that the tree has. It does not while a restored or received snapshot is being stored.
     pub fn is_tree_durable(&self) -> bool {
-        self.ctx.history.durable() >= self.ctx.history.delivered()
+        self.ctx.log_tail.durable() >= self.ctx.log_tail.delivered()
     }
 
     /// The end of the log, durable or not.
     pub fn last_logged(&self) -> Zxid {
-        self.ctx.history.last()
+        self.ctx.log_tail.last()
     }
 
     /// The last txn that is durable on this server.
     pub fn durable(&self) -> Zxid {
-        self.ctx.history.durable()
+        self.ctx.log_tail.durable()
     }
 
     /// The last txn that was delivered to the tree.
     pub fn delivered(&self) -> Zxid {
-        self.ctx.history.delivered()
+        self.ctx.log_tail.delivered()
     }
 
     /// Leader: the txn after which a joining learner may need the log; `None` without such a learner.
@@ -82,7 +82,7 @@ impl Zab {
     pub fn sync(&mut self, session: SessionId, cxid: i32, path: &str) {
         match &mut self.role {
             ZabRole::Standalone(_) => {
-                self.ctx.complete_sync(self.ctx.history.last(), ZabEvent::SyncCompleted)
+                self.ctx.complete_sync(self.ctx.log_tail.last(), ZabEvent::SyncCompleted)
             }
             ZabRole::Leading(leader) => leader.add_own_sync(&mut self.ctx),
             role => {
@@ -115,7 +115,7 @@ impl Zab {
     /// Sets the size up to which txns beyond `Settings::commit_log_count` are kept in memory for learners, at most 16
     /// MiB.
     pub fn set_retained_bytes(&mut self, bytes: u64) {
-        self.ctx.history.set_retained_bytes(bytes);
+        self.ctx.log_tail.set_retained_bytes(bytes);
     }
 
     /// Reports for `ZabEvent::SendSnapshot` that the tree at `zxid` was sent, and its size.

@@ -37,7 +37,7 @@ impl ZabContext {
     /// Whether a write has waited for `syncLimit`, or holds up the tree. A burst of large txns reaches the bound on a
     /// healthy disk, too, so that counts only after a tick in which the log has not paused on purpose.
     pub(crate) fn is_disk_hanging(&self) -> bool {
-        let is_at_bound = self.history.ahead_bytes() > self.settings.pinned_bytes_max;
+        let is_at_bound = self.log_tail.ahead_bytes() > self.settings.pinned_bytes_max;
         let (delay, paused) = (self.disk_delay(), self.resources.log_paused());
         delay > self.sync_limit() || is_at_bound && delay > self.settings.tick + paused
     }

@@ -48,7 +48,7 @@ pub(crate) fn start_sync(
     summary: StateSummary,
 ) -> Option<Zxid> {
     // Lets a Quorate learner check that both logs have the same txn there, not just the same zxid.
-    let anchor = |zxid: Zxid| ctx.history.prev_txn(zxid).filter(|_| summary.quorate);
+    let anchor = |zxid: Zxid| ctx.log_tail.prev_txn(zxid).filter(|_| summary.quorate);
     let (common, packet) = match plan {
         SyncPlan::Diff { from } => (from, Packet::Diff(sync_point, anchor(from))),
         SyncPlan::Trunc { to } => (to, Packet::Trunc(to, anchor(to))),
@@ -71,7 +71,7 @@ pub(crate) fn send_history(
     ensemble: String,
 ) -> Zxid {
     let (mut packets, mut last) = (Vec::new(), sent);
-    for proposal in ctx.history.after(sent).take_while(|proposal| proposal.zxid <= sync_point) {
+    for proposal in ctx.log_tail.after(sent).take_while(|proposal| proposal.zxid <= sync_point) {
         last = proposal.zxid;
 
         // The commit may be sent before the epoch is established: no learner serves clients before UPTODATE.
@@ -86,21 +86,21 @@ pub(crate) fn send_history(
 /// yet. If they alone had later txns after a power failure, no other server could lead them either.
 pub(crate) fn last_to_send(ctx: &ZabContext) -> Zxid {
     let pending = ctx.membership.proposed().map(|proposed| proposed.version);
-    let last = ctx.history.last();
-    pending.filter(|version| *version > ctx.history.committed()).map_or(last, |version| version.min(last))
+    let last = ctx.log_tail.last();
+    pending.filter(|version| *version > ctx.log_tail.committed()).map_or(last, |version| version.min(last))
 }
 
 /// Sends learners in sync what they lack: new proposals and commits to followers, committed txns to observers. Learners
 /// at the same position get the same packets, which are encoded only once. `leader` leads after a reconfig among these
 /// txns.
 pub(crate) fn feed(ctx: &mut ZabContext, learners: BTreeMap<FeedPosition, Vec<LinkId>>, leader: ServerId) {
-    let (last, committed) = (last_to_send(ctx), ctx.history.committed());
+    let (last, committed) = (last_to_send(ctx), ctx.log_tail.committed());
     for (FeedPosition { kind, sent, committed: last_commit, accepts_ranges }, links) in learners {
-        let commits = ctx.history.after(last_commit).take_while(|proposal| proposal.zxid <= committed);
+        let commits = ctx.log_tail.after(last_commit).take_while(|proposal| proposal.zxid <= committed);
         let commits = commits.map(|proposal| commit_packet(kind, proposal, leader));
         let packets = match kind {
             LearnerType::Follower => {
-                let proposals = ctx.history.after(sent).take_while(|proposal| proposal.zxid <= last);
+                let proposals = ctx.log_tail.after(sent).take_while(|proposal| proposal.zxid <= last);
                 let mut packets = Vec::with_capacity(proposals.size_hint().1.unwrap_or(0) + 1);
                 packets.extend(proposals.cloned().map(Packet::Proposal));
                 match accepts_ranges {

@@ -43,7 +43,7 @@ pub(crate) struct StandbyQuorum {
     next_report: Millis,
     /// When another standby has last reported that it follows the source.
     peer_followed_at: Option<Millis>,
-    /// The other standbys whose disks were empty or not whole in their last reports.
+    /// The other standbys whose disks were empty or not complete in their last reports.
     pub(super) partial_peers: BTreeSet<ServerId>,
 }
 
@@ -89,7 +89,7 @@ impl Standby {
     fn awaited_quorum(ctx: &ZabContext) -> Option<&StandbyQuorum> {
         let standby = ctx.standby.as_ref().filter(|standby| standby.own.members.len() > 1)?;
         let is_exchange = |next: &EnsembleConfig| {
-            next.version <= ctx.history.committed() && next.members.contains_key(&ctx.id())
+            next.version <= ctx.log_tail.committed() && next.members.contains_key(&ctx.id())
         };
         (!ctx.membership.proposed().is_some_and(is_exchange)).then_some(&standby.quorum)
     }
@@ -140,7 +140,7 @@ impl Standby {
 
     /// Whether clients must not see the tree, since it has txns that no quorum of standbys has, or none reports.
     pub(crate) fn is_ahead_of_quorum(ctx: &ZabContext) -> bool {
-        let delivered = ctx.history.delivered();
+        let delivered = ctx.log_tail.delivered();
         let is_ahead = |quorum: &StandbyQuorum| !quorum.has_confirmed(delivered.max(quorum.released));
         Standby::awaited_quorum(ctx).is_some_and(is_ahead) || !Standby::has_quorum(ctx)
     }
@@ -154,7 +154,7 @@ impl Standby {
         };
 
         // A snapshot of another standby may have the zxid at which the epoch begins.
-        let last = ctx.history.committed().min(ctx.history.durable()).max(Zxid::new(epoch, 0));
+        let last = ctx.log_tail.committed().min(ctx.log_tail.durable()).max(Zxid::new(epoch, 0));
 
         // Progress is reported at once. Without any, the report is repeated as a sign of life.
         if standby.quorum.stored.get(&own_id) >= Some(&last) && now < standby.quorum.next_report {
@@ -183,9 +183,9 @@ impl Standby {
             standby.quorum.peer_followed_at = Some(ctx.clock.now());
         }
 
-        // A peer that reports no disk is taken to have a whole one.
+        // A peer that reports no disk is taken to have a complete one.
         match notification.report.as_ref().map(|report| report.disk) {
-            Some(disk) if !disk.condition.is_whole() || disk.last <= Zxid::ZERO => {
+            Some(disk) if !disk.condition.is_complete() || disk.last <= Zxid::ZERO => {
                 standby.quorum.partial_peers.insert(from)
             }
             Some(_) | None => standby.quorum.partial_peers.remove(&from),
@@ -208,7 +208,7 @@ impl Standby {
         let Some(quorum) = Standby::awaited_quorum(ctx) else { return false };
 
         // Only one txn is timed. Once it is confirmed or overdue, the last committed one takes its place.
-        let (now, last) = (ctx.clock.now(), ctx.history.committed());
+        let (now, last) = (ctx.clock.now(), ctx.log_tail.committed());
         let pending = quorum.pending.filter(|(zxid, _)| !quorum.has_confirmed(*zxid));
         let is_overdue = pending.is_some_and(|(_, since)| ctx.idle_time(since) > ctx.sync_limit());
 

@@ -87,13 +87,13 @@ impl Zab {
         let ctx = &self.ctx;
         let last =
             Standby::last_from_source(ctx).filter(|_| ctx.disk.condition() != DiskCondition::WrongTree)?;
-        Some(ctx.history.after(ctx.history.delivered()).take_while(move |proposal| proposal.zxid <= last))
+        Some(ctx.log_tail.after(ctx.log_tail.delivered()).take_while(move |proposal| proposal.zxid <= last))
     }
 
     /// Standby: the txns between the tree and the one with this zxid, if its digest is the first that can show whether
     /// the source continues this log. Returns them only once per synchronization.
     pub fn take_txns_to_verify(&mut self, zxid: Zxid) -> Option<impl Iterator<Item = &Proposal>> {
-        let (is_following, history) = (self.ctx.is_following(), &self.ctx.history);
+        let (is_following, history) = (self.ctx.is_following(), &self.ctx.log_tail);
         let check = &mut self.ctx.standby.as_mut()?.check;
         let is_due = is_following && check.is_unverified && history.may_follow(zxid);
         check.is_unverified &= !is_due;
@@ -113,7 +113,7 @@ impl Standby {
     /// The last txn that this standby counts as committed by its source; `None` for other servers.
     fn last_from_source(ctx: &ZabContext) -> Option<Zxid> {
         let standby = ctx.standby.as_ref().filter(|_| ctx.is_following())?;
-        Some(ctx.history.committed().max(standby.check.recovered))
+        Some(ctx.log_tail.committed().max(standby.check.recovered))
     }
 
     /// Checks the first packet of a synchronization with the source. Returns the next role if this standby refuses it.
@@ -129,11 +129,11 @@ impl Standby {
             (_, Packet::Ping(_)) => return None,
             (Continuity::Foreign, _) => "has another lineage",
             (Continuity::Branched, _) => "was recovered or promoted without txns that this standby has",
-            (_, Packet::Diff(_, anchor) | Packet::Trunc(_, anchor)) if !ctx.history.agrees(*anchor) => {
+            (_, Packet::Diff(_, anchor) | Packet::Trunc(_, anchor)) if !ctx.log_tail.agrees(*anchor) => {
                 "has other txns with the same zxids"
             }
             // A leader that has just started sends its snapshot first, and then the rest of its log.
-            (_, Packet::Snap { zxid, .. }) if *zxid < committed && !ctx.disk.is_whole() => {
+            (_, Packet::Snap { zxid, .. }) if *zxid < committed && !ctx.disk.is_complete() => {
                 return Some(Standby::retry_source(ctx));
             }
             (_, Packet::Trunc(zxid, _) | Packet::Snap { zxid, .. }) if *zxid < committed => {
@@ -177,7 +177,7 @@ impl Standby {
             "not following: the followed ensemble {reason}, so this standby keeps its data (last zxid {}). If that ensemble has \
              lost its data, stop it, and run `quorate promote --force`. If quorate.follow or its disks were wrong, correct \
              that, and restart this server. To follow it as it is, name an empty dataDir and dataLogDir, and keep these",
-            ctx.history.last()
+            ctx.log_tail.last()
         ))
     }
 }

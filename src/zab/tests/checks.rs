@@ -13,7 +13,7 @@ impl World {
         match packet {
             Packet::AckEpoch { current, last } => {
                 assert!(current.is_none_or(|current| current == disk.epochs.current), "s{node}: {packet:?}");
-                let may_vote = disk.state.condition.is_whole() && disk.last() > Zxid::ZERO;
+                let may_vote = disk.state.condition.is_complete() && disk.last() > Zxid::ZERO;
                 assert!(*last == disk.last() || *last == Zxid::NONE && !may_vote, "s{node}: {packet:?}");
             }
             Packet::LeaderInfo { epoch, .. } => {

@@ -3,7 +3,7 @@
 //! In: ensembles of three in which several disks have lost data. Out: no committed txn is lost, and a leader is elected
 //! whenever the remaining disks allow it.
 //!
-//! See also: whole servers with real files (`tests/sim`).
+//! See also: complete servers with real files (`tests/sim`).
 
 use super::*;
 use quorate_base::DiskCondition;
@@ -88,8 +88,8 @@ fn emptied_disk_does_not_vote_while_a_server_with_data_is_known() {
     assert!(world.canon.iter().any(|(zxid, _)| *zxid == committed));
 }
 
-/// 2 was emptied, and 3 has this condition: only 1 is whole, and it lacks txns that 3 still has.
-fn stopped_with_one_whole_disk(condition: DiskCondition) -> (World, Zxid) {
+/// 2 was emptied, and 3 has this condition: only 1 is complete, and it lacks txns that 3 still has.
+fn stopped_with_one_complete_disk(condition: DiskCondition) -> (World, Zxid) {
     let (mut world, committed) = stopped_with_one_behind(9, None);
     world.nodes.get_mut(&id(2)).expect("a node").disk = Disk::blank();
     world.nodes.get_mut(&id(3)).expect("a node").disk.state.condition = condition;
@@ -101,7 +101,7 @@ fn members_wait_for_a_command_if_the_latest_txns_are_on_a_damaged_disk() {
     for (condition, best) in
         [(DiskCondition::Incomplete, 3), (DiskCondition::Damaged, 3), (DiskCondition::WrongTree, 1)]
     {
-        let (mut world, _) = stopped_with_one_whole_disk(condition);
+        let (mut world, _) = stopped_with_one_complete_disk(condition);
         ALL.into_iter().for_each(|n| world.start(id(n)));
         world.run(30_000);
         assert_eq!(world.leader(), None, "{condition}");
@@ -128,8 +128,8 @@ fn waiting_members_name_the_disk_with_the_most_usable_txns() {
 }
 
 #[test]
-fn without_a_quorum_of_whole_disks_the_best_history_wins_once_all_have_reported() {
-    let (mut world, committed) = stopped_with_one_whole_disk(DiskCondition::Whole);
+fn without_a_quorum_of_complete_disks_the_best_history_wins_once_all_have_reported() {
+    let (mut world, committed) = stopped_with_one_complete_disk(DiskCondition::Complete);
     world.nodes.get_mut(&id(1)).expect("a node").disk.state.condition = DiskCondition::Damaged;
     world.start(id(1));
     world.start(id(2));

@@ -87,7 +87,7 @@ impl World {
         if notification.state == PeerState::Looking && vote.leader == node && vote.zxid != Zxid::NONE {
             assert_eq!(vote.zxid, disk.last(), "s{node} votes with what is on its disk");
             let epoch =
-                if disk.state.condition.is_whole() { disk.epochs.current } else { disk.last().epoch() };
+                if disk.state.condition.is_complete() { disk.epochs.current } else { disk.last().epoch() };
             assert_eq!(vote.epoch, i64::from(epoch.0), "s{node} votes with its epoch");
         }
         let mut bytes = BytesMut::new();

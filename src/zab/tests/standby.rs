@@ -4,7 +4,7 @@
 //!
 //! See also: whole standbys with real sockets and clients (`tests/it`), under faults (`tests/sim`).
 
-use super::histories::{disk_of_history_1, lineage, recovered_at};
+use super::lineages::{disk_of_lineage_1, lineage, recovered_at};
 use super::solo::{LINK, Solo, reconfig, zxid};
 use super::*;
 use crate::codec::packet::QuorateExtension;
@@ -115,7 +115,7 @@ fn standby_keeps_its_data_if_the_source_does_not_continue_it() {
         (None, snapshot(1), "lacks txns"),
         (None, Packet::Trunc(zxid(1), None), "lacks txns"),
     ] {
-        let mut solo = standby_on(disk_of_history_1(DiskCondition::Whole));
+        let mut solo = standby_on(disk_of_lineage_1(DiskCondition::Complete));
         let before = solo.state.clone();
         connect(&mut solo, -3);
         let mark = of_source
@@ -142,8 +142,8 @@ fn standby_without_a_majority_names_the_remedy() {
 }
 
 #[test]
-fn standby_keeps_replaced_files_also_under_the_same_history_id() {
-    let mut solo = standby_on(disk_of_history_1(DiskCondition::Whole));
+fn standby_keeps_replaced_files_also_under_the_same_lineage_id() {
+    let mut solo = standby_on(disk_of_lineage_1(DiskCondition::Complete));
     connect(&mut solo, -3);
     let mark =
         Some(Box::new(QuorateExtension { lineage: solo.state.lineage, ..QuorateExtension::default() }));

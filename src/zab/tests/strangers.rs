@@ -4,7 +4,7 @@
 //!
 //! See also: two whole ensembles (`tests/sim/scenarios/strangers.rs`).
 
-use super::histories::{disk_of_history_1, lineage, report};
+use super::lineages::{disk_of_lineage_1, lineage, report};
 use super::solo::{LINK, Solo, leading_two, zxid};
 use super::*;
 use crate::Vote;
@@ -17,19 +17,19 @@ const EPOCH: Epoch = Epoch(1_001);
 
 fn member_of(voters: &[i64], observers: &[i64]) -> Solo {
     let settings = Settings { ensemble_id: Some("ours".to_owned()), ..settings() };
-    Solo::with(settings, ensemble(voters, observers), disk_of_history_1(DiskCondition::Whole))
+    Solo::with(settings, ensemble(voters, observers), disk_of_lineage_1(DiskCondition::Complete))
 }
 
 /// The report of a complete disk with history 9, which is better than that of the member by epoch and zxid.
 fn later(origin: Origin) -> PeerReport {
     let lineage = Lineage { epoch: Epoch(1_000), ..lineage(9, origin) };
-    let mut report = report(DiskCondition::Whole, EPOCH, Some(lineage));
+    let mut report = report(DiskCondition::Complete, EPOCH, Some(lineage));
     report.disk.last = Zxid::new(EPOCH, 1);
     report
 }
 
 fn recovered_from(predecessor: Option<u64>) -> PeerReport {
-    later(Origin::Recovery(Branch { predecessor: predecessor.map(HistoryId), zxid: zxid(2) }))
+    later(Origin::Recovery(Branch { predecessor: predecessor.map(LineageId), zxid: zxid(2) }))
 }
 
 /// A vote for server 3. With a report, it has a newer version of the membership.
@@ -54,7 +54,7 @@ impl Solo {
 
     fn assert_unchanged(&self) {
         assert_eq!((self.zab.status(), self.zab.epochs().accepted), (ServerState::Looking, Epoch(1)));
-        assert_eq!(self.state, disk_of_history_1(DiskCondition::Whole).state);
+        assert_eq!(self.state, disk_of_lineage_1(DiskCondition::Complete).state);
         assert!(self.version().epoch() < EPOCH);
         assert!(self.votes.iter().all(|(_, sent)| sent.vote.leader == id(1)), "{:?}", self.votes);
     }
@@ -113,7 +113,7 @@ fn foreign_history_is_joined_once_a_quorum_of_own_voters_follows_it() {
 
 #[test]
 fn learner_that_has_dialed_a_stranger_does_not_displace_its_follower() {
-    let (mut disk, own) = (disk_of_history_1(DiskCondition::Whole), later(Origin::Restore));
+    let (mut disk, own) = (disk_of_lineage_1(DiskCondition::Complete), later(Origin::Restore));
     disk.state.lineage = own.lineage;
     let mut learner = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk);
     learner.hear_report(2, Following, &own);
@@ -163,7 +163,7 @@ fn serving_member_without_txns_yields_to_a_later_recovery() {
     assert!(solo.zab.status().is_serving());
 
     solo.hear_report(4, Leading, &recovered_from(Some(8)));
-    assert!(!solo.state.condition.is_whole());
+    assert!(!solo.state.condition.is_complete());
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn sole_voter_yields_to_a_later_restore() {
     let mut solo = member_of(&[1], &[3]);
     let restored = notification(Leading, Some(later(Origin::Restore)));
     solo.tell(Input::Vote(id(3), Notification { config: None, ..restored }));
-    assert!(!solo.state.condition.is_whole());
+    assert!(!solo.state.condition.is_complete());
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn recovery_is_no_stranger_to_its_ancestors_or_without_a_predecessor_id() {
     for report in [second, recovered_from(None)] {
         let mut solo = member_of(&[1, 2, 3], &[]);
         solo.hear_report(3, Leading, &report);
-        assert!(!solo.state.condition.is_whole());
+        assert!(!solo.state.condition.is_complete());
 
         solo.elect();
         solo.hear_leader_info(&report);
@@ -190,8 +190,8 @@ fn recovery_is_no_stranger_to_its_ancestors_or_without_a_predecessor_id() {
 }
 
 #[test]
-fn automatic_recovery_does_not_choose_between_unrelated_whole_disks() {
-    let mut solo = Solo::on_disk(ensemble(&[1, 2, 3, 4], &[]), disk_of_history_1(DiskCondition::Incomplete));
+fn automatic_recovery_does_not_choose_between_unrelated_complete_disks() {
+    let mut solo = Solo::on_disk(ensemble(&[1, 2, 3, 4], &[]), disk_of_lineage_1(DiskCondition::Incomplete));
     let rival = PeerReport { lineage: Some(lineage(1, Origin::Empty)), ..later(Origin::Empty) };
     let empty = report(DiskCondition::Empty, Epoch(0), None);
     for (from, report) in [(2, rival), (3, later(Origin::Restore)), (4, empty)] {
@@ -231,7 +231,7 @@ fn leader_steps_down_when_its_silent_follower_reports_a_later_epoch() {
     for (epoch, silence_ms, steps_down) in [(3, TICK, true), (3, STEP, false), (2, TICK, false)] {
         let mut solo = leading_two();
         solo.now += silence_ms;
-        let report = report(DiskCondition::Whole, Epoch(epoch), None);
+        let report = report(DiskCondition::Complete, Epoch(epoch), None);
         solo.tell(Input::Vote(id(2), Notification { config: None, ..notification(Following, Some(report)) }));
         assert_eq!(solo.zab.status() == ServerState::Looking, steps_down, "{epoch}, {silence_ms} ms");
     }
@@ -291,9 +291,9 @@ fn pause_after_refused_links_delays_no_failover() {
 
 #[test]
 fn old_snapshot_of_a_leader_that_has_the_applied_txns_only_supersedes_the_files() {
-    let mut disk = disk_of_history_1(DiskCondition::Whole);
+    let mut disk = disk_of_lineage_1(DiskCondition::Complete);
     disk.last_applied = zxid(2);
-    let mut leader = report(DiskCondition::Whole, Epoch(1), disk.state.lineage);
+    let mut leader = report(DiskCondition::Complete, Epoch(1), disk.state.lineage);
     leader.disk.last = zxid(2);
     let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk);
     solo.elect();

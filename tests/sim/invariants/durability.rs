@@ -97,7 +97,7 @@ impl Durability {
                 self.acked[slot.0] = self.acked[slot.0].min(*zxid);
             }
             // The disk has no vote until a leader has filled it, so nothing relies on its acknowledgements.
-            Write::State(state) if !state.condition.is_whole() => self.acked[slot.0] = Zxid::ZERO,
+            Write::State(state) if !state.condition.is_complete() => self.acked[slot.0] = Zxid::ZERO,
             Write::Append { .. }
             | Write::Epochs(_)
             | Write::Ensemble { .. }
@@ -232,7 +232,7 @@ fn assert_recovers_durable(observed: &Observations, slot: Slot, recovered: &Reco
         }
     }
 
-    if !recovered.state.condition.is_whole() {
+    if !recovered.state.condition.is_complete() {
         return; // the server reports the missing data, and has no vote
     }
     panic!(

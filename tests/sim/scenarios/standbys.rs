@@ -35,10 +35,10 @@ const VARIANTS: u64 = 24;
 const FAR_EPOCH: u32 = 1_000;
 
 /// Runs the variants of a scenario, in which three clients write at the standbys.
-fn run_variants(name: &str, count: u64, hides_history_ids: bool, scenario: impl Fn(&mut World)) {
+fn run_variants(name: &str, count: u64, hides_lineage_ids: bool, scenario: impl Fn(&mut World)) {
     for variant in variants(count) {
         run_with_setup(
-            Setup { hides_history_ids, ..setup_with_histories(3, variant) },
+            Setup { hides_lineage_ids, ..setup_with_histories(3, variant) },
             name,
             variant,
             |world| {

@@ -87,7 +87,7 @@ fn snapshot_for_a_wrong_tree_drops_no_acknowledged_txn() {
             );
 
             // The leader must not count the acknowledgements of the old link. Its own disk may lose those txns.
-            world.wait_until("the follower is whole", |world| {
+            world.wait_until("the follower is complete", |world| {
                 !world.observed.server(follower).durable.is_incomplete
             });
             world.crash(leader, Crash::Power);

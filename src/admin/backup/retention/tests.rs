@@ -1,6 +1,6 @@
 //! Tests of retention, on a folder that holds only names.
 
-use quorate_base::{Branch, Epoch, Fingerprint, HistoryId};
+use quorate_base::{Branch, Epoch, Fingerprint, LineageId};
 
 use super::*;
 
@@ -33,14 +33,14 @@ fn number(backup: &BackupName) -> u64 {
 impl Source {
     /// Returns an ensemble that begins empty, and gets its first node before the next backup.
     fn new(folder: &Folder, id: Option<&'static str>, history: Option<u64>) -> Source {
-        let lineage = history.map(|id| Lineage { id: HistoryId(id), epoch: Epoch(0), origin: Origin::Empty });
+        let lineage = history.map(|id| Lineage { id: LineageId(id), epoch: Epoch(0), origin: Origin::Empty });
         let zxid = Zxid::new(Epoch(1), 1);
         Source { id, lineage, zxid, oldest: Some(OldestNode { time: time(folder.count + 1), zxid }) }
     }
 
     fn restored(&self, id: Option<&'static str>, backup: u64) -> Source {
         let epoch = epoch_after(self.zxid.epoch()).unwrap();
-        let history = HistoryId::of_restore(backup, [epoch.0.into()]);
+        let history = LineageId::of_restore(backup, [epoch.0.into()]);
         let lineage = Some(Lineage { id: history, epoch, origin: Origin::Restore });
         Source { id, lineage, zxid: Zxid::new(epoch, 1), ..self.clone() }
     }
@@ -48,7 +48,7 @@ impl Source {
     fn recovered(&self, history: u64) -> Source {
         let branch = Branch { predecessor: self.lineage.map(|lineage| lineage.id), zxid: self.zxid };
         let epoch = self.zxid.epoch();
-        let lineage = Some(Lineage { id: HistoryId(history), epoch, origin: Origin::Recovery(branch) });
+        let lineage = Some(Lineage { id: LineageId(history), epoch, origin: Origin::Recovery(branch) });
         Source { lineage, zxid: Zxid::new(Epoch(epoch.0 + 1), 1), ..self.clone() }
     }
 }
@@ -249,7 +249,7 @@ fn upgraded_ensemble_inherits_its_backups_without_a_record() {
     assert_eq!(folder.heads(), [3]);
 
     source.id = Some("a");
-    source.lineage = Some(Lineage { id: HistoryId(1), epoch: Epoch(1), origin: Origin::Unknown });
+    source.lineage = Some(Lineage { id: LineageId(1), epoch: Epoch(1), origin: Origin::Unknown });
     assert_eq!(folder.save(&mut source, 3), (vec![3, 5, 6], vec![]));
 
     // One backup is taken of a member that is not upgraded yet.

@@ -234,7 +234,7 @@ impl Replica {
             Some("this server is not a member")
         } else if self.service.lease.has_lapsed(now.mono) {
             Some("the lease has lapsed")
-        } else if !self.zab.disk_condition().is_whole() {
+        } else if !self.zab.disk_condition().is_complete() {
             Some("this server needs a snapshot")
         } else {
             self.zab.is_disk_hanging().then_some("a write to the disk hangs")

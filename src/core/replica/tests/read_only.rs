@@ -250,7 +250,7 @@ fn connection_is_closed_before_it_reads_an_older_state() {
 
 #[test]
 fn damaged_disk_serves_no_read_only_clients() {
-    for (condition, is_served) in [(DiskCondition::Whole, true), (DiskCondition::Damaged, false)] {
+    for (condition, is_served) in [(DiskCondition::Complete, true), (DiskCondition::Damaged, false)] {
         let mut ensemble = read_only_ensemble();
         let (left, ..) = lose_quorum(&mut ensemble);
         let (txns, state) = (ensemble.logs[&left].clone(), DiskState::new(condition, None));

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use quorate_api::report::{
-    ConfigReport, DiskReport, HistoryReport, MemberDocument, MemoryReport, PeerReport, PortCertificate,
+    ConfigReport, DiskReport, LineageReport, MemberDocument, MemoryReport, PeerReport, PortCertificate,
     ReachReport, RefusedServer, RefusingLeader, SourceReport, StandbyMembership, SyncedServer,
 };
 
@@ -70,7 +70,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         listen_warning: report.listen_warning.clone(),
         acl_warning: crate::monitors::acl_monitor::warning(clients, fence::Audience::Everybody),
         reason: report.outage(clients),
-        history: zab.lineage.map(history_report),
+        history: zab.lineage.map(lineage_report),
         draining: clients.is_draining(),
         leader_id: report.leader().filter(|_| has_leader).map(|leader| leader.0),
         epoch: epoch.0,
@@ -181,9 +181,9 @@ fn synced(report: &StatusReport) -> Vec<SyncedServer> {
     std::iter::once(entry(report.id, "Leader", 0)).chain(learners).collect()
 }
 
-fn history_report(lineage: Lineage) -> HistoryReport {
+fn lineage_report(lineage: Lineage) -> LineageReport {
     let branch = lineage.branch();
-    HistoryReport {
+    LineageReport {
         id: lineage.id.to_string(),
         predecessor: branch.and_then(|branch| branch.predecessor).map(|id| id.to_string()),
         branch_zxid: branch.map(|branch| branch.zxid.to_string()),

@@ -83,7 +83,7 @@ impl Round {
             });
         }
 
-        // The files of a disk that is not whole may be all that a recovery has.
+        // The files of a disk that is not complete may be all that a recovery has.
         if !self.state.is_disk_whole || self.state.is_snapshot_running {
             return Ok(());
         }

@@ -7,17 +7,17 @@ use crate::past::PastFiles;
 use crate::purge::Retention;
 use crate::restore::{BackupInfo, restore};
 use crate::sim_disk::CrashLoss;
-use quorate_base::{HistoryId, Lineage, Origin, SnapshotBody};
+use quorate_base::{Lineage, LineageId, Origin, SnapshotBody};
 
 const MIB: u64 = 1 << 20;
 
 fn set_lineage(id: u64) -> Write {
-    let lineage = Lineage { id: HistoryId(id), epoch: Epoch(0), origin: Origin::Empty };
-    Write::State(DiskState::new(DiskCondition::Whole, Some(lineage)).into())
+    let lineage = Lineage { id: LineageId(id), epoch: Epoch(0), origin: Origin::Empty };
+    Write::State(DiskState::new(DiskCondition::Complete, Some(lineage)).into())
 }
 
 fn archived(committed: i64) -> OldFiles {
-    OldFiles::Archived { history: HistoryId(1), committed: Zxid(committed) }
+    OldFiles::Archived { history: LineageId(1), committed: Zxid(committed) }
 }
 
 /// A member that had txns 1 to 8, of which 6 were committed, and then got the snapshot at 20, and txns 21 and 22.

@@ -19,7 +19,7 @@ use super::EMPTY;
 use crate::sim_disk::{CrashLoss, DiskFaults, SimDisk};
 use quorate_base::rng::Rng;
 use quorate_base::{
-    Compression, DiskCondition, DiskState, Epoch, Epochs, HistoryId, Lineage, OldFiles, Origin, ServerId,
+    Compression, DiskCondition, DiskState, Epoch, Epochs, Lineage, LineageId, OldFiles, Origin, ServerId,
     Zxid,
 };
 
@@ -146,9 +146,9 @@ fn script(seed: u64) -> Script {
 fn steps(rng: &mut Rng) -> Vec<Step> {
     let mut model = Model::new();
     // A crash must not make the state stale, which would lose this.
-    let lineage = Some(Lineage { id: HistoryId(7), epoch: Epoch(0), origin: Origin::Empty });
+    let lineage = Some(Lineage { id: LineageId(7), epoch: Epoch(0), origin: Origin::Empty });
     let mut steps =
-        vec![Step::Batch(vec![Write::State(DiskState::new(DiskCondition::Whole, lineage).into())])];
+        vec![Step::Batch(vec![Write::State(DiskState::new(DiskCondition::Complete, lineage).into())])];
     let mut version = 0;
     // After a truncation or replacement a new epoch begins, so that no zxid is used twice.
     let mut epoch = Epoch(1);
@@ -171,7 +171,7 @@ fn steps(rng: &mut Rng) -> Vec<Step> {
                     epoch = epoch.next();
                     let zxid = if rng.below(2) == 0 { any_held } else { ahead };
                     lowest_cut = zxid;
-                    let archived = OldFiles::Archived { history: HistoryId(1), committed: any_held };
+                    let archived = OldFiles::Archived { history: LineageId(1), committed: any_held };
                     let olds = [
                         OldFiles::Deleted,
                         OldFiles::Superseded,
@@ -377,7 +377,7 @@ fn refill(disk: &SimDisk, zxid: Zxid) -> Result<(), Error> {
     let (mut store, _) = open_as_member(disk)?;
     let state = |condition| Write::State(DiskState::new(condition, None).into());
     let replace = Write::Replace { zxid, body: body_at(zxid).into(), digest: 7, old: OldFiles::Damaged };
-    let writes = [state(DiskCondition::Incomplete), replace, state(DiskCondition::Whole)];
+    let writes = [state(DiskCondition::Incomplete), replace, state(DiskCondition::Complete)];
     store.perform(&(1..).map(WriteSeq).zip(writes).collect::<Vec<_>>()).map(drop)
 }
 
@@ -389,7 +389,7 @@ fn power_loss_while_a_damaged_disk_is_refilled_keeps_its_files_and_gives_it_no_v
         run(&damaged, &script(seed));
         // With several damaged files, falling back to an older snapshot may not be enough.
         let flipped: Vec<_> = (0..3).filter_map(|_| damaged.flip_any_bit(is_history)).collect();
-        if open_as_member(&damaged.copy(seed)).unwrap().1.state.condition.is_whole() {
+        if open_as_member(&damaged.copy(seed)).unwrap().1.state.condition.is_complete() {
             continue;
         }
         for ops in 0.. {
@@ -399,7 +399,7 @@ fn power_loss_while_a_damaged_disk_is_refilled_keeps_its_files_and_gives_it_no_v
             let done = refill(&disk, zxid);
             disk.crash();
             let (_, found) = open_as_member(&disk).unwrap_or_else(|err| panic!("{context}: {err}"));
-            let is_whole = found.state.condition.is_whole();
+            let is_whole = found.state.condition.is_complete();
             assert!(if is_whole { found.last_zxid() == zxid } else { done.is_err() }, "{context}");
 
             // The content of every old file is kept under some name.

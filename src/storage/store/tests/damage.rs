@@ -119,14 +119,14 @@ fn with_hole(missing: usize, marked: i64) -> SimDisk {
 }
 
 #[test]
-fn hole_in_an_unsynced_batch_is_whole_and_leaves_a_copy() {
+fn hole_in_an_unsynced_batch_is_complete_and_leaves_a_copy() {
     for (missing, options) in (0..4).flat_map(|missing| [(missing, member()), (missing, options())]) {
         let disk = with_hole(missing, 4);
         let torn = disk.read(&log("log.1")).unwrap();
         for _ in 0..2 {
             let (_, found) = open_with(&disk, options.clone()).unwrap();
             assert!(
-                found.state.condition.is_whole() && zxids(&found).starts_with(&[1, 2, 3, 4]),
+                found.state.condition.is_complete() && zxids(&found).starts_with(&[1, 2, 3, 4]),
                 "{missing}"
             );
         }
@@ -208,9 +208,9 @@ fn invalid_small_file_is_damage_until_the_history_is_replaced() {
         assert_eq!(found_by_member(&disk), (Some(4), vec![5, 6, 7, 8], 8), "{path:?}");
 
         let (mut store, _) = open_with(&disk, member()).unwrap();
-        perform(&mut store, [replace(9, OldFiles::Damaged), set_condition(DiskCondition::Whole)]).unwrap();
+        perform(&mut store, [replace(9, OldFiles::Damaged), set_condition(DiskCondition::Complete)]).unwrap();
         drop(store);
-        assert_eq!(condition(&disk), DiskCondition::Whole, "{path:?}");
+        assert_eq!(condition(&disk), DiskCondition::Complete, "{path:?}");
     }
 }
 
@@ -220,7 +220,7 @@ fn standalone_server_replaces_unreadable_epochs() {
         let disk = without_state(written());
         disk.put(Path::new("/data/version-2/currentEpoch"), text.as_bytes());
         let (_, recovered) = open_with(&disk, Options::default()).unwrap();
-        assert_eq!((recovered.last_zxid(), recovered.state.condition.is_whole()), (Zxid(8), true));
+        assert_eq!((recovered.last_zxid(), recovered.state.condition.is_complete()), (Zxid(8), true));
         assert_eq!(disk.read(Path::new("/data/version-2/currentEpoch")).unwrap(), b"0");
     }
 }
@@ -230,7 +230,7 @@ fn member_on_a_full_disk_starts_with_and_without_damage() {
     for prepare in [std::convert::identity, without_state] {
         let disk = prepare(written());
         disk.set_faults(DiskFaults { capacity_bytes: Some(0), ..DiskFaults::default() });
-        assert_eq!(condition(&disk), DiskCondition::Whole);
+        assert_eq!(condition(&disk), DiskCondition::Complete);
         disk.flip_bit(&log("log.5"), 16 + 2 * 53 + 20, 0);
         let (_, recovered) = open_with(&disk, member()).unwrap();
         assert_eq!((recovered.last_zxid(), recovered.state.condition), (Zxid(6), DiskCondition::Damaged));

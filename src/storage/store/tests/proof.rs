@@ -5,10 +5,10 @@
 use super::*;
 use crate::offline::stopped::accept_epoch;
 use crate::offline::{TruncateAt, plan_truncation, truncate_in_place};
-use DiskCondition::{Damaged, Empty, Incomplete, LogLost, Restored, Whole, WrongTree};
-use quorate_base::{HistoryId, Lineage, Origin};
+use DiskCondition::{Complete, Damaged, Empty, Incomplete, LogLost, Restored, WrongTree};
+use quorate_base::{Lineage, LineageId, Origin};
 
-const LINEAGE: Option<Lineage> = Some(Lineage { id: HistoryId(7), epoch: Epoch(0), origin: Origin::Empty });
+const LINEAGE: Option<Lineage> = Some(Lineage { id: LineageId(7), epoch: Epoch(0), origin: Origin::Empty });
 
 fn epochs(epoch: u32) -> Write {
     Write::Epochs(Epochs { accepted: Epoch(epoch), current: Epoch(epoch) })
@@ -18,7 +18,7 @@ fn epochs(epoch: u32) -> Write {
 fn three_epochs() -> SimDisk {
     let disk = SimDisk::new(1);
     for epoch in 1..=3 {
-        let state = Write::State(DiskState::new(Whole, LINEAGE).into());
+        let state = Write::State(DiskState::new(Complete, LINEAGE).into());
         let txns = [1, 2].map(|counter| append(Zxid::new(Epoch(epoch), counter)));
         perform(&mut open(&disk).0, [epochs(epoch), state].into_iter().chain(txns)).unwrap();
     }
@@ -49,7 +49,7 @@ fn missing_or_shorter_log_file_is_damage_until_it_is_put_back() {
             assert!(refusal(&disk).contains("`quorate recover CONFIG`"), "{name} {bytes:?}");
 
             disk.put(&log(name), &whole);
-            assert_eq!(state(&disk), DiskState::new(Whole, LINEAGE));
+            assert_eq!(state(&disk), DiskState::new(Complete, LINEAGE));
         }
     }
 }
@@ -70,7 +70,7 @@ fn files_before_the_newest_snapshot_may_be_missing() {
     drop(store);
     for path in [data("snapshot.0"), log("log.100000001"), log("log.200000001"), log("log.300000001")] {
         disk.remove(&path).unwrap();
-        assert_eq!(condition(&disk), Whole, "{path:?}");
+        assert_eq!(condition(&disk), Complete, "{path:?}");
     }
 }
 
@@ -105,7 +105,7 @@ fn epoch_files_are_rewritten_from_the_state() {
     {
         let disk = three_epochs();
         disk.put(&data(name), text.as_bytes());
-        assert_eq!(state(&disk), DiskState::new(Whole, LINEAGE), "{name} {text}");
+        assert_eq!(state(&disk), DiskState::new(Complete, LINEAGE), "{name} {text}");
         assert_eq!(disk.read(&data(name)).unwrap(), b"3");
     }
 }
@@ -166,7 +166,7 @@ fn truncated_log_is_not_damage_without_force_sync() {
     drop(store);
     cut(&disk, "log.1", 16 + 53);
     assert!(disk.read(&data("quorate-synced")).is_err());
-    assert_eq!(condition(&disk), Whole);
+    assert_eq!(condition(&disk), Complete);
 }
 
 #[test]
@@ -191,8 +191,8 @@ fn cut_log_is_incomplete_and_not_damaged() {
     for _ in 0..2 {
         assert_eq!(state(&disk), DiskState::new(Incomplete, LINEAGE));
     }
-    perform(&mut open(&disk).0, [set_condition(Whole)]).unwrap();
-    assert_eq!(condition(&disk), Whole);
+    perform(&mut open(&disk).0, [set_condition(Complete)]).unwrap();
+    assert_eq!(condition(&disk), Complete);
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn old_files_are_kept_unchanged_even_with_the_name_of_the_new_snapshot() {
             assert!(before.contains(&(path, disk.read(Path::new(&moved)).unwrap())), "{moved}");
         }
         let (_, found) = open_with(&disk, member()).unwrap();
-        assert_eq!((found.last_zxid(), found.state.condition), (Zxid(4), DiskCondition::Whole));
+        assert_eq!((found.last_zxid(), found.state.condition), (Zxid(4), DiskCondition::Complete));
     }
 }
 

@@ -44,8 +44,8 @@ enum RecoveryPhase {
     NotNeeded,
     /// These voters have not reported.
     AwaitingVoters(BTreeSet<ServerId>),
-    /// Whole disks have unrelated histories, whose zxids do not say which is better.
-    RivalHistories,
+    /// Complete disks have unrelated histories, whose zxids do not say which is better.
+    RivalLineages,
     /// A disk could continue since this time, but an observer has not reported.
     AwaitingObservers(Millis),
     /// Only an administrator may decide. The server has the best usable data; `None` if no disk has any.
@@ -63,7 +63,7 @@ pub(super) struct Recovery {
 }
 
 impl PeerDisks {
-    /// The vote for the winner, for which this server is counted although its disk is not whole.
+    /// The vote for the winner, for which this server is counted although its disk is not complete.
     pub(crate) fn mandate(&self) -> Option<Vote> {
         if let RecoveryPhase::Mandate(vote) = self.recovery.phase { Some(vote) } else { None }
     }
@@ -111,7 +111,7 @@ impl PeerDisks {
         self.recovery.reports.insert(from, report);
     }
 
-    /// Forgets the reports, since this disk is whole in an epoch.
+    /// Forgets the reports, since this disk is complete in an epoch.
     pub(crate) fn end_recovery(&mut self) {
         self.recovery = Recovery::default();
     }
@@ -136,7 +136,7 @@ impl PeerDisks {
 
         // A complete disk votes as in every election.
         ctx.peers.recovery.phase = RecoveryPhase::NotNeeded;
-        if ctx.disk.is_whole() {
+        if ctx.disk.is_complete() {
             return None;
         }
 
@@ -154,13 +154,14 @@ impl PeerDisks {
         let disks = self.reported_disks(ctx);
         let voters = ctx.membership.voters();
 
-        // A voter that has not reported counts as whole: silence alone must not start a new history.
-        let mut whole = voters.clone();
-        whole.retain(|id| disks.get(id).is_none_or(|disk| disk.condition.is_whole()));
+        // A voter that has not reported counts as complete: silence alone must not start a new history.
+        let mut complete = voters.clone();
+        complete.retain(|id| disks.get(id).is_none_or(|disk| disk.condition.is_complete()));
 
         // A voter may have had every report before this server did. Its promise shows that it voted under a mandate.
-        let has_mandate = whole != voters && promised >= self.recovery_epoch(ctx);
-        (has_mandate || !ctx.membership.is_quorum(&whole)) && ctx.disk.condition() != DiskCondition::Restored
+        let has_mandate = complete != voters && promised >= self.recovery_epoch(ctx);
+        (has_mandate || !ctx.membership.is_quorum(&complete))
+            && ctx.disk.condition() != DiskCondition::Restored
     }
 
     /// The epoch after which a recovered ensemble continues.
@@ -188,14 +189,14 @@ impl PeerDisks {
             return Some(reason);
         }
 
-        let own = match ctx.disk.is_whole() {
+        let own = match ctx.disk.is_complete() {
             true => "too few disks are complete for a quorum",
             false if !ctx.disk.is_usable() => "this disk is damaged or lacks a snapshot, so it has no vote",
             false => "this disk is empty or incomplete, so it has no vote",
         };
 
         let rest = match &self.recovery.phase {
-            RecoveryPhase::NotNeeded | RecoveryPhase::RivalHistories | RecoveryPhase::Mandate(_) => {
+            RecoveryPhase::NotNeeded | RecoveryPhase::RivalLineages | RecoveryPhase::Mandate(_) => {
                 return None;
             }
             RecoveryPhase::AwaitingVoters(ids) => {
@@ -247,14 +248,14 @@ impl PeerDisks {
         disks: &BTreeMap<ServerId, DiskSummary>,
     ) -> BTreeMap<ServerId, DiskSummary> {
         let last =
-            |id: &ServerId| self.recovery.reports.get(id).map_or(ctx.history.last(), |report| report.usable);
+            |id: &ServerId| self.recovery.reports.get(id).map_or(ctx.log_tail.last(), |report| report.usable);
         disks.iter().map(|(id, disk)| (*id, DiskSummary { last: last(id), ..*disk })).collect()
     }
 
     /// Adopts the membership that the best disk has proposed. Its server needs a quorum of that one, too, and this disk
     /// may have lost the reconfig that makes it a voter.
     fn adopt_proposed_membership(ctx: &mut ZabContext, disks: &BTreeMap<ServerId, DiskSummary>) {
-        let best = best_voter(disks, &ctx.membership.voters()).filter(|_| !ctx.disk.is_whole());
+        let best = best_voter(disks, &ctx.membership.voters()).filter(|_| !ctx.disk.is_complete());
         let proposed = best.and_then(|best| ctx.peers.recovery.reports.get(&best)?.proposed.clone());
         if let Some(proposed) = proposed.filter(|it| it.version > ctx.membership.last_seen().version) {
             ctx.set_proposed_membership(proposed);
@@ -266,21 +267,22 @@ impl PeerDisks {
         ctx: &ZabContext,
         disks: &BTreeMap<ServerId, DiskSummary>,
     ) -> RecoveryPhase {
-        if self.has_rival_histories(ctx) {
-            return RecoveryPhase::RivalHistories;
+        if self.has_rival_lineages(ctx) {
+            return RecoveryPhase::RivalLineages;
         }
 
         let voters = ctx.membership.voters();
         let reported = disks.keys().copied().filter(|id| voters.contains(id));
-        let (whole, others): (BTreeSet<ServerId>, BTreeSet<ServerId>) =
-            reported.partition(|id| disks[id].condition.is_whole());
+        let (complete, others): (BTreeSet<ServerId>, BTreeSet<ServerId>) =
+            reported.partition(|id| disks[id].condition.is_complete());
 
         // A voter of Apache ZooKeeper that votes for another server has a complete disk, too.
-        let supporters = self.recovery.reports.iter().filter(|(_, report)| report.disk.condition.is_whole());
-        let whole = whole.into_iter().chain(supporters.map(|(id, _)| *id)).collect();
+        let supporters =
+            self.recovery.reports.iter().filter(|(_, report)| report.disk.condition.is_complete());
+        let complete = complete.into_iter().chain(supporters.map(|(id, _)| *id)).collect();
 
         // With a quorum of complete disks, or no disk known to be otherwise, an ordinary election will do.
-        if !ctx.is_voter() || others.is_empty() || ctx.membership.is_quorum(&whole) {
+        if !ctx.is_voter() || others.is_empty() || ctx.membership.is_quorum(&complete) {
             return RecoveryPhase::NotNeeded;
         }
 
@@ -348,7 +350,7 @@ impl PeerDisks {
 /// Logs that the disk of `best` continues.
 fn log_recovery(best: ServerId, disks: &BTreeMap<ServerId, DiskSummary>) {
     // Epoch 0 is that of a standalone server. No other disk has ever acknowledged its writes, so none is lost.
-    let was_standalone = disks[&best].condition.is_whole() && disks[&best].epoch == Epoch(0);
+    let was_standalone = disks[&best].condition.is_complete() && disks[&best].epoch == Epoch(0);
     if was_standalone && disks.iter().all(|(id, disk)| *id == best || disk.last <= Zxid::ZERO) {
         info!(server = %best, "the ensemble begins with the data of a standalone server");
     } else {

@@ -22,24 +22,24 @@ use quorate_base::{
 };
 
 /// A history with an id.
-pub(crate) type NamedHistory<'a> = (Lineage, &'a Ancestors);
+pub(crate) type LineageWithAncestors<'a> = (Lineage, &'a Ancestors);
 
-/// What the voters have last reported about their histories.
+/// What the voters have last reported about their lineages.
 #[derive(Debug, Default)]
-pub(super) struct PeerHistories {
-    peers: BTreeMap<ServerId, PeerHistory>,
+pub(super) struct PeerLineages {
+    peers: BTreeMap<ServerId, PeerLineage>,
     /// The voters whose last notification had another ensemble id.
     of_other_ensembles: BTreeSet<ServerId>,
 }
 
 #[derive(Debug)]
-struct PeerHistory {
+struct PeerLineage {
     /// `false` for Apache ZooKeeper.
     has_report: bool,
     lineage: Option<Lineage>,
     ancestors: Ancestors,
     /// The last txn of a complete disk; `None` for any other disk.
-    whole_up_to: Option<Zxid>,
+    complete_up_to: Option<Zxid>,
     /// `None` while the peer looks for a leader.
     leader: Option<ServerId>,
     /// The text of its committed membership.
@@ -47,8 +47,8 @@ struct PeerHistory {
     at: Millis,
 }
 
-impl PeerHistory {
-    fn named(&self) -> Option<NamedHistory<'_>> {
+impl PeerLineage {
+    fn named(&self) -> Option<LineageWithAncestors<'_>> {
         Some((self.lineage?, &self.ancestors))
     }
 }
@@ -74,24 +74,24 @@ impl PeerDisks {
             return is_admitted;
         }
         if !is_admitted {
-            ctx.peers.histories.of_other_ensembles.insert(from);
+            ctx.peers.lineages.of_other_ensembles.insert(from);
             return false;
         }
 
         let disk = notification.disk().unwrap_or(notification.vote.as_disk());
         let leader = notification.vote.leader;
-        let peer = PeerHistory {
+        let peer = PeerLineage {
             has_report: report.is_some(),
             lineage: report.and_then(|report| report.lineage),
             ancestors: report.map(|report| report.ancestors.clone()).unwrap_or_default(),
-            whole_up_to: disk.condition.is_whole().then_some(disk.last),
+            complete_up_to: disk.condition.is_complete().then_some(disk.last),
             leader: (notification.state != PeerState::Looking && leader != ServerId::NOBODY)
                 .then_some(leader),
             config: notification.config.clone(),
             at: ctx.now(),
         };
-        ctx.peers.histories.of_other_ensembles.remove(&from);
-        ctx.peers.histories.peers.insert(from, peer);
+        ctx.peers.lineages.of_other_ensembles.remove(&from);
+        ctx.peers.lineages.peers.insert(from, peer);
         true
     }
 
@@ -107,8 +107,8 @@ impl PeerDisks {
     }
 
     /// Whether a server with this history is a stranger.
-    pub(crate) fn is_strange(&self, ctx: &ZabContext, other: NamedHistory<'_>) -> bool {
-        if !own_history(ctx).is_some_and(|own| are_unrelated(ctx, own, other)) {
+    pub(crate) fn is_strange(&self, ctx: &ZabContext, other: LineageWithAncestors<'_>) -> bool {
+        if !own_lineage(ctx).is_some_and(|own| are_unrelated(ctx, own, other)) {
             return false;
         }
 
@@ -123,40 +123,41 @@ impl PeerDisks {
     }
 
     /// The history on this disk, if this voter has last reported the same one.
-    pub(crate) fn history_shared_with(&self, ctx: &ZabContext, voter: ServerId) -> Option<Lineage> {
-        self.histories.peers.get(&voter)?.lineage.filter(|theirs| ctx.disk.lineage() == Some(*theirs))
+    pub(crate) fn lineage_shared_with(&self, ctx: &ZabContext, voter: ServerId) -> Option<Lineage> {
+        self.lineages.peers.get(&voter)?.lineage.filter(|theirs| ctx.disk.lineage() == Some(*theirs))
     }
 
     /// Whether a learner that expects this history of its leader has meant another server than this one.
     pub(crate) fn is_misdialed(&self, ctx: &ZabContext, expected: Lineage) -> bool {
-        own_history(ctx).is_some_and(|own| are_unrelated(ctx, own, (expected, &Ancestors::default())))
+        own_lineage(ctx).is_some_and(|own| are_unrelated(ctx, own, (expected, &Ancestors::default())))
     }
 
-    /// Whether the complete disks of two voters have unrelated histories.
-    pub(crate) fn has_rival_histories(&self, ctx: &ZabContext) -> bool {
-        let histories: Vec<NamedHistory<'_>> = self.whole_voters(ctx).into_values().flatten().collect();
-        histories.iter().any(|one| histories.iter().any(|other| are_unrelated(ctx, *one, *other)))
+    /// Whether the complete disks of two voters have unrelated lineages.
+    pub(crate) fn has_rival_lineages(&self, ctx: &ZabContext) -> bool {
+        let lineages: Vec<LineageWithAncestors<'_>> =
+            self.complete_voters(ctx).into_values().flatten().collect();
+        lineages.iter().any(|one| lineages.iter().any(|other| are_unrelated(ctx, *one, *other)))
     }
 
     /// Why strangers keep this server from electing a leader, with the remedy; `None` if they do not.
     pub(crate) fn stranger_reason(&self, ctx: &ZabContext) -> Option<String> {
-        let others = &self.histories.of_other_ensembles & &ctx.membership.voters();
-        if others.is_empty() && !self.has_rival_histories(ctx) {
+        let others = &self.lineages.of_other_ensembles & &ctx.membership.voters();
+        if others.is_empty() && !self.has_rival_lineages(ctx) {
             return self.strange_leader_reason(ctx);
         }
 
-        let whole = self.whole_voters(ctx);
-        let has_quorum = |one: NamedHistory<'_>| {
+        let complete = self.complete_voters(ctx);
+        let has_quorum = |one: LineageWithAncestors<'_>| {
             let related =
-                whole.iter().filter(|(_, it)| it.is_none_or(|other| !are_unrelated(ctx, one, other)));
+                complete.iter().filter(|(_, it)| it.is_none_or(|other| !are_unrelated(ctx, one, other)));
             ctx.membership.is_quorum(&related.map(|(id, _)| *id).collect())
         };
-        if whole.values().flatten().copied().any(has_quorum) {
+        if complete.values().flatten().copied().any(has_quorum) {
             return self.strange_leader_reason(ctx);
         }
 
         let named =
-            whole.iter().filter_map(|(id, it)| Some(format!("server {id} has lineage {}", (*it)?.0.id)));
+            complete.iter().filter_map(|(id, it)| Some(format!("server {id} has lineage {}", (*it)?.0.id)));
         let others = others.iter().map(|id| format!("server {id} has reported another ensemble id"));
         Some(format!(
             "no quorum with one lineage: {}. Check the server lines, and start the missing voters. {}",
@@ -177,20 +178,20 @@ impl PeerDisks {
         ))
     }
 
-    /// Whether this voter has reported a whole log that has the txn `zxid`. One that ends in a later epoch may lack it.
+    /// Whether this voter has reported a complete log that has the txn `zxid`. One that ends in a later epoch may lack it.
     pub(crate) fn has_reported_txn(&self, voter: ServerId, zxid: Zxid) -> bool {
-        let last = self.histories.peers.get(&voter).and_then(|peer| peer.whole_up_to);
+        let last = self.lineages.peers.get(&voter).and_then(|peer| peer.complete_up_to);
         last.is_some_and(|last| last.epoch() == zxid.epoch() && last >= zxid)
     }
 
     /// Whether a quorum of this server's own voters has this history and a leader. Apache ZooKeeper reports no history, and
     /// has that of its leader.
     fn is_followed_by_quorum(&self, ctx: &ZabContext, lineage: Lineage) -> bool {
-        let has_history = |peer: &PeerHistory| peer.lineage.is_some_and(|it| it.id == lineage.id);
+        let has_history = |peer: &PeerLineage| peer.lineage.is_some_and(|it| it.id == lineage.id);
         let leaders = self.recent_peers(ctx).filter(|(_, peer)| has_history(peer));
         leaders.filter_map(|(_, peer)| peer.leader).any(|leader| {
             let follows =
-                |peer: &PeerHistory| peer.leader == Some(leader) && (has_history(peer) || !peer.has_report);
+                |peer: &PeerLineage| peer.leader == Some(leader) && (has_history(peer) || !peer.has_report);
             let following = || self.recent_peers(ctx).filter(|(_, peer)| follows(peer));
             let theirs: Vec<EnsembleConfig> = following()
                 .filter(|(_, peer)| has_history(peer))
@@ -209,24 +210,27 @@ impl PeerDisks {
     }
 
     /// The voters with complete disks, including this server, each with its history if that has an id and txns.
-    fn whole_voters<'a>(&'a self, ctx: &'a ZabContext) -> BTreeMap<ServerId, Option<NamedHistory<'a>>> {
-        let own = ctx.disk.is_whole().then(|| (ctx.id(), ctx.history.last(), own_history(ctx)));
+    fn complete_voters<'a>(
+        &'a self,
+        ctx: &'a ZabContext,
+    ) -> BTreeMap<ServerId, Option<LineageWithAncestors<'a>>> {
+        let own = ctx.disk.is_complete().then(|| (ctx.id(), ctx.log_tail.last(), own_lineage(ctx)));
         let peers =
-            self.recent_peers(ctx).filter_map(|(id, peer)| Some((id, peer.whole_up_to?, peer.named())));
+            self.recent_peers(ctx).filter_map(|(id, peer)| Some((id, peer.complete_up_to?, peer.named())));
         let voters = peers.chain(own).filter(|(id, ..)| ctx.membership.is_voter(*id));
         voters.map(|(id, last, history)| (id, history.filter(|_| last > Zxid::ZERO))).collect()
     }
 
-    fn recent_peers(&self, ctx: &ZabContext) -> impl Iterator<Item = (ServerId, &PeerHistory)> {
-        let peers = self.histories.peers.iter().map(|(id, peer)| (*id, peer));
+    fn recent_peers(&self, ctx: &ZabContext) -> impl Iterator<Item = (ServerId, &PeerLineage)> {
+        let peers = self.lineages.peers.iter().map(|(id, peer)| (*id, peer));
         peers.filter(|(id, peer)| *id != ctx.id() && ctx.now().since(peer.at) <= REPORT_MS)
     }
 }
 
 /// Whether two lineages are foreign to each other, and neither may be an ancestor of the other.
-fn are_unrelated(ctx: &ZabContext, one: NamedHistory<'_>, other: NamedHistory<'_>) -> bool {
+fn are_unrelated(ctx: &ZabContext, one: LineageWithAncestors<'_>, other: LineageWithAncestors<'_>) -> bool {
     let awaits_promotion = ctx.standby.is_some() || ctx.disk.epochs().current < ctx.disk.epoch_min();
-    let may_descend = |(lineage, ancestors): NamedHistory<'_>, earlier: Lineage| {
+    let may_descend = |(lineage, ancestors): LineageWithAncestors<'_>, earlier: Lineage| {
         // The disk that it began with had no id, so its predecessor is unknown.
         let is_open =
             lineage.predecessor().is_none() && ancestors.is_empty() && lineage.epoch >= earlier.epoch;
@@ -243,7 +247,7 @@ fn are_unrelated(ctx: &ZabContext, one: NamedHistory<'_>, other: NamedHistory<'_
         && !may_descend(other, one.0)
 }
 
-fn own_history(ctx: &ZabContext) -> Option<NamedHistory<'_>> {
+fn own_lineage(ctx: &ZabContext) -> Option<LineageWithAncestors<'_>> {
     Some((ctx.disk.lineage()?, ctx.disk.ancestors()))
 }
 

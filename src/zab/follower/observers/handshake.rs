@@ -83,7 +83,7 @@ impl Follower {
 
     /// Starts the synchronization of an observer.
     pub(super) fn synchronize(&mut self, ctx: &mut ZabContext, link: LinkId, summary: StateSummary) {
-        let sync_point = ctx.history.committed();
+        let sync_point = ctx.log_tail.committed();
         let limit = ctx.observer_bytes_max();
         let Some(observer) = self.observers.links.get_mut(&link) else { return };
 
@@ -94,7 +94,7 @@ impl Follower {
         }
 
         // The missing txns may take half of the queue's limit. The other half is for those committed meanwhile.
-        let plan = match sync_plan::plan(&ctx.history, sync_point, self.epoch, summary) {
+        let plan = match sync_plan::plan(&ctx.log_tail, sync_point, self.epoch, summary) {
             SyncPlan::Diff { from: start } | SyncPlan::Trunc { to: start }
                 if bytes_between(ctx, start, sync_point) > limit / 2 =>
             {
@@ -116,7 +116,7 @@ impl Follower {
         } else {
             // The replica sends the tree as delivered so far. Later txns are pinned, so that they can follow it.
             observer.stage = ObserverStage::SendingSnapshot;
-            observer.sent = ctx.history.delivered();
+            observer.sent = ctx.log_tail.delivered();
             self.pin(ctx);
         }
     }
@@ -132,7 +132,7 @@ impl Follower {
 
     /// Sends the committed txns above the observer's history, then NEWLEADER.
     fn send_missing_txns(&mut self, ctx: &mut ZabContext, link: LinkId) {
-        let (committed, ensemble) = (ctx.history.committed(), ctx.membership.current().to_string());
+        let (committed, ensemble) = (ctx.log_tail.committed(), ctx.membership.current().to_string());
         let Some(observer) = self.observers.links.get_mut(&link) else { return };
         observer.sent = send_history(ctx, link, (observer.sent, committed), self.epoch, ensemble);
         (observer.stage, observer.missed_bytes) = (ObserverStage::Syncing, 0);
@@ -147,13 +147,13 @@ impl Follower {
         observer.catch_up(ctx, link, self.leader);
         if observer.quorate {
             // The observer serves clients once it has delivered the txn in this ping.
-            ctx.effects.send(link, Packet::Ping(ctx.history.committed()), SendOrder::InOrder);
+            ctx.effects.send(link, Packet::Ping(ctx.log_tail.committed()), SendOrder::InOrder);
         }
         self.pin(ctx);
     }
 }
 
 fn bytes_between(ctx: &ZabContext, start: Zxid, end: Zxid) -> usize {
-    let txns = ctx.history.after(start).take_while(|entry| entry.zxid <= end);
+    let txns = ctx.log_tail.after(start).take_while(|entry| entry.zxid <= end);
     txns.map(|entry| entry.txn.len()).sum()
 }

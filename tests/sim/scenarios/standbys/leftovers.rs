@@ -13,9 +13,9 @@ use crate::setup::Setup;
 
 /// A damaged disk and one that lags are a majority, but only the third has every acknowledged write.
 #[test]
-fn forced_promotion_waits_for_the_whole_standby_with_the_latest_writes() {
+fn forced_promotion_waits_for_the_complete_standby_with_the_latest_writes() {
     run_variants("damaged majority", VARIANTS, false, |world| {
-        let [damaged, lagging, whole] = STANDBYS;
+        let [damaged, lagging, complete] = STANDBYS;
         world.crash(lagging, Crash::Kill);
         world.await_writes(10);
         world.crash_all(Crash::Kill);
@@ -26,7 +26,8 @@ fn forced_promotion_waits_for_the_whole_standby_with_the_latest_writes() {
         server.disk = damage::apply(&server.disk, &[], &log, Damage::FlippedBit).expect("there is a log");
         world.restart(&[damaged, lagging]);
         // A snapshot may have the txn with that bit.
-        let is_damaged = world.replica(damaged).is_some_and(|it| !it.inspect().zab.disk.condition.is_whole());
+        let is_damaged =
+            world.replica(damaged).is_some_and(|it| !it.inspect().zab.disk.condition.is_complete());
         let early = world.promote_by_force(&[]);
         assert!(
             early.is_err() || !is_damaged,
@@ -34,7 +35,7 @@ fn forced_promotion_waits_for_the_whole_standby_with_the_latest_writes() {
         );
 
         world.run_for_ms(1_000);
-        world.start(whole);
+        world.start(complete);
         world.promote_by_force(&[]).expect("two disks are complete");
         world.add_writer(&STANDBYS, 10);
         world.check_standbys();

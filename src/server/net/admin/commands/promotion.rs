@@ -87,7 +87,7 @@ pub(super) fn standby(
         is_connected: standby.is_some_and(|standby| standby.is_connected),
         is_serving: report.is_serving(),
         reason: report.outage(clients),
-        is_whole: Some(zab.disk.condition.is_whole()),
+        is_complete: Some(zab.disk.condition.is_complete()),
         last_zxid: zab.last_logged.0,
         last_proposed: standby.map_or(0, |standby| standby.last_proposed.0),
         age_ms: standby.and_then(|standby| standby.age).map(|age| age.0),
@@ -187,13 +187,13 @@ async fn wait_for_conditions(step: &PromotionStep, clients: &ClientPort) -> Resu
 fn check_in_sync(report: &StatusReport, clients: &ClientPort) -> Result<(), String> {
     match report.outage(clients) {
         Some(reason) if !report.is_serving() => Err(reason),
-        Some(_) | None => check_whole(report),
+        Some(_) | None => check_complete(report),
     }
 }
 
-fn check_whole(report: &StatusReport) -> Result<(), String> {
+fn check_complete(report: &StatusReport) -> Result<(), String> {
     match report.replica.zab.disk.condition {
-        condition if condition.is_whole() => Ok(()),
+        condition if condition.is_complete() => Ok(()),
         condition => Err(format!("this standby's disk is not complete (condition: {})", condition.name())),
     }
 }
@@ -210,13 +210,13 @@ fn check_force(report: &StatusReport, standby: &StandbyStatus) -> Result<(), Str
     if report.replica.zab.last_logged <= Zxid::ZERO {
         return Err(PromotionError::NoData.to_string());
     }
-    check_whole(report)?;
+    check_complete(report)?;
 
     // A txn reaches clients only once a majority of standbys has it. So a majority of complete disks has every such txn.
     let reachable = report.peers.iter().filter(|peer| peer.outage.is_none()).map(|peer| peer.id);
-    let whole: BTreeSet<ServerId> =
+    let complete: BTreeSet<ServerId> =
         reachable.filter(|id| !standby.partial_peers.contains(id)).chain([report.id]).collect();
-    if !standby.members.members.is_empty() && !standby.members.is_quorum(&whole) {
+    if !standby.members.members.is_empty() && !standby.members.is_quorum(&complete) {
         return Err(
             "this standby does not reach the election ports of a majority of standbys with complete disks"
                 .to_owned(),

@@ -23,7 +23,7 @@ use tracing::info;
 use super::{HttpBody, HttpResponse, ReadSnapshot, parameter, success};
 use crate::net::client::port::ClientPort;
 use crate::net::status_report::SnapshotContent;
-use quorate_api::report::{HISTORY_HEADER, STANDBY_RESTORE};
+use quorate_api::report::{LINEAGE_HEADER, STANDBY_RESTORE};
 use quorate_base::Zxid;
 use quorate_core::tree::TreeSnapshot;
 use quorate_storage::encode_snapshot;
@@ -72,7 +72,7 @@ pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Resul
     answer.headers_mut().insert("last_zxid", header(written.zxid.to_string()));
     answer.headers_mut().insert("snapshot_size", header(bytes.to_string()));
     if let Some(lineage) = lineage {
-        answer.headers_mut().insert(HISTORY_HEADER, header(lineage.to_string()));
+        answer.headers_mut().insert(LINEAGE_HEADER, header(lineage.to_string()));
     }
     Ok(answer)
 }

@@ -12,16 +12,16 @@ use crate::election::vote::{PeerReport, PeerRole};
 use quorate_base::{Ancestors, DiskCondition, DiskState, DiskSummary, OldFiles};
 
 pub(super) fn lineage(id: u64, origin: Origin) -> Lineage {
-    Lineage { id: HistoryId(id), epoch: Epoch(0), origin }
+    Lineage { id: LineageId(id), epoch: Epoch(0), origin }
 }
 
 /// The origin of a history that was recovered from history 1 at this txn.
 pub(super) fn recovered_at(zxid: Zxid) -> Origin {
-    Origin::Recovery(Branch { predecessor: Some(HistoryId(1)), zxid })
+    Origin::Recovery(Branch { predecessor: Some(LineageId(1)), zxid })
 }
 
 /// A disk with two txns of history 1.
-pub(super) fn disk_of_history_1(condition: DiskCondition) -> Disk {
+pub(super) fn disk_of_lineage_1(condition: DiskCondition) -> Disk {
     let mut disk = Disk::default();
     (disk.epochs.accepted, disk.epochs.current) = (Epoch(1), Epoch(1));
     disk.log.extend([1, 2].map(|counter| (zxid(counter), txn(zxid(counter), 5, b"x"))));
@@ -42,7 +42,7 @@ fn trunc_or_snap_below_a_txn_that_was_applied_before_a_restart_sets_the_files_as
     let mark = || Some(Box::new(QuorateExtension { lineage, ..QuorateExtension::default() }));
     let snap = |counter| Packet::Snap { zxid: zxid(counter), body: Bytes::new() };
     let restarted = |applied| {
-        let mut disk = disk_of_history_1(DiskCondition::Whole);
+        let mut disk = disk_of_lineage_1(DiskCondition::Complete);
         disk.last_applied = zxid(applied);
         let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk);
         solo.follow(mark());
@@ -68,14 +68,14 @@ fn trunc_or_snap_below_a_txn_that_was_applied_before_a_restart_sets_the_files_as
 }
 
 fn archived(history: u64, committed: Zxid) -> OldFiles {
-    OldFiles::Archived { history: HistoryId(history), committed }
+    OldFiles::Archived { history: LineageId(history), committed }
 }
 
 #[test]
 fn snapshot_of_a_later_epoch_archives_only_txns_that_were_applied() {
     let lineage = Some(lineage(1, Origin::Empty));
     for (applied, expected) in [(Zxid::ZERO, OldFiles::Deleted), (zxid(1), archived(1, zxid(1)))] {
-        let mut disk = disk_of_history_1(DiskCondition::Whole);
+        let mut disk = disk_of_lineage_1(DiskCondition::Complete);
         disk.last_applied = applied;
         let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk);
         solo.follow(Some(Box::new(QuorateExtension { lineage, ..QuorateExtension::default() })));
@@ -88,16 +88,16 @@ fn snapshot_of_a_later_epoch_archives_only_txns_that_were_applied() {
 fn snapshot_archives_only_files_that_its_history_continues() {
     let (same, other) = (Some(lineage(1, Origin::Empty)), Some(lineage(2, Origin::Empty)));
     for (condition, of_leader, expected) in [
-        (DiskCondition::Whole, same, archived(1, zxid(2))),
-        (DiskCondition::Whole, Some(lineage(2, recovered_at(zxid(2)))), archived(2, zxid(2))),
-        (DiskCondition::Whole, Some(lineage(2, recovered_at(zxid(1)))), OldFiles::Replaced),
-        (DiskCondition::Whole, other, OldFiles::Replaced),
-        (DiskCondition::Whole, None, OldFiles::Superseded),
+        (DiskCondition::Complete, same, archived(1, zxid(2))),
+        (DiskCondition::Complete, Some(lineage(2, recovered_at(zxid(2)))), archived(2, zxid(2))),
+        (DiskCondition::Complete, Some(lineage(2, recovered_at(zxid(1)))), OldFiles::Replaced),
+        (DiskCondition::Complete, other, OldFiles::Replaced),
+        (DiskCondition::Complete, None, OldFiles::Superseded),
         (DiskCondition::WrongTree, same, OldFiles::Replaced),
         (DiskCondition::Damaged, same, OldFiles::Damaged),
     ] {
-        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_history_1(condition));
-        let of_peers = report(DiskCondition::Whole, Epoch(0), of_leader);
+        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_lineage_1(condition));
+        let of_peers = report(DiskCondition::Complete, Epoch(0), of_leader);
         solo.hear_report(2, PeerState::Following, &of_peers);
         solo.hear_report(3, PeerState::Leading, &of_peers);
         solo.hear_leader_info(&of_peers);
@@ -108,9 +108,9 @@ fn snapshot_archives_only_files_that_its_history_continues() {
 }
 
 #[test]
-fn disk_that_is_not_whole_is_not_counted_and_gets_no_txns() {
+fn disk_that_is_not_complete_is_not_counted_and_gets_no_txns() {
     for condition in [DiskCondition::Incomplete, DiskCondition::Damaged, DiskCondition::WrongTree] {
-        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_history_1(condition));
+        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_lineage_1(condition));
         solo.follow(None);
         assert_eq!(solo.sent.last(), Some(&Packet::AckEpoch { current: None, last: Zxid::NONE }));
         solo.hear(Packet::Diff(zxid(2), None));
@@ -122,7 +122,7 @@ fn disk_that_is_not_whole_is_not_counted_and_gets_no_txns() {
 #[test]
 fn leader_learns_of_a_recovery_from_the_promise_of_an_empty_voter() {
     for (accepted, is_recovery) in [(Epoch(0), false), (Epoch(1_001), true)] {
-        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_history_1(DiskCondition::Whole));
+        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_lineage_1(DiskCondition::Complete));
         let report = Some(Box::new(report(DiskCondition::Incomplete, Epoch(0), None)));
         let vote = Vote { leader: id(1), zxid: zxid(2), round: 1, epoch: 1 };
         let state = PeerState::Looking;
@@ -153,17 +153,17 @@ fn leader_that_hears_of_a_recovery_from_its_history_gives_up_its_vote() {
     for (is_successor, expected) in [(true, ServerState::Looking), (false, ServerState::Leading(Epoch(2)))] {
         let mut solo = leading_two();
         let own = solo.state.lineage.expect("a leader names its history");
-        let predecessor = Some(if is_successor { own.id } else { HistoryId(!own.id.0) });
+        let predecessor = Some(if is_successor { own.id } else { LineageId(!own.id.0) });
         let origin = Origin::Recovery(Branch { predecessor, zxid: Zxid::ZERO });
         let recovered = Lineage { epoch: Epoch(1_001), ..lineage(2, origin) };
-        let report = report(DiskCondition::Whole, Epoch(1_002), Some(recovered));
+        let report = report(DiskCondition::Complete, Epoch(1_002), Some(recovered));
         let vote = Vote { leader: id(3), zxid: Zxid::ZERO, round: 1, epoch: 1_002 };
         let (state, report) = (PeerState::Looking, Some(Box::new(report)));
         solo.tell(Input::Vote(
             id(3),
             Notification { state, vote, version: 2, config: None, history: None, report },
         ));
-        assert_eq!((solo.zab.status(), solo.state.condition.is_whole()), (expected, !is_successor));
+        assert_eq!((solo.zab.status(), solo.state.condition.is_complete()), (expected, !is_successor));
     }
 }
 

@@ -17,7 +17,7 @@ const ANCESTORS_MAX: usize = 1_000;
 
 /// The id of a history. It changes with a restore, a recovery and a promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HistoryId(pub u64);
+pub struct LineageId(pub u64);
 
 /// A short hash of the nodes in a backup. The id of a history that is restored from the backup begins with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct Fingerprint(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Branch {
     /// `None` if the other lineage had no id.
-    pub predecessor: Option<HistoryId>,
+    pub predecessor: Option<LineageId>,
     /// The last txn that both have.
     pub zxid: Zxid,
 }
@@ -48,7 +48,7 @@ pub enum Origin {
 /// The id of a history, and its origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lineage {
-    pub id: HistoryId,
+    pub id: LineageId,
     /// The last epoch before the first leader with this id.
     pub epoch: Epoch,
     pub origin: Origin,
@@ -56,7 +56,7 @@ pub struct Lineage {
 
 /// The histories that have led to another one by recoveries and promotions, newest first. Release 0.2 records none.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub struct Ancestors(Vec<HistoryId>);
+pub struct Ancestors(Vec<LineageId>);
 
 /// Whether another lineage has every committed txn of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,19 +72,19 @@ pub enum Continuity {
 impl Fingerprint {
     /// Returns the fingerprint of a tree with this digest.
     pub fn of(digest: u64) -> Fingerprint {
-        HistoryId::derive([digest]).fingerprint()
+        LineageId::derive([digest]).fingerprint()
     }
 }
 
-impl HistoryId {
+impl LineageId {
     /// Returns an id that is the same wherever it is derived from the same numbers.
-    pub fn derive(parts: impl IntoIterator<Item = u64>) -> HistoryId {
-        HistoryId(parts.into_iter().fold(0, |hash, part| Rng::new(hash ^ part).next_u64()))
+    pub fn derive(parts: impl IntoIterator<Item = u64>) -> LineageId {
+        LineageId(parts.into_iter().fold(0, |hash, part| Rng::new(hash ^ part).next_u64()))
     }
 
-    /// Like [`HistoryId::derive`], for a history that begins with a backup whose tree has this digest.
-    pub fn of_restore(digest: u64, parts: impl IntoIterator<Item = u64>) -> HistoryId {
-        HistoryId(u64::from(Fingerprint::of(digest).0) << 32 | HistoryId::derive(parts).0 >> 32)
+    /// Like [`LineageId::derive`], for a history that begins with a backup whose tree has this digest.
+    pub fn of_restore(digest: u64, parts: impl IntoIterator<Item = u64>) -> LineageId {
+        LineageId(u64::from(Fingerprint::of(digest).0) << 32 | LineageId::derive(parts).0 >> 32)
     }
 
     /// Returns the fingerprint of the backup that this history was restored from. For any other lineage it matches no
@@ -94,8 +94,8 @@ impl HistoryId {
     }
 
     /// Parses the text that `Display` writes.
-    pub fn parse(text: &str) -> Option<HistoryId> {
-        u64::from_str_radix(text, 16).ok().map(HistoryId)
+    pub fn parse(text: &str) -> Option<LineageId> {
+        u64::from_str_radix(text, 16).ok().map(LineageId)
     }
 }
 
@@ -111,7 +111,7 @@ impl Lineage {
     /// Parses the text that `Display` writes.
     pub fn parse(text: &str) -> Option<Lineage> {
         let branch = |predecessor: &str, zxid: &str| {
-            let predecessor = if predecessor == "-" { None } else { Some(HistoryId::parse(predecessor)?) };
+            let predecessor = if predecessor == "-" { None } else { Some(LineageId::parse(predecessor)?) };
             let zxid = u64::from_str_radix(zxid.strip_prefix("0x")?, 16).ok()?;
             Some(Branch { predecessor, zxid: Zxid(zxid.cast_signed()) })
         };
@@ -126,16 +126,16 @@ impl Lineage {
             ["promotion", predecessor, zxid] => Origin::Promotion(branch(predecessor, zxid)?),
             _ => return None,
         };
-        Some(Lineage { id: HistoryId::parse(id)?, epoch: Epoch(epoch.parse().ok()?), origin })
+        Some(Lineage { id: LineageId::parse(id)?, epoch: Epoch(epoch.parse().ok()?), origin })
     }
 
     /// Returns whether this history, which has these ancestors, descends from the one with `id`.
-    pub fn descends_from(&self, ancestors: &Ancestors, id: HistoryId) -> bool {
+    pub fn descends_from(&self, ancestors: &Ancestors, id: LineageId) -> bool {
         self.predecessor() == Some(id) || ancestors.0.contains(&id)
     }
 
     /// Returns the history that this one has left; `None` if there is none, or it had no id.
-    pub fn predecessor(&self) -> Option<HistoryId> {
+    pub fn predecessor(&self) -> Option<LineageId> {
         self.branch()?.predecessor
     }
 
@@ -160,7 +160,7 @@ impl Ancestors {
 
     /// Parses the text that `Display` writes.
     pub fn parse(text: &str) -> Option<Ancestors> {
-        let ids = text.split_whitespace().take(ANCESTORS_MAX).map(HistoryId::parse);
+        let ids = text.split_whitespace().take(ANCESTORS_MAX).map(LineageId::parse);
         ids.collect::<Option<_>>().map(Ancestors)
     }
 }
@@ -185,7 +185,7 @@ impl Continuity {
     }
 }
 
-impl fmt::Display for HistoryId {
+impl fmt::Display for LineageId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)
     }
@@ -193,7 +193,7 @@ impl fmt::Display for HistoryId {
 
 impl fmt::Display for Ancestors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.iter().map(HistoryId::to_string).collect::<Vec<_>>().join(" "))
+        f.write_str(&self.0.iter().map(LineageId::to_string).collect::<Vec<_>>().join(" "))
     }
 }
 
@@ -224,11 +224,11 @@ mod tests {
     use super::*;
 
     fn lineage(id: u64, epoch: u32, origin: Origin) -> Option<Lineage> {
-        Some(Lineage { id: HistoryId(id), epoch: Epoch(epoch), origin })
+        Some(Lineage { id: LineageId(id), epoch: Epoch(epoch), origin })
     }
 
     fn from(predecessor: u64) -> Branch {
-        Branch { predecessor: Some(HistoryId(predecessor)), zxid: Zxid(50) }
+        Branch { predecessor: Some(LineageId(predecessor)), zxid: Zxid(50) }
     }
 
     #[test]
@@ -255,7 +255,7 @@ mod tests {
     fn successor_has_all_ancestors_also_of_a_recovery_that_recorded_none() {
         let third = Ancestors::default().of_successor(lineage(2, 1_000, Origin::Recovery(from(1))));
         let fourth = third.of_successor(lineage(3, 2_000, Origin::Recovery(from(2))));
-        assert_eq!(fourth, Ancestors([3, 2, 1].map(HistoryId).into()));
+        assert_eq!(fourth, Ancestors([3, 2, 1].map(LineageId).into()));
         assert_eq!(Ancestors::parse(&fourth.to_string()), Some(fourth));
     }
 
