@@ -4,7 +4,7 @@
 //! * no disk is chosen while the ensemble has a leader, or can elect one;
 //! * a disk is said to have every acknowledged write only if every quorum includes a complete disk that was read.
 //!
-//! See also: the commands (`admin::recovery` for `quorate recover`, the operator's `plugin::recover`), the next epoch
+//! See also: the commands (`tools::recovery` for `quorate recover`, the operator's `plugin::recover`), the next epoch
 //! (`base::recovery`).
 
 use std::collections::BTreeSet;

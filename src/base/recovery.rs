@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a recovery starts by itself only if every acknowledged txn that any disk is known to have had is on the winner's.
 //!
-//! See also: collecting the reports (`quorate-zab`), an administrator's recovery (`admin::recovery`).
+//! See also: collecting the reports (`quorate-zab`), an administrator's recovery (`tools::recovery`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

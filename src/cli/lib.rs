@@ -23,52 +23,17 @@ macro_rules! eprintln {
     ($($line:tt)*) => { eprint!("{}\n", format_args!($($line)*)) };
 }
 
-mod activity;
-mod admin_target;
-pub mod bench;
-mod command_groups;
-pub mod command_line;
-mod completion;
-pub mod confirm;
+pub mod arguments;
+pub mod commands;
 pub mod connection;
-mod console;
-mod context;
-pub mod data_dirs;
-mod help_layout;
-mod history;
-#[cfg(feature = "operator")]
-pub mod kubernetes;
-pub mod local;
-pub mod log;
-pub mod log_repair;
-pub mod manual;
-pub mod members;
-pub mod output;
-pub mod password;
 mod program;
-pub mod promote;
-mod recipes;
-pub mod recover;
-mod result_output;
 mod runtime;
-mod sessions;
-mod setup;
-pub mod shell;
-pub mod sidecar;
-pub mod snapshot;
-pub mod snapshot_diff;
-pub mod status;
 mod stop_signals;
-mod stopped_server;
-mod tenant;
-pub mod time;
-mod top;
-mod transcript;
-mod undo;
+pub mod terminal;
 
 pub use program::{main, program};
-pub use quorate_admin::subtree;
 pub use quorate_client::connect_string;
+pub use quorate_tools::subtree;
 
 /// The exit status after Ctrl-C.
 const INTERRUPTED: u8 = 130;

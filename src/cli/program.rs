@@ -5,12 +5,15 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use quorate_server as server;
 
+use crate::arguments::command_line;
 #[cfg(feature = "operator")]
-use crate::kubernetes;
-use crate::{
-    bench, command_line, connection, console, context, data_dirs, history, local, log, manual, output,
-    promote, recipes, recover, sessions, setup, shell, sidecar, snapshot, status, tenant, top, undo,
+use crate::commands::kubernetes;
+use crate::commands::{
+    bench, console, context, data_dirs, history, local, log, manual, promote, recipes, recover, sessions,
+    setup, shell, sidecar, snapshot, status, tenant, top, undo,
 };
+use crate::connection;
+use crate::terminal::output;
 
 /// A coordination service compatible with ZooKeeper's clients and servers.
 #[derive(Debug, Parser)]

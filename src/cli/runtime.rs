@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use super::output::Interrupted;
+use crate::terminal::output::Interrupted;
 
 /// How long the sessions of an interrupted command get to close. Otherwise they would stay until their timeouts.
 const CLOSE_WAIT: Duration = Duration::from_millis(300);

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a server gets no request if its certificate does not name the requested host.
 //!
-//! See also: the admin port's credentials (`admin::admin_port`).
+//! See also: the admin port's credentials (`tools::admin_port`).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -239,15 +239,16 @@ fn arguments(command: &[String]) -> Option<Vec<&str>> {
 
 /// Returns whether an option belongs to the command of the shell that these arguments name.
 fn is_shell_option(arguments: &[&str], option: &str) -> bool {
-    let named =
-        quorate_cli::shell::command_table::COMMANDS.iter().filter(|form| arguments.contains(&form.name));
+    let named = quorate_cli::commands::shell::command_table::COMMANDS
+        .iter()
+        .filter(|form| arguments.contains(&form.name));
     named.flat_map(|form| form.options).any(|known| known.dashed == option)
 }
 
 /// Returns the arguments up to `--` as the program parses them: without aliases, and with options behind their command.
 fn own_form(arguments: &[&str]) -> Vec<String> {
     let words = ["quorate"].iter().chain(arguments).take_while(|word| **word != "--").map(Into::into);
-    let words = quorate_cli::command_line::own_form(words.collect(), &quorate_cli::program());
+    let words = quorate_cli::arguments::command_line::own_form(words.collect(), &quorate_cli::program());
 
     // The rewriting adds this internal option, which no list of options has.
     let words = words.into_iter().skip(1).filter(|word| word != "--short-form");

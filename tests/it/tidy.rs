@@ -119,8 +119,13 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
         "a report without state, whose fields `quorate::zab` has exported",
     ),
     ("fields", "src/zab/settings.rs", "Settings", "constants, whose fields `quorate::zab` has exported"),
-    ("bool", "src/cli/shell/terminal.rs", "highlight_prompt takes", "the line editor's trait has it"),
-    ("names", "src/cli/output.rs", "re-export", "`quorate::cli` has exported these paths"),
+    (
+        "bool",
+        "src/cli/commands/shell/terminal.rs",
+        "highlight_prompt takes",
+        "the line editor's trait has it",
+    ),
+    ("names", "src/cli/terminal/output.rs", "re-export", "`quorate::cli` has exported these paths"),
     ("names", "src/client/connection.rs", "re-export", "`quorate::cli` has exported these paths"),
     ("words", "tests/it/tidy.rs", "", "contains the words that it searches for"),
     ("words", "tests/it/full_disk.rs", "#[ignore", "needs root, and has its own part of `tests/run`"),
@@ -257,7 +262,7 @@ fn tasks(source: &Source, found: &mut Vec<Violation>) {
 }
 
 fn errors(source: &Source, found: &mut Vec<Violation>) {
-    let may = ["main", "cli", "admin", "api", "bench", "client"].map(Some).contains(&source.module())
+    let may = ["main", "cli", "tools", "api", "bench", "client"].map(Some).contains(&source.module())
         || source.module().is_none()
         || source.path == "src/operator/runtime/controller.rs"
         || source.path.starts_with("src/operator/plugin/")

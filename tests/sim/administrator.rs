@@ -1,4 +1,4 @@
-//! The administrator: runs the real procedures of `quorate-admin` on the simulated servers.
+//! The administrator: runs the real procedures of `quorate-tools` on the simulated servers.
 //!
 //! In: a command. Out: its result; time passes, and faults happen, while it runs.
 //!
@@ -14,8 +14,8 @@ use std::cell::RefCell;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use quorate_admin::environment::{Clock, Console};
 use quorate_base::Millis;
+use quorate_tools::environment::{Clock, Console};
 
 use crate::queue::Micros;
 use crate::world::{SimEvent, World};

@@ -14,7 +14,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use quorate_admin::member_disk::MemberDisk;
 use quorate_base::rng::Rng;
 use quorate_base::{ConnId, LinkId, Millis, Now, Recovered, ServerId, SourceRecord, Write, WriteSeq};
 use quorate_core::replica::ConnectionCore;
@@ -22,6 +21,7 @@ use quorate_core::replica::{Effect, Event, PauseChange, Replica, Settings};
 use quorate_core::tree::{Tree, TreeSnapshot};
 use quorate_storage::sim_disk::{CrashLoss, DiskFaults};
 use quorate_storage::{Error, Layout, SimDisk};
+use quorate_tools::member_disk::MemberDisk;
 use quorate_zab::Standing;
 use quorate_zab::effects::ServerState;
 

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use clap::builder::NonEmptyStringValueParser;
 use clap::error::ErrorKind;
-use quorate_admin::admin_address::Admin;
+use quorate_tools::admin_address::Admin;
 
 use super::contexts::{Context, ContextFile, NO_CONTEXT, is_among};
 use super::options::{HEADING, parse_variable};

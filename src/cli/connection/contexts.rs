@@ -12,10 +12,10 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use quorate_admin::admin_address::{Admin, Scheme};
-use quorate_admin::admin_port::Credential;
-use quorate_admin::status::query::AdminPortChoice;
 use quorate_base::Address;
+use quorate_tools::admin_address::{Admin, Scheme};
+use quorate_tools::admin_port::Credential;
+use quorate_tools::status::query::AdminPortChoice;
 use serde::{Deserialize, Serialize};
 
 use super::kubernetes::{self, KubernetesTarget};

@@ -4,20 +4,20 @@ use std::fmt;
 use std::io::{self, IsTerminal as _};
 
 use anyhow::anyhow;
-use quorate_admin::admin_address::Admin;
-use quorate_admin::admin_port::{AdminPort, Credential, Login};
-use quorate_admin::inspection::Members;
 use quorate_base::path::validate;
 use quorate_client::diagnosis::open_or_diagnose;
 use quorate_client::session_tunnel::SessionTunnel;
 use quorate_client::transport::Transport;
+use quorate_tools::admin_address::Admin;
+use quorate_tools::admin_port::{AdminPort, Credential, Login};
+use quorate_tools::inspection::Members;
 use zookeeper_client::{Client, Connector, Error};
 
 use super::ConnectionOptions;
 use super::contexts::ContextFile;
 use crate::connect_string::ConnectString;
-use crate::password::prompt_credential;
 use crate::subtree::Ensemble;
+use crate::terminal::password::prompt_credential;
 
 /// The addresses of an ensemble, and the credentials for it.
 #[derive(Clone, Debug)]

@@ -68,10 +68,10 @@ mod cluster {
     use std::sync::{Mutex, PoisonError};
 
     use anyhow::Context as _;
-    use quorate_admin::admin_port::Credential;
     use quorate_client::transport::Transport;
     use quorate_operator::plugin::{Access, GivenCredentials, SessionUser, Target};
     use quorate_security::Secret;
+    use quorate_tools::admin_port::Credential;
 
     use super::{ConnectionOptions, Endpoint, KubernetesTarget};
 

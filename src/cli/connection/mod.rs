@@ -5,8 +5,9 @@
 //! * a context's credentials and admin address apply only to its own servers;
 //! * a password is read from a file or a hidden prompt, never from the command line, a variable or a context.
 //!
-//! See also: the connections themselves (`client::transport`, `admin::admin_port`).
+//! See also: the connections themselves (`client::transport`, `tools::admin_port`).
 
+pub(crate) mod admin_target;
 mod args;
 pub mod contexts;
 mod endpoint;

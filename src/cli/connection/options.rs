@@ -4,16 +4,16 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
-use quorate_admin::admin_address::Admin;
-use quorate_admin::admin_port::Credential;
 use quorate_client::transport::Transport;
 use quorate_security::StoreSettings;
+use quorate_tools::admin_address::Admin;
+use quorate_tools::admin_port::Credential;
 use serde::{Deserialize, Serialize};
 
 use super::Endpoint;
 use super::kubernetes::KubernetesTarget;
 use crate::connect_string::ConnectString;
-use crate::password::{first_line, prompt_sasl_password};
+use crate::terminal::password::{first_line, prompt_sasl_password};
 
 /// The heading of these options in a command's help.
 pub(super) const HEADING: &str = "Connection";

@@ -5,7 +5,7 @@
 //! * stopping deletes no volume, and lasts if Helm or Argo CD restore the number of replicas;
 //! * the right to stop it is checked before the promotion.
 //!
-//! See also: the promotion itself (`admin::promote`).
+//! See also: the promotion itself (`tools::promote`).
 
 use std::collections::BTreeSet;
 use std::fs::File;

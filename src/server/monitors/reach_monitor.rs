@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_admin::inspection::{LocalHistory, Reach};
 use quorate_base::Zxid;
+use quorate_tools::inspection::{LocalHistory, Reach};
 
 use crate::net::client::port::ClientPort;
 use crate::net::lock;

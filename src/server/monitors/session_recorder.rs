@@ -3,12 +3,12 @@
 //! Invariants:
 //! * no client waits for the file: if the disk is too slow, records are dropped.
 //!
-//! See also: the file (`admin::inspection::SessionLog`).
+//! See also: the file (`tools::inspection::SessionLog`).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_admin::inspection::{Client, SessionLog, SessionRecord};
+use quorate_tools::inspection::{Client, SessionLog, SessionRecord};
 use tokio::sync::Notify;
 use tracing::warn;
 

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a sentence names the setting, and contains no data of nodes and no id of an ACL.
 //!
-//! See also: when this runs (`source::monitor`), `skipACL`, which only a write can show (`admin::promote`).
+//! See also: when this runs (`source::monitor`), `skipACL`, which only a write can show (`tools::promote`).
 
 use std::collections::BTreeSet;
 

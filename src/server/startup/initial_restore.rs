@@ -9,7 +9,7 @@
 //! * no session continues: its client may believe that it holds a lock whose node is not in the backup;
 //! * if the restore fails, the server stops, since with an empty disk it could elect a leader without the data.
 //!
-//! See also: the restore itself (`storage::restore`), stores of backups (`admin::backup`).
+//! See also: the restore itself (`storage::restore`), stores of backups (`tools::backup`).
 
 use std::process::Stdio;
 

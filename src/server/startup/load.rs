@@ -25,12 +25,12 @@ use crate::startup::credentials::Credentials;
 use crate::startup::membership::layout_of;
 use crate::startup::super_user::SuperUser;
 use crate::startup::{memory_limit, stateful_set};
-use quorate_admin::inspection::LocalHistory;
 use quorate_base::settings::keys;
 use quorate_base::{LogThrottle, Millis, ServerId, Zxid, properties};
 use quorate_storage::Layout;
 use quorate_storage::copy::uncompressed;
 use quorate_storage::inspect::read_snapshot_bytes;
+use quorate_tools::inspection::LocalHistory;
 
 /// A configuration with all files that it names.
 pub struct LoadedConfig {

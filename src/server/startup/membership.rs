@@ -15,7 +15,6 @@ use tracing::{info, warn};
 use crate::config::ServerMode;
 use crate::exit::Failure;
 use crate::startup::load::{LoadedConfig, absolute};
-use quorate_admin::member_disk::{MemberDisk, StartMembership};
 use quorate_base::settings::keys;
 use quorate_base::{EnsembleConfig, Recovered};
 use quorate_core::replica::Settings;
@@ -23,6 +22,7 @@ use quorate_core::replica::membership::{EffectiveMembership, MembershipSource};
 use quorate_core::tree::Tree;
 use quorate_storage::stopped::is_member_disk;
 use quorate_storage::{EnsembleFiles, FileSystem, Layout, Store};
+use quorate_tools::member_disk::{MemberDisk, StartMembership};
 
 /// Returns the layout of a server's files.
 pub fn layout_of(LoadedConfig { config, raw, .. }: &LoadedConfig) -> Layout {

@@ -11,11 +11,11 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
-use quorate_admin::promote::network::{Network, RequestError, SourceSession, StandbyPort};
-use quorate_admin::promote::{Promotion, PromotionOptions};
-use quorate_admin::status::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
 use quorate_api::report::{StandbyPhase, StandbyReport};
 use quorate_base::{Address, EnsembleConfig, ServerId};
+use quorate_tools::promote::network::{Network, RequestError, SourceSession, StandbyPort};
+use quorate_tools::promote::{Promotion, PromotionOptions};
+use quorate_tools::status::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
 use quorate_zab::effects::ServerState;
 use quorate_zab::{PROMOTION_PATH, PromotionError, PromotionStep};
 
@@ -112,7 +112,7 @@ impl World {
             last_zxid: zab.last_logged.0,
             last_proposed: standby.map_or(0, |standby| standby.last_proposed.0),
             age_ms: standby.and_then(|standby| standby.age).map(|age| age.0),
-            is_whole: Some(zab.disk.condition.is_complete()),
+            is_complete: Some(zab.disk.condition.is_complete()),
             future_members: own.lines(),
             future_voters: own.voters().map(|member| member.id.0).collect(),
             source_clients: self.setup.ids().map(|id| format!("s{id}:2181")).collect(),

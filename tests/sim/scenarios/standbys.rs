@@ -10,8 +10,8 @@
 mod leftovers;
 mod sources;
 
-use quorate_admin::promote::PromotionOptions;
 use quorate_base::Millis;
+use quorate_tools::promote::PromotionOptions;
 use quorate_zab::effects::ServerState;
 use quorate_zab::{PromotionError, PromotionStep};
 

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * only the id that an administrator has announced to the standby promotes it, so that no client of the source can.
 //!
-//! See also: the protocol (`zab::standby`), the command that writes the txn (`admin::promote`).
+//! See also: the protocol (`zab::standby`), the command that writes the txn (`tools::promote`).
 
 use super::pause::Pause;
 use super::role::ServingRole;

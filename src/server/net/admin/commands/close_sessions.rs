@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use quorate_admin::inspection::{CLOSED_PER_REQUEST, decode_parameter, parse_id};
+use quorate_tools::inspection::{CLOSED_PER_REQUEST, decode_parameter, parse_id};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

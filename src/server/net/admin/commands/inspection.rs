@@ -5,7 +5,7 @@
 //! * the past includes every txn that was committed before the request, so a server that lags refuses;
 //! * one request at a time reads the files.
 //!
-//! See also: the types and their users (`admin::inspection`), access control (`commands`).
+//! See also: the types and their users (`tools::inspection`), access control (`commands`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use quorate_admin::inspection::{
+use quorate_tools::inspection::{
     HistoryQuery, LocalHistory, Moment, Session, SessionLog, decode_parameter, parse_id,
 };
 use serde_json::{Value, json};

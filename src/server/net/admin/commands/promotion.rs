@@ -4,7 +4,7 @@
 //! * a server that has never followed another ensemble refuses both commands;
 //! * a standby refuses every step that `quorate promote` would not send, as far as it can know.
 //!
-//! See also: what a promotion is (`zab::standby`), the order of the steps (`admin::promote`).
+//! See also: what a promotion is (`zab::standby`), the order of the steps (`tools::promote`).
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

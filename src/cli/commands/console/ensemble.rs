@@ -1,0 +1,157 @@
+//! The calls that query the members instead of the tree: health, sessions, watchers, history and traffic.
+//!
+//! Invariants:
+//! * a table is truncated to what a browser can draw, and its reply has the full length.
+//!
+//! See also: the requests to the admin ports (`tools::inspection`).
+
+use std::time::Duration;
+
+use anyhow::anyhow;
+use quorate_tools::inspection::{
+    Grouping, HistoryQuery, Members, Replies, Session, SortKey, TrafficMeter, View, is_unknown_command,
+};
+use quorate_tools::status::isolation::Isolation;
+use quorate_tools::status::table;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::api::{CallError, NodePath};
+use super::counters;
+use crate::connection::Endpoint;
+use crate::subtree::{is_within, join};
+
+/// Maximum number of rows in a table.
+const ROWS_MAX: usize = 200;
+/// How long the members count for one table of the traffic.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Adds the reason to the error of an admin port that does not have a command.
+pub fn explain(error: anyhow::Error) -> anyhow::Error {
+    match is_unknown_command(&error) {
+        true => {
+            anyhow!("this needs a current Quorate; the servers are Apache ZooKeeper, or an older version")
+        }
+        false => error,
+    }
+}
+
+/// Returns the JSON of `quorate status`, the lines below its table, and the counters for the charts.
+pub async fn members(members: &Members) -> Value {
+    // The servers do not reply at the same moment, so a change of the leader may look like two of them.
+    let mut overview = members.overview().await;
+    if !overview.problems().is_empty() {
+        overview = members.overview().await;
+    }
+
+    let mut reply = table::json(&overview);
+    for member in reply["members"].as_array_mut().into_iter().flatten() {
+        member["id"] = member["id"].as_i64().map(|id| id.to_string()).into();
+    }
+
+    reply["summary"] = table::summary(&overview).into();
+    let isolation = Isolation::of(&overview);
+    reply["warnings"] =
+        isolation.iter().flat_map(Isolation::warnings).chain(table::remarks(&overview)).collect();
+    reply["notes"] = table::notes(&overview).into();
+
+    // After two counts, a bare id would read like a third.
+    if let (Some(summary), Some(id)) = (reply["summary"].as_str(), reply["leader"].as_i64()) {
+        reply["summary"] =
+            summary.replace(&format!(", {id} leads"), &format!(". The leader is member {id}")).into();
+    }
+
+    // The remarks are all lines after the first empty one, which ends the table.
+    let text = table::text(&overview);
+    reply["remarks"] =
+        text.lines().skip_while(|line| !line.is_empty()).filter(|line| !line.is_empty()).collect();
+    reply["counters"] = counters::sample(members, &overview).await;
+    reply
+}
+
+#[derive(Deserialize)]
+pub struct SessionQuery {
+    /// Text in the id, the address or a user.
+    #[serde(default)]
+    filter: String,
+}
+
+/// Returns the sessions that match, the busiest first.
+pub async fn sessions(members: &Members, query: SessionQuery) -> Result<Value, CallError> {
+    let is_wanted = |session: &Session| {
+        let id = format!("{:#x}", session.id);
+        [&id, &session.address].into_iter().chain(&session.users).any(|text| text.contains(&query.filter))
+    };
+    Ok(session_table(members.sessions().await.map_err(explain)?, is_wanted))
+}
+
+pub async fn watchers(members: &Members, path: &str) -> Result<Value, CallError> {
+    Ok(session_table(members.watchers(path).await.map_err(explain)?, |_| true))
+}
+
+fn session_table(replies: Replies<Session>, is_wanted: impl Fn(&Session) -> bool) -> Value {
+    let mut wanted: Vec<&Session> = replies.items.iter().filter(|session| is_wanted(session)).collect();
+    wanted.sort_by_key(|session| std::cmp::Reverse(session.requests));
+    let matching = wanted.len();
+    wanted.truncate(ROWS_MAX);
+    json!({"items": wanted, "matching": matching, "total": replies.items.len(), "silent": replies.silent})
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ChangeQuery {
+    path: NodePath,
+    is_recursive: bool,
+}
+
+/// Returns the newest changes, and how far back the history reaches.
+pub async fn history(endpoint: &Endpoint, query: ChangeQuery) -> Result<Value, CallError> {
+    let query = HistoryQuery {
+        path: endpoint.server_path(&query.path)?,
+        recursive: query.is_recursive,
+        since: None,
+        limit: ROWS_MAX,
+    };
+    let mut history = endpoint.members().history(&query).await.map_err(explain)?;
+    history.changes.iter_mut().for_each(|change| strip_chroot(endpoint, &mut change.path));
+    let (reach, gaps) =
+        (history.start().to_string(), Vec::from_iter(history.gaps.iter().map(ToString::to_string)));
+    Ok(json!({"changes": history.changes, "omitted": history.omitted, "reach": reach, "gaps": gaps}))
+}
+
+#[derive(Deserialize)]
+pub struct TrafficQuery {
+    below: NodePath,
+    by: Grouping,
+    sort: SortKey,
+    client: Option<String>,
+    user: Option<String>,
+}
+
+/// Samples the traffic of the members, and returns the tables of `quorate top`.
+pub async fn top(endpoint: &Endpoint, query: TrafficQuery) -> Result<Value, CallError> {
+    let TrafficQuery { below, by, sort, client, user } = query;
+    let below = endpoint.server_path(&below)?;
+    let traffic =
+        TrafficMeter::new(endpoint.members()).sample(&below, SAMPLE_INTERVAL).await.map_err(explain)?;
+
+    let view = View { by, sort, client, user };
+    let mut rows = traffic.rows(&view);
+    let omitted = rows.len().saturating_sub(ROWS_MAX);
+    rows.truncate(ROWS_MAX);
+
+    let mut slowest = traffic.slowest(&view);
+    slowest.iter_mut().for_each(|request| strip_chroot(endpoint, &mut request.path));
+    if matches!(view.by, Grouping::Path) {
+        rows.iter_mut().for_each(|row| strip_chroot(endpoint, &mut row.name));
+    }
+    Ok(json!({"rows": rows, "omitted": omitted, "slowest": slowest, "silent": traffic.silent}))
+}
+
+/// Turns a path from an admin port into the one that the page knows.
+fn strip_chroot(endpoint: &Endpoint, path: &mut String) {
+    let chroot = endpoint.servers.chroot.trim_end_matches('/');
+    if !chroot.is_empty() && is_within(path, chroot) {
+        *path = join("/", &path[chroot.len()..]);
+    }
+}

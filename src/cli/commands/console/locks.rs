@@ -1,0 +1,56 @@
+//! The holders and the first waiters of a lock or an election, with their clients.
+//!
+//! See also: the state of each child (`children`).
+
+use quorate_recipes::LockState;
+use quorate_tools::inspection::Members;
+use serde_json::{Value, json};
+use zookeeper_client::{Client, Error};
+
+use super::api::CallError;
+use super::children::{lock_states_of, sort_names, stats_of};
+use crate::subtree::{join, sequence_number};
+
+/// Number of contenders in a reply.
+const CONTENDERS_MAX: usize = 10;
+/// Number of characters of a contender's data in a reply. Libraries store a host or a name there.
+const LABEL_MAX: usize = 80;
+
+/// Returns the contenders at `path`, holders first; none if the node is not a lock.
+pub async fn contenders(client: &Client, members: &Members, path: &str) -> Result<Value, CallError> {
+    let mut names = client.list_children(path).await?;
+    names.retain(|name| sequence_number(name).is_some());
+    sort_names(&mut names);
+
+    // Only children that would contend if they were ephemeral are read, so that a queue costs no stats.
+    let is_named_so = |name: &&String| quorate_recipes::lock_states(&[(name, 1)])[0].is_some();
+    let children = stats_of(client, path, &Vec::from_iter(names.iter().filter(is_named_so))).await?;
+    let states = children.iter().zip(lock_states_of(&names, &children));
+    let mut found =
+        Vec::from_iter(states.filter_map(|((name, stat), state)| Some((name, stat.as_ref()?, state?))));
+    found.sort_by_key(|(.., state)| *state == LockState::Waits);
+
+    // Without an admin port, the session and the data still say who it is.
+    let sessions = match found.is_empty() {
+        true => Vec::new(),
+        false => members.sessions().await.map(|replies| replies.items).unwrap_or_default(),
+    };
+    let mut contenders = Vec::new();
+    for (name, stat, state) in found.iter().take(CONTENDERS_MAX) {
+        let data = match client.get_data(&join(path, &format!("/{name}"))).await {
+            Err(Error::NoNode | Error::NoAuth) => Vec::new(),
+            read => read?.0,
+        };
+        let owner = sessions.iter().find(|session| session.id == stat.ephemeral_owner);
+        contenders.push(json!({
+            "name": name,
+            "lock": state.as_str(),
+            "label": String::from_iter(String::from_utf8_lossy(&data).chars().take(LABEL_MAX)),
+            "ctime": stat.ctime,
+            "session": format!("{:#x}", stat.ephemeral_owner),
+            "address": owner.map(|owner| &owner.address),
+            "users": owner.map_or(&[][..], |owner| &owner.users),
+        }));
+    }
+    Ok(json!({"omitted": found.len() - contenders.len(), "contenders": contenders}))
+}

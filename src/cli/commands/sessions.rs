@@ -1,0 +1,99 @@
+//! `quorate sessions`: the open sessions of all members.
+
+mod close;
+
+use std::process::ExitCode;
+
+use quorate_api::table;
+use quorate_tools::date;
+use quorate_tools::inspection::Session;
+
+use super::data_dirs::OutputFormat;
+use crate::connection::ConnectionArgs;
+use crate::runtime::call;
+use crate::terminal::members::{users_cell, warn_of_silent};
+use crate::terminal::output::{self, printable_json, say, with_commas};
+
+/// Arguments of `quorate sessions`.
+#[derive(Debug, clap::Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "\
+A session whose member is `none` has lost its connection and has not expired yet, or is connected to a sidecar or to
+Apache ZooKeeper. The command needs the same credential as the four-letter word cons.
+
+Examples:
+  quorate sessions --server zk1:2181
+  quorate sessions --watching /config                only those with a watch on this node
+  quorate sessions --json | jq 'select(.ephemerals > 0)'"
+)]
+pub struct SessionsArgs {
+    #[command(subcommand)]
+    command: Option<SessionsCommand>,
+    /// Only the sessions with a watch on this node, or a recursive one above it. Needs the credential for wchp.
+    #[arg(long, value_name = "PATH")]
+    watching: Option<String>,
+    #[command(flatten)]
+    form: OutputFormat,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum SessionsCommand {
+    /// End sessions, which deletes their ephemeral nodes.
+    Close(Box<close::CloseArgs>),
+}
+
+/// Runs `quorate sessions`.
+pub fn run(args: &SessionsArgs) -> anyhow::Result<ExitCode> {
+    if let Some(SessionsCommand::Close(args)) = &args.command {
+        return close::run(args);
+    }
+
+    let endpoint = args.connection.resolve_admin()?;
+    let members = endpoint.members();
+    let mut sessions = call(members.sessions())?;
+    if let Some(path) = &args.watching {
+        let watchers = call(members.watchers(&endpoint.server_path(path)?))?;
+        let ids: std::collections::HashSet<i64> = watchers.items.iter().map(|watcher| watcher.id).collect();
+        sessions.items.retain(|session| ids.contains(&session.id));
+    }
+    warn_of_silent(&sessions.silent);
+
+    if args.form.json {
+        for session in &sessions.items {
+            say!("{}", printable_json(&output::with_camel_case(serde_json::to_value(session)?).to_string()))?;
+        }
+    } else {
+        // The connection may be on a member that was left out.
+        if !sessions.silent.is_empty() {
+            for session in sessions.items.iter_mut().filter(|session| session.member == Session::NO_MEMBER) {
+                session.member = "unknown".to_owned();
+            }
+        }
+        output::print(to_table(&sessions.items).as_bytes())?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn to_table(sessions: &[Session]) -> String {
+    let head =
+        ["SESSION", "MEMBER", "ADDRESS", "USER", "TIMEOUT", "EPHEMERALS", "REQUESTS", "WATCHES", "CONNECTED"];
+    let lines: Vec<_> = [head.map(str::to_owned)].into_iter().chain(sessions.iter().map(row)).collect();
+    table(&lines)
+}
+
+fn row(session: &Session) -> [String; 9] {
+    [
+        format!("{:#x}", session.id),
+        session.member.clone(),
+        if session.address.is_empty() { "-".to_owned() } else { session.address.clone() },
+        users_cell(&session.users),
+        format!("{} s", session.timeout_ms as f64 / 1_000.0),
+        with_commas(session.ephemerals),
+        with_commas(session.requests),
+        session.watches.map_or("-".to_owned(), with_commas),
+        session.connected_ms.map_or("-".to_owned(), date::precise),
+    ]
+}

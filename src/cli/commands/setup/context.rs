@@ -1,0 +1,48 @@
+//! The context in the folder of an administrator or an application. Its paths are relative, so the folder can move.
+
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+
+use super::files;
+use crate::commands::data_dirs::OutputFormat;
+use crate::connection::contexts::{Context, ContextFile};
+use crate::connection::{ConnectionOptions, Endpoint};
+
+pub const CONTEXTS: &str = "contexts.json";
+
+pub fn write_context(folder: &Path, name: &str, options: &Value) -> anyhow::Result<()> {
+    files::write_json(&folder.join(CONTEXTS), &json!({"current": name, "contexts": {name: options}}))
+}
+
+/// Returns the name and the options of a folder's context, with absolute paths.
+pub fn read_context(folder: &Path) -> anyhow::Result<(String, ConnectionOptions)> {
+    let path = folder.canonicalize()?.join(CONTEXTS);
+    let file: ContextFile = files::read_json(&path)?;
+    let name = file.current.clone().with_context(|| format!("{} selects no context", path.display()))?;
+    let mut options = file.find(&name)?.options;
+    for secret in options.files_mut() {
+        *secret = path.with_file_name(&*secret);
+    }
+    Ok((name, options))
+}
+
+/// Saves a folder's context among those of the user, and selects it.
+pub fn install_context(folder: &Path, form: OutputFormat) -> anyhow::Result<()> {
+    let (name, options) = read_context(folder)?;
+    options.apply(Endpoint::default())?;
+
+    let secrets = |of: &ConnectionOptions| (of.auth_file.clone(), of.sasl_password_file.clone());
+    ContextFile::update(|file| {
+        ensure!(
+            file.contexts.get(&name).is_none_or(|old| secrets(&old.options) == secrets(&options)),
+            "you have another context named {name}; remove it with `quorate context remove {name}`, or set \
+             QUORATE_CONTEXTS_FILE={}",
+            folder.join(CONTEXTS).display()
+        );
+        file.contexts.insert(name.clone(), Context { kubernetes: None, options });
+        Ok(())
+    })?;
+    crate::commands::context::select(&name, form)
+}

@@ -1,0 +1,72 @@
+//! Passwords from a file, or from a prompt on the terminal.
+//!
+//! Invariants:
+//! * the password is not shown, and the terminal's settings are restored, also after Ctrl-C.
+
+use std::io::{self, IsTerminal as _};
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use nix::sys::termios::{LocalFlags, SetArg, SpecialCharacterIndices, tcgetattr, tcsetattr};
+use quorate_security::Secret;
+use quorate_tools::admin_port::Credential;
+
+/// The byte that a terminal sends for Ctrl-C.
+const INTERRUPT: u8 = 3;
+
+/// Returns the first line of a file with a password, without a byte order mark.
+pub fn first_line(file: &Path) -> anyhow::Result<Secret> {
+    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let line = text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default();
+    if line.ends_with([' ', '\t']) {
+        eprintln!("quorate: the password in {} ends in a blank, which counts as part of it", file.display());
+    }
+    Ok(Secret::new(line))
+}
+
+pub fn prompt_sasl_password(user: &str) -> anyhow::Result<Secret> {
+    ensure!(
+        io::stdin().is_terminal(),
+        "no password for {user}, and no terminal to ask on; pass --sasl-password-file, or set QUORATE_SASL_PASSWORD_FILE"
+    );
+    let password = prompt_password(&format!("Password for {user}: ")).context("cannot read a password")?;
+    eprintln!();
+    Ok(Secret::new(password))
+}
+
+/// Asks for a credential for the admin port of `host`.
+pub fn prompt_credential(host: &str) -> anyhow::Result<Credential> {
+    // The lock keeps any progress out of the prompt.
+    let _screen = io::stderr().lock();
+    let prompt = format!("USER:PASSWORD for {host}, of a user with all permissions on /: ");
+    let line = prompt_password(&prompt).context("cannot read a password")?;
+    eprintln!();
+    Credential::parse(&line)
+}
+
+/// Reads a line from the terminal without echo.
+pub fn prompt_password(prompt: &str) -> io::Result<String> {
+    let input = io::stdin();
+    let shown = tcgetattr(&input)?;
+    let mut unseen = shown.clone();
+    // Ctrl-C ends the line instead of the process, which would leave the terminal without echo.
+    unseen.local_flags.remove(LocalFlags::ECHO | LocalFlags::ISIG);
+    unseen.control_chars[SpecialCharacterIndices::VEOL as usize] = INTERRUPT;
+    tcsetattr(&input, SetArg::TCSAFLUSH, &unseen)?;
+    eprint!("{prompt}");
+    let line = read_line();
+    tcsetattr(&input, SetArg::TCSADRAIN, &shown)?;
+    line
+}
+
+fn read_line() -> io::Result<String> {
+    let mut bytes = Vec::new();
+    let mut byte = [0];
+    while io::Read::read(&mut io::stdin().lock(), &mut byte)? == 1 && byte[0] != b'\n' {
+        if byte[0] == INTERRUPT {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        bytes.push(byte[0]);
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
