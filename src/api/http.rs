@@ -11,6 +11,7 @@ use hyper::header::HOST;
 use hyper::http::response::Parts;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -80,4 +81,13 @@ impl Reply {
         }
         Ok(None)
     }
+}
+
+/// Encodes a value for the query of a URL.
+pub fn encode_parameter(value: &str) -> String {
+    utf8_percent_encode(value, NON_ALPHANUMERIC).to_string()
+}
+
+pub fn decode_parameter(value: &str) -> String {
+    percent_decode_str(value).decode_utf8_lossy().into_owned()
 }

@@ -6,11 +6,17 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+#[cfg(feature = "calendar")]
+pub mod date;
+#[cfg(feature = "calendar")]
+pub mod duration;
 #[cfg(feature = "http")]
 pub mod http;
+pub mod inspection;
 pub mod recovery;
 pub mod refusal;
 pub mod report;
+pub mod server_info;
 mod table;
 pub mod tenant;
 

@@ -11,8 +11,6 @@ mod clock;
 pub mod config;
 mod container;
 mod exit;
-pub mod free_port;
-pub mod local;
 mod logs;
 mod monitors;
 pub mod net;
@@ -22,7 +20,6 @@ mod runtime;
 mod source;
 mod startup;
 mod systemd;
-pub mod temp_dir;
 pub mod testing;
 
 use std::io::Write as _;

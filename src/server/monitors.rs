@@ -21,7 +21,8 @@ use tokio_util::task::TaskTracker;
 use crate::runtime::effect_executor::EffectExecutor;
 use crate::startup::load::LoadedConfig;
 use crate::startup::membership::layout_of;
-use quorate_tools::inspection::{LocalHistory, SessionLog};
+use quorate_datadir::past::LocalHistory;
+use quorate_datadir::session_log::SessionLog;
 
 /// Starts the tasks that watch the disk, the tree, the sessions and the election port.
 pub(crate) fn start(

@@ -1,6 +1,6 @@
 //! Reads the configuration of a stopped server for `quorate recover`.
 //!
-//! See also: its disk (`tools::member_disk`), the choice of the disk (`api::recovery`), the operator's orders
+//! See also: its disk (`datadir::member_disk`), the choice of the disk (`api::recovery`), the operator's orders
 //! (`identity`).
 
 use super::exit::Failure;
@@ -12,8 +12,8 @@ use crate::startup::loaded_data::options_of;
 use crate::startup::membership::{disk_of, layout_of};
 use crate::startup::settings;
 use crate::{ServerArgs, clock};
-use quorate_tools::member_disk::ReadFiles;
-use quorate_tools::recovery::StoppedMember;
+use quorate_datadir::member_disk::ReadFiles;
+use quorate_datadir::member_disk::StoppedMember;
 
 /// Reads the configuration of a stopped server, and its disk, which this user must be allowed to change.
 pub fn read_member(source: &ConfigSource) -> Result<StoppedMember<ReadFiles>, Failure> {

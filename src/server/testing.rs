@@ -13,16 +13,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::ServerArgs;
 use crate::exit::Failure;
-use crate::local::{LocalEnsemble, MemberPorts, write_member};
 use crate::net::workers;
 use crate::probe::block_on;
 use crate::startup::load;
 use crate::startup::start::{self, Host};
-use crate::temp_dir::TempDir;
 use quorate_base::SessionId;
 use quorate_client::handshake::{SessionState, framed};
 use quorate_client::words;
 use quorate_core::proto::Op;
+use quorate_local::temp_dir::TempDir;
+use quorate_local::{LocalEnsemble, MemberPorts, write_member};
 
 /// Settings that differ from the defaults. Sessions may have timeouts from 0.4 s to ten minutes.
 const SETTINGS: &str = "tickTime=200\ninitLimit=150\nsyncLimit=50\nmaxSessionTimeout=600000\nmaxClientCnxns=0\n\

@@ -20,7 +20,7 @@
 //! | `version-2/quorate-synced` | a zxid and its checksum | `synced_mark` |
 //! | `version-2/quorate-committed` | the same | `committed_mark` |
 //! | `version-2/quorate-cut` | empty | `offline` |
-//! | `quorate-sessions`, `.old` in `dataDir` | lines of JSON | `tools::inspection` |
+//! | `quorate-sessions`, `.old` in `dataDir` | lines of JSON | `datadir::session_log` |
 //! | `quorate-source` in `dataDir` | text | `source_record` |
 //! | `<zoo.cfg>.dynamic.<version>`, `.next`, `.bak` | properties | `dynamic_config` |
 //! | `quorate.dynamic.<version>`, `.next` in `dataDir` | properties | `dynamic_config` |

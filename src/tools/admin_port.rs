@@ -23,10 +23,10 @@ use tokio::time::{Instant, timeout};
 use crate::admin_address::{AdminAddress, Scheme};
 use crate::recovery::RunningMember;
 use crate::status::loopback;
-use crate::status::server_info::{Role, ServerReply, WAIT};
 use quorate_api::http::{self, AnyStream, Reply};
 use quorate_api::refusal::KnownRefusal;
 use quorate_api::report::{LINEAGE_HEADER, MemberDocument};
+use quorate_api::server_info::{Role, ServerReply, WAIT};
 use quorate_client::transport::Transport;
 use quorate_security::{HandshakeError, HandshakeFault};
 

@@ -13,7 +13,7 @@ use crate::environment::Console;
 use crate::recovery::RunningMember;
 use crate::status::members::{all_of, ask_members};
 use crate::status::query::{AdminPortChoice, ask};
-use crate::status::server_info::{ServerReply, UnavailableReason};
+use quorate_api::server_info::{ServerReply, UnavailableReason};
 use quorate_client::transport::Transport;
 
 /// What the files of stopped servers say about their ensemble.

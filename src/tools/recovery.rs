@@ -4,69 +4,17 @@
 //! * nothing changes unless the latest disk is on this machine, and the administrator has confirmed it;
 //! * a dry run ends at that confirmation, after every check.
 //!
-//! See also: the files (`member_disk`).
-
-use std::path::PathBuf;
+//! See also: the files (`datadir::member_disk`).
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use quorate_base::recovery::next_epoch;
 use quorate_base::{DiskCondition, EnsembleConfig, Epoch, LineageId, ServerId, Zxid};
+use quorate_datadir::member_disk::{MemberFiles, StoppedMember};
 use serde_json::Value;
 
 use crate::environment::Console;
 use quorate_api::recovery::{DiskEvidence, Mode, choose, describe, next_members, possible_loss};
 use quorate_api::report::{MemberDocument, parse_zxid};
-
-/// A stopped member on this machine.
-pub struct StoppedMember<F> {
-    pub disk: DiskEvidence,
-    /// The highest epoch that it has accepted.
-    pub accepted: Epoch,
-    /// The last txn that a damaged disk is known to have had; otherwise 0.
-    pub reached: Zxid,
-    /// What is damaged or missing.
-    pub damage: Vec<String>,
-    /// Empty if the variables of a container configure it.
-    pub config_file: PathBuf,
-    /// The lines that its configuration lacks for a membership with one voter.
-    pub missing_lines: Vec<&'static str>,
-    /// Whether its configuration has no user who may send a `reconfig`.
-    pub lacks_super: bool,
-    pub files: F,
-}
-
-impl<F> StoppedMember<F> {
-    /// Returns where its settings are, for messages.
-    fn settings_place(&self) -> String {
-        match self.config_file.as_os_str().is_empty() {
-            true => "the variable ZOO_CFG_EXTRA".to_owned(),
-            false => self.config_file.display().to_string(),
-        }
-    }
-
-    fn start_command(&self) -> String {
-        match self.config_file.as_os_str().is_empty() {
-            true => "docker compose up -d SERVICE  # or however you start its container".to_owned(),
-            false => format!("quorate server {}", self.config_file.display()),
-        }
-    }
-}
-
-/// The changes that a recovery makes to the files of a stopped member. None of them deletes a file.
-pub trait MemberFiles {
-    type Error: std::error::Error + Send + Sync + 'static;
-
-    /// Replaces the history with one snapshot of all that is usable of it, in this epoch or a later one.
-    fn begin_epoch(&self, epoch: Epoch) -> Result<(), Self::Error>;
-
-    fn store_membership(&self, members: &EnsembleConfig) -> Result<(), Self::Error>;
-
-    /// Repairs the files of the effective membership, if a later one is lost.
-    fn keep_membership(&self) -> Result<(), Self::Error>;
-
-    /// Sets the data aside, so that the member starts with an empty disk, in an ensemble that continues in this epoch.
-    fn retire(&self, epoch: Epoch) -> Result<(), Self::Error>;
-}
 
 /// A member that still runs.
 pub struct RunningMember {

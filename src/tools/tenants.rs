@@ -26,7 +26,7 @@ use crate::inspection::{Members, Replies};
 use crate::status::isolation::Isolation;
 use crate::status::members::survey;
 use crate::status::overview::EnsembleOverview;
-use crate::status::server_info::ServerInfo;
+use quorate_api::server_info::ServerInfo;
 
 /// Timeout for the list of one member.
 const REPLY_WAIT: Duration = Duration::from_secs(10);

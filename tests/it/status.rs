@@ -3,7 +3,7 @@
 //! Invariants:
 //! * the exit status tells whether there is a quorum.
 //!
-//! See also: answers of Apache's servers (`tools::status::server_info`).
+//! See also: answers of Apache's servers (`api::server_info`).
 
 use std::net::TcpListener;
 

@@ -262,11 +262,12 @@ fn tasks(source: &Source, found: &mut Vec<Violation>) {
 }
 
 fn errors(source: &Source, found: &mut Vec<Violation>) {
-    let may = ["main", "cli", "tools", "api", "bench", "client"].map(Some).contains(&source.module())
-        || source.module().is_none()
-        || source.path == "src/operator/runtime/controller.rs"
-        || source.path.starts_with("src/operator/plugin/")
-        || !source.is_rust();
+    let may =
+        ["main", "cli", "tools", "datadir", "api", "bench", "client"].map(Some).contains(&source.module())
+            || source.module().is_none()
+            || source.path == "src/operator/runtime/controller.rs"
+            || source.path.starts_with("src/operator/plugin/")
+            || !source.is_rust();
     if may {
         return;
     }

@@ -19,9 +19,9 @@ use quorate_base::{ConnId, LinkId, Millis, Now, Recovered, ServerId, SourceRecor
 use quorate_core::replica::ConnectionCore;
 use quorate_core::replica::{Effect, Event, PauseChange, Replica, Settings};
 use quorate_core::tree::{Tree, TreeSnapshot};
+use quorate_datadir::member_disk::MemberDisk;
 use quorate_storage::sim_disk::{CrashLoss, DiskFaults};
 use quorate_storage::{Error, Layout, SimDisk};
-use quorate_tools::member_disk::MemberDisk;
 use quorate_zab::Standing;
 use quorate_zab::effects::ServerState;
 

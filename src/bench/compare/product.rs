@@ -24,7 +24,7 @@ use tokio::time::{interval, timeout};
 use super::delays::{DelayArgs, Delays};
 use crate::memory::Memory;
 use quorate_client::words;
-use quorate_server::local::{LocalCertificates, LocalEnsemble, escape, serves, write_member};
+use quorate_local::{LocalCertificates, LocalEnsemble, escape, serves, write_member};
 
 /// Interval between checks whether a server is ready.
 const LOOK_EVERY: Duration = Duration::from_millis(5);

@@ -1,10 +1,10 @@
 //! Durations in options. They differ only in the unit of a bare number.
 //!
-//! See also: the grammar (`tools::duration`), times (`tools::inspection::Moment`).
+//! See also: the grammar (`api::duration`), times (`datadir::past::Moment`).
 
 use std::time::Duration;
 
-use quorate_tools::duration;
+use quorate_api::duration;
 
 const EXPECTED: &str = "expected a duration such as 500ms, 30s, 1h30m or 7d";
 

@@ -25,6 +25,8 @@ use crate::terminal::transcript::Transcript;
 use quorate_base::ServerId;
 use quorate_base::settings::keys;
 use quorate_core::tree::Tree;
+use quorate_datadir::past::LocalHistory;
+use quorate_datadir::snapshot::replay;
 use quorate_server::Failure;
 use quorate_server::check::check_writable;
 use quorate_server::config::{ConfigError, HostInputs, RawConfig, check};
@@ -34,8 +36,6 @@ use quorate_storage::offline::{ExistingData, initialize, purge};
 use quorate_storage::{Error, FileSystem, LOCK_FILE, Layout, Options, lock_dirs};
 use quorate_tools::backup::stopped_server::{DataDirs, find, find_below};
 use quorate_tools::environment::Console as _;
-use quorate_tools::inspection::LocalHistory;
-use quorate_tools::snapshot::replay;
 
 /// Returns the given directory; by default the one with this name in the user's data directory, which is `quorate` in
 /// `$XDG_DATA_HOME`, else in `~/.local/share`.

@@ -2,9 +2,9 @@
 
 use std::process::ExitCode;
 
+use quorate_api::date;
 use quorate_api::table;
-use quorate_tools::date;
-use quorate_tools::inspection::{Change, HistoryQuery, Moment};
+use quorate_datadir::past::{Change, HistoryQuery, Moment};
 
 use super::data_dirs::{DataDirArgs, Purpose};
 use crate::connection::{ConnectionArgs, Endpoint};

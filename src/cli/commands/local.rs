@@ -26,9 +26,9 @@ use self::secure::SecureEnsemble;
 use crate::stop_signals::StopSignals;
 use crate::terminal::output::say;
 use quorate_base::ServerId;
-use quorate_server::free_port::FreePort;
-use quorate_server::local::{LocalCertificates, LocalEnsemble, MemberPorts, escape, serves, write_member};
-use quorate_server::temp_dir::TempDir;
+use quorate_local::free_port::FreePort;
+use quorate_local::temp_dir::TempDir;
+use quorate_local::{LocalCertificates, LocalEnsemble, MemberPorts, escape, serves, write_member};
 use quorate_storage::disk::DiskLock;
 use quorate_storage::{FileSystem, Layout, lock_dirs};
 

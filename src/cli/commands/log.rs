@@ -20,15 +20,15 @@ use super::log_repair::{CutArgs, FixArgs, cut, fix};
 use super::stopped_server::StoppedServer;
 use crate::terminal::activity::during;
 use crate::terminal::output::{StdoutError, report_failure, say};
+use quorate_api::date::text as date;
 use quorate_base::Zxid;
 use quorate_core::proto::Acl;
 use quorate_core::tree::{CreateKind, DeleteReason, LostAclWarning, SetDataReason, Tree, Txn, TxnBody};
+use quorate_datadir::snapshot::replay;
 use quorate_storage::inspect::{
     LogSummary, LoggedTxn, RecoveryPreview, check_log, preview_recovery, read_log,
 };
 use quorate_storage::{FileSystem, OnDamage};
-use quorate_tools::date::text as date;
-use quorate_tools::snapshot::replay;
 
 /// The exit status for damaged files, as in a server.
 const DAMAGED: u8 = 22;

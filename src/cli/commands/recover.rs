@@ -3,7 +3,7 @@
 //! Invariants:
 //! * nothing changes unless every named disk was read, and every member that they know of was asked.
 //!
-//! See also: the procedure (`api::recovery`), the files (`tools::member_disk`).
+//! See also: the procedure (`api::recovery`), the files (`datadir::member_disk`).
 
 use std::cell::Cell;
 use std::io;

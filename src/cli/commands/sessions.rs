@@ -4,9 +4,9 @@ mod close;
 
 use std::process::ExitCode;
 
+use quorate_api::date;
+use quorate_api::inspection::Session;
 use quorate_api::table;
-use quorate_tools::date;
-use quorate_tools::inspection::Session;
 
 use super::data_dirs::OutputFormat;
 use crate::connection::ConnectionArgs;

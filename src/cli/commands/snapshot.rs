@@ -32,16 +32,15 @@ use super::snapshot_diff::{self, DiffArgs};
 use crate::runtime::call;
 use crate::terminal::activity::during;
 use crate::terminal::output::{StdoutError, Terminal, say};
+use quorate_api::date::text as date;
 use quorate_base::{Compression, Zxid};
 use quorate_core::tree::{NodeKind, Tree};
+use quorate_datadir::snapshot::{Loaded, SubtreeSize, load, load_checked, node, paths, sums};
 use quorate_storage::Error;
 use quorate_storage::inspect::SnapshotSummary;
 use quorate_tools::backup::is_url;
+use quorate_tools::backup::missing_acls::warn_of_lost_acls;
 use quorate_tools::backup::restore::Backup;
-use quorate_tools::date::text as date;
-use quorate_tools::snapshot::{
-    Loaded, SubtreeSize, load, load_checked, node, paths, sums, warn_of_lost_acls,
-};
 
 /// Arguments of `quorate snapshot`.
 #[derive(Debug, clap::Args)]

@@ -20,7 +20,7 @@ use super::snapshot::level;
 use crate::terminal::activity::during;
 use crate::terminal::output::{StdoutError, say};
 use quorate_core::tree::{NodeRef, Tree};
-use quorate_tools::snapshot::{SubtreeSize, load, paths, sums};
+use quorate_datadir::snapshot::{SubtreeSize, load, paths, sums};
 
 /// Arguments of `quorate snapshot diff`.
 #[derive(Debug, clap::Args)]

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 use quorate_base::Zxid;
-use quorate_tools::inspection::{Moment, PastTree};
+use quorate_datadir::past::{Moment, PastTree};
 use serde_json::json;
 
 use super::shell::screen::Audience;

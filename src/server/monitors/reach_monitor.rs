@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_base::Zxid;
-use quorate_tools::inspection::{LocalHistory, Reach};
+use quorate_datadir::past::{LocalHistory, Reach};
 
 use crate::net::client::port::ClientPort;
 use crate::net::lock;

@@ -21,9 +21,9 @@ use crate::net::dial::is_wildcard;
 use crate::net::lock;
 use crate::net::status_report::StatusReport;
 use crate::source::probe::{PROBE_TIMEOUT, SourceState, in_parallel, send_word, state_of};
+use quorate_api::server_info::Role;
 use quorate_base::{Address, EnsembleConfig, Member, ServerId};
 use quorate_client::words::TLS_ALERT;
-use quorate_tools::status::server_info::Role;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A member that serves is checked only once in this many intervals, to spare DNS.

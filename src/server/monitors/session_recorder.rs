@@ -3,12 +3,13 @@
 //! Invariants:
 //! * no client waits for the file: if the disk is too slow, records are dropped.
 //!
-//! See also: the file (`tools::inspection::SessionLog`).
+//! See also: the file (`datadir::session_log`).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_tools::inspection::{Client, SessionLog, SessionRecord};
+use quorate_api::inspection::{Client, SessionRecord};
+use quorate_datadir::session_log::SessionLog;
 use tokio::sync::Notify;
 use tracing::warn;
 

@@ -18,10 +18,10 @@ use crate::net::status_report::{OldEnsemble, StatusReport};
 use crate::source::probe::{SourceState, send_word, states_of};
 use crate::source::settings::{differences_in_conf, differences_in_tree};
 use quorate_api::report::{MEMBER_WORD, MemberDocument, STANDALONE_SOURCE};
+use quorate_api::server_info::Role;
 use quorate_base::{Address, Epoch, Member, ServerId};
 use quorate_core::replica::Settings;
 use quorate_core::tree::Tree;
-use quorate_tools::status::server_info::Role;
 use quorate_zab::effects::ServerState;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

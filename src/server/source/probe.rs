@@ -12,9 +12,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::net::client::port::ClientPort;
+use quorate_api::server_info::{ServerInfo, UnavailableReason};
 use quorate_base::{Address, EnsembleConfig};
 use quorate_client::words::{self, TLS_ALERT};
-use quorate_tools::status::server_info::{ServerInfo, UnavailableReason};
 
 /// Timeout for connecting, and again for the reply.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -27,10 +27,10 @@ use crate::startup::super_user::SuperUser;
 use crate::startup::{memory_limit, stateful_set};
 use quorate_base::settings::keys;
 use quorate_base::{LogThrottle, Millis, ServerId, Zxid, properties};
+use quorate_datadir::past::LocalHistory;
 use quorate_storage::Layout;
 use quorate_storage::copy::uncompressed;
 use quorate_storage::inspect::read_snapshot_bytes;
-use quorate_tools::inspection::LocalHistory;
 
 /// A configuration with all files that it names.
 pub struct LoadedConfig {

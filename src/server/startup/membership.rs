@@ -20,9 +20,9 @@ use quorate_base::{EnsembleConfig, Recovered};
 use quorate_core::replica::Settings;
 use quorate_core::replica::membership::{EffectiveMembership, MembershipSource};
 use quorate_core::tree::Tree;
+use quorate_datadir::member_disk::{MemberDisk, StartMembership};
 use quorate_storage::stopped::is_member_disk;
 use quorate_storage::{EnsembleFiles, FileSystem, Layout, Store};
-use quorate_tools::member_disk::{MemberDisk, StartMembership};
 
 /// Returns the layout of a server's files.
 pub fn layout_of(LoadedConfig { config, raw, .. }: &LoadedConfig) -> Layout {

@@ -5,7 +5,7 @@
 //! * txns are read in pieces, so memory does not grow with the logs;
 //! * an archived log ends with its last txn that is known to be committed, and no tree is built across the gap after it.
 //!
-//! See also: decoding the txns, and building the tree (`tools::inspection`).
+//! See also: decoding the txns, and building the tree (`datadir::past`).
 
 use std::ops::ControlFlow;
 use std::path::Path;

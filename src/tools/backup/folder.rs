@@ -20,7 +20,7 @@ use super::bucket::{Bucket, is_url};
 use super::name::BackupName;
 use super::retention::{Line, OldestNode, heads};
 use crate::environment::Console;
-use crate::snapshot::load_checked;
+use quorate_datadir::snapshot::load_checked;
 
 /// The start of the name of each temporary file.
 const TEMP_PREFIX: &str = ".quorate-temp-";

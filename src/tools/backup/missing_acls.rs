@@ -11,11 +11,12 @@ use anyhow::Context as _;
 use quorate_base::Address;
 use quorate_client::connect_string::ConnectString;
 use quorate_core::proto::{Acl, ErrorCode, Stat};
-use quorate_core::tree::Tree;
+use quorate_core::tree::{LostAclWarning, Tree};
 
 use crate::admin_port::{AdminPort, Login};
-use crate::snapshot::node;
+use crate::environment::Console;
 use crate::subtree::{Ensemble, is_masked};
+use quorate_datadir::snapshot::node;
 
 /// The nodes of a snapshot that lack their ACL, and the ACLs that were found since.
 #[derive(Debug, Default)]
@@ -100,6 +101,13 @@ async fn client_port(admin: &AdminPort) -> anyhow::Result<ConnectString> {
     let port = port.and_then(|port| u16::try_from(port).ok()).context("name a client port with --server")?;
     let address = Address { port, ..Address::parse(&admin.host).map_err(anyhow::Error::msg)? };
     ConnectString::parse(&address.to_string()).map_err(anyhow::Error::msg)
+}
+
+/// Warns of the nodes whose ACL is lost, and returns their paths.
+pub fn warn_of_lost_acls(tree: &Tree, console: &dyn Console) -> Vec<String> {
+    let paths = tree.image().lost_acl_paths();
+    LostAclWarning::of(&paths).iter().for_each(|warning| console.warn(&warning.for_file()));
+    paths
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ mod aws_settings;
 mod bucket;
 mod early_reply;
 pub mod folder;
-mod missing_acls;
+pub mod missing_acls;
 pub mod name;
 pub mod restore;
 mod restore_steps;

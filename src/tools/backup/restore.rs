@@ -20,16 +20,17 @@ use quorate_storage::{Error, FileSystem, Layout};
 
 use super::bucket::is_url;
 use super::folder::{BackupFolder, LocalFile, TempFile};
+use super::missing_acls::warn_of_lost_acls;
 use super::restore_steps::RestoreSteps;
 use super::stopped_server;
 use crate::admin_port::AdminPort;
 use crate::environment::Console;
-use crate::member_disk::{MemberDisk, RestoreOptions, SavedTree};
 use crate::peers::{KnownPeers, Peers};
-use crate::snapshot::{Loaded, load_checked, warn_of_lost_acls};
 use quorate_api::recovery::Mode;
 use quorate_api::report::STANDBY_RESTORE;
 use quorate_client::transport::Transport;
+use quorate_datadir::member_disk::{MemberDisk, RestoreOptions, SavedTree};
+use quorate_datadir::snapshot::{Loaded, load_checked};
 
 /// The result of a restore on running servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use crate::admin_address::Admin;
 use crate::admin_port::AdminPort;
 use crate::environment::Console;
 use crate::status::members::survey;
-use crate::status::server_info::{ServerReply, UnavailableReason};
+use quorate_api::server_info::{ServerReply, UnavailableReason};
 
 /// An ensemble, as reported by some of its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -15,8 +15,8 @@ use quorate_core::tree::Tree;
 use quorate_storage::restore::epoch_after;
 
 use super::name::{BackupName, Predecessor};
-use crate::date;
-use crate::snapshot::nodes;
+use quorate_api::date;
+use quorate_datadir::snapshot::nodes;
 
 /// The creation of the oldest node that a client has added to a tree. The tree's data is at least that old.
 #[derive(Clone, Debug)]

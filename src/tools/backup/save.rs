@@ -25,12 +25,12 @@ use super::name::{BackupName, EnsembleId};
 use super::retention::{Line, OldestNode, link};
 use super::stopped_server;
 use crate::admin_port::{AdminPort, RateLimited};
-use crate::date;
 use crate::environment::Console;
-use crate::snapshot::{Loaded, load_checked, write_tree};
-use crate::status::server_info::Role;
+use quorate_api::date;
 use quorate_api::recovery::Mode;
 use quorate_api::report::SaveReport;
+use quorate_api::server_info::Role;
+use quorate_datadir::snapshot::{Loaded, load_checked, write_tree};
 
 /// How far the time in a name may be ahead of the clock, so that it follows the other names.
 const AHEAD_SECONDS_MAX: i64 = 60;

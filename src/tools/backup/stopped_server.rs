@@ -15,7 +15,7 @@ use quorate_storage::restore::{misplaced_snapshots, misplaced_warning};
 use quorate_storage::{FileSystem, Layout, Options};
 
 use crate::environment::Console;
-use crate::snapshot::{replay, write_tree};
+use quorate_datadir::snapshot::{replay, write_tree};
 
 /// How deep the data is searched below the given directory. Charts and operators mount their volumes at different levels.
 const DEPTH_MAX: usize = 4;

@@ -11,7 +11,7 @@ use quorate_storage::restore::{BackupInfo, restore};
 use quorate_storage::undo_restore::{UndoJournal, UndoRequest, exchange, read_old};
 use quorate_storage::{Error, FileSystem, Layout};
 
-use crate::date::compact;
+use quorate_api::date::compact;
 
 /// An undo that is checked, and not yet applied. It displays as the data that comes back.
 pub struct RestoreUndo {

@@ -7,8 +7,9 @@ use anyhow::Context as _;
 use hyper::Method;
 use tokio::time::timeout;
 
-use super::{CLOSED_PER_REQUEST, Members, Replies, parse_id};
+use super::{Members, Replies};
 use crate::admin_port::AdminPort;
+use quorate_api::inspection::{CLOSED_PER_REQUEST, parse_id};
 
 const REPLY_WAIT: Duration = Duration::from_secs(10);
 

@@ -18,21 +18,21 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::session::client_at;
-use super::time_search::AMBIGUOUS;
-use super::{
-    History, HistoryQuery, LocalHistory, Moment, PastTree, Reach, Session, SessionRecord, Traffic,
-    TreeRecipe, encode_parameter,
-};
+use super::Traffic;
 use crate::admin_address::{Admin, AdminAddress, Scheme};
 use crate::admin_port::{AdminPort, Login};
 use crate::status::loopback::is_on_this_machine;
 use crate::status::members::survey;
 use crate::status::overview::{EnsembleOverview, Row};
 use crate::status::query::{self, AdminPortChoice};
+use quorate_api::http::encode_parameter;
+use quorate_api::inspection::{Session, SessionRecord};
 use quorate_api::refusal::KnownRefusal;
 use quorate_api::report::MemberDocument;
 use quorate_client::transport::Transport;
+use quorate_datadir::past::time_search::AMBIGUOUS;
+use quorate_datadir::past::{History, HistoryQuery, LocalHistory, Moment, PastTree, Reach, TreeRecipe};
+use quorate_datadir::session_log::client_at;
 
 /// Timeout for a query of all members, beyond the interval of a sample.
 const REPLY_WAIT: Duration = Duration::from_secs(10);

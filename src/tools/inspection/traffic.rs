@@ -1,67 +1,10 @@
-//! The requests that servers have counted during an interval, and the tables of `quorate top`.
+//! The tables of `quorate top`, from the requests that servers have counted during an interval.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Client;
-
-/// Number of slowest requests that a server reports.
-pub const SLOWEST_MAX: usize = 10;
-
-/// Numbers of requests and events.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counts {
-    pub reads: u64,
-    pub writes: u64,
-    /// Size of the requests, their replies and the events.
-    pub bytes: u64,
-    pub events: u64,
-    pub errors: u64,
-    /// The longest time from a request to its reply.
-    pub slowest_micros: u64,
-}
-
-impl Counts {
-    #[inline]
-    pub fn add(&mut self, other: &Counts) {
-        self.reads += other.reads;
-        self.writes += other.writes;
-        self.bytes += other.bytes;
-        self.events += other.events;
-        self.errors += other.errors;
-        self.slowest_micros = self.slowest_micros.max(other.slowest_micros);
-    }
-}
-
-/// The traffic of one connection.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientTraffic {
-    #[serde(flatten)]
-    pub client: Client,
-    /// By the node that was asked for, or its child. The empty path has the rest: further children, and requests without a path.
-    pub paths: BTreeMap<String, Counts>,
-    /// Number of its watches on any path at the end of the sample; `None` from servers before 0.4.
-    pub watches: Option<u64>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SlowRequest {
-    pub micros: u64,
-    pub operation: String,
-    pub path: String,
-    #[serde(flatten)]
-    pub client: Client,
-}
-
-/// The traffic of one server at and below a node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TrafficSample {
-    pub interval_ms: u64,
-    pub clients: Vec<ClientTraffic>,
-    /// Slowest first.
-    pub slowest: Vec<SlowRequest>,
-}
+use quorate_api::inspection::{Client, ClientTraffic, Counts, SLOWEST_MAX, SlowRequest, TrafficSample};
 
 /// The traffic of an ensemble at and below a node.
 #[derive(Clone, Debug, Default)]

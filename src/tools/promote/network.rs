@@ -3,8 +3,8 @@
 use quorate_base::{Address, EnsembleConfig};
 use quorate_zab::PromotionStep;
 
-use crate::status::server_info::{Role, ServerReply};
 use quorate_api::report::StandbyReport;
+use quorate_api::server_info::{Role, ServerReply};
 
 /// The admin port of a standby.
 pub trait StandbyPort {

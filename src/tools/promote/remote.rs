@@ -15,8 +15,8 @@ use crate::admin_port::{AdminPort, Credential};
 use crate::environment::Console;
 use crate::status::members::{all_of, ask_members};
 use crate::status::query::{self, AdminPortChoice};
-use crate::status::server_info::{Role, ServerReply};
 use quorate_api::report::StandbyReport;
+use quorate_api::server_info::{Role, ServerReply};
 use quorate_client::session_tunnel::SessionTunnel;
 use quorate_client::transport::{Transport, close, is_without_reply};
 

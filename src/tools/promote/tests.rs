@@ -8,7 +8,7 @@ use quorate_base::{Address, EnsembleConfig};
 
 use super::network::{RequestError, SourceSession};
 use super::*;
-use crate::status::server_info::ServerReply;
+use quorate_api::server_info::ServerReply;
 
 #[derive(Default)]
 struct World {

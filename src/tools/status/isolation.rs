@@ -12,8 +12,8 @@ use quorate_base::text::printable;
 use serde_json::{Value, json};
 
 use super::overview::{EnsembleOverview, Row};
-use super::server_info::Role;
 use super::table::{address, size};
+use quorate_api::server_info::Role;
 
 /// The state of all fences of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]

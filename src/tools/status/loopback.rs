@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::members::is_wildcard;
 use super::query::{Target, resolve};
-use super::server_info::{ServerInfo, ServerReply};
+use quorate_api::server_info::{ServerInfo, ServerReply};
 
 /// An admin port at a loopback address.
 pub struct LoopbackPort {

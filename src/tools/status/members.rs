@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use super::overview::{AddressSource, EnsembleOverview, Row};
 use super::query::{AdminPortChoice, ask, ask_admin, resolve};
-use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
 use crate::admin_address::Admin;
+use quorate_api::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
 use quorate_client::transport::Transport;
 
 /// Queries these servers, and every other member of their ensemble.
@@ -381,7 +381,7 @@ impl ClientAddress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::server_info::read_membership;
+    use quorate_api::server_info::read_membership;
 
     fn places(text: &str) -> Vec<String> {
         let ensemble = read_membership(text).expect("it is a membership");

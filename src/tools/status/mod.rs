@@ -8,6 +8,5 @@ pub mod members;
 pub mod overview;
 #[cfg(feature = "network")]
 pub mod query;
-pub mod server_info;
 pub mod table;
 pub mod verdict;

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use quorate_base::{Address, EnsembleConfig, ServerId};
 
-use super::server_info::{Role, ServerReply, UnavailableReason};
+use quorate_api::server_info::{Role, ServerReply, UnavailableReason};
 
 /// The state of one server.
 #[derive(Clone, Debug)]
@@ -134,7 +134,7 @@ impl EnsembleOverview {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::status::server_info::ServerInfo;
+    use quorate_api::server_info::ServerInfo;
     use quorate_base::Zxid;
 
     /// Returns the overview of three members with these answers: a zxid if the member serves, else the reason. The last

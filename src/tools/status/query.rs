@@ -22,9 +22,9 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout_at};
 
 use super::loopback;
-use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
 use quorate_api::http::{self, AnyStream};
 use quorate_api::report::MEMBER_WORD;
+use quorate_api::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
 use quorate_client::transport::Transport;
 
 /// Timeout for the admin port, whose packets firewalls often drop.

@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 
 use super::isolation::Isolation;
 use super::overview::{EnsembleOverview, Row};
-use super::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
-use crate::date;
+use quorate_api::date;
+use quorate_api::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
 use quorate_api::table;
 
 const HEAD: [&str; 11] = [

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use quorate_base::{DiskCondition, ServerId, absence_advice};
 
 use super::overview::{EnsembleOverview, Row};
-use super::server_info::{Role, UnavailableReason};
+use quorate_api::server_info::{Role, UnavailableReason};
 
 /// A state in which clients can see wrong data, although there may be a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -210,8 +210,8 @@ fn addresses(rows: &[&Row]) -> String {
 mod tests {
     use super::*;
     use crate::status::overview::tests::survey;
-    use crate::status::server_info::UnavailableReason::{NoQuorum, Refused};
     use quorate_api::report::{LineageReport, MemberDocument};
+    use quorate_api::server_info::UnavailableReason::{NoQuorum, Refused};
 
     fn report(survey: &mut EnsembleOverview, index: usize) -> &mut MemberDocument {
         survey.rows[index].answer.info.report.get_or_insert_default()

@@ -13,7 +13,8 @@ use quorate_core::proto::{Acl, CreateMode, Op};
 
 use super::node::{join, sequence_number};
 use super::session::Batch;
-use crate::inspection::{HistoryQuery, Members, Moment, PastTree};
+use crate::inspection::Members;
+use quorate_datadir::past::{HistoryQuery, Moment, PastTree};
 
 /// Steps of one plan that take about a minute.
 const PLAN_STEPS_MAX: u32 = 1_000_000;

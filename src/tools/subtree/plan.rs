@@ -24,8 +24,9 @@ use super::node::{
 use super::session::{Batch, Ensemble, NodeError};
 use super::source::{Omissions, Source};
 use super::walk::Detail;
-use crate::inspection::{Members, PastTree};
+use crate::inspection::Members;
 use quorate_base::text::printable;
+use quorate_datadir::past::PastTree;
 
 /// Bytes of a request to set data besides path and data; those that a create has in addition; those of an ACL entry
 /// besides its scheme and id.

@@ -12,10 +12,10 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
 use quorate_api::report::{StandbyPhase, StandbyReport};
+use quorate_api::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
 use quorate_base::{Address, EnsembleConfig, ServerId};
 use quorate_tools::promote::network::{Network, RequestError, SourceSession, StandbyPort};
 use quorate_tools::promote::{Promotion, PromotionOptions};
-use quorate_tools::status::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
 use quorate_zab::effects::ServerState;
 use quorate_zab::{PROMOTION_PATH, PromotionError, PromotionStep};
 

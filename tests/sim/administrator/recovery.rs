@@ -12,8 +12,8 @@ use std::path::Path;
 use quorate_api::recovery::Mode;
 use quorate_base::{Epoch, ServerId};
 use quorate_core::tree::Tree;
+use quorate_datadir::member_disk::{RestoreOptions, SavedTree};
 use quorate_storage::Options;
-use quorate_tools::member_disk::{RestoreOptions, SavedTree};
 use quorate_tools::recovery::recover;
 
 use super::Administrator;

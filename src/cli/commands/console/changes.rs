@@ -8,7 +8,8 @@
 
 use std::cell::{Cell, RefCell};
 
-use quorate_tools::inspection::{Members, Moment};
+use quorate_datadir::past::Moment;
+use quorate_tools::inspection::Members;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -6,14 +6,15 @@
 //! * an admin port that the user has not named counts only if it is the member's: a host may run several servers.
 
 use futures_util::future::join_all;
+use quorate_api::inspection::parse_id;
 use quorate_api::report::{MEMBER_WORD, MemberDocument};
+use quorate_api::server_info::WAIT;
 use quorate_base::Address;
 use quorate_tools::admin_address::{Admin, AdminAddress};
 use quorate_tools::admin_port::AdminPort;
-use quorate_tools::inspection::{Members, parse_id};
+use quorate_tools::inspection::Members;
 use quorate_tools::status::overview::{EnsembleOverview, Row};
 use quorate_tools::status::query::{AdminPortChoice, send_word};
-use quorate_tools::status::server_info::WAIT;
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 

@@ -8,8 +8,10 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
+use quorate_api::inspection::Session;
+use quorate_datadir::past::HistoryQuery;
 use quorate_tools::inspection::{
-    Grouping, HistoryQuery, Members, Replies, Session, SortKey, TrafficMeter, View, is_unknown_command,
+    Grouping, Members, Replies, SortKey, TrafficMeter, View, is_unknown_command,
 };
 use quorate_tools::status::isolation::Isolation;
 use quorate_tools::status::table;

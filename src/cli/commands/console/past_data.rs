@@ -5,11 +5,12 @@
 //!   the node's ACL of that moment, and also its present one.
 
 use anyhow::{Context as _, anyhow};
+use quorate_api::inspection::parse_id;
 use quorate_base::DigestAlgorithm::{self, Sha1, Sha3Bits256, Sha3Bits512, Sha256, Sha384, Sha512};
 use quorate_base::Zxid;
 use quorate_core::proto::{Id, perms};
 use quorate_core::tree::acl::{AclCheck, allows, hashed_id};
-use quorate_tools::inspection::{HistoryQuery, Moment, parse_id};
+use quorate_datadir::past::{HistoryQuery, Moment};
 use serde::Deserialize;
 use serde_json::Value;
 use zookeeper_client::{Client, Error};

@@ -4,8 +4,9 @@
 //! as one change.
 
 use anyhow::Context as _;
+use quorate_api::inspection::parse_id;
 use quorate_base::Zxid;
-use quorate_tools::inspection::{Change, HistoryQuery, Moment, parse_id};
+use quorate_datadir::past::{Change, HistoryQuery, Moment};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

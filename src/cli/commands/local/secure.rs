@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use quorate_api::tenant::{TenantChange, TenantSpec};
 use quorate_client::words;
-use quorate_server::local::{escape, write_member};
+use quorate_local::{escape, write_member};
 use quorate_tools::tenants::TenantList;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
-use quorate_tools::inspection::{Replies, Session, parse_id};
+use quorate_api::inspection::{Session, parse_id};
+use quorate_tools::inspection::Replies;
 use serde_json::json;
 
 use super::to_table;

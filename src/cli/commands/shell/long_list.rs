@@ -6,9 +6,9 @@
 //! See also: the clients behind session ids (`owners`).
 
 use anyhow::ensure;
+use quorate_api::date;
 use quorate_api::table;
 use quorate_recipes::{LockState, lock_states};
-use quorate_tools::date;
 use serde_json::{Value, json};
 
 use super::execute::CommandRunner;

@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, ensure};
-use quorate_tools::inspection::{Replies, Session};
+use quorate_api::inspection::Session;
+use quorate_tools::inspection::Replies;
 use serde_json::{Value, json};
 
 use super::connection::Connection;

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use zookeeper_client::{Acl, Error, EventType, Permission, SessionState, Stat, WatchedEvent};
 
 use super::output::{CommandError, FailureCode, hex as hex_id};
+use quorate_api::date::text as date;
 use quorate_core::proto::{ErrorCode, perms};
-use quorate_tools::date::text as date;
 
 /// Letters of an ACL's permissions, in the order in which they are printed, and their bits in the protocol.
 const PERMISSIONS: [(char, Permission, i32); 5] = [

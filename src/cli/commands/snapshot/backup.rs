@@ -8,12 +8,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
+use quorate_datadir::past::{Moment, PastTree};
+use quorate_datadir::snapshot::nodes;
 use quorate_tools::admin_port::{AdminPort, Credential, Login};
 use quorate_tools::backup::name::EnsembleId;
 use quorate_tools::backup::save::{AclSources, BackupSummary, NewBackup, SaveOptions};
 use quorate_tools::environment::Console as _;
-use quorate_tools::inspection::{Moment, PastTree, Replies};
-use quorate_tools::snapshot::nodes;
+use quorate_tools::inspection::Replies;
 use serde_json::json;
 
 use super::protocol_copy::{self, Counters};
@@ -84,7 +85,7 @@ impl SaveArgs {
 }
 
 fn parse_wait(text: &str) -> Result<Duration, &'static str> {
-    quorate_tools::duration::parse(text).ok_or("expected a duration with its unit, such as 0s or 6m")
+    quorate_api::duration::parse(text).ok_or("expected a duration with its unit, such as 0s or 6m")
 }
 
 /// Where a backup gets its tree.

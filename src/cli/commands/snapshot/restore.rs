@@ -10,14 +10,14 @@ use std::process::ExitCode;
 use anyhow::ensure;
 use quorate_api::report::{EMPTY_FOLDER, RestoreReport, STANDBY_RESTORE};
 use quorate_base::Epoch;
+use quorate_datadir::member_disk::RestoreOptions;
+use quorate_datadir::snapshot::Loaded;
 use quorate_server::check::check_writable;
 use quorate_tools::admin_port::AdminPort;
 use quorate_tools::backup::folder::BackupFolder;
 use quorate_tools::backup::restore::{Backup, RestoreOutcome, is_disk_full};
 use quorate_tools::environment::Console;
-use quorate_tools::member_disk::RestoreOptions;
 use quorate_tools::peers::KnownPeers;
-use quorate_tools::snapshot::Loaded;
 use serde_json::{Value, json};
 
 use super::backup::stopped_server_group;

@@ -1,8 +1,8 @@
 //! `quorate tenant list`, and the lines about isolation with which every tenant command ends.
 
+use quorate_api::date;
 use quorate_api::table;
 use quorate_api::tenant::{TenantMode, TenantReport};
-use quorate_tools::date;
 use quorate_tools::status::table::size;
 use quorate_tools::tenants::TenantList;
 

@@ -1,7 +1,8 @@
 //! The text of `quorate top`.
 
+use quorate_api::inspection::SlowRequest;
 use quorate_api::table;
-use quorate_tools::inspection::{Grouping, SlowRequest, SortKey, Traffic, TrafficRow};
+use quorate_tools::inspection::{Grouping, SortKey, Traffic, TrafficRow};
 
 use super::navigation::{LEGEND, Page};
 use crate::terminal::members::users_cell;

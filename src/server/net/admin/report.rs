@@ -17,9 +17,9 @@ use crate::net::peer_monitor::PeerStatus;
 use crate::net::status_report::{OldEnsemble, StatusReport};
 use crate::net::tls::PortTls;
 use crate::net::{fence, lock};
+use quorate_api::date::compact;
 use quorate_api::tenant::{FenceReport, TenantMode, TenantQuota};
 use quorate_base::{Lineage, MemberRole, Origin, ServerId};
-use quorate_tools::date::compact;
 use quorate_zab::effects::ServerState;
 use quorate_zab::{LearnerProgress, RefusedMember, STANDBY_ID_OFFSET};
 

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex};
 
-use quorate_tools::inspection::Client;
+use quorate_api::inspection::Client;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use quorate_tools::inspection::{
+use quorate_api::inspection::{
     Client, ClientTraffic, Counts, SLOWEST_MAX, SlowRequest, TrafficSample, path_below,
 };
 

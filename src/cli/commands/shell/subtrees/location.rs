@@ -12,10 +12,10 @@ use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use quorate_base::path::validate;
+use quorate_datadir::past::{Moment, PastTree};
 use quorate_tools::admin_port::Credential;
 use quorate_tools::backup::is_url;
 use quorate_tools::backup::restore::Backup;
-use quorate_tools::inspection::{Moment, PastTree};
 
 use crate::commands::data_dirs;
 use crate::commands::shell::command::ParsedCommand;

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use quorate_tools::inspection::{CLOSED_PER_REQUEST, decode_parameter, parse_id};
+use quorate_api::http::decode_parameter;
+use quorate_api::inspection::{CLOSED_PER_REQUEST, parse_id};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

@@ -13,9 +13,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use quorate_tools::inspection::{
-    HistoryQuery, LocalHistory, Moment, Session, SessionLog, decode_parameter, parse_id,
-};
+use quorate_api::http::decode_parameter;
+use quorate_api::inspection::{Session, parse_id};
+use quorate_datadir::past::{HistoryQuery, LocalHistory, Moment};
+use quorate_datadir::session_log::SessionLog;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use quorate_tools::inspection::Client;
+use quorate_api::inspection::Client;
 
 use super::Connection;
 use crate::net::client::connection_stats::Latency;

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use quorate_tools::inspection::Counts;
+use quorate_api::inspection::Counts;
 
 use crate::net::client::traffic::Exchange;
 use quorate_core::proto::keeper::KeeperOp;

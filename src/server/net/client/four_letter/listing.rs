@@ -7,8 +7,8 @@ use crate::net::client::connection_lists::{self, ConnectionInfo, Detail, ListToo
 use crate::net::client::port::ClientPort;
 use crate::net::fence::Audience;
 use crate::net::status_report::Expiries;
+use quorate_api::date;
 use quorate_base::{Millis, Now};
-use quorate_tools::date;
 
 const TAKES: &str = "writing to a string cannot fail";
 

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * an unknown value is `None`, never a guess.
 //!
-//! See also: querying (`query`), comparing servers (`overview`).
+//! See also: querying and comparing servers (`tools`).
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_base::{Address, DiskCondition, EnsembleConfig, Epoch, Member, ServerId, Zxid};
 use serde_json::Value;
 
-use quorate_api::report::MemberDocument;
+use crate::report::MemberDocument;
 
 /// Timeout for all requests to one server.
 pub const WAIT: Duration = Duration::from_secs(2);
@@ -214,7 +214,7 @@ impl ServerInfo {
     }
 
     /// Returns the server's entry in the membership that it reports.
-    pub(super) fn own_member(&self) -> Option<&Member> {
+    pub fn own_member(&self) -> Option<&Member> {
         self.ensemble.as_ref()?.members.get(&self.id?)
     }
 

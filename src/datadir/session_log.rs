@@ -1,4 +1,4 @@
-//! Sessions with their clients, and the file in which a server records them.
+//! The file in which a server records the clients of its sessions.
 //!
 //! Invariants:
 //! * the file and its predecessor have a limited size;
@@ -9,56 +9,12 @@ use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize};
+use quorate_api::inspection::{Client, SessionRecord};
 
 /// Size at which the file replaces its predecessor: about 80,000 connections.
 const FILE_BYTES_MAX: u64 = 8 << 20;
 /// How far the clock of a record may be ahead of the leader's, which dates the txns.
 const CLOCK_SKEW_MS: i64 = 100;
-
-/// The client of a connection.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Client {
-    #[serde(with = "super::hex")]
-    pub session: i64,
-    /// `host:port`.
-    pub address: String,
-    /// The names under which it has authenticated, such as `digest:alice`.
-    pub users: Vec<String>,
-}
-
-/// An open session.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Session {
-    #[serde(with = "super::hex")]
-    pub id: i64,
-    /// `host:port` of its connection, or else of its last known one; empty if none is known.
-    pub address: String,
-    pub users: Vec<String>,
-    /// The id of the server to which it is connected; [`Session::NO_MEMBER`] if that is none of those that were asked.
-    pub member: String,
-    pub timeout_ms: u64,
-    /// When it connected to that server, in ms since 1970.
-    pub connected_ms: Option<i64>,
-    /// Number of requests on this connection.
-    pub requests: u64,
-    pub ephemerals: u64,
-    /// Number of watches on this connection; `None` without a connection, and from servers before 0.4.
-    pub watches: Option<u64>,
-}
-
-impl Session {
-    pub const NO_MEMBER: &str = "none";
-}
-
-/// A client that has connected or authenticated.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SessionRecord {
-    /// In ms since 1970.
-    pub time_ms: i64,
-    #[serde(flatten)]
-    pub client: Client,
-}
 
 /// The file of a server's session records.
 #[derive(Clone, Debug)]
@@ -119,7 +75,7 @@ fn encode(records: &[SessionRecord], bytes_max: u64, lines: &mut Vec<u8>) -> io:
 }
 
 /// Returns the client of a session at a time: by its last record until then, or else by its first one.
-pub(super) fn client_at(records: &[SessionRecord], session: i64, time_ms: i64) -> Option<&Client> {
+pub fn client_at(records: &[SessionRecord], session: i64, time_ms: i64) -> Option<&Client> {
     let own = || records.iter().filter(|record| record.client.session == session);
     let until_then = own().filter(|record| record.time_ms <= time_ms.saturating_add(CLOCK_SKEW_MS));
     let latest = until_then.max_by_key(|record| record.time_ms);

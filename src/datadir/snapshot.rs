@@ -3,12 +3,10 @@
 use std::path::Path;
 
 use quorate_base::Zxid;
-use quorate_core::tree::{LostAclWarning, NodeRef, Tree, Txn};
+use quorate_core::tree::{NodeRef, Tree, Txn};
 use quorate_storage::copy::write_snapshot;
 use quorate_storage::inspect::{RecoveryPreview, SnapshotSummary, check_snapshot, read_snapshot};
 use quorate_storage::{Error, FileSystem, encode_snapshot};
-
-use crate::environment::Console;
 
 /// A snapshot with its tree.
 pub struct Loaded {
@@ -37,12 +35,9 @@ impl Loaded {
         let (nodes, sessions) = (tree.node_count(), tree.sessions().len());
         format!("{nodes} nodes with {bytes} bytes of data, and {sessions} sessions, up to {last}")
     }
-}
 
-#[cfg_attr(not(feature = "network"), expect(dead_code, reason = "only backups and restores repair a tree"))]
-impl Loaded {
     /// Returns the tree as an uncompressed snapshot, unless every running server can restore the file as it is.
-    pub(crate) fn into_repaired(mut self) -> Option<Vec<u8>> {
+    pub fn into_repaired(mut self) -> Option<Vec<u8>> {
         if self.summary.last_processed.is_some() && !self.is_fuzzy() && !self.tree.has_dangling_references() {
             return None;
         }
@@ -53,7 +48,7 @@ impl Loaded {
     }
 
     /// Writes the tree to a file, with all ACLs and sessions that its nodes refer to.
-    pub(crate) fn write_repaired(mut self, target: &Path) -> Result<(), Error> {
+    pub fn write_repaired(mut self, target: &Path) -> Result<(), Error> {
         self.tree.repair_sessions();
 
         // The server's digest stays in a fuzzy snapshot, since it shows a restore that the tree is not exact.
@@ -83,13 +78,6 @@ pub fn load(path: &Path) -> Result<Loaded, Error> {
 pub fn load_checked(path: &Path) -> Result<Loaded, Error> {
     check_snapshot(&FileSystem, path)?;
     load(path)
-}
-
-/// Warns of the nodes whose ACL is lost, and returns their paths.
-pub fn warn_of_lost_acls(tree: &Tree, console: &dyn Console) -> Vec<String> {
-    let paths = tree.image().lost_acl_paths();
-    LostAclWarning::of(&paths).iter().for_each(|warning| console.warn(&warning.for_file()));
-    paths
 }
 
 /// Returns the tree that a start would build.

@@ -4,6 +4,8 @@
 //! * Apache ZooKeeper can run with the same files.
 
 mod certificates;
+pub mod free_port;
+pub mod temp_dir;
 
 use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,7 +16,7 @@ use std::{fs, io};
 use quorate_client::words;
 use tokio::time::timeout;
 
-use crate::free_port::FreePort;
+use free_port::FreePort;
 
 pub use certificates::LocalCertificates;
 
@@ -95,6 +97,6 @@ pub fn escape(path: &Path) -> String {
 }
 
 /// Returns a function that adds the failed action to an error.
-pub(crate) fn cannot(verb: &'static str, object: impl Display) -> impl FnOnce(io::Error) -> io::Error {
+fn cannot(verb: &'static str, object: impl Display) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("cannot {verb} {object}: {error}"))
 }

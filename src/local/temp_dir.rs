@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::local::cannot;
+use crate::cannot;
 
 /// A directory that only this user can enter. Dropping it deletes it.
 #[derive(Debug)]

@@ -17,9 +17,11 @@ use quorate_storage::past::{PastFiles, PastTxn};
 use quorate_storage::{FileSystem, Layout};
 use serde::{Deserialize, Serialize};
 
-use super::session::client_at;
-use super::{Gap, Moment, SessionLog, SessionRecord, path_below};
-use crate::date;
+use super::{Gap, Moment};
+use crate::session_log::SessionLog;
+use crate::session_log::client_at;
+use quorate_api::date;
+use quorate_api::inspection::{SessionRecord, path_below};
 
 /// Which changes are wanted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +53,7 @@ impl HistoryQuery {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    #[serde(with = "super::hex")]
+    #[serde(with = "quorate_api::inspection::hex")]
     pub zxid: i64,
     /// In ms since 1970.
     pub time_ms: i64,
@@ -61,7 +63,7 @@ pub struct Change {
     /// The size of the new data.
     pub bytes: Option<usize>,
     /// 0 for the server itself.
-    #[serde(with = "super::hex")]
+    #[serde(with = "quorate_api::inspection::hex")]
     pub session: i64,
     /// `None` if no server that was asked has a record of the session.
     pub address: Option<String>,
@@ -71,7 +73,7 @@ pub struct Change {
 /// A txn at which a part of the history begins or ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reach {
-    #[serde(with = "super::hex")]
+    #[serde(with = "quorate_api::inspection::hex")]
     pub zxid: i64,
     /// `None` if the server has no log since then.
     pub time_ms: Option<i64>,
@@ -132,12 +134,12 @@ impl History {
     }
 
     /// Returns the sessions that have made the changes.
-    pub(super) fn sessions(&self) -> BTreeSet<i64> {
+    pub fn sessions(&self) -> BTreeSet<i64> {
         self.changes.iter().map(|change| change.session).filter(|session| *session != 0).collect()
     }
 
     /// Adds the address and the users to each change.
-    pub(super) fn name_clients(&mut self, mut records: Vec<SessionRecord>) {
+    pub fn name_clients(&mut self, mut records: Vec<SessionRecord>) {
         records.sort_by_key(|record| record.client.session);
         for change in &mut self.changes {
             let start = records.partition_point(|record| record.client.session < change.session);

@@ -26,7 +26,7 @@ pub struct PastTree {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TreeRecipe {
     /// The last txn in the tree.
-    #[serde(with = "super::hex")]
+    #[serde(with = "quorate_api::inspection::hex")]
     pub zxid: i64,
     /// A snapshot and then logs, each with the number of bytes that are needed of it.
     pub files: Vec<(String, u64)>,
@@ -86,7 +86,7 @@ impl LocalHistory {
     }
 
     /// Builds a tree from the files in these directories.
-    pub(super) fn build(&self, recipe: &TreeRecipe) -> anyhow::Result<PastTree> {
+    pub fn build(&self, recipe: &TreeRecipe) -> anyhow::Result<PastTree> {
         let (files, zxid) = (self.files()?, Zxid(recipe.zxid));
         let snapshot = recipe.files.first().and_then(|(name, _)| files.find(name));
         let mut tree = load(snapshot.context("the snapshot was purged meanwhile")?)?.tree;

@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use quorate_base::Zxid;
 
-use crate::{date, duration};
+use quorate_api::{date, duration};
 
 const DAY_MS: i64 = 86_400_000;
 /// How far the easternmost zone is ahead of UTC.
@@ -28,7 +28,9 @@ impl Moment {
     /// Parses a zxid, a time, or how long ago.
     fn parse(text: &str, now: Timestamp) -> Result<Moment, String> {
         if text.starts_with("0x") {
-            return Ok(Moment::Zxid(Zxid(super::parse_id(text).filter(|zxid| *zxid >= 0).ok_or(EXPECTED)?)));
+            return Ok(Moment::Zxid(Zxid(
+                quorate_api::inspection::parse_id(text).filter(|zxid| *zxid >= 0).ok_or(EXPECTED)?,
+            )));
         }
 
         // A time with a zone may be ahead of this clock: tools send such times to servers, and print those of the leader.

@@ -6,10 +6,8 @@ use quorate_base::Zxid;
 use quorate_storage::past::PastFiles;
 use serde::{Deserialize, Serialize};
 
-#[cfg(feature = "network")]
-use super::History;
-use super::{Moment, Reach};
-use crate::date;
+use super::{History, Moment, Reach};
+use quorate_api::date;
 
 /// Txns that are missing between two parts of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,10 +53,9 @@ impl fmt::Display for Gap {
     }
 }
 
-#[cfg(feature = "network")]
 impl History {
     /// Adds what the reply of another member to the same query has of the gaps, and keeps the newest `limit` changes.
-    pub(super) fn fill_gaps(&mut self, other: History, limit: usize) {
+    pub fn fill_gaps(&mut self, other: History, limit: usize) {
         let total = |history: &History| history.omitted + history.changes.len() as u64;
         let (own_gaps, other_total) = (std::mem::take(&mut self.gaps), total(&other));
 
@@ -86,10 +83,10 @@ impl History {
     }
 }
 
-#[cfg(all(test, feature = "network"))]
+#[cfg(test)]
 mod tests {
     use super::*;
-    use crate::inspection::Change;
+    use crate::past::Change;
 
     /// The reply of a member that has these txns, each of which is a change.
     fn history(zxids: &[i64]) -> History {

@@ -11,7 +11,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::{cannot, escape};
+use crate::{cannot, escape};
 use quorate_security::authority::{CertificateAuthority, CertificateRequest};
 
 /// Validity of the certificates: longer than an ensemble on one machine is kept.

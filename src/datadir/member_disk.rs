@@ -6,9 +6,9 @@
 //! * a disk that continues has no log of earlier epochs, so a member that returns gets a whole snapshot;
 //! * files are reached only through [`Disk`], so that a simulator runs the same code.
 //!
-//! See also: the steps of a recovery (`recovery`), the files (`storage::stopped`, `storage::restore`).
+//! See also: the steps of a recovery (`tools::recovery`), the files (`storage::stopped`, `storage::restore`).
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_base::{
@@ -22,9 +22,8 @@ use quorate_storage::restore::{BackupInfo, Restored, preview, restore};
 use quorate_storage::{Disk, Error, Layout, OnDamage, Options, lock_dirs, source_record, stopped};
 use quorate_zab::{Reconfig, Standing};
 
-use crate::date::compact;
-use crate::recovery::{MemberFiles, StoppedMember};
 use crate::snapshot::replay;
+use quorate_api::date::compact;
 use quorate_api::recovery::DiskEvidence;
 
 /// The directories of a server.
@@ -71,6 +70,58 @@ pub struct ReadFiles {
 pub struct SavedTree {
     pub last: Zxid,
     pub digest: u64,
+}
+
+/// A stopped member on this machine.
+pub struct StoppedMember<F> {
+    pub disk: DiskEvidence,
+    /// The highest epoch that it has accepted.
+    pub accepted: Epoch,
+    /// The last txn that a damaged disk is known to have had; otherwise 0.
+    pub reached: Zxid,
+    /// What is damaged or missing.
+    pub damage: Vec<String>,
+    /// Empty if the variables of a container configure it.
+    pub config_file: PathBuf,
+    /// The lines that its configuration lacks for a membership with one voter.
+    pub missing_lines: Vec<&'static str>,
+    /// Whether its configuration has no user who may send a `reconfig`.
+    pub lacks_super: bool,
+    pub files: F,
+}
+
+impl<F> StoppedMember<F> {
+    /// Returns where its settings are, for messages.
+    pub fn settings_place(&self) -> String {
+        match self.config_file.as_os_str().is_empty() {
+            true => "the variable ZOO_CFG_EXTRA".to_owned(),
+            false => self.config_file.display().to_string(),
+        }
+    }
+
+    /// Returns the command that starts it, for messages.
+    pub fn start_command(&self) -> String {
+        match self.config_file.as_os_str().is_empty() {
+            true => "docker compose up -d SERVICE  # or however you start its container".to_owned(),
+            false => format!("quorate server {}", self.config_file.display()),
+        }
+    }
+}
+
+/// The changes that a recovery makes to the files of a stopped member. None of them deletes a file.
+pub trait MemberFiles {
+    type Error: std::error::Error + Send + Sync + 'static;
+
+    /// Replaces the history with one snapshot of all that is usable of it, in this epoch or a later one.
+    fn begin_epoch(&self, epoch: Epoch) -> Result<(), Self::Error>;
+
+    fn store_membership(&self, members: &EnsembleConfig) -> Result<(), Self::Error>;
+
+    /// Repairs the files of the effective membership, if a later one is lost.
+    fn keep_membership(&self) -> Result<(), Self::Error>;
+
+    /// Sets the data aside, so that the member starts with an empty disk, in an ensemble that continues in this epoch.
+    fn retire(&self, epoch: Epoch) -> Result<(), Self::Error>;
 }
 
 impl RestoreOptions {

@@ -16,7 +16,8 @@ use quorate_core::tree::Txn;
 use quorate_storage::past::{PastFiles, PastTxn};
 
 use super::history::{check_end, visit_changes};
-use super::{Gap, Moment, Reach, path_below};
+use super::{Gap, Moment, Reach};
+use quorate_api::inspection::path_below;
 
 /// How long before the time the search begins, so that it does not read years of logs. A day covers a wrong time zone.
 const LOOKBACK_MS: i64 = 86_400_000;
@@ -25,7 +26,7 @@ const CORRECTION_MS_MIN: i64 = 1_000;
 /// Number of candidates that a refusal names.
 const CANDIDATES_SHOWN: usize = 10;
 /// The part of a refusal by which a client recognizes it.
-pub(super) const AMBIGUOUS: &str = "is ambiguous, since the clock in the log runs backwards around it";
+pub const AMBIGUOUS: &str = "is ambiguous, since the clock in the log runs backwards around it";
 
 /// Returns the last txn until `time_ms`, and the next one if there is one; `None` if the logs begin later.
 pub(super) fn txns_around(

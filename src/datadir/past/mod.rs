@@ -1,0 +1,12 @@
+//! The past of a tree, from a server's snapshots and logs, whether the server runs or not.
+
+mod gap;
+mod history;
+mod moment;
+mod past_tree;
+pub mod time_search;
+
+pub use gap::Gap;
+pub use history::{Change, History, HistoryQuery, LocalHistory, Reach};
+pub use moment::Moment;
+pub use past_tree::{PastTree, TreeRecipe};
