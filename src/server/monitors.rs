@@ -10,7 +10,6 @@ pub(crate) mod replication_timer;
 pub(crate) mod session_recorder;
 pub(crate) mod set_aside_monitor;
 pub(crate) mod stage_timer;
-pub(crate) mod status_report;
 pub(crate) mod watchdog;
 
 use std::sync::Arc;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tracing::warn;
 
 use crate::net::client::port::ClientPort;
-use crate::net::fence::Audience;
+use crate::report::fence::Audience;
 use quorate_core::tree::{LostAclWarning, Tree};
 
 /// The pause after a scan is at least this long, and this multiple of its duration.

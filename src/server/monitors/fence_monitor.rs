@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use crate::net::client::port::ClientPort;
-use crate::net::fence;
+use crate::report::fence;
 
 /// Interval of the check. Tenants may arrive at any time, from a leader or by a restore.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use crate::net::client::port::ClientPort;
-use crate::net::environment::word_after;
+use crate::report::environment::word_after;
 use quorate_base::ConnId;
 use quorate_core::memory_gauge::Capacity;
 

@@ -19,7 +19,7 @@ use tracing::{info, warn};
 use crate::net::client::port::ClientPort;
 use crate::net::dial::is_wildcard;
 use crate::net::lock;
-use crate::net::status_report::StatusReport;
+use crate::report::status_report::StatusReport;
 use crate::source::probe::{PROBE_TIMEOUT, SourceState, in_parallel, send_word, state_of};
 use quorate_api::server_info::Role;
 use quorate_base::{Address, EnsembleConfig, Member, ServerId};

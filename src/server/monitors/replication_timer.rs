@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::net::stats::ServerStats;
+use crate::report::stats::ServerStats;
 use quorate_base::{Write, WriteSeq, Zxid};
 use quorate_core::replica::event::Event;
 use quorate_core::tree::Txn;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::monitors::replication_timer::{LoggedTxns, ReplicationTimer};
-use crate::net::stats::ServerStats;
+use crate::report::stats::ServerStats;
 use quorate_base::{Millis, WriteSeq, Zxid};
 use quorate_core::replica::event::Event;
 use quorate_zab::effects::ServerState;

@@ -9,11 +9,7 @@
 //!
 //! See also: handling events (`replica`), performing effects (`server`).
 
-pub mod environment;
-pub mod fence;
 pub mod incoming;
-mod readiness;
-pub mod stats;
 pub mod stream;
 
 pub mod quorum_auth;
@@ -27,10 +23,6 @@ pub mod peer_monitor;
 pub mod election;
 pub mod quorum;
 
-pub mod metrics;
-pub mod status_report;
-
-pub mod backpressure;
 pub mod client;
 
 pub mod admin;

@@ -23,7 +23,7 @@ use tracing::{info, warn};
 use crate::config::{Pods, RawConfig};
 use crate::net::admin::health::Health;
 use crate::net::client::port::ClientPort;
-use crate::net::status_report::StatusReport;
+use crate::report::status_report::StatusReport;
 use crate::source::probe::{PROBE_TIMEOUT, connect, in_parallel};
 use quorate_api::http;
 use quorate_api::report::MemberDocument;

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::net::backpressure::Backpressure;
+use crate::limits::backpressure::Backpressure;
 use quorate_base::{Write, WriteSeq};
 use quorate_storage::{DiskReport, DiskWriter, Error, Store, WriterBusy};
 

@@ -15,9 +15,9 @@ use tracing::{error, warn};
 
 use crate::config::{Config, ServerMode};
 use crate::exit::{Failure, WRITE_FAILED};
+use crate::limits::backpressure::Backpressure;
 use crate::net::admin::health::Health;
-use crate::net::backpressure::Backpressure;
-use crate::net::stats::ServerStats;
+use crate::report::stats::ServerStats;
 use crate::runtime::disk_queue::DiskQueue;
 use crate::runtime::driver::Driver;
 use crate::runtime::loan::LoanSlot;

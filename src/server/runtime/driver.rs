@@ -15,9 +15,9 @@ use tracing::{info, warn};
 
 use crate::clock;
 use crate::monitors::stage_timer::StageTimer;
-use crate::monitors::status_report;
-use crate::net::stats::ServerStats;
-use crate::net::status_report::{LoopRequest, SavedSnapshot, SettingsUpdate, StatusReport};
+use crate::report::collect;
+use crate::report::stats::ServerStats;
+use crate::report::status_report::{LoopRequest, SavedSnapshot, SettingsUpdate, StatusReport};
 use crate::runtime::disk_thread::DiskProgress;
 use crate::runtime::effect_executor::EffectExecutor;
 use crate::runtime::housekeeper::{Housekeeper, PurgePolicy};
@@ -117,7 +117,7 @@ impl Driver {
                 let age = clock::mono().since(self.executor.status.1);
                 let peers = self.executor.peers.as_ref();
                 let clients = &self.executor.clients;
-                let report = status_report::collect(self.id, &self.replica, age, peers, clients);
+                let report = collect::collect(self.id, &self.replica, age, peers, clients);
                 drop(reply.send(StatusReport { has_left_ensemble: self.has_left_ensemble, ..report })); // the requester may have timed out
             }
             LoopRequest::Snapshot(reply) => {

@@ -23,7 +23,7 @@ use crate::net::admin::health::Health;
 use crate::net::client::audit::log_deleted_ephemerals;
 use crate::net::client::port::{ClientPort, Delivery};
 use crate::net::quorum::Outbox;
-use crate::net::stats::ServerStats;
+use crate::report::stats::ServerStats;
 use crate::runtime::disk_queue::DiskQueue;
 use crate::runtime::listeners::Listeners;
 use crate::runtime::peer_transports::PeerTransports;

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::clock;
-use crate::net::status_report::LoopRequest;
+use crate::report::status_report::LoopRequest;
 use crate::runtime::driver::Driver;
 use crate::runtime::effect_executor::EffectExecutor;
 use crate::runtime::inbox::Inbox;

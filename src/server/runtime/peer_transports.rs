@@ -10,8 +10,8 @@ use tokio_util::task::TaskTracker;
 
 use crate::clock;
 use crate::config::{Config, MemberSettings};
+use crate::limits::backpressure::Backpressure;
 use crate::monitors::reachability::Reachability;
-use crate::net::backpressure::Backpressure;
 use crate::net::election::{ElectionSettings, ElectionTransport};
 use crate::net::peer_monitor::PeerMonitor;
 use crate::net::quorum::{QuorumSettings, QuorumTransport, SendQueueLimits, SourcePorts};

@@ -16,8 +16,8 @@ use tracing::{error, info};
 
 use crate::config::{AcceptedTls, Config};
 use crate::net::client::port::ClientPort;
-use crate::net::fence;
-use crate::net::status_report::Admission;
+use crate::report::fence;
+use crate::report::status_report::Admission;
 use crate::source::probe::{PROBE_TIMEOUT, SourceState, connect, in_parallel, source_membership, state_of};
 use quorate_api::report::WEAKER_AUTH;
 use quorate_base::{Address, Epoch, Member};

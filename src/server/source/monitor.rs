@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use crate::config::{Config, ServerMode};
 use crate::net::client::port::ClientPort;
-use crate::net::status_report::{OldEnsemble, StatusReport};
+use crate::report::status_report::{OldEnsemble, StatusReport};
 use crate::source::probe::{SourceState, send_word, states_of};
 use crate::source::settings::{differences_in_conf, differences_in_tree};
 use quorate_api::report::{MEMBER_WORD, MemberDocument, STANDALONE_SOURCE};

@@ -12,7 +12,7 @@ use tracing::info;
 
 use crate::config::{Config, EmptyDiskVote};
 use crate::exit::Failure;
-use crate::net::stats::ServerStats;
+use crate::report::stats::ServerStats;
 use crate::startup::identity::StartMode;
 use quorate_base::{DiskCondition, Millis, Recovered};
 use quorate_core::tree::Tree;

@@ -35,8 +35,8 @@ use super::http_body::{HttpBody, HttpResponse, text_response};
 use crate::net::client::connection_lists::Detail;
 use crate::net::client::four_letter::NOT_SERVING;
 use crate::net::client::port::ClientPort;
-use crate::net::fence::Audience;
-use crate::net::status_report::StatusReport;
+use crate::report::fence::Audience;
+use crate::report::status_report::StatusReport;
 use quorate_base::Zxid;
 
 /// The primary name and the aliases of each command.

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::config::Pods;
 use crate::net::client::port::ClientPort;
-use crate::net::environment::word_after;
 use crate::net::lock;
+use crate::report::environment::word_after;
 use quorate_base::{EnsembleConfig, Millis, ServerId, WriteSeq};
 
 /// The event loop counts as stalled after this time without a tick.

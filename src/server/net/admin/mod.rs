@@ -8,12 +8,10 @@
 
 mod access;
 pub mod commands;
-mod exposure;
 pub mod health;
 mod http;
 mod http_body;
 mod probes;
-pub mod report;
 pub mod runtime_config;
 mod tenants;
 mod token;

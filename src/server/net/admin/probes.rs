@@ -8,7 +8,7 @@ use super::http_body::HttpResponse;
 use crate::net::client::port::ClientPort;
 use crate::net::dial::human_duration;
 use crate::net::peer_monitor::{Outage, PeerStatus};
-use crate::net::status_report::StatusReport;
+use crate::report::status_report::StatusReport;
 use quorate_base::DiskSpace;
 use quorate_zab::WriteRoom;
 

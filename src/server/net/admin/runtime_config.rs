@@ -19,7 +19,7 @@ use tracing::info;
 use crate::config::{self, Config, FourLetterWords, HostInputs, Ratio, RawConfig};
 use crate::net::client::port::ClientPort;
 use crate::net::lock;
-use crate::net::status_report::SettingsUpdate;
+use crate::report::status_report::SettingsUpdate;
 use quorate_base::Millis;
 use quorate_base::settings::{self, Key, keys};
 use quorate_core::replica::{RuntimeSettings, SnapshotPolicy};

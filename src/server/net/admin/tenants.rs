@@ -25,7 +25,7 @@ use super::commands::authorization::check_administrator;
 use super::commands::inspection::current_zxid;
 use super::http::{AdminContext, Refusal, read_body, started};
 use crate::net::client::port::ClientPort;
-use crate::net::fence;
+use crate::report::fence;
 use quorate_api::tenant::TenantsReport;
 use quorate_client::connection::name_of;
 use quorate_core::proto::ErrorCode;

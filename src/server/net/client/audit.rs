@@ -16,7 +16,7 @@ use std::net::IpAddr;
 
 use tracing::{error, info};
 
-use crate::net::environment::user_name;
+use crate::report::environment::user_name;
 use quorate_base::SessionId;
 use quorate_core::proto::keeper::KeeperAction;
 use quorate_core::proto::multi::MultiOp;

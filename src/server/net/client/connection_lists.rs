@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::connection_stats::{ConnectionActivity, ConnectionKind};
 use super::port::ClientPort;
-use crate::net::fence::Audience;
-use crate::net::metrics::ClientPortMetrics;
+use crate::report::fence::Audience;
+use crate::report::metrics::ClientPortMetrics;
 use quorate_base::{Millis, Now, SessionId};
 
 /// Maximum length of a list. ZooKeeper has no limit, and builds the whole text in memory.

@@ -17,10 +17,11 @@ use serde_json::json;
 use self::config::FourLetterConfig;
 use super::connection_lists::{self, Detail, ListTooLong};
 use super::port::ClientPort;
-use crate::net::admin::report::member_report;
-use crate::net::environment::{VERSION, environment};
-use crate::net::metrics::{self, format::decimal};
-use crate::net::status_report::StatusReport;
+use crate::report::environment::{VERSION, environment};
+use crate::report::member_document::member_report;
+use crate::report::metrics;
+use crate::report::metrics::format::decimal;
+use crate::report::status_report::StatusReport;
 use quorate_core::watch::list::WatchSummary;
 use quorate_zab::effects::ServerState;
 

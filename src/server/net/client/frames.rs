@@ -8,7 +8,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::port::ClientPort;
-use super::request_throttler::{ThrottlerShare, TooLarge};
+use crate::limits::request_throttler::{ThrottlerShare, TooLarge};
 use quorate_base::wire::DecodeError;
 use quorate_core::proto::frame;
 

@@ -19,17 +19,12 @@ pub mod ensemble_proxy;
 mod frame_writer;
 mod frames;
 mod mailbox;
-mod request_throttler;
 mod revoked_sessions;
-mod shared_parts;
 
 pub mod audit;
 pub mod connection_lists;
 pub mod connection_stats;
 pub mod entry;
 pub mod four_letter;
-pub mod leaks;
 pub mod port;
-mod request_budget;
-pub mod token_bucket;
 pub mod traffic;

@@ -21,21 +21,21 @@ use tracing::{info, warn};
 
 use super::entry::ConnectionEntry;
 use super::four_letter::config::FourLetterConfig;
-use super::leaks::SessionRefusals;
-use super::request_budget::RequestBudget;
-use super::request_throttler::RequestThrottler;
 use super::revoked_sessions::RevokedSessions;
-use super::shared_parts::SharedParts;
-use super::token_bucket::{SessionRequest, TokenBucket};
 use super::traffic::TrafficProbes;
 use crate::config::{ConnectionSettings, X509};
+use crate::limits::backpressure::Backpressure;
+use crate::limits::leaks::SessionRefusals;
+use crate::limits::request_budget::RequestBudget;
+use crate::limits::request_throttler::RequestThrottler;
+use crate::limits::shared_parts::SharedParts;
+use crate::limits::token_bucket::{SessionRequest, TokenBucket};
 use crate::monitors::session_recorder::SessionRecorder;
-use crate::net::backpressure::Backpressure;
 use crate::net::lock;
-use crate::net::stats::ServerStats;
-use crate::net::status_report::{Admission, LoopHandle, SourceFindings, StatusReport};
 use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
+use crate::report::stats::ServerStats;
+use crate::report::status_report::{Admission, LoopHandle, SourceFindings, StatusReport};
 use quorate_base::{ConnId, Millis, Now, SessionId, Zxid};
 use quorate_core::replica::ServerContext;
 use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
@@ -90,7 +90,7 @@ pub struct ClientPort {
     pub lost_acls: watch::Sender<Option<LostAclWarning>>,
     pub(super) request_budget: RequestBudget,
     pub(super) shared_parts: SharedParts,
-    pub(super) refusals: SessionRefusals,
+    pub(crate) refusals: SessionRefusals,
     pub(super) revoked_sessions: Mutex<RevokedSessions>,
     pub traffic: TrafficProbes,
     pub recorder: SessionRecorder,
@@ -452,10 +452,10 @@ pub(super) struct LimitReached {
 }
 
 /// Counts a connection against the limits until it is dropped.
-pub(super) struct ConnectionGuard {
-    pub(super) id: ConnId,
-    pub(super) entry: Arc<ConnectionEntry>,
-    pub(super) clients: Arc<ClientPort>,
+pub(crate) struct ConnectionGuard {
+    pub(crate) id: ConnId,
+    pub(crate) entry: Arc<ConnectionEntry>,
+    pub(crate) clients: Arc<ClientPort>,
 }
 
 impl Drop for ConnectionGuard {

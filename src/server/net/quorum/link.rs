@@ -21,7 +21,7 @@ use tracing::{debug, info, warn};
 use super::link_stats::LinkStats;
 use super::outbox::{EncodedPackets, PacketSummary};
 use super::port::PortState;
-use crate::net::backpressure::{Backpressure, CHECK_INTERVAL};
+use crate::limits::backpressure::{Backpressure, CHECK_INTERVAL};
 use crate::net::stream::{ReadHalf, WriteHalf};
 use quorate_base::LinkId;
 use quorate_base::wire::DecodeError;

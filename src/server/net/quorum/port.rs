@@ -25,7 +25,7 @@ use tracing::debug;
 use super::link::{LinkContext, LinkWriter, Outgoing, QueuedBytes, read, write};
 use super::link_stats::LinkStats;
 use crate::config::ObserverMaster;
-use crate::net::backpressure::Backpressure;
+use crate::limits::backpressure::Backpressure;
 use crate::net::dial::{self, SaslTiming};
 use crate::net::incoming::{self, Handshakes};
 use crate::net::lock;

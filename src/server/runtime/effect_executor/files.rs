@@ -11,7 +11,7 @@ use tracing::{error, info, warn};
 
 use super::EffectExecutor;
 use crate::exit::SNAPSHOT_FAILED;
-use crate::net::status_report::{SavedSnapshot, SnapshotContent};
+use crate::report::status_report::{SavedSnapshot, SnapshotContent};
 use quorate_base::{LinkId, LogPosition, Millis};
 use quorate_core::replica::event::Event;
 use quorate_core::tree::TreeSnapshot;

@@ -28,7 +28,7 @@ use super::{CommandRequest, Commands, HttpResponse, NOT_SERVING, refused, succes
 use crate::net::admin::access::Access;
 use crate::net::client::port::ClientPort;
 use crate::net::dial::human_duration;
-use crate::net::fence::{self, Audience};
+use crate::report::fence::{self, Audience};
 use quorate_api::report::{EMPTY_RESTORE, OPEN_ROOT};
 use quorate_base::{LogThrottle, Millis};
 use quorate_core::proto::{Acl, Id, perms};

@@ -19,7 +19,7 @@ use super::answers::CommandResult;
 use super::{HttpResponse, NOT_SERVING, parameter, refused, success};
 use crate::config::{Config, ServerMode};
 use crate::net::client::port::ClientPort;
-use crate::net::status_report::StatusReport;
+use crate::report::status_report::StatusReport;
 use crate::source::probe::{SourceState, connect, in_parallel, source_membership, state_of, states_of};
 use quorate_base::{Address, Member, ServerId, SessionId, Zxid};
 use quorate_zab::{PromotionError, PromotionStep, StandbyStatus};

@@ -22,7 +22,7 @@ use tracing::info;
 
 use super::{HttpBody, HttpResponse, ReadSnapshot, parameter, success};
 use crate::net::client::port::ClientPort;
-use crate::net::status_report::SnapshotContent;
+use crate::report::status_report::SnapshotContent;
 use quorate_api::report::{LINEAGE_HEADER, STANDBY_RESTORE};
 use quorate_base::Zxid;
 use quorate_core::tree::TreeSnapshot;

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
 
-use super::write_window::WriteWindow;
+use crate::limits::request_throttler::ThrottlerShare;
+use crate::limits::write_window::WriteWindow;
 use crate::net::client::audit::AuditRecord;
 use crate::net::client::port::ConnectionGuard;
-use crate::net::client::request_throttler::ThrottlerShare;
 use quorate_base::{Millis, SessionId};
 use quorate_core::proto::{ErrorCode, Request};
 use quorate_core::replica::conn::ConnectionCore;

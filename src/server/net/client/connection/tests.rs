@@ -10,14 +10,14 @@ use tokio_util::task::TaskTracker;
 
 use super::*;
 use crate::config::{self, ConnectionSettings, HostInputs, RawConfig, X509};
+use crate::limits::token_bucket::SessionRequest;
 use crate::net::client::four_letter::config::FourLetterConfig;
 use crate::net::client::port::{ClientPortContext, Delivery};
-use crate::net::client::token_bucket::SessionRequest;
-use crate::net::stats::ServerStats;
-use crate::net::status_report::LoopHandle;
 use crate::net::stream::tests::pairs;
 use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
+use crate::report::stats::ServerStats;
+use crate::report::status_report::LoopHandle;
 use quorate_base::wire::Writer;
 use quorate_base::{LogThrottle, Now, SessionId};
 use quorate_core::proto::{ConnectResponse, Op};

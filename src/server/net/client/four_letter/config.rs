@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use crate::config::{Config, ServerMode};
 use crate::net::lock;
-use crate::net::status_report::StatusReport;
+use crate::report::status_report::StatusReport;
 use quorate_api::report::MEMBER_WORD;
 use quorate_base::{Address, EnsembleConfig, Member, MemberRole};
 

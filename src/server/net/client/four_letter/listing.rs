@@ -5,8 +5,8 @@ use std::fmt::{Display, Write as _};
 
 use crate::net::client::connection_lists::{self, ConnectionInfo, Detail, ListTooLong};
 use crate::net::client::port::ClientPort;
-use crate::net::fence::Audience;
-use crate::net::status_report::Expiries;
+use crate::report::fence::Audience;
+use crate::report::status_report::Expiries;
 use quorate_api::date;
 use quorate_base::{Millis, Now};
 

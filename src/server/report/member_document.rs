@@ -11,12 +11,13 @@ use quorate_api::report::{
 };
 
 use super::exposure::{machine_capacity_bytes, quorum_port_warning, root_warning};
-use super::http::AdminContext;
+use super::fence;
+use super::status_report::{OldEnsemble, StatusReport};
+use crate::net::admin::AdminContext;
 use crate::net::client::port::ClientPort;
+use crate::net::lock;
 use crate::net::peer_monitor::PeerStatus;
-use crate::net::status_report::{OldEnsemble, StatusReport};
 use crate::net::tls::PortTls;
-use crate::net::{fence, lock};
 use quorate_api::date::compact;
 use quorate_api::tenant::{FenceReport, TenantMode, TenantQuota};
 use quorate_base::{Lineage, MemberRole, Origin, ServerId};

@@ -1,7 +1,7 @@
 //! What the fences of tenants leave open on this server: the quorum port, the root, and the memory.
 
+use super::environment::word_after;
 use crate::config::AcceptedTls;
-use crate::net::environment::word_after;
 use crate::net::tls::ServerTls;
 use quorate_core::proto::perms;
 use quorate_core::replica::{ServerContext, tree_limit_bytes};
@@ -9,7 +9,7 @@ use quorate_core::tree::{AclCheck, acl};
 use quorate_security::ClientAuth;
 
 /// Returns a warning if others than servers could join on the quorum port.
-pub(super) fn quorum_port_warning(tls: &ServerTls) -> Option<String> {
+pub(crate) fn quorum_port_warning(tls: &ServerTls) -> Option<String> {
     let (members, clients) = (tls.members.security(), tls.clients.security());
     if members.sasl.is_some_and(|sasl| sasl.is_required) {
         return None;
@@ -40,7 +40,7 @@ pub(super) fn quorum_port_warning(tls: &ServerTls) -> Option<String> {
 }
 
 /// Returns a warning if every client may change `/` or its children.
-pub(super) fn root_warning(service: &ServerContext) -> Option<String> {
+pub(crate) fn root_warning(service: &ServerContext) -> Option<String> {
     let check = service.settings.acl_check;
     let is_open = service.tree.read(|tree| {
         tree.node("/").is_some_and(|root| acl::allows(check, root.acl(), perms::ALL & !perms::READ, &[]))
@@ -53,7 +53,7 @@ pub(super) fn root_warning(service: &ServerContext) -> Option<String> {
 }
 
 /// Returns the largest tree for the memory of this machine; `None` if that is unknown.
-pub(super) fn machine_capacity_bytes() -> Option<u64> {
+pub(crate) fn machine_capacity_bytes() -> Option<u64> {
     let memory = std::fs::read_to_string("/proc/meminfo").ok()?;
     Some(tree_limit_bytes(word_after(&memory, "MemTotal:")?.parse::<u64>().ok()? << 10))
 }

@@ -14,11 +14,11 @@ mod source;
 mod tenants;
 
 use super::environment::word_after;
-use super::peer_monitor::PeerStatus;
-use super::quorum::link_stats::LinkStats;
 use super::stats::{ServerStats, StatRef};
 use super::status_report::StatusReport;
-use super::tls::{PortTls, ServerTls};
+use crate::net::peer_monitor::PeerStatus;
+use crate::net::quorum::link_stats::LinkStats;
+use crate::net::tls::{PortTls, ServerTls};
 use quorate_base::metrics::{Histogram, SizeStats, Summary};
 use quorate_core::replica::ServerContext;
 use quorate_core::replica::reports::namespace_stats::{NamespaceTallies, SizeTally};

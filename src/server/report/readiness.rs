@@ -8,8 +8,8 @@
 
 use std::collections::BTreeSet;
 
-use super::client::port::ClientPort;
 use super::status_report::{Admission, StatusReport};
+use crate::net::client::port::ClientPort;
 use quorate_base::{ServerId, absence_advice};
 use quorate_zab::effects::ServerState;
 

@@ -16,14 +16,14 @@ use tokio::time::Instant;
 /// Time after which a frame that is still incomplete returns its part. A MiB takes that long at 16 Mbit/s.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub(super) struct RequestBudget {
+pub(crate) struct RequestBudget {
     free: Arc<Semaphore>,
     bytes: usize,
 }
 
 /// One connection's part of the budget.
 #[derive(Default)]
-pub(super) struct Reservation {
+pub(crate) struct Reservation {
     next: NextFrame,
     /// The part for the requests that wait for their replies.
     pending: Option<OwnedSemaphorePermit>,
@@ -42,26 +42,26 @@ enum NextFrame {
 }
 
 impl RequestBudget {
-    pub(super) fn new(bytes: usize) -> RequestBudget {
+    pub(crate) fn new(bytes: usize) -> RequestBudget {
         RequestBudget { free: Arc::new(Semaphore::new(bytes)), bytes }
     }
 }
 
 impl Reservation {
     /// Queues for the memory of the next frame, unless that is done.
-    pub(super) fn request(&mut self, budget: &RequestBudget, bytes: usize) {
+    pub(crate) fn request(&mut self, budget: &RequestBudget, bytes: usize) {
         if matches!(self.next, NextFrame::Unreserved) {
             let bytes = u32::try_from(bytes.min(budget.bytes)).expect("a budget is below 4 GiB");
             self.next = NextFrame::Queued(Box::pin(Arc::clone(&budget.free).acquire_many_owned(bytes)));
         }
     }
 
-    pub(super) fn is_queued(&self) -> bool {
+    pub(crate) fn is_queued(&self) -> bool {
         matches!(self.next, NextFrame::Queued(_))
     }
 
     /// Waits for the requested memory. Keeps its place in the queue if it is cancelled.
-    pub(super) async fn acquire(&mut self) {
+    pub(crate) async fn acquire(&mut self) {
         if let NextFrame::Queued(acquire) = &mut self.next {
             let permit = acquire.await.expect("the semaphore is never closed");
             self.next = NextFrame::Arriving(permit, Instant::now());
@@ -69,13 +69,13 @@ impl Reservation {
     }
 
     /// Returns the time until the next frame is overdue.
-    pub(super) fn remaining(&self) -> Option<Duration> {
+    pub(crate) fn remaining(&self) -> Option<Duration> {
         let NextFrame::Arriving(_, since) = &self.next else { return None };
         Some(ARRIVAL_TIMEOUT.saturating_sub(since.elapsed()))
     }
 
     /// Records that the next frame is complete.
-    pub(super) fn on_frame(&mut self) {
+    pub(crate) fn on_frame(&mut self) {
         if let NextFrame::Arriving(mut permit, _) = std::mem::take(&mut self.next) {
             self.pending.take().into_iter().for_each(|earlier| permit.merge(earlier));
             self.pending = Some(permit);
@@ -83,7 +83,7 @@ impl Reservation {
     }
 
     /// Returns the part of an overdue frame, and all that exceeds the size of the connection's pending requests.
-    pub(super) fn shrink_to(&mut self, pending_bytes: usize) {
+    pub(crate) fn shrink_to(&mut self, pending_bytes: usize) {
         if self.remaining() == Some(Duration::ZERO) {
             self.next = NextFrame::Overdue;
         }

@@ -14,7 +14,7 @@ use quorate_base::rng::Rng;
 const WHOLE: u32 = 1_000_000;
 
 #[derive(Debug)]
-pub(super) struct TokenBucket {
+pub(crate) struct TokenBucket {
     settings: ConnectionThrottle,
     tokens: u64,
     filled: Millis,
@@ -35,29 +35,29 @@ pub enum SessionRequest {
 
 impl TokenBucket {
     /// Creates a full bucket.
-    pub(super) fn new(settings: ConnectionThrottle, now: Millis, seed: u64) -> TokenBucket {
+    pub(crate) fn new(settings: ConnectionThrottle, now: Millis, seed: u64) -> TokenBucket {
         let (tokens, rng) = (u64::from(settings.tokens), Rng::new(seed));
         TokenBucket { settings, tokens, filled: now, dropped: Ratio(0), adapted: now, rng }
     }
 
     /// Replaces the settings. A larger bucket is filled at the usual rate, and not at once.
-    pub(super) fn set(&mut self, settings: ConnectionThrottle) {
+    pub(crate) fn set(&mut self, settings: ConnectionThrottle) {
         self.tokens = self.tokens.min(u64::from(settings.tokens));
         self.settings = settings;
     }
 
     /// Returns how many tokens are missing until the bucket is full.
-    pub(super) fn deficit(&self) -> u64 {
+    pub(crate) fn deficit(&self) -> u64 {
         u64::from(self.settings.tokens).saturating_sub(self.tokens)
     }
 
     /// Returns the probability that a request is refused, from 0 to 1.
-    pub(super) fn dropped(&self) -> f64 {
+    pub(crate) fn dropped(&self) -> f64 {
         f64::from(self.dropped.0) / f64::from(WHOLE)
     }
 
     /// Takes the tokens of a session. Returns `false` if there are too few, or if the request is refused at random.
-    pub(super) fn take(&mut self, now: Millis, request: SessionRequest) -> bool {
+    pub(crate) fn take(&mut self, now: Millis, request: SessionRequest) -> bool {
         let ConnectionThrottle { tokens: max, fill_time, fill_count, freeze_time, weights, .. } =
             self.settings;
         if max == 0 {

@@ -45,18 +45,18 @@ struct PartUse {
 
 /// The parts of one connection, which count until this is dropped.
 #[derive(Debug)]
-pub(super) struct HeldParts<'a> {
+pub(crate) struct HeldParts<'a> {
     all: &'a SharedParts,
     parts: HashSet<PartId>,
 }
 
 impl<'a> HeldParts<'a> {
-    pub(super) fn new(all: &'a SharedParts) -> HeldParts<'a> {
+    pub(crate) fn new(all: &'a SharedParts) -> HeldParts<'a> {
         HeldParts { all, parts: HashSet::new() }
     }
 
     /// Counts a part that the connection keeps at least as long as `self`.
-    pub(super) fn add(&mut self, part: &Bytes) {
+    pub(crate) fn add(&mut self, part: &Bytes) {
         let part = PartId { address: part.as_ptr().addr(), bytes: part.len() as u64 };
         if !self.parts.insert(part) {
             return;
@@ -72,7 +72,7 @@ impl<'a> HeldParts<'a> {
     }
 
     /// Returns whether the budget has no room for one of these parts. The most recently read parts get room first.
-    pub(super) fn is_over_budget(&self, budget: u64) -> bool {
+    pub(crate) fn is_over_budget(&self, budget: u64) -> bool {
         let table = lock(&self.all.0);
         if table.bytes <= budget {
             return false;

@@ -2,7 +2,7 @@
 //! See also: the lag (`zab::source_lag`), the checks of the source (`server::source_monitor`).
 
 use super::Metric;
-use crate::net::status_report::StatusReport;
+use crate::report::status_report::StatusReport;
 
 pub(super) fn metrics(report: &StatusReport) -> Vec<Metric> {
     let Some(standby) = &report.replica.zab.standby else {

@@ -29,7 +29,7 @@ const SHARING_TIME: Duration = Duration::from_secs(3);
 const STALL_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct WriteWindow {
+pub(crate) struct WriteWindow {
     pending_writes: usize,
     pending_bytes: usize,
     /// Boxed, so that the task of an ordinary connection stays small.
@@ -71,25 +71,25 @@ struct RateSample {
 
 impl WriteWindow {
     /// Returns how many more writes the connection may send to the event loop now.
-    pub(super) fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         let limit = self.flood.as_ref().and_then(|flood| flood.phase.limit());
         limit.map_or(usize::MAX, |limit| limit.saturating_sub(self.pending_writes))
     }
 
     /// Returns when [`WriteWindow::on_tick`] must be called; `None` if the window has room.
-    pub(super) fn deadline(&self) -> Option<Instant> {
+    pub(crate) fn deadline(&self) -> Option<Instant> {
         self.flood.as_ref().filter(|_| self.room() == 0).map(|flood| flood.last_reply + STALL_TIME)
     }
 
     /// Ends the window if the replies stall.
-    pub(super) fn on_tick(&mut self, now: Instant) {
+    pub(crate) fn on_tick(&mut self, now: Instant) {
         if self.deadline().is_some_and(|deadline| now >= deadline) {
             self.flood = None;
         }
     }
 
     /// Records a write that is sent to the event loop.
-    pub(super) fn on_write(&mut self, now: Instant, bytes: usize) {
+    pub(crate) fn on_write(&mut self, now: Instant, bytes: usize) {
         self.flood.take_if(|flood| self.pending_writes == 0 && now - flood.last_reply > SAMPLE_TIME);
         self.pending_writes += 1;
         self.pending_bytes += bytes;
@@ -110,7 +110,7 @@ impl WriteWindow {
     }
 
     /// Records the reply to a write of this size, with the zxid of the reply if that is known.
-    pub(super) fn on_reply(&mut self, now: Instant, bytes: usize, zxid: Option<i64>) {
+    pub(crate) fn on_reply(&mut self, now: Instant, bytes: usize, zxid: Option<i64>) {
         self.pending_writes -= 1;
         self.pending_bytes -= bytes;
         let Some(flood) = &mut self.flood else { return };
@@ -124,7 +124,7 @@ impl WriteWindow {
     }
 
     /// Adjusts the window after a batch of replies, if a measurement is complete.
-    pub(super) fn adjust(&mut self, now: Instant) {
+    pub(crate) fn adjust(&mut self, now: Instant) {
         let Some(flood) = &mut self.flood else { return };
         let RateSample { started, replies, peak_writes } = flood.sample;
         if now - started < SAMPLE_TIME || replies < SAMPLE_WINDOWS * flood.phase.limit().unwrap_or(0) {

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::config::RequestLimits;
 use crate::net::lock;
-use crate::net::stats::ServerStats;
+use crate::report::stats::ServerStats;
 use quorate_base::Millis;
 
 /// The limits, and the current use of each.
@@ -36,7 +36,7 @@ pub struct RequestThrottler {
 
 /// The part of the throttler's counts that belongs to one connection.
 #[derive(Debug, Default)]
-pub(super) struct ThrottlerShare {
+pub(crate) struct ThrottlerShare {
     in_process: u64,
     large_bytes: u64,
 }
@@ -44,7 +44,7 @@ pub(super) struct ThrottlerShare {
 /// Why a large request closes its connection.
 #[derive(Clone, Copy, Debug, thiserror::Error, PartialEq, Eq)]
 #[error("large request of {bytes} bytes rejected: limit largeRequestMaxBytes reached")]
-pub(super) struct TooLarge {
+pub(crate) struct TooLarge {
     bytes: usize,
 }
 
@@ -78,7 +78,7 @@ impl RequestThrottler {
 
     /// Updates what a connection uses: its requests in the event loop, and the total bytes of the large ones. Large
     /// requests are taken from the budget before they get there (`acquire_large`).
-    pub(super) fn update(&self, part: &mut ThrottlerShare, in_process: usize, large_bytes: u64) {
+    pub(crate) fn update(&self, part: &mut ThrottlerShare, in_process: usize, large_bytes: u64) {
         let in_process = in_process as u64;
         if in_process > part.in_process {
             self.in_process.fetch_add(in_process - part.in_process, Relaxed);
@@ -96,14 +96,14 @@ impl RequestThrottler {
 
     /// Returns whether reading from a connection with `in_process` requests in the event loop must pause. Without any
     /// it may always be read, so that every client makes progress.
-    pub(super) fn is_full_for(&self, in_process: usize) -> bool {
+    pub(crate) fn is_full_for(&self, in_process: usize) -> bool {
         let max = u64::from(self.outstanding_max.load(Relaxed));
         max != 0 && in_process > 0 && self.in_process.load(Relaxed) > max
     }
 
     /// Returns whether a connection may send one more request to the event loop, where it has `in_process` requests, of
     /// which `part` is counted.
-    pub(super) fn has_room(&self, part: &ThrottlerShare, in_process: usize) -> bool {
+    pub(crate) fn has_room(&self, part: &ThrottlerShare, in_process: usize) -> bool {
         let max = u64::from(self.throttle_max.load(Relaxed));
         // A batch is admitted request by request, but counted only when it is sent.
         let uncounted = (in_process as u64).saturating_sub(part.in_process);
@@ -111,12 +111,12 @@ impl RequestThrottler {
     }
 
     /// Returns the interval at which throttled requests are checked.
-    pub(super) fn stall(&self) -> Duration {
+    pub(crate) fn stall(&self) -> Duration {
         self.limits().stall.as_duration()
     }
 
     /// Returns whether a throttled request must be dropped, by its session timeout and the state of its socket.
-    pub(super) async fn is_stale(
+    pub(crate) async fn is_stale(
         &self,
         waited: Duration,
         session_timeout: Duration,
@@ -135,7 +135,7 @@ impl RequestThrottler {
     }
 
     /// Records how long a request has waited. Returns whether that was too long, so that its reply is THROTTLEDOP.
-    pub(super) fn is_overdue(
+    pub(crate) fn is_overdue(
         &self,
         waited: Duration,
         session_timeout: Duration,
@@ -150,7 +150,7 @@ impl RequestThrottler {
     }
 
     /// Returns whether requests may be throttled.
-    pub(super) fn throttles(&self) -> bool {
+    pub(crate) fn throttles(&self) -> bool {
         self.throttle_max.load(Relaxed) != 0
     }
 
@@ -161,12 +161,12 @@ impl RequestThrottler {
     }
 
     /// Returns the length of a request if it is large, or else 0.
-    pub(super) fn large_part(&self, bytes: u32) -> u64 {
+    pub(crate) fn large_part(&self, bytes: u32) -> u64 {
         if self.is_large(bytes as usize) { u64::from(bytes) } else { 0 }
     }
 
     /// Checks whether a large request, of which only a part has arrived, will fit into the budget.
-    pub(super) fn check_large(&self, bytes: usize, stats: &ServerStats) -> Result<(), TooLarge> {
+    pub(crate) fn check_large(&self, bytes: usize, stats: &ServerStats) -> Result<(), TooLarge> {
         let max = self.large_bytes_max.load(Relaxed);
         if self.is_large(bytes) && self.large_bytes.load(Relaxed).saturating_add(bytes as u64) > max {
             stats.large_rejected.add(1);
@@ -176,7 +176,7 @@ impl RequestThrottler {
     }
 
     /// Takes the length of a large request from the budget. Does nothing for other requests.
-    pub(super) fn acquire_large(
+    pub(crate) fn acquire_large(
         &self,
         part: &mut ThrottlerShare,
         bytes: usize,

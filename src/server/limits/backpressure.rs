@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::lock;
+use crate::net::lock;
 use crate::startup::memory_limit::MemoryShares;
 
 /// Interval at which a task that waits checks the queues.

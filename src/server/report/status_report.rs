@@ -15,8 +15,8 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::peer_monitor::PeerStatus;
-use super::quorum::link_stats::LinkStats;
+use crate::net::peer_monitor::PeerStatus;
+use crate::net::quorum::link_stats::LinkStats;
 use quorate_base::{LinkId, Millis, ServerId, SessionId, Zxid};
 use quorate_core::replica::{ReplicaStatus, RuntimeSettings};
 use quorate_core::tree::NamespaceQuotas;

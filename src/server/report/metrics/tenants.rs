@@ -1,7 +1,7 @@
 //! The usage, the quota and the refusals of each tenant.
 
 use super::{Metric, MetricKind, Value, signed};
-use crate::net::fence;
+use crate::report::fence;
 use quorate_api::tenant::{TenantMode, TenantReport};
 use quorate_core::replica::ServerContext;
 

@@ -12,8 +12,8 @@ use std::sync::Mutex;
 
 use tracing::warn;
 
-use super::entry::ConnectionEntry;
-use super::port::{ClientPort, ConnectionGuard};
+use crate::net::client::entry::ConnectionEntry;
+use crate::net::client::port::{ClientPort, ConnectionGuard};
 use crate::net::lock;
 use quorate_base::{LogThrottle, Millis, SessionId};
 use quorate_core::memory_gauge::Shortage;
@@ -31,7 +31,7 @@ const EXHAUSTED_DIVISOR: u64 = 20;
 
 /// The state of the refusals.
 #[derive(Default)]
-pub(super) struct SessionRefusals {
+pub(crate) struct SessionRefusals {
     /// The usage of each address, and when it must be computed again.
     table: Mutex<(Millis, HashMap<IpAddr, AddressUsage>)>,
     log: LogThrottle,
@@ -103,13 +103,13 @@ fn is_refused(shortage: Shortage, usage: AddressUsage, session: SessionId) -> bo
 impl ConnectionGuard {
     /// Returns whether the memory allows this connection's request for a session. The server's own connections, which
     /// have the identity `super` from their start, are never refused.
-    pub(super) fn has_memory_for(&self, session: SessionId, identities: &[Id]) -> bool {
+    pub(crate) fn has_memory_for(&self, session: SessionId, identities: &[Id]) -> bool {
         identities.iter().any(|id| id.scheme == "super")
             || self.clients.has_memory_for(self.entry.from.ip(), session)
     }
 
     /// Logs the client of a connection that ends, if it was evicted for its watches.
-    pub(super) fn log_if_evicted(&self) {
+    pub(crate) fn log_if_evicted(&self) {
         let context = &self.clients.context;
         let Some(watcher) = context.service.watches.watcher(self.id).filter(|watcher| watcher.is_evicted())
         else {

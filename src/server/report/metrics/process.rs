@@ -8,7 +8,7 @@
 use std::fs::read_to_string;
 
 use super::Descriptors;
-use crate::net::environment::word_after;
+use crate::report::environment::word_after;
 
 /// The unit of times in `/proc`, whatever the kernel's internal resolution is.
 const TICKS_PER_SECOND: f64 = 100.0;

@@ -1,8 +1,8 @@
-//! Collects the status for four-letter words, commands and metrics. `net::status_report` has its type.
+//! Collects the status for four-letter words, commands and metrics. `status_report` has its type.
 
+use super::fence;
+use super::status_report::StatusReport;
 use crate::net::client::port::ClientPort;
-use crate::net::fence;
-use crate::net::status_report::StatusReport;
 use crate::runtime::peer_transports::PeerTransports;
 use quorate_base::{Millis, ServerId};
 use quorate_core::replica::Replica;
