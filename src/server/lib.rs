@@ -11,6 +11,7 @@ mod clock;
 pub mod config;
 mod container;
 mod exit;
+pub mod handle;
 pub mod limits;
 mod logs;
 mod monitors;

@@ -31,17 +31,17 @@ pub(crate) fn start(
     shutdown: &CancellationToken,
 ) {
     let (config, clients) = (&loaded.config, &executor.clients);
-    let monitor = set_aside_monitor::run(layout_of(loaded), Arc::clone(clients));
+    let monitor = set_aside_monitor::run(layout_of(loaded), Arc::clone(&clients.server));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let layout = layout_of(loaded);
     let history = LocalHistory { data_dir: layout.data_dir, log_dir: layout.log_dir };
-    let monitor = reach_monitor::run(history, Arc::clone(clients));
+    let monitor = reach_monitor::run(history, Arc::clone(&clients.server));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
-    let monitor = limit_monitor::run(Arc::clone(clients), config.connections.frame_bytes_max);
+    let monitor = limit_monitor::run(Arc::clone(&clients.server), config.connections.frame_bytes_max);
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
-    let monitor = acl_monitor::run(Arc::clone(clients));
+    let monitor = acl_monitor::run(Arc::clone(&clients.server));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
-    let monitor = fence_monitor::run(Arc::clone(clients));
+    let monitor = fence_monitor::run(Arc::clone(&clients.server));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     leak_monitor::attach_gauge(clients, config.memory_limit_bytes);
     let monitor = leak_monitor::run(Arc::clone(clients));

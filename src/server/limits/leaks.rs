@@ -26,6 +26,10 @@ const CONNECTION_BYTES: u64 = 16 << 10;
 const WARNING_BYTES: u64 = 64 << 20;
 /// Maximum age of the table of addresses. A flood of connect requests must not cause a scan for each.
 const TABLE_AGE_MAX: Millis = Millis(100);
+/// A client or an address with more than one part in this many of the memory limit takes much of it.
+const LARGE_USER_DIVISOR: u64 = 4;
+/// The watches of one connection count for its address with at most one part in this many of such a share.
+const ONE_CONNECTION_DIVISOR: u64 = 4;
 /// With less than one part in this many free, the next few hundred connections can end the process.
 const EXHAUSTED_DIVISOR: u64 = 20;
 
@@ -48,8 +52,8 @@ pub struct AddressUsage {
 impl ClientPort {
     /// Returns whether the memory allows a client at `address` to open or continue a session.
     fn has_memory_for(&self, address: IpAddr, session: SessionId) -> bool {
-        let Some(shortage) = self.context.service.memory.shortage() else { return true };
-        let now = (self.context.clock)();
+        let Some(shortage) = self.server.service.memory.shortage() else { return true };
+        let now = (self.server.clock)();
         let usage = {
             let (expiry, table) = &mut *lock(&self.refusals.table);
             if now >= *expiry {
@@ -61,7 +65,7 @@ impl ClientPort {
             return true;
         }
 
-        self.context.stats.sessions_refused_for_memory.add(1);
+        self.server.stats.sessions_refused_for_memory.add(1);
         if let Some(suppressed) = self.refusals.log.record(now) {
             let (address, connections) = (address.to_canonical(), usage.connections);
             let (mib, free_mib) = (usage.bytes >> 20, shortage.free_bytes >> 20);
@@ -73,20 +77,20 @@ impl ClientPort {
     /// Returns the usage of each address with a connection.
     pub fn usage_by_address(&self) -> HashMap<IpAddr, AddressUsage> {
         // One client with very many watches is evicted. It must not lock out the others at its address.
-        let watch_bytes_max = self.warning_bytes() / 4;
+        let watch_bytes_max = self.warning_bytes() / ONE_CONNECTION_DIVISOR;
         let mut table: HashMap<IpAddr, AddressUsage> = HashMap::new();
         for (conn, entry) in self.entries() {
             let usage = table.entry(entry.from.ip().to_canonical()).or_default();
             usage.connections += 1;
             usage.bytes +=
-                CONNECTION_BYTES + self.context.service.watches.usage(conn).bytes.min(watch_bytes_max);
+                CONNECTION_BYTES + self.server.service.watches.usage(conn).bytes.min(watch_bytes_max);
         }
         table
     }
 
     /// Returns the memory of a client or an address that is worth a warning.
     pub fn warning_bytes(&self) -> u64 {
-        self.context.service.memory.limit_bytes().map_or(WARNING_BYTES, |limit| limit / 4)
+        self.server.service.memory.limit_bytes().map_or(WARNING_BYTES, |limit| limit / LARGE_USER_DIVISOR)
     }
 }
 
@@ -97,7 +101,7 @@ fn is_refused(shortage: Shortage, usage: AddressUsage, session: SessionId) -> bo
 
     // When a member stops, its leaked sessions move to the others, which are as full. They must not end the quorum.
     let Shortage { limit_bytes, free_bytes } = shortage;
-    free_bytes < limit_bytes / EXHAUSTED_DIVISOR && usage.bytes > limit_bytes / 4
+    free_bytes < limit_bytes / EXHAUSTED_DIVISOR && usage.bytes > limit_bytes / LARGE_USER_DIVISOR
 }
 
 impl ConnectionGuard {
@@ -110,14 +114,14 @@ impl ConnectionGuard {
 
     /// Logs the client of a connection that ends, if it was evicted for its watches.
     pub(crate) fn log_if_evicted(&self) {
-        let context = &self.clients.context;
-        let Some(watcher) = context.service.watches.watcher(self.id).filter(|watcher| watcher.is_evicted())
+        let server = &self.clients.server;
+        let Some(watcher) = server.service.watches.watcher(self.id).filter(|watcher| watcher.is_evicted())
         else {
             return;
         };
 
         // Without a rate limit: each line follows megabytes of requests.
-        context.stats.closed_for_watches.add(1);
+        server.stats.closed_for_watches.add(1);
         let message = "closing client connection: memory is short, and its watches take much of it";
         self.entry.warn_of_watches(watcher.usage(), message);
     }

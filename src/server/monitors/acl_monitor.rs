@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use tracing::warn;
 
-use crate::net::client::port::ClientPort;
+use crate::handle::ServerHandle;
 use crate::report::fence::Audience;
 use quorate_core::tree::{LostAclWarning, Tree};
 
@@ -16,8 +16,8 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_FACTOR: u32 = 100;
 
 /// Scans the tree at once, and then whenever it has changed. Never returns.
-pub async fn run(clients: Arc<ClientPort>) {
-    let (tree, mut scanned) = (&clients.context.service.tree, None);
+pub async fn run(server: Arc<ServerHandle>) {
+    let (tree, mut scanned) = (&server.service.tree, None);
     loop {
         let started = Instant::now();
         let state = Some(tree.read(|tree| (tree.zxid(), tree.digest())));
@@ -25,14 +25,14 @@ pub async fn run(clients: Arc<ClientPort>) {
         // An image makes writes copy nodes, so a sound tree gets none.
         if !tree.read(Tree::has_lost_acls) {
             scanned = None;
-            clients.lost_acls.send_replace(None);
+            server.findings.lost_acls.send_replace(None);
         } else if std::mem::replace(&mut scanned, state) != state {
             let image = tree.read(Tree::image);
             let scan = move || LostAclWarning::of(&image.lost_acl_paths());
             let Ok(found) = tokio::task::spawn_blocking(scan).await else { return };
 
             // The warning is not repeated while an administrator repairs the nodes.
-            let known = clients.lost_acls.send_replace(found.clone()).map_or(0, |known| known.count);
+            let known = server.findings.lost_acls.send_replace(found.clone()).map_or(0, |known| known.count);
             found.iter().filter(|found| found.count > known).for_each(|found| warn!("{found}"));
         }
         tokio::time::sleep(PAUSE_MIN.max(started.elapsed() * PAUSE_FACTOR)).await;
@@ -40,8 +40,8 @@ pub async fn run(clients: Arc<ClientPort>) {
 }
 
 /// Returns the warning of the last scan, without the paths that a fence hides from its reader.
-pub fn warning(clients: &ClientPort, audience: Audience) -> Option<String> {
-    let mut warning = clients.lost_acls.borrow().clone()?;
-    warning.named.retain(|path| audience.can_see(path, &clients.context.service));
+pub fn warning(server: &ServerHandle, audience: Audience) -> Option<String> {
+    let mut warning = server.findings.lost_acls.borrow().clone()?;
+    warning.named.retain(|path| audience.can_see(path, &server.service));
     Some(warning.to_string())
 }

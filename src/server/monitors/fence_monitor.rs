@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::warn;
 
-use crate::net::client::port::ClientPort;
+use crate::handle::ServerHandle;
 use crate::report::fence;
 
 /// Interval of the check. Tenants may arrive at any time, from a leader or by a restore.
@@ -14,9 +14,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Repeats the warning for as long as it applies. Never returns.
-pub async fn run(clients: Arc<ClientPort>) {
+pub async fn run(server: Arc<ServerHandle>) {
     loop {
-        if fence::is_missing(&clients.context.service) {
+        if fence::is_missing(&server.service) {
             warn!(
                 "tenants are not enforced: their data is open to other clients of this server; set quorate.tenants=true"
             );

@@ -37,7 +37,7 @@ pub fn attach_gauge(clients: &Arc<ClientPort>, limit_bytes: Option<u64>) {
     let path = if limit_bytes.is_some() { "/proc/self/status" } else { "/proc/meminfo" };
     let Ok(file) = File::open(path) else { return };
 
-    let gauge = &clients.context.service.memory;
+    let gauge = &clients.server.service.memory;
     if let Some(limit) = limit_bytes {
         let clients = Arc::downgrade(clients);
         gauge.attach(Capacity::Limit(limit), move || {
@@ -80,8 +80,7 @@ struct LeakMonitor {
 impl LeakMonitor {
     /// Evicts the client with the most watches, if they are the cause of a lasting shortage.
     fn check(&mut self, clients: &ClientPort) {
-        let (service, evictions) =
-            (&clients.context.service, clients.context.stats.closed_for_watches.count());
+        let (service, evictions) = (&clients.server.service, clients.server.stats.closed_for_watches.count());
         let is_calm = std::mem::replace(&mut self.evictions, evictions) == evictions;
         let Some(shortage) = service.memory.shortage().filter(|_| is_calm) else {
             self.short_checks = 0;
@@ -101,7 +100,7 @@ impl LeakMonitor {
     }
 
     fn scan(&mut self, clients: &ClientPort) {
-        let (watches, threshold) = (&clients.context.service.watches, clients.warning_bytes());
+        let (watches, threshold) = (&clients.server.service.watches, clients.warning_bytes());
         for (conn, entry) in clients.entries() {
             let usage = watches.usage(conn);
             if self.clients.is_due(conn, usage.bytes, threshold) {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tracing::warn;
 
-use crate::net::client::port::ClientPort;
+use crate::handle::ServerHandle;
 use quorate_core::tree::Tree;
 use quorate_core::tree::near_limits::{NearLimit, NodeLimit};
 
@@ -19,11 +19,11 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_FACTOR: u32 = 500;
 
 /// Scans the tree whenever it has changed. Never returns.
-pub async fn run(clients: Arc<ClientPort>, frame_bytes_max: u32) {
+pub async fn run(server: Arc<ServerHandle>, frame_bytes_max: u32) {
     let (mut scanned, mut pause) = (None, PAUSE_MIN);
     loop {
         tokio::time::sleep(pause).await;
-        let tree = &clients.context.service.tree;
+        let tree = &server.service.tree;
 
         // The digest also shows a tree that was replaced by another one with the same zxid.
         let state = Some(tree.read(|tree| (tree.zxid(), tree.digest())));
@@ -40,7 +40,7 @@ pub async fn run(clients: Arc<ClientPort>, frame_bytes_max: u32) {
         pause = PAUSE_MIN.max(started.elapsed() * PAUSE_FACTOR);
 
         // Publish all findings, but warn only of the new ones.
-        let known = clients.near_limits.send_replace(found.clone());
+        let known = server.findings.near_limits.send_replace(found.clone());
         let is_new =
             |near: &&NearLimit| !known.iter().any(|old| (old.limit, &old.path) == (near.limit, &near.path));
         found.iter().filter(is_new).for_each(|near| warn!("{}", describe(near)));

@@ -6,25 +6,25 @@ use std::time::Duration;
 use quorate_base::Zxid;
 use quorate_datadir::past::{LocalHistory, Reach};
 
-use crate::net::client::port::ClientPort;
+use crate::handle::ServerHandle;
 use crate::net::lock;
 
 /// The files are polled, since `quorate purge` and scripts delete them, too.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Updates the reach at an interval. Never returns.
-pub async fn run(history: LocalHistory, clients: Arc<ClientPort>) {
+pub async fn run(history: LocalHistory, server: Arc<ServerHandle>) {
     let mut last_applied = Zxid::NONE;
     loop {
         // A history without a txn gets its time from the next one.
-        let applied = clients.context.service.tree.read(|tree| tree.zxid());
-        let known =
-            lock(&clients.history_reach).filter(|reach| reach.time_ms.is_some() || applied == last_applied);
+        let applied = server.service.tree.read(|tree| tree.zxid());
+        let known = lock(&server.findings.history_reach)
+            .filter(|reach| reach.time_ms.is_some() || applied == last_applied);
         last_applied = applied;
 
         let history = history.clone();
         let Ok(reach) = tokio::task::spawn_blocking(move || refresh(&history, known)).await else { return };
-        *lock(&clients.history_reach) = reach;
+        *lock(&server.findings.history_reach) = reach;
         tokio::time::sleep(INTERVAL).await;
     }
 }

@@ -69,7 +69,7 @@ impl Reachability {
         for round in 0_u64.. {
             let mut interval = INTERVAL;
             if (!clients.is_serving() || round % SERVING_INTERVALS == 0)
-                && let Some(mut report) = clients.context.loop_handle.status().await
+                && let Some(mut report) = clients.server.loop_handle.status().await
             {
                 (report.cut_off_voters, interval) = probe_voters(&report, ports).await;
                 lock(&self.cut_off_voters).clone_from(&report.cut_off_voters);

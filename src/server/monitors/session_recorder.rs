@@ -61,7 +61,7 @@ pub fn flush(log: &SessionLog, clients: &ClientPort) -> std::io::Result<()> {
 
 /// Writes records as they come, until the server stops.
 pub async fn run(log: SessionLog, clients: Arc<ClientPort>) {
-    let (stop, mut has_failed) = (&clients.context.stop, false);
+    let (stop, mut has_failed) = (&clients.server.stop, false);
     while !stop.is_cancelled() {
         // The pause collects records for one write. A stop ends the wait, but the last records are still written.
         let next = async {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tracing::info;
 
-use crate::net::client::port::ClientPort;
+use crate::handle::ServerHandle;
 use quorate_storage::Layout;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const PREFIXES: [&str; 4] = ["replaced-", "superseded-", "damaged-", "stale-"];
 
 /// Lists the copies at an interval. Never returns.
-pub async fn run(layout: Layout, clients: Arc<ClientPort>) {
+pub async fn run(layout: Layout, server: Arc<ServerHandle>) {
     let mut known = BTreeMap::new();
     loop {
         let layout = layout.clone();
@@ -28,7 +28,7 @@ pub async fn run(layout: Layout, clients: Arc<ClientPort>) {
             info!(name, bytes, "this disk keeps data that was set aside; delete it once it is not needed");
         }
 
-        let stats = &clients.context.stats;
+        let stats = &server.stats;
         stats.set_aside_copies.set(copies.len() as u64);
         stats.set_aside_bytes.set(copies.values().sum());
         known = copies;

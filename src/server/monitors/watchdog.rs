@@ -67,7 +67,7 @@ impl Watchdog {
         }
 
         // Idle connections have no timer for the lease, and their clients would wait for watch events in vain.
-        let before = std::mem::replace(&mut self.lapsed_at, clients.context.service.lease.lapsed_at(now));
+        let before = std::mem::replace(&mut self.lapsed_at, clients.server.service.lease.lapsed_at(now));
         if self.lapsed_at.is_some() && self.lapsed_at != before {
             clients.check_leases();
         }

@@ -2,7 +2,7 @@
 
 use super::fence;
 use super::status_report::StatusReport;
-use crate::net::client::port::ClientPort;
+use crate::handle::ServerHandle;
 use crate::runtime::peer_transports::PeerTransports;
 use quorate_base::{Millis, ServerId};
 use quorate_core::replica::Replica;
@@ -14,14 +14,14 @@ pub fn collect(
     replica: &Replica,
     status_age: Millis,
     between: Option<&PeerTransports>,
-    clients: &ClientPort,
+    server: &ServerHandle,
 ) -> StatusReport {
     let replica_status = replica.inspect();
     let (digests, quotas) = replica.service().tree.read(|tree| (tree.digests().collect(), tree.quotas()));
     let link = |learner: &LearnerProgress| {
         Some((learner.link, between.and_then(|between| between.quorum.traffic(learner.link))?))
     };
-    let near_limits = clients.near_limits.borrow().clone();
+    let near_limits = server.findings.near_limits.borrow().clone();
     let is_lost = replica_status.zab.standby.as_ref().is_some_and(|standby| !standby.is_connected);
 
     StatusReport {
@@ -35,8 +35,8 @@ pub fn collect(
         cut_off_voters: between.map(|between| between.reachability.cut_off_voters()).unwrap_or_default(),
         links: replica_status.zab.peers.iter().filter_map(link).collect(),
         replica: replica_status,
-        source: clients.source.borrow().clone(),
-        near_limits: fence::mask_near_limits(near_limits, &clients.context.service),
+        source: server.findings.source.borrow().clone(),
+        near_limits: fence::mask_near_limits(near_limits, &server.service),
         source_errors: between
             .filter(|_| is_lost)
             .map(|between| between.quorum.source_errors())

@@ -13,6 +13,7 @@ use quorate_api::report::{
 use super::exposure::{machine_capacity_bytes, quorum_port_warning, root_warning};
 use super::fence;
 use super::status_report::{OldEnsemble, StatusReport};
+use crate::handle::ServerHandle;
 use crate::net::admin::AdminContext;
 use crate::net::client::port::ClientPort;
 use crate::net::lock;
@@ -60,7 +61,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         | ServerState::Standalone => zab.epochs.current,
     };
 
-    let (config, has_leader) = (&clients.context.four_letter, report.is_serving());
+    let (config, has_leader) = (&clients.server.four_letter, report.is_serving());
 
     MemberDocument {
         api_version: 1,
@@ -69,7 +70,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         serving: has_leader,
         waiting: report.waiting(),
         listen_warning: report.listen_warning.clone(),
-        acl_warning: crate::monitors::acl_monitor::warning(clients, fence::Audience::Everybody),
+        acl_warning: crate::monitors::acl_monitor::warning(&clients.server, fence::Audience::Everybody),
         reason: report.outage(clients),
         history: zab.lineage.map(lineage_report),
         draining: clients.is_draining(),
@@ -91,7 +92,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         refused_by: zab.refusal.map(|by| RefusingLeader { leader_id: by.leader.0, epoch: by.epoch.0 }),
         refused: zab.refused.iter().map(refused).collect(),
         peers: report.peers.iter().map(peer_report).collect(),
-        disk: disk_report(report, clients),
+        disk: disk_report(report, &clients.server),
         memory: MemoryReport {
             tree_bytes: replica.memory.tree_bytes,
             tree_limit_bytes: replica.memory.tree_limit_bytes,
@@ -103,7 +104,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
             content: standby.members.lines().join("\n"),
             source_clients: config.source_clients().iter().map(ToString::to_string).collect(),
         }),
-        fence: fence::is_enabled(&clients.context.service).then(|| fence_report(report, clients)),
+        fence: fence::is_enabled(&clients.server.service).then(|| fence_report(report, &clients.server)),
         admin_port: config.admin_port(),
         secure_client_port: config.secure_client_port(),
         unknown_tls_keys: config.unknown_tls_keys(),
@@ -114,7 +115,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
     }
 }
 
-fn fence_report(report: &StatusReport, clients: &ClientPort) -> FenceReport {
+fn fence_report(report: &StatusReport, server: &ServerHandle) -> FenceReport {
     let describe = |learner: &LearnerProgress| {
         let kind = match learner.id.0 {
             id @ STANDBY_ID_OFFSET.. => format!("standby {}", id - STANDBY_ID_OFFSET),
@@ -130,9 +131,9 @@ fn fence_report(report: &StatusReport, clients: &ClientPort) -> FenceReport {
     let is_outsider = |learner: &&LearnerProgress| !report.replica.ensemble.members.contains_key(&learner.id);
     let outsiders = report.replica.zab.peers.iter().filter(is_outsider).map(describe).collect();
 
-    let service = &clients.context.service;
+    let service = &server.service;
     let has_quorum_port = !service.is_guest && !matches!(report.replica.zab.status, ServerState::Standalone);
-    let open_port = quorum_port_warning(&clients.context.tls).filter(|_| has_quorum_port);
+    let open_port = quorum_port_warning(&server.tls).filter(|_| has_quorum_port);
     // The tree of a server without a leader may be empty or outdated.
     let open_root = root_warning(service).filter(|_| report.is_serving());
     let capacity_bytes = report.replica.memory.tree_limit_bytes.or_else(machine_capacity_bytes);
@@ -147,7 +148,7 @@ fn fence_report(report: &StatusReport, clients: &ClientPort) -> FenceReport {
     })
 }
 
-fn disk_report(report: &StatusReport, clients: &ClientPort) -> DiskReport {
+fn disk_report(report: &StatusReport, server: &ServerHandle) -> DiskReport {
     let (replica, zab) = (&report.replica, &report.replica.zab);
     DiskReport {
         room: Some(format!("{:?}", replica.disk_space)),
@@ -156,11 +157,11 @@ fn disk_report(report: &StatusReport, clients: &ClientPort) -> DiskReport {
         missing_voters: Some(zab.missing.iter().map(|id| id.0).collect()),
         needs_recovery: zab.needs_recovery,
         left_ensemble: report.has_left_ensemble,
-        set_aside_copies: clients.context.stats.set_aside_copies.value(),
-        set_aside_bytes: clients.context.stats.set_aside_bytes.value(),
-        free_bytes: Some(clients.context.stats.disk_free.value()),
-        reserve_bytes: Some(clients.context.stats.disk_reserve.value()),
-        reach: lock(&clients.history_reach)
+        set_aside_copies: server.stats.set_aside_copies.value(),
+        set_aside_bytes: server.stats.set_aside_bytes.value(),
+        free_bytes: Some(server.stats.disk_free.value()),
+        reserve_bytes: Some(server.stats.disk_reserve.value()),
+        reach: lock(&server.findings.history_reach)
             .map(|reach| ReachReport { zxid: format!("{:#x}", reach.zxid), time_ms: reach.time_ms }),
     }
 }

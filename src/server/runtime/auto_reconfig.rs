@@ -91,7 +91,7 @@ impl AutoReconfig {
     }
 
     async fn status(&self) -> Option<StatusReport> {
-        self.clients.context.loop_handle.status().await
+        self.clients.server.loop_handle.status().await
     }
 
     /// Proposes the next membership, if this server leads and the pods differ from the voters.
@@ -185,7 +185,7 @@ impl AutoReconfig {
             // A leader would have to remove itself, but the kubelet no longer updates the file of a stopping pod. So a
             // running pod takes over.
             if let (ServerState::Leading(_), Some(successor)) = (report.status(), running.first()) {
-                drop(self.clients.context.loop_handle.transfer(Some(*successor)).await); // the next check retries
+                drop(self.clients.server.loop_handle.transfer(Some(*successor)).await); // the next check retries
             }
             sleep(CHECK_INTERVAL).await;
         }

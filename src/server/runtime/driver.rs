@@ -95,7 +95,7 @@ impl Driver {
     /// Passes the time to the replica. Records on disk if peers have data that this empty disk lacks.
     pub fn tick(&mut self, space: DiskSpace) {
         self.executor.health.on_loop_tick();
-        let history_needed_until = Millis(self.executor.clients.history_needed_until.load(Relaxed));
+        let history_needed_until = Millis(self.executor.clients.server.history_needed_until.load(Relaxed));
         self.housekeeper.on_tick(clock::mono(), &mut self.replica, space, history_needed_until);
         self.replica.set_disk_reserve(self.stats.disk_reserve.value());
 
@@ -117,7 +117,7 @@ impl Driver {
                 let age = clock::mono().since(self.executor.status.1);
                 let peers = self.executor.peers.as_ref();
                 let clients = &self.executor.clients;
-                let report = collect::collect(self.id, &self.replica, age, peers, clients);
+                let report = collect::collect(self.id, &self.replica, age, peers, &clients.server);
                 drop(reply.send(StatusReport { has_left_ensemble: self.has_left_ensemble, ..report })); // the requester may have timed out
             }
             LoopRequest::Snapshot(reply) => {

@@ -37,7 +37,7 @@ pub async fn trim_periodically(health: Arc<Health>, shutdown: CancellationToken)
     while shutdown.run_until_cancelled(tokio::time::sleep(TRIM_INTERVAL)).await.is_some() {
         let (clients, shutdown) = (health.clients(), shutdown.clone());
         let trim = move || {
-            let tree = clients.as_ref().map(|clients| &clients.context.service.tree);
+            let tree = clients.as_ref().map(|clients| &clients.server.service.tree);
             if let Some(tree) = tree {
                 repack_if_due(tree, &shutdown);
             }

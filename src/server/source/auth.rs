@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use tracing::{error, info};
 
 use crate::config::{AcceptedTls, Config};
+use crate::handle::ServerHandle;
 use crate::net::client::port::ClientPort;
 use crate::report::fence;
 use crate::report::status_report::Admission;
@@ -68,11 +69,15 @@ pub async fn run(config: &Config, clients: &ClientPort) {
         if !clients.is_serving() {
             continue;
         }
-        let Some(report) = clients.context.loop_handle.status().await else { continue };
+        let Some(report) = clients.server.loop_handle.status().await else { continue };
 
         // After the promotion the source has no say in who may connect.
         if report.replica.zab.standby.is_none() {
-            return clients.source.send_modify(|findings| findings.admission = Admission::Open);
+            return clients
+                .server
+                .findings
+                .source
+                .send_modify(|findings| findings.admission = Admission::Open);
         }
 
         // A new epoch of the source may come from a restart with other settings, so it needs a new check.
@@ -80,15 +85,15 @@ pub async fn run(config: &Config, clients: &ClientPort) {
         let is_current = |(checked_epoch, at): (Epoch, Instant)| {
             checked_epoch == epoch && (known == Admission::Open || at.elapsed() < RETRY_PAUSE)
         };
-        let admission = if fence::is_missing(&clients.context.service) {
+        let admission = if fence::is_missing(&clients.server.service) {
             refusal("has tenants, which keep other clients out", "Set quorate.tenants=true")
         } else if checked.is_some_and(is_current) {
             continue;
         } else {
-            admission(check_source(config, clients).await, own_demand(config), &known)
+            admission(check_source(config, &clients.server).await, own_demand(config), &known)
         };
         checked = Some((epoch, Instant::now()));
-        clients.source.send_modify(|findings| findings.admission = admission.clone());
+        clients.server.findings.source.send_modify(|findings| findings.admission = admission.clone());
 
         // Only a change is logged. A refusal also disconnects the clients that were admitted before it.
         match &admission {
@@ -160,7 +165,7 @@ fn own_demand(config: &Config) -> Demand {
 }
 
 /// Returns the most that any server of the source demands.
-async fn check_source(config: &Config, clients: &ClientPort) -> Finding {
+async fn check_source(config: &Config, server: &ServerHandle) -> Finding {
     let check = async |addresses: &[Address]| {
         let findings = in_parallel(addresses, |address| async move { check_server(&address).await }).await;
         findings.into_iter().max().unwrap_or(Finding::Absent)
@@ -170,7 +175,7 @@ async fn check_source(config: &Config, clients: &ClientPort) -> Finding {
     loop {
         // Fall back to the ports in the source's membership if no configured one is reachable.
         let finding = match check(&config.source_clients).await {
-            Finding::Absent => check(&listed_client_ports(clients)).await,
+            Finding::Absent => check(&listed_client_ports(server)).await,
             finding => finding,
         };
         if finding != Finding::Busy || started.elapsed() >= BUSY_MAX {
@@ -181,12 +186,12 @@ async fn check_source(config: &Config, clients: &ClientPort) -> Finding {
 }
 
 /// Returns the client ports in the membership of the source.
-fn listed_client_ports(clients: &ClientPort) -> Vec<Address> {
+fn listed_client_ports(server: &ServerHandle) -> Vec<Address> {
     let ports = |member: &Member| {
         let listed = member.client.iter().chain(&member.secure_client);
         listed.flat_map(|client| member.at_port(client.port)).collect::<Vec<_>>()
     };
-    source_membership(clients).members.values().flat_map(ports).collect()
+    source_membership(server).members.values().flat_map(ports).collect()
 }
 
 async fn check_server(address: &Address) -> Finding {

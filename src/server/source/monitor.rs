@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::config::{Config, ServerMode};
-use crate::net::client::port::ClientPort;
+use crate::handle::ServerHandle;
 use crate::report::status_report::{OldEnsemble, StatusReport};
 use crate::source::probe::{SourceState, send_word, states_of};
 use crate::source::settings::{differences_in_conf, differences_in_tree};
@@ -38,7 +38,7 @@ const SCAN_PAUSE_FACTOR: u32 = 100;
 pub struct SourceMonitor {
     pub config: Config,
     pub settings: Settings,
-    pub clients: Arc<ClientPort>,
+    pub server: Arc<ServerHandle>,
 }
 
 impl SourceMonitor {
@@ -47,7 +47,7 @@ impl SourceMonitor {
         let mut next_warning = Instant::now() + FIRST_WARNING;
 
         loop {
-            let report = self.clients.context.loop_handle.status().await;
+            let report = self.server.loop_handle.status().await;
             let pause = match report {
                 Some(report) if report.replica.zab.standby.is_none() => {
                     let old = self.check_old_ensemble(&report).await;
@@ -59,7 +59,7 @@ impl SourceMonitor {
                         );
                         next_warning = Instant::now() + WARNING_INTERVAL;
                     }
-                    self.clients.source.send_modify(|findings| findings.old_ensemble = Some(old));
+                    self.server.findings.source.send_modify(|findings| findings.old_ensemble = Some(old));
                     CHECK_INTERVAL
                 }
                 Some(report) if report.status().is_serving() => {
@@ -86,7 +86,7 @@ impl SourceMonitor {
         let end = Instant::now() + pause;
         while Instant::now() < end {
             sleep(WAITING_INTERVAL).await;
-            let report = self.clients.context.loop_handle.status().await;
+            let report = self.server.loop_handle.status().await;
             if report.is_some_and(|report| report.replica.zab.standby.is_none()) {
                 return;
             }
@@ -119,13 +119,13 @@ impl SourceMonitor {
              quorumListenOnAllIPs=true there if its host name is a loopback address",
         );
         warn!(errors = report.source_errors.join("; "), advice, "cannot follow the source; retrying");
-        self.clients.source.send_modify(|findings| findings.obstacle = obstacle);
+        self.server.findings.source.send_modify(|findings| findings.obstacle = obstacle);
     }
 
     /// Returns the pause before the next check.
     async fn compare_settings(&self) -> Duration {
         // Scan an image of the tree on another thread. The longer that takes, the longer the next pause.
-        let (image, started) = (self.clients.context.service.tree.read(Tree::image), Instant::now());
+        let (image, started) = (self.server.service.tree.read(Tree::image), Instant::now());
         let (settings, frame_bytes_max) = (self.settings.clone(), self.config.connections.frame_bytes_max);
         let scan = spawn_blocking(move || differences_in_tree(&image, &settings, frame_bytes_max));
         let mut differences = scan.await.unwrap_or_default();
@@ -140,7 +140,7 @@ impl SourceMonitor {
         }
 
         // Log only the differences that are new. The standby is in sync, so an earlier obstacle is gone.
-        self.clients.source.send_modify(|findings| {
+        self.server.findings.source.send_modify(|findings| {
             for difference in
                 differences.iter().filter(|difference| !findings.differences.contains(difference))
             {

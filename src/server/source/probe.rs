@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::net::client::port::ClientPort;
+use crate::handle::ServerHandle;
 use quorate_api::server_info::{ServerInfo, UnavailableReason};
 use quorate_base::{Address, EnsembleConfig};
 use quorate_client::words::{self, TLS_ALERT};
@@ -41,9 +41,8 @@ impl SourceState {
 }
 
 /// Returns the membership of the source, which a standby has in its tree.
-pub fn source_membership(clients: &ClientPort) -> EnsembleConfig {
-    let text = clients
-        .context
+pub fn source_membership(server: &ServerHandle) -> EnsembleConfig {
+    let text = server
         .service
         .tree
         .read(|tree| Some(String::from_utf8_lossy(tree.node("/zookeeper/config")?.data()?).into_owned()));

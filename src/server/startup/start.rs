@@ -20,6 +20,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{EmptyDiskVote, ListenAddress, ServerMode};
 use crate::exit::{Failure, PortKind};
+use crate::handle::{Findings, ServerHandle, TRACE_MASK};
 use crate::limits::backpressure::Backpressure;
 use crate::limits::token_bucket::SessionRequest;
 use crate::monitors::stage_timer::StageTimer;
@@ -379,13 +380,13 @@ impl Startup {
 
         // With `Pending`, new connections wait for the result of the first check.
         if replica.inspect().zab.standby.is_some() && !config.allows_weaker_auth {
-            clients.source.send_modify(|findings| findings.admission = Admission::Pending);
+            clients.server.findings.source.send_modify(|findings| findings.admission = Admission::Pending);
             let (config, clients) = (config.clone(), Arc::clone(&clients));
             let check = async move { auth::run(&config, &clients).await };
             self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(check));
         }
 
-        let monitor = SourceMonitor { config, settings, clients };
+        let monitor = SourceMonitor { config, settings, server: Arc::clone(&clients.server) };
         self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor.run()));
     }
 
@@ -401,25 +402,31 @@ impl Startup {
         let config = &self.loaded.config;
         let new_sessions =
             if config.serving.local_sessions { SessionRequest::Local } else { SessionRequest::Global };
-        ClientPort::new(port::ClientPortContext {
+        let server = ServerHandle {
+            service: replica.service(),
+            loop_handle,
+            stats,
+            findings: Findings::default(),
+            tls: self.tls.clone(),
+            four_letter: FourLetterConfig::new(config),
+            slow_sync,
+            trace_mask: TRACE_MASK.into(),
+            history_needed_until: 0.into(),
+            clock: clock::mono,
+            now: clock::now,
+            tasks: self.tasks.clone(),
+            stop: self.shutdown.clone(),
+        };
+        let context = port::ClientPortContext {
             clients_max: clients_max(),
             limits: config.connections.clone(),
             new_sessions,
-            slow_sync,
-            service: replica.service(),
-            tls: self.tls.clone(),
             x509: config.security.x509.clone(),
             inbox,
             backpressure: Arc::clone(backpressure),
-            stats,
-            four_letter: FourLetterConfig::new(config),
-            loop_handle,
-            clock: clock::mono,
-            now: clock::now,
             workers: Workers::new(self.overflow.clone()),
-            tasks: self.tasks.clone(),
-            stop: self.shutdown.clone(),
-        })
+        };
+        ClientPort::new(Arc::new(server), context)
     }
 
     /// Opens the admin and metrics ports. They come first, so that probes get a reply while the data is loaded.

@@ -185,7 +185,7 @@ impl Commands {
         // The others need one only if their four-letter word is not allowed.
         if let Some(clients) = &clients
             && let Some((_, word)) = BY_WORD.iter().find(|(command, _)| *command == name)
-            && let Some(refusal) = authorization::check_word(&command, word, clients)
+            && let Some(refusal) = authorization::check_word(&command, word, &clients.server)
         {
             return refusal;
         }
@@ -218,9 +218,11 @@ impl Commands {
         let Some(clients) = clients else { return not_serving() };
         match name {
             "get_trace_mask" => {
-                return success(name, json!({"tracemask": clients.trace_mask.load(Relaxed)}));
+                return success(name, json!({"tracemask": clients.server.trace_mask.load(Relaxed)}));
             }
-            "set_trace_mask" => return outcome_in_json(name, answers::set_trace_mask(&clients, query)),
+            "set_trace_mask" => {
+                return outcome_in_json(name, answers::set_trace_mask(&clients.server, query));
+            }
             "session_records" | "sessions" | "traffic" | "watchers" if clients.is_serving() => {
                 return self.inspection.answer(name, query, &clients).await;
             }
@@ -230,11 +232,11 @@ impl Commands {
 
         if name == "standby" && clients.is_serving() {
             // The first check has a session at the source, which must not count as a client there.
-            clients.admits_clients().await;
+            clients.server.admits_clients().await;
         }
 
         // These need a report, but no leader: they are most useful without one.
-        let Some(report) = clients.context.loop_handle.status().await else { return not_serving() };
+        let Some(report) = clients.server.loop_handle.status().await else { return not_serving() };
         match name {
             "zabstate" => return success(name, answers::zabstate(&report)),
             // A standby has its data even if its source is lost.
@@ -260,7 +262,7 @@ impl Commands {
         audience: Audience,
         clients: &ClientPort,
     ) -> answers::CommandResult {
-        let four_letter = &clients.context.four_letter;
+        let four_letter = &clients.server.four_letter;
         match name {
             "configuration" => Ok(four_letter.configuration()),
             "connection_stat_reset" => {
@@ -269,7 +271,7 @@ impl Commands {
             }
             "connections" => Ok(answers::connections(clients, Detail::Full)),
             "dirs" => Ok(answers::dirs(four_letter)),
-            "dump" => answers::dump(clients, clients.context.loop_handle.expiries().await, audience),
+            "dump" => answers::dump(clients, clients.server.loop_handle.expiries().await, audience),
             "hash" => Ok(answers::hash(report)),
             "initial_configuration" => Ok(answers::initial_configuration(report, &self.written)),
             "is_read_only" => Ok(json!({"read_only": report.replica.is_read_only})),
@@ -277,16 +279,16 @@ impl Commands {
             "leader" => answers::leader(report),
             "monitor" => Ok(answers::monitor(report, clients)),
             "observer_connection_stat_reset" => Ok(answers::reset_observers(report)),
-            "observers" => Ok(answers::observers(report, (clients.context.now)())),
+            "observers" => Ok(answers::observers(report, (clients.server.now)())),
             "ruok" => Ok(json!({})),
             "server_stats" => Ok(answers::server_stats(report, clients)),
             "stat_reset" => {
-                clients.reset_stats(report);
+                clients.server.reset_stats(report);
                 Ok(json!({}))
             }
             "stats" => Ok(answers::stats(report, clients)),
             "voting_view" => Ok(answers::voting_view(report)),
-            "watch_summary" => Ok(answers::watch_summary(clients)),
+            "watch_summary" => Ok(answers::watch_summary(&clients.server)),
             "watches" => answers::watches(clients, audience),
             "watches_by_path" => answers::watches_by_path(clients, audience),
             name => unreachable!("{name} is in the table of names, but has no handler"),

@@ -362,7 +362,7 @@ fn loop_stalled() -> Refusal {
 async fn metrics(context: &AdminContext) -> HttpResponse {
     let collected = async {
         let clients = started(context)?;
-        let report = clients.context.loop_handle.status().await.ok_or_else(loop_stalled)?;
+        let report = clients.server.loop_handle.status().await.ok_or_else(loop_stalled)?;
         Ok(metrics::format::to_prometheus(&metrics::of_server(&report, &connection_lists::figures(&clients))))
     };
     let metrics = match collected.await {
@@ -380,13 +380,14 @@ async fn member(
     caller: Caller,
 ) -> Result<HttpResponse, Refusal> {
     let clients = started(context)?;
-    let report = clients.context.loop_handle.status().await.ok_or_else(loop_stalled)?;
+    let report = clients.server.loop_handle.status().await.ok_or_else(loop_stalled)?;
     let mut document = admin_report(context, &report, &clients);
 
     let access = Access::for_caller(caller, context.scope, headers, context.token.as_deref());
     if authorization::audience(access, headers, caller.address, &clients) == Audience::Administrator {
-        document.acl_warning = acl_monitor::warning(&clients, Audience::Administrator);
-        document.near_limits = clients.near_limits.borrow().iter().map(limit_monitor::describe).collect();
+        document.acl_warning = acl_monitor::warning(&clients.server, Audience::Administrator);
+        document.near_limits =
+            clients.server.findings.near_limits.borrow().iter().map(limit_monitor::describe).collect();
     }
     Ok(json_answer(StatusCode::OK, &json!(document)))
 }
@@ -402,7 +403,7 @@ async fn transfer(context: &AdminContext, parameters: &Value) -> Result<HttpResp
         }
     };
     info!(to = ?target, "leadership transfer requested");
-    let outcome = clients.context.loop_handle.transfer(target).await.ok_or_else(loop_stalled)?;
+    let outcome = clients.server.loop_handle.transfer(target).await.ok_or_else(loop_stalled)?;
     let leader = outcome.map_err(|reason| (StatusCode::CONFLICT, reason))?;
     Ok(json_answer(StatusCode::OK, &json!({"leaderId": leader.0})))
 }

@@ -26,7 +26,7 @@ const NO_ROOM_FOR_SESSIONS: &str = "ok for reads in existing sessions: the disk 
 /// Returns whether this member serves its role, and lists the unreachable members.
 pub(super) async fn ready(context: &AdminContext) -> HttpResponse {
     let Some(clients) = context.health.clients() else { return probe(Err("server is starting".to_owned())) };
-    let report = clients.context.loop_handle.status().await;
+    let report = clients.server.loop_handle.status().await;
     let outages: String = report.iter().flat_map(|report| &report.peers).filter_map(unreachable).collect();
     let (status, first) = match is_ready(&context.health, &clients, report) {
         Ok((DiskSpace::Enough, _)) => (StatusCode::OK, "ok\n".to_owned()),

@@ -183,7 +183,7 @@ impl RuntimeConfig {
             let (old, new) = (self.check(&written)?, self.check(&changed)?);
 
             // The event loop may be too busy to reply, so it comes first. None of the later steps can fail.
-            let applied = clients.context.loop_handle.change(SettingsUpdate {
+            let applied = clients.server.loop_handle.change(SettingsUpdate {
                 replica: of_replica(&new),
                 purge_every: new.storage.purge_interval,
                 snapshots_kept: new.storage.snapshots_kept,
@@ -209,8 +209,8 @@ impl RuntimeConfig {
     fn apply_to_components(&self, clients: &ClientPort, new: &Config) {
         (self.set_level)(new.log.level);
         clients.update(&new.connections);
-        clients.context.four_letter.update(new);
-        clients.context.slow_sync.store(new.storage.sync_warning.0, Relaxed);
+        clients.server.four_letter.update(new);
+        clients.server.slow_sync.store(new.storage.sync_warning.0, Relaxed);
     }
 
     fn check(&self, written: &RawConfig) -> Result<Config, String> {

@@ -24,6 +24,7 @@ use super::access::{Access, Caller};
 use super::commands::authorization::check_administrator;
 use super::commands::inspection::current_zxid;
 use super::http::{AdminContext, Refusal, read_body, started};
+use crate::handle::ServerHandle;
 use crate::net::client::port::ClientPort;
 use crate::report::fence;
 use quorate_api::tenant::TenantsReport;
@@ -45,12 +46,14 @@ pub(super) async fn answer(
     caller: Caller,
 ) -> Result<Value, Refusal> {
     let clients = started(context)?;
-    if !fence::is_enabled(&clients.context.service) {
+    if !fence::is_enabled(&clients.server.service) {
         return Err(conflict("tenants are off; set quorate.tenants=true on every member, and restart them"));
     }
 
     let access = Access::for_caller(caller, context.scope, request.headers(), context.token.as_deref());
-    if let Err((status, error)) = check_administrator(access, request.headers(), caller.address, &clients) {
+    if let Err((status, error)) =
+        check_administrator(access, request.headers(), caller.address, &clients.server)
+    {
         if let Some(suppressed) = context.tls.admin.record_rejection() {
             warn!(from = %caller.address, name = "tenants", error, suppressed, "admin command refused");
         }
@@ -68,7 +71,7 @@ pub(super) async fn answer(
     let body = read_body(context, request, BODY_BYTES_MAX).await?;
     let order = parse(&body).map_err(|error| invalid(format!("invalid request body: {error}")))?;
     if let Order::Change(change) = &order {
-        check_writers(&change.spec.writers, &clients.context.service.settings.schemes)?;
+        check_writers(&change.spec.writers, &clients.server.service.settings.schemes)?;
     }
     let planner = Planner::new(&name, order, clients.context.limits.frame_bytes_max as usize)?;
 
@@ -98,7 +101,7 @@ async fn list(context: &AdminContext, clients: &ClientPort) -> Result<Value, Ref
     }
     current_zxid(clients).await.map_err(|error| unavailable(error.to_string()))?;
 
-    let (service, now) = (Arc::clone(&clients.context.service), (clients.context.now)());
+    let (service, now) = (Arc::clone(&clients.server.service), (clients.server.now)());
     let tenants = tokio::task::spawn_blocking(move || service.tenant_reports(now)).await;
     Ok(json!(TenantsReport {
         tenants: tenants.map_err(|error| unavailable(error.to_string()))?,
@@ -108,7 +111,7 @@ async fn list(context: &AdminContext, clients: &ClientPort) -> Result<Value, Ref
 
 async fn execute(planner: Planner, clients: &Arc<ClientPort>) -> Result<(), Refusal> {
     let mut session = SuperSession::open(clients).await?;
-    let outcome = take_steps(planner, &mut session, clients).await;
+    let outcome = take_steps(planner, &mut session, &clients.server).await;
     session.close().await;
     outcome
 }
@@ -116,12 +119,12 @@ async fn execute(planner: Planner, clients: &Arc<ClientPort>) -> Result<(), Refu
 async fn take_steps(
     mut planner: Planner,
     session: &mut SuperSession,
-    clients: &ClientPort,
+    server: &ServerHandle,
 ) -> Result<(), Refusal> {
     let mut conflicts = 0;
     while conflicts < CONFLICTS_MAX {
         session.sync().await?;
-        let step = clients.context.service.tree.read(|tree| planner.next_step(tree))?;
+        let step = server.service.tree.read(|tree| planner.next_step(tree))?;
         let outcome = match &step {
             Step::SealParent => session.seal_parent().await?,
             Step::Prepare(writes) | Step::Finish(writes) => session.multi(writes).await?,

@@ -29,8 +29,8 @@ impl ClientPort {
     /// Accepts on this listener until the token is cancelled.
     pub fn listen(self: &Arc<Self>, listener: TcpListener, port: ClientListener, stop: CancellationToken) {
         let clients = Arc::clone(self);
-        self.context.tasks.spawn(async move {
-            let log_error = |error| clients.context.tls.clients.log_accept_error("client", &error);
+        self.server.tasks.spawn(async move {
+            let log_error = |error| clients.server.tls.clients.log_accept_error("client", &error);
             while let Some((stream, from)) = incoming::accept(&listener, &stop, log_error).await {
                 clients.accept_connection(stream, from, port);
             }
@@ -52,10 +52,10 @@ impl ClientPort {
         };
 
         // Even `super` must have one of the required schemes. Every connection has `ip`.
-        let required = self.context.service.settings.schemes.required.iter().filter(|scheme| *scheme != "ip");
+        let required = self.server.service.settings.schemes.required.iter().filter(|scheme| *scheme != "ip");
         let identities =
             required.map(|scheme| Id::new(scheme, "super")).chain([Id::new("super", "")]).collect();
-        self.context.tasks.spawn(connection::run(Box::new(served), identities, self.admit_own(address)));
+        self.server.tasks.spawn(connection::run(Box::new(served), identities, self.admit_own(address)));
         Ok(own)
     }
 
@@ -66,12 +66,12 @@ impl ClientPort {
         from: SocketAddr,
         port: ClientListener,
     ) {
-        let context = &self.context;
+        let (server, context) = (&self.server, &self.context);
         let admitted = match self.admit(from) {
             Ok(admitted) => admitted,
             Err(LimitReached { key, max }) => {
-                context.stats.connections_rejected.add(1);
-                if let Some(suppressed) = context.tls.clients.record_rejection() {
+                server.stats.connections_rejected.add(1);
+                if let Some(suppressed) = server.tls.clients.record_rejection() {
                     warn!(%from, suppressed, "connection rejected: limit {key}={max} reached");
                 }
                 return;
@@ -82,13 +82,13 @@ impl ClientPort {
 
         // Read for each connection, since a reload may change what the standard port accepts.
         let accepts = match port {
-            ClientListener::Standard => context.tls.clients.security().accepts,
+            ClientListener::Standard => server.tls.clients.security().accepts,
             ClientListener::Secure => AcceptedTls::Tls,
         };
 
         // The first connections share the workers of the event loop, which saves two wake-ups per request.
         if let Some(place) = context.workers.take_place() {
-            context.tasks.spawn(async move {
+            server.tasks.spawn(async move {
                 serve(stream, accepts, admitted).await;
                 drop(place);
             });
@@ -103,8 +103,8 @@ impl ClientPort {
             TcpStream::from_std(stream)
         });
         match stream {
-            Ok(stream) => drop(context.tasks.spawn_on(serve(stream, accepts, admitted), pool)),
-            Err(error) => context.tls.clients.log_accept_error("client", &error),
+            Ok(stream) => drop(server.tasks.spawn_on(serve(stream, accepts, admitted), pool)),
+            Err(error) => server.tls.clients.log_accept_error("client", &error),
         }
     }
 }
@@ -133,12 +133,12 @@ pub enum ClientListener {
 /// Serves a connection after its TLS handshake, if the client starts one.
 async fn encrypt(stream: TcpStream, accepts: AcceptedTls, admitted: ConnectionGuard) {
     let clients = Arc::clone(&admitted.clients);
-    let context = &clients.context;
+    let (server, context) = (&clients.server, &clients.context);
     let limit = context.limits.sessionless_timeout.as_duration();
     drop(stream.set_nodelay(true)); // a closed socket fails in the handshake
 
     // Boxed, since the task of a connection is as large as the largest future that it awaits.
-    let handshake = Box::pin(timeout(limit, context.tls.clients.accept(stream, accepts)));
+    let handshake = Box::pin(timeout(limit, server.tls.clients.accept(stream, accepts)));
     let address = admitted.entry.from;
     let accepted = tokio::select! {
         () = admitted.entry.abort.cancelled() => return,
@@ -150,8 +150,8 @@ async fn encrypt(stream: TcpStream, accepts: AcceptedTls, admitted: ConnectionGu
     match accepted.and_then(|accepted| identified(accepted, &admitted)) {
         Ok((accepted, identities)) => connection::run(accepted.stream, identities, admitted).await,
         Err(error) => {
-            context.stats.handshakes_failed.add(1);
-            context.tls.clients.log_rejection("client", address, &error);
+            server.stats.handshakes_failed.add(1);
+            server.tls.clients.log_rejection("client", address, &error);
         }
     }
 }

@@ -70,13 +70,13 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         read = timeout(sessionless_timeout, read_up_to(&mut stream, &mut bytes, 4)) => read,
     };
     let Ok(read) = read else {
-        clients.context.stats.sessionless_expired.add(1);
+        clients.server.stats.sessionless_expired.add(1);
         return;
     };
     let (Ok(()), Some(&first)) = (read, bytes.first_chunk()) else { return };
 
     if first[0] == HANDSHAKE {
-        clients.context.tls.clients.log_rejection(
+        clients.server.tls.clients.log_rejection(
             "client",
             admitted.entry.from,
             &"the client started a TLS handshake, which this port does not accept",
@@ -91,19 +91,19 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
 
     // Four-letter words get a reply in every state. A session is refused unless this server serves, and its client then
     // tries another server.
-    let is_admitted = clients.is_serving() && clients.admits_clients().await;
+    let is_admitted = clients.is_serving() && clients.server.admits_clients().await;
     if !is_admitted || clients.is_draining() || clients.is_reading_stopped() {
-        clients.context.stats.closed_not_serving.add(1);
+        clients.server.stats.closed_not_serving.add(1);
         return;
     }
 
     // The identities in the certificate count from the first request.
-    let now = (clients.context.clock)();
+    let now = (clients.server.clock)();
     let mut conn =
-        ConnectionCore::new(now, admitted.id, admitted.entry.from.ip(), Arc::clone(&clients.context.service))
+        ConnectionCore::new(now, admitted.id, admitted.entry.from.ip(), Arc::clone(&clients.server.service))
             .with_transport(transport_of(&mut stream, &clients));
     if let Err(error) = conn.add_auth(proven) {
-        clients.context.tls.clients.log_rejection("client", admitted.entry.from, &error);
+        clients.server.tls.clients.log_rejection("client", admitted.entry.from, &error);
         conn.on_disconnect(now);
         return;
     }
@@ -127,7 +127,7 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
     };
 
     // However the connection has ended, its watches and its share of the limits must be released.
-    let now = (clients.context.clock)();
+    let now = (clients.server.clock)();
     if let Some(login) = connection.conn.take_revoked_login() {
         lock(&clients.revoked_sessions).insert(now, login);
     }
@@ -149,7 +149,7 @@ fn transport_of(stream: &mut AnyStream, clients: &ClientPort) -> Transport {
         return Transport::Plain;
     }
     Transport::Tls {
-        has_tls_client_port: clients.context.tls.clients.security().accepts != AcceptedTls::Plain,
+        has_tls_client_port: clients.server.tls.clients.security().accepts != AcceptedTls::Plain,
     }
 }
 
@@ -207,7 +207,7 @@ impl Connection {
             if (self.input.may_have_frames && wants_frames) || self.conn.has_ready_reads() {
                 if turn_started.get_or_insert_with(Instant::now).elapsed() >= TURN {
                     // The client's pings may be behind a long read.
-                    self.conn.on_activity((clients.context.clock)());
+                    self.conn.on_activity((clients.server.clock)());
                     yield_now().await;
                     turn_started = None;
                 }
@@ -228,19 +228,19 @@ impl Connection {
                 () = entry.mailbox.recv_all(&mut batch) => {
                     if wants_frames && !is_shrunk {
                         let count = self.input.try_read(&mut self.stream).await;
-                        clients.context.stats.bytes_received.add(count as u64);
+                        clients.server.stats.bytes_received.add(count as u64);
                     }
                     self.input.on_loop_message();
                 }
                 read = self.input.read(&mut self.stream), if wants_frames => {
                     let Ok(count @ 1..) = read else { return CloseMode::Immediate };
-                    clients.context.stats.bytes_received.add(count as u64);
+                    clients.server.stats.bytes_received.add(count as u64);
                     entry.mailbox.try_recv_all(&mut batch);
                 }
                 () = self.reservation.acquire(), if self.reservation.is_queued() => self.input.enlarge(),
                 // Inside a block, so that the timer is made only when it is needed.
                 () = async { sleep(pause.unwrap_or_default()).await }, if pause.is_some() => {
-                    self.on_tick((clients.context.clock)());
+                    self.on_tick((clients.server.clock)());
                 }
                 () = &mut idle_check, if !is_shrunk => {
                     idle_check.as_mut().reset(tokio::time::Instant::now() + IDLE_CHECK_INTERVAL);
@@ -292,7 +292,7 @@ impl Connection {
     /// Returns how long the connection may wait for the client and for the event loop, or `None` without a limit.
     fn next_tick(&self, clients: &ClientPort) -> Option<Duration> {
         // Rounded up to the clock's next millisecond.
-        let until = |at: Millis| (at.since((clients.context.clock)()) + Millis(1)).as_duration();
+        let until = |at: Millis| (at.since((clients.server.clock)()) + Millis(1)).as_duration();
         let deadline = self.conn.deadline().map(until);
         let is_throttled = self.requests.are_throttled() || self.reservation.is_queued();
         let capacity_check = is_throttled.then(|| clients.gate.stall());
@@ -303,7 +303,7 @@ impl Connection {
 
     /// Decodes frames and handles their requests.
     fn take_frames(&mut self, clients: &ClientPort) -> Result<(), FrameError> {
-        let now = (clients.context.clock)();
+        let now = (clients.server.clock)();
         self.update_tap(now, clients);
         let bytes_max = self.conn.frame_bytes_max().unwrap_or(clients.context.limits.frame_bytes_max);
         let mut frames = FrameIter::new(&mut self.input.bytes, clients, bytes_max, &mut self.requests.share);
@@ -322,7 +322,7 @@ impl Connection {
         if count > 0 {
             self.reservation.on_frame();
             self.input.on_frame();
-            clients.context.stats.packets_received.add(count);
+            clients.server.stats.packets_received.add(count);
             self.admitted.entry.received.fetch_add(count, Relaxed);
         }
         Ok(())
@@ -346,7 +346,7 @@ impl Connection {
 
         // The lease is checked last: after the reads, and after the wait for the event loop's inbox, which may have
         // been long. Otherwise a paused server could send data that is out of date.
-        let answered_at = (clients.context.clock)();
+        let answered_at = (clients.server.clock)();
         if !self.conn.check_lease(answered_at) {
             return Err(CloseMode::Immediate);
         }
@@ -357,8 +357,8 @@ impl Connection {
             return Ok(());
         }
 
-        clients.context.stats.response_bytes.add(bytes.len() as u64);
-        note_sizes(bytes.frames().map(|(size, _)| size), &clients.context.stats.response_sizes);
+        clients.server.stats.response_bytes.add(bytes.len() as u64);
+        note_sizes(bytes.frames().map(|(size, _)| size), &clients.server.stats.response_sizes);
 
         let started = Instant::now();
         self.update_tap(answered_at, clients);
@@ -381,7 +381,7 @@ impl Connection {
             Box::pin(self.write(&bytes, bytes.parts().map(IoSlice::new).collect(), clients)).await
         };
 
-        clients.context.stats.stage_reply.observe(started.elapsed());
+        clients.server.stats.stage_reply.observe(started.elapsed());
         written.map_err(|_| {
             debug!(from = %self.admitted.entry.from, "closing client connection: write failed");
             CloseMode::Immediate
@@ -397,7 +397,7 @@ impl Connection {
         clients: &ClientPort,
     ) -> io::Result<()> {
         // The replies to pending requests will wait, too.
-        let service = &clients.context.service;
+        let service = &clients.server.service;
         let _unsent = service.unsent.hold(replies.own.bytes.capacity() + self.conn.pending_bytes());
         let outdated_bytes = clients.context.backpressure.shares.outdated_replies as u64;
         let mut shared = HeldParts::new(&clients.shared_parts);
@@ -450,8 +450,8 @@ impl Connection {
     /// later.
     async fn on_early_read(&mut self, count: usize, clients: &ClientPort) -> io::Result<()> {
         self.input.on_read(count);
-        clients.context.stats.bytes_received.add(count as u64);
-        self.conn.on_activity((clients.context.clock)());
+        clients.server.stats.bytes_received.add(count as u64);
+        self.conn.on_activity((clients.server.clock)());
         for event in self.conn.take_events() {
             clients.context.inbox.send(event).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
         }

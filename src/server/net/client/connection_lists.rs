@@ -84,14 +84,14 @@ pub fn watched_by_session(
     clients: &ClientPort,
     audience: Audience,
 ) -> Result<BTreeMap<SessionId, Vec<Arc<str>>>, ListTooLong> {
-    let watches = &clients.context.service.watches;
+    let watches = &clients.server.service.watches;
     let (mut listed, mut capacity) = (BTreeMap::new(), LISTED_MAX);
     for (conn, entry) in clients.entries() {
         let Some(session) = entry.connection_stats.activity().session() else { continue };
         // One path above the limit is enough to notice that the list is too long.
         let mut paths = watches.data_paths(conn, capacity + 1);
         capacity = capacity.checked_sub(paths.len()).ok_or(ListTooLong)?;
-        paths.retain(|path| audience.can_see(path, &clients.context.service));
+        paths.retain(|path| audience.can_see(path, &clients.server.service));
         if !paths.is_empty() {
             listed.insert(session, paths);
         }
@@ -118,7 +118,7 @@ pub fn ephemerals(
     clients: &ClientPort,
     audience: Audience,
 ) -> Result<BTreeMap<SessionId, Vec<String>>, ListTooLong> {
-    let service = &clients.context.service;
+    let service = &clients.server.service;
     let mut listed: BTreeMap<SessionId, Vec<String>> = service.tree.read(|tree| {
         let owners: Vec<(SessionId, usize)> = tree.ephemeral_owners().collect();
         if owners.iter().map(|(_, count)| count).sum::<usize>() > LISTED_MAX {
@@ -146,12 +146,12 @@ pub fn plain_counts(clients: &ClientPort) -> (usize, usize) {
 pub fn figures(clients: &ClientPort) -> ClientPortMetrics<'_> {
     let (remote, local) = plain_counts(clients);
     ClientPortMetrics {
-        stats: &clients.context.stats,
-        service: &clients.context.service,
+        stats: &clients.server.stats,
+        service: &clients.server.service,
         connections: clients.count(),
         remote,
         local,
         drop_probability: clients.drop_probability(),
-        tls: &clients.context.tls,
+        tls: &clients.server.tls,
     }
 }

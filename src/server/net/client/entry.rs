@@ -15,7 +15,7 @@ use tracing::warn;
 
 use super::connection_stats::ConnectionStats;
 use super::mailbox::{Mailbox, MailboxFull};
-use super::port::ClientPortContext;
+use crate::handle::ServerHandle;
 use crate::net::lock;
 use quorate_core::replica::event::{CloseMode, ConnectionMessage};
 
@@ -41,16 +41,16 @@ pub struct ConnectionEntry {
 }
 
 impl ConnectionEntry {
-    pub(super) fn new(from: SocketAddr, context: &ClientPortContext) -> ConnectionEntry {
+    pub(super) fn new(from: SocketAddr, server: &ServerHandle) -> ConnectionEntry {
         ConnectionEntry {
             from,
             mailbox: Mailbox::default(),
-            abort: context.stop.child_token(),
+            abort: server.stop.child_token(),
             has_certificate: AtomicBool::new(false),
             received: AtomicU64::new(0),
             sent: AtomicU64::new(0),
             queued: AtomicU32::new(0),
-            connection_stats: ConnectionStats::new((context.now)()),
+            connection_stats: ConnectionStats::new((server.now)()),
             client: Mutex::default(),
             sasl_users: Mutex::default(),
         }
@@ -62,8 +62,8 @@ impl ConnectionEntry {
     }
 
     /// Puts a message into the mailbox. Returns whether the connection's task must be woken.
-    pub(super) fn deliver(&self, message: ConnectionMessage, context: &ClientPortContext) -> bool {
-        let stats = &context.stats;
+    pub(super) fn deliver(&self, message: ConnectionMessage, server: &ServerHandle) -> bool {
+        let stats = &server.stats;
         // An immediate close bypasses the mailbox, which a stuck connection would not read.
         if let ConnectionMessage::Close(CloseMode::Immediate) = message {
             stats.connections_dropped.add(1);
@@ -72,12 +72,12 @@ impl ConnectionEntry {
         }
 
         // A last resort. Reading stops much earlier, but by estimates of the replies, which may be too low.
-        let bytes_max = context.service.settings.backlog_bytes_max().saturating_mul(4);
+        let bytes_max = server.service.settings.backlog_bytes_max().saturating_mul(4);
         match self.mailbox.push(message, bytes_max) {
             Ok(must_wake) => must_wake,
             Err(MailboxFull { reply_bytes }) => {
                 if !self.abort.is_cancelled() {
-                    if let Some(suppressed) = context.tls.clients.record_rejection() {
+                    if let Some(suppressed) = server.tls.clients.record_rejection() {
                         warn!(from = %self.from, reply_bytes, suppressed, "closing slow client: reply queue full; raise quorate.clientOutstandingInKb");
                     }
                     stats.connections_dropped.add(1);

@@ -94,7 +94,7 @@ impl FourLetterWord {
 
 /// Returns the reply to a word and its argument.
 pub async fn answer(word: FourLetterWord, argument: &[u8], clients: &ClientPort) -> String {
-    if !clients.context.four_letter.allows(word.name()) {
+    if !clients.server.four_letter.allows(word.name()) {
         return format!("{} is not executed because it is not in the whitelist.\n", word.name());
     }
 
@@ -104,22 +104,22 @@ pub async fn answer(word: FourLetterWord, argument: &[u8], clients: &ClientPort)
             let lines = environment().into_iter().map(|(key, value)| format!("{key}={value}\n"));
             format!("Environment:\n{}", lines.collect::<String>())
         }
-        FourLetterWord::Gtmk => clients.trace_mask.load(Relaxed).to_string(),
+        FourLetterWord::Gtmk => clients.server.trace_mask.load(Relaxed).to_string(),
         FourLetterWord::Stmk => {
             let Some(mask) = argument.first_chunk() else { return String::new() };
             let mask = i64::from_be_bytes(*mask);
-            clients.trace_mask.store(mask, Relaxed);
+            clients.server.trace_mask.store(mask, Relaxed);
             mask.to_string()
         }
         FourLetterWord::TelnetClose => String::new(),
         FourLetterWord::Memb => {
-            let Some(report) = clients.context.loop_handle.status().await else { return String::new() };
+            let Some(report) = clients.server.loop_handle.status().await else { return String::new() };
             let mut document = member_report(&report, clients);
             document.connections = document.connections.saturating_sub(1); // this one
             format!("{}\n", json!(document))
         }
         serving_word => {
-            let report = clients.context.loop_handle.status().await;
+            let report = clients.server.loop_handle.status().await;
 
             // Without a leader ZooKeeper's texts differ: `isro` replies `null`, and `hash` omits the line break.
             match report.filter(|report| report.is_serving() || report.replica.is_read_only) {
@@ -134,25 +134,25 @@ pub async fn answer(word: FourLetterWord, argument: &[u8], clients: &ClientPort)
 
 /// Returns the reply to a word that only a serving server supports.
 async fn answer_serving(word: FourLetterWord, report: &StatusReport, clients: &ClientPort) -> String {
-    let context = &clients.context;
+    let server = &clients.server;
     let list = |listed: Result<String, ListTooLong>| listed.unwrap_or_else(|error| error.to_string()) + "\n";
     match word {
-        FourLetterWord::Conf => context.four_letter.conf(report),
+        FourLetterWord::Conf => server.four_letter.conf(report),
         FourLetterWord::Cons => format!("{}\n", listing::connections(clients, Detail::Full)),
         FourLetterWord::Crst => {
             clients.reset_connections();
             "Connection stats reset.\n".to_owned()
         }
         FourLetterWord::Dirs => {
-            let [data, log] = context.four_letter.dir_sizes();
+            let [data, log] = server.four_letter.dir_sizes();
             format!("datadir_size: {data}\nlogdir_size: {log}\n")
         }
-        FourLetterWord::Dump => listing::dump(clients, context.loop_handle.expiries().await, (context.now)()),
+        FourLetterWord::Dump => listing::dump(clients, server.loop_handle.expiries().await, (server.now)()),
         FourLetterWord::Hash => hash(report),
         FourLetterWord::Isro => if report.replica.is_read_only { "ro" } else { "rw" }.to_owned(),
         FourLetterWord::Mntr => mntr(report, clients),
         FourLetterWord::Srst => {
-            clients.reset_stats(report);
+            clients.server.reset_stats(report);
             "Server stats reset.\n".to_owned()
         }
         FourLetterWord::Srvr => head(report) + &figures(report, clients),
@@ -163,7 +163,7 @@ async fn answer_serving(word: FourLetterWord, report: &StatusReport, clients: &C
         FourLetterWord::Wchc => list(listing::watches_by_session(clients)),
         FourLetterWord::Wchp => list(listing::watches_by_path(clients)),
         FourLetterWord::Wchs => {
-            let WatchSummary { connections, paths, watches } = context.service.watches.summary();
+            let WatchSummary { connections, paths, watches } = server.service.watches.summary();
             format!("{connections} connections watching {paths} paths\nTotal watches:{watches}\n")
         }
         FourLetterWord::Ruok
@@ -186,7 +186,7 @@ fn head(report: &StatusReport) -> String {
 
 /// Returns the statistics that `srvr` and `stat` have in common.
 fn figures(report: &StatusReport, clients: &ClientPort) -> String {
-    let stats = &clients.context.stats;
+    let stats = &clients.server.stats;
     let mut text = format!(
         "Latency min/avg/max: {}/{}/{}\nReceived: {}\nSent: {}\nConnections: {}\nOutstanding: {}\n\
          Zxid: {}\nMode: {}\nNode count: {}\n",

@@ -50,14 +50,14 @@ impl<'a> FrameIter<'a> {
 
     /// Removes the next frame, and takes its length from the budget. Returns `None` if it is incomplete.
     fn take(&mut self) -> Result<Option<Bytes>, FrameError> {
-        let ClientPort { context, gate, .. } = self.clients;
+        let ClientPort { server, gate, .. } = self.clients;
         let frame = frame::next_frame(self.bytes, self.frame_bytes_max)?;
         match &frame {
-            Some(frame) => gate.acquire_large(self.share, frame.len(), &context.stats)?,
+            Some(frame) => gate.acquire_large(self.share, frame.len(), &server.stats)?,
             None => {
                 // A frame over the budget is refused as soon as its length has arrived.
                 let length = self.bytes.first_chunk().map_or(0, |length| i32::from_be_bytes(*length));
-                gate.check_large(usize::try_from(length).unwrap_or(0), &context.stats)?;
+                gate.check_large(usize::try_from(length).unwrap_or(0), &server.stats)?;
             }
         }
         Ok(frame)

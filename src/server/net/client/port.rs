@@ -7,23 +7,20 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quorate_api::inspection::Client;
-use quorate_datadir::past::Reach;
-use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::entry::ConnectionEntry;
-use super::four_letter::config::FourLetterConfig;
 use super::revoked_sessions::RevokedSessions;
 use super::traffic::TrafficProbes;
 use crate::config::{ConnectionSettings, X509};
+use crate::handle::ServerHandle;
 use crate::limits::backpressure::Backpressure;
 use crate::limits::leaks::SessionRefusals;
 use crate::limits::request_budget::RequestBudget;
@@ -32,62 +29,28 @@ use crate::limits::shared_parts::SharedParts;
 use crate::limits::token_bucket::{SessionRequest, TokenBucket};
 use crate::monitors::session_recorder::SessionRecorder;
 use crate::net::lock;
-use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
-use crate::report::stats::ServerStats;
-use crate::report::status_report::{Admission, LoopHandle, SourceFindings, StatusReport};
-use quorate_base::{ConnId, Millis, Now, SessionId, Zxid};
-use quorate_core::replica::ServerContext;
+use quorate_base::{ConnId, SessionId, Zxid};
 use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
-use quorate_core::tree::LostAclWarning;
-use quorate_core::tree::near_limits::NearLimit;
 
-/// ZooKeeper's mask at the start: client requests, server packets, sessions, warnings.
-const TRACE_MASK: i64 = 306;
-/// How long a connection waits for the first check of a standby's source.
-const ADMISSION_WAIT: Duration = Duration::from_secs(5);
-
-/// Settings, clocks and queues that every connection needs.
+/// The settings and queues that only connections need.
 pub struct ClientPortContext {
     pub limits: ConnectionSettings,
     /// Maximum number of connections, by the system's limit of open files.
     pub clients_max: u32,
     /// Whether new sessions are global or local.
     pub new_sessions: SessionRequest,
-    /// `fsync.warningthresholdms`, in ms, which can change at runtime.
-    pub slow_sync: Arc<AtomicU64>,
-    /// The tree, the watches and the settings of connections.
-    pub service: Arc<ServerContext>,
-    pub tls: ServerTls,
     /// How a client's certificate becomes an identity.
     pub x509: X509,
     pub inbox: mpsc::Sender<Event>,
     pub backpressure: Arc<Backpressure>,
-    pub stats: Arc<ServerStats>,
-    /// The allowed four-letter words, and the texts of the configuration.
-    pub four_letter: FourLetterConfig,
-    /// Sends requests to the event loop, for four-letter words and the admin port.
-    pub loop_handle: LoopHandle,
-    /// The monotonic clock.
-    pub clock: fn() -> Millis,
-    /// The monotonic and the wall clock, for times in replies.
-    pub now: fn() -> Now,
     pub workers: Workers,
-    /// The tasks that the shutdown waits for.
-    pub tasks: TaskTracker,
-    /// Cancelled at shutdown.
-    pub stop: CancellationToken,
 }
 
 /// The client port: its connections and the limits that they share.
 pub struct ClientPort {
+    pub server: Arc<ServerHandle>,
     pub context: ClientPortContext,
-    /// The last checks of the ensemble that this server follows or has followed.
-    pub source: watch::Sender<SourceFindings>,
-    /// The result of the last scan for nodes that approach a limit.
-    pub near_limits: watch::Sender<Vec<NearLimit>>,
-    /// The result of the last scan for nodes whose ACL is lost.
-    pub lost_acls: watch::Sender<Option<LostAclWarning>>,
     pub(super) request_budget: RequestBudget,
     pub(super) shared_parts: SharedParts,
     pub(crate) refusals: SessionRefusals,
@@ -110,12 +73,6 @@ pub struct ClientPort {
     /// When the first event since the event loop's last iteration was queued, in microseconds since `created`; 0 for
     /// none.
     queue_mark: AtomicU64,
-    /// The mask of ZooKeeper's trace log. There is no such log here, but clients can read back the mask that they set.
-    pub trace_mask: AtomicI64,
-    /// Until when a purge spares the files for a backup of the past, in ms of the monotonic clock.
-    pub history_needed_until: AtomicU64,
-    /// The oldest moment whose tree can be built; `None` if it is unknown.
-    pub history_reach: Mutex<Option<Reach>>,
     connections: Mutex<HashMap<ConnId, Arc<ConnectionEntry>>>,
     per_address: Mutex<HashMap<IpAddr, u32>>,
 }
@@ -130,10 +87,10 @@ pub enum Delivery {
 
 impl ClientPort {
     /// Creates a port without a listener.
-    pub fn new(context: ClientPortContext) -> Arc<ClientPort> {
-        context.service.is_audited.store(context.limits.audit, Relaxed); // also set at runtime
-        context.service.unsent.set_budget(context.backpressure.shares.replies);
-        let now = (context.clock)();
+    pub fn new(server: Arc<ServerHandle>, context: ClientPortContext) -> Arc<ClientPort> {
+        server.service.is_audited.store(context.limits.audit, Relaxed); // also set at runtime
+        server.service.unsent.set_budget(context.backpressure.shares.replies);
+        let now = (server.clock)();
 
         Arc::new(ClientPort {
             per_address_max: AtomicU32::new(context.limits.per_address_max),
@@ -141,10 +98,8 @@ impl ClientPort {
             throttle: Mutex::new(TokenBucket::new(context.limits.throttle, now, now.0)),
             request_budget: RequestBudget::new(context.backpressure.shares.requests),
             gate: RequestThrottler::new(context.limits.requests),
+            server,
             context,
-            source: watch::Sender::default(),
-            lost_acls: watch::Sender::default(),
-            near_limits: watch::Sender::default(),
             shared_parts: SharedParts::default(),
             refusals: SessionRefusals::default(),
             revoked_sessions: Mutex::default(),
@@ -157,9 +112,6 @@ impl ClientPort {
             next: AtomicU64::new(1),
             created: Instant::now(),
             queue_mark: AtomicU64::new(0),
-            history_needed_until: AtomicU64::new(0),
-            history_reach: Mutex::default(),
-            trace_mask: AtomicI64::new(TRACE_MASK),
             connections: Mutex::default(),
             per_address: Mutex::default(),
         })
@@ -172,7 +124,7 @@ impl ClientPort {
         let connections = lock(&self.connections);
         let mut send = |conn: ConnId, message: ConnectionMessage| {
             if let Some(entry) = connections.get(&conn)
-                && entry.deliver(message, &self.context)
+                && entry.deliver(message, &self.server)
             {
                 wakes.push(Arc::clone(entry));
             }
@@ -211,8 +163,8 @@ impl ClientPort {
         self.is_draining.store(true, Relaxed);
         if let Some(span) = return_after {
             let clients = Arc::clone(self);
-            self.context.tasks.spawn(async move {
-                let is_over = clients.context.stop.run_until_cancelled(sleep(span)).await.is_some();
+            self.server.tasks.spawn(async move {
+                let is_over = clients.server.stop.run_until_cancelled(sleep(span)).await.is_some();
                 if is_over && clients.drains.load(Relaxed) == number {
                     info!("no restart after the drain; accepting clients again");
                     clients.is_draining.store(false, Relaxed);
@@ -222,13 +174,13 @@ impl ClientPort {
 
         // Closing one by one spreads the clients' reconnects over time.
         let clients = Arc::clone(self);
-        self.context.tasks.spawn(async move {
+        self.server.tasks.spawn(async move {
             let entries: Vec<Arc<ConnectionEntry>> = lock(&clients.connections).values().cloned().collect();
             let pause = duration / u32::try_from(entries.len().max(1)).unwrap_or(u32::MAX);
             for entry in entries {
                 entry.abort.cancel();
                 tokio::select! {
-                    () = clients.context.stop.cancelled() => return,
+                    () = clients.server.stop.cancelled() => return,
                     () = sleep(pause) => {}
                 }
             }
@@ -241,7 +193,7 @@ impl ClientPort {
         self.total_max.store(settings.total_max, Relaxed);
         lock(&self.throttle).set(settings.throttle);
         self.gate.set(settings.requests);
-        self.context.service.is_audited.store(settings.audit, Relaxed);
+        self.server.service.is_audited.store(settings.audit, Relaxed);
     }
 
     /// Returns the probability that a connect request is refused, from 0 to 1.
@@ -251,7 +203,7 @@ impl ClientPort {
 
     /// Returns whether the audit log is enabled.
     pub fn is_audited(&self) -> bool {
-        self.context.service.is_audited.load(Relaxed)
+        self.server.service.is_audited.load(Relaxed)
     }
 
     /// Returns whether one more client may open or continue a session.
@@ -261,8 +213,8 @@ impl ClientPort {
             _ => SessionRequest::Renewed,
         };
         let mut throttle = lock(&self.throttle);
-        let is_admitted = throttle.take((self.context.clock)(), request);
-        self.context.stats.token_deficit.observe(throttle.deficit());
+        let is_admitted = throttle.take((self.server.clock)(), request);
+        self.server.stats.token_deficit.observe(throttle.deficit());
         is_admitted
     }
 
@@ -331,7 +283,7 @@ impl ClientPort {
 
     fn deliver_to_all(&self, message: &ConnectionMessage) {
         for entry in lock(&self.connections).values() {
-            if entry.deliver(message.clone(), &self.context) {
+            if entry.deliver(message.clone(), &self.server) {
                 entry.mailbox.wake();
             }
         }
@@ -339,7 +291,7 @@ impl ClientPort {
 
     /// Logs why a client's connection is closed, unless other rejections were logged shortly before.
     pub(super) fn log_invalid_request(&self, address: SocketAddr, error: &dyn std::fmt::Display) {
-        if let Some(suppressed) = self.context.tls.clients.record_rejection() {
+        if let Some(suppressed) = self.server.tls.clients.record_rejection() {
             warn!(from = %address, %error, suppressed, "closing client connection: invalid request");
         }
     }
@@ -351,18 +303,6 @@ impl ClientPort {
 
     pub fn is_serving(&self) -> bool {
         self.is_serving.load(Relaxed)
-    }
-
-    /// Returns whether the source of a standby allows clients here. Waits for its first check.
-    pub async fn admits_clients(&self) -> bool {
-        if self.source.borrow().admission == Admission::Pending {
-            let mut findings = self.source.subscribe();
-            let checked = findings.wait_for(|findings| findings.admission != Admission::Pending);
-
-            // Boxed, since the task of a connection is as large as the largest future that it awaits.
-            drop(Box::pin(timeout(ADMISSION_WAIT, checked)).await);
-        }
-        matches!(self.source.borrow().admission, Admission::Open | Admission::Unchecked)
     }
 
     /// Returns every connection, in the order of their ids.
@@ -377,19 +317,8 @@ impl ClientPort {
     pub(super) fn publish_client(&self, entry: &ConnectionEntry, client: Client) {
         let client = Arc::new(client);
         if lock(&entry.client).replace(Arc::clone(&client)).is_none_or(|known| known != client) {
-            self.recorder.enqueue((self.context.now)(), &client);
+            self.recorder.enqueue((self.server.now)(), &client);
         }
-    }
-
-    /// Resets the statistics of the whole server.
-    pub fn reset_stats(&self, report: &StatusReport) {
-        for (_, traffic) in report.learners() {
-            traffic.queue_sizes.reset();
-            traffic.queue_times.reset();
-        }
-        self.context.stats.reset();
-        self.context.service.meters.reset();
-        self.context.service.watches.meters().reset();
     }
 
     /// Resets the statistics of every connection.
@@ -438,7 +367,7 @@ impl ClientPort {
 
     fn register(self: &Arc<Self>, address: SocketAddr) -> ConnectionGuard {
         let id = ConnId(self.next.fetch_add(1, Relaxed));
-        let entry = Arc::new(ConnectionEntry::new(address, &self.context));
+        let entry = Arc::new(ConnectionEntry::new(address, &self.server));
 
         lock(&self.connections).insert(id, Arc::clone(&entry));
         ConnectionGuard { id, entry, clients: Arc::clone(self) }

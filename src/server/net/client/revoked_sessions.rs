@@ -49,8 +49,8 @@ impl RevokedSessions {
 impl ClientPort {
     /// Returns whether a revoked login keeps a session from resuming here. Once it has expired, its client must learn that.
     pub(super) fn is_revoked(&self, session: SessionId) -> bool {
-        let service = &self.context.service;
-        let credential = lock(&self.revoked_sessions).credential_of((self.context.clock)(), session);
+        let service = &self.server.service;
+        let credential = lock(&self.revoked_sessions).credential_of((self.server.clock)(), session);
         let Some((credential, sasl)) = credential.zip(service.settings.sasl.as_ref()) else { return false };
         sasl.mechanism.check_credential(&credential) == CredentialState::Revoked
             && service.tree.read(|tree| tree.sessions().contains_key(&session))

@@ -108,7 +108,7 @@ impl TrafficProbes {
 
 /// Adds the watches of each client to a sample. Of the clients without traffic, those with the most watches are added.
 pub fn add_watches(sample: &mut TrafficSample, clients: &ClientPort) {
-    let watches = &clients.context.service.watches;
+    let watches = &clients.server.service.watches;
     let mut holders: HashMap<String, (Arc<Client>, u64)> = HashMap::new();
     for (conn, entry) in clients.entries() {
         if let (count @ 1.., Some(client)) = (watches.usage(conn).count, entry.client()) {

@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde_json::{Map, Value, json};
 
 use super::parameter;
+use crate::handle::ServerHandle;
 use crate::net::client::connection_lists::{self, ConnectionInfo, Detail};
 use crate::net::client::connection_stats::ConnectionKind;
 use crate::net::client::four_letter::config::FourLetterConfig;
@@ -44,11 +45,11 @@ pub(super) fn initial_configuration(report: &StatusReport, written: &[(String, S
     json!({"initial_configuration": is_alone.then_some(text)})
 }
 
-pub(super) fn set_trace_mask(clients: &ClientPort, query: Option<&str>) -> CommandResult {
+pub(super) fn set_trace_mask(server: &ServerHandle, query: Option<&str>) -> CommandResult {
     let usage = "setTraceMask requires long traceMask argument";
     let mask = parameter(query, "traceMask").ok_or(usage)?;
     let number: i64 = mask.parse().map_err(|_| format!("{usage}, got {mask}"))?;
-    clients.trace_mask.store(number, Relaxed);
+    server.trace_mask.store(number, Relaxed);
     Ok(json!({"tracemask": number}))
 }
 
@@ -190,9 +191,9 @@ fn sizes([last, min, max]: [i64; 3]) -> Value {
 }
 
 pub(super) fn server_stats(report: &StatusReport, clients: &ClientPort) -> Value {
-    let context = &clients.context;
-    let stats = &context.stats;
-    let [data, log] = context.four_letter.dir_sizes();
+    let server = &clients.server;
+    let stats = &server.stats;
+    let [data, log] = server.four_letter.dir_sizes();
     let (remote, local) = connection_lists::plain_counts(clients);
     let responses = sizes(stats.response_sizes.all());
 
@@ -215,7 +216,7 @@ pub(super) fn server_stats(report: &StatusReport, clients: &ClientPort) -> Value
             "last_processed_zxid": report.replica.last_processed.0,
             "num_alive_client_connections": clients.count(),
             "uptime": report.status_age.0,
-            "auth_failed_count": context.service.meters.auth_failures.count(),
+            "auth_failed_count": server.service.meters.auth_failures.count(),
             "non_mtlsremote_conn_count": remote,
             "non_mtlslocal_conn_count": local,
         },
@@ -259,8 +260,8 @@ pub(super) fn voting_view(report: &StatusReport) -> Value {
     json!({ "current_config": voters })
 }
 
-pub(super) fn watch_summary(clients: &ClientPort) -> Value {
-    let WatchSummary { connections, paths, watches } = clients.context.service.watches.summary();
+pub(super) fn watch_summary(server: &ServerHandle) -> Value {
+    let WatchSummary { connections, paths, watches } = server.service.watches.summary();
     json!({"num_connections": connections, "num_paths": paths, "num_total_watches": watches})
 }
 

@@ -25,6 +25,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use super::{CommandRequest, Commands, HttpResponse, NOT_SERVING, refused, success};
+use crate::handle::ServerHandle;
 use crate::net::admin::access::Access;
 use crate::net::client::port::ClientPort;
 use crate::net::dial::human_duration;
@@ -95,8 +96,8 @@ impl Commands {
         let Some(clients) = clients else {
             return refused(StatusCode::OK, name, NOT_SERVING);
         };
-        if let Err((status, error)) = authorize(&command, &clients) {
-            return refuse(&command, (status, error), &clients);
+        if let Err((status, error)) = authorize(&command, &clients.server) {
+            return refuse(&command, (status, error), &clients.server);
         }
 
         // A standby is promoted also when it has lost its source, and does not serve.
@@ -109,8 +110,8 @@ impl Commands {
         }
 
         match name {
-            "snapshot" => self.snapshot(request.uri().query(), access, &clients).await,
-            "restore" => self.restore(request.into_body(), &clients).await,
+            "snapshot" => self.snapshot(request.uri().query(), access, &clients.server).await,
+            "restore" => self.restore(request.into_body(), &clients.server).await,
             "close_sessions" => {
                 super::close_sessions::answer(request.uri().query(), command.from, &clients).await
             }
@@ -123,8 +124,8 @@ impl Commands {
         }
     }
 
-    async fn snapshot(&self, query: Option<&str>, access: Access, clients: &ClientPort) -> HttpResponse {
-        let stats = &clients.context.stats;
+    async fn snapshot(&self, query: Option<&str>, access: Access, server: &ServerHandle) -> HttpResponse {
+        let stats = &server.stats;
         let Some(limit) = &self.limits.snapshot else {
             return switched_off("snapshot", "admin.snapshot.enabled");
         };
@@ -132,12 +133,12 @@ impl Commands {
         // The limit does not apply to a caller with a token: a scheduled backup must neither fail because of a recent
         // snapshot, nor block the next one.
         let is_limited = !matches!(access, Access::Backup | Access::Full) && self.limits.interval > Millis(0);
-        if is_limited && limit.record((clients.context.clock)()).is_none() {
+        if is_limited && limit.record((server.clock)()).is_none() {
             stats.snapshots_limited.add(1);
             return self.limits.rate_limited("snapshot");
         }
 
-        match super::snapshot_transfer::snapshot(clients, query).await {
+        match super::snapshot_transfer::snapshot(server, query).await {
             Ok(answer) => answer,
             Err(error) => {
                 warn!(error, "snapshot command failed");
@@ -147,14 +148,14 @@ impl Commands {
         }
     }
 
-    async fn restore(&self, body: Incoming, clients: &ClientPort) -> HttpResponse {
-        let stats = &clients.context.stats;
+    async fn restore(&self, body: Incoming, server: &ServerHandle) -> HttpResponse {
+        let stats = &server.stats;
         let Some(limit) = &self.limits.restore else {
             return switched_off("restore", "admin.restore.enabled");
         };
 
         // A request without a body shows whether a restore would be accepted, and uses up no permit.
-        let now = (clients.context.clock)();
+        let now = (server.clock)();
         let is_permitted = if body.is_end_stream() { limit.is_due(now) } else { limit.record(now).is_some() };
         if !is_permitted && self.limits.interval > Millis(0) {
             stats.restores_limited.add(1);
@@ -166,7 +167,7 @@ impl Commands {
         }
 
         let started = Instant::now();
-        match super::snapshot_transfer::restore(body, clients, self.read_snapshot).await {
+        match super::snapshot_transfer::restore(body, server, self.read_snapshot).await {
             Ok(last) => {
                 stats.restore_time.observe(Millis::from(started.elapsed()).0);
                 success("restore", json!({"last_zxid": last.0}))
@@ -185,28 +186,28 @@ impl Commands {
 pub(super) fn check_word(
     command: &CommandRequest<'_>,
     word: &str,
-    clients: &ClientPort,
+    server: &ServerHandle,
 ) -> Option<HttpResponse> {
     // The caller chooses the path of these two, so even their numbers would show what is behind a fence.
-    let has_tenants = fence::is_enabled(&clients.context.service);
+    let has_tenants = fence::is_enabled(&server.service);
     if has_tenants && ["traffic", "watchers"].contains(&command.name) {
-        return authorize(command, clients).err().map(|refusal| refuse(command, refusal, clients));
+        return authorize(command, server).err().map(|refusal| refuse(command, refusal, server));
     }
 
-    if (command.access == Access::Local && !has_tenants) || clients.context.four_letter.allows(word) {
+    if (command.access == Access::Local && !has_tenants) || server.four_letter.allows(word) {
         return None;
     }
-    let (status, error) = authorize(command, clients).err()?;
+    let (status, error) = authorize(command, server).err()?;
     let error = format!("{error}. Or allow {word} in 4lw.commands.whitelist");
-    Some(refuse(command, (status, &error), clients))
+    Some(refuse(command, (status, &error), server))
 }
 
 fn refuse(
     command: &CommandRequest<'_>,
     (status, error): (StatusCode, &str),
-    clients: &ClientPort,
+    server: &ServerHandle,
 ) -> HttpResponse {
-    if let Some(suppressed) = clients.context.tls.admin.record_rejection() {
+    if let Some(suppressed) = server.tls.admin.record_rejection() {
         warn!(from = %command.from, name = command.name, error, suppressed, "admin command refused");
     }
     refused(status, command.name, error)
@@ -217,12 +218,12 @@ pub(in crate::net::admin) fn check_administrator(
     access: Access,
     headers: &HeaderMap,
     from: IpAddr,
-    clients: &ClientPort,
+    server: &ServerHandle,
 ) -> Result<(), Refusal> {
     if access == Access::Full {
         return Ok(());
     }
-    match authenticate(headers, from, clients) {
+    match authenticate(headers, from, server) {
         Some(identities) if identities.iter().any(|id| id.scheme == "super") => Ok(()),
         Some(_) => Err((StatusCode::FORBIDDEN, NO_ADMINISTRATOR)),
         None => Err((StatusCode::UNAUTHORIZED, NO_ADMINISTRATOR)),
@@ -235,30 +236,30 @@ pub(in crate::net::admin) fn audience(
     from: IpAddr,
     clients: &ClientPort,
 ) -> Audience {
-    check_administrator(access, headers, from, clients)
+    check_administrator(access, headers, from, &clients.server)
         .map_or(Audience::Everybody, |()| Audience::Administrator)
 }
 
 /// Returns the identities in `Authorization: SCHEME CREDENTIAL`, which is checked like a client's `addauth`.
-fn authenticate(headers: &HeaderMap, from: IpAddr, clients: &ClientPort) -> Option<Vec<Id>> {
+fn authenticate(headers: &HeaderMap, from: IpAddr, server: &ServerHandle) -> Option<Vec<Id>> {
     let header = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, credential) = match header.split_once(' ') {
         Some((scheme, credential)) => (scheme, Some(credential.as_bytes())),
         None => (header, None),
     };
-    clients.context.service.settings.schemes.authenticate(Some(scheme), credential, from).ok()
+    server.service.settings.schemes.authenticate(Some(scheme), credential, from).ok()
 }
 
 /// Checks that the caller has all permissions on the root. The error is the refusal.
-fn authorize(command: &CommandRequest<'_>, clients: &ClientPort) -> Result<(), Refusal> {
-    let (service, headers) = (&clients.context.service, command.request.headers());
+fn authorize(command: &CommandRequest<'_>, server: &ServerHandle) -> Result<(), Refusal> {
+    let (service, headers) = (&server.service, command.request.headers());
 
     // A local caller gets ZooKeeper's texts. Any other one gets a text that explains the stricter rules.
     let (missing, not_authenticated, not_authorized) = match command.access {
         Access::Full => return Ok(()),
         Access::Backup if command.name == "snapshot" => return Ok(()),
         access if fence::is_enabled(service) => {
-            return check_administrator(access, headers, command.from, clients);
+            return check_administrator(access, headers, command.from, server);
         }
         Access::Local => ("Auth info is missing for the command", "Not authenticated", "Not authorized"),
         Access::Backup | Access::Remote => (NO_USER, NO_USER, NO_USER),
@@ -268,7 +269,7 @@ fn authorize(command: &CommandRequest<'_>, clients: &ClientPort) -> Result<(), R
         return Err((StatusCode::UNAUTHORIZED, missing));
     }
     let identities =
-        authenticate(headers, command.from, clients).ok_or((StatusCode::UNAUTHORIZED, not_authenticated))?;
+        authenticate(headers, command.from, server).ok_or((StatusCode::UNAUTHORIZED, not_authenticated))?;
 
     // The user `super` always passes. So does a local caller, if the ACL of `/` grants everything to its address or to
     // everybody.

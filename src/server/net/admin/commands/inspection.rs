@@ -21,9 +21,10 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::{HttpResponse, parameter, refused, snapshot_transfer, success};
+use crate::handle::ServerHandle;
 use crate::monitors::session_recorder;
 use crate::net::client::entry::ConnectionEntry;
-use crate::net::client::port::{ClientPort, ClientPortContext};
+use crate::net::client::port::ClientPort;
 use crate::net::client::traffic::add_watches;
 use quorate_base::{ConnId, ServerId, SessionId, Zxid};
 use quorate_core::proto::request::WatcherKind;
@@ -63,8 +64,8 @@ impl Parameters<'_> {
 }
 
 /// Keeps the files until a client has read `bytes` at 1 MB/s, and has had a minute to request the next file.
-fn keep_history(clients: &ClientPort, bytes: u64) {
-    clients.history_needed_until.fetch_max(crate::clock::mono().0 + bytes / 1_000 + 60_000, Relaxed);
+fn keep_history(server: &ServerHandle, bytes: u64) {
+    server.history_needed_until.fetch_max(crate::clock::mono().0 + bytes / 1_000 + 60_000, Relaxed);
 }
 
 impl Inspection {
@@ -81,7 +82,7 @@ impl Inspection {
     ) -> HttpResponse {
         let parameters = Parameters(query);
         let reply = match name {
-            "history_file" => self.file(parameters, clients),
+            "history_file" => self.file(parameters, &clients.server),
             _ => self
                 .result(name, parameters, clients)
                 .await
@@ -121,7 +122,7 @@ impl Inspection {
                 self.read(move |files| Ok(json!(files.changes(&query, Some(applied))?))).await
             }
             "history_files" => {
-                keep_history(clients, 0);
+                keep_history(&clients.server, 0);
                 let (moment, applied) = (parameters.required::<Moment>("at")?, current_zxid(clients).await?);
                 let top = parameters.optional("path")?.unwrap_or_else(|| "/".to_owned());
                 let caller_ms = parameters.optional("now")?;
@@ -150,19 +151,19 @@ impl Inspection {
     }
 
     /// Replies with the first bytes of a snapshot or log.
-    fn file(&self, parameters: Parameters<'_>, clients: &ClientPort) -> Outcome<HttpResponse> {
+    fn file(&self, parameters: Parameters<'_>, server: &ServerHandle) -> Outcome<HttpResponse> {
         let (name, files) = (parameters.required::<String>("name")?, self.files.files()?);
         let file = std::fs::File::open(
             files.find(&name).ok_or("no such snapshot or log; it may have been purged")?,
         )?;
         let bytes = file.metadata()?.len().min(parameters.required("bytes")?);
-        keep_history(clients, bytes);
-        Ok(snapshot_transfer::stream(file, bytes, clients))
+        keep_history(server, bytes);
+        Ok(snapshot_transfer::stream(file, bytes, server))
     }
 
     /// Returns the sessions of the ensemble, and the local ones of this server.
     fn sessions(&self, clients: &ClientPort) -> Vec<Session> {
-        let tree = &clients.context.service.tree;
+        let tree = &clients.server.service.tree;
         let absent = |(id, timeout_ms): (&SessionId, &i32)| Session {
             id: id.0,
             member: Session::NO_MEMBER.to_owned(),
@@ -172,8 +173,10 @@ impl Inspection {
 
         // Every global session is in the tree. A connection to this server replaces its entry by one with the details.
         let all = tree.read(|tree| tree.sessions().clone());
-        let connected =
-            clients.entries().into_iter().filter_map(|(conn, entry)| self.session(conn, &entry, clients));
+        let connected = clients
+            .entries()
+            .into_iter()
+            .filter_map(|(conn, entry)| self.session(conn, &entry, &clients.server));
         let mut sessions: BTreeMap<i64, Session> =
             all.iter().map(absent).chain(connected).map(|session| (session.id, session)).collect();
 
@@ -183,7 +186,7 @@ impl Inspection {
         sessions.into_values().collect()
     }
 
-    fn session(&self, conn: ConnId, entry: &ConnectionEntry, clients: &ClientPort) -> Option<Session> {
+    fn session(&self, conn: ConnId, entry: &ConnectionEntry, server: &ServerHandle) -> Option<Session> {
         let client = entry.client()?;
         Some(Session {
             id: client.session,
@@ -194,13 +197,13 @@ impl Inspection {
             connected_ms: Some(entry.connection_stats.accepted_at.wall_ms),
             requests: entry.received.load(Relaxed),
             ephemerals: 0,
-            watches: Some(clients.context.service.watches.usage(conn).count),
+            watches: Some(server.service.watches.usage(conn).count),
         })
     }
 
     /// Returns the sessions that watch `path`, directly or by a recursive watch on an ancestor.
     fn watchers(&self, path: &str, clients: &ClientPort) -> Vec<Session> {
-        let watches = &clients.context.service.watches;
+        let watches = &clients.server.service.watches;
         let ancestors: Vec<&str> = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]).collect();
         let watching = clients.entries().into_iter().filter(|(conn, _)| {
             watches.watcher(*conn).is_some_and(|watcher| {
@@ -210,13 +213,13 @@ impl Inspection {
                         .any(|above| watches.has(&watcher, above, WatcherKind::PersistentRecursive))
             })
         });
-        watching.filter_map(|(conn, entry)| self.session(conn, &entry, clients)).collect()
+        watching.filter_map(|(conn, entry)| self.session(conn, &entry, &clients.server)).collect()
     }
 }
 
 /// Waits until the tree has every txn that is committed by now, and returns its last one.
 pub(in crate::net::admin) async fn current_zxid(clients: &ClientPort) -> Outcome<Zxid> {
-    let ClientPortContext { service, inbox, clock, .. } = &clients.context;
+    let (ServerHandle { service, clock, .. }, inbox) = (&*clients.server, &clients.context.inbox);
     let asked = clock();
 
     // A lease that is renewed after this moment proves that the tree has every earlier commit.
@@ -234,7 +237,7 @@ pub(in crate::net::admin) async fn current_zxid(clients: &ClientPort) -> Outcome
 async fn traffic(parameters: Parameters<'_>, clients: &ClientPort) -> Outcome<Value> {
     let below = parameters.optional("below")?.unwrap_or_else(|| "/".to_owned());
     let interval = Duration::from_millis(parameters.optional("ms")?.unwrap_or(SAMPLE_MS).min(SAMPLE_MS_MAX));
-    let sample = clients.traffic.sample(below, (clients.context.clock)(), interval).await;
+    let sample = clients.traffic.sample(below, (clients.server.clock)(), interval).await;
     let mut sample = sample.ok_or("too many concurrent traffic samples on this server; try again later")?;
     add_watches(&mut sample, clients);
     Ok(json!(sample))

@@ -18,6 +18,7 @@ use tracing::info;
 use super::answers::CommandResult;
 use super::{HttpResponse, NOT_SERVING, parameter, refused, success};
 use crate::config::{Config, ServerMode};
+use crate::handle::ServerHandle;
 use crate::net::client::port::ClientPort;
 use crate::report::status_report::StatusReport;
 use crate::source::probe::{SourceState, connect, in_parallel, source_membership, state_of, states_of};
@@ -104,7 +105,7 @@ fn sessions(clients: &ClientPort) -> (BTreeSet<SessionId>, Vec<SessionId>) {
     let connected: BTreeSet<SessionId> = activities.filter_map(|activity| activity.session()).collect();
     let is_elsewhere = |session: &SessionId| !connected.contains(session);
     let elsewhere = clients
-        .context
+        .server
         .service
         .tree
         .read(|tree| tree.sessions().keys().copied().filter(is_elsewhere).collect());
@@ -144,8 +145,8 @@ pub(super) async fn promote(query: Option<&str>, clients: &ClientPort) -> HttpRe
         let abandons_clients = parameter(query, "abandon") == Some("true");
         checked = match step {
             PromotionStep::Announce(_) if !abandons_clients => wait_for_source_clients(clients).await,
-            PromotionStep::Force if !abandons_clients => check_source_is_lost(clients).await,
-            PromotionStep::Join => check_election_ports(clients).await,
+            PromotionStep::Force if !abandons_clients => check_source_is_lost(&clients.server).await,
+            PromotionStep::Join => check_election_ports(&clients.server).await,
             PromotionStep::Announce(_) | PromotionStep::Force | PromotionStep::Follow => Ok(()),
         };
     }
@@ -159,7 +160,7 @@ pub(super) async fn promote(query: Option<&str>, clients: &ClientPort) -> HttpRe
     }
 
     info!(step = logged, "step of a promotion requested");
-    match clients.context.loop_handle.promote(step).await {
+    match clients.server.loop_handle.promote(step).await {
         Some(Ok(_)) => success(name, json!({})),
         Some(Err(error)) => refused(StatusCode::CONFLICT, name, &error),
         None => refused(StatusCode::OK, name, NOT_SERVING),
@@ -169,7 +170,7 @@ pub(super) async fn promote(query: Option<&str>, clients: &ClientPort) -> HttpRe
 async fn wait_for_conditions(step: &PromotionStep, clients: &ClientPort) -> Result<(), String> {
     let deadline = Instant::now() + CONDITIONS_WAIT;
     loop {
-        let report = clients.context.loop_handle.status().await.ok_or(NOT_SERVING)?;
+        let report = clients.server.loop_handle.status().await.ok_or(NOT_SERVING)?;
         let standby = report.replica.zab.standby.as_ref().ok_or(PromotionError::NoStandby.to_string())?;
         let checked = match step {
             PromotionStep::Announce(_) => check_in_sync(&report, clients),
@@ -230,7 +231,7 @@ fn check_force(report: &StatusReport, standby: &StandbyStatus) -> Result<(), Str
 async fn wait_for_source_clients(clients: &ClientPort) -> Result<(), String> {
     let deadline = Instant::now() + CONDITIONS_WAIT;
     while !sessions(clients).1.is_empty() {
-        let Some(address) = source_with_clients(clients).await else { break };
+        let Some(address) = source_with_clients(&clients.server).await else { break };
         if Instant::now() >= deadline {
             return Err(format!(
                 "the followed ensemble still has clients at {address}: move them, or add --abandon-clients"
@@ -242,10 +243,10 @@ async fn wait_for_source_clients(clients: &ClientPort) -> Result<(), String> {
 }
 
 /// Returns a server of the source that has connections besides that of this query.
-async fn source_with_clients(clients: &ClientPort) -> Option<Address> {
+async fn source_with_clients(server: &ServerHandle) -> Option<Address> {
     // Servers with connections are queried again, one by one: several addresses may lead to one server, which would
     // count the parallel queries as clients.
-    for (address, state) in states_of(&clients.context.four_letter.source_clients()).await {
+    for (address, state) in states_of(&server.four_letter.source_clients()).await {
         if state.has_clients() && state_of(&address).await.has_clients() {
             return Some(address);
         }
@@ -254,8 +255,8 @@ async fn source_with_clients(clients: &ClientPort) -> Option<Address> {
 }
 
 /// Checks that this standby reaches an election port of the source, which it needs only once it has joined.
-async fn check_election_ports(clients: &ClientPort) -> Result<(), String> {
-    let ports: Vec<Address> = source_membership(clients).voters().flat_map(Member::election).collect();
+async fn check_election_ports(server: &ServerHandle) -> Result<(), String> {
+    let ports: Vec<Address> = source_membership(server).voters().flat_map(Member::election).collect();
     let reached = in_parallel(&ports, |address| async move { connect(&address).await.is_some() }).await;
     match ports.first() {
         Some(port) if !reached.contains(&true) => {
@@ -265,8 +266,8 @@ async fn check_election_ports(clients: &ClientPort) -> Result<(), String> {
     }
 }
 
-async fn check_source_is_lost(clients: &ClientPort) -> Result<(), String> {
-    let states = states_of(&clients.context.four_letter.source_clients()).await;
+async fn check_source_is_lost(server: &ServerHandle) -> Result<(), String> {
+    let states = states_of(&server.four_letter.source_clients()).await;
     for (address, state) in states {
         let activity = match state {
             SourceState::Serving(_) => "serves",

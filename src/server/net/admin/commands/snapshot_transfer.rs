@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::{HttpBody, HttpResponse, ReadSnapshot, parameter, success};
-use crate::net::client::port::ClientPort;
+use crate::handle::ServerHandle;
 use crate::report::status_report::SnapshotContent;
 use quorate_api::report::{LINEAGE_HEADER, STANDBY_RESTORE};
 use quorate_base::Zxid;
@@ -45,8 +45,8 @@ const ON_A_MEMBER: &str = "a single member cannot be restored, since the ensembl
 
 /// Writes a snapshot and replies with it, or without it if the query has `streaming=false`. The error says why it could
 /// not be written or read.
-pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Result<HttpResponse, String> {
-    let handle = &clients.context.loop_handle;
+pub(super) async fn snapshot(server: &ServerHandle, query: Option<&str>) -> Result<HttpResponse, String> {
+    let handle = &server.loop_handle;
 
     // The reply names the snapshot's history, so that must be the same before and after the write.
     let history = async || handle.status().await.map(|report| report.replica.zab.lineage);
@@ -60,10 +60,10 @@ pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Resul
     let (mut answer, bytes) = match written.content {
         SnapshotContent::File(file) => {
             let bytes = file.metadata().map_err(|error| format!("read the snapshot: {error}"))?.len();
-            (if is_streamed { stream(file, bytes, clients) } else { success("snapshot", json!({})) }, bytes)
+            (if is_streamed { stream(file, bytes, server) } else { success("snapshot", json!({})) }, bytes)
         }
         SnapshotContent::Unwritten(image, _) if is_streamed => {
-            stream_image(image, clients).await.map_err(|error| error.to_string())?
+            stream_image(image, server).await.map_err(|error| error.to_string())?
         }
         SnapshotContent::Unwritten(_, error) => return Err(error),
     };
@@ -81,11 +81,11 @@ pub(super) async fn snapshot(clients: &ClientPort, query: Option<&str>) -> Resul
 /// durable. The error says why the snapshot is refused.
 pub(super) async fn restore(
     body: Incoming,
-    clients: &ClientPort,
+    server: &ServerHandle,
     read: ReadSnapshot,
 ) -> Result<Zxid, String> {
     // Refuse before the upload, which may be large.
-    let report = clients.context.loop_handle.status().await.ok_or("event loop is not responding")?;
+    let report = server.loop_handle.status().await.ok_or("event loop is not responding")?;
     if report.replica.zab.standby.is_some() {
         return Err(STANDBY_RESTORE.to_owned());
     }
@@ -96,8 +96,7 @@ pub(super) async fn restore(
     let content = receive(body).await?;
     let read = tokio::task::spawn_blocking(move || read(&content)).await;
     let (last, body) = read.map_err(|error| error.to_string())??;
-    let zxid =
-        clients.context.loop_handle.restore(last, body).await.ok_or("event loop is not responding")??;
+    let zxid = server.loop_handle.restore(last, body).await.ok_or("event loop is not responding")??;
     info!(%last, %zxid, "snapshot restored by command");
     Ok(last)
 }
@@ -116,14 +115,14 @@ async fn receive(mut body: Incoming) -> Result<Bytes, String> {
 }
 
 /// Returns a reply whose body is the first `bytes` of a file.
-pub(super) fn stream(file: File, bytes: u64, clients: &ClientPort) -> HttpResponse {
+pub(super) fn stream(file: File, bytes: u64, server: &ServerHandle) -> HttpResponse {
     let (chunks, payload) = HttpBody::streamed(bytes);
-    clients.context.tasks.spawn(send(file.take(bytes), chunks));
+    server.tasks.spawn(send(file.take(bytes), chunks));
     binary_response(payload)
 }
 
 /// Returns a reply whose body is the snapshot of `image`, and its size. The size comes first, so the tree is encoded twice.
-async fn stream_image(image: TreeSnapshot, clients: &ClientPort) -> io::Result<(HttpResponse, u64)> {
+async fn stream_image(image: TreeSnapshot, server: &ServerHandle) -> io::Result<(HttpResponse, u64)> {
     let encode = move |chunks| {
         let out = ChunkWriter { chunks, bytes: 0 };
         encode_snapshot(out, image.zxid(), image.digest(), |out| image.write_body(out)).map(|out| out.bytes)
@@ -135,7 +134,7 @@ async fn stream_image(image: TreeSnapshot, clients: &ClientPort) -> io::Result<(
     // The thread has no timer. It ends when the task that forwards its chunks does.
     let ((chunks, payload), (sender, mut encoded)) = (HttpBody::streamed(bytes), mpsc::channel(1));
     tokio::task::spawn_blocking(move || encode(Some(sender)));
-    clients.context.tasks.spawn(async move {
+    server.tasks.spawn(async move {
         while let Some(chunk) = encoded.recv().await {
             let Ok(Ok(())) = timeout(TAKE_WAIT, chunks.send(chunk)).await else { return };
         }

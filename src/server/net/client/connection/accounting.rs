@@ -47,8 +47,8 @@ impl Connection {
         }
 
         self.cork.on_loop_message();
-        let (now, at) = ((clients.context.clock)(), Instant::now());
-        let stats = &clients.context.stats;
+        let (now, at) = ((clients.server.clock)(), Instant::now());
+        let stats = &clients.server.stats;
         let mut latency = Latency::default();
         let mut replies = 0;
 
@@ -132,7 +132,7 @@ impl Connection {
 
     /// Counts watch events and replies to reads, which do not pass through the event loop.
     pub(super) fn record_reads(&mut self, now: Millis, clients: &ClientPort) {
-        let stats = &clients.context.stats;
+        let stats = &clients.server.stats;
         let events = self.conn.take_event_count();
         if events > 0 {
             stats.packets_sent.add(events);

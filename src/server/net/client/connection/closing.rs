@@ -34,13 +34,13 @@ pub(super) async fn answer_word(
     let clients = Arc::clone(&admitted.clients);
     let abort = admitted.entry.abort.clone();
 
-    clients.context.stats.packets_received.add(1);
-    clients.context.stats.bytes_received.add(4);
+    clients.server.stats.packets_received.add(1);
+    clients.server.stats.bytes_received.add(4);
     admitted.entry.received.fetch_add(1, Relaxed);
     admitted.entry.connection_stats.on_word();
 
     // Only `stmk` has an argument.
-    let length = 4 + word.argument_bytes(&clients.context.four_letter);
+    let length = 4 + word.argument_bytes(&clients.server.four_letter);
     let read = tokio::select! {
         () = abort.cancelled() => return,
         read = timeout(LINGER_TIMEOUT, read_up_to(&mut stream, &mut bytes, length)) => read,
@@ -51,7 +51,7 @@ pub(super) async fn answer_word(
 
     // Released before the write, so that a slow reader does not count against the connection limits.
     drop(admitted);
-    clients.context.stats.packets_sent.add(1);
+    clients.server.stats.packets_sent.add(1);
     tokio::select! {
         () = abort.cancelled() => {}
         () = lingering_close(stream, answer.as_bytes()) => {}

@@ -71,7 +71,7 @@ impl LoopRequests {
         admitted: &ConnectionGuard,
     ) -> Result<(), CloseMode> {
         let clients = &admitted.clients;
-        let stats = &clients.context.stats;
+        let stats = &clients.server.stats;
         conn.move_events(&mut self.events);
 
         // Once a request is throttled, later ones queue behind it, even if the limit has been lifted.
@@ -134,7 +134,7 @@ impl LoopRequests {
         now: Instant,
         admitted: &ConnectionGuard,
     ) -> Result<(), CloseMode> {
-        let (gate, stats) = (&admitted.clients.gate, &admitted.clients.context.stats);
+        let (gate, stats) = (&admitted.clients.gate, &admitted.clients.server.stats);
         let session_timeout = session.map_or(Duration::MAX, |session| session.timeout.as_duration());
 
         // Every request joins the queue, so that none overtakes an earlier one.
@@ -244,7 +244,7 @@ impl LoopRequests {
 
         // In portions, so that a client with many watches does not keep the worker from other tasks.
         let Some(mut watches) = watches else { return };
-        while admitted.clients.context.service.watches.remove_portion(&mut watches) {
+        while admitted.clients.server.service.watches.remove_portion(&mut watches) {
             yield_now().await;
         }
     }

@@ -10,6 +10,7 @@ use tokio_util::task::TaskTracker;
 
 use super::*;
 use crate::config::{self, ConnectionSettings, HostInputs, RawConfig, X509};
+use crate::handle::{Findings, ServerHandle};
 use crate::limits::token_bucket::SessionRequest;
 use crate::net::client::four_letter::config::FourLetterConfig;
 use crate::net::client::port::{ClientPortContext, Delivery};
@@ -64,25 +65,31 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         rejections: LogThrottle::default(),
     };
     let ((inbox, events), (questions, _)) = (mpsc::channel(64), mpsc::channel(1));
-    let clients = ClientPort::new(ClientPortContext {
+    let server = ServerHandle {
+        service: Arc::new(service),
+        loop_handle: LoopHandle::new(questions),
+        stats: Arc::new(ServerStats::default()),
+        findings: Findings::default(),
+        tls: ServerTls::plain(),
+        four_letter: FourLetterConfig::new(&config),
+        slow_sync: Arc::new(AtomicU64::new(0)),
+        trace_mask: 0.into(),
+        history_needed_until: 0.into(),
+        clock: || Millis(0),
+        now,
+        tasks: TaskTracker::new(),
+        stop: CancellationToken::new(),
+    };
+    let context = ClientPortContext {
         clients_max: 0,
         limits: config.connections.clone(),
         new_sessions: SessionRequest::Global,
-        slow_sync: Arc::new(AtomicU64::new(0)),
-        service: Arc::new(service),
-        tls: ServerTls::plain(),
         x509: X509::default(),
         inbox,
         backpressure: Arc::default(),
-        stats: Arc::new(ServerStats::default()),
-        four_letter: FourLetterConfig::new(&config),
-        loop_handle: LoopHandle::new(questions),
-        clock: || Millis(0),
-        now,
         workers: Workers::new(tokio::runtime::Handle::current()),
-        tasks: TaskTracker::new(),
-        stop: CancellationToken::new(),
-    });
+    };
+    let clients = ClientPort::new(Arc::new(server), context);
     clients.serve();
     (clients, events)
 }
@@ -91,7 +98,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
 fn accept(clients: &Arc<ClientPort>, stream: AnyStream) {
     let from = stream.socket().peer_addr().expect("the connection is open");
     let Ok(admitted) = clients.admit(from) else { panic!("there is no limit") };
-    clients.context.tasks.spawn(run(stream, Vec::new(), admitted));
+    clients.server.tasks.spawn(run(stream, Vec::new(), admitted));
 }
 
 async fn send(client: &mut AnyStream, frame: &Bytes) {

@@ -70,7 +70,7 @@ pub fn dump(clients: &ClientPort, expiries: Option<Expiries>, now: Now) -> Strin
             text.push_str(&expiry_sets("Session", sets.collect(), now));
         }
         None => {
-            let sessions = clients.context.service.tree.read(|tree| tree.sessions().clone());
+            let sessions = clients.server.service.tree.read(|tree| tree.sessions().clone());
             writeln!(text, "Global Sessions({}):", sessions.len()).expect(TAKES);
             for (session, timeout) in sessions {
                 writeln!(text, "0x{:x}\t{timeout}ms", session.0).expect(TAKES);
