@@ -6,7 +6,7 @@
 //! * blanks, empty parts and a `/` at the end are ignored, as by ZooKeeper's Java client;
 //! * there is at least one address.
 //!
-//! See also: resolving names (`tools::status::query`), connecting (`transport`).
+//! See also: resolving names (`tools::discovery::query`), connecting (`transport`).
 
 use std::fmt;
 

@@ -9,7 +9,7 @@ use quorate_base::Address;
 use quorate_client::transport::Transport;
 
 use crate::admin_port::{AdminPort, Login};
-use crate::status::query::AdminPortChoice;
+use crate::discovery::query::AdminPortChoice;
 
 /// The default of `admin.commandURL`.
 const COMMAND_URL: &str = "/commands";

@@ -21,8 +21,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use crate::admin_address::{AdminAddress, Scheme};
+use crate::discovery::loopback;
 use crate::recovery::RunningMember;
-use crate::status::loopback;
 use quorate_api::http::{self, AnyStream, Reply};
 use quorate_api::refusal::KnownRefusal;
 use quorate_api::report::{LINEAGE_HEADER, MemberDocument};

@@ -17,6 +17,8 @@ pub mod admin_address;
 pub mod admin_port;
 #[cfg(feature = "network")]
 pub mod backup;
+#[cfg(feature = "network")]
+pub mod discovery;
 pub mod environment;
 #[cfg(feature = "network")]
 pub mod inspection;

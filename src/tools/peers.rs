@@ -4,15 +4,15 @@
 //! * a server that does not reply is printed, and stops no command. One that demands TLS has replied;
 //! * asking changes nothing.
 //!
-//! See also: finding them (`status::members`), the commands (`recovery`, `backup::restore`).
+//! See also: finding them (`discovery`), the commands (`recovery`, `backup::restore`).
 
 use anyhow::{bail, ensure};
 use quorate_base::{Address, EnsembleConfig, ServerId};
 
+use crate::discovery::query::{AdminPortChoice, ask};
+use crate::discovery::survey::{all_of, ask_members};
 use crate::environment::Console;
 use crate::recovery::RunningMember;
-use crate::status::members::{all_of, ask_members};
-use crate::status::query::{AdminPortChoice, ask};
 use quorate_api::server_info::{ServerReply, UnavailableReason};
 use quorate_client::transport::Transport;
 

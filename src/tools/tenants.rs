@@ -22,9 +22,9 @@ use tokio::time::timeout;
 
 use crate::admin_address::Admin;
 use crate::admin_port::AdminPort;
+use crate::discovery::survey::survey;
 use crate::inspection::{Members, Replies};
 use crate::status::isolation::Isolation;
-use crate::status::members::survey;
 use crate::status::overview::EnsembleOverview;
 use quorate_api::server_info::ServerInfo;
 

@@ -15,10 +15,10 @@ use quorate_server::config_pointer::ConfigSource;
 use quorate_server::recovery::read_member;
 use quorate_tools::admin_address::Admin;
 use quorate_tools::admin_port::Login;
+use quorate_tools::discovery::query::AdminPortChoice;
 use quorate_tools::environment::Console;
 use quorate_tools::peers::KnownPeers;
 use quorate_tools::recovery::recover;
-use quorate_tools::status::query::AdminPortChoice;
 use serde_json::json;
 
 use super::data_dirs::OutputFormat;

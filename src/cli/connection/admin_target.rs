@@ -12,7 +12,7 @@ use quorate_base::Address;
 use quorate_client::transport::Transport;
 use quorate_tools::admin_address::{Admin, AdminAddress, Scheme};
 use quorate_tools::admin_port::AdminPort;
-use quorate_tools::status::query::{AdminPortChoice, USUAL_PORT, ask};
+use quorate_tools::discovery::query::{AdminPortChoice, USUAL_PORT, ask};
 
 use crate::connection::contexts::NO_CONTEXT;
 use crate::connection::{ConnectionArgs, Endpoint};

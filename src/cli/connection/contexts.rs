@@ -15,7 +15,7 @@ use anyhow::{Context as _, bail, ensure};
 use quorate_base::Address;
 use quorate_tools::admin_address::{Admin, Scheme};
 use quorate_tools::admin_port::Credential;
-use quorate_tools::status::query::AdminPortChoice;
+use quorate_tools::discovery::query::AdminPortChoice;
 use serde::{Deserialize, Serialize};
 
 use super::kubernetes::{self, KubernetesTarget};

@@ -18,8 +18,8 @@ use serde_json::Value;
 use super::bucket::is_url;
 use crate::admin_address::Admin;
 use crate::admin_port::AdminPort;
+use crate::discovery::survey::survey;
 use crate::environment::Console;
-use crate::status::members::survey;
 use quorate_api::server_info::{ServerReply, UnavailableReason};
 
 /// An ensemble, as reported by some of its members.

@@ -12,9 +12,9 @@ use zookeeper_client::{Acls, Client, Connector, CreateMode, EnsembleUpdate, Erro
 
 use super::network::{Network, RequestError, SourceSession, StandbyPort};
 use crate::admin_port::{AdminPort, Credential};
+use crate::discovery::query::{self, AdminPortChoice};
+use crate::discovery::survey::{all_of, ask_members};
 use crate::environment::Console;
-use crate::status::members::{all_of, ask_members};
-use crate::status::query::{self, AdminPortChoice};
 use quorate_api::report::StandbyReport;
 use quorate_api::server_info::{Role, ServerReply};
 use quorate_client::session_tunnel::SessionTunnel;

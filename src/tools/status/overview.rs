@@ -62,7 +62,7 @@ impl Row {
     }
 
     /// Returns whether the server may be serving: it is, or this machine cannot reach it.
-    pub(super) fn may_serve(&self) -> bool {
+    pub(crate) fn may_serve(&self) -> bool {
         match &self.answer.fault {
             None
             | Some(

@@ -12,9 +12,9 @@ use quorate_api::server_info::WAIT;
 use quorate_base::Address;
 use quorate_tools::admin_address::{Admin, AdminAddress};
 use quorate_tools::admin_port::AdminPort;
+use quorate_tools::discovery::query::{AdminPortChoice, send_word};
 use quorate_tools::inspection::Members;
 use quorate_tools::status::overview::{EnsembleOverview, Row};
-use quorate_tools::status::query::{AdminPortChoice, send_word};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 

@@ -10,7 +10,7 @@
 use quorate_client::diagnosis::diagnose;
 use quorate_client::transport::Transport;
 use quorate_tools::admin_address::Admin;
-use quorate_tools::status::members::survey;
+use quorate_tools::discovery::survey::survey;
 use quorate_tools::status::table;
 
 use crate::connect_string::ConnectString;

@@ -13,9 +13,9 @@ use quorate_base::{Address, EnsembleConfig, Member, PeerAddress, ServerId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::overview::{AddressSource, EnsembleOverview, Row};
 use super::query::{AdminPortChoice, ask, ask_admin, resolve};
 use crate::admin_address::Admin;
+use crate::status::overview::{AddressSource, EnsembleOverview, Row};
 use quorate_api::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
 use quorate_client::transport::Transport;
 
@@ -344,7 +344,7 @@ fn is_same_ensemble(one: &EnsembleConfig, other: &EnsembleConfig) -> bool {
     })
 }
 
-pub(super) fn is_wildcard(host: &str) -> bool {
+pub(crate) fn is_wildcard(host: &str) -> bool {
     ["0.0.0.0", "::"].contains(&host)
 }
 

@@ -5,7 +5,7 @@
 //! * a reply is ready within [`WAIT`], whatever the server does;
 //! * at most one connection to a server is open at a time, so that it can be subtracted from the reported number.
 //!
-//! See also: parsing the responses (`server_info`), finding the members (`members`).
+//! See also: parsing the responses (`server_info`), finding the members (`survey`).
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -146,7 +146,7 @@ pub async fn send_word(server: &ServerReply, word: &str, transport: &Transport) 
 
 /// One port of a server.
 #[derive(Clone, Copy)]
-pub(super) struct Target<'a> {
+pub(crate) struct Target<'a> {
     /// Its addresses, of which the first that accepts a connection is used.
     pub sockets: &'a [SocketAddr],
     /// When an unfinished request fails.

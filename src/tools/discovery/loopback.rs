@@ -11,8 +11,8 @@ use quorate_client::transport::Transport;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::members::is_wildcard;
 use super::query::{Target, resolve};
+use super::survey::is_wildcard;
 use quorate_api::server_info::{ServerInfo, ServerReply};
 
 /// An admin port at a loopback address.

@@ -1,0 +1,10 @@
+//! Finds the members of an ensemble and their admin ports, for all commands.
+//!
+//! Invariants:
+//! * no session is opened, and no credential is sent.
+//!
+//! See also: the grammar of `--admin` (`admin_address`), conclusions from the replies (`status`).
+
+pub(crate) mod loopback;
+pub mod query;
+pub mod survey;
