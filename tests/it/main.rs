@@ -30,6 +30,7 @@ mod operations;
 mod peers;
 mod recipes;
 mod recover;
+mod released_paths;
 mod secured_commands;
 mod server;
 mod settings;
