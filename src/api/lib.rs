@@ -10,9 +10,11 @@
 pub mod date;
 #[cfg(feature = "calendar")]
 pub mod duration;
+pub mod exit_message;
 #[cfg(feature = "http")]
 pub mod http;
 pub mod inspection;
+pub mod reason;
 pub mod recovery;
 pub mod refusal;
 pub mod report;

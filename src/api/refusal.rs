@@ -8,6 +8,8 @@ use std::fmt;
 use crate::report::{EMPTY_RESTORE, OPEN_ROOT};
 
 const PATH_EXISTS: &str = " exists already";
+/// Follows the time in the refusal of [`KnownRefusal::AmbiguousTime`].
+pub const AMBIGUOUS: &str = "is ambiguous, since the clock in the log runs backwards around it";
 /// Apache ZooKeeper has the same text.
 const UNKNOWN_COMMAND: &str = "Unknown command: ";
 
@@ -22,6 +24,8 @@ pub enum KnownRefusal {
     EmptyRestore,
     /// The user's entry in the ACL of `/` proves nothing.
     OpenRoot,
+    /// A time may mean several txns, which this text names.
+    AmbiguousTime(String),
 }
 
 impl KnownRefusal {
@@ -33,6 +37,7 @@ impl KnownRefusal {
             _ if error.starts_with('/') => {
                 Some(KnownRefusal::PathExists(error.strip_suffix(PATH_EXISTS)?.to_owned()))
             }
+            _ if error.contains(AMBIGUOUS) => Some(KnownRefusal::AmbiguousTime(error.to_owned())),
             _ => Some(KnownRefusal::UnknownCommand(error.strip_prefix(UNKNOWN_COMMAND)?.to_owned())),
         }
     }
@@ -45,6 +50,7 @@ impl fmt::Display for KnownRefusal {
             KnownRefusal::UnknownCommand(name) => write!(f, "{UNKNOWN_COMMAND}{name}"),
             KnownRefusal::EmptyRestore => f.write_str(EMPTY_RESTORE),
             KnownRefusal::OpenRoot => f.write_str(OPEN_ROOT),
+            KnownRefusal::AmbiguousTime(text) => f.write_str(text),
         }
     }
 }
@@ -60,7 +66,9 @@ mod tests {
     fn refusals_of_released_versions_are_parsed_and_sent_unchanged() {
         let open_root = "users in the ACL of / do not count while any client may change that ACL: remove the permission `a` \
                          from world:anyone and from addresses, and skipACL from zoo.cfg. Or use super, or the admin token";
+        let ambiguous = "2026-01-01T00:00:00Z is ambiguous, since the clock in the log runs backwards around it: it may mean 0x1";
         for (text, refusal) in [
+            (ambiguous, KnownRefusal::AmbiguousTime(ambiguous.to_owned())),
             ("/apps/a b exists already", KnownRefusal::PathExists("/apps/a b".to_owned())),
             ("Unknown command: history", KnownRefusal::UnknownCommand("history".to_owned())),
             ("the request body must be a snapshot file", KnownRefusal::EmptyRestore),

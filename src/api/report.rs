@@ -11,6 +11,8 @@ use quorate_base::{EnsembleConfig, Zxid};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 
+use crate::reason::ReasonCode;
+
 /// The header of a snapshot that has the `Lineage` of its history.
 pub const LINEAGE_HEADER: &str = "quorate-history";
 
@@ -18,8 +20,6 @@ pub const LINEAGE_HEADER: &str = "quorate-history";
 pub const MEMBER_WORD: &str = "memb";
 /// The error of the command `restore` if only the body of the request is missing.
 pub const EMPTY_RESTORE: &str = "the request body must be a snapshot file";
-/// End of the error of a restore from a folder in which a successful listing has shown nothing. The operator looks for it.
-pub const EMPTY_FOLDER: &str = "nothing is stored there";
 /// The error of a command for a user whose entry in the ACL of `/` proves nothing.
 pub const OPEN_ROOT: &str = "users in the ACL of / do not count while any client may change that ACL: remove the permission `a` \
                              from world:anyone and from addresses, and skipACL from zoo.cfg. Or use super, or the admin token";
@@ -27,8 +27,6 @@ pub const OPEN_ROOT: &str = "users in the ACL of / do not count while any client
 pub const STANDALONE_SOURCE: &str = "cannot follow a standalone server: it has no quorum port. Restart it as an ensemble of one: \
                                      add standaloneEnabled=false and server.1=HOST:2888:3888 to its zoo.cfg, and write 1 into \
                                      `myid` in its dataDir";
-/// The start of the reason of a standby that would serve clients which its source refuses.
-pub const WEAKER_AUTH: &str = "weaker authentication than the source";
 /// The warning about a standalone server on the disk of a member, with the remedy.
 pub const STANDALONE_MEMBER: &str = "standalone on the disk of an ensemble's member: the other members do not get its writes, and \
                                      if it joins them again, the writes of one side can be lost. If the ensemble still exists, \
@@ -56,6 +54,9 @@ pub struct MemberDocument {
     pub waiting: Option<String>,
     /// Why it accepts no clients, as `/readyz` says it; `None` if it does, and from an older server.
     pub reason: Option<String>,
+    /// The kind of that reason. Read it with [`MemberDocument::reason_code`], which also knows older servers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<ReasonCode>,
     /// `None` if the history on its disk has no id.
     pub history: Option<LineageReport>,
     pub draining: bool,
@@ -280,6 +281,9 @@ pub struct SourceReport {
     pub age_seconds: Option<u64>,
     /// Why it cannot connect to each member, or why it has stopped following.
     pub errors: Vec<String>,
+    /// The kind of those errors. Read it with [`SourceReport::reason_code`], which also knows older servers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason_code: Option<ReasonCode>,
     /// One sentence for each setting that differs.
     pub differences: Vec<String>,
     /// After the promotion: the number of client connections there.
@@ -369,7 +373,20 @@ pub struct SaveReport {
     pub newest_foreign: Option<String>,
 }
 
+impl SourceReport {
+    /// Returns the kind of the errors; `None` without any.
+    pub fn reason_code(&self) -> Option<ReasonCode> {
+        self.reason_code.or_else(|| Some(ReasonCode::of_released_text(self.errors.first()?)))
+    }
+}
+
 impl MemberDocument {
+    /// Returns the kind of the reason for which the server accepts no clients; `None` if it does.
+    pub fn reason_code(&self) -> Option<ReasonCode> {
+        self.reason_code
+            .or_else(|| Some(ReasonCode::of_released_text(self.reason.as_ref().or(self.waiting.as_ref())?)))
+    }
+
     /// Returns whether the server follows another ensemble.
     pub fn is_standby(&self) -> bool {
         self.source.as_ref().is_some_and(|source| source.clients.is_none())

@@ -11,6 +11,7 @@ use std::time::Duration;
 use quorate_base::{Address, DiskCondition, EnsembleConfig, Epoch, Member, ServerId, Zxid};
 use serde_json::Value;
 
+use crate::reason::ReasonCode;
 use crate::report::MemberDocument;
 
 /// Timeout for all requests to one server.
@@ -188,6 +189,10 @@ impl ServerInfo {
     pub fn reason(&self) -> Option<&str> {
         let report = self.report.as_ref()?;
         report.reason.as_deref().or(report.waiting.as_deref())
+    }
+
+    pub fn reason_code(&self) -> Option<ReasonCode> {
+        self.report.as_ref()?.reason_code()
     }
 
     /// Returns why the other members cannot reach the server, with the remedy.

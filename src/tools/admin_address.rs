@@ -1,6 +1,6 @@
 //! The grammar of `--admin`: where the admin ports of an ensemble are, and whether they have TLS.
 //!
-//! See also: requests to them (`admin_port`), finding them (`inspection::Members`).
+//! See also: requests to them (`admin_port`), finding them (`discovery`).
 
 use std::fmt;
 use std::str::FromStr;

@@ -18,15 +18,14 @@ use hyper::{Method, Request, StatusCode};
 use quorate_base::{Address, Lineage};
 use serde_json::Value;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::admin_address::{AdminAddress, Scheme};
-use crate::discovery::loopback;
 use crate::recovery::RunningMember;
 use quorate_api::http::{self, AnyStream, Reply};
 use quorate_api::refusal::KnownRefusal;
 use quorate_api::report::{LINEAGE_HEADER, MemberDocument};
-use quorate_api::server_info::{Role, ServerReply, WAIT};
+use quorate_api::server_info::Role;
 use quorate_client::transport::Transport;
 use quorate_security::{HandshakeError, HandshakeFault};
 
@@ -163,28 +162,6 @@ impl AdminPort {
 
     async fn has_tenants(&self) -> bool {
         self.member().await.is_some_and(|document| document.fence.is_some())
-    }
-
-    /// Returns the admin port of another server, with the settings of this one.
-    pub fn of_peer(&self, address: &Address) -> AdminPort {
-        AdminPort { host: address.to_string(), loopback: None, ..self.clone() }
-    }
-
-    /// Returns this port at a loopback address, if `server` runs on this machine and replies there.
-    pub async fn on_loopback(&self, server: &ServerReply) -> Option<AdminPort> {
-        let port = Address::parse(&self.host).ok()?.port;
-        let found = loopback::find(server, port, &self.transport, Instant::now() + WAIT).await?;
-        Some(AdminPort { loopback: Some(found.socket), ..self.clone() })
-    }
-
-    /// Returns the address that [`AdminPort::on_loopback`] has found.
-    pub fn loopback(&self) -> Option<SocketAddr> {
-        self.loopback
-    }
-
-    /// Returns whether `host` accepts connections.
-    pub async fn is_listening(&self) -> bool {
-        matches!(timeout(WAIT, TcpStream::connect(&self.host)).await, Ok(Ok(_)))
     }
 
     /// Sends a POST request that changes nothing. It passes if the server accepts it, or only objects to its form, as
@@ -413,7 +390,8 @@ async fn json_of(reply: Reply) -> anyhow::Result<Value> {
 mod tests {
     use super::*;
     use crate::admin_address::Admin;
-    use crate::inspection::{Members, is_unknown_command};
+    use crate::discovery::Members;
+    use crate::inspection::is_unknown_command;
     use crate::tests::MockHttp;
 
     #[tokio::test]

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use crate::admin_address::Admin;
 use crate::admin_port::AdminPort;
 use crate::discovery::survey::survey;
-use crate::inspection::{Members, Replies};
+use crate::discovery::{Members, Replies};
 use crate::status::isolation::Isolation;
 use crate::status::overview::EnsembleOverview;
 use quorate_api::server_info::ServerInfo;
@@ -58,10 +58,9 @@ impl TenantList {
         let mut replies = Vec::new();
         let results = join_all(ports.iter().map(|port| timeout(REPLY_WAIT, ask(port)))).await;
         for (port, result) in ports.iter().zip(results) {
-            match result.unwrap_or_else(|_| Err(anyhow!("response timed out"))) {
+            match result.unwrap_or_else(|_| Err(anyhow!("{}: response timed out", port.host))) {
                 Ok(reply) => replies.push(reply),
-                Err(error) if error.to_string().contains(&port.host) => silent.push(format!("{error:#}")),
-                Err(error) => silent.push(format!("{}: {error:#}", port.host)),
+                Err(error) => silent.push(format!("{error:#}")),
             }
         }
 
@@ -112,9 +111,15 @@ impl TenantList {
     }
 }
 
+/// Queries one member. An error names it.
 async fn ask(port: &AdminPort) -> anyhow::Result<MemberTenants> {
+    let document = port.ask_member().await?;
+    ask_tenants(port, document).await.with_context(|| port.host.clone())
+}
+
+async fn ask_tenants(port: &AdminPort, document: Value) -> anyhow::Result<MemberTenants> {
     let document: MemberDocument =
-        serde_json::from_value(port.ask_member().await?).context("not an admin port of Quorate")?;
+        serde_json::from_value(document).context("not an admin port of Quorate")?;
     ensure!(document.fence.is_some(), "tenants are off; set quorate.tenants=true, and restart the server");
     let report: TenantsReport = serde_json::from_value(port.call(Method::GET, "tenants", Vec::new()).await?)?;
     ensure!(document.serving, "the server has no leader");

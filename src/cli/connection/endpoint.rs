@@ -10,7 +10,7 @@ use quorate_client::session_tunnel::SessionTunnel;
 use quorate_client::transport::Transport;
 use quorate_tools::admin_address::Admin;
 use quorate_tools::admin_port::{AdminPort, Credential, Login};
-use quorate_tools::inspection::Members;
+use quorate_tools::discovery::Members;
 use zookeeper_client::{Client, Connector, Error};
 
 use super::ConnectionOptions;

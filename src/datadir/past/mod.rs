@@ -4,7 +4,7 @@ mod gap;
 mod history;
 mod moment;
 mod past_tree;
-pub mod time_search;
+mod time_search;
 
 pub use gap::Gap;
 pub use history::{Change, History, HistoryQuery, LocalHistory, Reach};

@@ -11,6 +11,7 @@ use std::ops::ControlFlow;
 
 use anyhow::bail;
 use jiff::Timestamp;
+use quorate_api::refusal::AMBIGUOUS;
 use quorate_base::Zxid;
 use quorate_core::tree::Txn;
 use quorate_storage::past::{PastFiles, PastTxn};
@@ -25,8 +26,6 @@ const LOOKBACK_MS: i64 = 86_400_000;
 const CORRECTION_MS_MIN: i64 = 1_000;
 /// Number of candidates that a refusal names.
 const CANDIDATES_SHOWN: usize = 10;
-/// The part of a refusal by which a client recognizes it.
-pub const AMBIGUOUS: &str = "is ambiguous, since the clock in the log runs backwards around it";
 
 /// Returns the last txn until `time_ms`, and the next one if there is one; `None` if the logs begin later.
 pub(super) fn txns_around(

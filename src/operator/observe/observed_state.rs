@@ -10,6 +10,7 @@ use std::fmt;
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
+use crate::api::exit_message::FOREIGN_DISK;
 use crate::api::recovery::RecoveryOrder;
 use crate::apply::certificates::Certificates;
 use crate::base::ServerId;
@@ -291,7 +292,7 @@ impl PodSummary {
 
     /// Returns the ensemble id on its disk, if its server has refused that disk.
     pub fn foreign_id(&self) -> Option<String> {
-        let (_, rest) = self.last_lines.rsplit_once("this disk belongs to the ensemble ")?;
+        let (_, rest) = self.last_lines.rsplit_once(FOREIGN_DISK)?;
         let is_of_id = |c: &char| c.is_ascii_alphanumeric() || "-_.".contains(*c);
         Some(rest.trim_start_matches(['\\', '"']).chars().take_while(is_of_id).collect())
     }

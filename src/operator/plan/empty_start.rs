@@ -4,7 +4,7 @@
 //! in the identity, and then replaces the pods by ones that restore nothing. So all members begin alike.
 
 use super::view::EnsembleView;
-use crate::api::report::EMPTY_FOLDER;
+use crate::api::exit_message;
 use crate::base::Zxid;
 use crate::crd::RestoreSpec;
 use crate::identity::Identity;
@@ -45,7 +45,7 @@ pub fn blocker(view: &EnsembleView<'_>, restore: &RestoreSpec) -> Option<&'stati
 /// Returns whether a pod's server has stopped because this folder is empty.
 pub fn has_found_empty(pod: &PodSummary, folder: &str) -> bool {
     let last_line = pod.last_lines.lines().next_back().unwrap_or_default();
-    last_line.contains(&format!("no backup in {folder}: {EMPTY_FOLDER}"))
+    last_line.contains(&exit_message::empty_folder(folder))
 }
 
 /// Returns the pods that still try to restore, although the ensemble begins without data.

@@ -7,6 +7,7 @@
 
 use super::conditions::NewCondition;
 use super::messages;
+use crate::api::exit_message::RESTORE_FAILED;
 use crate::api::recovery::RecoveryOrder;
 use crate::base::recovery::next_epoch;
 use crate::crd::{BootstrapSpec, ConditionReason, ConditionType};
@@ -80,7 +81,7 @@ pub(super) fn origin(view: &EnsembleView<'_>) -> Option<Reason> {
 pub(super) fn failure(view: &EnsembleView<'_>) -> Option<Reason> {
     let restore = view.desired.bootstrap.restore.as_ref()?;
     let error = |pod: &PodSummary| {
-        let (_, error) = pod.last_lines.lines().next_back()?.split_once("cannot restore ")?;
+        let (_, error) = pod.last_lines.lines().next_back()?.split_once(RESTORE_FAILED)?;
         let advice = if empty_start::has_found_empty(pod, &render::restore_location(restore)) {
             // Without a blocker this is no failure: the ensemble is about to begin without data.
             Some(empty_start::blocker(view, restore)?.to_owned())

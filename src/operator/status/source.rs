@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 
 use super::FOLLOWING;
 use super::conditions::NewCondition;
-use crate::api::report::{SourceReport, WEAKER_AUTH};
+use crate::api::reason::ReasonCode;
+use crate::api::report::SourceReport;
 use crate::base::Zxid;
 use crate::crd::ConditionType;
 use crate::observe::member_report::{MemberReport, ServingState};
@@ -73,8 +74,11 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
 
     if !waiting.is_empty() {
         let closed = Servers(&ids(&waiting)).with_verb("follows, but serves", "follow, but serve");
-        let reason = waiting.iter().find_map(|report| report.source.as_ref()?.errors.first());
-        if let Some(reason) = reason.filter(|reason| reason.starts_with(WEAKER_AUTH)) {
+        let first_error = waiting
+            .iter()
+            .filter_map(|report| report.source.as_ref())
+            .find_map(|source| Some((source.errors.first()?, source.reason_code()?)));
+        if let Some((reason, ReasonCode::WeakerAuth)) = first_error {
             let text = format!(
                 "{closed} no clients: {reason}. In the spec, set auth as in that ensemble, or \
                  bootstrap.follow.allowWeakerAuth"

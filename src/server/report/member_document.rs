@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use quorate_api::reason::ReasonCode;
 use quorate_api::report::{
     ConfigReport, DiskReport, LineageReport, MemberDocument, MemoryReport, PeerReport, PortCertificate,
     ReachReport, RefusedServer, RefusingLeader, SourceReport, StandbyMembership, SyncedServer,
@@ -43,12 +44,6 @@ pub fn admin_report(context: &AdminContext, report: &StatusReport, clients: &Cli
 /// Returns the part of that document which every client may read.
 pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocument {
     let (replica, zab) = (&report.replica, &report.replica.zab);
-    let role = match zab.status {
-        ServerState::Leading(_) | ServerState::Standalone => "Leader",
-        ServerState::Following(..) => "Follower",
-        ServerState::Observing(..) => "Observer",
-        ServerState::Looking | ServerState::Discovering | ServerState::Joining(_) => "Looking",
-    };
 
     // A server with a leader reports that leader's epoch, and any other one the epoch on its disk.
     let epoch = match zab.status {
@@ -62,16 +57,18 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
     };
 
     let (config, has_leader) = (&clients.server.four_letter, report.is_serving());
+    let (reason_code, reason) = report.outage_with_code(clients).unzip();
 
     MemberDocument {
         api_version: 1,
         id: report.id.0,
-        role: role.to_owned(),
+        role: role_name(zab.status).to_owned(),
         serving: has_leader,
         waiting: report.waiting(),
         listen_warning: report.listen_warning.clone(),
         acl_warning: crate::monitors::acl_monitor::warning(&clients.server, fence::Audience::Everybody),
-        reason: report.outage(clients),
+        reason,
+        reason_code,
         history: zab.lineage.map(lineage_report),
         draining: clients.is_draining(),
         leader_id: report.leader().filter(|_| has_leader).map(|leader| leader.0),
@@ -112,6 +109,15 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         connections: clients.count() as u64,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ..MemberDocument::default()
+    }
+}
+
+fn role_name(status: ServerState) -> &'static str {
+    match status {
+        ServerState::Leading(_) | ServerState::Standalone => "Leader",
+        ServerState::Following(..) => "Follower",
+        ServerState::Observing(..) => "Observer",
+        ServerState::Looking | ServerState::Discovering | ServerState::Joining(_) => "Looking",
     }
 }
 
@@ -220,12 +226,18 @@ fn source_report(report: &StatusReport) -> Option<SourceReport> {
 
     // The most specific reason wins. The errors of single connections are shown only if there is none.
     let obstacle = report.source.obstacle.as_deref().filter(|_| !standby.is_connected);
-    let reason = report.replica.zab.waiting.as_deref().or(report.refusal()).or(obstacle);
+    let (code, errors) = match (report.replica.zab.waiting.as_deref(), report.refusal(), obstacle) {
+        (Some(reason), ..) => (ReasonCode::Blocked, vec![reason.to_owned()]),
+        (_, Some(reason), _) => (ReasonCode::WeakerAuth, vec![reason.to_owned()]),
+        (.., Some(reason)) => (ReasonCode::SourceLost, vec![reason.to_owned()]),
+        (None, None, None) => (ReasonCode::SourceLost, report.source_errors.clone()),
+    };
     Some(SourceReport {
         is_connected: standby.is_connected,
         lag: standby.lag,
         age_seconds: standby.age.map(|age| age.0 / 1000),
-        errors: reason.map_or_else(|| report.source_errors.clone(), |reason| vec![reason.to_owned()]),
+        reason_code: Some(code).filter(|_| !errors.is_empty()),
+        errors,
         differences: report.source.all_differences(),
         ..SourceReport::default()
     })

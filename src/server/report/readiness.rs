@@ -4,12 +4,13 @@
 //! * a reason has a short cause, and after a colon the details and the remedy;
 //! * the remedy fits the server: a standby is never sent to a recovery.
 //!
-//! See also: the reasons that the protocol knows (`zab::reports`).
+//! See also: the reasons that the protocol knows (`zab::inspect`), their kinds (`api::reason`).
 
 use std::collections::BTreeSet;
 
 use super::status_report::{Admission, StatusReport};
 use crate::net::client::port::ClientPort;
+use quorate_api::reason::ReasonCode;
 use quorate_base::{ServerId, absence_advice};
 use quorate_zab::effects::ServerState;
 
@@ -35,36 +36,45 @@ impl StatusReport {
 
     /// Returns why the server accepts no clients; `None` if it does.
     pub fn outage(&self, clients: &ClientPort) -> Option<String> {
+        self.outage_with_code(clients).map(|(_, text)| text)
+    }
+
+    pub(super) fn outage_with_code(&self, clients: &ClientPort) -> Option<(ReasonCode, String)> {
         // A drain, a lapsed lease and a full disk come first, since they apply although the server has its role.
         if clients.is_draining() {
-            return Some("server is draining".to_owned());
+            return Some((ReasonCode::Draining, "server is draining".to_owned()));
         }
         if self.replica.has_lease_lapsed {
-            return Some(NO_LEASE.to_owned());
+            return Some((ReasonCode::LeaseLapsed, NO_LEASE.to_owned()));
         }
         if self.replica.is_sending_clients_away {
-            return Some(DISK_FULL.to_owned());
+            return Some((ReasonCode::DiskFull, DISK_FULL.to_owned()));
         }
         if self.status().is_serving() {
-            return self.refusal().map(str::to_owned);
+            return self.refusal().map(|reason| (ReasonCode::WeakerAuth, reason.to_owned()));
         }
 
         if self.replica.is_paused {
-            return Some(PAUSED.to_owned());
+            return Some((ReasonCode::Paused, PAUSED.to_owned()));
         }
 
         // The protocol's own reason is the most specific one. Without it, derive one from the role.
         let zab = &self.replica.zab;
-        Some(self.waiting().unwrap_or_else(|| match (&zab.standby, self.status()) {
+        if let Some(reason) = self.waiting() {
+            let code =
+                if zab.is_awaiting_observers { ReasonCode::AwaitingObservers } else { ReasonCode::Blocked };
+            return Some((code, reason));
+        }
+        Some(match (&zab.standby, self.status()) {
             (Some(standby), _) if standby.is_connected => {
-                "not serving: waiting for the other standbys".to_owned()
+                (ReasonCode::Joining, "not serving: waiting for the other standbys".to_owned())
             }
-            (Some(_), _) => self.source_outage(),
+            (Some(_), _) => (ReasonCode::SourceLost, self.source_outage()),
             (None, ServerState::Joining(leader)) => {
-                format!("not serving: synchronizing with leader {leader}")
+                (ReasonCode::Joining, format!("not serving: synchronizing with leader {leader}"))
             }
             (None, _) => self.election_outage(),
-        }))
+        })
     }
 
     /// Returns the protocol's own reason for not serving.
@@ -102,21 +112,19 @@ impl StatusReport {
     }
 
     /// Returns why a member has no leader.
-    fn election_outage(&self) -> String {
+    fn election_outage(&self) -> (ReasonCode, String) {
         let ensemble = &self.replica.ensemble;
         let (unreachable, reachable): (BTreeSet<ServerId>, _) =
             ensemble.voters().map(|voter| voter.id).partition(|id| self.is_unreachable(*id));
 
         // If the reachable voters are a quorum, they will elect a leader without any help.
         if unreachable.is_empty() || ensemble.is_quorum(&reachable) {
-            return "not serving: an election is in progress".to_owned();
+            return (ReasonCode::Joining, "not serving: an election is in progress".to_owned());
         }
 
         let names: Vec<String> = unreachable.iter().map(|id| format!("server {id}")).collect();
-        self.correct_advice(&format!(
-            "no quorum: cannot reach {}. {}",
-            names.join(", "),
-            absence_advice::START_OR_RECOVER
-        ))
+        let reason =
+            format!("no quorum: cannot reach {}. {}", names.join(", "), absence_advice::START_OR_RECOVER);
+        (ReasonCode::NoQuorum, self.correct_advice(&reason))
     }
 }

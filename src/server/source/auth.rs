@@ -20,7 +20,6 @@ use crate::net::client::port::ClientPort;
 use crate::report::fence;
 use crate::report::status_report::Admission;
 use crate::source::probe::{PROBE_TIMEOUT, SourceState, connect, in_parallel, source_membership, state_of};
-use quorate_api::report::WEAKER_AUTH;
 use quorate_base::{Address, Epoch, Member};
 use quorate_client::connection::Connection;
 use quorate_core::proto::{ErrorCode, Op};
@@ -142,8 +141,8 @@ fn admission(finding: Finding, own: Demand, known: &Admission) -> Admission {
 
 fn refusal(source: &str, remedy: &str) -> Admission {
     Admission::Refused(format!(
-        "{WEAKER_AUTH}: the followed ensemble {source}, and this standby would serve them. {remedy}, \
-         or set quorate.follow.allowWeakerAuth=true. Then restart this server"
+        "weaker authentication than the source: the followed ensemble {source}, and this standby would serve them. \
+         {remedy}, or set quorate.follow.allowWeakerAuth=true. Then restart this server"
     ))
 }
 

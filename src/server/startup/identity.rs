@@ -18,6 +18,7 @@ use crate::exit::{Failure, WRITE_FAILED, if_exists, in_file, in_written_file};
 use crate::net::admin::DiskInfo;
 use crate::startup::log_volume::{self, LogVolume};
 use crate::startup::membership::disk_of;
+use quorate_api::exit_message::FOREIGN_DISK;
 use quorate_api::recovery::RecoveryOrder;
 use quorate_base::text::without_bom;
 use quorate_base::{ServerId, SourceRecord};
@@ -259,7 +260,7 @@ fn check(stored: &DiskIdentity, ensemble_id: &str, config: &Config) -> Result<()
     if stored.ensemble_id != ensemble_id {
         let found = &stored.ensemble_id;
         return Err(Failure::WrongEnsemble(format!(
-            "{path}: this disk belongs to the ensemble {found:?}, expected {ensemble_id:?}"
+            "{path}: {FOREIGN_DISK}{found:?}, expected {ensemble_id:?}"
         )));
     }
     if stored.id != config.id() {

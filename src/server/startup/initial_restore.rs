@@ -19,6 +19,7 @@ use tracing::info;
 use crate::config::{Config, ServerMode};
 use crate::exit::Failure;
 use crate::startup::identity::{DiskIdentity, StartMode, establish};
+use quorate_api::exit_message::RESTORE_FAILED;
 use quorate_api::report::RestoreReport;
 use quorate_base::{DiskCondition, Epoch};
 use quorate_storage::stopped::{accept_epoch, mark_condition};
@@ -67,7 +68,7 @@ async fn run(config: &Config, backup: &str) -> Result<String, Failure> {
     // The operator looks for "cannot restore" in the last line of the log, so the message must be one line.
     let failed = |cause: &str, reason: &str| {
         let reason = reason.lines().next_back().unwrap_or_default();
-        Failure::Unexpected(format!("cannot restore {backup}: {cause}{reason}"))
+        Failure::Unexpected(format!("{RESTORE_FAILED}{backup}: {cause}{reason}"))
     };
     match run_process(config, backup).await {
         Ok(RestoreReport::Restored(result)) => {

@@ -97,9 +97,8 @@ impl RestoreSteps {
         self.epoch = self.epoch.max(accepted.max(reply.info.epoch).unwrap_or_default());
 
         let is_unknown = self.members.get(&id).is_some_and(|member| member.directories.is_none());
-        if let Some(port) = report.and_then(|report| report.admin_port).filter(|_| is_unknown)
-            && let Ok(own) =
-                named.of_peer(&Address { port, ..reply.address.clone() }).ask("configuration").await
+        if let Some(port) = named.of_peer(reply).filter(|_| is_unknown)
+            && let Ok(own) = port.ask("configuration").await
         {
             self.learn(&Value::Null, &Value::Null, &own);
         }

@@ -5,6 +5,10 @@
 //!
 //! See also: the grammar of `--admin` (`admin_address`), conclusions from the replies (`status`).
 
-pub(crate) mod loopback;
+mod admin_ports;
+mod loopback;
+mod port_checks;
 pub mod query;
 pub mod survey;
+
+pub use admin_ports::{Members, Replies, local_admin_port};

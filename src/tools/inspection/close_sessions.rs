@@ -7,8 +7,8 @@ use anyhow::Context as _;
 use hyper::Method;
 use tokio::time::timeout;
 
-use super::{Members, Replies};
 use crate::admin_port::AdminPort;
+use crate::discovery::{Members, Replies};
 use quorate_api::inspection::{CLOSED_PER_REQUEST, parse_id};
 
 const REPLY_WAIT: Duration = Duration::from_secs(10);

@@ -13,24 +13,16 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use futures_util::future::join_all;
 use hyper::Method;
-use quorate_base::Address;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::Traffic;
-use crate::admin_address::{Admin, AdminAddress, Scheme};
-use crate::admin_port::{AdminPort, Login};
-use crate::discovery::loopback::is_on_this_machine;
-use crate::discovery::query::{self, AdminPortChoice};
-use crate::discovery::survey::survey;
-use crate::status::overview::{EnsembleOverview, Row};
+use crate::admin_port::AdminPort;
+use crate::discovery::{Members, Replies};
 use quorate_api::http::encode_parameter;
 use quorate_api::inspection::{Session, SessionRecord};
 use quorate_api::refusal::KnownRefusal;
-use quorate_api::report::MemberDocument;
-use quorate_client::transport::Transport;
-use quorate_datadir::past::time_search::AMBIGUOUS;
 use quorate_datadir::past::{History, HistoryQuery, LocalHistory, Moment, PastTree, Reach, TreeRecipe};
 use quorate_datadir::session_log::client_at;
 
@@ -38,24 +30,6 @@ use quorate_datadir::session_log::client_at;
 const REPLY_WAIT: Duration = Duration::from_secs(10);
 /// Number of session ids in one URL. The admin port accepts a head of 16 KiB.
 const IDS_PER_REQUEST: usize = 500;
-
-/// An ensemble, and how to reach the admin ports of its members.
-#[derive(Clone, Debug)]
-pub struct Members {
-    /// The client ports of some members. The others are found from the membership, unless `admin` lists the ports.
-    pub servers: Vec<Address>,
-    pub admin: Admin,
-    pub transport: Transport,
-    pub login: Login,
-}
-
-/// What the members have replied.
-#[derive(Clone, Debug, Serialize)]
-pub struct Replies<T> {
-    pub items: Vec<T>,
-    /// The members that have not, each with the reason.
-    pub silent: Vec<String>,
-}
 
 /// The body of a reply of the admin port.
 #[derive(Deserialize)]
@@ -74,38 +48,6 @@ pub fn is_unknown_command(error: &anyhow::Error) -> bool {
 }
 
 impl Members {
-    pub async fn overview(&self) -> EnsembleOverview {
-        survey(&self.servers, &self.admin, &self.transport).await
-    }
-
-    /// Finds the admin port of each member. An error if there is none.
-    pub async fn admin_ports(&self) -> anyhow::Result<Replies<AdminPort>> {
-        let found: Vec<_> = match &self.admin {
-            Admin::At(addresses) => {
-                addresses.iter().map(|at| Ok(at.port(&self.transport, &self.login))).collect()
-            }
-            Admin::OnHosts(choice, scheme) => {
-                let rows = self.overview().await.rows;
-                join_all(rows.iter().map(|row| self.admin_port(row, *choice, *scheme))).await
-            }
-        };
-        Replies::of(found.into_iter(), Vec::new())
-    }
-
-    /// Returns the admin port of a member, which on this machine may listen only at a loopback address.
-    async fn admin_port(
-        &self,
-        row: &Row,
-        choice: AdminPortChoice,
-        scheme: Scheme,
-    ) -> Result<AdminPort, String> {
-        let port = AdminAddress::new(admin_address(row, choice)?, scheme).port(&self.transport, &self.login);
-        if !is_on_this_machine(&row.answer) || port.is_listening().await {
-            return Ok(port);
-        }
-        Ok(port.on_loopback(&row.answer).await.unwrap_or(port))
-    }
-
     /// Returns the open sessions, by id.
     pub async fn sessions(&self) -> anyhow::Result<Replies<Session>> {
         let ports = self.admin_ports().await?;
@@ -179,63 +121,11 @@ impl Members {
         self.check_same_ensemble(&ports).await?;
         ports.first_success(async |port| download_tree(port, moment, top).await).await
     }
-
-    /// Fails if the user has named admin ports that are not those of `servers`, whose nodes an undo would overwrite.
-    async fn check_same_ensemble(&self, ports: &Replies<AdminPort>) -> anyhow::Result<()> {
-        if matches!(self.admin, Admin::OnHosts(AdminPortChoice::Default, _)) {
-            return Ok(());
-        }
-
-        let ask =
-            |server: &Address| query::ask(server.clone(), AdminPortChoice::Skip, self.transport.clone());
-        let servers = join_all(self.servers.iter().map(ask)).await;
-        let mut reports = servers.iter().filter_map(|server| server.info.report.as_ref());
-        let Some(expected) = reports.find(|report| report.serving) else { return Ok(()) };
-
-        // A standalone server's history has no id.
-        let identity = |report: &MemberDocument| match &report.history {
-            Some(history) => (Some(history.id.clone()), None),
-            None => (None, report.admin_port.filter(|_| report.config.content.is_empty())),
-        };
-
-        for (port, report) in
-            ports.items.iter().zip(join_all(ports.items.iter().map(AdminPort::member)).await)
-        {
-            let is_other =
-                report.is_some_and(|report| report.serving && identity(&report) != identity(expected));
-            ensure!(!is_other, "the admin port {} belongs to another ensemble than --server", port.host);
-        }
-        Ok(())
-    }
-}
-
-fn admin_address(row: &Row, choice: AdminPortChoice) -> Result<Address, String> {
-    let (address, info) = (&row.answer.address, &row.answer.info);
-    let reported = info.report.as_ref().and_then(|report| report.admin_port);
-    let port = match (choice, reported, &row.answer.fault) {
-        (_, _, None) if !info.is_quorate() => return Err(format!("{address}: not a Quorate server")),
-        (AdminPortChoice::At(port), ..) | (AdminPortChoice::Default, Some(port), _) => port,
-        (.., Some(fault)) => return Err(format!("{address}: {fault}")),
-        (.., None) => return Err(format!("{address}: admin port unknown; name it with --admin")),
-    };
-    Ok(Address { host: address.host.clone(), port })
 }
 
 async fn ask<T: DeserializeOwned>(port: &AdminPort, command: &str) -> anyhow::Result<T> {
     let document = serde_json::from_value::<Document<T>>(port.order(Method::GET, command).await?);
     Ok(document.with_context(|| format!("unexpected reply from {}", port.host))?.result)
-}
-
-impl<T> Replies<T> {
-    fn of(
-        results: impl Iterator<Item = Result<T, String>>,
-        mut silent: Vec<String>,
-    ) -> anyhow::Result<Replies<T>> {
-        let items: Vec<T> =
-            results.filter_map(|result| result.map_err(|why| silent.push(why)).ok()).collect();
-        ensure!(!items.is_empty(), "{}", silent.join("\n"));
-        Ok(Replies { items, silent })
-    }
 }
 
 impl Replies<AdminPort> {
@@ -298,7 +188,9 @@ impl Replies<AdminPort> {
             match attempt(port).await {
                 Ok(result) => return Ok(result),
                 // A member with a shorter history may know only one of the candidates.
-                Err(error) if format!("{error:#}").contains(AMBIGUOUS) => return Err(error),
+                Err(error) if matches!(error.downcast_ref(), Some(KnownRefusal::AmbiguousTime(_))) => {
+                    return Err(error);
+                }
                 Err(error) => errors.push(error),
             }
         }

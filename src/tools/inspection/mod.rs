@@ -6,5 +6,5 @@ mod close_sessions;
 mod members;
 mod traffic;
 
-pub use members::{Members, Replies, TrafficMeter, is_unknown_command};
+pub use members::{TrafficMeter, is_unknown_command};
 pub use traffic::{Grouping, SortKey, Traffic, TrafficRow, View};

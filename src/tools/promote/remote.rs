@@ -67,16 +67,12 @@ pub async fn with_other_standbys(
     others.members.retain(|id, _| reports.iter().all(|(report, _)| report.id != id.0));
 
     // A named port that has not replied may belong to one of the other standbys, and must not be added twice.
-    let is_named =
-        |address: &Address, ports: &[AdminPort]| ports.iter().any(|port| port.host == address.to_string());
+    let is_named = |found: &AdminPort, ports: &[AdminPort]| ports.iter().any(|port| port.host == found.host);
     let admin = first.admin_port.map_or(AdminPortChoice::Default, AdminPortChoice::At);
     let is_other = |id: &ServerId| others.members.contains_key(id);
     for (id, reply) in ask_members(vec![others.clone()], 2181, admin, transport).await {
-        let port = reply.info.report.as_ref().and_then(|report| report.admin_port);
-        match (port.map(|port| Address { port, ..reply.address.clone() }), &reply.fault) {
-            (Some(address), _) if is_other(&id) && !is_named(&address, &ports) => {
-                ports.push(named.of_peer(&address))
-            }
+        match (named.of_peer(&reply), &reply.fault) {
+            (Some(port), _) if is_other(&id) && !is_named(&port, &ports) => ports.push(port),
             (None, Some(fault)) if is_other(&id) && !reply.has_replied() => {
                 console.warn(&format!("standby {id} at {} does not reply: {fault}", reply.address));
             }

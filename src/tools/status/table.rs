@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_api::reason::ReasonCode;
 use quorate_api::recovery::condition_name;
 use quorate_api::report::{ReachReport, STANDALONE_MEMBER};
 use quorate_base::{DiskCondition, MemberRole};
@@ -121,7 +122,7 @@ fn error(survey: &EnsembleOverview, row: &Row) -> Option<String> {
         info.reason().filter(|_| row.answer.has_replied()).and_then(|reason| reason.split(": ").next());
     Some(match (fault, cause) {
         (UnavailableReason::NoQuorum | UnavailableReason::Suspended, Some(cause))
-            if cause != "not serving" =>
+            if info.reason_code() != Some(ReasonCode::Joining) =>
         {
             cause.to_owned()
         }

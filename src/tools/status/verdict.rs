@@ -4,7 +4,7 @@
 //! * an ensemble that is not healthy has a next step;
 //! * no step deletes data, and a recovery comes only after the attempt to start the missing members.
 //!
-//! See also: the reasons that servers give themselves (the server's `net::readiness`).
+//! See also: the reasons that servers give themselves (the server's `report::readiness`).
 
 use std::collections::BTreeSet;
 
@@ -116,9 +116,8 @@ impl EnsembleOverview {
             return Some(format!("start the missing voters: {}. {rest}", missing.join(", ")));
         }
 
-        // The reason with a remedy is longer than that of a server which merely has no leader.
-        let reasons = self.members().filter_map(|row| Some((row.answer.info.reason()?, row)));
-        Some(match reasons.max_by_key(|(reason, _)| reason.len()).filter(|(reason, _)| reason.contains(". ")) {
+        let reasons = self.members().filter_map(|row| Some((row.answer.info.reason_code()?, row)));
+        Some(match reasons.filter(|(code, _)| code.has_remedy()).max_by_key(|(code, _)| *code) {
             Some((_, row)) => format!("do what {} says above", row.answer.address),
             None if self.ensemble.is_none() => {
                 "name all members with --server, and start those that are stopped".to_owned()
@@ -210,6 +209,7 @@ fn addresses(rows: &[&Row]) -> String {
 mod tests {
     use super::*;
     use crate::status::overview::tests::survey;
+    use quorate_api::reason::ReasonCode;
     use quorate_api::report::{LineageReport, MemberDocument};
     use quorate_api::server_info::UnavailableReason::{NoQuorum, Refused};
 
@@ -283,7 +283,14 @@ mod tests {
 
         let mut electing = survey([Err(NoQuorum), Err(NoQuorum), Err(Refused)]);
         assert!(next_step(&electing).starts_with("wait some seconds"));
-        report(&mut electing, 1).reason = Some("too few disks are complete: they wait. Run it".to_owned());
+        report(&mut electing, 0).reason =
+            Some("A long text. It has several sentences, but no remedy".to_owned());
+        report(&mut electing, 0).reason_code = Some(ReasonCode::Joining);
+        assert!(next_step(&electing).starts_with("wait some seconds"));
+
+        report(&mut electing, 0).reason_code = Some(ReasonCode::NoQuorum);
+        report(&mut electing, 1).reason = Some("run it".to_owned());
+        report(&mut electing, 1).reason_code = Some(ReasonCode::Blocked);
         assert_eq!(next_step(&electing), "do what b:2181 says above");
     }
 }

@@ -13,7 +13,7 @@ use quorate_core::proto::{Acl, CreateMode, Op};
 
 use super::node::{join, sequence_number};
 use super::session::Batch;
-use crate::inspection::Members;
+use crate::discovery::Members;
 use quorate_datadir::past::{HistoryQuery, Moment, PastTree};
 
 /// Steps of one plan that take about a minute.

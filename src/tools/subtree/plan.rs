@@ -24,7 +24,7 @@ use super::node::{
 use super::session::{Batch, Ensemble, NodeError};
 use super::source::{Omissions, Source};
 use super::walk::Detail;
-use crate::inspection::Members;
+use crate::discovery::Members;
 use quorate_base::text::printable;
 use quorate_datadir::past::PastTree;
 

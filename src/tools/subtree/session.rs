@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use crate::admin_port::Login;
-use crate::inspection::Members;
+use crate::discovery::Members;
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::{Buf as _, Bytes, BytesMut};
 use quorate_api::http::AnyStream;

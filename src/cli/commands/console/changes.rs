@@ -9,7 +9,7 @@
 use std::cell::{Cell, RefCell};
 
 use quorate_datadir::past::Moment;
-use quorate_tools::inspection::Members;
+use quorate_tools::discovery::Members;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

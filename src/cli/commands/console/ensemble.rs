@@ -10,9 +10,8 @@ use std::time::Duration;
 use anyhow::anyhow;
 use quorate_api::inspection::Session;
 use quorate_datadir::past::HistoryQuery;
-use quorate_tools::inspection::{
-    Grouping, Members, Replies, SortKey, TrafficMeter, View, is_unknown_command,
-};
+use quorate_tools::discovery::{Members, Replies};
+use quorate_tools::inspection::{Grouping, SortKey, TrafficMeter, View, is_unknown_command};
 use quorate_tools::status::isolation::Isolation;
 use quorate_tools::status::table;
 use serde::Deserialize;

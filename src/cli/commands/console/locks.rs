@@ -3,7 +3,7 @@
 //! See also: the state of each child (`children`).
 
 use quorate_recipes::LockState;
-use quorate_tools::inspection::Members;
+use quorate_tools::discovery::Members;
 use serde_json::{Value, json};
 use zookeeper_client::{Client, Error};
 

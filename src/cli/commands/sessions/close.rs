@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
 use quorate_api::inspection::{Session, parse_id};
-use quorate_tools::inspection::Replies;
+use quorate_tools::discovery::Replies;
 use serde_json::json;
 
 use super::to_table;

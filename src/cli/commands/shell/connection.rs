@@ -20,7 +20,7 @@ use crate::connection::{ConnectionArgs, Endpoint, note_chroot};
 use crate::subtree::Ensemble;
 use quorate_client::session_tunnel::SessionTunnel;
 use quorate_client::transport::close;
-use quorate_tools::inspection::Members;
+use quorate_tools::discovery::Members;
 
 /// How long an interactive command waits for the session to reconnect: longer than an election takes.
 const RECONNECT_WAIT: Duration = Duration::from_secs(5);

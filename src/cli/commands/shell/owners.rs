@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context as _, ensure};
 use quorate_api::inspection::Session;
-use quorate_tools::inspection::Replies;
+use quorate_tools::discovery::Replies;
 use serde_json::{Value, json};
 
 use super::connection::Connection;

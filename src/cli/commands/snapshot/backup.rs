@@ -13,8 +13,8 @@ use quorate_datadir::snapshot::nodes;
 use quorate_tools::admin_port::{AdminPort, Credential, Login};
 use quorate_tools::backup::name::EnsembleId;
 use quorate_tools::backup::save::{AclSources, BackupSummary, NewBackup, SaveOptions};
+use quorate_tools::discovery::Replies;
 use quorate_tools::environment::Console as _;
-use quorate_tools::inspection::Replies;
 use serde_json::json;
 
 use super::protocol_copy::{self, Counters};

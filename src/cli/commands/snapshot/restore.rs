@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::ensure;
-use quorate_api::report::{EMPTY_FOLDER, RestoreReport, STANDBY_RESTORE};
+use quorate_api::exit_message;
+use quorate_api::report::{RestoreReport, STANDBY_RESTORE};
 use quorate_base::Epoch;
 use quorate_datadir::member_disk::RestoreOptions;
 use quorate_datadir::snapshot::Loaded;
@@ -110,7 +111,7 @@ impl RestoreArgs {
 fn restore_new(args: &RestoreArgs, file: &Path) -> anyhow::Result<String> {
     let terminal = &Terminal::WarningsOnly;
     let is_empty = block_on(BackupFolder::is_empty(file))?;
-    ensure!(!is_empty, "no backup in {}: {EMPTY_FOLDER}", file.display());
+    ensure!(!is_empty, exit_message::empty_folder(file.display()));
 
     let backup = call(Backup::fetch(file, terminal))?;
     let layout = args.directories.open(Purpose::Change)?.server.layout;

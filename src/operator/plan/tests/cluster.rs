@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use super::world::{DataOrigin, Disk, World};
-use crate::api::report::EMPTY_FOLDER;
+use crate::api::exit_message;
 use crate::base::{EnsembleConfig, ServerId};
 use crate::desired_state::Pool;
 use crate::object::{ObjectKey, ObjectKind};
@@ -339,7 +339,7 @@ impl World {
             && origin == DataOrigin::Backup
             && identity.bootstrap.is_some()
         {
-            pod.last_lines = format!("cannot restore {folder}: no backup in {folder}: {EMPTY_FOLDER}");
+            pod.last_lines = format!("cannot restore {folder}: {}", exit_message::empty_folder(folder));
             pod.condition = PodState::Stuck("CrashLoopBackOff".to_owned(), "back-off".to_owned());
             return;
         }

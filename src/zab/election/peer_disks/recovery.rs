@@ -177,6 +177,10 @@ impl PeerDisks {
             || ctx.is_alone() && !ctx.disk.is_usable()
     }
 
+    pub(crate) fn is_awaiting_observers(&self) -> bool {
+        matches!(self.recovery.phase, RecoveryPhase::AwaitingObservers(_))
+    }
+
     /// Why the members wait instead of electing a leader, with the remedy; `None` if they do not.
     pub(crate) fn recovery_reason(&self, ctx: &ZabContext) -> Option<String> {
         let delay = ctx.disk_delay();
