@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use catalog::{FIXED_SET, SLICES};
-use scenarios::{Concurrency, Coverage, Scenario};
+use scenarios::{Concurrency, Coverage, SAMPLE_PARTS, SAMPLE_SEED, Scenario};
 use support::report::{Outcome, Report};
 
 /// How many scenarios with [`Concurrency::Limited`] run at once. They mostly wait for members to settle, so two cores are
@@ -75,6 +75,12 @@ fn choose(selection: &[&str]) -> anyhow::Result<Vec<&'static Scenario>> {
     match selection {
         [] => FIXED_SET.iter().map(find).collect(),
         ["--all"] => Ok(all().collect()),
+        ["--sample", seed @ ..] => {
+            let seed = if let [seed] = seed { seed.parse::<u32>().ok() } else { None };
+            let seed = seed.context("--sample takes a seed, which is a number")?;
+            SAMPLE_SEED.get_or_init(|| seed);
+            Ok(all().skip((seed % SAMPLE_PARTS) as usize).step_by(SAMPLE_PARTS as usize).collect())
+        }
         ["--slice", number @ ..] => {
             let number = if let [number] = number { number.parse::<usize>().ok() } else { None };
             let slice = number.and_then(|number| SLICES.get(number.checked_sub(1)?));

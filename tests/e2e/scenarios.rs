@@ -40,10 +40,16 @@ pub mod zookeeper_chart;
 pub mod zookeeper_failures;
 
 use std::pin::Pin;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use crate::support::cluster;
 use crate::support::report::Report;
+
+/// `--sample` chooses one in this many scenarios.
+pub const SAMPLE_PARTS: u32 = 5;
+/// The seed of `--sample`, if that has chosen the scenarios.
+pub static SAMPLE_SEED: OnceLock<u32> = OnceLock::new();
 
 /// Timeout for a new ensemble to become Ready: three times the limit that `figures` checks.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(90);

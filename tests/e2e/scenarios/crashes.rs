@@ -16,7 +16,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
-use crate::scenarios::{CHANGE_TIMEOUT, ROLLOUT_TIMEOUT, address};
+use crate::scenarios::{CHANGE_TIMEOUT, ROLLOUT_TIMEOUT, SAMPLE_PARTS, SAMPLE_SEED, address};
 use crate::support::checker::Checker;
 use crate::support::cluster::{self, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::support::interposer::{Interposer, NEVER};
@@ -26,6 +26,8 @@ use crate::support::report::{Disruption, Report};
 /// than a scale-up, and takes longer.
 const SCALE_UP_LANES: u32 = 1;
 const UPGRADE_LANES: u32 = 3;
+/// A sample has one in this many of the writes.
+const WRITE_PARTS: u32 = 3;
 /// Exit status of an operator that has lost its lease.
 const LEASE_LOST: i32 = 1;
 
@@ -49,7 +51,10 @@ async fn with_local_operators(namespace: &str, report: &Report) -> anyhow::Resul
         for lane in 0..count {
             let (namespace, report) = (format!("{namespace}-{}-{lane}", change.name()), report.clone());
             lanes.spawn(async move {
-                let writes = Writes { first: 1 + lane, stride: count };
+                // A sample of the scenarios also has only a sample of the writes.
+                let (offset, parts) =
+                    SAMPLE_SEED.get().map_or((0, 1), |seed| (seed / SAMPLE_PARTS % WRITE_PARTS, WRITE_PARTS));
+                let writes = Writes { first: 1 + lane + offset * count, stride: count * parts };
                 let count = kill_at_each_write(&namespace, change, writes, &report).await;
                 Ok((change, count.context(change.name())?))
             });
@@ -156,7 +161,7 @@ async fn supervise<T>(
             result = &mut work => return result,
             status = operator.wait() => {
                 let status = status?;
-                ensure!(status.code() == Some(LEASE_LOST), "the operator ended with {status}");
+                ensure!(status.code() == Some(LEASE_LOST) && interposer.has_lost_lease()?, "the operator ended with {status}");
                 *operator = interposer.operator(NEVER)?;
             }
         }

@@ -11,6 +11,7 @@
 
 use std::convert::Infallible;
 use std::fs::File;
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -31,6 +32,8 @@ use tokio::task::JoinSet;
 
 use crate::support::cluster::tested_program;
 
+/// The line that precedes the log of each operator.
+const START_MARK: &str = "--- another operator starts";
 /// The number of the fatal write for an operator that is not killed.
 pub const NEVER: u32 = u32::MAX;
 /// The Service of the cluster's DNS server, which this machine reaches, too.
@@ -92,6 +95,7 @@ impl Interposer {
         let log = self.kubeconfig.with_extension("log");
         let log =
             File::options().create(true).append(true).open(log).context("cannot open the operator's log")?;
+        writeln!(&log, "{START_MARK}").context("cannot write the operator's log")?;
         // The names of members are known only to the cluster's DNS server.
         let resolver = self.kubeconfig.with_extension("resolv.conf");
         std::fs::write(&resolver, format!("nameserver {CLUSTER_DNS}\n"))
@@ -108,6 +112,13 @@ impl Interposer {
             .kill_on_drop(true)
             .spawn()
             .context("cannot start the operator")
+    }
+
+    /// Returns whether the last operator has logged that it exits for the loss of its lease.
+    pub fn has_lost_lease(&self) -> anyhow::Result<bool> {
+        let log = std::fs::read_to_string(self.kubeconfig.with_extension("log"))
+            .context("cannot read the operator's log")?;
+        Ok(log.rsplit(START_MARK).next().is_some_and(|last| last.contains("lease lost; exiting")))
     }
 
     /// Waits for the fatal write, and kills the operator.
