@@ -8,6 +8,7 @@
 
 mod source;
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -24,6 +25,9 @@ const FRONT_DOOR_LINES_MAX: usize = 150;
 const FUNCTION_LINES_MAX: usize = 70;
 /// Fields of a struct in `zab`. The limit on files splits only methods, so this one splits the state.
 const ZAB_FIELDS_MAX: usize = 16;
+
+/// Rust files in a folder below `src`, without those of its subfolders.
+const FOLDER_FILES_MAX: usize = 25;
 
 /// The allowed entries of the top level, besides dotfiles.
 const TOP_LEVEL: &[&str] = &[
@@ -358,6 +362,30 @@ fn dependencies(source: &Source, found: &mut Vec<Violation>) {
     }
 }
 
+/// Returns a line for each folder that has too many source files.
+fn crowded_folders<'a>(paths: impl Iterator<Item = &'a str>) -> String {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let sources = paths.filter(|path| path.starts_with("src/") && path.ends_with(".rs"));
+    sources
+        .filter_map(|path| path.rsplit_once('/'))
+        .for_each(|(folder, _)| *counts.entry(folder).or_default() += 1);
+    counts.retain(|_, count| *count > FOLDER_FILES_MAX);
+    counts
+        .iter()
+        .map(|(folder, count)| format!("{folder}: {count} source files; group them by subject\n"))
+        .collect()
+}
+
+#[test]
+fn folder_with_too_many_source_files_is_flagged() {
+    let files = |folder, count| (0..count).map(move |number| format!("src/{folder}/{number}.rs"));
+    let paths = Vec::from_iter(files("a", FOLDER_FILES_MAX).chain(files("a/b", FOLDER_FILES_MAX + 1)));
+    assert_eq!(
+        crowded_folders(paths.iter().map(String::as_str)),
+        "src/a/b: 26 source files; group them by subject\n"
+    );
+}
+
 #[test]
 fn the_project_is_tidy() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -365,10 +393,10 @@ fn the_project_is_tidy() {
         return;
     }
 
-    let mut report = String::new();
     let mut used = vec![false; EXCEPTIONS.len()];
     let sources = sources(root, TOP_LEVEL);
     assert!(sources.iter().any(|source| source.path == "src/lib.rs"), "the listing misses src/lib.rs");
+    let mut report = crowded_folders(sources.iter().map(|source| source.path.as_str()));
     for rule in RULES {
         let mut found = Vec::new();
         sources.iter().for_each(|source| (rule.check)(source, &mut found));
