@@ -3,7 +3,7 @@
 //! Invariants:
 //! * updates never block, since every number is a separate atomic.
 //!
-//! See also: the individual metrics and their names (`net::stats`, `replica::meters`).
+//! See also: the individual metrics and their names (`report::stats`, `replica::reports::meters`).
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * it works with every server that speaks ZooKeeper's client protocol.
 //!
-//! See also: the commands, with their signals and output (`cli::bench`).
+//! See also: the commands, with their signals and output (`cli::commands::bench`).
 
 #![deny(clippy::print_stdout)]
 

@@ -20,3 +20,7 @@ pub mod tree;
 pub mod watch;
 
 pub use quorate_proto as proto;
+
+#[cfg(test)]
+#[path = "../../tests/testkit/tier.rs"]
+mod tier;

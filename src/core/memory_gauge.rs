@@ -4,7 +4,7 @@
 //! * while a fifth of the limit is free, no client counts as a leak, whatever it holds;
 //! * without a limit, none ever does.
 //!
-//! See also: the measurement, and what happens to a leak (`quorate-server`), the limit of the tree (`replica::memory`).
+//! See also: the measurement, and what happens to a leak (`quorate-server`), the limit of the tree (`replica::limits::memory`).
 
 use std::fmt;
 use std::sync::OnceLock;

@@ -76,7 +76,7 @@ pub struct DesiredState {
     /// TLS of the next pod template; `None` without certificates. `plan::tls` derives it from the observed state.
     pub tls: Option<TlsModes>,
     pub settings: ConfigReload,
-    /// Whether the servers get `quorate.refuseGrowth`. `plan::version` derives it from the observed state.
+    /// Whether the servers get `quorate.refuseGrowth`. `plan::restarts::version` derives it from the observed state.
     pub refuses_growth: bool,
 }
 

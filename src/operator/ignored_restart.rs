@@ -4,7 +4,7 @@
 //! Invariants:
 //! * an operator that starts later does not warn about an old command.
 //!
-//! See also: writing the event (`reconcile`), restarts (`plan::rollout`).
+//! See also: writing the event (`reconcile`), restarts (`plan::restarts::rollout`).
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::jiff::Timestamp;

@@ -51,3 +51,6 @@ pub fn crds() -> String {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+#[path = "../../tests/testkit/tier.rs"]
+mod tier;

@@ -67,3 +67,7 @@ pub use state::dynamic_config::StoredMembership;
 pub use state::source_record::source_record;
 pub use store::{OnDamage, Options, Store, lock_dirs};
 pub use writer::{DiskWriter, WriterBusy};
+
+#[cfg(test)]
+#[path = "../../tests/testkit/tier.rs"]
+mod tier;

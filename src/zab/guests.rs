@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a guest never acts as the administrator, nor under a member's id.
 //!
-//! See also: synchronizing them (`follower::observers`, `leader`), their clients' sessions (`replica::guests`).
+//! See also: synchronizing them (`follower::observers`, `leader`), their clients' sessions (`replica::sessions::guests`).
 
 use std::sync::Arc;
 

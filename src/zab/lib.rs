@@ -72,3 +72,6 @@ pub use standby::{
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+#[path = "../../tests/testkit/tier.rs"]
+mod tier;

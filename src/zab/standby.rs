@@ -23,7 +23,7 @@
 //! that it does not know, and that one may be dead.
 //!
 //! See also: its role while it follows (`standby::role`), the search (`follower::sync_source`), the lag (`source_lag`),
-//! the quorum among standbys (`standby::quorum`), clients during a promotion (`replica::promotion`).
+//! the quorum among standbys (`standby::quorum`), clients during a promotion (`replica::roles::promotion`).
 
 mod missed_promotion;
 mod quorum;

@@ -12,15 +12,16 @@ use std::time::{Duration, Instant};
 use crate::server::http;
 use crate::testkit::client::{Client, query, try_query};
 use crate::testkit::ensemble::{Member, spawn_members};
-use crate::testkit::process::{Dir, PROGRAM, Server, free_port, isolated};
+use crate::testkit::process::{Dir, LARGE_NODE, PROGRAM, Server, free_port, isolated};
 
 /// Starts three members, and waits until they serve.
 fn ensemble(more: &str) -> Vec<Member> {
-    let mut members = spawn_members(
-        3,
-        more,
-        &["no voter to transfer leadership to", "disconnecting an observer", "forceSync=no"],
-    );
+    ensemble_that_warns(more, &[])
+}
+
+fn ensemble_that_warns(more: &str, warnings: &[&str]) -> Vec<Member> {
+    let usual = ["no voter to transfer leadership to", "disconnecting an observer", "forceSync=no"];
+    let mut members = spawn_members(3, more, &[&usual, warnings].concat());
     members.iter_mut().for_each(|member| member.server.wait_until_serving());
     members
 }
@@ -245,10 +246,11 @@ fn forward_port(from: u16, to: u16) {
 
 #[test]
 fn guest_without_space_for_the_data_proxies_its_clients() {
-    let mut members = ensemble("");
+    let mut members = ensemble_that_warns("", &[LARGE_NODE]);
     let (dir, port) = (Dir::new(), free_port());
     let config = guest(&dir, &members, port) + "quorate.guestMemoryInMb=64\n";
-    let mut server = Server::start(&dir, &config, &["the data exceeds the memory limit", "earlier attempts"]);
+    let mut server =
+        Server::start(&dir, &config, &["the data exceeds the memory limit", "earlier attempts", LARGE_NODE]);
     let (mut near, mut far) = (Client::connect(port), Client::connect(members[0].port));
     assert_eq!(near.create("/mine", b"1"), 0);
     assert!(query(port, "srvr").contains("Mode: observer"));

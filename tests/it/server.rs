@@ -12,7 +12,7 @@ use std::net::TcpStream;
 use crate::testkit::client::{Client, is_closed, query};
 use crate::testkit::ensemble::{Member, spawn_members};
 use crate::testkit::files::Peer;
-use crate::testkit::process::{Dir, Server, free_port, run_until_exit, run_with};
+use crate::testkit::process::{Dir, LARGE_NODE, Server, free_port, run_until_exit, run_with};
 
 fn standalone(dir: &Dir, client: u16) -> String {
     format!(
@@ -143,7 +143,7 @@ fn session_moves_to_a_new_connection() {
 #[test]
 fn pings_keep_the_session_of_a_slow_reader_alive() {
     let (dir, port) = (Dir::new(), free_port());
-    let mut server = Server::start(&dir, &(standalone(&dir, port) + "tickTime=100\n"), &[]);
+    let mut server = Server::start(&dir, &(standalone(&dir, port) + "tickTime=100\n"), &[LARGE_NODE]);
     let (mut slow, mut other) = (Client::connect(port), Client::connect(port));
     assert_eq!(slow.create("/large", &[7; 1_000_000]), 0);
     slow.begin_reads("/large", 40);

@@ -11,7 +11,7 @@ use std::net::TcpStream;
 
 use crate::testkit::client::{Client, is_closed, query};
 use crate::testkit::ensemble::spawn_members;
-use crate::testkit::process::{Dir, Server, free_port, run_with};
+use crate::testkit::process::{Dir, LARGE_NODE, Server, free_port, run_with};
 
 #[test]
 fn check_flag_reports_errors_without_starting() {
@@ -261,7 +261,8 @@ fn jute_maxbuffer_limits_neither_log_replay_nor_session_close() {
     assert_eq!(Client::connect(port).create("/large", &large), 0);
     server.kill();
 
-    let mut server = Server::start(&dir, &config(1_000), &["closing client connection: invalid request"]);
+    let mut server =
+        Server::start(&dir, &config(1_000), &["closing client connection: invalid request", LARGE_NODE]);
     assert!(Client::connect(port).try_create("/larger", &[0; 2_000]).is_err());
     server.wait_for("but jute.maxbuffer allows 1000");
 

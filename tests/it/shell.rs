@@ -3,7 +3,7 @@
 //! Invariants:
 //! * the exit status is not 0 after a failure.
 //!
-//! See also: scripts for zkCli (`tests/system/conformance/zkcli`), single functions (`cli::shell`).
+//! See also: scripts for zkCli (`tests/system/conformance/zkcli`), single functions (`cli::commands::shell`).
 
 mod browse;
 mod edited_files;

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::testkit::client::Client;
 use crate::testkit::ensemble::spawn_members;
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, signal};
+use crate::testkit::process::{Dir, LARGE_NODE, PROGRAM, ProgramOutput, Server, free_port, isolated, signal};
 
 fn quorate(arguments: &str) -> Command {
     let mut command = isolated(PROGRAM);
@@ -130,7 +130,7 @@ fn slow_clients_that_keep_too_many_versions_are_disconnected_and_keep_their_sess
     let (dir, port, warning) = (Dir::new(), free_port(), "closing a slow client's connection");
     let limits = "maxClientCnxns=0\nminSessionTimeout=60000\nmaxSessionTimeout=60000\n";
     let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n{limits}", dir.data());
-    let mut server = Server::start(&dir, &config, &[warning]);
+    let mut server = Server::start(&dir, &config, &[warning, LARGE_NODE]);
     let mut writer = Client::connect(port);
     assert_eq!(writer.create("/large", b""), 0);
 
@@ -195,7 +195,7 @@ fn restarted_and_emptied_member_has_the_whole_tree() {
 
 #[test]
 fn member_applies_a_long_log_at_its_start_and_takes_a_snapshot() {
-    let mut members = spawn_members(3, "", &[]);
+    let mut members = spawn_members(3, "", &[LARGE_NODE]);
     members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let mut client = Client::connect(members[0].port);
     for number in 0..28 {

@@ -472,7 +472,7 @@ fn crash_everywhere(seed: u64, mode: WriteMode, stride: usize) -> u64 {
 
 #[test]
 fn crash_at_any_disk_operation_recovers_acknowledged_writes() {
-    let stride = if crate::tier::is_long() { 1 } else { STRIDE };
+    let stride = if crate::tier::is_long() { 1 } else { crate::tier::short_stride(STRIDE) };
     for (seed, mode) in (1..).zip(WRITE_MODES) {
         let ops = crash_everywhere(seed, mode, stride);
         println!("simulator: {ops} operations of {mode:?}, every {stride}th with {} losses", LOSSES.len());

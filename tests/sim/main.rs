@@ -102,7 +102,7 @@ fn run_on_every_core(worker: impl Fn() + Sync) {
 fn print(totals: &Totals) {
     let hours = totals.simulated_us as f64 / 3.6e9;
     println!(
-        "simulator: {} seeds, each twice; {hours:.2} h simulated, {} elections, {} replies, {} txns, {} watches fired, {} \
+        "simulator: {} seeds; {hours:.2} h simulated, {} elections, {} replies, {} txns, {} watches fired, {} \
          registered again and {} fired then, {} sessions expired, {} packets overtaken, {} diffs, {} truncations, {} snapshots, {} \
          parts of logs, {} observers behind followers, {} guests that lied, {} starts with incomplete disks, {} of {} memberships of one grown to three, {} \
          steps, longest run {} s, longest recovery {} s",

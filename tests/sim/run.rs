@@ -147,7 +147,10 @@ pub struct Failure {
 
 /// Runs a seed twice and compares the runs. After a failure the second run records its events.
 pub fn run_seed(seed: u64) -> Result<Totals, Failure> {
-    let first = run_once(seed, Detail::Hash);
+    let first = match run_once(seed, Detail::Hash) {
+        Ok((_, totals)) if !crate::tier::is_repeated(seed) => return Ok(totals),
+        first => first,
+    };
     let second = run_once(seed, if first.is_ok() { Detail::Hash } else { Detail::Lines });
 
     let differ = |message: String| Failure { seed, message, lines: Vec::new() };

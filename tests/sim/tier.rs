@@ -2,13 +2,19 @@
 //!
 //! | Variable | Effect |
 //! | --- | --- |
-//! | none | a short run for a debug build: one seed, one variant of each scenario, and some cells of the matrix |
+//! | none | a short run for a debug build: one seed, one variant of each scenario, and a few cells of the matrix |
+//! | `QUORATE_TIER=long` | the same, with more cells and crashes, and the seed twice |
 //! | `QUORATE_SIM=ci` | the fixed seeds with their minimum totals, the first variants, and every seventh cell; for a release build |
 //! | `QUORATE_SIM=all` | the same seeds, every variant and every cell |
 //! | `QUORATE_SIM_BATCH=N` | with `ci` or `all`: the `N`th batch of seeds. Batch 0 has the fixed ones |
 //! | `QUORATE_SIM_SEEDS=A-B` | only these seeds, variants of a scenario, or cells; also a single number |
 
+#[path = "../testkit/tier.rs"]
+mod of_cargo_test;
+
 use std::ops::RangeInclusive;
+
+use of_cargo_test::pick;
 
 /// The seed of a short run. It has three servers, local sessions and read-only clients.
 const SHORT_SEED: u64 = 1;
@@ -52,7 +58,20 @@ pub fn cells(count: usize, stride: usize) -> Vec<usize> {
     match requested() {
         Some(numbers) => (0..count).filter(|number| numbers.contains(&(*number as u64))).collect(),
         None if is_selected("all") => (0..count).collect(),
-        None => (0..count).step_by(if is_long() { CI_STRIDE } else { stride }).collect(),
+        None => (0..count).step_by(if is_long() { CI_STRIDE } else { short_stride(stride) }).collect(),
+    }
+}
+
+/// Returns the distance between the cases of a short run, given that of `QUORATE_TIER=long`.
+pub fn short_stride(stride: usize) -> usize {
+    stride * pick(3, 1)
+}
+
+/// Returns whether a seed that passes runs a second time, to show that it gives the same trace.
+pub fn is_repeated(seed: u64) -> bool {
+    match batch() {
+        0 => is_long() || pick(false, true),
+        _ => seed.is_multiple_of(10),
     }
 }
 

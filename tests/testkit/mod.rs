@@ -12,3 +12,4 @@ pub mod load;
 pub mod needs;
 pub mod process;
 pub mod slots;
+pub mod tier;

@@ -29,11 +29,12 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 static DIRS: AtomicU32 = AtomicU32::new(0);
 
+/// Part of the warning about a large node, which a server logs if the test lasts until its next scan.
+pub const LARGE_NODE: &str = "% of jute.maxbuffer";
+
 /// The parts of each warning that depends on the speed of the machine.
 const TIMING_WARNINGS: &[&[&str]] = &[
     &["slow log sync"],
-    // A test with a large node has lasted until the next scan.
-    &["% of jute.maxbuffer"],
     // Members start and stop one after the other, and a peer has not run for some seconds.
     &["member unreachable", "connection refused"],
 ];

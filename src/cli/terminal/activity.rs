@@ -4,7 +4,7 @@
 //! * nothing is printed for scripts, or for a short step;
 //! * only whole lines are printed, so that the step may print, too.
 //!
-//! See also: steps that count nodes (`shell::progress`).
+//! See also: steps that count nodes (`shell::subtrees::progress`).
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::mpsc::{self, RecvTimeoutError};

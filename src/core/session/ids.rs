@@ -7,7 +7,7 @@
 //! * the other 56 bits cannot be derived from other ids, except within the range of one guest;
 //! * no id is assigned while a session has it. One that has ended recurs only by a chance of 1 in 2⁵⁶.
 //!
-//! See also: what a guest may do with its range (`replica::guests`).
+//! See also: what a guest may do with its range (`replica::sessions::guests`).
 
 use std::ops::Range;
 

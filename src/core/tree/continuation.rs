@@ -4,7 +4,7 @@
 //! * a tree of the same history never fails a check. So a failure proves that the histories differ, while a pass proves
 //!   nothing.
 //!
-//! See also: the digest (`digest`), the consequences (`quorate-storage`, `replica::source_check`).
+//! See also: the digest (`digest`), the consequences (`quorate-storage`, `replica::roles::source_check`).
 
 use bytes::Bytes;
 

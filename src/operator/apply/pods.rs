@@ -4,7 +4,7 @@
 //! * a pod is removed only if a new plan confirms it and its state has not changed since;
 //! * clients are not drained for an eviction that the PodDisruptionBudget rejects.
 //!
-//! See also: which pods, and whether to evict or to delete them (`plan::disruption`).
+//! See also: which pods, and whether to evict or to delete them (`plan::restarts::disruption`).
 
 use std::fmt::Debug;
 use std::time::Duration;

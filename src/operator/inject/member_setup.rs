@@ -3,7 +3,7 @@
 //! Invariants:
 //! * the spec is used only while the members have no template yet. Later it may be invalid, refused, or stalled in a rollout.
 //!
-//! See also: when a template becomes the stable one (`plan::rollout`, `plan::injected_members`).
+//! See also: when a template becomes the stable one (`plan::restarts::rollout`, `plan::injected_members`).
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@
 //! * their image, TLS, resources and nodes are those of the members' stable template, not those of the spec;
 //! * they have no label by which the operator selects members, and get no traffic of a Service.
 //!
-//! See also: what the job runs (`cli::snapshot`), its state (`status::backup`).
+//! See also: what the job runs (`cli::commands::snapshot`), its state (`status::backup`).
 
 use k8s_openapi::DeepMerge as _;
 use k8s_openapi::api::batch::v1::{CronJob, Job};

@@ -4,7 +4,7 @@
 //! * a deleted ensemble has no metrics;
 //! * only the active operator exports them.
 //!
-//! See also: the operator's own metrics (`health`), those of the servers (`net::metrics`).
+//! See also: the operator's own metrics (`health`), those of the servers (`report::metrics`).
 
 use kube::ResourceExt as _;
 use prometheus::proto::MetricFamily;

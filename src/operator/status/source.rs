@@ -4,7 +4,7 @@
 //! * an ensemble without `bootstrap.follow` has none of them;
 //! * the message of members that are in sync has no figure that changes, so that the status is not written again and again.
 //!
-//! See also: the same as metrics (`net::metrics`).
+//! See also: the same as metrics (`report::metrics`).
 
 use std::collections::BTreeSet;
 

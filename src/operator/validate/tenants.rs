@@ -1,6 +1,6 @@
 //! Validates `spec.tenants`, and the fields that conflict with it.
 //!
-//! See also: versions without tenants (`plan::version`).
+//! See also: versions without tenants (`plan::restarts::version`).
 
 use std::collections::BTreeSet;
 

@@ -5,7 +5,7 @@
 //! * writes are slowed, not stopped: a voter that hangs must not stop the ensemble. Its queue fills up, and its link is
 //!   closed; a leader whose own disk hangs transfers leadership.
 //!
-//! See also: the sizes (`memory_limit`), requests in progress (`client::request_budget`).
+//! See also: the sizes (`memory_limit`), requests in progress (`limits::request_budget`).
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

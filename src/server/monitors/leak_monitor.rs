@@ -5,7 +5,7 @@
 //! * only a shortage that lasts evicts a client here, since the allocator needs seconds to return freed memory;
 //! * a warning is repeated only when the usage has doubled.
 //!
-//! See also: clients whose watches grow (`watch::usage`), sessions (`net::client::leaks`).
+//! See also: clients whose watches grow (`watch::usage`), sessions (`limits::leaks`).
 
 use std::collections::HashMap;
 use std::fs::File;

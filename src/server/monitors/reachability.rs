@@ -5,7 +5,7 @@
 //! * findings change only messages, never a vote or a listener;
 //! * other servers are probed only while this one does not serve.
 //!
-//! See also: which members are unreachable (`net::peer_monitor`), the reasons (`net::readiness`).
+//! See also: which members are unreachable (`net::peer_monitor`), the reasons (`report::readiness`).
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};

@@ -7,7 +7,7 @@
 //! * txns that a learner gets during its synchronization are not timed, since they are old;
 //! * all txns that one iteration logs are recorded together.
 //!
-//! See also: times of requests on this server (`stage_timer`), applying txns (`replica::meters`).
+//! See also: times of requests on this server (`stage_timer`), applying txns (`replica::reports::meters`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;

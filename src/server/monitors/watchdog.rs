@@ -5,7 +5,7 @@
 //! * the thread never waits for the runtime, the disk or systemd;
 //! * no safety depends on it: a connection checks the lease itself before every answer.
 //!
-//! See also: the lease (`replica::lease`), what counts as alive (`health`).
+//! See also: the lease (`replica::sessions::lease`), what counts as alive (`health`).
 
 use std::io;
 #[cfg(target_os = "linux")]

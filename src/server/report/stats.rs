@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a metric under ZooKeeper's name has ZooKeeper's meaning.
 //!
-//! See also: counters of the replica (`replica::meters`), the text forms (`metrics`).
+//! See also: counters of the replica (`replica::reports::meters`), the text forms (`metrics`).
 
 use quorate_base::metrics::{Counter, Gauge, Histogram, Maximum, SizeStats, Summary};
 

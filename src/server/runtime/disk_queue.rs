@@ -4,7 +4,7 @@
 //! * a guest stores nothing, so that it cannot fill the volume of its application. It never votes or acknowledges a txn,
 //!   so no server relies on its disk.
 //!
-//! See also: what a long queue causes (`net::backpressure`).
+//! See also: what a long queue causes (`limits::backpressure`).
 
 use std::collections::VecDeque;
 use std::io;

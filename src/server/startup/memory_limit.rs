@@ -4,7 +4,7 @@
 //! * the shares add up to about a quarter of the limit;
 //! * each share holds at least one largest txn.
 //!
-//! See also: what happens when a share is used up (`net::backpressure`).
+//! See also: what happens when a share is used up (`limits::backpressure`).
 
 use std::fs;
 use std::path::Path;

@@ -204,6 +204,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(crate::tier::pick(32, 256)))]
+
         #[test]
         fn content_round_trips(content in proptest::collection::vec(0u8..8, 0..100_000), which in 0usize..3) {
             let bytes = packed(ALL[which], &content);

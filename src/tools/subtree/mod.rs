@@ -21,7 +21,7 @@
 //! * memory grows with the longest list of children, but not with the data;
 //! * a plan is complete before its first write, so a refusal or a damaged file changes nothing.
 //!
-//! See also: the commands (`shell::browse`, `shell::transfer`, `undo`).
+//! See also: the commands (`shell::subtrees::browse`, `shell::subtrees::transfer`, `undo`).
 
 mod acls;
 mod apply;

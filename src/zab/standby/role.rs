@@ -5,7 +5,7 @@
 //!   members;
 //! * it removes no committed txn, and logs none that contradicts its tree: its disk may have the only copy.
 //!
-//! See also: its promotion (`standby`), the checks of trees (`replica::source_check`).
+//! See also: its promotion (`standby`), the checks of trees (`replica::roles::source_check`).
 
 use tracing::{error, warn};
 

@@ -9,8 +9,10 @@
 
 use super::*;
 
-/// Number of seeds per test.
-const SEEDS: u64 = 150;
+/// Returns the number of seeds per test.
+fn seeds() -> u64 {
+    crate::tier::pick(16, 150)
+}
 
 /// Injects a random fault or change.
 fn misfortune(world: &mut World, all: &[i64]) {
@@ -167,22 +169,25 @@ fn with_seed(seed: u64, size: Size, changes: Reconfig) -> World {
 
 #[test]
 fn three_voters_lose_no_committed_txn() {
-    let worlds = (0..SEEDS).map(|seed| with_seed(seed, Size::of(3), Reconfig::Disabled));
+    let worlds = (0..seeds()).map(|seed| with_seed(seed, Size::of(3), Reconfig::Disabled));
     let (elections, committed) =
         worlds.fold((0, 0), |sum, world| (sum.0 + world.elections, sum.1 + world.canon.len()));
-    assert!(elections > 500 && committed > 5_000, "{elections} elections, {committed} commits");
+    assert!(
+        elections as u64 > seeds() * 10 / 3 && committed as u64 > seeds() * 100 / 3,
+        "{elections} elections, {committed} commits"
+    );
 }
 
 #[test]
 fn five_voters_lose_no_committed_txn() {
-    for seed in 0..SEEDS / 2 {
+    for seed in 0..seeds() / 2 {
         with_seed(1_000 + seed, Size::of(5), Reconfig::Disabled);
     }
 }
 
 #[test]
 fn reconfigs_lose_no_committed_txn() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         with_seed(2_000 + seed, Size::of(4), Reconfig::Enabled);
     }
 }
@@ -196,8 +201,8 @@ fn observer_masters_lose_no_committed_txn() {
         sources.iter().flatten().filter(|source| Some(**source) != world.leader()).count()
     };
     let changes = |seed: u64| if seed.is_multiple_of(3) { Reconfig::Enabled } else { Reconfig::Disabled };
-    let behind: usize = (0..SEEDS).map(|seed| learned(&with_seed(3_000 + seed, size, changes(seed)))).sum();
-    assert!(behind > SEEDS as usize, "{behind} observers ended behind a follower");
+    let behind: usize = (0..seeds()).map(|seed| learned(&with_seed(3_000 + seed, size, changes(seed)))).sum();
+    assert!(behind > seeds() as usize, "{behind} observers ended behind a follower");
 }
 
 #[test]

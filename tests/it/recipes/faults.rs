@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::proxy::Lost;
 use super::workloads::{self, RECIPES, Recipe};
 use super::{OwnEnsemble, SETTINGS, SHORT, Servers, new_path, soon, until_no_node_is_left};
+use crate::testkit::tier;
 
 #[tokio::test]
 async fn connection_may_be_lost_at_each_request() {
@@ -29,12 +30,13 @@ async fn secured_connection_may_be_lost_at_each_request() {
 async fn lose_each_request(servers: Servers, recipes: &[Recipe]) {
     let test = async |recipe, lost| {
         let [second, third] = servers.sessions().await;
-        for at in 0.. {
+        for at in (0..).step_by(tier::pick(5, 1)) {
             let proxy = servers.proxy(Some((at, lost))).await;
             let first = servers.sessions_behind(&proxy, 1).await.remove(0);
             workloads::run(recipe, &[first, second.clone(), third.clone()], 2).await;
-            if proxy.state.requests.load(SeqCst) <= at {
-                assert!(at >= 6, "{recipe:?} has only {at} requests");
+            let requests = proxy.state.requests.load(SeqCst);
+            if requests <= at {
+                assert!(at >= 6, "{recipe:?} has only {requests} requests");
                 break;
             }
         }

@@ -1,6 +1,6 @@
 //! The connect request of a connection, and the event loop's decision about its session.
 //!
-//! See also: that decision (`replica::client_sessions`).
+//! See also: that decision (`replica::sessions::client_sessions`).
 
 use bytes::Bytes;
 

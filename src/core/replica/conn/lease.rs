@@ -3,7 +3,7 @@
 //! Invariants:
 //! * once the lease has ended for a connection, nothing more is sent on it.
 //!
-//! See also: renewing the lease (`replica::lease`).
+//! See also: renewing the lease (`replica::sessions::lease`).
 
 use tracing::warn;
 

@@ -71,7 +71,7 @@ fn as_request(xid: i32, step: &Step) -> (Op, Bytes) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(300))]
+    #![proptest_config(ProptestConfig::with_cases(crate::tier::pick(60, 300)))]
 
     /// `TestServer::step` checks the digest each time. Here, writes are applied long after they were prepared.
     #[test]

@@ -11,9 +11,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::base::rng::Rng;
+use crate::tier;
 
-/// Seeds that every build runs.
-const SEEDS: std::ops::Range<u64> = 0..4;
 /// Time in seconds to reach the last spec: nine members are restarted one by one, twice.
 const SETTLE_SECONDS: u32 = 600;
 
@@ -98,7 +97,7 @@ fn shortest(mut lines: Vec<String>) -> Vec<String> {
 
 #[test]
 fn any_order_of_edits_converges_to_the_last_spec() {
-    for seed in seeds("QUORATE_EDIT_SEEDS", SEEDS) {
+    for seed in seeds("QUORATE_EDIT_SEEDS", 0..tier::pick(1, 4)) {
         if let Some(why) = fails(&story(seed)) {
             if std::env::var_os("QUORATE_EDIT_RAW").is_some() {
                 println!("seed {seed}:\n{}\n{why}", story(seed).join("\n"));

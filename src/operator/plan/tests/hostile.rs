@@ -9,9 +9,7 @@
 
 use super::edits::{edit, fails, pick, seeds};
 use crate::base::rng::Rng;
-
-/// Seeds of a plain `cargo test`. `tests/run operator-model` runs more.
-const SEEDS: std::ops::Range<u64> = 0..2;
+use crate::tier;
 
 /// Returns the lines of a story.
 fn story(seed: u64) -> Vec<String> {
@@ -58,7 +56,7 @@ fn tls(dice: &mut Rng) -> String {
 
 #[test]
 fn random_faults_lose_no_data_and_a_valid_spec_converges() {
-    for seed in seeds("QUORATE_HOSTILE_SEEDS", SEEDS) {
+    for seed in seeds("QUORATE_HOSTILE_SEEDS", 0..tier::pick(1, 2)) {
         if let Some(why) = fails(&story(seed)) {
             panic!("seed {seed}:\n{}\n{why}", story(seed).join("\n"));
         }

@@ -4,9 +4,7 @@
 
 use super::edits::{fails, pick, seeds};
 use crate::base::rng::Rng;
-
-/// Seeds of a plain `cargo test`. `tests/run operator-model` runs more.
-const SEEDS: std::ops::Range<u64> = 0..2;
+use crate::tier;
 
 /// Fields of the spec, each with a value.
 const FIELDS: [(&str, &str); 9] = [
@@ -70,7 +68,7 @@ fn ordered_restore_is_not_reverted_to_an_older_backup() {
 
 #[test]
 fn random_manifests_make_no_second_ensemble_and_keep_credentials_and_backups() {
-    for seed in seeds("QUORATE_HOSTILE_SEEDS", SEEDS) {
+    for seed in seeds("QUORATE_HOSTILE_SEEDS", 0..tier::pick(1, 2)) {
         if let Some(why) = fails(&story(seed)) {
             panic!("seed {seed}:\n{}\n{why}", story(seed).join("\n"));
         }

@@ -104,7 +104,7 @@ fn one_member_restores_a_volume_and_the_others_never_mount_it() {
     let mut world = World::new();
     world.spec("{replicas: 3, bootstrap: {restore: {from: {volume: {claimName: old}}}}}");
     let mut has_mounted = false;
-    for _ in 0..300 {
+    for _ in 0..crate::tier::pick(60, 300) {
         world.run(1);
         for set in
             world.observe().sets.values().filter(|set| crate::render::has_restore_volume(&set.template))

@@ -5,6 +5,7 @@ use crate::desired_state::Pool;
 use crate::observe::observed_state::PodState;
 use crate::plan::{PlanAction, effective_state, plan};
 use crate::status::{condition, status};
+use crate::tier;
 
 /// Specs with a defect, each with the cause that the status must quote.
 const DEFECTS: [(&str, &str); 3] = [
@@ -37,7 +38,8 @@ pub(super) fn stall(world: &mut World) -> String {
 
 #[test]
 fn defective_template_stalls_at_one_member_until_it_is_corrected() {
-    for spec in ["{replicas: 3}", "{replicas: 5}", "{replicas: 3, observers: {replicas: 2}}"] {
+    let specs = ["{replicas: 3}", "{replicas: 5}", "{replicas: 3, observers: {replicas: 2}}"];
+    for spec in tier::pick(&specs[..1], &specs) {
         for (defect, cause) in DEFECTS {
             let mut world = running(spec);
             world.spec(defect);
@@ -55,7 +57,8 @@ fn defective_template_stalls_at_one_member_until_it_is_corrected() {
 
 #[test]
 fn rollout_beside_a_drained_node_restarts_no_healthy_member() {
-    for change in DEFECTS.map(|(defect, _)| defect).into_iter().chain(["{pod: {labels: {team: a}}}"]) {
+    let defects = DEFECTS.map(|(defect, _)| defect).into_iter().take(tier::pick(1, DEFECTS.len()));
+    for change in defects.chain(["{pod: {labels: {team: a}}}"]) {
         let mut world = running("{replicas: 3}");
         world.drain("main-0");
         let healthy: Vec<String> = world.pods.iter().map(|pod| pod.uid.clone()).collect();
@@ -74,7 +77,7 @@ fn rollout_beside_a_drained_node_restarts_no_healthy_member() {
 
 #[test]
 fn member_that_dies_beside_a_stalled_rollout_restores_the_quorum() {
-    for (defect, _) in DEFECTS {
+    for (defect, _) in tier::pick(&DEFECTS[..1], &DEFECTS) {
         let mut world = running("{replicas: 3}");
         world.spec(defect);
         world.pass_time(100);
@@ -90,7 +93,7 @@ fn member_that_dies_beside_a_stalled_rollout_restores_the_quorum() {
 #[test]
 fn corrected_template_goes_first_to_the_member_that_crashes() {
     // The correction comes at each moment between two crashes.
-    for seconds in (30..50).step_by(3) {
+    for seconds in (30..50).step_by(tier::pick(20, 3)) {
         let mut world = running("{replicas: 3}");
         world.drain("main-0");
         world.spec("{image: {tag: crashing}}");

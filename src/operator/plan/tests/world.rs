@@ -349,7 +349,9 @@ impl World {
         let observed = self.observe();
         let (desired, storage) = effective_state(&self.desired, &observed);
         let first = plan(&desired, &storage, &observed, self.now_ms);
-        assert_eq!(first, plan(&desired, &storage, &observed, self.now_ms), "one observation, one plan");
+        if crate::tier::pick(false, true) {
+            assert_eq!(first, plan(&desired, &storage, &observed, self.now_ms), "one observation, one plan");
+        }
         (first, observed)
     }
 

@@ -278,7 +278,7 @@ fn check(disk: &SimDisk, durable: &Model, under_way: &[Write], context: &str) {
 }
 
 fn seeds() -> std::ops::Range<u64> {
-    0..60
+    0..crate::tier::pick(12, 60)
 }
 
 #[test]
@@ -364,7 +364,7 @@ fn txns_read_at_startup_after_failed_syncs_survive_power_loss() {
             assert_eq!(again, found, "{context}");
         }
     }
-    assert!(failed > 10, "only {failed} starts failed");
+    assert!(failed > seeds().end / 6, "only {failed} starts failed");
 }
 
 /// Whether this is a log or a snapshot.
@@ -384,7 +384,7 @@ fn refill(disk: &SimDisk, zxid: Zxid) -> Result<(), Error> {
 #[test]
 fn power_loss_while_a_damaged_disk_is_refilled_keeps_its_files_and_gives_it_no_vote() {
     let (mut interrupted, zxid) = (0, Zxid::new(Epoch(500), 7));
-    for seed in seeds().take(30) {
+    for seed in seeds().take(seeds().count() / 2) {
         let damaged = SimDisk::new(seed);
         run(&damaged, &script(seed));
         // With several damaged files, falling back to an older snapshot may not be enough.
@@ -415,7 +415,7 @@ fn power_loss_while_a_damaged_disk_is_refilled_keeps_its_files_and_gives_it_no_v
             interrupted += 1;
         }
     }
-    assert!(interrupted > 100, "only {interrupted} replacements were interrupted");
+    assert!(interrupted > seeds().count() * 5 / 3, "only {interrupted} replacements were interrupted");
 }
 
 fn without_padding(bytes: &[u8]) -> &[u8] {
@@ -447,5 +447,5 @@ fn flipped_bit_is_detected_or_harmless() {
             }
         }
     }
-    assert!(used > 100 && refused > 100, "{used} starts, {refused} refusals");
+    assert!(used.min(refused) > seeds().count() * 5 / 3, "{used} starts, {refused} refusals");
 }

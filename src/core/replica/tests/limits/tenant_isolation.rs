@@ -10,7 +10,6 @@ use crate::replica::tests::*;
 use crate::tree::tenant::{TENANTS_PATH, seal};
 use quorate_base::rng::Rng;
 
-const SEEDS: u64 = 60;
 const ROUNDS: usize = 60;
 
 /// The digest identities of `a:a` and `b:b`.
@@ -278,7 +277,7 @@ fn explore(mode: &str, seed: u64, found: &mut Violations) {
 #[test]
 fn tenant_neither_learns_nor_changes_anything_behind_another_fence() {
     let mut found = Violations::default();
-    (0..SEEDS).for_each(|seed| explore("enforce", seed, &mut found));
+    (0..crate::tier::pick(10, 60)).for_each(|seed| explore("enforce", seed, &mut found));
     assert!(found.changes.is_empty(), "a has changed a node of b:\n{}", found.changes.join("\n\n"));
     assert!(found.leaks.is_empty(), "a can tell the worlds apart:\n{}", found.leaks.join("\n\n"));
 }
