@@ -9,7 +9,7 @@ from system.kit.ensemble import Ensemble
 from system.kit.programs import OUTPUT, Product
 from system.kit.site import Site
 
-pytest_plugins = ["system.twins.table"]
+pytest_plugins = ["system.kit.summary", "system.twins.table"]
 
 
 def pytest_addoption(parser):
