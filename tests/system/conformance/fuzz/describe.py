@@ -8,7 +8,7 @@ to_json = functools.partial(json.dumps, default=str, ensure_ascii=False)
 
 
 def describe(steps, difference):
-    index, reference, target = difference
+    index, reference, target, _ = difference
     lines = [f"{i:8} S{step['s']} {describe_step(step)}" for i, step in enumerate(steps[: index + 1])][-60:]
     lines += ["  Apache ZooKeeper replied:", *describe_frames(reference)]
     lines += ["  the target replied:", *describe_frames(target)]

@@ -434,11 +434,11 @@ class Generator:
             elif k == "bytes":
                 st = self.bytes()
             elif k == "close":
-                st = {"k": k, "timeout": r.choice([30000, 1, 0, -1, 10**8])}
+                st = {"k": k, "timeout": r.choice([300_000, 1, 0, -1, 10**8])}
             elif k == "drop":
                 st = {
                     "k": k,
-                    "timeout": r.choice([30000, 25000]),
+                    "timeout": r.choice([300_000, 250_000]),
                     "old": r.random() < 0.3,
                     "move": r.randrange(3) if self.ensemble else 0,
                 }

@@ -1,24 +1,34 @@
 """Runs the same steps on Apache ZooKeeper and on the target, and finds the first one whose results differ."""
 
-import collections
 import enum
+from typing import NamedTuple
 
 from system.conformance.common import CLICKHOUSE, FIRST_PORT, start_on_loopback
 from system.conformance.fuzz.generator import PROFILES
 from system.conformance.fuzz.sessions import Down, Sessions
 from system.kit import security
-from system.kit.clock import LIMIT_SECONDS
 from system.kit.ensemble import serve, start
 from system.kit.programs import Product
 
 # Sessions, containers and TTL nodes must not expire during a run, since that would happen at different steps.
-TIMEOUTS = {"minSessionTimeout": 20000, "maxSessionTimeout": 40000}
+# The sessions of one side are idle while the other side restarts.
+TIMEOUTS = {"minSessionTimeout": 200_000, "maxSessionTimeout": 400_000}
 PROPERTIES = {"znode.container.checkIntervalMs": 3600000}
 SETTINGS = TIMEOUTS | {"extendedTypesEnabled": "true", "forceSync": "no", "admin.enableServer": "false"}
 DOWN = "server is down"
 
-# The index of a step, or the number of steps if the final trees differ, and what each side replied.
-Difference = collections.namedtuple("Difference", "index reference target")
+
+class Difference(NamedTuple):
+    # The index of a step, or the number of steps if the final trees differ.
+    index: int
+    reference: dict
+    target: dict
+    # Whether the last restart gave the two sides leaders with different ids.
+    has_other_leader: bool
+
+    @property
+    def replies(self) -> tuple[dict, dict]:
+        return self.reference, self.target
 
 
 class Tls(enum.StrEnum):
@@ -40,12 +50,15 @@ def use_tls_port(site, members, tls: Tls) -> None:
 
 def connect(site, ensemble, bug=None) -> Sessions:
     def restart():
-        for member in ensemble:
-            member.process.terminate()
-        for member in ensemble:
-            member.process.wait(LIMIT_SECONDS)
-        start(ensemble)
-        serve(ensemble)
+        # A leader of Quorate that stops before its followers hands over, which may use up an epoch.
+        members = ensemble.by_role()
+        for member in reversed(members):
+            member.stop()
+
+        # Of three ZooKeepers that start at once, any may lead, or two may try to and one waits for initLimit.
+        for group in members[:2], members[2:]:
+            start(group)
+            serve(group)
 
     sessions = Sessions(ensemble.members, restart, bug)
     site.callback(sessions.stop)
@@ -72,13 +85,18 @@ def compare(site, products, seed, steps, bug=None, tls: Tls | None = None) -> Di
         use_tls_port(site, [*reference, *target], tls)
     sides = connect(site, reference), connect(site, target, bug)
 
+    has_other_leader = False
     for index, step in enumerate(steps):
         expected, actual = (run(side, step) for side in sides)
+        if step["k"] == "restart":
+            leaders = [one.id for one in (*reference, *target) if one.mode() == "leader"]
+            has_other_leader = len(set(leaders)) > 1
         if expected != actual or any(frame["is"] == DOWN for frames in actual.values() for frame in frames):
-            return Difference(index, expected, actual)
+            return Difference(index, expected, actual, has_other_leader)
 
     trees = [side.dump() for side in sides]
     if trees[0] == trees[1]:
         return None
     nodes = [pair for pair in zip(*trees, strict=False) if pair[0] != pair[1]][:3] or [tuple(map(len, trees))]
-    return Difference(len(steps), {"tree": [one for one, _ in nodes]}, {"tree": [one for _, one in nodes]})
+    expected, actual = ({"tree": list(side)} for side in zip(*nodes, strict=True))
+    return Difference(len(steps), expected, actual, has_other_leader)

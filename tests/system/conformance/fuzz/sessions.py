@@ -92,7 +92,7 @@ class Sessions:
         self.ensemble = len(servers) > 1
         self.restart = restart
         for s in self.slots:
-            self.connect(s, [], 30000)
+            self.connect(s, [], 300_000)
 
     def zxid(self, v):
         if v in (0, -1):
@@ -223,7 +223,7 @@ class Sessions:
             d["rest"] = r.rest().hex()
         return d
 
-    def connect(self, s, obs, timeout=30000, old=False, fresh=False, is_new_epoch=False):
+    def connect(self, s, obs, timeout=300_000, old=False, fresh=False, is_new_epoch=False):
         """Connects a slot, with its session if it has one."""
         if s.c:
             s.c.disconnect()
@@ -415,7 +415,7 @@ class Sessions:
                 # copied.
                 s.c.disconnect()
             c = Connection(self.servers[s.member % len(self.servers)], TIMEOUT)
-            sid, pw, to, z, proto, ro, old = 0, b"\0" * 16, 30000, self.last, 0, 0, False
+            sid, pw, to, z, proto, ro, old = 0, b"\0" * 16, 300_000, self.last, 0, 0, False
             if v == "passwd":
                 sid, pw = s.sid, b"x" * 16
             elif v == "nosession":
