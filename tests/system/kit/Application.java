@@ -101,7 +101,7 @@ class Application {
         if (!state.isConnected()) {
             // Curator tells a holder to stop its work here. Only a holder that was not told counts as a second one.
             isHolding = false;
-            if (isConnected) all.suspensions.incrementAndGet();
+            if (isConnected) all.suspended.add(servers);
         }
         isConnected = state.isConnected();
     }

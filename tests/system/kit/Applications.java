@@ -2,6 +2,8 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Predicate;
@@ -11,7 +13,9 @@ import org.apache.zookeeper.data.Stat;
 
 /** The applications of a test, and the checks of their recipes. */
 class Applications {
-    final AtomicInteger suspensions = new AtomicInteger(), secondHolders = new AtomicInteger();
+    /** The applications that were ever suspended. Their order of the servers identifies them across a restart. */
+    final Set<String> suspended = ConcurrentHashMap.newKeySet();
+    final AtomicInteger secondHolders = new AtomicInteger();
     /** Pauses the publishing of entries, so that the caches can be compared with the tree. */
     volatile boolean isChecking;
     private final List<Application> running = new CopyOnWriteArrayList<>();

@@ -49,7 +49,7 @@ public class Clients {
             case "restart-applications" -> run(applications::restart);
             case "forget-turns" -> run(applications::forgetTurns);
             case "stuck" -> applications.stuckRecipes(sessions.get(0), Integer.parseInt(words[1])).stream();
-            case "suspensions" -> Stream.of(applications.suspensions);
+            case "suspended" -> Stream.of(applications.suspended.size());
             case "second-holders" -> Stream.of(applications.secondHolders);
             case "children" -> once(words[1], Clients::children).stream();
             case "time-write" -> time(words[1], client -> client.setData("/", null, -1));

@@ -62,9 +62,9 @@ class Clients:
         """Returns those of `RECIPES` that do not work for every application within that time."""
         return set(self._call("stuck", seconds))
 
-    def suspensions(self) -> int:
-        """Returns how often Curator has told an application that its connection is in doubt."""
-        return int(self._call("suspensions")[0])
+    def suspended(self) -> int:
+        """Returns how many applications Curator has ever told that their connection is in doubt."""
+        return int(self._call("suspended")[0])
 
     def second_holders(self) -> int:
         """Returns how often an application got the mutex or the latch while another one relied on it."""

@@ -1,6 +1,6 @@
 """The figures in which Quorate may be worse, and how far.
 
-Each reason is a heading of docs/reference/faults.md.
+Each reason is a heading of docs/reference/faults.md. The entry of a story is its allowance.
 """
 
 Figures = dict[str, float]
@@ -11,29 +11,24 @@ def _waits(seconds: int) -> Figures:
 
 
 # Java's client backs off for up to a second before each server, and for another when it has tried all three.
-ALL_RECONNECT = {"disconnected": 18, "suspensions": 3, **_waits(4)}
-ONE_MEMBER_RECONNECTS = {"disconnected": 6, "suspensions": 1, **_waits(2)}
+ALL_RECONNECT = {"disconnected": 18, "suspended": 3, **_waits(4)}
+ONE_MEMBER_RECONNECTS = {"disconnected": 6, "suspended": 1, **_waits(2)}
 # The leader's six clients, and on each follower the writer and the four idle ones with sessions of 6 s.
 LEADER_AND_WRITERS_RECONNECT = {**ALL_RECONNECT, "disconnected": 16}
-# The applications of both followers may move to the old leader before it steps down.
-VIA_OLD_LEADER = {"suspensions": 5}
 
 DIFFERENCES = {
     "silent leader": {
-        "pause-leader-3s": LEADER_AND_WRITERS_RECONNECT | VIA_OLD_LEADER,
-        "pause-leader-8s": LEADER_AND_WRITERS_RECONNECT | VIA_OLD_LEADER,
-        "slow-links-leader-5s": LEADER_AND_WRITERS_RECONNECT | VIA_OLD_LEADER,
+        "pause-leader-3s": LEADER_AND_WRITERS_RECONNECT,
+        "pause-leader-8s": LEADER_AND_WRITERS_RECONNECT,
+        "slow-links-leader-5s": LEADER_AND_WRITERS_RECONNECT,
         "slow-links-follower-5s": ONE_MEMBER_RECONNECTS,
-        "partition-leader-5s": LEADER_AND_WRITERS_RECONNECT | VIA_OLD_LEADER,
-        "partition-leader-14s": VIA_OLD_LEADER,
-        "partition-leader-35s": VIA_OLD_LEADER,
+        "partition-leader-5s": LEADER_AND_WRITERS_RECONNECT,
         "partition-follower-5s": ONE_MEMBER_RECONNECTS,
-        "partition-all-5s": ALL_RECONNECT | VIA_OLD_LEADER,
-        "partition-all-14s": VIA_OLD_LEADER,
+        "partition-all-5s": ALL_RECONNECT,
         "cut-link-follower-5s": ONE_MEMBER_RECONNECTS,
     },
     "lease": {
-        "pause-all-14s": {"disconnected": 18, "suspensions": 3},
+        "pause-all-14s": {"disconnected": 18, "suspended": 3},
         "slow-links-leader-1s": {"disconnected": 4},
     },
     "confirmed sync": {"time-syncs": {"median_ms": 90}},
@@ -43,12 +38,8 @@ DIFFERENCES = {
         "stall-snapshots-leader-20s": ONE_MEMBER_RECONNECTS,
         "stall-snapshots-follower-20s": ONE_MEMBER_RECONNECTS,
         "stall-snapshots-all-8s": {"write_wait": 9},
-        "stall-snapshots-all-20s": {"disconnected": 18, "suspensions": 3, "write_wait": 24, "read_wait": 14},
-        # A write may wait for ten syncs at a new log file, and for twenty in an election.
-        "slow-rollover-all-2s": {"write_wait": 20},
-        "slow-rollover-all-3s": {"write_wait": 30, "disconnected": 3},
-        "short-limits-rollover-all-0.8s": {"write_wait": 8},
-        "short-limits-rollover-all-1.4s": {"write_wait": 14},
+        "stall-snapshots-all-20s": {"disconnected": 18, "suspended": 3, "write_wait": 24, "read_wait": 14},
+        # A write may wait for twenty syncs in an election.
         "slow-failover-leader-1s": _waits(20),
         "slow-failover-leader-3s": _waits(60),
         "short-limits-failover-leader-1.4s": _waits(28),

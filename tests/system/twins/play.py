@@ -70,7 +70,7 @@ class Play:
             "lost": len(self.clients.acknowledged() - self.discarded - everywhere),
             "expired": len(self.clients.expired() | (self._names - everywhere)),
             "disconnected": len(self.clients.disconnected()),
-            "suspensions": self.clients.suspensions(),
+            "suspended": self.clients.suspended(),
             "write_wait": round(write_wait, 1),
             "read_wait": round(read_wait, 1),
             **{f"stuck_{recipe}": int(recipe in stuck) for recipe in RECIPES},

@@ -1,16 +1,15 @@
 """Writes the tables of the kept results to target/system/twins.md, as a plugin or as a program.
 
-With UPDATE_GOLDENFILES=1 it also writes them into the manual, and renews the baseline. It does so even if
-stories have failed, and shows that in their rows, so only those have to be played again.
+With UPDATE_GOLDENFILES=1 it also writes them into the manual, and renews the stored figures. It does so even
+if stories have failed, and shows that in their rows, so only those have to be played again.
 """
 
-import json
 import os
 import sys
 from pathlib import Path
 
 from system.kit.java_clients import RECIPES
-from system.kit.programs import OUTPUT, Product
+from system.kit.programs import OUTPUT
 from system.twins import results
 from system.twins.differences import Figures, reasons
 from system.twins.stories import SECTIONS, STORIES, Story
@@ -28,21 +27,22 @@ COLUMNS = {
     "Disconnected": ["disconnected"],
     "Longest write, s": ["write_wait"],
     "Longest read, s": ["read_wait"],
-    "Suspensions": ["suspensions"],
+    "Suspended": ["suspended"],
     "Recipes": list(RECIPE_FAILURES),
     "Administrator": ["administrator"],
     "p50, ms": ["median_ms"],
 }
 
-_reported_suites = set()
+_reported_files = set()
 
 
 def pytest_runtest_logreport(report):
-    _reported_suites.add(report.nodeid.partition("/")[0])
+    _reported_files.add(report.nodeid.partition("::")[0])
 
 
 def pytest_sessionfinish(session):
-    if not hasattr(session.config, "workerinput") and "twins" in _reported_suites and not write_tables():
+    has_played = "twins/test_stories.py" in _reported_files
+    if has_played and not hasattr(session.config, "workerinput") and not write_tables():
         session.exitstatus = session.exitstatus or 1
 
 
@@ -54,14 +54,14 @@ def write_tables() -> bool:
     if not is_update:
         return True
 
-    PAGE.write_text(PAGE.read_text().partition(MARKER)[0] + MARKER + text)
-    baseline = {one.name: results.load(one.name, Product.ZOOKEEPER) for one in STORIES}
-    lines = [f'"{name}": {json.dumps(figures)}' for name, figures in baseline.items() if figures]
-    results.BASELINE.write_text("{\n" + ",\n".join(lines) + "\n}\n")
-
+    # Compares with Quorate's stored figures before they are replaced.
     problems = {
         one.name: results.unexplained(one.name) if _is_played(one) else ["no result"] for one in STORIES
     }
+    PAGE.write_text(PAGE.read_text().partition(MARKER)[0] + MARKER + text)
+    for product in results.PRODUCTS:
+        results.store([one.name for one in STORIES], product)
+
     report = "".join(f"\n  {name}: {', '.join(found)}" for name, found in problems.items() if found)
     if report:
         print(f"\n{PAGE.name} is written, but these stories have not passed:{report}")

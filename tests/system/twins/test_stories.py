@@ -1,9 +1,10 @@
-"""Plays each story, and fails if Quorate is worse than ZooKeeper without a stated reason."""
+"""Plays each story, and fails if Quorate is worse than before, or than ZooKeeper without a stated reason."""
 
 import pytest
 
 from system.kit.ensemble import Ensemble
 from system.kit.programs import Product
+from system.kit.summary import UNUSED_ALLOWANCE, report_repeat
 from system.twins import results
 from system.twins.stories import STORIES
 
@@ -36,8 +37,16 @@ def test_story(story, new_site, pytestconfig):
     assert results.load(story.name, Product.ZOOKEEPER), "ZooKeeper has no figures; run without --product"
 
     # Clients reconnect after random delays, so the median of three plays decides about a difference.
-    if results.unexplained(story.name) and not pytestconfig.option.once:
+    first = results.unexplained(story.name)
+    if first and not pytestconfig.option.once:
         play()
         play()
     worse = results.unexplained(story.name)
     assert not worse, f"Quorate is worse: {', '.join(worse)}"
+
+    if first:
+        report_repeat(", ".join(first))
+    for reason in results.unused_reasons(
+        story.name, *(results.load(story.name, one) for one in results.PRODUCTS)
+    ):
+        print(f"{UNUSED_ALLOWANCE}{story.name} ({reason})")
