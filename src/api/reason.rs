@@ -11,8 +11,8 @@ pub enum ReasonCode {
     /// It keeps its clients during a change of its leader.
     Paused,
     Draining,
-    /// A recovery waits for the observers, for a limited time.
-    AwaitingObservers,
+    /// A recovery waits for the observers, or a standby for a majority of its peers, whose own reasons say more.
+    AwaitingPeers,
     DiskFull,
     LeaseLapsed,
     /// It cannot reach enough voters.
@@ -27,7 +27,7 @@ pub enum ReasonCode {
 }
 
 impl ReasonCode {
-    /// Returns whether the text names a remedy. The other reasons end by themselves.
+    /// Returns whether the text names a remedy. The other reasons end by themselves, or once other servers are mended.
     pub fn has_remedy(self) -> bool {
         self >= ReasonCode::DiskFull
     }
@@ -35,7 +35,7 @@ impl ReasonCode {
     /// Returns the kind of a reason from a server before 0.5, which sends only the text.
     pub(crate) fn of_released_text(reason: &str) -> ReasonCode {
         let by_start = [
-            ("not serving: too few other standbys", ReasonCode::Blocked),
+            ("too few standbys follow", ReasonCode::AwaitingPeers),
             ("not serving: ", ReasonCode::Joining),
             ("paused: ", ReasonCode::Paused),
             ("server is draining", ReasonCode::Draining),
@@ -48,7 +48,7 @@ impl ReasonCode {
         ];
         match by_start.into_iter().find(|(start, _)| reason.starts_with(start)) {
             Some((_, code)) => code,
-            None if reason.contains(": waiting for the observers") => ReasonCode::AwaitingObservers,
+            None if reason.contains(": waiting for the observers") => ReasonCode::AwaitingPeers,
             None => ReasonCode::Blocked,
         }
     }
@@ -80,15 +80,12 @@ mod tests {
     fn texts_of_released_servers_get_their_codes() {
         for (reason, code) in [
             ("not serving: synchronizing with leader 3", ReasonCode::Joining),
-            (
-                "not serving: too few other standbys have the last txns. Check that they run",
-                ReasonCode::Blocked,
-            ),
+            ("too few standbys follow: start a majority of them", ReasonCode::AwaitingPeers),
             ("no quorum: cannot reach server 2, server 3. Start the missing voters", ReasonCode::NoQuorum),
             ("no quorum with one lineage: server 1 has lineage aa", ReasonCode::Blocked),
             (
                 "too few disks are complete for a quorum: waiting for the observers, which may have later txns",
-                ReasonCode::AwaitingObservers,
+                ReasonCode::AwaitingPeers,
             ),
             (
                 "weaker authentication than the source: the followed ensemble refuses anonymous clients",

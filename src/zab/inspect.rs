@@ -80,8 +80,8 @@ pub struct ZabStatus {
     pub waiting: Option<String>,
     /// Whether all voters have reported, and only an administrator may decide which disk continues.
     pub needs_recovery: bool,
-    /// Whether a recovery only waits for the reports of observers.
-    pub is_awaiting_observers: bool,
+    /// Whether it only waits for other servers: for the observers in a recovery, or for a majority of the standbys.
+    pub is_awaiting_peers: bool,
     /// The leader that this server cannot join with the history on its disk.
     pub refusal: Option<LeaderEpoch>,
     /// Whether the disk has everything that this server has acknowledged; a voter whose disk is empty or incomplete has
@@ -131,7 +131,7 @@ impl ZabStatus {
             lineage: ctx.disk.lineage(),
             waiting: ctx.waiting_reason(),
             needs_recovery: ctx.peers.needs_recovery(ctx),
-            is_awaiting_observers: ctx.peers.is_awaiting_observers(),
+            is_awaiting_peers: ctx.is_awaiting_peers(),
             refusal: ctx.refusal(),
             has_vote: ctx.has_vote() || !ctx.is_voter(),
             missing: ctx.peers.missing_voters(),

@@ -227,7 +227,7 @@ fn source_report(report: &StatusReport) -> Option<SourceReport> {
     // The most specific reason wins. The errors of single connections are shown only if there is none.
     let obstacle = report.source.obstacle.as_deref().filter(|_| !standby.is_connected);
     let (code, errors) = match (report.replica.zab.waiting.as_deref(), report.refusal(), obstacle) {
-        (Some(reason), ..) => (ReasonCode::Blocked, vec![reason.to_owned()]),
+        (Some(reason), ..) => (report.waiting_code(), vec![reason.to_owned()]),
         (_, Some(reason), _) => (ReasonCode::WeakerAuth, vec![reason.to_owned()]),
         (.., Some(reason)) => (ReasonCode::SourceLost, vec![reason.to_owned()]),
         (None, None, None) => (ReasonCode::SourceLost, report.source_errors.clone()),

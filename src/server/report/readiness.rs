@@ -61,9 +61,7 @@ impl StatusReport {
         // The protocol's own reason is the most specific one. Without it, derive one from the role.
         let zab = &self.replica.zab;
         if let Some(reason) = self.waiting() {
-            let code =
-                if zab.is_awaiting_observers { ReasonCode::AwaitingObservers } else { ReasonCode::Blocked };
-            return Some((code, reason));
+            return Some((self.waiting_code(), reason));
         }
         Some(match (&zab.standby, self.status()) {
             (Some(standby), _) if standby.is_connected => {
@@ -80,6 +78,11 @@ impl StatusReport {
     /// Returns the protocol's own reason for not serving.
     pub fn waiting(&self) -> Option<String> {
         self.replica.zab.waiting.as_deref().map(|reason| self.correct_advice(reason))
+    }
+
+    /// Returns the kind of the protocol's own reason.
+    pub(super) fn waiting_code(&self) -> ReasonCode {
+        if self.replica.zab.is_awaiting_peers { ReasonCode::AwaitingPeers } else { ReasonCode::Blocked }
     }
 
     pub fn is_unreachable(&self, id: ServerId) -> bool {

@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_complete_ensemble_with_all_clients_is_promoted() {
+    fn only_a_whole_ensemble_with_all_clients_is_promoted() {
         let is_refused =
             |standbys: &[StandbyReport], text| refusal(standbys).is_some_and(|error| error.contains(text));
         let complete = standbys();

@@ -292,5 +292,10 @@ mod tests {
         report(&mut electing, 1).reason = Some("run it".to_owned());
         report(&mut electing, 1).reason_code = Some(ReasonCode::Blocked);
         assert_eq!(next_step(&electing), "do what b:2181 says above");
+
+        // A standby that only misses its peers must not hide why they are missing.
+        report(&mut electing, 0).reason_code = Some(ReasonCode::SourceLost);
+        report(&mut electing, 1).reason_code = Some(ReasonCode::AwaitingPeers);
+        assert_eq!(next_step(&electing), "do what a:2181 says above");
     }
 }

@@ -221,4 +221,14 @@ impl ZabContext {
             self.refusal_reason().or_else(|| self.peers.recovery_reason(self).map(|reason| reason + hint));
         of_disk.or_else(|| self.search.handshake_reason(self.now(), self.id()))
     }
+
+    /// Whether that reason lies only with other servers.
+    pub(crate) fn is_awaiting_peers(&self) -> bool {
+        if !self.is_following() {
+            return self.peers.is_awaiting_observers();
+        }
+        Standby::divergence_reason(self).is_none()
+            && Standby::id_conflict(self).is_none()
+            && Standby::minority_reason(self).is_some()
+    }
 }

@@ -3,7 +3,7 @@
 //! In: ensembles of three in which several disks have lost data. Out: no committed txn is lost, and a leader is elected
 //! whenever the remaining disks allow it.
 //!
-//! See also: complete servers with real files (`tests/sim`).
+//! See also: whole servers with real files (`tests/sim`).
 
 use super::*;
 use quorate_base::DiskCondition;

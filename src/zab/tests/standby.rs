@@ -124,6 +124,7 @@ fn standby_keeps_its_data_if_the_source_does_not_continue_it() {
         solo.hear(first);
 
         let waiting = solo.zab.inspect().waiting.expect("a reason");
+        assert!(!solo.zab.inspect().is_awaiting_peers);
         assert!(waiting.contains(reason) && waiting.contains("quorate promote --force"), "{waiting}");
         assert_eq!((solo.installed, solo.state), (vec![], before));
         assert_eq!(solo.zab.inspect().last_logged, zxid(2));
@@ -139,6 +140,7 @@ fn standby_without_a_majority_names_the_remedy() {
     solo.hear(Packet::UpToDate);
     solo.tell(Input::Tick);
     assert!(solo.zab.inspect().waiting.is_some_and(|reason| reason.contains("start a majority")));
+    assert!(solo.zab.inspect().is_awaiting_peers);
 }
 
 #[test]
