@@ -183,4 +183,5 @@ fn random_faults_and_edits_give_no_voter_too_low_a_memory_limit() {
 fn restored_copy_is_known_to_get_too_low_a_memory_limit() {
     let why = fails(&random_story(173_543));
     assert!(why.is_some_and(|why| is_fault_of_copies(&why)), "if that fault is mended, remove its exception");
+    println!("expected failure: seed 173543 gives a restored copy too low a memory limit");
 }

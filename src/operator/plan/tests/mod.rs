@@ -1,7 +1,7 @@
 //! Runs the scripts in `tests/golden/plan`. Each is a story of specs, faults and time, followed by the trace of its plans.
 //!
 //! In: scripts. Out: traces, which must match the text below `---`; `UPDATE_GOLDENFILES=1` writes them instead.
-//! `QUORATE_PLAN_SCRIPT=growth` runs only that script.
+//! `QUORATE_PLAN_SCRIPT=growth` runs only that script, and the short tier a quarter of them.
 //!
 //! Invariants:
 //! * the same observed state gives the same plan, with at most one disruptive action;
@@ -44,12 +44,15 @@ fn plan_scripts_match_golden_files() {
     }
 
     let entries = fs::read_dir(folder).expect("the scripts are there");
-    let paths: Vec<_> = entries.map(|entry| entry.expect("a folder can be read").path()).collect();
+    let mut paths: Vec<_> = entries.map(|entry| entry.expect("a folder can be read").path()).collect();
     assert!(paths.len() >= 8, "scripts are missing");
+    paths.sort();
+    let is_update = std::env::var_os("UPDATE_GOLDENFILES").is_some();
+    let stride = if is_update { 1 } else { crate::tier::pick(4, 1) };
 
     // On one thread, the scripts would take longer than all other tests of this crate together.
     std::thread::scope(|scope| {
-        for path in &paths {
+        for path in paths.iter().step_by(stride) {
             scope.spawn(|| check_script(path));
         }
     });
