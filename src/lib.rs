@@ -53,7 +53,7 @@ pub use quorate_server::testing;
 struct RecipesPage;
 
 #[doc(hidden)]
-pub use quorate_core::{proto, session, tree, watch};
+pub use quorate_core::{proto, tree, watch};
 #[cfg(feature = "operator")]
 #[doc(hidden)]
 pub use quorate_operator as operator;
@@ -76,6 +76,12 @@ pub mod base {
 pub mod replica {
     pub use quorate_core::replica::reports::*;
     pub use quorate_core::replica::*;
+}
+
+#[doc(hidden)]
+pub mod session {
+    pub use quorate_core::session::ids::SessionIds;
+    pub use quorate_core::session::*;
 }
 
 #[doc(hidden)]

@@ -44,6 +44,7 @@ use quorate::replica::{
 use quorate::server::{
     config as _, free_port as _, local as _, net as _, recovery as _, temp_dir as _, testing as _,
 };
+use quorate::session::SessionIds as _;
 use quorate::tree::{
     acl as _, apply_result as _, continuation as _, digest as _, features as _, near_limits as _, node as _,
     node_lookup as _, node_ref as _, quota as _, shared as _, snapshot as _, tenant as _, txn as _,

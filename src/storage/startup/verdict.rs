@@ -160,8 +160,8 @@ fn check_without_snapshot<T>(
     evidence: &Evidence,
     history: &History<T>,
 ) -> Result<(), Error> {
-    let is_whole = evidence.state.condition.is_complete();
-    if options.trust_empty && is_whole {
+    let is_complete = evidence.state.condition.is_complete();
+    if options.trust_empty && is_complete {
         return Ok(());
     }
 
@@ -177,7 +177,7 @@ fn check_without_snapshot<T>(
             format!("there is neither a snapshot nor a txn, but this disk had the data of epoch {current}");
         return Err(Error::lost(&layout.snapshots(), what));
     }
-    if is_whole { Ok(()) } else { Err(Error::lost(&layout.snapshots(), "there is no snapshot")) }
+    if is_complete { Ok(()) } else { Err(Error::lost(&layout.snapshots(), "there is no snapshot")) }
 }
 
 /// Returns the condition and its cause if an earlier run has stored damage, or if the tree contradicts a digest.

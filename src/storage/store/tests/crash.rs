@@ -399,8 +399,8 @@ fn power_loss_while_a_damaged_disk_is_refilled_keeps_its_files_and_gives_it_no_v
             let done = refill(&disk, zxid);
             disk.crash();
             let (_, found) = open_as_member(&disk).unwrap_or_else(|err| panic!("{context}: {err}"));
-            let is_whole = found.state.condition.is_complete();
-            assert!(if is_whole { found.last_zxid() == zxid } else { done.is_err() }, "{context}");
+            let is_complete = found.state.condition.is_complete();
+            assert!(if is_complete { found.last_zxid() == zxid } else { done.is_err() }, "{context}");
 
             // The content of every old file is kept under some name.
             let contents: Vec<_> = disk.files().iter().map(|(path, _)| disk.read(path).unwrap()).collect();
