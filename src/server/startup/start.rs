@@ -34,7 +34,7 @@ use crate::net::client::port::{self, ClientPort};
 use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
 use crate::report::stats::ServerStats;
-use crate::report::status_report::{Admission, LoopHandle, QUESTIONS_MAX};
+use crate::report::status_report::{LoopHandle, QUESTIONS_MAX};
 use crate::runtime::auto_reconfig::AutoReconfig;
 use crate::runtime::credential_watcher::CredentialWatcher;
 use crate::runtime::driver::Driver;
@@ -47,8 +47,7 @@ use crate::runtime::peer_transports::PeerTransports;
 use crate::runtime::reload::Reload;
 use crate::runtime::stop::{self, SHUTDOWN_TIMEOUT, TASK_ENDS};
 use crate::runtime::{disk_thread, memory};
-use crate::source::auth;
-use crate::source::monitor::SourceMonitor;
+use crate::source;
 use crate::startup::crash_loop_guard::CrashLoopGuard;
 use crate::startup::credentials::Authenticator;
 use crate::startup::identity::{self, DiskIdentity};
@@ -323,7 +322,7 @@ impl Startup {
         };
 
         // Before the ports open, so that a standby admits no client until its source is checked.
-        self.monitor_source(settings, &replica, &clients);
+        source::start(&self.loaded.config, settings, &replica, &clients);
 
         // The ports open last: every part that a connection needs exists by now.
         let mut ports = Listeners::new(config, &clients, peers.clone(), &self.tasks, &self.shutdown);
@@ -369,25 +368,6 @@ impl Startup {
         // The task takes over the stop signal. The event loop gets a new token, which the task cancels.
         let signal = std::mem::take(&mut event_loop.stop);
         self.tasks.spawn(task.run(signal, event_loop.stop.clone()));
-    }
-
-    /// Starts the checks of a followed ensemble, if the configuration names one.
-    fn monitor_source(&self, settings: Settings, replica: &Replica, clients: &Arc<ClientPort>) {
-        let (config, clients) = (self.loaded.config.clone(), Arc::clone(clients));
-        if config.source_clients.is_empty() {
-            return;
-        }
-
-        // With `Pending`, new connections wait for the result of the first check.
-        if replica.inspect().zab.standby.is_some() && !config.allows_weaker_auth {
-            clients.server.findings.source.send_modify(|findings| findings.admission = Admission::Pending);
-            let (config, clients) = (config.clone(), Arc::clone(&clients));
-            let check = async move { auth::run(&config, &clients).await };
-            self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(check));
-        }
-
-        let monitor = SourceMonitor { config, settings, server: Arc::clone(&clients.server) };
-        self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor.run()));
     }
 
     /// Creates the client port, which does not listen yet.
