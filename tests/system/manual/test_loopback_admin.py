@@ -34,7 +34,8 @@ def test_loopback_port_is_found_although_authentication_is_enforced(network):
 def test_backup_job_works_beside_apache_zookeeper(network):
     host = start_standalone(network, is_apache=True)
     host.write("super", network.desk.path("super").read_text())
-    host.run(f"QUORATE_SERVER=zk1:2181 {BACKUP} --auth-file super", "holds")
+    # On a busy machine, the first reply of ZooKeeper's admin port can come after the search has ended.
+    host.run_until(f"QUORATE_SERVER=zk1:2181 {BACKUP} --auth-file super", "holds")
 
 
 def test_loopback_port_of_another_server_is_not_used(network):
