@@ -8,6 +8,7 @@
 
 #[cfg(feature = "calendar")]
 pub mod date;
+pub mod dns;
 #[cfg(feature = "calendar")]
 pub mod duration;
 pub mod exit_message;

@@ -7,10 +7,11 @@
 
 use std::collections::BTreeSet;
 
-use quorate_base::{EnsembleConfig, Zxid};
+use quorate_base::{EnsembleConfig, ServerId, Zxid};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 
+use crate::dns::DnsFailure;
 use crate::reason::ReasonCode;
 
 /// The header of a snapshot that has the `Lineage` of its history.
@@ -184,6 +185,9 @@ pub struct PeerReport {
     pub reachable: bool,
     pub away_seconds: Option<u64>,
     pub reason: Option<String>,
+    /// `None` if its name resolves, and from a server before 0.5. It may still be reachable at its last address.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dns_failure: Option<DnsFailure>,
 }
 
 /// The state of the disk. Only older servers leave a value out.
@@ -381,6 +385,11 @@ impl SourceReport {
 }
 
 impl MemberDocument {
+    /// Returns the peers whose names the server cannot resolve.
+    pub fn dns_failures(&self) -> impl Iterator<Item = (ServerId, &DnsFailure)> {
+        self.peers.iter().filter_map(|peer| Some((ServerId(peer.id), peer.dns_failure.as_ref()?)))
+    }
+
     /// Returns the kind of the reason for which the server accepts no clients; `None` if it does.
     pub fn reason_code(&self) -> Option<ReasonCode> {
         self.reason_code
@@ -465,7 +474,8 @@ mod tests {
         "synced": [{"id": 1, "role": "Leader", "lag": 0}],
         "refusedBy": {"leaderId": 2, "epoch": 3},
         "refused": [{"id": 3, "acceptedEpoch": 1000, "epoch": null, "lastZxid": null}],
-        "peers": [{"id": 2, "reachable": false, "awaySeconds": 4, "reason": "connection refused"}],
+        "peers": [{"id": 2, "reachable": false, "awaySeconds": 4, "reason": "connection refused",
+            "dnsFailure": {"code": "NoSuchName", "message": "Name does not resolve", "seconds": 3}}],
         "disk": {"room": "Low", "complete": true, "condition": "Whole", "missingVoters": [],
             "freeBytes": 10, "reserveBytes": 20, "setAsideCopies": 1, "setAsideBytes": 9, "needsRecovery": false},
         "certificates": [{"ports": "members", "accepts": "Both", "connectsWithTls": true, "fingerprint": "ab",

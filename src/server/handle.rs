@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::net::client::four_letter::config::FourLetterConfig;
+use crate::net::resolver::Resolver;
 use crate::net::tls::ServerTls;
 use crate::report::stats::ServerStats;
 use crate::report::status_report::{Admission, LoopHandle, SourceFindings, StatusReport};
@@ -35,6 +36,7 @@ pub struct ServerHandle {
     pub stats: Arc<ServerStats>,
     pub findings: Findings,
     pub tls: ServerTls,
+    pub resolver: Resolver,
     /// The allowed four-letter words, and the texts of the configuration.
     pub four_letter: FourLetterConfig,
     /// `fsync.warningthresholdms`, in ms, which can change at runtime.

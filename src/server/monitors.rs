@@ -1,6 +1,7 @@
 //! Measurements of a running server, and warnings about it.
 
 pub(crate) mod acl_monitor;
+pub(crate) mod dns_monitor;
 pub(crate) mod fence_monitor;
 pub(crate) mod leak_monitor;
 pub(crate) mod limit_monitor;
@@ -23,7 +24,7 @@ use crate::startup::membership::layout_of;
 use quorate_datadir::past::LocalHistory;
 use quorate_datadir::session_log::SessionLog;
 
-/// Starts the tasks that watch the disk, the tree, the sessions and the election port.
+/// Starts the tasks that watch the disk, the tree, the sessions, DNS and the election port.
 pub(crate) fn start(
     loaded: &LoadedConfig,
     executor: &EffectExecutor,
@@ -49,6 +50,10 @@ pub(crate) fn start(
     let log = SessionLog::in_dir(&config.data_dir);
     tasks.spawn(session_recorder::run(log, Arc::clone(clients)));
 
+    if executor.peers.is_some() {
+        let monitor = dns_monitor::run(config, Arc::clone(&clients.server));
+        tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+    }
     if let (Some(peers), None) = (&executor.peers, &config.guest) {
         let ports = reachability::AssumedPorts {
             plain: config.client.as_ref().map(|listen| listen.port),

@@ -173,6 +173,24 @@ fn guest_proxies_clients_to_the_ensemble_until_it_is_in_sync() {
     assert!(members.iter_mut().all(|member| member.server.stop().success()));
 }
 
+#[test]
+fn guest_starts_and_proxies_although_its_first_members_hang_or_close() {
+    let members = ensemble("");
+    let [hangs, closes] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let first = format!("guestOf={},{},", hangs.local_addr().unwrap(), closes.local_addr().unwrap());
+    std::thread::spawn(move || closes.incoming().for_each(drop));
+
+    // The first guest must fetch the members. The second reaches no quorum port, and so only proxies.
+    let unreachable = format!("server.1=127.0.0.1:{}:{}\n", free_port(), free_port());
+    for (lines, state) in [("", "found the members"), (unreachable.as_str(), "data loaded")] {
+        let (dir, port) = (Dir::new(), free_port());
+        let config = guest(&dir, &members, port).replace("guestOf=", &first) + lines;
+        let mut server = Server::spawn(&dir, &config, &["member unreachable"]);
+        server.wait_for(state);
+        assert_eq!(Client::connect(port).create(&format!("/{port}"), b""), 0);
+    }
+}
+
 /// The guest itself can still read the membership of such an ensemble.
 #[test]
 fn guest_rejects_clients_without_the_required_sasl_user() {

@@ -11,7 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpSocket, lookup_host};
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -19,6 +19,7 @@ use tracing::{info, warn};
 use crate::net::client::port::ClientPort;
 use crate::net::dial::is_wildcard;
 use crate::net::lock;
+use crate::net::resolver::Resolver;
 use crate::report::status_report::StatusReport;
 use crate::source::probe::{PROBE_TIMEOUT, SourceState, in_parallel, send_word, state_of};
 use quorate_api::server_info::Role;
@@ -65,15 +66,15 @@ impl Reachability {
 
     /// Repeats the checks forever.
     pub async fn run(self: Arc<Self>, clients: Arc<ClientPort>, ports: AssumedPorts) {
-        let mut logged = None;
+        let (resolver, mut logged) = (&clients.server.resolver, None);
         for round in 0_u64.. {
             let mut interval = INTERVAL;
             if (!clients.is_serving() || round % SERVING_INTERVALS == 0)
                 && let Some(mut report) = clients.server.loop_handle.status().await
             {
-                (report.cut_off_voters, interval) = probe_voters(&report, ports).await;
+                (report.cut_off_voters, interval) = probe_voters(resolver, &report, ports).await;
                 lock(&self.cut_off_voters).clone_from(&report.cut_off_voters);
-                self.check_listeners(&report).await;
+                self.check_listeners(resolver, &report).await;
 
                 // Members often start together, so the advice waits until one has been away for a while.
                 let mut outages = report.peers.iter().filter_map(|peer| peer.outage.as_ref());
@@ -90,13 +91,13 @@ impl Reachability {
         }
     }
 
-    async fn check_listeners(&self, report: &StatusReport) {
+    async fn check_listeners(&self, resolver: &Resolver, report: &StatusReport) {
         lock(&self.listeners).retain(|(_, stop)| !stop.is_cancelled());
         let bound: Vec<SocketAddr> = lock(&self.listeners).iter().map(|(address, _)| *address).collect();
         let standby = report.replica.zab.standby.as_ref();
         let ensemble = standby.map_or(&report.replica.ensemble, |standby| &standby.members);
 
-        let warning = diagnose(report.id, ensemble, &bound).await;
+        let warning = diagnose(resolver, report.id, ensemble, &bound).await;
         if warning != self.listen_warning() {
             warning.iter().for_each(|warning| warn!("{warning}"));
             *lock(&self.listen_warning) = warning;
@@ -106,20 +107,25 @@ impl Reachability {
 
 /// Returns the warning that the member `id` would get if it started now, and listened at the addresses of its line.
 pub async fn predict_warning(id: ServerId, ensemble: &EnsembleConfig) -> Option<String> {
-    let own = ensemble.members.get(&id)?;
+    let (own, resolver) = (ensemble.members.get(&id)?, &Resolver::default());
     let (bound, foreign): (Vec<_>, Vec<_>) =
-        resolve(&own.election()).await.into_iter().partition(|at| is_local(*at));
+        resolve(resolver, &own.election()).await.into_iter().partition(|at| is_local(*at));
     match (&bound[..], &foreign[..]) {
         ([], [at, ..]) => Some(format!(
             "server {id} cannot listen at {at}, which is not an address of this machine. Correct myid or its line; for \
              a virtual address, set quorumListenOnAllIPs=true"
         )),
-        _ => diagnose(id, ensemble, &bound).await,
+        _ => diagnose(resolver, id, ensemble, &bound).await,
     }
 }
 
 /// Returns why the other members cannot reach the election port of `id` at the addresses `bound`.
-async fn diagnose(id: ServerId, ensemble: &EnsembleConfig, bound: &[SocketAddr]) -> Option<String> {
+async fn diagnose(
+    resolver: &Resolver,
+    id: ServerId,
+    ensemble: &EnsembleConfig,
+    bound: &[SocketAddr],
+) -> Option<String> {
     let (own, at) = (ensemble.members.get(&id)?, bound.first()?);
     if bound.iter().any(|at| at.ip().is_unspecified()) {
         return None;
@@ -128,7 +134,7 @@ async fn diagnose(id: ServerId, ensemble: &EnsembleConfig, bound: &[SocketAddr])
     // Loopback is right for members that share a machine.
     if bound.iter().all(|at| at.ip().is_loopback()) {
         let others = ensemble.members.values().filter(|member| member.id != id);
-        return is_remote(&others.flat_map(Member::election).collect::<Vec<_>>()).await.then(|| {
+        return is_remote(resolver, &others.flat_map(Member::election).collect::<Vec<_>>()).await.then(|| {
             format!(
                 "server {id} listens for members only at the loopback address {at}, which other machines cannot reach. \
                  Set quorumListenOnAllIPs=true, or give it this machine's network address in /etc/hosts or in \
@@ -137,7 +143,7 @@ async fn diagnose(id: ServerId, ensemble: &EnsembleConfig, bound: &[SocketAddr])
         });
     }
 
-    let named = resolve(&own.election()).await;
+    let named = resolve(resolver, &own.election()).await;
     let is_named = |at: &SocketAddr| named.is_empty() || named.iter().any(|named| named.ip() == at.ip());
     (!bound.iter().any(|at| is_local(*at) && is_named(at))).then(|| {
         format!(
@@ -148,38 +154,48 @@ async fn diagnose(id: ServerId, ensemble: &EnsembleConfig, bound: &[SocketAddr])
 }
 
 /// Returns the unreachable voters that run, and the time until the next probe.
-async fn probe_voters(report: &StatusReport, ports: AssumedPorts) -> (Vec<ServerId>, Duration) {
+async fn probe_voters(
+    resolver: &Resolver,
+    report: &StatusReport,
+    ports: AssumedPorts,
+) -> (Vec<ServerId>, Duration) {
     if report.status().is_serving() || report.replica.zab.standby.is_some() {
         return (Vec::new(), INTERVAL);
     }
 
     let (mut plain, mut secure) = (Vec::new(), Vec::new());
     for voter in report.replica.ensemble.voters().filter(|voter| report.is_unreachable(voter.id)) {
-        if let Some(address) = client_address(voter, voter.client.as_ref(), ports.plain).await {
+        if let Some(address) = client_address(resolver, voter, voter.client.as_ref(), ports.plain).await {
             plain.push((voter.id, address));
-        } else if let Some(address) = client_address(voter, voter.secure_client.as_ref(), ports.secure).await
+        } else if let Some(address) =
+            client_address(resolver, voter, voter.secure_client.as_ref(), ports.secure).await
         {
             secure.push((voter.id, address));
         }
     }
 
-    let (plain, secure) = tokio::join!(select(plain, is_member), select(secure, speaks_tls));
+    let (plain, secure) =
+        tokio::join!(select(resolver, plain, is_member), select(resolver, secure, speaks_tls));
     let interval = if secure.is_empty() { INTERVAL } else { TLS_INTERVAL };
     ([plain, secure].concat(), interval)
 }
 
 /// Returns the voters whose addresses pass a probe.
-async fn select<F>(voters: Vec<(ServerId, Address)>, probe: impl Fn(Address) -> F) -> Vec<ServerId>
+async fn select<F>(
+    resolver: &Resolver,
+    voters: Vec<(ServerId, Address)>,
+    probe: impl Fn(Resolver, Address) -> F,
+) -> Vec<ServerId>
 where
     F: Future<Output = bool> + Send + 'static,
 {
     let (ids, addresses): (Vec<_>, Vec<_>) = voters.into_iter().unzip();
-    let results = ids.into_iter().zip(in_parallel(&addresses, probe).await);
+    let results = ids.into_iter().zip(in_parallel(resolver, &addresses, probe).await);
     results.filter_map(|(id, has_passed)| has_passed.then_some(id)).collect()
 }
 
-async fn is_member(address: Address) -> bool {
-    match state_of(&address).await {
+async fn is_member(resolver: Resolver, address: Address) -> bool {
+    match state_of(&resolver, &address).await {
         SourceState::Serving(info) => info.role != Some(Role::Standalone),
         SourceState::Electing => true,
         SourceState::Closing | SourceState::Absent => false,
@@ -187,12 +203,15 @@ async fn is_member(address: Address) -> bool {
 }
 
 /// Requires an alert, since a proxy accepts and closes connections even without a server behind it.
-async fn speaks_tls(address: Address) -> bool {
-    send_word(&address, "srvr").await.is_some_and(|reply| reply.as_bytes().starts_with(&[TLS_ALERT]))
+async fn speaks_tls(resolver: Resolver, address: Address) -> bool {
+    send_word(&resolver, &address, "srvr")
+        .await
+        .is_some_and(|reply| reply.as_bytes().starts_with(&[TLS_ALERT]))
 }
 
 /// Returns where a member serves clients; `None` if that is unknown. `listed` is the address in its line.
 async fn client_address(
+    resolver: &Resolver,
     member: &Member,
     listed: Option<&Address>,
     assumed_port: Option<u16>,
@@ -203,15 +222,15 @@ async fn client_address(
         Some(at) if !is_wildcard(&at.host) && !is_loopback(&at.host) => return Some(at.clone()),
         Some(at) => at.port,
         // On this machine, the assumed port is that of this server.
-        None if is_remote(&member.election()).await => assumed_port?,
+        None if is_remote(resolver, &member.election()).await => assumed_port?,
         None => return None,
     };
     member.at_port(port).into_iter().next()
 }
 
 /// Returns whether any of the addresses is known to be on another machine.
-async fn is_remote(addresses: &[Address]) -> bool {
-    resolve(addresses).await.into_iter().any(|at| !at.ip().is_loopback() && !is_local(at))
+async fn is_remote(resolver: &Resolver, addresses: &[Address]) -> bool {
+    resolve(resolver, addresses).await.into_iter().any(|at| !at.ip().is_loopback() && !is_local(at))
 }
 
 /// Returns whether this machine has the address, or may have it.
@@ -224,10 +243,9 @@ fn is_local(mut at: SocketAddr) -> bool {
 }
 
 /// Returns the addresses of the names that resolve in time.
-async fn resolve(addresses: &[Address]) -> Vec<SocketAddr> {
-    let lookup = |at: Address| async move {
-        let found = timeout(PROBE_TIMEOUT, lookup_host((at.host, at.port))).await;
-        found.into_iter().flatten().flatten().collect::<Vec<_>>()
+async fn resolve(resolver: &Resolver, addresses: &[Address]) -> Vec<SocketAddr> {
+    let lookup = |resolver: Resolver, at: Address| async move {
+        timeout(PROBE_TIMEOUT, resolver.lookup(&at)).await.unwrap_or_default()
     };
-    in_parallel(addresses, lookup).await.concat()
+    in_parallel(resolver, addresses, lookup).await.concat()
 }

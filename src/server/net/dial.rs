@@ -4,7 +4,7 @@
 //! * names are resolved at each attempt, and again while it is pending, so that a pod with a new address is found;
 //! * an address that does not respond delays the next one by at most `ATTEMPT_DELAY`.
 //!
-//! See also: retries (`quorum`, `election`), the state of members (`peer_monitor`).
+//! See also: addresses while DNS is down (`resolver`), retries (`quorum`, `election`), the state of members (`peer_monitor`).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,10 +12,11 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::resolver::{Candidates, Resolver};
 use super::stream::AnyStream;
 use super::tls::PortTls;
 use quorate_base::Address;
@@ -25,11 +26,19 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Pause between two lookups of a name while a connection is pending. The old address of a pod drops packets, so that
 /// an attempt there lasts until the deadline.
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the spare addresses of a name wait for its preferred ones.
+const SPARE_DELAY: Duration = Duration::from_millis(100);
 
-/// Connects to the first address that accepts. The error has the reason for each address.
-pub async fn connect(addresses: &[Address], deadline: Duration) -> Result<TcpStream, String> {
+/// Connects to the first address that accepts. Among the addresses of a name, those in `avoided` come last. The error
+/// has the reason for each address.
+pub async fn connect(
+    resolver: &Resolver,
+    addresses: &[Address],
+    avoided: &[SocketAddr],
+    deadline: Duration,
+) -> Result<TcpStream, String> {
     let mut failures = Vec::new();
-    let outcome = timeout(deadline, connect_any(addresses, &mut failures)).await;
+    let outcome = timeout(deadline, connect_any(resolver, addresses, avoided, &mut failures)).await;
     if let Ok(Some(stream)) = outcome {
         return Ok(stream);
     }
@@ -42,9 +51,25 @@ pub async fn connect(addresses: &[Address], deadline: Duration) -> Result<TcpStr
     let timeout_error = format!("no reply for {}", human_duration(deadline));
     let reason = |address: &Address| {
         let failure = failures.iter().find(|(failed, _)| failed == address);
-        format!("{address}: {}", failure.map_or(&timeout_error, |(_, reason)| reason))
+        let failure = failure.map(|(_, failure)| failure);
+        let reason = match failure {
+            Some(DialFailure::Lookup(reason)) => return format!("{address}: {reason}"),
+            Some(DialFailure::Connect(reason)) => reason,
+            None => &timeout_error,
+        };
+        match resolver.failure(&address.host) {
+            Some(dns) => format!("{address}: name does not resolve ({}), and {reason}", dns.message),
+            None => format!("{address}: {reason}"),
+        }
     };
     Err(addresses.iter().map(reason).collect::<Vec<_>>().join("; "))
+}
+
+#[derive(Debug)]
+enum DialFailure {
+    /// The name has no address, not even a remembered one.
+    Lookup(String),
+    Connect(String),
 }
 
 /// When a connection authenticates by SASL, if that is configured.
@@ -58,13 +83,14 @@ pub enum SaslTiming {
 
 /// Connects to a server, with TLS and SASL if they are configured. The error says why this failed.
 pub async fn connect_with(
+    resolver: &Resolver,
     tls: &PortTls,
     addresses: &[Address],
     deadline: Duration,
     authenticate: SaslTiming,
 ) -> Result<AnyStream, String> {
     let started = Instant::now();
-    let stream = connect(addresses, deadline).await?;
+    let stream = connect(resolver, addresses, &[], deadline).await?;
 
     // TLS and SASL get what is left of the same deadline.
     let secured = async {
@@ -80,14 +106,23 @@ pub async fn connect_with(
 
 /// Returns the first established connection, or `None` if every address has failed. Errors are added to `failures`,
 /// which stays readable if the caller's timeout ends this function.
-async fn connect_any(addresses: &[Address], failures: &mut Vec<(Address, String)>) -> Option<TcpStream> {
+async fn connect_any(
+    resolver: &Resolver,
+    addresses: &[Address],
+    avoided: &[SocketAddr],
+    failures: &mut Vec<(Address, DialFailure)>,
+) -> Option<TcpStream> {
     let mut attempts = JoinSet::new();
     let mut remaining = addresses.iter().cloned();
     loop {
         let next = remaining.next();
         let is_last = next.is_none();
         if let Some(address) = next {
-            attempts.spawn(async move { (connect_to(|| resolve(address.clone())).await, address) });
+            let (resolver, avoided) = (resolver.clone(), avoided.to_vec());
+            attempts.spawn(async move {
+                let outcome = connect_to(|| resolve(&resolver, &address, &avoided)).await;
+                (outcome, address)
+            });
         }
         let head_start = if is_last { Duration::MAX } else { ATTEMPT_DELAY };
 
@@ -103,24 +138,30 @@ async fn connect_any(addresses: &[Address], failures: &mut Vec<(Address, String)
 
 /// Connects to one of the addresses that `resolve` returns, now or while attempts are pending. The error says why none
 /// worked.
-async fn connect_to<F>(resolve: impl Fn() -> F) -> Result<TcpStream, String>
+async fn connect_to<F>(resolve: impl Fn() -> F) -> Result<TcpStream, DialFailure>
 where
-    F: Future<Output = Result<Vec<SocketAddr>, String>>,
+    F: Future<Output = Result<Candidates, String>>,
 {
     // A later lookup that fails or hangs must not affect the pending attempts.
     let resolve_later = || async {
         sleep(RESOLVE_INTERVAL).await;
         resolve().await.unwrap_or_default()
     };
-    let mut found = resolve().await?;
+    let mut found = resolve().await.map_err(DialFailure::Lookup)?;
     let mut lookup = pin!(resolve_later());
     let (mut attempts, mut pending) = (JoinSet::new(), BTreeSet::new());
-    let mut last = "name does not resolve (no address)".to_owned();
+    let mut last = String::new();
 
     loop {
-        // All addresses of the name are tried at once, and the first connection wins.
-        for address in found.drain(..).filter(|address| pending.insert(*address)) {
+        // All preferred addresses of the name are tried at once, and the first connection wins.
+        let Candidates { preferred, spare } = std::mem::take(&mut found);
+        let spare = spare.into_iter().map(|address| (address, Some(SPARE_DELAY)));
+        let addresses = preferred.into_iter().map(|address| (address, None)).chain(spare);
+        for (address, delay) in addresses.filter(|(address, _)| pending.insert(*address)) {
             attempts.spawn(async move {
+                if let Some(delay) = delay {
+                    sleep(delay).await;
+                }
                 let stream = TcpStream::connect(address).await;
                 (address, stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream)))
             });
@@ -142,16 +183,20 @@ where
                 last = reason(&error);
             }
             Some(Err(error)) => last = error.to_string(),
-            None => return Err(last),
+            None => return Err(DialFailure::Connect(last)),
         }
     }
 }
 
-async fn resolve(server: Address) -> Result<Vec<SocketAddr>, String> {
-    lookup_host((server.host, server.port)).await.map(Iterator::collect).map_err(|error| {
-        let error = error.to_string(); // the system's message is at its end
-        format!("name does not resolve ({})", error.rsplit(": ").next().unwrap_or_default())
-    })
+/// Returns the addresses of a name, with those in `avoided` as spare ones.
+async fn resolve(
+    resolver: &Resolver,
+    address: &Address,
+    avoided: &[SocketAddr],
+) -> Result<Candidates, String> {
+    let Candidates { preferred, spare } = resolver.resolve(address).await?;
+    let (avoided, preferred): (Vec<_>, Vec<_>) = preferred.into_iter().partition(|at| avoided.contains(at));
+    Ok(Candidates::new(preferred, [spare, avoided].concat()))
 }
 
 /// Formats a duration in a convenient unit: `4 s`, `250 ms`.
@@ -186,6 +231,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;
+    use crate::net::resolver::tests::{FakeDns, Reply};
 
     const LONG: Duration = Duration::from_secs(60);
     /// A name with an empty label fails without a request to a resolver.
@@ -209,7 +255,9 @@ mod tests {
         let backlog_full = backlog_full.listen(1).unwrap();
         let hangs = at("127.0.0.1", backlog_full.local_addr().unwrap().port());
         let mut queued = Vec::new();
-        while let Ok(stream) = connect(std::slice::from_ref(&hangs), Duration::from_millis(100)).await {
+        while let Ok(stream) =
+            connect(&Resolver::default(), std::slice::from_ref(&hangs), &[], Duration::from_millis(100)).await
+        {
             queued.push(stream);
         }
         (backlog_full.local_addr().unwrap(), (backlog_full, queued))
@@ -226,12 +274,12 @@ mod tests {
         let (lookups, socket, listener) = (Cell::new(0), Cell::new(Some(socket)), OnceCell::new());
         let resolve = || async {
             match lookups.replace(lookups.get() + 1) {
-                0 => Ok(vec![old]),
+                0 => Ok(Candidates::new(vec![old], Vec::new())),
                 1 => Err("name does not resolve".to_owned()),
-                2 => Ok(vec![new]),
+                2 => Ok(Candidates::new(vec![new], Vec::new())),
                 _ => {
                     listener.get_or_init(|| socket.take().unwrap().listen(1).unwrap());
-                    Ok(vec![new])
+                    Ok(Candidates::new(vec![new], Vec::new()))
                 }
             }
         };
@@ -246,17 +294,35 @@ mod tests {
         let hangs = at("127.0.0.1", hangs.port());
         let refuses = at("127.0.0.2", good.port);
         let addresses = [at(NAMELESS, 1), refuses, hangs, good];
-        let stream = connect(&addresses, LONG).await.unwrap();
+        let stream = connect(&Resolver::default(), &addresses, &[], LONG).await.unwrap();
         assert_eq!(stream.peer_addr().unwrap(), listener.local_addr().unwrap());
+    }
+
+    #[tokio::test]
+    async fn dial_uses_the_last_address_while_dns_fails_or_hangs() {
+        let (listener, good) = listener().await;
+        let (dns, resolver) = FakeDns::start(Reply::At(&[1]));
+        let name = [at("zk1", good.port)];
+        for reply in [Reply::At(&[1]), Reply::Failure, Reply::Hang] {
+            dns.set(reply);
+            connect(&resolver, &name, &[], LONG).await.unwrap();
+        }
+
+        drop(listener);
+        dns.set(Reply::Failure);
+        resolver.lookup(&name[0]).await;
+        let error = connect(&resolver, &name, &[], LONG).await.unwrap_err();
+        let reason = "name does not resolve (Temporary failure in name resolution), and connection refused";
+        assert_eq!(error, format!("{}: {reason}", name[0]));
     }
 
     #[tokio::test]
     async fn dial_error_lists_each_address_with_its_reason() {
         let (_listener, at_good) = listener().await;
         let addresses = [at(NAMELESS, 1), at("127.0.0.2", at_good.port)];
-        let error = connect(&addresses, LONG).await.unwrap_err();
+        let error = connect(&Resolver::default(), &addresses, &[], LONG).await.unwrap_err();
         assert!(error.starts_with("no..name:1: name does not resolve ("), "{error}");
         assert!(error.ends_with(&format!("); 127.0.0.2:{}: connection refused", at_good.port)), "{error}");
-        assert_eq!(connect(&[], LONG).await.unwrap_err(), "no known address");
+        assert_eq!(connect(&Resolver::default(), &[], &[], LONG).await.unwrap_err(), "no known address");
     }
 }

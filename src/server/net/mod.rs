@@ -15,6 +15,8 @@ pub mod stream;
 pub mod quorum_auth;
 pub mod tls;
 
+pub mod resolver;
+
 pub mod dial;
 pub mod workers;
 

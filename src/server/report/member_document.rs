@@ -19,6 +19,7 @@ use crate::net::admin::AdminContext;
 use crate::net::client::port::ClientPort;
 use crate::net::lock;
 use crate::net::peer_monitor::PeerStatus;
+use crate::net::resolver::Resolver;
 use crate::net::tls::PortTls;
 use quorate_api::date::compact;
 use quorate_api::tenant::{FenceReport, TenantMode, TenantQuota};
@@ -88,7 +89,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         synced: synced(report),
         refused_by: zab.refusal.map(|by| RefusingLeader { leader_id: by.leader.0, epoch: by.epoch.0 }),
         refused: zab.refused.iter().map(refused).collect(),
-        peers: report.peers.iter().map(peer_report).collect(),
+        peers: peer_reports(report, &clients.server.resolver),
         disk: disk_report(report, &clients.server),
         memory: MemoryReport {
             tree_bytes: replica.memory.tree_bytes,
@@ -208,13 +209,23 @@ fn refused(member: &RefusedMember) -> RefusedServer {
     }
 }
 
-fn peer_report(PeerStatus { id, outage }: &PeerStatus) -> PeerReport {
-    PeerReport {
+fn peer_reports(report: &StatusReport, resolver: &Resolver) -> Vec<PeerReport> {
+    let replica = &report.replica;
+    let standby = replica.zab.standby.as_ref().map(|standby| &standby.members);
+    let memberships = [standby, Some(&replica.ensemble), replica.ensemble_proposed.as_ref()];
+    let dns_failure = |id: &ServerId| {
+        let member = memberships.iter().flatten().find_map(|ensemble| ensemble.members.get(id))?;
+        member.quorum().iter().find_map(|address| resolver.failure(&address.host))
+    };
+
+    let peer_report = |PeerStatus { id, outage }: &PeerStatus| PeerReport {
         id: id.0,
         reachable: outage.is_none(),
         away_seconds: outage.as_ref().map(|outage| outage.span.0 / 1000),
         reason: outage.as_ref().map(|outage| outage.reason.clone()),
-    }
+        dns_failure: dns_failure(id),
+    };
+    report.peers.iter().map(peer_report).collect()
 }
 
 /// Returns `None` unless this server follows another ensemble, or has followed one.

@@ -141,11 +141,13 @@ impl AutoReconfig {
     async fn ask(&self, ids: Ids) -> ServingPods {
         let address = |id: &ServerId| Address { host: self.pods.host(*id), port: self.admin_port };
         let addresses: Vec<Address> = ids.iter().map(address).collect();
-        let documents = in_parallel(&addresses, |address| async move {
-            let request = http::get(Box::new(connect(&address).await?), "/v1/member", REPORT_BYTES_MAX);
-            let (_, body) = timeout(PROBE_TIMEOUT, request).await.ok()?.ok()?;
-            serde_json::from_slice::<MemberDocument>(&body).ok()
-        });
+        let documents =
+            in_parallel(&self.clients.server.resolver, &addresses, |resolver, address| async move {
+                let request =
+                    http::get(Box::new(connect(&resolver, &address).await?), "/v1/member", REPORT_BYTES_MAX);
+                let (_, body) = timeout(PROBE_TIMEOUT, request).await.ok()?.ok()?;
+                serde_json::from_slice::<MemberDocument>(&body).ok()
+            });
 
         let mut pods = ServingPods::default();
         for (id, document) in ids.into_iter().zip(documents.await) {

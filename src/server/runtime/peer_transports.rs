@@ -15,6 +15,7 @@ use crate::monitors::reachability::Reachability;
 use crate::net::election::{ElectionSettings, ElectionTransport};
 use crate::net::peer_monitor::PeerMonitor;
 use crate::net::quorum::{QuorumSettings, QuorumTransport, SendQueueLimits, SourcePorts};
+use crate::net::resolver::Resolver;
 use crate::net::tls::ServerTls;
 use quorate_base::EnsembleConfig;
 use quorate_core::replica::event::Event;
@@ -36,7 +37,7 @@ impl PeerTransports {
     pub fn start(
         (config, mode): (&Config, &MemberSettings),
         memberships: Vec<EnsembleConfig>,
-        tls: &ServerTls,
+        (tls, resolver): (&ServerTls, &Resolver),
         (inbox, backpressure): (&mpsc::Sender<Event>, Arc<Backpressure>),
         (tasks, stop): (&TaskTracker, &CancellationToken),
     ) -> PeerTransports {
@@ -65,6 +66,7 @@ impl PeerTransports {
             source,
             observer_master: config.observer_master(),
             tls: Arc::clone(&tls.members),
+            resolver: resolver.for_peers(),
             presence: Arc::clone(&presence),
             tasks: tasks.clone(),
         };
@@ -76,6 +78,7 @@ impl PeerTransports {
             connect_timeout: mode.election.connect_timeout.as_duration(),
             handshake_timeout: mode.election.handshake_timeout.as_duration(),
             tls: Arc::clone(&tls.members),
+            resolver: resolver.for_peers(),
             presence,
             tasks: tasks.clone(),
         };

@@ -17,6 +17,7 @@ use tracing::{error, info};
 use crate::config::{AcceptedTls, Config};
 use crate::handle::ServerHandle;
 use crate::net::client::port::ClientPort;
+use crate::net::resolver::Resolver;
 use crate::report::fence;
 use crate::report::status_report::Admission;
 use crate::source::probe::{PROBE_TIMEOUT, SourceState, connect, in_parallel, source_membership, state_of};
@@ -166,7 +167,10 @@ fn own_demand(config: &Config) -> Demand {
 /// Returns the most that any server of the source demands.
 async fn check_source(config: &Config, server: &ServerHandle) -> Finding {
     let check = async |addresses: &[Address]| {
-        let findings = in_parallel(addresses, |address| async move { check_server(&address).await }).await;
+        let findings = in_parallel(&server.resolver, addresses, |resolver, address| async move {
+            check_server(&resolver, &address).await
+        })
+        .await;
         findings.into_iter().max().unwrap_or(Finding::Absent)
     };
 
@@ -193,8 +197,8 @@ fn listed_client_ports(server: &ServerHandle) -> Vec<Address> {
     source_membership(server).members.values().flat_map(ports).collect()
 }
 
-async fn check_server(address: &Address) -> Finding {
-    match state_of(address).await {
+async fn check_server(resolver: &Resolver, address: &Address) -> Finding {
+    match state_of(resolver, address).await {
         SourceState::Absent => return Finding::Absent,
         SourceState::Electing => return Finding::Busy,
         SourceState::Closing => return Finding::Closing,
@@ -203,7 +207,7 @@ async fn check_server(address: &Address) -> Finding {
 
     // Try the weakest client first. If a `digest` user is refused, too, the source wants SASL or a certificate.
     for demand in [Demand::Nothing, Demand::Digest] {
-        match timeout(PROBE_TIMEOUT, is_served(address, demand)).await {
+        match timeout(PROBE_TIMEOUT, is_served(resolver, address, demand)).await {
             Ok(Some(true)) => return Finding::Demands(demand),
             Ok(Some(false)) => {}
             Ok(None) | Err(_) => return Finding::Busy,
@@ -213,12 +217,12 @@ async fn check_server(address: &Address) -> Finding {
 }
 
 /// Returns whether the server replies to a client that meets only this demand; `None` if the connection fails.
-async fn is_served(address: &Address, demand: Demand) -> Option<bool> {
+async fn is_served(resolver: &Resolver, address: &Address, demand: Demand) -> Option<bool> {
     let refusals = [ErrorCode::SessionClosedRequireSaslAuth, ErrorCode::AuthFailed].map(ErrorCode::as_wire);
     let is_refusal = |error: Option<i32>| error.is_some_and(|error| refusals.contains(&error));
 
     // The shortest timeout, since ZooKeeper leaves the session of a refused client to expire.
-    let stream = Box::new(connect(address).await?);
+    let stream = Box::new(connect(resolver, address).await?);
     let mut connection = Connection::over(stream, Duration::from_millis(1), REPLY_BYTES_MAX).await.ok()?;
     if demand == Demand::Digest && is_refusal(connection.add_auth("digest", b"quorate:standby").await.ok()?) {
         return Some(false);

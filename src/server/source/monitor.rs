@@ -97,8 +97,10 @@ impl SourceMonitor {
     async fn explain_failure(&self, report: &StatusReport) {
         let quorum_ports = self.config.source.iter().flat_map(|source| source.members.values());
         let quorum_ports: Vec<Address> = quorum_ports.flat_map(Member::quorum).collect();
-        let (of_clients, of_quorum) =
-            tokio::join!(states_of(&self.config.source_clients), states_of(&quorum_ports));
+        let (of_clients, of_quorum) = tokio::join!(
+            states_of(&self.server.resolver, &self.config.source_clients),
+            states_of(&self.server.resolver, &quorum_ports)
+        );
 
         // Two mistakes can be recognized: a standalone source, and a client port in `quorate.follow`. A real quorum
         // port does not reply to `srvr`.
@@ -133,7 +135,10 @@ impl SourceMonitor {
 
         // One server that allows `conf` is enough.
         for address in &self.config.source_clients {
-            if let Some(conf) = send_word(address, "conf").await.filter(|reply| reply.contains("tickTime=")) {
+            if let Some(conf) = send_word(&self.server.resolver, address, "conf")
+                .await
+                .filter(|reply| reply.contains("tickTime="))
+            {
                 differences.extend(differences_in_conf(&conf, &self.config));
                 break;
             }
@@ -160,7 +165,7 @@ impl SourceMonitor {
         };
 
         let mut old = OldEnsemble::default();
-        for (address, state) in states_of(&self.config.source_clients).await {
+        for (address, state) in states_of(&self.server.resolver, &self.config.source_clients).await {
             match state {
                 SourceState::Serving(_) if self.is_own_member(&address, own).await => {}
                 SourceState::Serving(info) => {
@@ -181,7 +186,7 @@ impl SourceMonitor {
     /// Returns whether an old address now belongs to a member of this ensemble.
     async fn is_own_member(&self, address: &Address, own: &StatusReport) -> bool {
         let ServerMode::Ensemble(mode) = &self.config.mode else { return false };
-        let reply = send_word(address, MEMBER_WORD).await.unwrap_or_default();
+        let reply = send_word(&self.server.resolver, address, MEMBER_WORD).await.unwrap_or_default();
         serde_json::from_str::<MemberDocument>(&reply).is_ok_and(|other| {
             Epoch(other.epoch) == own.replica.zab.epochs.current
                 && mode.members.members.contains_key(&ServerId(other.id))

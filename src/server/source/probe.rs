@@ -12,6 +12,8 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::handle::ServerHandle;
+use crate::net::dial;
+use crate::net::resolver::Resolver;
 use quorate_api::server_info::{ServerInfo, UnavailableReason};
 use quorate_base::{Address, EnsembleConfig};
 use quorate_client::words::{self, TLS_ALERT};
@@ -50,18 +52,28 @@ pub fn source_membership(server: &ServerHandle) -> EnsembleConfig {
 }
 
 /// Returns the states of these servers, in the same order.
-pub async fn states_of(addresses: &[Address]) -> Vec<(Address, SourceState)> {
-    let states = in_parallel(addresses, |address| async move { state_of(&address).await }).await;
+pub async fn states_of(resolver: &Resolver, addresses: &[Address]) -> Vec<(Address, SourceState)> {
+    let states =
+        in_parallel(
+            resolver,
+            addresses,
+            |resolver, address| async move { state_of(&resolver, &address).await },
+        )
+        .await;
     addresses.iter().cloned().zip(states).collect()
 }
 
 /// Runs a request for each address, and returns the results in the same order.
-pub async fn in_parallel<F>(addresses: &[Address], request: impl Fn(Address) -> F) -> Vec<F::Output>
+pub async fn in_parallel<F>(
+    resolver: &Resolver,
+    addresses: &[Address],
+    request: impl Fn(Resolver, Address) -> F,
+) -> Vec<F::Output>
 where
     F: Future<Output: Send> + Send + 'static,
 {
     let numbered = |(index, address): (usize, &Address)| {
-        let request = request(address.clone());
+        let request = request(resolver.clone(), address.clone());
         async move { (index, request.await) }
     };
     let mut results = addresses.iter().enumerate().map(numbered).collect::<JoinSet<_>>().join_all().await;
@@ -69,8 +81,8 @@ where
     results.into_iter().map(|(_, result)| result).collect()
 }
 
-pub async fn state_of(address: &Address) -> SourceState {
-    let Some(reply) = send_word(address, "srvr").await else { return SourceState::Absent };
+pub async fn state_of(resolver: &Resolver, address: &Address) -> SourceState {
+    let Some(reply) = send_word(resolver, address, "srvr").await else { return SourceState::Absent };
     match ServerInfo::of_srvr(&reply) {
         Ok(info) if info.fault().is_none() => SourceState::Serving(Box::new(info)),
         Ok(_) | Err(UnavailableReason::NoQuorum) => SourceState::Electing,
@@ -81,13 +93,13 @@ pub async fn state_of(address: &Address) -> SourceState {
 
 /// Returns the reply to a four-letter word; `None` if the server is unreachable, or does not end the connection in
 /// time.
-pub async fn send_word(address: &Address, word: &str) -> Option<String> {
-    let (stream, mut reply) = (connect(address).await?, Vec::new());
+pub async fn send_word(resolver: &Resolver, address: &Address, word: &str) -> Option<String> {
+    let (stream, mut reply) = (connect(resolver, address).await?, Vec::new());
     let exchange = words::send(stream, word.as_bytes(), REPLY_BYTES_MAX, &mut reply);
     drop(timeout(PROBE_TIMEOUT, exchange).await.ok()?); // the reply may arrive before a reset
     Some(String::from_utf8_lossy(&reply).into_owned())
 }
 
-pub async fn connect(address: &Address) -> Option<TcpStream> {
-    timeout(PROBE_TIMEOUT, TcpStream::connect((address.host.as_str(), address.port))).await.ok()?.ok()
+pub async fn connect(resolver: &Resolver, address: &Address) -> Option<TcpStream> {
+    dial::connect(resolver, std::slice::from_ref(address), &[], PROBE_TIMEOUT).await.ok()
 }

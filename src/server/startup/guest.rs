@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use crate::config::{Config, ServerMode};
 use crate::exit::{Failure, PortKind};
 use crate::net::client::ensemble_proxy::EnsembleProxy;
-use crate::net::stream::AnyStream;
+use crate::net::resolver::Resolver;
 use crate::net::tls::PortTls;
 use crate::runtime::listeners;
 use quorate_base::wire::Reader;
@@ -28,7 +28,7 @@ use quorate_core::proto::{ErrorCode, Op};
 /// The znode with the membership.
 const MEMBERSHIP: &str = "/zookeeper/config";
 /// Timeout of a read of the membership, and the pause before the next attempt.
-const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size limit of a reply.
@@ -37,12 +37,12 @@ const REPLY_BYTES_MAX: u32 = 1 << 20;
 /// Opens the client port of a guest. Returns `None` for other servers.
 pub async fn open(
     config: &Config,
-    tls: &Arc<PortTls>,
+    dialing: (&Arc<PortTls>, &Resolver),
     tasks: &TaskTracker,
     (stop, end): (&CancellationToken, &CancellationToken),
 ) -> Result<Option<Arc<EnsembleProxy>>, Failure> {
     let Some(guest) = &config.guest else { return Ok(None) };
-    let proxy = EnsembleProxy::new(guest, tls, tasks, end);
+    let proxy = EnsembleProxy::new(guest, dialing, tasks, end);
     if let Some(listen) = &config.client {
         for listener in listeners::open(PortKind::Client, listen).await? {
             proxy.listen(listener, stop.clone());
@@ -88,9 +88,9 @@ pub async fn find_members(config: &mut Config, proxy: &EnsembleProxy, stop: &Can
 /// `digest` credential. Any user will do, since the scheme `digest` has no list of users.
 async fn fetch_membership(proxy: &EnsembleProxy) -> Result<EnsembleConfig, String> {
     let failed = |error| format!("cannot read {MEMBERSHIP}: {error}");
-    let mut reply = read_membership(proxy.connect().await?, None).await.map_err(failed)?;
+    let mut reply = read_membership(proxy, None).await.map_err(failed)?;
     if reply == Err(ErrorCode::SessionClosedRequireSaslAuth.as_wire()) {
-        reply = read_membership(proxy.connect().await?, Some(b"guest:")).await.map_err(failed)?;
+        reply = read_membership(proxy, Some(b"guest:")).await.map_err(failed)?;
     }
 
     let read = reply.map_err(|code| failed(format!("error {code}").into()))?;
@@ -104,10 +104,14 @@ async fn fetch_membership(proxy: &EnsembleProxy) -> Result<EnsembleConfig, Strin
 /// Opens a session, with this `digest` credential if there is one, and reads the membership. The inner error is the
 /// error code of the reply.
 async fn read_membership(
-    stream: AnyStream,
+    proxy: &EnsembleProxy,
     credential: Option<&[u8]>,
 ) -> Result<Result<String, i32>, Box<dyn Error + Send + Sync>> {
-    let mut connection = Connection::over(Box::new(stream), SESSION_TIMEOUT, REPLY_BYTES_MAX).await?;
+    let opened = proxy.members.find(|stream| async move {
+        let connection = Connection::over(Box::new(stream), SESSION_TIMEOUT, REPLY_BYTES_MAX).await;
+        connection.map_err(|error| error.to_string())
+    });
+    let mut connection = opened.await?;
     if let Some(credential) = credential {
         connection.add_auth("digest", credential).await?; // after a refusal the read fails
     }

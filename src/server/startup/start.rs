@@ -31,6 +31,7 @@ use crate::net::client::audit::{self, AuditResult};
 use crate::net::client::ensemble_proxy::EnsembleProxy;
 use crate::net::client::four_letter::config::FourLetterConfig;
 use crate::net::client::port::{self, ClientPort};
+use crate::net::resolver::Resolver;
 use crate::net::tls::ServerTls;
 use crate::net::workers::Workers;
 use crate::report::stats::ServerStats;
@@ -99,6 +100,7 @@ pub fn serve(args: &ServerArgs, loaded: LoadedConfig, host: Host) -> Result<(), 
         tasks,
         overflow,
         tls,
+        resolver: Resolver::default(),
         authenticator,
         proxy: None,
         attempts: None,
@@ -129,6 +131,7 @@ struct Startup {
     /// The workers for connections that have no place beside the event loop.
     overflow: Handle,
     tls: ServerTls,
+    resolver: Resolver,
     /// SASL for clients; `None` if it is not configured.
     authenticator: Option<Authenticator>,
     /// The proxy on the client port of a guest; `None` for other servers.
@@ -204,7 +207,9 @@ impl Startup {
         // Bound before any file changes: if another server runs with the same files, it has these ports, and the start
         // fails.
         let tokens = (&self.stop, &self.shutdown);
-        let proxy = guest::open(&self.loaded.config, &self.tls.members, &self.tasks, tokens).await?;
+        let proxy =
+            guest::open(&self.loaded.config, (&self.tls.members, &self.resolver), &self.tasks, tokens)
+                .await?;
         let settings = settings::of_replica(&self.loaded, None, self.authenticator.as_ref());
         let ensemble = disk_of(&self.layout()).membership(&settings).effective.ensemble;
         let ports = BoundPorts::bind(&self.loaded.config, &ensemble).await?;
@@ -316,8 +321,9 @@ impl Startup {
             ServerMode::Standalone => None,
             ServerMode::Ensemble(mode) => {
                 memberships.push(mode.members.clone());
-                let (tls, stop, queues) = (&self.tls, &self.shutdown, (&inbox, backpressure));
-                Some(PeerTransports::start((config, mode), memberships, tls, queues, (&self.tasks, stop)))
+                let (dialing, stop, queues) =
+                    ((&self.tls, &self.resolver), &self.shutdown, (&inbox, backpressure));
+                Some(PeerTransports::start((config, mode), memberships, dialing, queues, (&self.tasks, stop)))
             }
         };
 
@@ -385,6 +391,7 @@ impl Startup {
         let server = ServerHandle {
             service: replica.service(),
             loop_handle,
+            resolver: self.resolver.clone(),
             stats,
             findings: Findings::default(),
             tls: self.tls.clone(),

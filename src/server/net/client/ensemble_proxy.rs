@@ -3,9 +3,10 @@
 //! Invariants:
 //! * once this server serves, a proxied connection is closed, but only between two requests: its client reconnects, and
 //!   the session continues here;
+//! * shortly after this server has stopped serving, a client first waits for it, and so reconnects only once;
 //! * bytes pass unchanged, except that the members are hidden from the same reads as when this server serves.
 //!
-//! See also: serving a connection (`accept`, `connection`).
+//! See also: the choice of the member (`member_rotation`), serving a connection (`accept`, `connection`).
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,23 +16,36 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 
 use super::accept::ClientListener;
+use super::member_rotation::MemberRotation;
 use super::port::ClientPort;
 use crate::config::GuestSettings;
 use crate::net::dial;
 use crate::net::incoming;
 use crate::net::lock;
+use crate::net::resolver::Resolver;
 use crate::net::stream::AnyStream;
-use crate::net::tls::PortTls;
+use crate::net::tls::{HANDSHAKE, PortTls};
 use quorate_core::replica::read::membership_mask::MembershipMask;
 
-/// Timeout for connecting to the ensemble.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// Timeout for the first request of a client.
+const OPENING_LIMIT: Duration = Duration::from_secs(10);
+/// Maximum length of a connect request, which has 45 bytes with the usual password. As a length, the bytes of a
+/// four-letter word or of TLS are far greater.
+const CONNECT_BYTES_MAX: usize = 1_024;
+/// For how long after this server has stopped serving its clients wait for it. After that it is probably cut off.
+const RETURN_WINDOW: Duration = Duration::from_secs(10);
+/// The longest wait of a client, and the share of its session timeout that it may take. The session may already have
+/// been without contact for half of that timeout, and must still reach a member.
+const RETURN_WAIT_MAX: Duration = Duration::from_secs(3);
+const RETURN_WAIT_DIVISOR: u32 = 6;
+/// Interval of the check whether this server serves again.
+const RETURN_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// How long this server must serve before it closes a proxied connection. The time is up to twice as long, depending on
 /// the client's port, so that not all clients reconnect at once.
 const STEADY: Duration = Duration::from_secs(5);
@@ -50,7 +64,7 @@ const STAT_BYTES: usize = 68;
 
 /// The client port of a guest.
 pub struct EnsembleProxy {
-    guest: GuestSettings,
+    pub members: MemberRotation,
     tls: Arc<PortTls>,
     clients: OnceLock<Arc<ClientPort>>,
     tasks: TaskTracker,
@@ -61,14 +75,13 @@ impl EnsembleProxy {
     /// Creates a port that proxies connections to the ensemble until there is a client port to serve them.
     pub fn new(
         guest: &GuestSettings,
-        tls: &Arc<PortTls>,
+        (tls, resolver): (&Arc<PortTls>, &Resolver),
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) -> Arc<EnsembleProxy> {
-        let (guest, tls) = (guest.clone(), Arc::clone(tls));
         Arc::new(EnsembleProxy {
-            guest,
-            tls,
+            members: MemberRotation::new(guest, tls, resolver),
+            tls: Arc::clone(tls),
             clients: OnceLock::new(),
             tasks: tasks.clone(),
             stop: stop.clone(),
@@ -88,19 +101,13 @@ impl EnsembleProxy {
             while let Some((stream, from)) = incoming::accept(&listener, &stop, log_error).await {
                 match proxy.client_port() {
                     Some(clients) => clients.accept_connection(stream, from, ClientListener::Standard),
-                    None => drop(proxy.tasks.spawn(Arc::clone(&proxy).proxy(stream, from))),
+                    None => {
+                        let admit = Arc::clone(&proxy).admit(stream, from);
+                        proxy.tasks.spawn(proxy.stop.clone().run_until_cancelled_owned(admit));
+                    }
                 }
             }
         });
-    }
-
-    pub async fn connect(&self) -> Result<AnyStream, String> {
-        let addresses = &self.guest.ensemble;
-        let stream = dial::connect(addresses, CONNECT_LIMIT).await?;
-        if !self.guest.has_tls {
-            return Ok(Box::new(stream));
-        }
-        self.tls.encrypt(stream, addresses).await.map_err(|error| format!("TLS: {error}"))
     }
 
     /// Returns this server's client port while it serves.
@@ -108,17 +115,47 @@ impl EnsembleProxy {
         self.clients.get().filter(|clients| clients.is_serving())
     }
 
+    /// Serves a client here if this server is back in time, and proxies it otherwise.
+    async fn admit(self: Arc<Self>, client: TcpStream, address: SocketAddr) {
+        let since_close = self.clients.get().and_then(|clients| clients.time_since_close());
+        if let Some(window) = since_close.and_then(|elapsed| RETURN_WINDOW.checked_sub(elapsed))
+            && let Some(wait) = return_wait(&client).await
+        {
+            let deadline = Instant::now() + wait.min(window);
+            while self.client_port().is_none() && Instant::now() < deadline {
+                sleep(RETURN_CHECK_INTERVAL).await;
+            }
+        }
+
+        match self.client_port() {
+            Some(clients) => clients.accept_connection(client, address, ClientListener::Standard),
+            None => self.proxy(client, address).await,
+        }
+    }
+
     /// Proxies a client's connection to the ensemble until one side closes it, or this server can serve the client.
-    async fn proxy(self: Arc<Self>, client: TcpStream, address: SocketAddr) {
-        let server = match self.connect().await {
-            Ok(server) => server,
+    async fn proxy(&self, mut client: TcpStream, address: SocketAddr) {
+        let Ok(Ok(mut opening)) = timeout(OPENING_LIMIT, read_opening(&mut client)).await else { return };
+        let found = tokio::select! {
+            found = self.members.find(|server| send_opening(server, &opening)) => found,
+            () = wait_until_abandoned(&client, &opening) => return,
+        };
+        let (server, mut reply) = match found {
+            Ok(found) => found,
             Err(error) => {
                 return debug!(from = %address, error, "cannot reach the ensemble; closing client connection");
             }
         };
 
         debug!(from = %address, "not in sync; proxying a client connection to the ensemble");
-        let flow = Mutex::new(ProxyFlow::default());
+        let mut flow = ProxyFlow::default();
+        flow.on_requests(&mut opening);
+        flow.on_replies(&mut reply);
+        if client.write_all(&reply).await.is_err() {
+            return;
+        }
+
+        let flow = Mutex::new(flow);
         let (mut of_client, mut to_client) = client.into_split();
         let (mut of_server, mut to_server) = tokio::io::split(server);
 
@@ -132,7 +169,6 @@ impl EnsembleProxy {
         let replies = relay(&mut of_server, &mut to_client, |bytes| lock(&flow).on_replies(bytes));
 
         tokio::select! {
-            () = self.stop.cancelled() => {}
             _ = requests => {}
             _ = replies => {}
             () = self.wait_until_in_sync(&flow, address) => info!(from = %address, "in sync; closing a proxied connection, so that its client reconnects to this server"),
@@ -153,6 +189,59 @@ impl EnsembleProxy {
                 return;
             }
         }
+    }
+}
+
+/// Returns how long a client may wait for this server, by the session timeout in its connect request. Reads nothing.
+async fn return_wait(client: &TcpStream) -> Option<Duration> {
+    // The length, the protocol version, the last zxid, and the timeout in ms.
+    let mut head = [0; 20];
+    let count = timeout(OPENING_LIMIT, client.peek(&mut head)).await.ok()?.ok()?;
+    connect_request_bytes(&head).filter(|_| count == head.len())?;
+    let timeout_ms = u64::try_from(i32::from_be_bytes(*head.last_chunk()?)).ok()?;
+    Some((Duration::from_millis(timeout_ms) / RETURN_WAIT_DIVISOR).min(RETURN_WAIT_MAX))
+}
+
+/// Returns the size of the connect request that begins with these bytes; `None` if they begin something else.
+fn connect_request_bytes(opening: &[u8]) -> Option<usize> {
+    let length = u32::from_be_bytes(*opening.first_chunk()?) as usize;
+    (length <= CONNECT_BYTES_MAX).then_some(4 + length)
+}
+
+/// Reads what a client sends before it expects a reply: a connect request, or a four-letter word.
+async fn read_opening(client: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut opening = vec![0; 4];
+    client.read_exact(&mut opening).await?;
+
+    // Only `stmk` has an argument, the trace mask.
+    let word_bytes = if opening == b"stmk" { 12 } else { 4 };
+    opening.resize(connect_request_bytes(&opening).unwrap_or(word_bytes), 0);
+    client.read_exact(&mut opening[4..]).await?;
+    Ok(opening)
+}
+
+/// Sends a client's opening to a member, and returns the connection with the first bytes of the reply.
+async fn send_opening(mut server: AnyStream, opening: &[u8]) -> Result<(AnyStream, Vec<u8>), String> {
+    let mut reply = Vec::with_capacity(CONNECT_BYTES_MAX);
+    let exchange = async {
+        server.write_all(opening).await?;
+        server.flush().await?;
+
+        // A client's own TLS cannot be repeated on another member, so the first one that accepts gets it.
+        if !opening.starts_with(&[HANDSHAKE]) && server.read_buf(&mut reply).await? == 0 {
+            return Err(io::Error::other("connection closed"));
+        }
+        Ok(())
+    };
+    exchange.await.map_err(|error| dial::reason(&error))?;
+    Ok((server, reply))
+}
+
+/// Waits until a client has given up its connect request, which must then not take its session from a newer connection.
+async fn wait_until_abandoned(client: &TcpStream, opening: &[u8]) {
+    // The sender of a four-letter word may close its half of the connection, and still read the reply.
+    if connect_request_bytes(opening).is_none() || matches!(client.peek(&mut [0]).await, Ok(1..)) {
+        std::future::pending::<()>().await;
     }
 }
 

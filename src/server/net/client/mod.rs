@@ -26,5 +26,6 @@ pub mod connection_lists;
 pub mod connection_stats;
 pub mod entry;
 pub mod four_letter;
+pub mod member_rotation;
 pub mod port;
 pub mod traffic;

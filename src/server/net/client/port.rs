@@ -58,6 +58,8 @@ pub struct ClientPort {
     pub traffic: TrafficProbes,
     pub recorder: SessionRecorder,
     is_serving: AtomicBool,
+    /// When the port last stopped serving; `None` if it never has.
+    closed_at: Mutex<Option<Instant>>,
     is_draining: AtomicBool,
     /// The number of drains: only the latest one may end the drain.
     drains: AtomicU64,
@@ -106,6 +108,7 @@ impl ClientPort {
             traffic: TrafficProbes::default(),
             recorder: SessionRecorder::default(),
             is_serving: AtomicBool::new(false),
+            closed_at: Mutex::default(),
             is_draining: AtomicBool::new(false),
             drains: AtomicU64::new(0),
             is_reading_stopped: AtomicBool::new(false),
@@ -151,6 +154,9 @@ impl ClientPort {
     /// Closes every connection after its last reply. Until `serve` is called, new connections get replies to
     /// four-letter words only.
     pub fn close_all(&self) {
+        if self.is_serving() {
+            *lock(&self.closed_at) = Some(Instant::now());
+        }
         self.is_serving.store(false, Relaxed);
         self.close_gracefully();
     }
@@ -303,6 +309,11 @@ impl ClientPort {
 
     pub fn is_serving(&self) -> bool {
         self.is_serving.load(Relaxed)
+    }
+
+    /// Returns the time since the port last stopped serving; `None` if it never has.
+    pub(super) fn time_since_close(&self) -> Option<Duration> {
+        lock(&self.closed_at).map(|closed_at| closed_at.elapsed())
     }
 
     /// Returns every connection, in the order of their ids.

@@ -26,6 +26,7 @@ use tracing::{debug, info, warn};
 use super::link::{self, ConnectionTask, Socket};
 use crate::net::dial;
 use crate::net::peer_monitor::{PeerMonitor, PeerPort};
+use crate::net::resolver::Resolver;
 use crate::net::tls::PortTls;
 use quorate_base::{Address, EnsembleConfig, MemberRole, ServerId};
 use quorate_core::replica::event::Event;
@@ -59,6 +60,7 @@ pub struct ElectionSettings {
     pub handshake_timeout: Duration,
     /// TLS between servers.
     pub tls: Arc<PortTls>,
+    pub resolver: Resolver,
     /// Records which members are reachable.
     pub presence: Arc<PeerMonitor>,
     /// The tasks that the shutdown waits for.
@@ -297,6 +299,7 @@ impl PeerConnections {
             return;
         }
 
+        let resolver = self.settings.resolver.clone();
         let Some(peer) = self.peer(id) else {
             if let Some(suppressed) = self.settings.tls.record_rejection() {
                 warn!(peer = %id, from = %peer_ip, suppressed, "connection rejected: too many unknown servers on the election port");
@@ -332,6 +335,9 @@ impl PeerConnections {
             stop.cancel();
         }
         peer.call_after = Instant::now();
+        if peer.is_member {
+            resolver.set_connection(&peer.addresses, Some(peer_ip)); // to dial back while DNS is down
+        }
         self.dial(id);
     }
 
@@ -342,6 +348,9 @@ impl PeerConnections {
         peer.is_calling = false;
         if outcome.is_err() {
             peer.call_after = Instant::now() + FAILED_DIAL_PAUSE;
+            if peer.is_member && peer.link.is_none() {
+                self.settings.resolver.set_connection(&peer.addresses, None);
+            }
         }
 
         match outcome {
@@ -372,6 +381,7 @@ impl PeerConnections {
         debug!(peer = %id, reason, "connection closed on the election port");
         peer.link = None;
         if peer.is_member {
+            self.settings.resolver.set_connection(&peer.addresses, None);
             self.settings.presence.on_unreachable(id, PeerPort::Election, reason);
         } else {
             self.peers.remove(&id);
@@ -413,6 +423,12 @@ impl PeerConnections {
             previous.cancel();
         }
         peer.next_redial = (Instant::now(), REDIAL_MIN); // ends the backoff: the next loss is followed by a quick redial
+
+        // A server outside the memberships could announce the name of a member.
+        if peer.is_member {
+            let ip = socket.stream.socket().peer_addr().ok().map(|address| address.ip());
+            self.settings.resolver.set_connection(&peer.addresses, ip);
+        }
 
         debug!(peer = %id, "connection established on the election port");
         self.settings.presence.on_reachable(id, PeerPort::Election);

@@ -159,8 +159,14 @@ pub(super) async fn dial(
     own_addresses: Vec<Address>,
     settings: &ElectionSettings,
 ) -> Result<Socket, String> {
-    let mut stream =
-        dial::connect_with(&settings.tls, addresses, settings.connect_timeout, SaslTiming::Later).await?;
+    let mut stream = dial::connect_with(
+        &settings.resolver,
+        &settings.tls,
+        addresses,
+        settings.connect_timeout,
+        SaslTiming::Later,
+    )
+    .await?;
     let opened = async {
         send_initial_message(&mut stream, own_addresses, settings.id).await?;
         match settings.tls.security().sasl {

@@ -15,6 +15,8 @@ use super::connections::NOTIFICATION_AGE_MAX;
 use super::link::HANDSHAKES_MAX;
 use super::{ElectionSettings, ElectionTransport};
 use crate::net::peer_monitor::PeerMonitor;
+use crate::net::resolver::Resolver;
+use crate::net::resolver::tests::{FakeDns, Reply};
 use crate::net::tls::{PortTls, TransportSecurity};
 use quorate_base::{Address, EnsembleConfig, Millis, ServerId, Zxid};
 use quorate_core::replica::event::Event;
@@ -49,6 +51,7 @@ impl Server {
             connect_timeout: TIMEOUT,
             handshake_timeout: TIMEOUT,
             tls: PortTls::new(TransportSecurity::plain()),
+            resolver: Resolver::default(),
             presence: Arc::clone(&presence),
             tasks: TaskTracker::new(),
         };
@@ -150,6 +153,26 @@ async fn guest_dials_no_member() {
     guest.expect_peer(1, None).await;
     // A member dials its peers after a second.
     assert!(timeout(Duration::from_millis(1_500), member.accept()).await.is_err());
+}
+
+#[tokio::test]
+async fn member_without_dns_finds_a_peer_that_has_dialed_it() {
+    for (own_id, peer_id) in [(1, 2), (2, 1)] {
+        let (_dns, resolver) = FakeDns::start(Reply::Failure);
+        let mut server = Server::start_with(own_id, |settings| settings.resolver = resolver.clone()).await;
+        let peer = Server::start(peer_id).await;
+        let lines =
+            format!("server.{own_id}=127.0.0.1:1:{}\nserver.{peer_id}=peer:1:{}", server.port, peer.port);
+        server.election.set_members(vec![EnsembleConfig::parse(&lines).unwrap()]);
+        peer.election.set_members(members(&[&server, &peer]));
+        peer.election.send(server.id, &notification(7));
+        server.expect_peer(peer_id, None).await;
+        peer.election.send(server.id, &notification(7));
+        assert_eq!(server.next_vote().await, (peer.id, 7));
+
+        let quorum_port = resolver.resolve(&Address { host: "peer".to_owned(), port: 2888 }).await;
+        assert_eq!(quorum_port.unwrap().preferred, ["127.0.0.1:2888".parse().unwrap()]);
+    }
 }
 
 #[tokio::test]

@@ -30,6 +30,7 @@ use crate::net::dial::{self, SaslTiming};
 use crate::net::incoming::{self, Handshakes};
 use crate::net::lock;
 use crate::net::peer_monitor::{PeerMonitor, PeerPort};
+use crate::net::resolver::Resolver;
 use crate::net::stream::AnyStream;
 use crate::net::tls::{HANDSHAKE_TIMEOUT, PortTls};
 use quorate_base::{Address, EnsembleConfig, LinkId, Member, ServerId};
@@ -77,6 +78,7 @@ pub struct QuorumSettings {
     pub observer_master: Option<ObserverMaster>,
     /// TLS between servers.
     pub tls: Arc<PortTls>,
+    pub resolver: Resolver,
     /// Records which members are unreachable.
     pub presence: Arc<PeerMonitor>,
     /// The tasks that the shutdown waits for.
@@ -360,7 +362,9 @@ async fn dial_server(dial: Dial, state: &Arc<PortState>) {
     let deadline = Instant::now() + limit;
     for attempt in 1..=attempts {
         let remaining = deadline.saturating_duration_since(Instant::now());
-        match dial::connect_with(&tls, &addresses, remaining, SaslTiming::AtOnce).await {
+        match dial::connect_with(&state.settings.resolver, &tls, &addresses, remaining, SaslTiming::AtOnce)
+            .await
+        {
             Ok(stream) => {
                 if let Some(presence) = presence {
                     presence.on_reachable(peer, PeerPort::Quorum);

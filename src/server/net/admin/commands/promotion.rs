@@ -246,8 +246,8 @@ async fn wait_for_source_clients(clients: &ClientPort) -> Result<(), String> {
 async fn source_with_clients(server: &ServerHandle) -> Option<Address> {
     // Servers with connections are queried again, one by one: several addresses may lead to one server, which would
     // count the parallel queries as clients.
-    for (address, state) in states_of(&server.four_letter.source_clients()).await {
-        if state.has_clients() && state_of(&address).await.has_clients() {
+    for (address, state) in states_of(&server.resolver, &server.four_letter.source_clients()).await {
+        if state.has_clients() && state_of(&server.resolver, &address).await.has_clients() {
             return Some(address);
         }
     }
@@ -257,7 +257,10 @@ async fn source_with_clients(server: &ServerHandle) -> Option<Address> {
 /// Checks that this standby reaches an election port of the source, which it needs only once it has joined.
 async fn check_election_ports(server: &ServerHandle) -> Result<(), String> {
     let ports: Vec<Address> = source_membership(server).voters().flat_map(Member::election).collect();
-    let reached = in_parallel(&ports, |address| async move { connect(&address).await.is_some() }).await;
+    let reached = in_parallel(&server.resolver, &ports, |resolver, address| async move {
+        connect(&resolver, &address).await.is_some()
+    })
+    .await;
     match ports.first() {
         Some(port) if !reached.contains(&true) => {
             Err(format!("this standby reaches no election port of the followed ensemble, such as {port}"))
@@ -267,7 +270,7 @@ async fn check_election_ports(server: &ServerHandle) -> Result<(), String> {
 }
 
 async fn check_source_is_lost(server: &ServerHandle) -> Result<(), String> {
-    let states = states_of(&server.four_letter.source_clients()).await;
+    let states = states_of(&server.resolver, &server.four_letter.source_clients()).await;
     for (address, state) in states {
         let activity = match state {
             SourceState::Serving(_) => "serves",

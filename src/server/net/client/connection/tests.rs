@@ -12,6 +12,7 @@ use super::*;
 use crate::config::{self, ConnectionSettings, HostInputs, RawConfig, X509};
 use crate::handle::{Findings, ServerHandle};
 use crate::limits::token_bucket::SessionRequest;
+use crate::net::client::ensemble_proxy::EnsembleProxy;
 use crate::net::client::four_letter::config::FourLetterConfig;
 use crate::net::client::port::{ClientPortContext, Delivery};
 use crate::net::stream::tests::pairs;
@@ -21,6 +22,7 @@ use crate::report::stats::ServerStats;
 use crate::report::status_report::LoopHandle;
 use quorate_base::wire::Writer;
 use quorate_base::{LogThrottle, Now, SessionId};
+use quorate_client::connection::SessionState;
 use quorate_core::proto::{ConnectResponse, Op};
 use quorate_core::replica::ServerLease;
 use quorate_core::replica::event::{ConnectionMessage, Event};
@@ -71,6 +73,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         stats: Arc::new(ServerStats::default()),
         findings: Findings::default(),
         tls: ServerTls::plain(),
+        resolver: Default::default(),
         four_letter: FourLetterConfig::new(&config),
         slow_sync: Arc::new(AtomicU64::new(0)),
         trace_mask: 0.into(),
@@ -113,6 +116,37 @@ async fn receive(client: &mut AnyStream) -> Vec<u8> {
     let mut frame = vec![0; len as usize];
     client.read_exact(&mut frame).await.expect("the whole frame arrives");
     frame
+}
+
+#[tokio::test]
+async fn client_of_a_guest_that_has_served_waits_before_it_is_proxied() {
+    let bind = async || tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+    let (member, listener) = (bind().await, bind().await);
+    let (address, (clients, mut events)) = (listener.local_addr().unwrap(), port());
+    let ensemble = vec![quorate_base::Address::parse(&member.local_addr().unwrap().to_string()).unwrap()];
+    let guest = config::GuestSettings { ensemble, has_tls: false, memory_bytes: None, wait: Millis(0) };
+    let ServerHandle { tls, resolver, tasks, stop, .. } = &*clients.server;
+    let proxy = EnsembleProxy::new(&guest, (&tls.members, resolver), tasks, stop);
+    proxy.serve(&clients);
+    proxy.listen(listener, stop.clone());
+    clients.close_all();
+
+    let connect = async |timeout_ms| {
+        let request = SessionState::new(Duration::from_millis(timeout_ms)).request(None);
+        let mut client = tokio::net::TcpStream::connect(address).await.expect("the port is open");
+        client.write_all(&request).await.expect("the port reads");
+        client
+    };
+
+    // The short session cannot wait, so it overtakes the long one.
+    let _connections = (connect(30_000).await, connect(1_200).await);
+    let (mut proxied, mut head) = (member.accept().await.unwrap().0, [0; 20]);
+    proxied.read_exact(&mut head).await.expect("the connect request arrives");
+    assert_eq!(head[16..], 1_200_i32.to_be_bytes());
+
+    clients.serve();
+    let served = tokio::time::timeout(Duration::from_secs(20), events.recv()).await;
+    assert!(served.expect("the long session is served here").is_some());
 }
 
 #[tokio::test]

@@ -42,6 +42,7 @@ impl Port {
             source: None,
             observer_master: Some(ObserverMaster { port: 1, bytes_max: 8 << 20 }),
             tls: PortTls::new(TransportSecurity::plain()),
+            resolver: Default::default(),
             presence: Arc::clone(&presence),
             tasks: tasks.clone(),
         };
