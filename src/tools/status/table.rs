@@ -227,6 +227,7 @@ pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
             .into_iter()
             .chain(has_left_ensemble(info).then(|| STANDALONE_MEMBER.to_owned()))
             .chain(info.listen_warning().map(str::to_owned))
+            .chain(dns_warning(info))
             .chain(acl_warning(info).cloned())
             .chain(kept)
             .chain(memory)
@@ -247,6 +248,14 @@ pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
 
 fn unknown_tls_keys(info: &ServerInfo) -> &[String] {
     info.report.as_ref().map_or(&[], |report| &report.unknown_tls_keys)
+}
+
+/// Returns the peers whose names a server cannot resolve, with the remedy.
+fn dns_warning(info: &ServerInfo) -> Option<String> {
+    let (peers, failures): (Vec<_>, Vec<_>) =
+        info.report.as_ref()?.dns_failures().map(|(id, failure)| (format!("server {id}"), failure)).unzip();
+    let message = &failures.first()?.message;
+    Some(format!("cannot resolve the name of {} ({message}); check DNS", peers.join(", ")))
 }
 
 fn acl_warning(info: &ServerInfo) -> Option<&String> {
@@ -289,6 +298,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "waiting": info.report.as_ref().and_then(|report| report.waiting.as_deref()).map(correct),
             "reason": info.reason().map(correct),
             "aclWarning": acl_warning(info),
+            "dnsWarning": dns_warning(info),
             "listenWarning": info.listen_warning(),
             "history": info.lineage(),
             "role": info.role.map(Role::name),

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use quorate_base::{DiskCondition, ServerId, absence_advice};
 
 use super::overview::{EnsembleOverview, Row};
+use quorate_api::dns::DnsFailureCode;
 use quorate_api::server_info::{Role, UnavailableReason};
 
 /// A state in which clients can see wrong data, although there may be a quorum.
@@ -103,6 +104,15 @@ impl EnsembleOverview {
             return Some(format!("restart {} with quorumListenOnAllIPs=true", addresses(&misplaced)));
         }
 
+        let without_dns: Vec<&Row> = self.members().filter(|row| self.is_cut_off_by_dns(row)).collect();
+        if !without_dns.is_empty() {
+            return Some(format!(
+                "repair DNS: {} cannot resolve the names of other voters. Restart no member until then, since it would \
+                 forget their addresses. Then start those that are stopped",
+                addresses(&without_dns)
+            ));
+        }
+
         // With too few voters, no remedy of a single server can help.
         let running =
             self.members().filter(|row| row.answer.has_replied()).filter_map(|row| row.id).collect();
@@ -131,6 +141,20 @@ impl EnsembleOverview {
     /// Returns a reason of the server in `row`, without the advice to recover or restore if a voter that it misses runs.
     pub(super) fn correct_advice(&self, row: &Row, reason: &str) -> String {
         absence_advice::correct(reason, &self.cut_off_voters(row))
+    }
+
+    /// Returns whether the server in `row` misses a voter because of DNS. A stopped voter may have no name.
+    fn is_cut_off_by_dns(&self, row: &Row) -> bool {
+        let peers = row.answer.info.report.iter().flat_map(|report| &report.peers);
+        peers.filter(|peer| !peer.reachable).any(|peer| {
+            let id = ServerId(peer.id);
+            let is_voter = self.ensemble.as_ref().is_none_or(|ensemble| ensemble.is_voter(id));
+            match peer.dns_failure.as_ref().map(|failure| failure.code) {
+                Some(DnsFailureCode::ResolverFailed) => is_voter,
+                Some(DnsFailureCode::NoSuchName) => self.cut_off_voters(row).contains(&id),
+                None => false,
+            }
+        })
     }
 
     /// Returns the voters that have replied to this program, but that the server in `row` cannot reach.
@@ -209,8 +233,9 @@ fn addresses(rows: &[&Row]) -> String {
 mod tests {
     use super::*;
     use crate::status::overview::tests::survey;
+    use quorate_api::dns::DnsFailure;
     use quorate_api::reason::ReasonCode;
-    use quorate_api::report::{LineageReport, MemberDocument};
+    use quorate_api::report::{LineageReport, MemberDocument, PeerReport};
     use quorate_api::server_info::UnavailableReason::{NoQuorum, Refused};
 
     fn report(survey: &mut EnsembleOverview, index: usize) -> &mut MemberDocument {
@@ -269,6 +294,27 @@ mod tests {
         let mut survey = survey([Err(NoQuorum), Ok(1), Ok(1)]);
         report(&mut survey, 0).disk.condition = Some("WrongTree".to_owned());
         assert_eq!(problems(&survey), ["wrong tree: a:2181"]);
+    }
+
+    #[test]
+    fn dns_is_the_next_step_unless_only_a_stopped_voter_has_no_name() {
+        for (id, code, is_dns) in [
+            (2, DnsFailureCode::NoSuchName, true),
+            (3, DnsFailureCode::NoSuchName, false),
+            (3, DnsFailureCode::ResolverFailed, true),
+        ] {
+            let mut survey = survey([Err(NoQuorum), Err(NoQuorum), Err(Refused)]);
+            let dns_failure = Some(DnsFailure { code, message: "why".to_owned(), seconds: 1 });
+            report(&mut survey, 0).peers = vec![PeerReport { id, dns_failure, ..PeerReport::default() }];
+            assert_eq!(
+                survey.next_step().unwrap().starts_with("repair DNS: a:2181 "),
+                is_dns,
+                "{id} {code:?}"
+            );
+
+            let remark = format!("a:2181: cannot resolve the name of server {id} (why); check DNS");
+            assert!(crate::status::table::remarks(&survey).contains(&remark));
+        }
     }
 
     #[test]
