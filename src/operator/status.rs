@@ -11,6 +11,7 @@ mod certificates;
 mod conditions;
 mod degraded;
 mod disks;
+mod dns;
 mod exposure;
 mod messages;
 mod nodes;

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::api::dns::DnsFailure;
 use crate::api::report::{MemberDocument, MemoryReport, PortCertificate, SourceReport, parse_zxid};
 use crate::api::tenant::FenceReport;
 use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, LineageId, ServerId, Zxid};
@@ -46,6 +47,8 @@ pub struct MemberReport {
     pub proposed: Option<EnsembleConfig>,
     /// Lag of each server in sync, in transactions. Only the leader reports it.
     pub synced: BTreeMap<ServerId, u64>,
+    /// The peers whose names it cannot resolve.
+    pub dns_failures: BTreeMap<ServerId, DnsFailure>,
     /// Number of client connections.
     pub connections: u64,
     /// Version of the server.
@@ -135,6 +138,7 @@ impl MemberReport {
                 Some(_) | None => DiskSpace::Enough,
             },
             memory: document.memory,
+            dns_failures: document.dns_failures().map(|(id, failure)| (id, failure.clone())).collect(),
             needs_recovery: document.disk.needs_recovery,
             is_standby: document.is_standby(),
             history: document.history.as_ref().and_then(|history| LineageId::parse(&history.id)),

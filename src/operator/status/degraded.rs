@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::conditions::{NewCondition, QuorumState, UNREACHABLE};
-use super::{certificates, disks, messages, nodes, restarts};
+use super::{certificates, disks, dns, messages, nodes, restarts};
 use crate::base::ServerId;
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
 use crate::observe::observed_state::{PodState, PodSummary};
@@ -23,8 +23,9 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
         return NewCondition::unknown(ConditionType::Degraded, UNREACHABLE, view);
     }
 
-    // Members that are down come before those that serve, but are at risk.
+    // Members that are down come before those that serve, but are at risk. DNS may be why they are down.
     let problem = fault
+        .or_else(|| dns::problem(view))
         .or_else(|| unhealthy_members(view, plan, quorum))
         .or_else(|| oom_kills(view))
         .or_else(|| disks::full(view))

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::conditions::NewCondition;
-use super::{ALL_DISKS_LOST, messages, nodes};
+use super::{ALL_DISKS_LOST, dns, messages, nodes};
 use crate::base::{DiskSpace, ServerId, Zxid};
 use crate::crd::{ConditionReason, ConditionType, VolumeType};
 use crate::desired_state::{DesiredState, Pool};
@@ -162,6 +162,9 @@ pub(super) fn quorum_lost_message(view: &EnsembleView<'_>) -> String {
     let missing = missing_voters(view);
     if !missing.is_empty() {
         text = format!("{text}: {missing}");
+    }
+    if let Some(dns) = dns::problem(view) {
+        text = format!("{text}; {}", dns.text);
     }
 
     let incomplete = incomplete_disks(view);

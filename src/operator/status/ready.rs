@@ -42,7 +42,7 @@
 //! See also: the other conditions (`conditions`), invalid specs (`super::invalid_status`).
 
 use super::conditions::{self, NewCondition, QuorumState, stage_reasons};
-use super::{certificates, degraded, disks, nodes, restore, spec};
+use super::{certificates, degraded, disks, dns, nodes, restore, spec};
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
 use crate::plan::{EnsembleView, Plan, PlanAction, Reason, RolloutProgress, RolloutStage};
 
@@ -149,7 +149,8 @@ fn first_leader(view: &EnsembleView<'_>) -> Reason {
     } else {
         ("WaitingForMembers", conditions::RESUMING)
     };
-    let cause = spec::blocker(view).map_or_else(|| disks::missing_voters(view), |it| it.text);
+    let cause = spec::blocker(view).or_else(|| dns::problem(view));
+    let cause = cause.map_or_else(|| disks::missing_voters(view), |it| it.text);
     Reason::new(code, if cause.is_empty() { text.to_owned() } else { format!("{text}: {cause}") })
 }
 

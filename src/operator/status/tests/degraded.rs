@@ -1,7 +1,8 @@
-//! Tests of the conditions for members that run out of memory, or share a node.
+//! Tests of the conditions for members that run out of memory, have no DNS, or share a node.
 
 use super::pair;
 use super::scene::{DAY_MS, StatusFixture};
+use crate::api::dns::{DnsFailure, DnsFailureCode};
 use crate::base::{MemberRole, ServerId};
 use crate::observe::observed_state::{OomKill, PodState};
 
@@ -11,6 +12,32 @@ fn kill(scene: &mut StatusFixture, ordinal: usize, limit: Option<&str>) {
     let pod = scene.pod(ordinal);
     (pod.oom_kill, pod.last_termination) = (Some(kill), Some((137, "OOMKilled".to_owned())));
     pod.last_lines = "snapshot loaded".to_owned();
+}
+
+#[test]
+fn lasting_dns_failure_is_named_unless_the_peer_has_a_new_pod() {
+    for (code, seconds, pod_age_ms, is_named) in [
+        (DnsFailureCode::ResolverFailed, 30, 0, true),
+        (DnsFailureCode::ResolverFailed, 5, DAY_MS, false),
+        (DnsFailureCode::NoSuchName, 30, DAY_MS, true),
+        (DnsFailureCode::NoSuchName, 30, 0, false),
+    ] {
+        let mut scene = StatusFixture::settled();
+        scene.pod(1).created_ms = scene.now_ms - pod_age_ms;
+        let peer = scene.observed.reports["main-1"].id;
+        let failure = DnsFailure { code, message: "why".to_owned(), seconds };
+        scene.observed.reports.get_mut("main-0").unwrap().dns_failures.insert(peer, failure);
+        assert_eq!(scene.says("Degraded") == pair("True", "DnsFailing"), is_named, "{code:?} {seconds}");
+        assert_eq!(scene.says("Ready").0, "True");
+
+        scene.lose_leader();
+        let message = scene.condition("QuorumLost").message;
+        assert_eq!(
+            message.contains(&format!("the name of server {peer} (why); check")),
+            is_named,
+            "{message}"
+        );
+    }
 }
 
 #[test]

@@ -220,6 +220,7 @@ impl StatusFixture {
             space: DiskSpace::Enough,
             memory: crate::api::report::MemoryReport::default(),
             needs_recovery: false,
+            dns_failures: BTreeMap::new(),
             history: None,
             is_standby: false,
             recovered_history: None,

@@ -89,6 +89,7 @@ impl World {
                 space: crate::base::DiskSpace::Enough,
                 memory: self.memory_report(pod, role),
                 needs_recovery: false,
+                dns_failures: BTreeMap::new(),
                 history: None,
                 is_standby: disk.origin == DataOrigin::Source,
                 recovered_history: None,
