@@ -13,7 +13,7 @@ from pathlib import Path
 from system.kit import client, security
 from system.kit.clock import LIMIT_SECONDS, until
 from system.kit.limits import memory_volume
-from system.kit.network import LOOPBACK, Host, links, proxy
+from system.kit.network import LOOPBACK, Host, links, proxy, resolve_names
 from system.kit.programs import BUILD, QUORATE, Product
 from system.kit.site import Site
 from system.kit.writer import in_session
@@ -48,6 +48,8 @@ class Server:
         self.site, self.product, self.name, self.id = site, Product(product), name, myid
         self.host = host or (LOOPBACK if first_port else site.add_host())
         self.address, self.role, self.has_client_address = self.host.address, "participant", False
+        # The host in its `server.N` line, if that is not its address.
+        self.host_name = None
         ports = range(first_port, first_port + 5) if first_port else (2181, 2888, 3888, 8080, 2281)
         self.port, self.quorum_port, self.election_port, self.admin_port, self.tls_port = ports
 
@@ -84,7 +86,7 @@ class Server:
 
     def line(self, role: str | None = None) -> str:
         line, role = (
-            f"server.{self.id}={self.address}:{self.quorum_port}:{self.election_port}",
+            f"server.{self.id}={self.host_name or self.address}:{self.quorum_port}:{self.election_port}",
             role or self.role,
         )
         if self.has_client_address:
@@ -226,7 +228,8 @@ class Ensemble:
 
     The first members use `hosts`, and the others get new hosts. With `first_port` all are on loopback, ten
     ports apart. A `secured` ensemble requires TLS and SASL, and its root admits only `security.OWNER`.
-    With `volume_mib`, each dataDir is a file system of that size.
+    With `volume_mib`, each dataDir is a file system of that size. With `has_names`, the `server.N` lines have
+    names, which are in `hosts_file`.
     """
 
     def __init__(
@@ -248,6 +251,7 @@ class Ensemble:
         volume_mib: int | None = None,
         has_log_disk: bool = False,
         has_client_addresses: bool = False,
+        has_names: bool = False,
         has_tls_port: bool = False,
         secured: bool = False,
     ):
@@ -266,6 +270,10 @@ class Ensemble:
             server.has_client_address = has_client_addresses
             if has_client_addresses and len(ids) > 1:
                 server.settings |= {"clientPort": None, "clientPortAddress": None}
+            if has_names:
+                server.host_name = f"{server.name}.test"
+                # Without Java's cache of names, as in an outage that has lasted for 30 s.
+                server.jvm_options.append("-Dsun.net.inetaddr.ttl=0")
             if volume_mib:
                 site.enter_context(memory_volume(server.data_dir, volume_mib))
                 (server.data_dir / "myid").write_text(f"{myid}\n")
@@ -281,6 +289,9 @@ class Ensemble:
 
         self._add = add
         self.add_members([*hosts, *[None] * (len(ids) - len(hosts))], ids)
+        if has_names:
+            self.hosts_file = site.directory / "hosts"
+            site.enter_context(resolve_names({one.host_name: one.address for one in self}, self.hosts_file))
 
     def __iter__(self):
         return iter(self.members)

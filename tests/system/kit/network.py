@@ -59,6 +59,21 @@ def resolve_names(addresses: dict[str, str], file: Path):
             os.chdir(directory)
 
 
+@contextlib.contextmanager
+def dns_outage(file: Path):
+    """Makes all lookups fail within a block. `file` is that of the surrounding `resolve_names`."""
+    names, resolver = file.read_text(), file.with_name("resolv.conf")
+    # Nothing listens there.
+    resolver.write_text(f"nameserver {ROUTER}\n")
+    subprocess.run(["mount", "--bind", resolver, "/etc/resolv.conf"], check=True)
+    file.write_text("".join(line for line in names.splitlines(True) if not line.startswith(SUBNET)))
+    try:
+        yield
+    finally:
+        file.write_text(names)
+        subprocess.run(["umount", "/etc/resolv.conf"], check=True)
+
+
 def enable_routing() -> None:
     """Makes the current namespace forward packets, also those that return from the proxy."""
     for key, value in {"ip_forward": "1", "conf/all/rp_filter": "0", "conf/default/rp_filter": "0"}.items():

@@ -10,7 +10,7 @@ import time
 from system.kit.clock import until, within
 from system.kit.ensemble import Ensemble, Server, cut_off, kill, paused, slow_syncs, start
 from system.kit.limits import filled
-from system.kit.network import links, proxy
+from system.kit.network import dns_outage, links, proxy
 from system.kit.programs import JAVA, QUORATE, Product
 from system.twins.play import SELF_REPAIR_SECONDS, Play
 
@@ -76,6 +76,14 @@ def slow_links(play: Play, who: str, seconds: float) -> None:
 def partition(play: Play, who: str, seconds: float, peers: str = "all") -> None:
     with cut_off(play.select(who), play.select(peers)):
         time.sleep(seconds)
+
+
+def failover_without_dns(play: Play) -> None:
+    with dns_outage(play.ensemble.hosts_file):
+        time.sleep(2)
+        kill(play.select("leader"))
+        time.sleep(LASTING_SECONDS)
+    start(play.select("leader"))
 
 
 def crash(play: Play, who: str, seconds: float) -> None:

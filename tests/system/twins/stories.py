@@ -125,7 +125,7 @@ SECTIONS = {
             "Death of {} while syncs take {}, with short limits",
             faults.failover_on_slow_disks,
             {"settings": SHORT_LIMITS},
-            leader=[1.4],
+            leader=[1.4, 3],
         ),
         *series(
             "full",
@@ -180,6 +180,13 @@ SECTIONS = {
             "No link between {} and the leader for {}",
             partial(faults.partition, peers="leader"),
             follower=[5, 25],
+        ),
+        story(
+            "dns-failover",
+            "Death of the leader while DNS is down for 16 s",
+            faults.failover_without_dns,
+            # Otherwise a new leader of ZooKeeper fails to resolve its own name, which a pod knows.
+            {"has_names": True, "settings": {"quorumListenOnAllIPs": "true"}},
         ),
     ],
     "Administration": [
