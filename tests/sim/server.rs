@@ -17,7 +17,7 @@ use std::sync::Arc;
 use quorate_base::rng::Rng;
 use quorate_base::{ConnId, LinkId, Millis, Now, Recovered, ServerId, SourceRecord, Write, WriteSeq};
 use quorate_core::replica::ConnectionCore;
-use quorate_core::replica::{Effect, Event, PauseChange, Replica, Settings};
+use quorate_core::replica::{Admission, Effect, Event, PauseChange, Replica, Settings};
 use quorate_core::tree::{Tree, TreeSnapshot};
 use quorate_datadir::member_disk::MemberDisk;
 use quorate_storage::sim_disk::{CrashLoss, DiskFaults};
@@ -102,8 +102,6 @@ pub struct ServerProcess {
     pub serves: bool,
     /// Whether it is in read-only mode.
     pub is_read_only: bool,
-    /// Whether it keeps its clients between two roles.
-    pub is_paused: bool,
     /// Whether an orderly stop has begun.
     pub is_stopping: bool,
     status: ServerState,
@@ -122,35 +120,19 @@ impl ServerProcess {
         LinkId(self.next_link)
     }
 
-    /// Sets the state of the server. Returns whether it has a leader and accepts clients.
-    pub fn set_status(&mut self, status: ServerState) -> bool {
-        let serves = match status {
-            ServerState::Leading(_)
-            | ServerState::Following(..)
-            | ServerState::Observing(..)
-            | ServerState::Standalone => true,
-            ServerState::Looking | ServerState::Discovering | ServerState::Joining(_) => false,
-        };
-        self.is_read_only &= status.is_leaderless();
-        if !self.is_read_only {
-            self.role_changes += u64::from(self.status != status);
-            self.serves = serves || self.is_paused;
-        }
+    pub fn set_status(&mut self, status: ServerState) {
+        self.role_changes += u64::from(self.status != status && !self.is_read_only);
         self.status = status;
-        serves
     }
 
     pub fn on_pause(&mut self, change: PauseChange) {
-        self.is_paused = change == PauseChange::Began;
-        self.serves = self.is_paused || self.status.is_serving();
         self.role_changes += u64::from(change == PauseChange::Abandoned);
     }
 
-    /// Enters read-only mode.
-    pub fn enter_read_only(&mut self) {
-        self.is_read_only = true;
-        self.serves = true;
-        self.role_changes += 1;
+    pub fn set_admission(&mut self, admission: Admission) {
+        self.serves = admission == Admission::Accept;
+        self.is_read_only = self.serves && self.status.is_leaderless();
+        self.role_changes += u64::from(self.is_read_only);
     }
 
     /// Accepts a client's connection.
@@ -325,7 +307,6 @@ impl Server {
             serves: false,
             is_read_only: false,
             status: ServerState::Looking,
-            is_paused: false,
             is_stopping: false,
             role_changes: 0,
             is_continuing: false,

@@ -308,6 +308,7 @@ impl Setup {
             txn_bytes_max: 2 << 20,
             diff_per_mille: self.diff_per_mille,
             keeps_connections: Switch::On,
+            leader_serves: Switch::On,
             closes_root: Switch::Off,
             memory: MemoryPolicy::default(),
             keeper: self.has_keeper.then_some(KeeperSettings { request_bytes_max: 1 << 20 }),

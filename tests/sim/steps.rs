@@ -11,9 +11,8 @@
 use std::collections::VecDeque;
 
 use quorate_base::{Millis, Write};
-use quorate_core::replica::{Effect, Event, PauseChange};
+use quorate_core::replica::{Admission, Effect, Event};
 use quorate_zab::Input;
-use quorate_zab::effects::ServerState;
 
 use crate::invariants::sessions::Heartbeat;
 use crate::invariants::{ServerEvent, ephemerals, quotas};
@@ -21,6 +20,7 @@ use crate::network::{Port, Process, Slot};
 use crate::observations::ServerSummary;
 use crate::oracle::LeaderDecision;
 use crate::queue::Micros;
+use crate::server::ServerProcess;
 use crate::trace::brief;
 use crate::wire::{self, op};
 use crate::world::{SimEvent, TICK_MAX, World};
@@ -124,7 +124,7 @@ impl World {
                 | Effect::Notify(..)
                 | Effect::Status(_)
                 | Effect::Pause(_)
-                | Effect::ReadOnly
+                | Effect::Admission(_)
                 | Effect::Ensemble(_)
                 | Effect::QuotaExceeded(_)
                 | Effect::EphemeralsDeleted(_)
@@ -219,11 +219,17 @@ impl World {
             Effect::TakeSnapshot(image) => self.take_snapshot(process, image),
             Effect::SendToClient(conn, message) => self.send_to_client(process, conn, message, events),
             Effect::Notify(zxid, conns) => self.notify(process, zxid, &conns, events),
-            Effect::Status(status) => self.on_status(process, status, events),
-            Effect::Pause(change) => self.on_pause(process, change, events),
-            Effect::ReadOnly => {
-                let running = self.servers[process.slot.0].running.as_mut().expect("a stepping process runs");
-                running.enter_read_only();
+            Effect::Status(status) => {
+                // It has everything that its leader had, and so everything committed.
+                self.servers[process.slot.0].lacks_data &= !status.is_serving();
+                self.running_mut(process).set_status(status);
+            }
+            Effect::Pause(change) => self.running_mut(process).on_pause(change),
+            Effect::Admission(admission) => {
+                self.running_mut(process).set_admission(admission);
+                if admission == Admission::CloseAll {
+                    self.close_clients(process, events);
+                }
             }
             Effect::Ensemble(_) => self.connect_peers_soon(),
             Effect::MarkCommitted(zxid) => {
@@ -234,26 +240,7 @@ impl World {
         }
     }
 
-    fn on_pause(&mut self, process: Process, change: PauseChange, events: &mut VecDeque<Event>) {
-        let running = self.servers[process.slot.0].running.as_mut().expect("a stepping process runs");
-        running.on_pause(change);
-        if !running.serves {
-            self.close_clients(process, events);
-        }
-    }
-
-    fn on_status(&mut self, process: Process, status: ServerState, events: &mut VecDeque<Event>) {
-        let running = self.servers[process.slot.0].running.as_mut().expect("a stepping process runs");
-        let (was_read_only, serves) = (running.is_read_only, running.set_status(status));
-        if was_read_only && running.is_read_only {
-            return; // it continues to serve reads during the election
-        }
-        if was_read_only || !running.serves {
-            self.close_clients(process, events);
-        }
-        if serves {
-            // It has everything that its leader had, and so everything committed.
-            self.servers[process.slot.0].lacks_data = false;
-        }
+    fn running_mut(&mut self, process: Process) -> &mut ServerProcess {
+        self.servers[process.slot.0].running.as_mut().expect("a stepping process runs")
     }
 }

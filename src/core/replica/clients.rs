@@ -15,7 +15,8 @@ use rustc_hash::FxHashMap;
 
 use self::reply_buffer::ReplyBuffer;
 use self::request_queue::PendingRequest;
-use super::event::{AfterReply, CloseMode, ConnectionMessage, Effect};
+use super::close_reason::CloseReason;
+use super::event::{AfterReply, ConnectionMessage, Effect};
 use super::sessions::lease::SessionLease;
 use super::sessions::session_closes::SessionCloses;
 use crate::proto::ConnectRequest;
@@ -152,8 +153,15 @@ impl Clients {
         self.deferred.remove(&conn);
     }
 
+    /// Closes a connection after the replies so far.
+    pub fn disconnect(&mut self, conn: ConnId, reason: CloseReason, effects: &mut Vec<Effect>) {
+        self.flush(conn, effects);
+        effects.push(Effect::SendToClient(conn, ConnectionMessage::Disconnect(reason)));
+        self.remove(conn);
+    }
+
     /// Closes every connection. Unsent replies, pending syncs and waiting closes are dropped.
-    pub fn close_all(&mut self, closing: CloseMode, effects: &mut Vec<Effect>) {
+    pub fn close_all(&mut self, reason: CloseReason, effects: &mut Vec<Effect>) {
         self.by_session.clear();
         self.syncs.clear();
         self.closes = SessionCloses::default();
@@ -163,7 +171,7 @@ impl Clients {
         conns.sort_unstable();
         conns.extend(std::mem::take(&mut self.deferred).into_keys());
         effects.extend(
-            conns.into_iter().map(|conn| Effect::SendToClient(conn, ConnectionMessage::Close(closing))),
+            conns.into_iter().map(|conn| Effect::SendToClient(conn, ConnectionMessage::Disconnect(reason))),
         );
     }
 

@@ -30,7 +30,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tracing::info;
+use tracing::{debug, info};
 
 use self::auth_info::{AuthInfo, TooManyIds};
 use self::context::ServerContext;
@@ -301,6 +301,10 @@ impl ConnectionCore {
             }
             ConnectionMessage::Notify(zxid) => self.drain(zxid),
             ConnectionMessage::LockWriteRefused => self.on_lock_write_refused(),
+            ConnectionMessage::Disconnect(reason) => {
+                debug!(conn = %self.id, %reason, "closing client connection");
+                self.state = ConnectionPhase::Closed(reason.mode());
+            }
             ConnectionMessage::Close(closing) => self.state = ConnectionPhase::Closed(closing),
         }
     }

@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tracing::error;
 
-use super::event::{CloseMode, Effect};
+use super::close_reason::CloseReason;
+use super::event::Effect;
 use super::machine::{Replica, ReplyTo};
 use super::prepare::Switch;
 use super::roles::role::ServingRole;
@@ -29,7 +30,7 @@ const TXNS_PER_HOLD: usize = 16;
 
 /// A txn that is applied once it is committed.
 #[derive(Debug)]
-pub(super) struct PendingTxn {
+pub(crate) struct PendingTxn {
     pub(super) txn: Txn,
     /// Results of lookups during preparation; `None` if they must be repeated.
     pub(super) found: Option<NodeLocation>,
@@ -57,16 +58,16 @@ impl PendingTxn {
 impl Replica {
     /// Applies txns in batches, which end where a client must read the state between two txns.
     pub(super) fn on_deliver(&mut self, now: Now, proposals: Vec<Proposal>) {
-        if let ServingRole::ReadOnly(_) = self.role {
+        if self.is_read_only() {
             // This server is about to lead, and its new status arrives only after these txns. They must be applied to
-            // the committed tree, which `stop_serving` restores.
-            self.stop_serving(CloseMode::Immediate);
+            // the committed tree, which `close_service` restores.
+            self.close_service(CloseReason::RoleEnded);
         }
 
         let mut batch = Vec::with_capacity(TXNS_PER_HOLD.min(proposals.len()));
         for proposal in proposals {
             let mut due = self.due(proposal);
-            if let Some(pause) = &mut self.pause {
+            if let Some(pause) = self.serving.pause_mut() {
                 due.origin = pause.take_origin(&due.txn.header);
             }
 
@@ -194,7 +195,7 @@ impl Replica {
         match &mut self.role {
             ServingRole::Leading(leading) => leading.due(proposal),
             ServingRole::Learning(learning) => learning.due(proposal),
-            ServingRole::Idle | ServingRole::ReadOnly(_) => PendingTxn::read(proposal),
+            ServingRole::Idle => PendingTxn::read(proposal),
         }
     }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::close_reason::CloseReason;
 use super::keeper::KeeperOffer;
 use super::read::{LocalRequest, Reply};
 use super::sessions::lease::SessionLease;
@@ -139,12 +140,12 @@ pub enum Effect {
     SendToClient(ConnId, ConnectionMessage),
     /// Notify these connections of events up to this txn, by `ConnectionMessage::Notify`.
     Notify(Zxid, Vec<ConnId>),
-    /// The role of this server. Unless it serves, pauses, or `Effect::ReadOnly` applies, every client is disconnected.
+    /// The role of this server.
     Status(ServerState),
-    /// A pause begins or ends. Meanwhile the clients stay connected, whatever the role.
+    /// Whether the client port is open from now on. It is closed at the start.
+    Admission(Admission),
+    /// A pause begins or ends: for the statistics.
     Pause(PauseChange),
-    /// Serve read-only clients until there is a leader.
-    ReadOnly,
     /// The effective membership changed.
     Ensemble(EnsembleConfig),
     /// A write exceeded a limit of a quota, or was refused for it.
@@ -153,6 +154,15 @@ pub enum Effect {
     EphemeralsDeleted(Vec<(SessionId, String)>),
     /// The result of `Event::TransferLeadership`.
     TransferFinished(Result<ServerId, String>),
+}
+
+/// What the client port does with connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// It passes them to the event loop, which may still refuse or delay a client.
+    Accept,
+    /// It closes them after their last replies, and answers only four-letter words.
+    CloseAll,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,8 +193,18 @@ pub enum ConnectionMessage {
     Notify(Zxid),
     /// The next write is a lock's, and is refused for want of disk space or memory. Its reply follows.
     LockWriteRefused,
-    /// Close the connection.
+    /// The event loop has given up the client.
+    Disconnect(CloseReason),
+    /// Close the connection, for a reason outside the event loop.
     Close(CloseMode),
+}
+
+impl ConnectionMessage {
+    /// Returns whether this message ends the connection without the replies that are queued.
+    pub fn closes_at_once(&self) -> bool {
+        matches!(self, ConnectionMessage::Close(CloseMode::Immediate))
+            || matches!(self, ConnectionMessage::Disconnect(reason) if reason.mode() == CloseMode::Immediate)
+    }
 }
 
 /// How a connection is closed.

@@ -9,6 +9,7 @@
 
 use bytes::Bytes;
 
+use super::close_reason::CloseReason;
 use super::event::Effect;
 use super::machine::Replica;
 use crate::tree::{Tree, TreeLoader, Txn};
@@ -93,7 +94,7 @@ impl Replica {
         let body = SnapshotBody::new(move |out| image.write_body(out));
 
         // A snapshot fires no watches, and does not show which pending writes it includes.
-        self.abandon_pause(now, "this server needs a snapshot");
+        self.abandon_pause(now, CloseReason::SnapshotNeeded);
         self.replace_tree(*tree);
         self.zab.on_installed(now, body, digest);
     }

@@ -19,22 +19,18 @@ impl Replica {
             "the tree has exactly the delivered txns",
         )?;
 
-        match &self.role {
-            ServingRole::Idle if !self.is_paused() => ensure(
+        if self.is_closed() {
+            ensure(matches!(self.role, ServingRole::Idle), "a server with a role serves")?;
+            return ensure(
                 self.clients.count() + self.locals.count() == 0,
                 "clients and local sessions end with the role",
-            ),
-            ServingRole::Idle
-            | ServingRole::Leading(_)
-            | ServingRole::Learning(_)
-            | ServingRole::ReadOnly(_) => {
-                ensure(
-                    self.is_paused() || self.is_role_of(self.zab.status()),
-                    "the role follows the protocol's status",
-                )?;
-                self.service.tree.read(|tree| self.check_sessions(tree))
-            }
+            );
         }
+        ensure(
+            self.is_paused() || self.is_role_of(self.zab.status()),
+            "the role follows the protocol's status",
+        )?;
+        self.service.tree.read(|tree| self.check_sessions(tree))
     }
 
     fn check_sessions(&self, tree: &Tree) -> Check {

@@ -9,6 +9,7 @@
 //!
 //! See also: replication (`zab`), the meaning of a request (`prepare`), applying it (`deliver`), reads (`read`).
 
+mod packets;
 mod start;
 
 use std::collections::BTreeSet;
@@ -20,24 +21,23 @@ use super::event::{Effect, Event};
 use super::install::ReceivedSnapshot;
 use super::limits::space::OwnSpace;
 use super::membership::MembershipSource;
-use super::prepare::Switch;
 use super::reports::namespace_stats::Namespaces;
+use super::resume::session_resumes::Validity;
 use super::roles::lead::PendingProposal;
-use super::roles::learn::Validity;
-use super::roles::pause::{Pause, PauseCause, ServiceTerms};
 use super::roles::role::{ServingRole, StatusTracker};
 use super::roles::transfer::Transfer;
+use super::service::ClientService;
+use super::service::pause::PauseCause;
 use super::sessions::guests::Guests;
 use super::sessions::lease::LeaseRenewer;
 use super::settings::{RuntimeSettings, Settings};
 use super::snapshot_scheduler::{SnapshotScheduler, SnapshotTrigger};
 use crate::session::LocalSessions;
 use crate::session::ids::SessionIds;
-use crate::tree::{Tree, TreeSnapshot, Txn};
-use quorate_base::{ConnId, DiskSpace, EnsembleConfig, Epoch, LinkId, Millis, Now, ServerId, SessionId};
+use crate::tree::{Tree, TreeSnapshot};
+use quorate_base::{ConnId, DiskSpace, EnsembleConfig, Epoch, Millis, Now, ServerId};
 use quorate_zab::effects::{self, ZabEvent};
-use quorate_zab::packet::Packet;
-use quorate_zab::{Claim, Input, Ticket, WriteRoom, Zab};
+use quorate_zab::{Claim, Input, WriteRoom, Zab};
 
 /// One server: replication, sessions, clients, and the tree, which it shares with the connections' tasks.
 #[derive(Debug)]
@@ -46,9 +46,7 @@ pub struct Replica {
     pub(super) zab: Zab,
     pub(super) service: Arc<ServerContext>,
     pub(super) role: ServingRole,
-    pub(super) pause: Option<Pause>,
-    /// The terms under which the clients were served last; `None` if they must go with that role.
-    pub(super) terms: Option<ServiceTerms>,
+    pub(super) serving: ClientService,
     pub(super) status: StatusTracker,
     pub(super) clients: Clients,
     pub(super) lease: LeaseRenewer,
@@ -140,7 +138,9 @@ impl Replica {
         self.process_zab_effects(now);
 
         // These may propose, forward or sync, so the protocol finishes its step a second time.
-        self.resume(now);
+        if let (ServingRole::Leading(leading), ctx) = &mut self.split_role(now) {
+            leading.propose_deferred(ctx);
+        }
         self.start_closes(now);
         self.renew_lease_if_due(now);
         self.zab.finish_step(now);
@@ -186,35 +186,7 @@ impl Replica {
 
     fn on_event(&mut self, now: Now, event: Event) {
         match event {
-            Event::Tick | Event::Zab(Input::Tick) => {
-                let was_at_rest = self.zab.is_at_rest();
-                self.zab.step(now, Input::Tick);
-                if self.zab.is_at_rest() && !was_at_rest {
-                    self.shrink_queues();
-                }
-
-                // The other standbys may be promoted already. Then this one cannot serve until it is promoted, too, so
-                // the check in `on_status` would never run.
-                if self.zab.standby_status().is_some_and(|standby| standby.is_connected)
-                    && !self.status.current().is_serving()
-                {
-                    self.promote_if_in_tree(now);
-                }
-
-                // The protocol's tick may have changed the role, on which the timers below depend.
-                self.process_zab_effects(now);
-                self.check_space(now);
-                self.on_leading_tick(now);
-                self.expire_locals(now);
-                self.check_pause(now);
-                self.serve_read_only(now);
-                self.admit_deferred_clients(now);
-
-                // A guest is assigned session ids only when it joins.
-                if self.ids.is_range_low() && matches!(self.role, ServingRole::Learning(_)) {
-                    self.zab.rejoin(now);
-                }
-            }
+            Event::Tick | Event::Zab(Input::Tick) => self.on_tick(now),
             Event::Packets(link, packets) => {
                 // The effects of a packet may change the role, which the next packet must see.
                 for packet in packets {
@@ -223,8 +195,10 @@ impl Replica {
                 }
 
                 // A follower's report may end a refusal, which then must not last until the next tick.
-                if self.disk_room() != WriteRoom::All {
-                    self.update_quorum_space();
+                if self.disk_room() != WriteRoom::All
+                    && let (ServingRole::Leading(leading), ctx) = &mut self.split_role(now)
+                {
+                    leading.update_quorum_space(ctx);
                 }
             }
             Event::Zab(input) => {
@@ -244,8 +218,44 @@ impl Replica {
             }
             Event::PrepareStop => self.zab.prepare_stop(),
             Event::RenewLease => self.lease.renew_now(now.mono),
-            Event::Reconfig(request) => self.on_reconfig(now, &request),
+            Event::Reconfig(request) => {
+                if let (ServingRole::Leading(leading), ctx) = &mut self.split_role(now) {
+                    leading.on_reconfig(ctx, &request);
+                }
+            }
             Event::TransferLeadership(to) => self.transfer.start(now, to, &mut self.zab, &mut self.effects),
+        }
+    }
+
+    fn on_tick(&mut self, now: Now) {
+        let was_at_rest = self.zab.is_at_rest();
+        self.zab.step(now, Input::Tick);
+        if self.zab.is_at_rest() && !was_at_rest {
+            self.shrink_queues();
+        }
+
+        // The other standbys may be promoted already. Then this one cannot serve until it is promoted, too, so
+        // the check in `on_status` would never run.
+        if self.zab.standby_status().is_some_and(|standby| standby.is_connected)
+            && !self.status.current().is_serving()
+        {
+            self.promote_if_in_tree(now);
+        }
+
+        // The protocol's tick may have changed the role, on which the timers below depend.
+        self.process_zab_effects(now);
+        self.check_space(now);
+        if let (ServingRole::Leading(leading), ctx) = &mut self.split_role(now) {
+            leading.on_tick(ctx);
+        }
+        self.expire_locals(now);
+        self.check_pause(now);
+        self.serve_read_only(now);
+        self.admit_deferred_clients(now);
+
+        // A guest is assigned session ids only when it joins.
+        if self.ids.is_range_low() && matches!(self.role, ServingRole::Learning(_)) {
+            self.zab.rejoin(now);
         }
     }
 
@@ -255,7 +265,7 @@ impl Replica {
             match effect {
                 effects::Effect::Write(seq, write) => self.effects.push(Effect::Write(seq, write)),
                 effects::Effect::Send(link, mut packet) => {
-                    self.complete_packet(link, &mut packet);
+                    self.complete_packet(now, link, &mut packet);
                     self.effects.push(Effect::Send(link, packet));
                 }
                 effects::Effect::SendAll(links, packets) => {
@@ -289,10 +299,14 @@ impl Replica {
                 self.zab.on_snapshot_sent(link, zxid, bytes);
             }
             ZabEvent::Request(server, forwarded) => {
-                self.submit(now, PendingProposal::Forwarded(server, forwarded))
+                self.on_learner_request(now, PendingProposal::Forwarded(server, forwarded))
             }
-            ZabEvent::LearnerSync(link) => self.submit(now, PendingProposal::LearnerSync(link)),
-            ZabEvent::SessionsTouched(sessions) => self.on_learner_touched(now, &sessions),
+            ZabEvent::LearnerSync(link) => self.on_learner_request(now, PendingProposal::LearnerSync(link)),
+            ZabEvent::SessionsTouched(sessions) => {
+                if let ServingRole::Leading(leading) = &mut self.role {
+                    leading.on_learner_touched(now.mono, &sessions);
+                }
+            }
             ZabEvent::RevalidateSession(link, server, session, timeout_ms) => {
                 let ticket =
                     self.on_learner_claim(now, (link, server), session, Claim::Resume { timeout_ms });
@@ -303,12 +317,12 @@ impl Replica {
                 self.zab.claimed(link, session, ticket);
             }
             ZabEvent::SessionRevalidated(session, true) => {
-                self.on_revalidated(session, Validity::Alive(None))
+                self.on_revalidated(now, session, Validity::Alive(None))
             }
-            ZabEvent::SessionRevalidated(session, false) => self.on_revalidated(session, Validity::Gone),
+            ZabEvent::SessionRevalidated(session, false) => self.on_revalidated(now, session, Validity::Gone),
             ZabEvent::SessionClaimed(session, ticket) => {
-                self.on_revalidated(session, ticket.map_or(Validity::Gone, |_| Validity::Alive(ticket)));
-                self.resume_clients(now);
+                self.on_revalidated(now, session, ticket.map_or(Validity::Gone, |_| Validity::Alive(ticket)));
+                self.resume_service(now);
             }
             ZabEvent::Dismissed => self.begin_pause(now, PauseCause::Dismissal),
             ZabEvent::Promoted => self.begin_pause(now, PauseCause::Promotion),
@@ -329,7 +343,7 @@ impl Replica {
         if !self.is_paused() || version.counter() == 0 || version <= self.service.tree.read(Tree::zxid) {
             self.service.tree.write(set);
         }
-        if let ServingRole::ReadOnly(Some(committed)) = &mut self.role {
+        if let Some(committed) = self.serving.hidden_tree_mut() {
             set(committed);
         }
         self.written.on_config(&text);
@@ -338,125 +352,11 @@ impl Replica {
         self.limit_lease();
     }
 
-    /// Returns a leader's decision on a learner's claim. An observer master has passed the claim on, and only records it.
-    fn on_learner_claim(
-        &mut self,
-        now: Now,
-        (link, server): (LinkId, ServerId),
-        session: SessionId,
-        claim: Claim,
-    ) -> Option<Ticket> {
-        self.on_observer_claim(link, session, claim);
-        self.decide_claim(now, server, session, claim)
-    }
-
-    /// Adds to an outgoing packet what `zab` does not know, such as Keeper's flags and the policy for a guest's clients.
-    fn complete_packet(&mut self, link: LinkId, packet: &mut Packet) {
-        if let Packet::LeaderInfo { mark: Some(mark), .. } = packet {
-            mark.keeper_flags = self.keeper_flags();
-            mark.accepts_claims &= self.settings.keeps_connections == Switch::On;
-        } else if let Packet::Claimed(session, ticket) = packet {
-            self.on_observer_claimed(link, *session, ticket);
+    /// Orders a learner's write or sync. One that arrives after the end of the leadership is lost with its link.
+    fn on_learner_request(&mut self, now: Now, request: PendingProposal) {
+        if let (ServingRole::Leading(leading), ctx) = &mut self.split_role(now) {
+            leading.submit(ctx, request);
         }
-        self.guests.on_sent(link, packet, &mut self.ids, &self.settings);
-    }
-
-    /// Applies the rules on sessions to a learner's packet.
-    fn admit_packet(&mut self, now: Now, link: LinkId, packet: &mut Packet) {
-        // Requests that the sender may not make are rewritten, not dropped, since it waits for a txn for each.
-        self.guests.restrict(link, packet, self.settings.timeouts);
-        let Packet::Request(request) = packet else { return };
-        if let ServingRole::Learning(learning) = &self.role {
-            learning.reject_if_moved(link, request);
-        }
-        self.log_move(now, request.session);
-    }
-
-    /// Handles a packet. Txns and trees are validated here, since `zab` reads only a few fields of them: an invalid one
-    /// closes the link.
-    fn on_packet(&mut self, now: Now, link: LinkId, mut packet: Packet) {
-        self.admit_packet(now, link, &mut packet);
-
-        // Decoding comes before logging: a txn that cannot be applied must not get into the log, where it would stop
-        // every start.
-        let invalid = match &packet {
-            Packet::Proposal(proposal)
-            | Packet::Inform(proposal)
-            | Packet::InformAndActivate { proposal, .. } => {
-                let decoded = Txn::decode_as(proposal.zxid, proposal.txn.clone());
-
-                // A standby must not log a txn that contradicts its tree.
-                if decoded.as_ref().is_ok_and(|txn| self.is_txn_foreign(txn)) {
-                    return self.zab.on_source_diverged(now);
-                }
-
-                // A learner keeps the decoded txn for its commit.
-                match (decoded, &mut self.role) {
-                    (Ok(txn), ServingRole::Learning(learning)) => {
-                        learning.on_received(txn);
-                        None
-                    }
-                    (decoded, _) => decoded.err(),
-                }
-            }
-            // Only an expected snapshot is decoded. Any other violates the protocol or is left over from an earlier
-            // link, and `zab` handles it.
-            Packet::SnapPart(part) if self.zab.accepts_snapshot(link) => {
-                match self.on_snapshot_part(link, part.clone()) {
-                    Ok(()) => return self.zab.step(now, Input::Progress(link)),
-                    Err(error) => Some(error.to_string()),
-                }
-            }
-            Packet::Snap { zxid, body } if self.zab.accepts_snapshot(link) => {
-                self.on_snapshot_end(link, *zxid, body.clone()).err().map(|error| error.to_string())
-            }
-            Packet::LeaderInfo { epoch, mark } => {
-                self.leader_keeper_flags = mark.as_ref().and_then(|mark| Some((*epoch, mark.keeper_flags?)));
-                self.guests.adopt_policy(mark.as_deref(), &self.settings).err().map(|error| error.to_string())
-            }
-            Packet::LearnerInfo { .. }
-            | Packet::AckEpoch { .. }
-            | Packet::AckEpochForSnapshot { .. }
-            | Packet::SpaceReport(_)
-            | Packet::Room(_)
-            | Packet::MemoryLimit(_)
-            | Packet::DiskProgress
-            | Packet::Diff(..)
-            | Packet::Trunc(..)
-            | Packet::SnapPart(_)
-            | Packet::Snap { .. }
-            | Packet::NewLeader { .. }
-            | Packet::UpToDate
-            | Packet::Ack(_)
-            | Packet::Commit(_)
-            | Packet::CommitRange { .. }
-            | Packet::CommitAndActivate { .. }
-            | Packet::Ping(_)
-            | Packet::Pong { .. }
-            | Packet::Request(_)
-            | Packet::Claim(..)
-            | Packet::Claimed(..)
-            | Packet::Dismiss
-            | Packet::Revalidate { .. }
-            | Packet::Revalidated { .. }
-            | Packet::TransferLeadership { .. }
-            | Packet::Renew
-            | Packet::Renewed { .. }
-            | Packet::Sync => None,
-        };
-
-        // `zab` never sees an invalid packet, only the loss of its link.
-        match invalid {
-            None => self.zab.step(now, Input::Packet(link, packet)),
-            Some(reason) => self.on_invalid_packet(now, link, &reason),
-        }
-    }
-
-    fn on_invalid_packet(&mut self, now: Now, link: LinkId, reason: &str) {
-        tracing::warn!(?link, reason, "invalid packet from a server: closing the link");
-        self.effects.push(Effect::DropLink(link));
-        self.guests.on_link_closed(link);
-        self.zab.step(now, Input::LinkDown(link));
     }
 }
 

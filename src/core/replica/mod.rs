@@ -9,6 +9,7 @@
 //! See also: sockets (`net`), files (`storage`), performing effects (`server`).
 
 mod clients;
+mod close_reason;
 pub mod conn;
 mod deliver;
 pub mod event;
@@ -23,15 +24,18 @@ pub mod prepare;
 pub mod read;
 pub mod reports;
 mod restore;
+mod resume;
 mod roles;
+mod service;
 mod sessions;
 pub mod settings;
 mod snapshot_scheduler;
 
+pub use close_reason::CloseReason;
 pub use conn::ConnectionCore;
 pub use conn::context::{ClientSettings, MultiReadLimits, ServerContext};
 pub use conn::sasl::Sasl;
-pub use event::{CloseMode, ConnectionMessage, Effect, Event, PauseChange};
+pub use event::{Admission, CloseMode, ConnectionMessage, Effect, Event, PauseChange};
 pub use limits::memory::{MemoryPolicy, MemoryStatus};
 pub use machine::Replica;
 pub use quorate_base::memory::tree_limit_bytes;

@@ -9,7 +9,8 @@
 
 use bytes::Bytes;
 
-use super::event::{CloseMode, Effect};
+use super::close_reason::CloseReason;
+use super::event::Effect;
 use super::machine::Replica;
 use super::roles::role::ServingRole;
 use crate::tree::Tree;
@@ -53,7 +54,7 @@ impl Replica {
         }
 
         // The role stays idle until the new history is durable: `end_restore` resumes serving.
-        self.clients.close_all(CloseMode::Immediate, &mut self.effects);
+        self.close_service(CloseReason::Restore);
         self.role = ServingRole::Idle;
 
         let digest = tree.digest();
@@ -71,6 +72,7 @@ impl Replica {
             self.status.current() == ServerState::Standalone && matches!(self.role, ServingRole::Idle);
         if is_restoring && self.zab.is_tree_durable() {
             self.start_leading(now);
+            self.on_role_started(now);
         }
     }
 }

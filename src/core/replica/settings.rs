@@ -30,6 +30,8 @@ pub struct Settings {
     pub read_only: Switch,
     /// `quorate.keepConnections`: whether clients stay connected while this server changes its leader.
     pub keeps_connections: Switch,
+    /// `leaderServes`: whether this server has clients while it leads an ensemble.
+    pub leader_serves: Switch,
     /// `quorate.closeRoot`: whether the first txn of a new tree closes its root.
     pub closes_root: Switch,
     pub clients: ClientSettings,

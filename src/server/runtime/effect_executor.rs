@@ -31,7 +31,7 @@ use crate::runtime::write_scheduler::WriteScheduler;
 use crate::startup::configured_membership::ConfiguredMembership;
 use crate::startup::identity::DiskIdentity;
 use quorate_base::{EnsembleConfig, LogThrottle, Millis, ServerId, SourceRecord, Write, WriteSeq};
-use quorate_core::replica::event::{Effect, Event, PauseChange};
+use quorate_core::replica::event::{Admission, Effect, Event, PauseChange};
 use quorate_core::tree::ExceededLimit;
 use quorate_storage::Snapshots;
 use quorate_zab::effects::ServerState;
@@ -93,8 +93,6 @@ pub struct EffectExecutor {
     tasks: TaskTracker,
     /// The identity of the disk; `None` if the configuration names no identity files.
     pub identity: Option<DiskIdentity>,
-    /// Whether clients are served while this server leads.
-    leader_serves: bool,
     /// The membership in the configuration, which has the addresses of this server.
     configured: ConfiguredMembership,
     /// Whether this is a guest or a standby. They connect to one member after the other, so they log their attempts to
@@ -102,10 +100,6 @@ pub struct EffectExecutor {
     pub is_outsider: bool,
     /// When this server stopped serving; `None` while it serves.
     not_serving_since: Option<Millis>,
-    /// Whether read-only clients are served until there is a leader.
-    is_read_only: bool,
-    /// Whether the clients stay connected between two roles.
-    is_paused: bool,
     /// Limits the log lines about exceeded quotas.
     limits_passed: LogThrottle,
 }
@@ -139,12 +133,9 @@ impl EffectExecutor {
             inbox,
             tasks,
             identity,
-            leader_serves: config.connections.leader_serves,
             configured: ConfiguredMembership::new(config),
             is_outsider: config.guest.is_some(),
             not_serving_since: Some(now),
-            is_read_only: false,
-            is_paused: false,
             limits_passed: LogThrottle::new(QUOTA_LOG_INTERVAL),
         }
     }
@@ -176,15 +167,17 @@ impl EffectExecutor {
             }
             Effect::Notify(zxid, conns) => self.batch.client_messages.push(Delivery::Notify(zxid, conns)),
             Effect::Status(status) => {
-                self.flush(); // the new role may close connections that still have replies in the batch
+                self.flush();
                 self.on_status(status);
             }
-            Effect::Pause(change) => self.on_pause(change),
-            Effect::ReadOnly => {
-                info!("no leader: serving read-only clients");
-                self.is_read_only = true;
-                self.clients.serve();
+            Effect::Admission(Admission::Accept) => self.clients.serve(),
+            Effect::Admission(Admission::CloseAll) => {
+                self.flush(); // the connections may still have replies in the batch
+                self.clients.close_all();
             }
+            Effect::Pause(PauseChange::Began) => self.stats.client_pauses.add(1),
+            Effect::Pause(PauseChange::Abandoned) => self.stats.client_pauses_abandoned.add(1),
+            Effect::Pause(PauseChange::Resumed) => {}
             Effect::Ensemble(ensemble) => self.on_ensemble(&ensemble),
             Effect::QuotaExceeded(limit) => self.on_limit_passed(&limit),
             Effect::EphemeralsDeleted(deleted) => {
@@ -291,19 +284,7 @@ impl EffectExecutor {
         warn!(quota, ?measure, ?limit_kind, limit, amount, suppressed, "quota exceeded");
     }
 
-    fn on_pause(&mut self, change: PauseChange) {
-        self.is_paused = change == PauseChange::Began;
-        self.stats.client_pauses.add(u64::from(self.is_paused));
-        if change == PauseChange::Abandoned {
-            self.stats.client_pauses_abandoned.add(1);
-            if !self.status.0.is_serving() {
-                self.flush();
-                self.clients.close_all();
-            }
-        }
-    }
-
-    /// Records the new role in the statistics, and starts or stops to serve clients accordingly.
+    /// Records the new role in the statistics.
     fn on_status(&mut self, status: ServerState) {
         let now = clock::mono();
         let (previous, since) = self.status;
@@ -331,25 +312,12 @@ impl EffectExecutor {
             peers.election.presence().on_status(status);
         }
 
-        // Read-only clients may have seen txns that are never committed, so they must not see the tree of the next
-        // leader.
-        if self.is_read_only && !status.is_leaderless() {
-            self.is_read_only = false;
-            self.clients.close_all();
-        }
-
-        // Without a leader the clients are disconnected, so that they try another server. A pause and read-only
-        // mode keep them.
         if status.is_serving() {
             self.on_serving(status, now);
         } else {
             self.not_serving_since.get_or_insert(now);
-            if !self.is_read_only && !self.is_paused {
-                self.clients.close_all();
-            }
         }
 
-        // Logged last, so that the new role is in effect when the line appears.
         if self.is_outsider && !previous.is_serving() && !status.is_serving() {
             debug!(from = ?previous, to = ?status, "server role changed");
         } else {
@@ -357,7 +325,6 @@ impl EffectExecutor {
         }
     }
 
-    /// Starts to serve clients, unless this server leads and `leaderServes` is off.
     fn on_serving(&mut self, status: ServerState, now: Millis) {
         if let Some(since) = self.not_serving_since.take() {
             self.stats.unavailable_time.observe(now.since(since).0);
@@ -368,13 +335,6 @@ impl EffectExecutor {
 
         // A server that serves has the ensemble's data, so no bootstrap token may apply to its disk again.
         self.update_identity(DiskIdentity::mark_in_sync);
-
-        let leads = matches!(status, ServerState::Leading(_));
-        if leads && !self.leader_serves {
-            self.clients.close_all();
-        } else {
-            self.clients.serve();
-        }
     }
 
     fn on_ensemble(&mut self, ensemble: &EnsembleConfig) {

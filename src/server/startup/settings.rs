@@ -71,6 +71,7 @@ pub fn of_replica(
             (true, true) => SessionMode::LocalUpgrading,
         },
         read_only: if config.serving.read_only { Switch::On } else { Switch::Off },
+        leader_serves: if config.connections.leader_serves { Switch::On } else { Switch::Off },
         keeps_connections: if config.connections.keeps_connections { Switch::On } else { Switch::Off },
         closes_root: if config.access.closes_root { Switch::On } else { Switch::Off },
         clients: of_clients(loaded, authenticator),

@@ -10,8 +10,10 @@
 use super::forwarding::ClientWrite;
 use super::request_queue::{NextRequest, RunnableRequest};
 use crate::proto::{ErrorCode, Op, ReplyHeader, Request, Response};
-use crate::replica::event::{AfterReply, ClientRequest, CloseMode, ConnectionMessage, Effect, RequestKind};
+use crate::replica::close_reason::CloseReason;
+use crate::replica::event::{AfterReply, ClientRequest, ConnectionMessage, Effect, RequestKind};
 use crate::replica::limits::fenced_writes;
+use crate::replica::limits::space::missing_room;
 use crate::replica::machine::{Replica, ReplyTo};
 use crate::replica::read::{self, LocalRequest, ReadContext, Reply};
 use crate::replica::roles::lead::PendingProposal;
@@ -41,7 +43,7 @@ impl Replica {
     fn on_request(&mut self, now: Now, conn: ConnId, mut request: ClientRequest) {
         // Such a body would stop the pipeline of an Apache ZooKeeper leader, so it is not forwarded.
         if request.kind == (RequestKind::MalformedMulti { body: None })
-            && !self.can_propose()
+            && !matches!(&self.role, ServingRole::Leading(leading) if leading.can_propose(&self.zab))
             && !self.is_read_only()
         {
             request.kind = RequestKind::Local(LocalRequest::Error(ErrorCode::MarshallingError));
@@ -73,7 +75,8 @@ impl Replica {
     fn refusal_for_space(&self, kind: &RequestKind) -> Option<LocalRequest> {
         match kind {
             RequestKind::Write { request, .. } => {
-                let is_of_lock = self.missing_room(request)? != WriteRoom::All && !ends_session(kind);
+                let needed = missing_room(self.disk_room(), request, &self.service.tree)?;
+                let is_of_lock = needed != WriteRoom::All && !ends_session(kind);
                 Some(if is_of_lock { LocalRequest::RefusedLockWrite } else { REFUSED })
             }
             RequestKind::MalformedMulti { .. } => (self.disk_room() != WriteRoom::All).then_some(REFUSED),
@@ -109,26 +112,28 @@ impl Replica {
             RequestKind::Write { op, request, body, seen } => {
                 // First, so that the leader orders the global session before the write that needs it.
                 let origin = self.upgrade_for(now, conn, session, &request);
-                self.log_move(now, session);
-                if self.can_propose() {
-                    self.submit(
-                        now,
-                        PendingProposal::Write { conn, session, xid, identities, request, seen },
-                    );
-                } else {
-                    self.forward(now, ClientWrite { session, xid, origin, op, body, identities });
+                if let (ServingRole::Leading(leading), ctx) = &mut self.split_role(now) {
+                    leading.log_move(ctx, session);
+                    if leading.can_propose(ctx.zab) {
+                        let write = PendingProposal::Write { conn, session, xid, identities, request, seen };
+                        return leading.submit(ctx, write);
+                    }
                 }
+                self.forward(now, ClientWrite { session, xid, origin, op, body, identities });
             }
             // As in ZooKeeper, its error uses a zxid, so it is ordered like a write.
-            RequestKind::MalformedMulti { .. } if self.can_propose() => {
-                self.submit(now, PendingProposal::Malformed { conn, session, xid })
-            }
-            RequestKind::MalformedMulti { body: Some(body) } => {
+            RequestKind::MalformedMulti { body } => {
+                if let (ServingRole::Leading(leading), ctx) = &mut self.split_role(now)
+                    && leading.can_propose(ctx.zab)
+                {
+                    return leading.submit(ctx, PendingProposal::Malformed { conn, session, xid });
+                }
+
+                // Without a body it has waited behind a sync, and this server has stopped proposing meanwhile.
+                let Some(body) = body else { return self.drop_client(conn, CloseReason::MalformedMulti) };
                 let origin = ReplyTo::Request(conn);
                 self.forward(now, ClientWrite { session, xid, origin, op: Op::Multi, body, identities });
             }
-            // It has waited behind a sync, and this server has stopped proposing meanwhile.
-            RequestKind::MalformedMulti { body: None } => self.drop_client(conn, CloseMode::Graceful),
             RequestKind::Local(_) => unreachable!("local requests are ready at once"),
         }
     }
@@ -204,7 +209,7 @@ impl Replica {
 
         // As in ZooKeeper, the client gets no reply with this error, but loses its connection.
         if is_moved(err, &response) {
-            return self.drop_client(conn, CloseMode::Graceful);
+            return self.drop_client(conn, CloseReason::SessionMoved);
         }
 
         if err == ErrorCode::ThrottledOp.as_wire() {
@@ -249,9 +254,8 @@ impl Replica {
         }
     }
 
-    pub(crate) fn drop_client(&mut self, conn: ConnId, closing: CloseMode) {
-        self.send_to_client(conn, ConnectionMessage::Close(closing));
-        self.clients.remove(conn);
+    pub(crate) fn drop_client(&mut self, conn: ConnId, reason: CloseReason) {
+        self.clients.disconnect(conn, reason, &mut self.effects);
     }
 
     /// Sends a message to a client, after the replies so far.

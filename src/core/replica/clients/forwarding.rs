@@ -51,28 +51,33 @@ pub(crate) fn take_origin(forwarded: &mut VecDeque<ClientWrite>, txn: &TxnHeader
 impl Replica {
     /// Passes a write to the leader, which may be this server. During a pause it waits.
     pub(crate) fn forward(&mut self, now: Now, write: ClientWrite) {
-        if let Some(pause) = &mut self.pause {
-            pause.defer(write);
-        } else if let ServingRole::Learning(learning) = &mut self.role {
-            self.zab.forward(write.to_request());
-            learning.forwarded.push_back(write);
-        } else {
-            self.log_move(now, write.session);
-            self.submit(now, PendingProposal::OwnWrite(write));
+        if let Some(pause) = self.serving.pause_mut() {
+            return pause.defer(write);
+        }
+        match &mut self.split_role(now) {
+            (ServingRole::Learning(learning), ctx) => {
+                ctx.zab.forward(write.to_request());
+                learning.forwarded.push_back(write);
+            }
+            (ServingRole::Leading(leading), ctx) => {
+                leading.log_move(ctx, write.session);
+                leading.submit(ctx, PendingProposal::OwnWrite(write));
+            }
+            (ServingRole::Idle, _) => {}
         }
     }
 
     /// Passes a client's sync to the leader. The end of a pause does that for all pending ones.
     pub(crate) fn forward_sync(&mut self, now: Now, session: SessionId, xid: i32, path: &str) {
-        match self.role {
-            _ if self.is_paused() => {}
-            ServingRole::Leading(_) => {
-                self.log_move(now, session);
-                self.submit(now, PendingProposal::OwnSync);
+        if self.is_paused() {
+            return;
+        }
+        match &mut self.split_role(now) {
+            (ServingRole::Leading(leading), ctx) => {
+                leading.log_move(ctx, session);
+                leading.submit(ctx, PendingProposal::OwnSync);
             }
-            ServingRole::Learning(_) | ServingRole::Idle | ServingRole::ReadOnly(_) => {
-                self.zab.sync(session, xid, path)
-            }
+            (ServingRole::Learning(_) | ServingRole::Idle, ctx) => ctx.zab.sync(session, xid, path),
         }
     }
 }

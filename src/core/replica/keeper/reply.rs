@@ -11,7 +11,7 @@ use crate::tree::TxnBody;
 
 /// The details of a request that its reply needs, and that its txn does not have.
 #[derive(Debug)]
-pub(in crate::replica) struct ReplyShape {
+pub(crate) struct ReplyShape {
     /// The operation and the path of each part; `None` for those of ZooKeeper.
     parts: Vec<Option<(KeeperOp, String)>>,
     is_alone: bool,

@@ -12,9 +12,11 @@ use tracing::{info, warn};
 
 use super::lock_writes::{needed_room, room_in_reserve};
 use crate::proto::Request;
-use crate::replica::event::CloseMode;
+use crate::replica::close_reason::CloseReason;
 use crate::replica::machine::Replica;
-use crate::replica::roles::role::ServingRole;
+use crate::replica::roles::lead::Leading;
+use crate::replica::roles::role::{RoleContext, ServingRole};
+use crate::tree::SharedTree;
 use quorate_base::{DiskSpace, Millis, Now};
 use quorate_zab::WriteRoom;
 
@@ -52,6 +54,12 @@ enum ClientAdmission {
 }
 
 impl QuorumSpace {
+    /// Returns the writes for which a quorum has room.
+    #[inline]
+    pub fn room(&self, own: &OwnSpace) -> WriteRoom {
+        own.room_at(self.level, self.logged_bytes)
+    }
+
     #[inline]
     pub fn on_proposed(&mut self, txn_bytes: usize) {
         if self.level != DiskSpace::Enough {
@@ -70,27 +78,17 @@ impl Replica {
     #[inline]
     pub(crate) fn disk_room(&self) -> WriteRoom {
         match &self.role {
-            ServingRole::Leading(leading) => self.room_at(leading.space.level, leading.space.logged_bytes),
+            ServingRole::Leading(leading) => leading.space.room(&self.own_space),
             ServingRole::Learning(learning) => match self.zab.announced_room() {
                 Some(room) => room,
                 // A leader before 0.4 announces nothing, and each of its refusals is a txn on this disk.
-                None if learning.is_refused_recently() => self.room_at(self.disk_space(), 0),
+                None if learning.is_refused_recently() => self.own_space.room_at(self.disk_space(), 0),
                 None => WriteRoom::All,
             },
             // The next leader decides about the writes that wait for it.
             ServingRole::Idle if self.is_paused() => WriteRoom::All,
-            ServingRole::Idle | ServingRole::ReadOnly(_) => self.room_at(self.disk_space(), 0),
+            ServingRole::Idle => self.own_space.room_at(self.disk_space(), 0),
         }
-    }
-
-    /// Returns the room that a write needs if the disks lack it; `None` if the write is accepted.
-    #[inline]
-    pub(crate) fn missing_room(&self, request: &Request) -> Option<WriteRoom> {
-        let room = self.disk_room();
-        if room == WriteRoom::All {
-            return None;
-        }
-        Some(self.service.tree.read(|tree| needed_room(request, tree))).filter(|needed| *needed > room)
     }
 
     /// Returns whether this server refuses all clients, since its disk is full and other members can serve them.
@@ -100,15 +98,17 @@ impl Replica {
 
     /// Applies the current free space of this server and of its quorum.
     pub(crate) fn check_space(&mut self, now: Now) {
-        self.update_quorum_space();
-        let has_quorum_space = match &mut self.role {
-            ServingRole::Leading(leading) => leading.space.level == DiskSpace::Enough,
-            ServingRole::Learning(learning) => {
+        let has_quorum_space = match &mut self.split_role(now) {
+            (ServingRole::Leading(leading), ctx) => {
+                leading.update_quorum_space(ctx);
+                leading.space.level == DiskSpace::Enough
+            }
+            (ServingRole::Learning(learning), ctx) => {
                 learning.expire_refusal(now.mono);
                 // The quorum of a standby's source does not serve the standby's clients.
-                !learning.is_standby() && self.zab.announced_room() == Some(WriteRoom::All)
+                !learning.is_standby() && ctx.zab.announced_room() == Some(WriteRoom::All)
             }
-            ServingRole::Idle | ServingRole::ReadOnly(_) => false,
+            (ServingRole::Idle, _) => false,
         };
 
         let is_alone_full = has_quorum_space && self.disk_space() == DiskSpace::Scarce;
@@ -118,26 +118,26 @@ impl Replica {
             ClientAdmission::Closing(since) if now.mono.since(since) >= SEND_AWAY_DELAY => {
                 warn!("disk full while a quorum has space: closing client connections until space is freed");
                 for conn in self.clients.conns() {
-                    self.drop_client(conn, CloseMode::Graceful);
+                    self.drop_client(conn, CloseReason::OwnDiskFull);
                 }
                 ClientAdmission::Closed
             }
             unchanged @ (ClientAdmission::Closing(_) | ClientAdmission::Closed) => unchanged,
         };
     }
+}
 
+impl Leading {
     /// Updates a leader's level from the followers' reports, and announces the result.
-    pub(crate) fn update_quorum_space(&mut self) {
-        let is_standalone = self.is_standalone();
-        let ServingRole::Leading(leading) = &mut self.role else { return };
-        let previous = std::mem::replace(&mut leading.space.level, self.zab.quorum_space());
-        if leading.space.level == DiskSpace::Enough {
-            leading.space.logged_bytes = 0;
+    pub fn update_quorum_space(&mut self, ctx: &mut RoleContext<'_>) {
+        let previous = std::mem::replace(&mut self.space.level, ctx.zab.quorum_space());
+        if self.space.level == DiskSpace::Enough {
+            self.space.logged_bytes = 0;
         }
 
-        match leading.space.level {
+        match self.space.level {
             // The level of a standalone server is that of its disk, which is logged already.
-            level if level == previous || is_standalone => {}
+            level if level == previous || ctx.status.is_standalone() => {}
             DiskSpace::Enough => info!("a quorum has disk space again: accepting writes"),
             DiskSpace::Low => {
                 warn!("disks of a quorum nearly full: refusing writes, serving reads and locks")
@@ -146,19 +146,30 @@ impl Replica {
                 warn!("disks of a quorum full: refusing writes and session changes, serving reads");
             }
         }
-        self.zab.announce_room(self.disk_room());
+        ctx.zab.announce_room(self.space.room(ctx.own_space));
     }
+}
 
+impl OwnSpace {
     #[inline]
     fn room_at(&self, level: DiskSpace, logged_bytes: u64) -> WriteRoom {
         match level {
             DiskSpace::Enough => WriteRoom::All,
             DiskSpace::Low => {
-                let own = Some(self.own_space.reserve_bytes).filter(|bytes| *bytes > 0);
+                let own = Some(self.reserve_bytes).filter(|bytes| *bytes > 0);
                 let reserve_bytes = own.unwrap_or(DEFAULT_RESERVE_BYTES);
                 room_in_reserve(logged_bytes, reserve_bytes / LOCK_RESERVE_DIVISOR)
             }
             DiskSpace::Scarce => WriteRoom::Nothing,
         }
     }
+}
+
+/// Returns the room that a write needs if that is more than `room`; `None` if the write is accepted.
+#[inline]
+pub(crate) fn missing_room(room: WriteRoom, request: &Request, tree: &SharedTree) -> Option<WriteRoom> {
+    if room == WriteRoom::All {
+        return None;
+    }
+    Some(tree.read(|tree| needed_room(request, tree))).filter(|needed| *needed > room)
 }

@@ -10,6 +10,7 @@ use crate::replica::membership::{EffectiveMembership, MembershipSource};
 use crate::replica::reports::namespace_stats::Namespaces;
 use crate::replica::roles::role::{ServingRole, StatusTracker};
 use crate::replica::roles::transfer::Transfer;
+use crate::replica::service::ClientService;
 use crate::replica::sessions::guests::Guests;
 use crate::replica::sessions::lease::LeaseRenewer;
 use crate::replica::settings::{RecoverError, Settings};
@@ -80,8 +81,7 @@ impl Replica {
             zab,
             service,
             role: ServingRole::Idle,
-            pause: None,
-            terms: None,
+            serving: ClientService::new(),
             status: StatusTracker::new(now.mono),
             clients: Clients::default(),
             ids,

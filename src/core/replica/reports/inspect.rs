@@ -93,7 +93,7 @@ impl Replica {
     /// Returns the current state. The cost grows with the number of sessions, whose requests and nodes are counted.
     pub fn inspect(&self) -> ReplicaStatus {
         let outstanding_count = match &self.role {
-            ServingRole::Idle | ServingRole::ReadOnly(_) => 0,
+            ServingRole::Idle => 0,
             ServingRole::Leading(leading) => leading.outstanding_count(),
             ServingRole::Learning(learning) => learning.outstanding_count(),
         };
@@ -152,7 +152,7 @@ impl Replica {
             ServingRole::Leading(leading) => {
                 sessions.into_iter().filter(|session| leading.tracker.is_alive(*session)).collect()
             }
-            ServingRole::Idle | ServingRole::Learning(_) | ServingRole::ReadOnly(_) => Vec::new(),
+            ServingRole::Idle | ServingRole::Learning(_) => Vec::new(),
         }
     }
 }

@@ -17,25 +17,25 @@ use bytes::Bytes;
 
 use self::propose::ProposalRequest;
 use super::reap::Reaper;
-use super::role::ServingRole;
+use super::role::RoleContext;
 use crate::proto::{Id, Request};
 use crate::replica::clients::forwarding::ClientWrite;
 use crate::replica::deliver::PendingTxn;
 use crate::replica::limits::memory::GrowthLimit;
 use crate::replica::limits::space::QuorumSpace;
-use crate::replica::machine::{Replica, ReplyTo};
+use crate::replica::machine::ReplyTo;
 use crate::replica::outstanding_changes::OutstandingChanges;
 use crate::replica::prepare::{PrepRequest, Requester, Rules, Switch};
-use crate::replica::sessions::claims::SessionHolders;
+use crate::replica::resume::holders::SessionHolders;
 use crate::replica::sessions::session_closes::{CLOSE_PORTION, close_cost};
 use crate::replica::settings::Settings;
 use crate::session::SessionTracker;
 use crate::tree::{ApplyResult, NodeLocation, Outcome, Tree, TxnBody, TxnHeader};
 use quorate_base::wire::Writer;
-use quorate_base::{ConnId, LinkId, Millis, Now, ServerId, SessionId, Zxid};
-use quorate_zab::WriteRoom;
+use quorate_base::{ConnId, LinkId, Millis, ServerId, SessionId, Zxid};
 use quorate_zab::effects::ServerState;
 use quorate_zab::packet::{ForwardedRequest, Proposal};
+use quorate_zab::{WriteRoom, Zab};
 
 /// Size of a buffer that many txns share, which costs less than a buffer for each.
 const TXNS_BYTES: usize = 64 << 10;
@@ -76,7 +76,7 @@ pub(crate) enum PendingProposal {
     OwnWrite(ClientWrite),
     /// A sync of this server's client.
     OwnSync,
-    /// Records that a session has changed hands (`claims`).
+    /// Records that a session has changed hands (`resume::holders`).
     Move { session: SessionId, xid: i32 },
     /// A decoded write of this server's client, which is proposed at once.
     Write {
@@ -193,115 +193,104 @@ impl Leading {
         self.proposed.shrink_to_fit();
         self.in_flight.shrink_if_empty();
     }
-}
 
-impl Replica {
     /// Starts to order writes. Ephemeral nodes without a session are deleted by txns, so that all servers delete them.
-    pub(crate) fn start_leading(&mut self, now: Now) {
-        let leading = self.service.tree.read(|tree| Leading::new(now.mono, &self.settings, tree));
-        self.role = ServingRole::Leading(Box::new(leading));
-        self.update_quorum_space();
-        self.update_growth_limit();
+    pub fn start(ctx: &mut RoleContext<'_>) -> Box<Leading> {
+        let mut leading =
+            Box::new(ctx.service.tree.read(|tree| Leading::new(ctx.now.mono, ctx.settings, tree)));
+        leading.update_quorum_space(ctx);
+        leading.update_growth_limit(ctx);
 
         // As in ZooKeeper, replies carry the zxid at which the epoch begins until its first txn is applied.
-        if let ServerState::Leading(epoch) = self.status.current() {
-            self.service.tree.write(|tree| tree.begin_epoch(epoch));
+        if let ServerState::Leading(epoch) = ctx.status.current() {
+            ctx.service.tree.write(|tree| tree.begin_epoch(epoch));
         }
 
         // This txn precedes all others. If it is lost with its leader, so are they, and the next leader repeats it.
-        if self.settings.closes_root == Switch::On && self.service.tree.read(is_new) {
-            self.submit(now, PendingProposal::CloseRoot);
+        if ctx.settings.closes_root == Switch::On && ctx.service.tree.read(is_new) {
+            leading.submit(ctx, PendingProposal::CloseRoot);
         }
-        self.close_expired(now);
+        leading.close_expired(ctx);
+        leading
     }
 
     /// Closes expired sessions, and deletes containers and TTL nodes that are due.
-    pub(crate) fn on_leading_tick(&mut self, now: Now) {
-        self.update_growth_limit();
-        let ServingRole::Leading(leading) = &mut self.role else { return };
-        leading.last_tick = now.mono;
-        self.close_expired(now);
+    pub fn on_tick(&mut self, ctx: &mut RoleContext<'_>) {
+        self.update_growth_limit(ctx);
+        self.last_tick = ctx.now.mono;
+        self.close_expired(ctx);
 
         // Reaping can wait, so it neither uses the last free space nor adds to the deferred proposals.
-        let may_reap = self.disk_room() == WriteRoom::All && self.zab.next_zxid().is_some();
-        let (ServingRole::Leading(leading), true) = (&mut self.role, may_reap) else { return };
-        for path in leading.reaper.poll(now, &self.service.tree) {
-            self.submit(now, PendingProposal::DeleteExpired(path));
+        if self.space.room(ctx.own_space) == WriteRoom::All && ctx.zab.next_zxid().is_some() {
+            for path in self.reaper.poll(ctx.now, &ctx.service.tree) {
+                self.submit(ctx, PendingProposal::DeleteExpired(path));
+            }
         }
     }
 
     /// Proposes the end of a portion of the expired sessions, once the previous portion is applied. So expiry advances
     /// as fast as the ensemble commits, and no queue of it forms in front of clients' writes or of pings.
-    fn close_expired(&mut self, now: Now) {
-        let ServingRole::Leading(leading) = &self.role else { return };
+    fn close_expired(&mut self, ctx: &mut RoleContext<'_>) {
         let is_pending =
-            leading.proposed.front().is_some_and(|due| due.txn.header.zxid <= leading.expiry_portion_end);
-        if is_pending || self.disk_room() == WriteRoom::Nothing {
+            self.proposed.front().is_some_and(|due| due.txn.header.zxid <= self.expiry_portion_end);
+        if is_pending || self.space.room(ctx.own_space) == WriteRoom::Nothing {
             return; // with a full disk, sessions expire once there is space for their txns
         }
 
         // An expired session refuses requests, so it is taken only if its end can be proposed at once.
         let mut work = 0;
         while work < CLOSE_PORTION
-            && let ServingRole::Leading(leading) = &mut self.role
-            && let Some(zxid) = self.zab.next_zxid()
+            && let Some(zxid) = ctx.zab.next_zxid()
         {
             // Orphans are closed like expired sessions, so that every server deletes their nodes by the same txn.
-            let expired = leading.tracker.pop_expired(leading.last_tick);
-            let Some(session) = expired.or_else(|| leading.orphans.pop_front()) else { return };
-            leading.expiry_portion_end = zxid;
-            self.service.meters.sessions_expired.add(u64::from(expired.is_some()));
-            work += self.service.tree.read(|tree| close_cost(tree, session));
+            let expired = self.tracker.pop_expired(self.last_tick);
+            let Some(session) = expired.or_else(|| self.orphans.pop_front()) else { return };
+            self.expiry_portion_end = zxid;
+            ctx.service.meters.sessions_expired.add(u64::from(expired.is_some()));
+            work += ctx.service.tree.read(|tree| close_cost(tree, session));
 
-            let requester = Requester { session, server: self.settings.zab.id, identities: &[] };
+            let requester = Requester { session, server: ctx.settings.zab.id, identities: &[] };
             let (request, origin) = (PrepRequest::CloseSession, ReplyTo::Nobody);
-            self.propose(now, ProposalRequest { requester, cxid: 0, request, origin });
+            self.propose(ctx, ProposalRequest { requester, cxid: 0, request, origin });
         }
     }
 
-    fn update_growth_limit(&mut self) {
-        if let ServingRole::Leading(leading) = &mut self.role
-            && self.settings.memory.refuses_growth
-        {
-            leading.growth.set_memory_limit(self.zab.quorum_memory_limit());
+    fn update_growth_limit(&mut self, ctx: &RoleContext<'_>) {
+        if ctx.settings.memory.refuses_growth {
+            self.growth.set_memory_limit(ctx.zab.quorum_memory_limit());
         }
     }
 
     /// Returns whether a change would be proposed at once. Overtaking a deferred one would break its client's order.
     #[inline]
-    pub(crate) fn can_propose(&self) -> bool {
-        matches!(&self.role, ServingRole::Leading(leading) if leading.waiting.is_empty())
-            && self.zab.next_zxid().is_some()
+    pub fn can_propose(&self, zab: &Zab) -> bool {
+        self.waiting.is_empty() && zab.next_zxid().is_some()
     }
 
     /// Proposes a change, or defers it.
-    pub(crate) fn submit(&mut self, now: Now, proposal: PendingProposal) {
-        if self.can_propose() {
-            self.propose_pending(now, proposal);
-        } else if let ServingRole::Leading(leading) = &mut self.role {
-            leading.waiting.push_back(proposal);
+    pub fn submit(&mut self, ctx: &mut RoleContext<'_>, proposal: PendingProposal) {
+        if self.can_propose(ctx.zab) {
+            self.propose_pending(ctx, proposal);
+        } else {
+            self.waiting.push_back(proposal);
         }
     }
 
     /// Proposes a portion of the deferred changes if this server can propose again, and continues with expiry. The
     /// commit of a portion is the next step.
-    pub(crate) fn resume(&mut self, now: Now) {
+    pub fn propose_deferred(&mut self, ctx: &mut RoleContext<'_>) {
         for _ in 0..DEFERRED_PORTION {
-            let ServingRole::Leading(leading) = &mut self.role else { return };
-            let Some(proposal) = leading.waiting.pop_front_if(|_| self.zab.next_zxid().is_some()) else {
-                break;
-            };
-            self.propose_pending(now, proposal);
+            let Some(proposal) = self.waiting.pop_front_if(|_| ctx.zab.next_zxid().is_some()) else { break };
+            self.propose_pending(ctx, proposal);
         }
-        self.close_expired(now);
+        self.close_expired(ctx);
     }
 
     /// Extends the sessions whose activity a learner has reported.
-    pub(crate) fn on_learner_touched(&mut self, now: Now, sessions: &[(SessionId, i32)]) {
-        let ServingRole::Leading(leading) = &mut self.role else { return };
+    pub fn on_learner_touched(&mut self, now: Millis, sessions: &[(SessionId, i32)]) {
         for (session, timeout_ms) in sessions {
             let timeout = Millis(u64::try_from(*timeout_ms).unwrap_or(0));
-            leading.tracker.touch(now.mono, *session, timeout);
+            self.tracker.touch(now, *session, timeout);
         }
     }
 }

@@ -1,8 +1,7 @@
-//! What a server does as a leader, a learner or a standby, and between two roles.
+//! What a server does as a leader, a learner or a standby.
 
 pub(crate) mod lead;
 pub(crate) mod learn;
-pub(crate) mod pause;
 pub(crate) mod promotion;
 pub(crate) mod reap;
 pub(crate) mod role;

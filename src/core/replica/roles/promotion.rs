@@ -5,10 +5,11 @@
 //!
 //! See also: the protocol (`zab::standby`), the command that writes the txn (`tools::promote`).
 
-use super::pause::Pause;
 use super::role::ServingRole;
-use crate::replica::event::{CloseMode, Effect};
+use crate::replica::close_reason::CloseReason;
+use crate::replica::event::Effect;
 use crate::replica::machine::{Replica, ReplyTo};
+use crate::replica::service::pause::Pause;
 use crate::tree::{Txn, TxnBody};
 use quorate_base::Now;
 use quorate_zab::{PROMOTION_PATH, PromotionError, PromotionStep};
@@ -35,13 +36,13 @@ impl Replica {
     /// writes, but the first leader after a promotion does not know where a session is.
     pub(crate) fn drop_client_if_moved(&mut self, origin: ReplyTo, txn: &Txn) {
         let is_standby = matches!(&self.role, ServingRole::Learning(learning) if learning.is_standby())
-            || self.pause.as_ref().is_some_and(Pause::is_promotion);
+            || self.serving.pause().is_some_and(Pause::is_promotion);
         if origin == ReplyTo::Nobody
             && is_standby
             && !matches!(txn.body, TxnBody::Error { .. } | TxnBody::CreateSession { .. })
             && let Some(conn) = self.clients.conn_of(txn.header.session)
         {
-            self.drop_client(conn, CloseMode::Graceful);
+            self.drop_client(conn, CloseReason::SessionMoved);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Opens, resumes, upgrades and ends the sessions of this server's clients.
+//! Opens, upgrades and ends the sessions of this server's clients.
 //!
 //! Invariants:
 //! * one session has one connection on this server;
@@ -6,7 +6,7 @@
 //! * a session is never both local and global;
 //! * the leader orders the upgrade of a local session before the write that needs it.
 //!
-//! See also: the requests of a session (`client_requests`), what a local session may write (`prepare`).
+//! See also: a session that a client presents (`resume`), the requests of a session (`client_requests`), what a local session may write (`prepare`).
 
 use tracing::info;
 
@@ -15,13 +15,14 @@ use crate::proto::request::{CreateMode, CreateRequest};
 use crate::proto::{ConnectRequest, ConnectResponse, Op, Request};
 use crate::replica::clients::forwarding::ClientWrite;
 use crate::replica::clients::{Client, DeferredClient, SessionKind};
-use crate::replica::event::{CloseMode, ConnectionMessage};
+use crate::replica::close_reason::CloseReason;
+use crate::replica::event::ConnectionMessage;
 use crate::replica::machine::{Replica, ReplyTo, in_ms};
 use crate::replica::roles::role::ServingRole;
 use crate::session::{self, SessionMode};
 use crate::tree::{ApplyResult, Outcome, Tree};
 use quorate_base::{ConnId, Millis, Now, SessionId};
-use quorate_zab::{Claim, Standing, Ticket, WriteRoom};
+use quorate_zab::{Standing, WriteRoom};
 
 /// How long a client waits for the end of a pause, for a renewal of the lease, or on a guest for the txns that it has seen.
 /// A server that is in sync needs a fraction of this.
@@ -72,29 +73,22 @@ impl Replica {
         stored.map_or(negotiated, |stored| stored.min(negotiated))
     }
 
-    fn stored_timeout(&self, session: SessionId) -> Option<Millis> {
+    pub(crate) fn stored_timeout(&self, session: SessionId) -> Option<Millis> {
         let timeout_ms = self.service.tree.read(|tree| tree.sessions().get(&session).copied())?;
         u64::try_from(timeout_ms).ok().map(Millis)
     }
 
-    /// Grants a global session that the leader has confirmed. If the tree lacked it when the client connected, its
-    /// timeout may be too long, and the client has to try again.
-    pub(crate) fn grant_resumed(&mut self, conn: ConnId, ticket: Option<Ticket>) {
-        self.clients.set_ticket(conn, ticket);
-        let Some(client) = self.clients.client(conn) else { return };
-        if self.needs_lease() && self.stored_timeout(client.session) < Some(client.timeout) {
-            return self.drop_client(conn, CloseMode::Immediate);
-        }
-        self.grant(conn);
+    pub(crate) fn is_global(&self, session: SessionId) -> bool {
+        self.service.tree.read(|tree| tree.sessions().contains_key(&session))
     }
 
     /// Returns whether new clients are answered under the lease. Read-only ones expect stale data.
-    fn needs_lease(&self) -> bool {
-        !self.is_standalone() && !self.is_read_only()
+    pub(crate) fn needs_lease(&self) -> bool {
+        !self.status.is_standalone() && !self.is_read_only()
     }
 
     /// Adds a client whose session is not granted yet. Its connect request counts as traffic.
-    fn insert_client(&mut self, now: Now, conn: ConnId, client: Client) {
+    pub(crate) fn insert_client(&mut self, now: Now, conn: ConnId, client: Client) {
         if let Some(lease) = &client.lease {
             self.lease.on_touched(conn, now.mono, lease);
         }
@@ -108,7 +102,7 @@ impl Replica {
             return self.refuse_client_ahead(now, conn, request);
         }
         if !self.may_serve(request) {
-            return self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
+            return self.drop_client(conn, CloseReason::NotServing);
         }
 
         // The lease of a session begins with the last renewal. If that is too old, the connection could never reply.
@@ -116,13 +110,13 @@ impl Replica {
         let lease = self.needs_lease().then(|| self.lease.new_session(timeout));
         if lease.as_ref().is_some_and(|lease| !self.service.lease.allows(now.mono, lease)) {
             self.service.meters.closed_by_lease.add(1);
-            return self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
+            return self.drop_client(conn, CloseReason::LeaseLapsed);
         }
         let new_client = |session, kind| Client::new(session, kind, timeout, request.read_only, lease);
 
         // Like other new work, a new session is refused if the disks are full.
         if request.session == SessionId::NONE && self.disk_room() == WriteRoom::Nothing {
-            return self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
+            return self.drop_client(conn, CloseReason::DisksFull);
         }
 
         if request.session == SessionId::NONE {
@@ -133,37 +127,7 @@ impl Replica {
             return self.open_session(now, conn, new_client(session, kind));
         }
 
-        // The password is checked first. ZooKeeper closes the session's connection before it checks, so that a client
-        // with a wrong password can disconnect the right one.
-        let session = request.session;
-        if !session::is_password(session, Some(&request.password)) {
-            let refusal = ConnectResponse::refused(request.read_only.map(|_| self.is_read_only()));
-            return self.send_to_client(conn, ConnectionMessage::Connected(refusal));
-        }
-
-        // The client has given up its previous connection, even if this server has not noticed it yet.
-        if let Some(previous) = self.clients.conn_of(session) {
-            self.drop_client(previous, CloseMode::Immediate);
-        }
-
-        // A local session is known only here. For a global one the leader decides whether it is alive, and records its
-        // new server.
-        let is_local = self.locals.touch(now.mono, session, timeout);
-        let kind = if is_local { SessionKind::Local } else { SessionKind::Replicated };
-        self.insert_client(now, conn, new_client(session, kind));
-
-        match &mut self.role {
-            _ if is_local => self.grant(conn),
-            ServingRole::Learning(_) => self.revalidate_session(conn, session, timeout),
-            ServingRole::Leading(_) => {
-                let claim = Claim::Resume { timeout_ms: in_ms(timeout) };
-                match self.decide_claim(now, self.settings.zab.id, session, claim) {
-                    Some(ticket) => self.grant_resumed(conn, Some(ticket)),
-                    None => self.refuse(conn),
-                }
-            }
-            ServingRole::Idle | ServingRole::ReadOnly(_) => self.refuse(conn),
-        }
+        self.resume_session(now, conn, request, new_client(request.session, SessionKind::Replicated));
     }
 
     /// Returns whether a client has seen txns that this server lacks.
@@ -178,23 +142,7 @@ impl Replica {
             let (last_seen, last) = (request.last_zxid_seen, self.service.tree.read(Tree::last_processed));
             info!(%conn, seen = %last_seen, %last, suppressed, "closing client connection: the client has seen a newer zxid than this server");
         }
-        self.send_to_client(conn, ConnectionMessage::Close(CloseMode::Immediate));
-    }
-
-    /// Returns whether this server can serve a client, given its connect request.
-    fn may_serve(&self, request: &ConnectRequest) -> bool {
-        match self.role {
-            ServingRole::Idle => false,
-            ServingRole::Leading(_) | ServingRole::Learning(_) => {
-                !self.is_paused() && !self.is_sending_clients_away()
-            }
-            ServingRole::ReadOnly(_) => {
-                let is_replicated =
-                    || self.service.tree.read(|tree| tree.sessions().contains_key(&request.session));
-                let has_local = self.locals.mode() != SessionMode::Global;
-                request.read_only == Some(true) && has_local && !is_replicated()
-            }
-        }
+        self.drop_client(conn, CloseReason::ClientAhead);
     }
 
     fn open_session(&mut self, now: Now, conn: ConnId, client: Client) {
@@ -217,7 +165,7 @@ impl Replica {
 
         // Another connection may have got the session while this one waited for the leader.
         if let Some(previous) = self.clients.conn_of(client.session).filter(|previous| *previous != conn) {
-            self.drop_client(previous, CloseMode::Immediate);
+            self.drop_client(previous, CloseReason::Replaced);
         }
 
         let is_read_only = self.is_read_only();
@@ -243,13 +191,6 @@ impl Replica {
         self.send_to_client(conn, ConnectionMessage::Connected(response));
     }
 
-    /// Refuses the session that a client requested.
-    pub(crate) fn refuse(&mut self, conn: ConnId) {
-        let Some(client) = self.clients.remove(conn) else { return };
-        let refusal = ConnectResponse::refused(client.read_only.map(|_| self.is_read_only()));
-        self.send_to_client(conn, ConnectionMessage::Connected(refusal));
-    }
-
     /// Records traffic of a client, which keeps its session alive.
     pub(crate) fn on_touched(&mut self, conn: ConnId, at: Millis) {
         let Some(client) = self.clients.client(conn) else { return };
@@ -265,7 +206,7 @@ impl Replica {
                 leading.tracker.touch(at, session, timeout);
             }
             ServingRole::Learning(_) => self.zab.touch(session, in_ms(timeout)),
-            ServingRole::Idle | ServingRole::ReadOnly(_) => {}
+            ServingRole::Idle => {}
         }
     }
 
@@ -314,7 +255,7 @@ impl Replica {
     pub(crate) fn expire_locals(&mut self, now: Now) {
         for session in self.locals.expire(now.mono) {
             if let Some(conn) = self.clients.conn_of(session) {
-                self.drop_client(conn, CloseMode::Immediate);
+                self.drop_client(conn, CloseReason::SessionEnded);
             }
         }
     }
@@ -325,13 +266,13 @@ impl Replica {
             let Outcome::SessionClosed(session) = outcome else { continue };
             self.guests.on_session_closed(*session);
             if let ServingRole::Learning(learning) = &mut self.role {
-                learning.on_session_closed(*session);
+                learning.resumes.on_session_closed(*session);
             }
 
             if let Some(conn) =
                 self.clients.conn_of(*session).filter(|conn| origin != ReplyTo::Request(*conn))
             {
-                self.drop_client(conn, CloseMode::Immediate);
+                self.drop_client(conn, CloseReason::SessionEnded);
             }
         }
     }

@@ -269,7 +269,7 @@ impl Replica {
 
     /// Stops all replies at once, since the tree is wrong. A standalone server has no other tree, and continues.
     pub(crate) fn revoke_lease(&mut self) {
-        if !self.is_standalone() {
+        if !self.status.is_standalone() {
             self.lease.is_revoked = true;
             self.lease.publish(None, &self.service.lease);
         }

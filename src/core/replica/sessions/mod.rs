@@ -1,6 +1,5 @@
-//! The sessions of this server's clients: how they begin, move and end, and the lease under which they are served.
+//! The sessions of this server's clients: how they begin and end, and the lease under which they are served.
 
-pub(crate) mod claims;
 pub(crate) mod client_sessions;
 pub(crate) mod guests;
 pub(crate) mod lease;

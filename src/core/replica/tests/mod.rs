@@ -117,6 +117,7 @@ pub(super) fn settings() -> Settings {
         txn_bytes_max: 2 << 20,
         diff_per_mille: 0,
         keeps_connections: Switch::On,
+        leader_serves: Switch::On,
         closes_root: Switch::Off,
         memory: super::MemoryPolicy::default(),
         keeper: None,
@@ -312,7 +313,7 @@ impl TestServer {
                     }
                     Effect::QuotaExceeded(limit) => self.exceeded_limits.push(limit),
                     Effect::Status(_) | Effect::Ensemble(_) | Effect::TransferFinished(_) => {}
-                    Effect::MarkCommitted(_) => {}
+                    Effect::MarkCommitted(_) | Effect::Admission(_) => {}
                     other => panic!("unexpected effect of a standalone server: {other:?}"),
                 }
             }

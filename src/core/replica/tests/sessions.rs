@@ -1,6 +1,7 @@
 //! Sessions: the handshake, resuming, expiry and closing.
 
 use super::*;
+use crate::replica::CloseReason;
 use crate::replica::{RestoreError, RuntimeSettings};
 use quorate_zab::{Input, Standing};
 
@@ -344,8 +345,9 @@ fn restored_snapshot_is_served_once_durable_and_zxids_continue() {
     assert_eq!(server.zxid(), seen, "an invalid snapshot changes nothing");
     let effects = server.replica.restore(now, last, body.clone()).expect("it is a snapshot");
     assert!(matches!(server.replica.restore(now, last, body), Err(RestoreError::Busy)));
-    let drops =
-        |effect: &Effect| *effect == Effect::SendToClient(id, ConnectionMessage::Close(CloseMode::Immediate));
+    let drops = |effect: &Effect| {
+        *effect == Effect::SendToClient(id, ConnectionMessage::Disconnect(CloseReason::Restore))
+    };
     assert!(effects.iter().any(drops));
     let replaces = |effect: &&Effect| matches!(effect, Effect::Write(_, Write::Replace { .. }));
     let Some(Effect::Write(written, Write::Replace { zxid, .. })) = effects.iter().find(replaces) else {

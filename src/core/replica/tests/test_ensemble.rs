@@ -247,7 +247,7 @@ impl TestEnsemble {
             }
             Effect::TransferFinished(done) => self.transferred = Some(done),
             Effect::Status(status) => drop(self.reported.insert(id, status)),
-            Effect::MarkCommitted(_) | Effect::Release(_) | Effect::ReadOnly | Effect::Ensemble(_) => {}
+            Effect::MarkCommitted(_) | Effect::Release(_) | Effect::Admission(_) | Effect::Ensemble(_) => {}
             Effect::Pause(_) | Effect::QuotaExceeded(_) | Effect::EphemeralsDeleted(_) => {}
         }
     }

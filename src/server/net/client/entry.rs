@@ -17,7 +17,7 @@ use super::connection_stats::ConnectionStats;
 use super::mailbox::{Mailbox, MailboxFull};
 use crate::handle::ServerHandle;
 use crate::net::lock;
-use quorate_core::replica::event::{CloseMode, ConnectionMessage};
+use quorate_core::replica::event::ConnectionMessage;
 
 /// The shared state of a connection.
 pub struct ConnectionEntry {
@@ -65,7 +65,7 @@ impl ConnectionEntry {
     pub(super) fn deliver(&self, message: ConnectionMessage, server: &ServerHandle) -> bool {
         let stats = &server.stats;
         // An immediate close bypasses the mailbox, which a stuck connection would not read.
-        if let ConnectionMessage::Close(CloseMode::Immediate) = message {
+        if message.closes_at_once() {
             stats.connections_dropped.add(1);
             self.abort.cancel();
             return false;

@@ -59,6 +59,7 @@ impl Mailbox {
             | ConnectionMessage::Connected(_)
             | ConnectionMessage::Notify(_)
             | ConnectionMessage::LockWriteRefused
+            | ConnectionMessage::Disconnect(_)
             | ConnectionMessage::Close(_) => 0,
         };
 

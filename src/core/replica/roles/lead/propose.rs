@@ -7,18 +7,19 @@
 
 use tracing::{info, warn};
 
-use super::PendingProposal;
+use super::{Leading, PendingProposal};
 use crate::proto::request::ReconfigRequest;
 use crate::proto::{ErrorCode, Op, Request, keeper};
 use crate::replica::deliver::PendingTxn;
 use crate::replica::event::Effect;
-use crate::replica::machine::{Replica, ReplyTo};
+use crate::replica::limits::space::missing_room;
+use crate::replica::machine::ReplyTo;
 use crate::replica::prepare::{PrepContext, PrepRequest, Requester, ServerLimit, prepare};
 use crate::replica::roles::learn::MOVED_BODY;
-use crate::replica::roles::role::ServingRole;
+use crate::replica::roles::role::RoleContext;
 use crate::tree::{LimitKind, Txn, TxnBody, TxnHeader};
 use quorate_base::wire::Reader;
-use quorate_base::{Now, ServerId, SessionId, Zxid};
+use quorate_base::{ServerId, SessionId, Zxid};
 use quorate_zab::packet::{ForwardedRequest, Proposal};
 use quorate_zab::{ReconfigError, Zab};
 
@@ -30,51 +31,51 @@ pub(super) struct ProposalRequest<'a> {
     pub origin: ReplyTo,
 }
 
-impl Replica {
-    pub(super) fn propose_pending(&mut self, now: Now, proposal: PendingProposal) {
-        let server = self.settings.zab.id;
+impl Leading {
+    pub(super) fn propose_pending(&mut self, ctx: &mut RoleContext<'_>, proposal: PendingProposal) {
+        let server = ctx.settings.zab.id;
         match proposal {
             PendingProposal::OwnWrite(write) => {
-                self.propose_forwarded(now, server, write.to_request(), write.origin)
+                self.propose_forwarded(ctx, server, write.to_request(), write.origin)
             }
-            PendingProposal::OwnSync => self.zab.sync(SessionId::NONE, 0, "/"),
+            PendingProposal::OwnSync => ctx.zab.sync(SessionId::NONE, 0, "/"),
             PendingProposal::Move { session, xid } => {
                 let requester = Requester { session, server, identities: &[] };
                 let (prep, origin) = (PrepRequest::Rejected(ErrorCode::SessionMoved), ReplyTo::Nobody);
-                self.propose(now, ProposalRequest { requester, cxid: xid, request: prep, origin });
+                self.propose(ctx, ProposalRequest { requester, cxid: xid, request: prep, origin });
             }
             PendingProposal::Write { conn, session, xid, identities, request, seen } => {
                 let requester = Requester { session, server, identities: &identities };
                 let (prep, origin) = (PrepRequest::Write(request, seen), ReplyTo::Request(conn));
-                self.propose(now, ProposalRequest { requester, cxid: xid, request: prep, origin });
+                self.propose(ctx, ProposalRequest { requester, cxid: xid, request: prep, origin });
             }
             PendingProposal::Malformed { conn, session, xid } => {
                 let requester = Requester { session, server, identities: &[] };
                 let (prep, origin) = (PrepRequest::Malformed, ReplyTo::Request(conn));
-                self.propose(now, ProposalRequest { requester, cxid: xid, request: prep, origin });
+                self.propose(ctx, ProposalRequest { requester, cxid: xid, request: prep, origin });
             }
             PendingProposal::Forwarded(server, forwarded) => {
-                self.propose_forwarded(now, server, forwarded, ReplyTo::Nobody)
+                self.propose_forwarded(ctx, server, forwarded, ReplyTo::Nobody)
             }
             // A sync gets no txn. It is queued with the proposals so that it follows its client's earlier writes.
-            PendingProposal::LearnerSync(link) => self.zab.sync_learner(link),
+            PendingProposal::LearnerSync(link) => ctx.zab.sync_learner(link),
             PendingProposal::CloseRoot => {
                 info!("closing the root of the new tree");
                 let requester = Requester { session: SessionId::NONE, server, identities: &[] };
                 let (request, origin) = (PrepRequest::CloseRoot, ReplyTo::Nobody);
-                self.propose(now, ProposalRequest { requester, cxid: 0, request, origin });
+                self.propose(ctx, ProposalRequest { requester, cxid: 0, request, origin });
             }
             PendingProposal::DeleteExpired(path) => {
                 let requester = Requester { session: SessionId::NONE, server, identities: &[] };
                 let (prep, origin) = (PrepRequest::DeleteExpired(&path), ReplyTo::Nobody);
-                self.propose(now, ProposalRequest { requester, cxid: 0, request: prep, origin });
+                self.propose(ctx, ProposalRequest { requester, cxid: 0, request: prep, origin });
             }
         }
     }
 
     fn propose_forwarded(
         &mut self,
-        now: Now,
+        ctx: &mut RoleContext<'_>,
         server: ServerId,
         forwarded: ForwardedRequest,
         origin: ReplyTo,
@@ -85,8 +86,7 @@ impl Replica {
         // by order.
         let prep = if op == Op::SetData.as_wire() && body == MOVED_BODY {
             // A learner also sends this for a session that has just ended.
-            let is_alive =
-                matches!(&self.role, ServingRole::Leading(leading) if leading.tracker.is_alive(session));
+            let is_alive = self.tracker.is_alive(session);
             PrepRequest::Rejected(if is_alive { ErrorCode::SessionMoved } else { ErrorCode::SessionExpired })
         } else if op == Op::CreateSession.as_wire() {
             match Reader::new(body).i32("timeOut") {
@@ -94,7 +94,7 @@ impl Replica {
                 Err(_) => PrepRequest::Malformed,
             }
         } else {
-            let request = match op == Op::Multi.as_wire() && self.settings.keeper.is_some() {
+            let request = match op == Op::Multi.as_wire() && ctx.settings.keeper.is_some() {
                 true => keeper::decode_multi(body).ok().map(Request::Multi),
                 false => Request::decode(op, body).ok(),
             };
@@ -103,7 +103,9 @@ impl Replica {
                 // A learner that knows the room refuses by itself. Any other needs a txn to complete the write, and an
                 // error txn is the smallest. Txns that open or close a session are exempt.
                 Some(request)
-                    if request != Request::CloseSession && self.missing_room(&request).is_some() =>
+                    if request != Request::CloseSession
+                        && missing_room(self.space.room(ctx.own_space), &request, &ctx.service.tree)
+                            .is_some() =>
                 {
                     PrepRequest::Rejected(ErrorCode::ThrottledOp)
                 }
@@ -112,37 +114,36 @@ impl Replica {
         };
 
         let requester = Requester { session, server, identities: &identities };
-        self.propose(now, ProposalRequest { requester, cxid, request: prep, origin });
+        self.propose(ctx, ProposalRequest { requester, cxid, request: prep, origin });
     }
 
     /// Proposes a reconfig of this server itself. One that would fail gets no txn, since no client waits for it.
-    pub(in crate::replica) fn on_reconfig(&mut self, now: Now, request: &ReconfigRequest) {
-        let Ok(members) = check_reconfig(&self.zab, request) else { return };
+    pub fn on_reconfig(&mut self, ctx: &mut RoleContext<'_>, request: &ReconfigRequest) {
+        let Ok(members) = check_reconfig(ctx.zab, request) else { return };
         info!(members = members.replace('\n', " "), "changing the membership");
-        let requester = Requester { session: SessionId::NONE, server: self.settings.zab.id, identities: &[] };
+        let requester = Requester { session: SessionId::NONE, server: ctx.settings.zab.id, identities: &[] };
         let (request, origin) = (PrepRequest::Reconfig(members), ReplyTo::Nobody);
-        self.propose(now, ProposalRequest { requester, cxid: 0, request, origin });
+        self.propose(ctx, ProposalRequest { requester, cxid: 0, request, origin });
     }
 
     /// Turns a request into a txn and proposes it. A request that fails becomes an error txn.
-    pub(super) fn propose(&mut self, now: Now, proposal: ProposalRequest<'_>) {
-        let ServingRole::Leading(leading) = &mut self.role else { return };
-        let zxid = self.zab.next_zxid().expect("the caller has checked that this server can propose");
+    pub(super) fn propose(&mut self, ctx: &mut RoleContext<'_>, proposal: ProposalRequest<'_>) {
+        let zxid = ctx.zab.next_zxid().expect("the caller has checked that this server can propose");
         let ProposalRequest { requester, cxid, request: prep, origin } = proposal;
 
-        let zab = &self.zab;
+        let (zab, now) = (&*ctx.zab, ctx.now);
         let check_reconfig = |request: &ReconfigRequest| check_reconfig(zab, request);
 
         // The request is checked against the tree plus the outstanding changes, so it need not wait for earlier
         // proposals.
-        let decided = self.service.tree.read(|tree| {
+        let decided = ctx.service.tree.read(|tree| {
             let ground = PrepContext {
-                rules: &leading.rules,
-                tracker: &mut leading.tracker,
-                locals: &self.locals,
+                rules: &self.rules,
+                tracker: &mut self.tracker,
+                locals: ctx.locals,
                 tree,
-                in_flight: &mut leading.in_flight,
-                growth: &leading.growth,
+                in_flight: &mut self.in_flight,
+                growth: &self.growth,
                 check_reconfig: &check_reconfig,
                 zxid,
                 now,
@@ -153,23 +154,23 @@ impl Replica {
         let header = TxnHeader { session: requester.session, cxid, zxid, time: now.wall_ms };
 
         // The digest that the tree will have after this txn. Each server compares it with its own tree.
-        let digest = decided.body.has_digest().then_some(leading.in_flight.digest());
+        let digest = decided.body.has_digest().then_some(self.in_flight.digest());
         let mut txn = Txn { header, body: decided.body, digest };
-        txn.write(&mut leading.writer);
-        let mut bytes = leading.writer.take();
+        txn.write(&mut self.writer);
+        let mut bytes = self.writer.take();
 
         for limit in decided.passed {
             if limit.limit_kind == LimitKind::Hard {
-                self.written.on_quota_refusal(limit.namespace());
+                ctx.written.on_quota_refusal(limit.namespace());
             }
-            self.effects.push(Effect::QuotaExceeded(limit));
+            ctx.effects.push(Effect::QuotaExceeded(limit));
         }
 
         // A longer txn could not be read by ZooKeeper servers with the same settings.
-        let is_too_long = bytes.len() > self.settings.txn_bytes_max as usize;
+        let is_too_long = bytes.len() > ctx.settings.txn_bytes_max as usize;
         if let Some(limit) =
             decided.refused_by.or(is_too_long.then_some(ServerLimit::Buffer("the size of a txn")))
-            && let Some(suppressed) = self.service.rejections.record(now.mono)
+            && let Some(suppressed) = ctx.service.rejections.record(now.mono)
         {
             log_refusal(requester.session, limit, suppressed);
         }
@@ -179,26 +180,26 @@ impl Replica {
             let err = ErrorCode::MarshallingError.as_wire();
             txn = Txn { header, body: TxnBody::Error { err }, digest: None };
             bytes = txn.to_bytes();
-            leading.in_flight.rollback();
+            self.in_flight.rollback();
         }
 
         // The encoded txn has the data, too. Dropping it here frees the request's receive buffer early.
         let data_bytes = txn.detach_data();
-        leading.in_flight.commit();
-        leading.space.on_proposed(bytes.len());
-        leading.growth.on_proposed(zxid, if is_too_long { 0 } else { decided.growth_bytes });
+        self.in_flight.commit();
+        self.space.on_proposed(bytes.len());
+        self.growth.on_proposed(zxid, if is_too_long { 0 } else { decided.growth_bytes });
 
-        leading.track_session(now.mono, requester, &txn.body);
+        self.track_session(now.mono, requester, &txn.body);
 
         // The decoded txn is kept until its commit, which saves decoding it and looking up its node again.
-        leading.proposed.push_back(PendingTxn {
+        self.proposed.push_back(PendingTxn {
             txn,
             found: decided.found,
             origin,
             bytes: bytes.len(),
             data_bytes,
         });
-        self.zab.propose(now, Proposal { zxid, txn: bytes });
+        ctx.zab.propose(now, Proposal { zxid, txn: bytes });
     }
 }
 

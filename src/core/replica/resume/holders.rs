@@ -5,18 +5,16 @@
 //! * if a session has left a holder of this epoch, the move is proposed before its next write or sync, and at once
 //!   unless the disks are nearly full.
 //!
-//! See also: the reasons (`docs/internals/replication.md`), the claims themselves (`pause`).
+//! See also: the reasons (`docs/internals/replication.md`), a learner's side (`session_resumes`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::proto::ErrorCode;
-use crate::replica::event::CloseMode;
-use crate::replica::machine::Replica;
 use crate::replica::prepare::Switch;
-use crate::replica::roles::lead::PendingProposal;
-use crate::replica::roles::role::ServingRole;
+use crate::replica::roles::lead::{Leading, PendingProposal};
+use crate::replica::roles::role::RoleContext;
 use crate::tree::{Txn, TxnBody};
-use quorate_base::{Epoch, Millis, Now, ServerId, SessionId};
+use quorate_base::{Epoch, Millis, ServerId, SessionId};
 use quorate_zab::{Claim, Ticket, WriteRoom};
 
 /// The xid of a move is `i32::MIN` plus its ticket's number. Up to this number it stays far from the xids of clients, so no
@@ -79,64 +77,58 @@ impl SessionHolders {
     }
 }
 
-impl Replica {
-    /// Leader: decides a claim for a connection of `server`. Returns the connection's ticket if it gets the session.
-    pub(crate) fn decide_claim(
+impl Leading {
+    /// Decides a claim for a connection of `server`. Returns the connection's ticket if it gets the session.
+    pub(super) fn decide_claim(
         &mut self,
-        now: Now,
+        ctx: &mut RoleContext<'_>,
         server: ServerId,
         session: SessionId,
         claim: Claim,
     ) -> Option<Ticket> {
-        let ServingRole::Leading(leading) = &mut self.role else { return None };
-        if !leading.tracker.is_alive(session) {
+        if !self.tracker.is_alive(session) {
             return None;
         }
-        let (epoch, owner) = (self.zab.epochs().current, leading.tracker.owner(session));
-        let ticket = leading.holders.decide(epoch, session, owner, claim)?;
+        let (epoch, owner) = (ctx.zab.epochs().current, self.tracker.owner(session));
+        let ticket = self.holders.decide(epoch, session, owner, claim)?;
 
         // The client of a kept connection may be dead, so only a resume counts as traffic.
         if let Claim::Resume { timeout_ms } = claim {
-            leading.tracker.reopen(now.mono, session, Millis(u64::try_from(timeout_ms).unwrap_or(0)), server);
+            self.tracker.reopen(
+                ctx.now.mono,
+                session,
+                Millis(u64::try_from(timeout_ms).unwrap_or(0)),
+                server,
+            );
         } else {
-            leading.tracker.set_owner(session, server);
+            self.tracker.set_owner(session, server);
         }
 
         // Clients whose locks are refused for space reconnect again and again, which must not use up the reserve.
-        if self.disk_room() == WriteRoom::All {
-            self.log_move(now, session);
+        if self.space.room(ctx.own_space) == WriteRoom::All {
+            self.log_move(ctx, session);
         }
         Some(ticket)
     }
 
-    /// Leader: proposes the session's last move, unless the log has it. Precedes each write and sync.
+    /// Proposes the session's last move, unless the log has it. Precedes each write and sync.
     #[inline]
-    pub(crate) fn log_move(&mut self, now: Now, session: SessionId) {
-        if let ServingRole::Leading(leading) = &mut self.role
-            && let Some(xid) = leading.holders.take_move(session)
-            && self.settings.keeps_connections == Switch::On
-            && !self.is_standalone()
+    pub fn log_move(&mut self, ctx: &mut RoleContext<'_>, session: SessionId) {
+        if let Some(xid) = self.holders.take_move(session)
+            && ctx.settings.keeps_connections == Switch::On
+            && !ctx.status.is_standalone()
         {
-            self.submit(now, PendingProposal::Move { session, xid });
+            self.submit(ctx, PendingProposal::Move { session, xid });
         }
     }
+}
 
-    /// Marks a connection if this txn records that a later one has its session. As in ZooKeeper, it stays open until it
-    /// writes, or until the leader changes.
-    #[inline]
-    pub(crate) fn mark_if_superseded(&mut self, txn: &Txn) {
-        let moved_to = Ticket { epoch: txn.header.zxid.epoch(), number: txn.header.cxid.abs_diff(i32::MIN) };
-        if matches!(txn.body, TxnBody::Error { err } if err == ErrorCode::SessionMoved.as_wire())
-            && moved_to.number <= NUMBER_MAX
-            && let Some(conn) = self.clients.conn_of(txn.header.session)
-            && self.clients.client(conn).and_then(|client| client.ticket).is_some_and(|own| own < moved_to)
-        {
-            self.clients.on_superseded(conn);
-            if self.is_paused() {
-                self.drop_client(conn, CloseMode::Graceful);
-            }
-        }
-    }
+/// Returns the ticket to which a session has moved, if this txn is the record of that.
+#[inline]
+pub(super) fn moved_to(txn: &Txn) -> Option<Ticket> {
+    let ticket = Ticket { epoch: txn.header.zxid.epoch(), number: txn.header.cxid.abs_diff(i32::MIN) };
+    let is_error = matches!(txn.body, TxnBody::Error { err } if err == ErrorCode::SessionMoved.as_wire());
+    (is_error && ticket.number <= NUMBER_MAX).then_some(ticket)
 }
 
 #[cfg(test)]

@@ -5,23 +5,23 @@
 //! * no write, sync or renewal leaves before every kept connection has its session from the new leader;
 //! * a pause has a time limit, after which the connections close.
 //!
-//! See also: the rules (`docs/internals/replication.md`), the leader's side (`claims`).
+//! See also: the rules (`docs/internals/replication.md`), the claims (`resume`).
 
 use std::collections::{BTreeSet, VecDeque};
 
 use tracing::{info, warn};
 
-use super::role::ServingRole;
 use crate::proto::Op;
 use crate::replica::clients::Client;
 use crate::replica::clients::forwarding::{ClientWrite, take_origin};
-use crate::replica::event::{CloseMode, Effect, PauseChange};
+use crate::replica::close_reason::CloseReason;
 use crate::replica::machine::{Replica, ReplyTo};
 use crate::replica::prepare::Switch;
+use crate::replica::roles::role::ServingRole;
 use crate::replica::sessions::guests::ClientPolicy;
 use crate::tree::TxnHeader;
 use quorate_base::{Epoch, Millis, Now, SessionId};
-use quorate_zab::{Claim, ServerState, Standing};
+use quorate_zab::{ServerState, Standing};
 
 /// Several times the length of an election. A voter may be the one that is cut off, and then only delays its clients.
 const VOTER_PAUSE_MAX: Millis = Millis(1_000);
@@ -42,8 +42,8 @@ pub(crate) enum PauseCause {
 }
 
 /// What the connections of a role rely on, and the next role must continue.
-#[derive(Debug)]
-pub(crate) struct ServiceTerms {
+#[derive(Clone, Debug)]
+pub(super) struct ServiceTerms {
     epoch: Epoch,
     keeper_flags: u16,
     policy: Option<ClientPolicy>,
@@ -53,6 +53,8 @@ pub(crate) struct ServiceTerms {
 pub(crate) struct Pause {
     since: Millis,
     cause: PauseCause,
+    /// The terms of the old role. Only a promotion needs none.
+    terms: Option<ServiceTerms>,
     /// The writes that the old role has forwarded or proposed, oldest first.
     in_flight: VecDeque<ClientWrite>,
     /// The writes that no leader has seen, oldest first.
@@ -75,46 +77,42 @@ impl Pause {
 }
 
 impl Replica {
-    pub(crate) fn is_paused(&self) -> bool {
-        self.pause.is_some()
-    }
-
     /// Ends the role but keeps its clients, if that is possible. Otherwise the next status disconnects them.
     pub(crate) fn begin_pause(&mut self, now: Now, cause: PauseCause) {
-        let is_possible = self.terms.is_some() && self.obstacle_to_pause(now).is_none();
+        let terms = self.served_terms().cloned();
+        let is_possible = terms.is_some() && self.obstacle_to_pause(now).is_none();
         if self.is_paused() || !is_possible && cause != PauseCause::Promotion {
             return;
         }
         let (in_flight, waiting) = match &mut self.role {
             ServingRole::Learning(learning) => (std::mem::take(&mut learning.forwarded), VecDeque::new()),
             ServingRole::Leading(leading) => leading.take_own_writes(),
-            ServingRole::Idle | ServingRole::ReadOnly(_) => return,
+            ServingRole::Idle => return,
         };
         self.role = ServingRole::Idle;
-        self.pause = Some(Pause { since: now.mono, cause, in_flight, waiting });
-        self.effects.push(Effect::Pause(PauseChange::Began));
+        self.pause_service(Pause { since: now.mono, cause, terms, in_flight, waiting });
         self.limit_lease();
 
         // The leader's reply to a connect request is lost with the role.
         for conn in self.clients.conns() {
             if self.clients.client(conn).is_some_and(|it| self.clients.conn_of(it.session) != Some(conn)) {
-                self.drop_client(conn, CloseMode::Immediate);
+                self.drop_client(conn, CloseReason::SessionNotGranted);
             }
         }
-        self.drop_clients_where("the session has moved", |_, client| client.is_superseded);
+        self.drop_clients_where(CloseReason::SessionMoved, |_, client| client.is_superseded);
         self.check_pause(now);
     }
 
     /// Closes the connections that must not wait any longer.
     pub(crate) fn check_pause(&mut self, now: Now) {
-        let Some(pause) = &self.pause else { return };
+        let Some(pause) = self.serving.pause() else { return };
         let (duration, zab) = (now.mono.since(pause.since), &self.settings.zab);
 
         // All standbys pause together, so their clients have no better server.
         if pause.is_promotion() {
             if duration > Millis(zab.tick.0 * zab.sync_limit_ticks) {
                 warn!("no leader after the promotion: closing client connections");
-                self.abandon_pause(now, "no leader in time");
+                self.abandon_pause(now, CloseReason::NoLeaderInTime);
             }
             return;
         }
@@ -125,13 +123,10 @@ impl Replica {
         }
 
         let limit = if is_voter { VOTER_PAUSE_MAX } else { OBSERVER_PAUSE_MAX };
-        match self
-            .obstacle_to_pause(now)
-            .or((duration >= limit).then_some("not in sync with a leader in time"))
-        {
+        match self.obstacle_to_pause(now).or((duration >= limit).then_some(CloseReason::NoLeaderInTime)) {
             Some(reason) => self.abandon_pause(now, reason),
             // These clients need the other half of their timeout to reach another server.
-            None => self.drop_clients_where("half of the session timeout has passed", |_, client| {
+            None => self.drop_clients_where(CloseReason::HalfTimeout, |_, client| {
                 client
                     .lease
                     .as_ref()
@@ -140,20 +135,8 @@ impl Replica {
         }
     }
 
-    /// Ends a pause by closing the connections.
-    pub(crate) fn abandon_pause(&mut self, now: Now, reason: &str) {
-        if self.pause.take().is_none() {
-            return;
-        }
-        info!(reason, connections = self.clients.count(), "cannot keep the client connections: closing them");
-        self.clients.flush_all(&self.service.tree, &mut self.effects);
-        self.disconnect_clients(CloseMode::Immediate);
-        self.effects.push(Effect::Pause(PauseChange::Abandoned));
-        self.begin_service(now);
-    }
-
     /// Claims the sessions of the kept connections in a role that has just begun to serve.
-    pub(crate) fn claim_sessions(&mut self, now: Now) {
+    pub(super) fn claim_sessions(&mut self, now: Now) {
         if let Some(reason) = self.obstacle_to_resume(now) {
             return self.abandon_pause(now, reason);
         }
@@ -165,33 +148,14 @@ impl Replica {
             return;
         }
         for conn in self.clients.conns() {
-            let Some(client) = self.clients.client(conn).filter(|it| self.is_global(it.session)) else {
-                continue;
-            };
-            let (session, ticket) = (client.session, client.ticket.unwrap_or_default());
-            if let ServingRole::Learning(_) = self.role {
-                self.send_claim(conn, session, ticket);
-            } else if let Some(ticket) =
-                self.decide_claim(now, self.settings.zab.id, session, Claim::Kept(ticket))
-            {
-                self.clients.set_ticket(conn, Some(ticket));
-            } else {
-                self.drop_client(conn, CloseMode::Immediate);
-            }
+            self.claim_session(now, conn);
         }
     }
 
-    /// Ends the pause once all claims have their replies, and sends the requests that have waited.
-    pub(crate) fn resume_clients(&mut self, now: Now) {
-        let is_over = |_: &mut Pause| match &self.role {
-            ServingRole::Leading(_) => true,
-            ServingRole::Learning(learning) => !learning.is_revalidating(),
-            ServingRole::Idle | ServingRole::ReadOnly(_) => false,
-        };
-        let Some(Pause { since, in_flight, waiting, .. }) = self.pause.take_if(is_over) else { return };
+    /// Sends the requests that have waited for the end of a pause.
+    pub(super) fn send_paused_requests(&mut self, now: Now, pause: Pause) {
+        let Pause { since, in_flight, waiting, .. } = pause;
         info!(paused = %now.mono.since(since), connections = self.clients.count(), "serving the kept connections again");
-        self.effects.push(Effect::Pause(PauseChange::Resumed));
-        self.begin_service(now);
 
         for write in in_flight.into_iter().chain(waiting) {
             // The client of a closed connection may have written through another one since.
@@ -209,14 +173,8 @@ impl Replica {
         }
     }
 
-    /// Records the terms of a new role, and renews the lease at once, since new clients need a recent one.
-    pub(crate) fn begin_service(&mut self, now: Now) {
-        self.terms = self.current_terms();
-        self.start_lease(now);
-    }
-
     /// Returns `None` if no connection can be kept into the current role, or beyond it.
-    fn current_terms(&self) -> Option<ServiceTerms> {
+    pub(super) fn current_terms(&self) -> Option<ServiceTerms> {
         let (ServerState::Leading(epoch)
         | ServerState::Following(_, epoch)
         | ServerState::Observing(_, epoch)) = self.status.current()
@@ -228,32 +186,30 @@ impl Replica {
         is_possible.then_some(ServiceTerms { epoch, keeper_flags, policy })
     }
 
-    fn obstacle_to_pause(&self, now: Now) -> Option<&'static str> {
+    fn obstacle_to_pause(&self, now: Now) -> Option<CloseReason> {
         let zab = &self.settings.zab;
         if zab.standing == Standing::Member && self.zab.ensemble().role(zab.id).is_none() {
-            Some("this server is not a member")
+            Some(CloseReason::NotMember)
         } else if self.service.lease.has_lapsed(now.mono) {
-            Some("the lease has lapsed")
+            Some(CloseReason::LeaseLapsed)
         } else if !self.zab.disk_condition().is_complete() {
-            Some("this server needs a snapshot")
+            Some(CloseReason::SnapshotNeeded)
         } else {
-            self.zab.is_disk_hanging().then_some("a write to the disk hangs")
+            self.zab.is_disk_hanging().then_some(CloseReason::DiskHangs)
         }
     }
 
-    fn obstacle_to_resume(&self, now: Now) -> Option<&'static str> {
-        if self.pause.as_ref()?.is_promotion() {
-            return None;
-        }
-        let (Some(old), Some(new)) = (&self.terms, self.current_terms()) else {
-            return Some("the new leader or observer master keeps no connections");
+    fn obstacle_to_resume(&self, now: Now) -> Option<CloseReason> {
+        let pause = self.serving.pause().filter(|pause| !pause.is_promotion())?;
+        let (Some(old), Some(new)) = (&pause.terms, self.current_terms()) else {
+            return Some(CloseReason::ClaimsNotAccepted);
         };
         if !(old.epoch.0..=old.epoch.0 + 1).contains(&new.epoch.0) {
-            Some("this server has missed an epoch")
+            Some(CloseReason::EpochMissed)
         } else if old.keeper_flags & !new.keeper_flags != 0 {
-            Some("the new leader lacks extensions of ClickHouse Keeper")
+            Some(CloseReason::KeeperFlagsMissing)
         } else if old.policy != new.policy {
-            Some("the ensemble's rules for clients have changed")
+            Some(CloseReason::PolicyChanged)
         } else {
             self.obstacle_to_pause(now)
         }
@@ -261,7 +217,9 @@ impl Replica {
 
     /// Closes the connections whose writes the synchronization has not completed, unless those may be sent again.
     fn drop_writes_in_doubt(&mut self) {
-        let Some(pause) = self.pause.as_mut().filter(|pause| pause.cause == PauseCause::Loss) else { return };
+        let Some(pause) = self.serving.pause_mut().filter(|pause| pause.cause == PauseCause::Loss) else {
+            return;
+        };
         let mut sessions = BTreeSet::new();
         for write in std::mem::take(&mut pause.in_flight) {
             self.clients.closes.on_dropped(write.session, write.xid);
@@ -270,12 +228,13 @@ impl Replica {
             self.locals.remove(write.session);
             sessions.insert(write.session);
         }
-        self.drop_clients_where("a write is in doubt", |_, client| sessions.contains(&client.session));
+        self.drop_clients_where(CloseReason::WriteInDoubt, |_, client| sessions.contains(&client.session));
     }
 
     /// Closes the connections whose sessions are neither global, nor local, nor about to be upgraded.
     fn drop_clients_without_session(&mut self) {
-        let writes = self.pause.iter().flat_map(|pause| pause.in_flight.iter().chain(&pause.waiting));
+        let writes =
+            self.serving.pause().into_iter().flat_map(|pause| pause.in_flight.iter().chain(&pause.waiting));
         let mut upgrading: BTreeSet<SessionId> =
             writes.filter(|write| write.op == Op::CreateSession).map(|write| write.session).collect();
 
@@ -284,21 +243,21 @@ impl Replica {
             upgrading.clear();
             self.locals.clear();
         }
-        self.drop_clients_where("the session is unknown", |replica, &Client { session, .. }| {
+        self.drop_clients_where(CloseReason::SessionUnknown, |replica, &Client { session, .. }| {
             !replica.is_global(session) && !replica.locals.has(session) && !upgrading.contains(&session)
         });
     }
 
-    fn drop_clients_where(&mut self, reason: &str, matches: impl Fn(&Replica, &Client) -> bool) {
+    fn drop_clients_where(&mut self, reason: CloseReason, matches: impl Fn(&Replica, &Client) -> bool) {
         let matching = self.clients.granted().filter(|client| matches(self, client));
         let conns: Vec<_> = matching.filter_map(|client| self.clients.conn_of(client.session)).collect();
         if !conns.is_empty() {
-            info!(reason, connections = conns.len(), "cannot keep the client connections: closing some");
+            info!(
+                reason = reason.to_string(),
+                connections = conns.len(),
+                "cannot keep the client connections: closing some"
+            );
         }
-        conns.into_iter().for_each(|conn| self.drop_client(conn, CloseMode::Graceful));
-    }
-
-    fn is_global(&self, session: SessionId) -> bool {
-        self.service.tree.read(|tree| tree.sessions().contains_key(&session))
+        conns.into_iter().for_each(|conn| self.drop_client(conn, reason));
     }
 }
