@@ -14,7 +14,7 @@ pub mod ids;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_base::{Millis, ServerId, SessionId};
+use quorate_base::{Millis, ServerId, SessionId, Zxid};
 
 /// Maximum time between two steps that counts for expiry. The event loop ticks every 25 ms, so a longer gap means that
 /// the process was paused or starved.
@@ -113,6 +113,8 @@ struct TrackedSession {
     expires: Millis,
     phase: SessionPhase,
     owner: Option<ServerId>,
+    /// The last write that its owners have had proposed; 0 for none.
+    last_write: Zxid,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,9 +190,10 @@ impl SessionTracker {
     /// As in ZooKeeper, a shorter timeout than before applies at once. Returns `false` if the session is unknown or
     /// closing.
     pub fn reopen(&mut self, now: Millis, session: SessionId, timeout: Millis, owner: ServerId) -> bool {
-        let is_alive = self.is_alive(session);
+        let (is_alive, last_write) = (self.is_alive(session), self.last_write(session));
         if is_alive {
             self.open(now, session, timeout, owner);
+            self.sessions.entry(session).and_modify(|tracked| tracked.last_write = last_write);
         }
         is_alive
     }
@@ -204,8 +207,8 @@ impl SessionTracker {
 
     /// Checks whether a client of the server `requester` may write in this session. If the session has no owner yet,
     /// the requester becomes its owner. So after a client has moved, delayed writes through its previous server are
-    /// refused.
-    pub fn check(&mut self, session: SessionId, requester: ServerId) -> Result<(), SessionError> {
+    /// refused. Any other write becomes the session's last one, with this zxid.
+    pub fn check(&mut self, session: SessionId, requester: ServerId, zxid: Zxid) -> Result<(), SessionError> {
         let tracked = self.sessions.get_mut(&session).ok_or(SessionError::Unknown)?;
         if tracked.phase == SessionPhase::Closing {
             return Err(SessionError::Expired);
@@ -215,7 +218,13 @@ impl SessionTracker {
             Some(owner) if owner == requester => {}
             Some(_) => return Err(SessionError::Moved),
         }
+        tracked.last_write = zxid;
         Ok(())
+    }
+
+    /// Returns the zxid of the session's last write that has passed [`check`](Self::check); 0 for none.
+    pub fn last_write(&self, session: SessionId) -> Zxid {
+        self.sessions.get(&session).map_or(Zxid::ZERO, |tracked| tracked.last_write)
     }
 
     /// Marks a session as closing once its end is proposed: further requests are refused, and it cannot expire.
@@ -270,7 +279,10 @@ impl SessionTracker {
 
     fn insert(&mut self, now: Millis, session: SessionId, timeout: Millis, owner: Option<ServerId>) {
         let expires = self.expiry(now, timeout);
-        self.sessions.insert(session, TrackedSession { expires, phase: SessionPhase::Alive, owner });
+        self.sessions.insert(
+            session,
+            TrackedSession { expires, phase: SessionPhase::Alive, owner, last_write: Zxid::ZERO },
+        );
         self.due.entry(expires).or_default().insert(session);
     }
 
@@ -521,18 +533,18 @@ mod tests {
     #[test]
     fn first_writer_owns_a_session_until_it_moves() {
         let mut tracker = tracker();
-        assert_eq!(tracker.check(SESSION, HERE), Ok(()));
-        assert_eq!(tracker.check(SESSION, THERE), Err(SessionError::Moved));
+        assert_eq!(tracker.check(SESSION, HERE, Zxid(1)), Ok(()));
+        assert_eq!(tracker.check(SESSION, THERE, Zxid(1)), Err(SessionError::Moved));
         assert!(tracker.reopen(Millis(1), SESSION, Millis(4_000), THERE));
-        assert_eq!(tracker.check(SESSION, HERE), Err(SessionError::Moved));
-        assert_eq!(tracker.check(SESSION, THERE), Ok(()));
+        assert_eq!(tracker.check(SESSION, HERE, Zxid(1)), Err(SessionError::Moved));
+        assert_eq!(tracker.check(SESSION, THERE, Zxid(1)), Ok(()));
     }
 
     #[test]
     fn closing_session_is_refused_and_never_expires() {
         let mut tracker = tracker();
         tracker.close(SESSION);
-        assert_eq!(tracker.check(SESSION, HERE), Err(SessionError::Expired));
+        assert_eq!(tracker.check(SESSION, HERE, Zxid(1)), Err(SessionError::Expired));
         assert!(!tracker.reopen(Millis(1), SESSION, Millis(4_000), THERE));
         assert_eq!(tracker.expire(Millis(60_000)), []);
         tracker.remove(SESSION);

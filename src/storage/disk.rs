@@ -99,6 +99,12 @@ pub trait Disk: Debug + Send + Sync {
     /// Makes the names in this directory durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
+    /// Runs two tasks on different files, side by side if that saves the time of a sync.
+    fn join(&self, first: &mut dyn FnMut(), second: &mut (dyn FnMut() + Send)) {
+        first();
+        second();
+    }
+
     /// Free and total space of the file system that holds this directory.
     fn space(&self, dir: &Path) -> io::Result<Space>;
 
@@ -136,6 +142,18 @@ impl DiskFile for File {
 }
 
 impl Disk for FileSystem {
+    fn join(&self, first: &mut dyn FnMut(), second: &mut (dyn FnMut() + Send)) {
+        let has_thread = std::thread::scope(|scope| {
+            let thread =
+                std::thread::Builder::new().name("sync".to_owned()).spawn_scoped(scope, &mut *second);
+            first();
+            thread.is_ok()
+        });
+        if !has_thread {
+            second();
+        }
+    }
+
     fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         owner::prepare_file(path);
         Ok(Box::new(File::create(path)?))

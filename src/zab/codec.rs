@@ -17,7 +17,8 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes, BytesMut};
 
 use self::extension::{
-    SNAPSHOT_REQUEST, is_disk_progress, mark, memory_limit_of, room_of, space_of, with_identities,
+    SNAPSHOT_REQUEST, is_disk_progress, mark, memory_limit_of, resume_info, room_of, space_of,
+    with_identities,
 };
 use crate::codec::packet::{Claim, ForwardedRequest, Packet, PrevTxn, Proposal, Ticket};
 use crate::codec::snapshot_scanner::SnapshotScanner;
@@ -56,10 +57,12 @@ const INFORM_AND_ACTIVATE: i32 = 19;
 const HAND_OVER: i32 = 0x5155_4f31;
 /// "QUO2", likewise.
 const RENEW: i32 = 0x5155_4f32;
-/// "QUO3" to "QUO5", likewise.
+/// "QUO3" to "QUO7", likewise.
 const CLAIM: i32 = 0x5155_4f33;
 const DISMISS: i32 = 0x5155_4f34;
 const COMMIT_RANGE: i32 = 0x5155_4f35;
+const MOVE_UNRECORDED: i32 = 0x5155_4f36;
+const NEW_EPOCH: i32 = 0x5155_4f37;
 
 /// This server's end of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -303,7 +306,11 @@ fn from_learner(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             let session = SessionId(reader.i64("session")?);
             match ticket(record.zxid) {
                 Some(ticket) => Packet::Claim(session, Claim::Kept(ticket)),
-                None => Packet::Claim(session, Claim::Resume { timeout_ms: reader.i32("timeout")? }),
+                None => {
+                    let timeout_ms = reader.i32("timeout")?;
+                    let holds_reads = reader.bool("holds reads").unwrap_or(false);
+                    Packet::Claim(session, Claim::Resume { timeout_ms, holds_reads })
+                }
             }
         }
         PING => {
@@ -374,11 +381,9 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
             Packet::InformAndActivate { leader, proposal: Proposal { zxid: record.zxid, txn } }
         }
         PING => record.identities().iter().find_map(room_of).map_or(Packet::Ping(record.zxid), Packet::Room),
-        REVALIDATE => {
-            let mut reader = record.reader("session")?;
-            Packet::Revalidated { session: SessionId(reader.i64("session")?), valid: reader.bool("valid")? }
-        }
-        CLAIM => Packet::Claimed(SessionId(record.reader("session")?.i64("session")?), ticket(record.zxid)),
+        REVALIDATE | CLAIM => session_reply(&record)?,
+        MOVE_UNRECORDED => Packet::MoveUnrecorded,
+        NEW_EPOCH => Packet::NewEpoch { has_quorum: record.reader("quorum")?.bool("quorum")? },
         DISMISS => Packet::Dismiss,
         SYNC => Packet::Sync,
         RENEW => {
@@ -395,6 +400,15 @@ fn from_leader(record: QuorumPacket) -> Result<Option<Packet>, DecodeError> {
         }
         _ => return Ok(None),
     }))
+}
+
+fn session_reply(record: &QuorumPacket) -> Result<Packet, DecodeError> {
+    let mut reader = record.reader("session")?;
+    let session = SessionId(reader.i64("session")?);
+    Ok(match record.kind {
+        CLAIM => Packet::Claimed(session, ticket(record.zxid), resume_info(&mut reader)),
+        _ => Packet::Revalidated { session, valid: reader.bool("valid")?, info: resume_info(&mut reader) },
+    })
 }
 
 fn commit_range(record: QuorumPacket) -> Result<Packet, DecodeError> {

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::codec::packet::{Claim, ForwardedRequest, Packet, Proposal, Ticket};
+use crate::codec::packet::{Claim, ForwardedRequest, Packet, Proposal, ResumeInfo, Ticket};
 use crate::election::vote::Notification;
 use crate::invariants::{Check, ensure};
 use quorate_base::{
@@ -89,21 +89,21 @@ pub enum ZabEvent {
     LearnerSync(LinkId),
     /// Leader: sessions with traffic at a learner, with their timeouts in ms.
     SessionsTouched(Vec<(SessionId, i32)>),
-    /// A learner asks whether a session is alive. A leader replies with `Zab::revalidated`. An observer master has
+    /// A learner asks whether a session is alive. A leader replies with `Zab::reply_on_session`. An observer master has
     /// asked the leader, which replies to the learner.
     RevalidateSession(LinkId, ServerId, SessionId, i32),
     /// Learner: the leader's reply to `Zab::revalidate`, in the order of the requests.
-    SessionRevalidated(SessionId, bool),
-    /// Like `RevalidateSession`, for a claim. A leader replies with `Zab::claimed`.
+    SessionRevalidated(SessionId, bool, Option<ResumeInfo>),
+    /// Like `RevalidateSession`, for a claim.
     ClaimSession(LinkId, ServerId, SessionId, Claim),
     /// Learner: the leader's reply to `Zab::claim`, in the order of the requests.
-    SessionClaimed(SessionId, Option<Ticket>),
+    SessionClaimed(SessionId, Option<Ticket>, Option<ResumeInfo>),
     /// The role ends next. A request of it will never get a txn if the next synchronization lacks it.
     Dismissed,
     /// The oldest pending `Zab::sync` of this server is complete.
     SyncCompleted,
     /// The `Zab::renew_lease` that began at this time is complete. It does not cover these sessions, in ascending order,
-    /// which the leader has begun to close.
+    /// which the leader has begun to close, or whose move it has deferred.
     LeaseRenewed(Millis, Vec<SessionId>),
     /// Standby: the txn that promotes it was delivered last. The history of its own ensemble has every txn up to that
     /// one.

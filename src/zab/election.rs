@@ -435,6 +435,7 @@ impl Campaign {
         }
 
         let now = ctx.now();
+        ctx.search.on_new_epoch_seen(now);
 
         // Only a voter that has not agreed yet can still send a better vote. The leader whose link just broke is
         // probably down, and its vote is not worth the final wait.

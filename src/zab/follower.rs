@@ -15,6 +15,7 @@
 mod broadcast;
 mod fuzzy_snapshot;
 mod inform;
+mod new_epoch;
 mod observers;
 mod requests;
 mod sync;
@@ -37,6 +38,7 @@ use super::leader::Leader;
 use super::machine::ZabRole;
 use super::membership::membership_of;
 use crate::codec::packet::{Packet, Proposal, QuorateExtension, WriteRoom};
+use crate::election::search::NEW_EPOCH_SIGN_MS;
 use crate::election::vote::{Notification, PeerState, Vote};
 use crate::invariants::{Check, ensure};
 use crate::standby::Standby;
@@ -59,6 +61,14 @@ pub(super) struct Follower {
     /// Whether the leader runs Quorate, according to its extension.
     quorate: bool,
     accepted: AcceptedPackets,
+    /// The silence after which this server leaves it in the broadcast phase.
+    silence_max: Millis,
+    /// This server's current epoch when this role began.
+    previous_epoch: Epoch,
+    /// Whether the source has said that it waits for a new epoch.
+    is_source_waiting: bool,
+    /// Whether the leader has recorded every move of a session so far.
+    are_moves_recorded: bool,
     /// The last room that the leader has announced.
     room: Option<WriteRoom>,
     /// The leader's history; `None` if it has no id.
@@ -83,6 +93,7 @@ struct AcceptedPackets {
     renewals: bool,
     claims: bool,
     ranges: bool,
+    resume_info: bool,
 }
 
 #[derive(Debug)]
@@ -140,6 +151,10 @@ impl Follower {
             epoch: Epoch(0),
             quorate: false,
             accepted: AcceptedPackets::default(),
+            silence_max: ctx.sync_limit(),
+            previous_epoch: ctx.disk.epochs().current,
+            is_source_waiting: false,
+            are_moves_recorded: false,
             room: None,
             lineage: None,
             ancestors: Ancestors::default(),
@@ -178,6 +193,7 @@ impl Follower {
 
         // Only the leader is dialed again. Instead of an observer master, another one is tried.
         if *attempts >= DIALS_MAX || self.observer_master.is_some() {
+            self.on_source_unreachable(ctx);
             return Some(self.leave(ctx, "cannot connect to its port"));
         }
 
@@ -214,6 +230,8 @@ impl Follower {
                 ancestors: Ancestors::default(),
                 accepts_claims: self.observer_master.is_some() && ctx.search.is_urgent(ctx.now()),
                 accepts_ranges: self.observer_master.is_none() && ctx.standby.is_none(),
+                witness_of: ctx.search.witness_of.filter(|_| self.observer_master.is_none()),
+                has_no_alternative: sync_source::on_source_reached(ctx, server),
                 ..ctx.extension()
             })),
         };
@@ -271,6 +289,9 @@ impl Follower {
         // `syncLimit` after it.
         let idle_time = ctx.idle_time(self.last_received);
         let limit = match &self.phase {
+            FollowerPhase::AwaitingLeaderInfo if self.observer_master.is_some() && self.is_source_waiting => {
+                NEW_EPOCH_SIGN_MS
+            }
             // An observer master replies at once, or another one is tried.
             FollowerPhase::Connecting { .. } | FollowerPhase::AwaitingLeaderInfo
                 if self.observer_master.is_some() && ctx.search.is_urgent(now) =>
@@ -285,13 +306,12 @@ impl Follower {
             | FollowerPhase::InstallingSnapshot { .. }
             | FollowerPhase::Syncing(_) => ctx.init_limit(),
             FollowerPhase::AwaitingUpToDate(_) => ctx.sync_limit(),
-            // A Quorate leader pings more often, so its silence is noticed earlier.
-            FollowerPhase::Broadcast { .. } if self.quorate => ctx.settings.leader_silence_max,
-            FollowerPhase::Broadcast { .. } => ctx.sync_limit(),
+            FollowerPhase::Broadcast { .. } => self.silence_max,
         };
 
         // This does not count the longest pause of this process, in which the leader's packets could not be read.
         if idle_time > limit {
+            self.on_source_unreachable(ctx);
             return Some(self.leave(ctx, &format!("no message for {idle_time}")));
         }
 
@@ -365,25 +385,6 @@ impl Follower {
         self.after_commit(ctx)
     }
 
-    /// Acknowledges the proposals that are durable. Once an ACK has left, no crash may remove the txn from this log.
-    fn acknowledge(&mut self, ctx: &mut ZabContext) {
-        let durable = ctx.log_tail.durable();
-        let (Some(link), FollowerPhase::Broadcast { .. }) = (self.link, &self.phase) else { return };
-        // An observer master sends only committed txns, and expects no acknowledgement.
-        if durable > self.acked && self.observer_master.is_none() {
-            let logged = ctx.log_tail.after(self.acked).take_while(|proposal| proposal.zxid <= durable);
-            let acks = logged.map(|proposal| proposal.zxid);
-
-            // Apache ZooKeeper counts an ACK only for the txn that it names.
-            let acks = match self.accepted.ranges {
-                true => acks.last().into_iter().map(Packet::Ack).collect(),
-                false => acks.map(Packet::Ack).collect(),
-            };
-            self.acked = durable;
-            ctx.effects.send_all(vec![link], acks);
-        }
-    }
-
     /// Whether a snapshot on this link would begin the synchronization.
     pub(super) fn accepts_snapshot(&self, link: LinkId) -> bool {
         self.is_link(link) && matches!(self.phase, FollowerPhase::AwaitingSync)
@@ -402,6 +403,21 @@ impl Follower {
     pub(super) fn on_packet(&mut self, ctx: &mut ZabContext, packet: Packet) -> Option<ZabRole> {
         self.last_received = ctx.now();
         Standby::source_lag(ctx).into_iter().for_each(|lag| lag.on_packet(&packet));
+
+        // Until the epoch is established, only the leader knows whether it still has a quorum.
+        let is_established = self.observer_master.is_some() || self.is_in_broadcast();
+        if !self.is_serving() && is_established && self.epoch > self.previous_epoch {
+            ctx.search.on_new_epoch_seen(self.last_received);
+        }
+
+        // These may come in any phase.
+        if let Packet::NewEpoch { has_quorum } = packet {
+            self.on_new_epoch(ctx, has_quorum.then_some(ctx.now()));
+            return None;
+        } else if let Packet::MoveUnrecorded = packet {
+            self.on_move_unrecorded(ctx);
+            return None;
+        }
 
         match &mut self.phase {
             FollowerPhase::Connecting { .. } => None,
@@ -472,7 +488,7 @@ fn log(ctx: &mut ZabContext, proposal: Proposal) {
 /// Follows a designated leader, or becomes leader, without an election. This is safe since the quorum of the new epoch
 /// guarantees the history, not the votes.
 pub(super) fn follow_or_lead(ctx: &mut ZabContext, vote: Vote) -> ZabRole {
-    ctx.search.on_designated(vote);
+    ctx.search.on_designated(ctx.clock.now(), vote);
     if vote.leader == ctx.id() {
         ZabRole::Leading(Box::new(Leader::start(ctx)))
     } else {

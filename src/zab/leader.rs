@@ -15,6 +15,7 @@ mod epoch_quorum;
 mod fitness;
 mod free_space;
 mod learner;
+pub(super) mod moves;
 mod pings;
 mod renewals;
 mod synchronization;
@@ -74,6 +75,8 @@ pub(super) struct Leader {
     confirmations: Confirmations,
     transfer: Option<Transfer>,
     timers: LeaderTimers,
+    /// Whether a voter has not been in sync yet, and `syncLimit` has not passed since the epoch was established.
+    awaits_voter: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,6 +116,7 @@ impl Leader {
             confirmations: Confirmations::default(),
             transfer: None,
             timers: LeaderTimers::new(now),
+            awaits_voter: true,
         }
     }
 
@@ -274,8 +278,9 @@ impl Leader {
             return Some(self.step_down(ctx, "the epoch's counter is exhausted: a new epoch is needed"));
         }
 
-        if let Some(targets) = self.timers.poll_pings(now, ctx.settings.tick) {
+        if let Some(targets) = self.timers.poll_pings(now, ctx.settings.tick, ctx.settings.ping_interval()) {
             self.ping(ctx, targets);
+            self.announce_epoch(ctx);
         }
 
         // A closed link may be reopened within a tick, but after a silence no further time is given.

@@ -53,18 +53,19 @@ mod standalone;
 mod standby;
 
 pub use codec::packet;
-pub use codec::packet::{Claim, ForwardedRequest, Packet, Proposal, Ticket, WriteRoom};
+pub use codec::packet::{Claim, ForwardedRequest, Packet, Proposal, ResumeInfo, Ticket, WriteRoom};
 pub use disk::LeaderEpoch;
 pub use effects::{Effect, SendOrder, ServerState, ZabEvent};
 pub use election::vote;
 pub use election::vote::{Notification, PeerState, Vote};
 pub use guests::GUEST_SCHEMES;
 pub use inspect::{LearnerProgress, RefusedMember, ZabStatus};
+pub use leader::moves::ReplyTime;
 pub use leader::transfer::{ReconfigError, TransferError};
 pub use lease::LeaseKind;
 pub use machine::{Input, Zab};
 pub use membership::Reconfig;
-pub use settings::{PINNED_BYTES_MAX, PORTION_TXNS, Settings, Standing, ZabRecovered};
+pub use settings::{PING_INTERVAL_MAX, PINNED_BYTES_MAX, PORTION_TXNS, Settings, Standing, ZabRecovered};
 pub use standby::role::NO_SOURCE;
 pub use standby::{
     ID_OFFSET as STANDBY_ID_OFFSET, PROMOTION_PATH, PromotionError, PromotionStep, StandbyStatus,

@@ -31,7 +31,7 @@ use quorate_base::{EnsembleConfig, Epochs, LinkId, Millis, Now, ServerId, TxnBat
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Time has passed. Sent at least every quarter of a tick, and every 50 ms during an election.
+    /// Time has passed. Sent at least every quarter of a tick or 500 ms, and every 50 ms during an election.
     Tick,
     /// A link on the quorum port was opened.
     LinkUp {
@@ -424,7 +424,7 @@ impl Zab {
     /// The latest time for the next `Input::Tick`.
     pub fn next_deadline(&self) -> Millis {
         let now = self.ctx.now();
-        let interval = Millis((self.ctx.settings.tick.0 / 4).max(1));
+        let interval = self.ctx.settings.ping_interval();
         match &self.role {
             ZabRole::Standalone(_) => now + self.ctx.settings.tick,
             ZabRole::Looking(looking) => looking.next_deadline(now),

@@ -15,6 +15,8 @@ use quorate_base::{DiskState, EnsembleConfig, Epochs, Millis, ServerId, SourceRe
 pub const PINNED_BYTES_MAX: usize = 64 << 20;
 /// Default number of txns that one step delivers. Applying a txn takes about two microseconds.
 pub const PORTION_TXNS: usize = 2_048;
+/// Maximum interval of the pings to Quorate learners.
+pub const PING_INTERVAL_MAX: Millis = Millis(500);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
@@ -27,6 +29,8 @@ pub struct Settings {
     /// Silence after which a follower leaves its leader, if both run Quorate. From one tick, in which such a leader
     /// pings four times, to `sync_limit_ticks`.
     pub leader_silence_max: Millis,
+    /// The same if the leader has announced a ping at least every [`PING_INTERVAL_MAX`]. It may be below a tick.
+    pub short_silence_max: Millis,
     /// Whether memberships may change while the ensemble runs.
     pub reconfig: Reconfig,
     /// `standaloneEnabled`: whether a membership with a single server runs without a quorum protocol.
@@ -66,6 +70,7 @@ impl Settings {
             init_limit_ticks: 1,
             sync_limit_ticks: 1,
             leader_silence_max: tick,
+            short_silence_max: tick,
             reconfig,
             standalone_enabled: true,
             observer: false,
@@ -79,6 +84,11 @@ impl Settings {
             portion_txns: PORTION_TXNS,
             ensemble_id: None,
         }
+    }
+
+    /// Interval of the pings to Quorate learners.
+    pub(super) fn ping_interval(&self) -> Millis {
+        Millis((self.tick.0 / 4).max(1)).min(PING_INTERVAL_MAX)
     }
 
     /// Size of the txns that stay in memory for guests with a small tree: by default 2 MB, or about 15,000

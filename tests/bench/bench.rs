@@ -163,6 +163,7 @@ fn settings() -> Settings {
             init_limit_ticks: 10,
             sync_limit_ticks: 5,
             leader_silence_max: Millis(2_000),
+            short_silence_max: Millis(2_000),
             reconfig: zab::Reconfig::Disabled,
             standalone_enabled: true,
             observer: false,

@@ -9,7 +9,7 @@
 //! * a read shows the node as it was at the reply's zxid, and a read after `sync` nothing older than what any client had
 //!   seen when the sync was sent;
 //! * the writes and syncs of a session take effect in the order in which they were sent, over any number of
-//!   connections;
+//!   connections, and its reads miss none of them;
 //! * an acknowledged write is in the history once; a write without a reply may be there, but not twice, and
 //!   not before it was sent; a write that was refused without a zxid never is.
 //!
@@ -303,6 +303,12 @@ impl Oracle {
             self.on_read(session, sent, reply);
             if *sent.request == Request::Sync && reply.err == 0 {
                 self.order.on_sync(session, reply.xid, reply.zxid);
+            } else if matches!(
+                sent.request,
+                Request::Get { .. } | Request::Exists { .. } | Request::Children { .. }
+            ) && !sent.is_read_only
+            {
+                self.order.on_read(session, reply.xid, reply.zxid);
             }
         }
 

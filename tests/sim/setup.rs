@@ -262,6 +262,7 @@ impl Setup {
             init_limit_ticks: self.init_limit_ticks,
             sync_limit_ticks: self.sync_limit_ticks,
             leader_silence_max: self.leader_silence_max(tick),
+            short_silence_max: self.leader_silence_max(tick).min(Millis(2_000)),
             reconfig: self.reconfig,
             standalone_enabled: false,
             observer: false,

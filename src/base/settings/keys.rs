@@ -290,7 +290,7 @@ table! {
     /// how long a follower [waits for a silent Quorate leader](membership.md#time-limits): from one tick to
     /// `syncLimit` ticks
     LEADER_SILENCE_IN_MS = "quorate.leaderSilenceInMs"
-        .default_note("one tick, but at least 1 s; with `syncLimit` above 5, `syncLimit` ticks");
+        .default_note("2 s, or less with a tick below that");
     /// `text` or `json`
     LOG_FORMAT = "quorate.log.format".default("text");
     /// `error`, `warn`, `info`, `debug` or `trace`

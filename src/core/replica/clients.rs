@@ -17,6 +17,7 @@ use self::reply_buffer::ReplyBuffer;
 use self::request_queue::PendingRequest;
 use super::close_reason::CloseReason;
 use super::event::{AfterReply, ConnectionMessage, Effect};
+use super::resume::read_barriers::ReadBarriers;
 use super::sessions::lease::SessionLease;
 use super::sessions::session_closes::SessionCloses;
 use crate::proto::ConnectRequest;
@@ -36,6 +37,7 @@ pub struct Clients {
     /// its connection, so that a completion is never taken for a later sync.
     syncs: VecDeque<ConnId>,
     pub(super) closes: SessionCloses,
+    pub(super) barriers: ReadBarriers,
     /// Clients with unsent replies, in the order of their first ones.
     replied: VecDeque<ConnId>,
     /// Connections for which events of this step's txns wait.
@@ -143,6 +145,7 @@ impl Clients {
         let client = self.by_conn.remove(&conn)?;
         if self.conn_of(client.session) == Some(conn) {
             self.by_session.remove(&client.session);
+            self.barriers.remove(client.session);
         }
         Some(client)
     }
@@ -165,6 +168,7 @@ impl Clients {
         self.by_session.clear();
         self.syncs.clear();
         self.closes = SessionCloses::default();
+        self.barriers = ReadBarriers::default();
 
         // Sorted, so that the order of the effects does not depend on the hash table.
         let mut conns: Vec<ConnId> = self.by_conn.drain().map(|(conn, _)| conn).collect();

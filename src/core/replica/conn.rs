@@ -43,7 +43,6 @@ use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSe
 use super::sessions::lease::SessionLease;
 use crate::proto::Id;
 use crate::proto::reply_bytes::ReplyBytes;
-use crate::proto::response::encode_reply;
 use crate::tree::{HINTS_MAX, Schemes};
 use crate::watch::{ClosedWatches, Overflow, Watcher};
 use quorate_base::sasl::Exchange;
@@ -85,6 +84,8 @@ pub struct ConnectionCore {
     largest_bytes: usize,
     /// Reads that wait behind the requests in the event loop.
     waiting_reads: VecDeque<WaitingRead>,
+    /// Whether reads of the tree go to the event loop.
+    holds_reads: bool,
     /// The sum of `pending_bytes` of all requests, in the event loop and waiting here.
     pending_bytes: usize,
     counts: SentCounts,
@@ -162,6 +163,7 @@ impl ConnectionCore {
             in_loop: 0,
             largest_bytes: 0,
             waiting_reads: VecDeque::new(),
+            holds_reads: false,
             pending_bytes: 0,
             counts: SentCounts::default(),
             last_operation: LastOperation { op: 0, xid: -1, zxid: Zxid::NONE },
@@ -262,43 +264,12 @@ impl ConnectionCore {
             }
             ConnectionMessage::Keeper(offer) => self.dialect = Dialect::Offered(offer),
             ConnectionMessage::Lease(lease) => self.lease = Some(lease),
+            ConnectionMessage::HoldReads => self.holds_reads = true,
+            ConnectionMessage::ReleaseReads => self.holds_reads = false,
             // The lease was checked above.
             ConnectionMessage::CheckLease => {}
             ConnectionMessage::Connected(response) => self.on_connected(now, &response),
-            ConnectionMessage::Replies(replies) => {
-                let in_loop = self.in_loop.checked_sub(replies.count());
-                self.in_loop = in_loop.expect("every reply has a request in the event loop");
-                self.pending_bytes -= replies.pending_bytes;
-
-                let mut remaining = &replies.frames[..];
-                self.output.own.reserve(remaining.len());
-
-                // The events of a change precede the first reply that includes it.
-                for run in &replies.runs {
-                    self.drain(run.state);
-                    self.last_operation.zxid = run.state;
-                    let (frames, rest) = remaining.split_at(run.bytes);
-                    self.refusals.copy(frames, &mut self.output.own);
-                    if let Some(reply) = &run.large {
-                        encode_reply(reply.header, &reply.response, &mut self.output);
-
-                        // The reply is withheld, so the client would take the next one for it.
-                        if reply.then == AfterReply::Close {
-                            return self.after_reply(reply.then);
-                        }
-                    }
-                    remaining = rest;
-                }
-
-                if self.in_loop == 0 {
-                    self.largest_bytes = 0;
-                }
-                self.after_reply(replies.then);
-
-                // Reads that waited behind these replies can run once the event loop has no more requests of this
-                // client.
-                self.answer_ready_reads();
-            }
+            ConnectionMessage::Replies(replies) => self.on_replies(&replies),
             ConnectionMessage::Notify(zxid) => self.drain(zxid),
             ConnectionMessage::LockWriteRefused => self.on_lock_write_refused(),
             ConnectionMessage::Disconnect(reason) => {

@@ -27,6 +27,8 @@ use quorate_zab::packet::Proposal;
 /// Number of txns that are applied under one write lock of the tree. Connections read in between, and wait for at most
 /// a few dozen microseconds.
 const TXNS_PER_HOLD: usize = 16;
+/// How many times as many txns are kept for a missing voter as for guests. A frozen leader misses seconds of them.
+const AWAITED_VOTER_FACTOR: usize = 8;
 
 /// A txn that is applied once it is committed.
 #[derive(Debug)]
@@ -68,7 +70,17 @@ impl Replica {
         for proposal in proposals {
             let mut due = self.due(proposal);
             if let Some(pause) = self.serving.pause_mut() {
-                due.origin = pause.take_origin(&due.txn.header);
+                due.origin = pause.take_origin(&due.txn.header, &self.clients.barriers);
+            }
+
+            // Held reads must not see a later write of their connection. Everything that they wait for precedes it.
+            let session = due.txn.header.session;
+            if !self.clients.barriers.is_empty()
+                && let Some(conn) = due.origin.conn()
+                && self.clients.barriers.on_write(session, conn)
+            {
+                self.apply(now, &std::mem::take(&mut batch));
+                self.release_reads(now, session, conn);
             }
 
             // Reads that wait for this txn must be answered before the next one is applied.
@@ -83,6 +95,7 @@ impl Replica {
         if !batch.is_empty() {
             self.apply(now, &batch);
         }
+        self.release_passed_reads(now);
     }
 
     /// Applies txns under one write lock of the tree, and handles their results after it.
@@ -163,13 +176,20 @@ impl Replica {
 
     /// Sets how many txns stay in memory to spare a lagging learner a snapshot. The larger the tree, the more are worth it.
     pub(super) fn retain_txns(&mut self, image_bytes: u64) {
-        // A paused guest would lose its clients with a snapshot, however small the tree is.
+        // A paused guest, or a voter that has missed the election, would lose its clients with a snapshot, however small
+        // the tree is.
         let zab = &self.settings.zab;
-        let awaits_guests = self.settings.keeps_connections == Switch::On
-            && matches!(self.status.current(), ServerState::Joining(_) | ServerState::Following(..))
-            && self.zab.ensemble().is_voter(zab.id);
-        let recent_bytes = if awaits_guests { zab.recent_txn_bytes() as u64 } else { 0 };
-        self.zab.set_retained_bytes(self.settings.diff_bytes(image_bytes).max(recent_bytes));
+        let recent_bytes = match self.status.current() {
+            _ if self.settings.keeps_connections == Switch::Off => 0,
+            ServerState::Leading(_) if self.zab.awaits_voter() => {
+                zab.recent_txn_bytes() * AWAITED_VOTER_FACTOR
+            }
+            ServerState::Joining(_) | ServerState::Following(..) if self.zab.ensemble().is_voter(zab.id) => {
+                zab.recent_txn_bytes()
+            }
+            _ => 0,
+        };
+        self.zab.set_retained_bytes(self.settings.diff_bytes(image_bytes).max(recent_bytes as u64));
     }
 
     /// Returns whether the tree is known to contradict a digest. Then it is neither served nor written.
@@ -194,7 +214,7 @@ impl Replica {
     fn due(&mut self, proposal: Proposal) -> PendingTxn {
         match &mut self.role {
             ServingRole::Leading(leading) => leading.due(proposal),
-            ServingRole::Learning(learning) => learning.due(proposal),
+            ServingRole::Learning(learning) => learning.due(proposal, &self.clients.barriers),
             ServingRole::Idle => PendingTxn::read(proposal),
         }
     }

@@ -185,6 +185,10 @@ pub enum ConnectionMessage {
     Lease(Arc<SessionLease>),
     /// The server's lease has lapsed: an idle connection must check it, too.
     CheckLease,
+    /// Reads of the tree must go to the event loop, where they wait for writes of the session's earlier connections.
+    HoldReads,
+    /// The connection answers its reads itself again.
+    ReleaseReads,
     /// The reply to the connect request: a session, or a refusal.
     Connected(ConnectResponse),
     /// The replies to the oldest requests in the event loop.

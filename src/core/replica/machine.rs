@@ -22,7 +22,7 @@ use super::install::ReceivedSnapshot;
 use super::limits::space::OwnSpace;
 use super::membership::MembershipSource;
 use super::reports::namespace_stats::Namespaces;
-use super::resume::session_resumes::Validity;
+use super::resume::session_resumes::SessionGrant;
 use super::roles::lead::PendingProposal;
 use super::roles::role::{ServingRole, StatusTracker};
 use super::roles::transfer::Transfer;
@@ -37,7 +37,7 @@ use crate::session::ids::SessionIds;
 use crate::tree::{Tree, TreeSnapshot};
 use quorate_base::{ConnId, DiskSpace, EnsembleConfig, Epoch, Millis, Now, ServerId};
 use quorate_zab::effects::{self, ZabEvent};
-use quorate_zab::{Claim, Input, WriteRoom, Zab};
+use quorate_zab::{Input, WriteRoom, Zab};
 
 /// One server: replication, sessions, clients, and the tree, which it shares with the connections' tasks.
 #[derive(Debug)]
@@ -308,20 +308,16 @@ impl Replica {
                 }
             }
             ZabEvent::RevalidateSession(link, server, session, timeout_ms) => {
-                let ticket =
-                    self.on_learner_claim(now, (link, server), session, Claim::Resume { timeout_ms });
-                self.zab.revalidated(link, session, ticket.is_some());
+                self.on_learner_revalidate(now, (link, server), session, timeout_ms)
             }
             ZabEvent::ClaimSession(link, server, session, claim) => {
-                let ticket = self.on_learner_claim(now, (link, server), session, claim);
-                self.zab.claimed(link, session, ticket);
+                self.on_learner_claim(now, (link, server), session, claim)
             }
-            ZabEvent::SessionRevalidated(session, true) => {
-                self.on_revalidated(now, session, Validity::Alive(None))
+            ZabEvent::SessionRevalidated(session, is_valid, info) => {
+                self.on_revalidated(now, session, is_valid.then_some(SessionGrant { ticket: None, info }))
             }
-            ZabEvent::SessionRevalidated(session, false) => self.on_revalidated(now, session, Validity::Gone),
-            ZabEvent::SessionClaimed(session, ticket) => {
-                self.on_revalidated(now, session, ticket.map_or(Validity::Gone, |_| Validity::Alive(ticket)));
+            ZabEvent::SessionClaimed(session, ticket, info) => {
+                self.on_revalidated(now, session, ticket.map(|_| SessionGrant { ticket, info }));
                 self.resume_service(now);
             }
             ZabEvent::Dismissed => self.begin_pause(now, PauseCause::Dismissal),

@@ -78,6 +78,27 @@ impl LocalRequest {
         Some(LocalRequest::Read(Request::SetWatches2(Box::new(take_first_watches(set)?))))
     }
 
+    /// Returns whether the reply could show that a write has not happened. Watches that are set again still fire for it.
+    pub fn shows_tree(&self) -> bool {
+        match self {
+            LocalRequest::Read(request) => !matches!(
+                request,
+                Request::Ping
+                    | Request::SetWatches(_)
+                    | Request::SetWatches2(_)
+                    | Request::WhoAmI
+                    | Request::Sync { .. }
+            ),
+            LocalRequest::Keeper(_) | LocalRequest::MaskedMembership(_) => true,
+            LocalRequest::Error(_)
+            | LocalRequest::RefusedLockWrite
+            | LocalRequest::FencedMulti(_)
+            | LocalRequest::CloseSession
+            | LocalRequest::HeaderOnly { .. }
+            | LocalRequest::Sasl { .. } => false,
+        }
+    }
+
     /// Returns the path of a read that is frequent enough to prefetch its node.
     #[inline]
     pub fn path(&self) -> Option<&str> {

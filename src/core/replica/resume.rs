@@ -1,24 +1,26 @@
 //! A session that a client presents on a new connection, or that a kept connection claims from a new leader.
 //!
 //! In: the connect request, or the end of a pause. The leader decides (`holders`), and each learner on the way keeps track
-//! (`session_resumes`). Out: a [`ResumeDecision`] for the connection.
+//! (`session_resumes`). Out: a [`ResumeDecision`] for the connection, and a barrier for its reads (`read_barriers`).
 //!
 //! See also: the reasons (`docs/internals/replication.md`), new sessions and the grant (`sessions::client_sessions`).
 
 pub(crate) mod holders;
+pub(crate) mod read_barriers;
 pub(crate) mod session_resumes;
 
-use self::session_resumes::{ResumeDecision, Validity};
+use self::session_resumes::{ResumeDecision, SessionGrant};
 use super::clients::{Client, SessionKind};
 use super::close_reason::CloseReason;
 use super::event::ConnectionMessage;
 use super::machine::{Replica, in_ms};
+use super::prepare::Switch;
 use super::roles::role::ServingRole;
 use crate::proto::{ConnectRequest, ConnectResponse};
 use crate::session;
 use crate::tree::Txn;
 use quorate_base::{ConnId, LinkId, Now, ServerId, SessionId};
-use quorate_zab::{Claim, Ticket};
+use quorate_zab::{Claim, Packet, ReplyTime};
 
 impl Replica {
     /// Resumes the session that an admitted client presents.
@@ -48,25 +50,31 @@ impl Replica {
         self.insert_client(now, conn, client);
 
         let decision = match &mut self.split_role(now) {
-            _ if is_local => return self.grant(conn),
+            (role, _) if is_local => {
+                if let ServingRole::Leading(leading) = role {
+                    leading.reject_deferred_writes(session);
+                }
+                self.hold_reads(now, conn, session, None);
+                return self.grant(conn);
+            }
             (ServingRole::Learning(learning), ctx) => {
                 return learning.resumes.request(ctx, conn, session, timeout);
             }
             (ServingRole::Leading(leading), ctx) => {
-                let claim = Claim::Resume { timeout_ms: in_ms(timeout) };
-                let ticket = leading.decide_claim(ctx, ctx.settings.zab.id, session, claim);
-                ticket.map_or(ResumeDecision::Refuse, |_| ResumeDecision::Grant(ticket))
+                let claim = Claim::Resume { timeout_ms: in_ms(timeout), holds_reads: true };
+                let grant = leading.decide_claim(ctx, ctx.settings.zab.id, session, claim);
+                grant.map_or(ResumeDecision::Refuse, ResumeDecision::Grant)
             }
             (ServingRole::Idle, _) => ResumeDecision::Refuse,
         };
-        self.complete_resume(conn, decision);
+        self.complete_resume(now, conn, decision);
     }
 
     /// Claims the global session of a kept connection.
     pub(crate) fn claim_session(&mut self, now: Now, conn: ConnId) {
         let Some(client) = self.clients.client(conn).filter(|it| self.is_global(it.session)) else { return };
         let (session, ticket) = (client.session, client.ticket.unwrap_or_default());
-        let ticket = match &mut self.split_role(now) {
+        let grant = match &mut self.split_role(now) {
             (ServingRole::Learning(learning), ctx) => {
                 return learning.resumes.claim(ctx, conn, session, ticket);
             }
@@ -76,35 +84,73 @@ impl Replica {
             (ServingRole::Idle, _) => None,
         };
         let refused = ResumeDecision::Close(CloseReason::ClaimRefused);
-        self.complete_resume(conn, ticket.map_or(refused, |_| ResumeDecision::Keep(ticket)));
+        self.complete_resume(now, conn, grant.map_or(refused, ResumeDecision::Keep));
     }
 
-    /// Returns a leader's decision on a learner's claim. An observer master has passed the claim on, and only records it.
+    /// Handles a learner's REVALIDATE, which is a resume without a ticket.
+    pub(crate) fn on_learner_revalidate(
+        &mut self,
+        now: Now,
+        from: (LinkId, ServerId),
+        session: SessionId,
+        timeout_ms: i32,
+    ) {
+        let claim = Claim::Resume { timeout_ms, holds_reads: false };
+        self.decide_for_learner(now, from, session, claim, |grant| Packet::Revalidated {
+            session,
+            valid: grant.is_some(),
+            info: grant.and_then(|grant| grant.info),
+        });
+    }
+
     pub(crate) fn on_learner_claim(
+        &mut self,
+        now: Now,
+        from: (LinkId, ServerId),
+        session: SessionId,
+        claim: Claim,
+    ) {
+        self.decide_for_learner(now, from, session, claim, |grant| {
+            Packet::Claimed(session, grant.and_then(|it| it.ticket), grant.and_then(|it| it.info))
+        });
+    }
+
+    /// Replies to a learner's claim. An observer master has passed the claim on, and only records it.
+    fn decide_for_learner(
         &mut self,
         now: Now,
         (link, server): (LinkId, ServerId),
         session: SessionId,
         claim: Claim,
-    ) -> Option<Ticket> {
+        reply: impl FnOnce(Option<SessionGrant>) -> Packet,
+    ) {
         match &mut self.split_role(now) {
-            (ServingRole::Leading(leading), ctx) => return leading.decide_claim(ctx, server, session, claim),
+            (ServingRole::Leading(leading), ctx) => {
+                // If the learner lets its client read at once, a quorum must know of the move before the reply.
+                let grant = leading.decide_claim(ctx, server, session, claim);
+                let reads_at_once =
+                    grant.is_some() && matches!(claim, Claim::Resume { holds_reads: false, .. });
+                let time = match ctx.settings.keeps_connections {
+                    Switch::On if reads_at_once => ReplyTime::Confirmed,
+                    Switch::On | Switch::Off => ReplyTime::Now,
+                };
+                ctx.zab.reply_on_session(link, reply(grant), time);
+            }
             (ServingRole::Learning(learning), ctx) => {
                 learning.resumes.on_observer_claim(ctx, link, session, claim)
             }
             (ServingRole::Idle, _) => {}
         }
-        None
     }
 
     /// Handles the leader's reply about the session of this server's client.
-    pub(crate) fn on_revalidated(&mut self, now: Now, session: SessionId, validity: Validity) {
+    pub(crate) fn on_revalidated(&mut self, now: Now, session: SessionId, grant: Option<SessionGrant>) {
         let decision = match &mut self.split_role(now) {
-            (ServingRole::Learning(learning), ctx) => learning.resumes.on_reply(ctx, session, validity),
+            (ServingRole::Learning(learning), ctx) => learning.resumes.on_reply(ctx, session, grant),
             (ServingRole::Leading(_) | ServingRole::Idle, _) => None,
         };
         if let Some((conn, decision)) = decision {
-            self.complete_resume(conn, decision);
+            self.complete_resume(now, conn, decision);
         }
     }
 
@@ -123,10 +169,10 @@ impl Replica {
         }
     }
 
-    fn complete_resume(&mut self, conn: ConnId, decision: ResumeDecision) {
+    fn complete_resume(&mut self, now: Now, conn: ConnId, decision: ResumeDecision) {
         match decision {
-            ResumeDecision::Grant(ticket) => self.grant_resumed(conn, ticket),
-            ResumeDecision::Keep(ticket) => self.clients.set_ticket(conn, ticket),
+            ResumeDecision::Grant(grant) => self.grant_resumed(now, conn, grant),
+            ResumeDecision::Keep(grant) => self.keep_claimed(now, conn, grant),
             ResumeDecision::Refuse => {
                 if let Some(client) = self.clients.remove(conn) {
                     self.refuse(conn, client.read_only);
@@ -138,13 +184,35 @@ impl Replica {
 
     /// Grants a global session that the leader has confirmed. If the tree lacked it when the client connected, its
     /// timeout may be too long, and the client has to try again.
-    fn grant_resumed(&mut self, conn: ConnId, ticket: Option<Ticket>) {
-        self.clients.set_ticket(conn, ticket);
-        let Some(client) = self.clients.client(conn) else { return };
-        if self.needs_lease() && self.stored_timeout(client.session) < Some(client.timeout) {
+    fn grant_resumed(&mut self, now: Now, conn: ConnId, grant: SessionGrant) {
+        self.clients.set_ticket(conn, grant.ticket);
+        let Some(&Client { session, timeout, .. }) = self.clients.client(conn) else { return };
+        if self.needs_lease() && self.stored_timeout(session) < Some(timeout) {
             return self.drop_client(conn, CloseReason::TimeoutTooLong);
         }
+
+        // Another connection may have got the session while this one waited for the leader.
+        if let Some(previous) = self.clients.conn_of(session) {
+            self.drop_client(previous, CloseReason::Replaced);
+        }
+        self.hold_reads(now, conn, session, grant.info);
         self.grant(conn);
+    }
+
+    /// Lets a kept connection go on under the new leader.
+    fn keep_claimed(&mut self, now: Now, conn: ConnId, grant: SessionGrant) {
+        self.clients.set_ticket(conn, grant.ticket);
+        let Some(&Client { session, .. }) = self.clients.client(conn) else { return };
+
+        // An older connection may have claimed the session first, and written since.
+        if self.clients.barriers.holds(session) && grant.info.is_some() {
+            self.hold_reads(now, conn, session, grant.info);
+        }
+
+        // The client may have read on a newer connection, of which the new leader knows nothing.
+        if !grant.info.is_some_and(|info| info.has_all_moves) {
+            self.drop_writes_in_doubt(|_, _| true);
+        }
     }
 
     /// Tells a client that its session has expired. `read_only` is the byte of its connect request.

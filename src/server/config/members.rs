@@ -19,6 +19,8 @@ use quorate_base::{Address, EnsembleConfig, Member, MemberRole, Millis, ServerId
 
 /// The highest `syncLimit` in ZooKeeper's examples: 5 in `zoo_sample.cfg`, 2 in its guide.
 const SYNC_LIMIT_EXAMPLE: u32 = 5;
+/// The longest default silence of a leader that pings often: four missed pings.
+const SHORT_SILENCE: Millis = Millis(2_000);
 
 impl ConfigValidator<'_> {
     /// Returns the membership as written in the static or the dynamic file, or `None` if neither names a server.
@@ -291,13 +293,15 @@ impl ConfigValidator<'_> {
         let sync_limit_ticks = self.number(keys::SYNC_LIMIT, ticks.clone());
         let connect = self.number(keys::CONNECT_TO_LEARNER_MASTER_LIMIT, ticks);
 
+        let (leader_silence_max, short_silence_max) = self.leader_silence(tick, sync_limit_ticks);
         MemberSettings {
             id: ServerId(0),
             members: EnsembleConfig::default(),
             observer: false,
             init_limit_ticks,
             sync_limit_ticks,
-            leader_silence_max: self.leader_silence(tick, sync_limit_ticks),
+            leader_silence_max,
+            short_silence_max,
             connect_limit_ticks: if connect == 0 { init_limit_ticks } else { connect },
             standalone_enabled: self.is_on(keys::STANDALONE_ENABLED),
             listen_on_all: self.is_on(keys::QUORUM_LISTEN_ON_ALL_IPS),
@@ -308,13 +312,18 @@ impl ConfigValidator<'_> {
         }
     }
 
-    /// Returns `quorate.leaderSilenceInMs`. Its default is short, unless `syncLimit` is above the values in ZooKeeper's
-    /// examples: then it was raised on purpose, to tolerate longer silence.
-    pub(super) fn leader_silence(&mut self, tick: Millis, sync_limit_ticks: u32) -> Millis {
+    /// Returns `quorate.leaderSilenceInMs` for a leader before 0.5, and for one that pings often. The first pings four times
+    /// per tick, and gets all of a `syncLimit` that is above the values in ZooKeeper's examples.
+    pub(super) fn leader_silence(&mut self, tick: Millis, sync_limit_ticks: u32) -> (Millis, Millis) {
         let longest = tick.0 * u64::from(sync_limit_ticks.max(1));
         let default =
             if sync_limit_ticks > SYNC_LIMIT_EXAMPLE { longest } else { longest.min(tick.0.max(1_000)) };
-        Millis(self.number_or(keys::LEADER_SILENCE_IN_MS, default, tick.0..=longest))
+        if self.raw.setting(keys::LEADER_SILENCE_IN_MS).is_none() {
+            return (Millis(default), Millis(default).min(SHORT_SILENCE));
+        }
+        let given =
+            Millis(self.number_or(keys::LEADER_SILENCE_IN_MS, default, tick.min(SHORT_SILENCE).0..=longest));
+        (given.max(tick), given)
     }
 
     fn observer_master(&mut self) -> Option<ObserverMaster> {

@@ -88,6 +88,10 @@ impl Disk for CountingDisk {
         self.disk.space(dir)
     }
 
+    fn join(&self, first: &mut dyn FnMut(), second: &mut (dyn FnMut() + Send)) {
+        self.disk.join(first, second);
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
         self.disk.lock(path)
     }

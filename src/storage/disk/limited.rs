@@ -89,6 +89,10 @@ impl Disk for LimitedFileSystem {
         FileSystem.sync_dir(dir)
     }
 
+    fn join(&self, first: &mut dyn FnMut(), second: &mut (dyn FnMut() + Send)) {
+        FileSystem.join(first, second);
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
         FileSystem.lock(path)
     }

@@ -8,7 +8,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::disk::{Disk, read_file, replace_file};
+use crate::disk::{Disk, create_synced, read_file};
 use crate::error::Error;
 use quorate_base::{Epoch, Epochs, Zxid};
 
@@ -60,14 +60,34 @@ pub(crate) fn check_change(previous: Epochs, new: Epochs) -> Result<(), Error> {
 
 /// Replaces the files that do not hold these epochs.
 pub(crate) fn write(disk: &dyn Disk, dir: &Path, epochs: Epochs) -> Result<(), Error> {
+    write_after(disk, dir, epochs, || Ok(()))
+}
+
+/// Like [`write()`], once `earlier` has succeeded. The new contents are synced beside it, under their temporary names.
+pub(crate) fn write_after(
+    disk: &dyn Disk,
+    dir: &Path,
+    epochs: Epochs,
+    mut earlier: impl FnMut() -> Result<(), Error>,
+) -> Result<(), Error> {
     // Accepted first, so that a crash in between leaves no current epoch above it.
-    for (name, epoch) in [(ACCEPTED, epochs.accepted), (CURRENT, epochs.current)] {
-        if read(disk, dir, name).ok().flatten() != Some(epoch) {
-            let path = dir.join(name);
-            replace_file(disk, &path, epoch.to_string().as_bytes()).map_err(Error::io("replace", &path))?;
-        }
-    }
-    Ok(())
+    let files = [(ACCEPTED, epochs.accepted), (CURRENT, epochs.current)].into_iter().zip(leftovers(dir));
+    let outdated: Vec<_> =
+        files.filter(|((name, epoch), _)| read(disk, dir, name).ok().flatten() != Some(*epoch)).collect();
+
+    let (mut finished, mut prepared) = (Ok(()), Ok(()));
+    disk.join(&mut || finished = earlier(), &mut || {
+        prepared = outdated.iter().try_for_each(|((name, epoch), tmp)| {
+            create_synced(disk, tmp, epoch.to_string().as_bytes())
+                .map_err(Error::io("replace", &dir.join(name)))
+        });
+    });
+    finished.and(prepared)?;
+
+    outdated.iter().try_for_each(|((name, _), tmp)| {
+        let path = dir.join(name);
+        disk.rename(tmp, &path).and_then(|()| disk.sync_dir(dir)).map_err(Error::io("replace", &path))
+    })
 }
 
 /// Returns whether a directory has an epoch file.

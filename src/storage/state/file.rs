@@ -96,11 +96,9 @@ impl StateFile {
     /// Stores the epochs in the record, and then in their own files.
     pub(crate) fn set_epochs(&mut self, new: Epochs) -> Result<(), Error> {
         epochs::check_change(self.record.epochs, new)?;
-        if new != self.record.epochs {
-            self.record.epochs = new;
-            self.save()?;
-        }
-        epochs::write(&*self.disk, &self.layout.snapshots(), new)
+        let is_changed = std::mem::replace(&mut self.record.epochs, new) != new;
+        let save = || if is_changed { self.save() } else { Ok(()) };
+        epochs::write_after(&*self.disk, &self.layout.snapshots(), new, save)
     }
 
     pub(crate) fn set_membership(&mut self, seal: Option<MembershipSeal>) -> Result<(), Error> {

@@ -6,15 +6,16 @@
 use bytes::{BufMut, BytesMut};
 
 use super::extension::{
-    SNAPSHOT_REQUEST, identities_of, memory_identity, progress_identity, put_mark, room_identity,
-    space_identity,
+    SNAPSHOT_REQUEST, identities_of, memory_identity, progress_identity, put_mark, put_resume_info,
+    room_identity, space_identity,
 };
 use super::{
     ACK, ACK_EPOCH, CLAIM, COMMIT, COMMIT_AND_ACTIVATE, COMMIT_RANGE, DIFF, DISMISS, FOLLOWER_INFO,
-    HAND_OVER, INFORM, INFORM_AND_ACTIVATE, LEADER_INFO, NEW_LEADER, OBSERVER_INFO, PING, PROPOSAL,
-    PROTOCOL_VERSION, RENEW, REQUEST, REVALIDATE, SIGNATURE, SNAP, SYNC, TRUNC, UP_TO_DATE,
+    HAND_OVER, INFORM, INFORM_AND_ACTIVATE, LEADER_INFO, MOVE_UNRECORDED, NEW_EPOCH, NEW_LEADER,
+    OBSERVER_INFO, PING, PROPOSAL, PROTOCOL_VERSION, RENEW, REQUEST, REVALIDATE, SIGNATURE, SNAP, SYNC,
+    TRUNC, UP_TO_DATE,
 };
-use crate::codec::packet::{Claim, ForwardedRequest, Packet, PrevTxn, QuorateExtension, Ticket};
+use crate::codec::packet::{Claim, ForwardedRequest, Packet, PrevTxn, QuorateExtension, ResumeInfo, Ticket};
 use quorate_base::identity::Id;
 use quorate_base::wire::Writer;
 use quorate_base::{Epoch, SessionId, Zxid};
@@ -64,18 +65,16 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
         Packet::DiskProgress => put_report(out, progress_identity()),
         Packet::Request(request) => put_request(request, out),
         Packet::Revalidate { session, timeout_ms } => {
-            data.i64(session.0).i32(*timeout_ms);
+            put(out, REVALIDATE, Zxid::NONE, Some(&data.i64(session.0).i32(*timeout_ms).bytes))
+        }
+        Packet::Revalidated { session, valid, info } => {
+            put_resume_info(data.i64(session.0).bool(*valid), *info);
             put(out, REVALIDATE, Zxid::NONE, Some(&data.bytes));
         }
-        Packet::Revalidated { session, valid } => {
-            data.i64(session.0).bool(*valid);
-            put(out, REVALIDATE, Zxid::NONE, Some(&data.bytes));
-        }
-        Packet::Claim(session, Claim::Resume { timeout_ms }) => {
-            put(out, CLAIM, Zxid::NONE, Some(&data.i64(session.0).i32(*timeout_ms).bytes))
-        }
-        Packet::Claim(session, Claim::Kept(ticket)) => put_ticket(out, *session, Some(*ticket)),
-        Packet::Claimed(session, ticket) => put_ticket(out, *session, *ticket),
+        Packet::Claim(session, claim) => put_claim(out, *session, *claim),
+        Packet::Claimed(session, ticket, info) => put_ticket(out, *session, *ticket, *info),
+        Packet::MoveUnrecorded => put(out, MOVE_UNRECORDED, Zxid::NONE, None),
+        Packet::NewEpoch { has_quorum } => put(out, NEW_EPOCH, Zxid::NONE, Some(&[u8::from(*has_quorum)])),
         Packet::Dismiss => put(out, DISMISS, Zxid::NONE, None),
         Packet::Sync => put(out, SYNC, Zxid::ZERO, None),
         Packet::Renew => put(out, RENEW, Zxid::NONE, None),
@@ -84,8 +83,7 @@ pub fn encode(packet: &Packet, out: &mut BytesMut) {
             put(out, RENEW, Zxid::NONE, Some(&sessions));
         }
         Packet::TransferLeadership { leader, last, round } => {
-            data.i64(leader.0).i64(*round);
-            put(out, HAND_OVER, *last, Some(&data.bytes));
+            put(out, HAND_OVER, *last, Some(&data.i64(leader.0).i64(*round).bytes))
         }
     }
 }
@@ -102,9 +100,21 @@ fn put_leader_info(out: &mut BytesMut, epoch: Epoch, mark: Option<&QuorateExtens
     );
 }
 
-fn put_ticket(out: &mut BytesMut, session: SessionId, ticket: Option<Ticket>) {
+fn put_claim(out: &mut BytesMut, session: SessionId, claim: Claim) {
+    match claim {
+        Claim::Resume { timeout_ms, holds_reads } => {
+            let mut data = Writer::new();
+            put(out, CLAIM, Zxid::NONE, Some(&data.i64(session.0).i32(timeout_ms).bool(holds_reads).bytes));
+        }
+        Claim::Kept(ticket) => put_ticket(out, session, Some(ticket), None),
+    }
+}
+
+fn put_ticket(out: &mut BytesMut, session: SessionId, ticket: Option<Ticket>, info: Option<ResumeInfo>) {
     let zxid = ticket.map_or(Zxid::NONE, |ticket| Zxid::new(ticket.epoch, ticket.number));
-    put(out, CLAIM, zxid, Some(&session.0.to_be_bytes()));
+    let mut data = Writer::new();
+    put_resume_info(data.i64(session.0), info);
+    put(out, CLAIM, zxid, Some(&data.bytes));
 }
 
 /// Appends a PING that only carries an identity.

@@ -3,10 +3,10 @@
 //! Invariants:
 //! * a server that does not know an extension reads the packet as if it were not there.
 
-use crate::codec::packet::{QuorateExtension, WriteRoom};
+use crate::codec::packet::{QuorateExtension, ResumeInfo, WriteRoom};
 use quorate_base::identity::Id;
 use quorate_base::wire::{Reader, Writer};
-use quorate_base::{Ancestors, DiskSpace, Lineage, SessionId};
+use quorate_base::{Ancestors, DiskSpace, Epoch, Lineage, SessionId, Zxid};
 
 /// The start of Quorate's extension of LearnerInfo and LEADERINFO. Apache ZooKeeper ignores everything after its own
 /// fields.
@@ -37,6 +37,14 @@ const RENEWALS_SCHEME: &str = "quorate-renewals";
 const CLAIMS_SCHEME: &str = "quorate-claims";
 /// The scheme of the identity by which a server accepts one ACK, or one commit, for several txns.
 const RANGES_SCHEME: &str = "quorate-ranges";
+/// The scheme of the identity by which a server announces frequent pings.
+const PINGS_SCHEME: &str = "quorate-pings";
+/// The scheme of the identity by which a server announces that it names the last writes of resumed sessions.
+const RESUME_INFO_SCHEME: &str = "quorate-resume-info";
+/// The scheme of the identity with the epoch of which a learner is a witness.
+const WITNESS_SCHEME: &str = "quorate-witness";
+/// The scheme of the identity by which a guest says that it reaches no other voter.
+const NO_ALTERNATIVE_SCHEME: &str = "quorate-no-alternative";
 
 /// Decodes the extension after the fields of Apache ZooKeeper. Any other data is ignored, as Apache ZooKeeper does.
 pub(super) fn mark(reader: &mut Reader) -> Option<QuorateExtension> {
@@ -78,6 +86,10 @@ pub(super) fn with_identities(mark: QuorateExtension, identities: &[Id]) -> Quor
         accepts_renewals: find(RENEWALS_SCHEME).is_some(),
         accepts_claims: find(CLAIMS_SCHEME).is_some(),
         accepts_ranges: find(RANGES_SCHEME).is_some(),
+        pings_often: find(PINGS_SCHEME).is_some(),
+        has_resume_info: find(RESUME_INFO_SCHEME).is_some(),
+        witness_of: find(WITNESS_SCHEME).and_then(|identity| identity.id.parse().ok()).map(Epoch),
+        has_no_alternative: find(NO_ALTERNATIVE_SCHEME).is_some(),
         ..mark
     }
 }
@@ -86,14 +98,34 @@ pub(super) fn with_identities(mark: QuorateExtension, identities: &[Id]) -> Quor
 pub(super) fn identities_of(mark: &QuorateExtension) -> impl Iterator<Item = Id> {
     let lineage = mark.lineage.map(|lineage| (LINEAGE_SCHEME, lineage.to_string()));
     let keeper = mark.keeper_flags.map(|flags| (KEEPER_SCHEME, format!("{flags:x}")));
-    let renewals = mark.accepts_renewals.then(|| (RENEWALS_SCHEME, String::new()));
     let ancestors = (!mark.ancestors.is_empty()).then(|| (ANCESTORS_SCHEME, mark.ancestors.to_string()));
-    let claims = mark.accepts_claims.then(|| (CLAIMS_SCHEME, String::new()));
-    let ranges = mark.accepts_ranges.then(|| (RANGES_SCHEME, String::new()));
-    [lineage, keeper, renewals, ancestors, claims, ranges]
-        .into_iter()
-        .flatten()
-        .map(|(scheme, id)| Id::new(scheme, id))
+    let flag = |is_set: bool, scheme| is_set.then(|| (scheme, String::new()));
+    let identities = [
+        lineage,
+        keeper,
+        flag(mark.accepts_renewals, RENEWALS_SCHEME),
+        ancestors,
+        flag(mark.accepts_claims, CLAIMS_SCHEME),
+        flag(mark.accepts_ranges, RANGES_SCHEME),
+        flag(mark.pings_often, PINGS_SCHEME),
+        flag(mark.has_resume_info, RESUME_INFO_SCHEME),
+        mark.witness_of.map(|epoch| (WITNESS_SCHEME, epoch.0.to_string())),
+        flag(mark.has_no_alternative, NO_ALTERNATIVE_SCHEME),
+    ];
+    identities.into_iter().flatten().map(|(scheme, id)| Id::new(scheme, id))
+}
+
+/// Decodes what follows the fields of a reply about a session that older servers read.
+pub(super) fn resume_info(reader: &mut Reader) -> Option<ResumeInfo> {
+    let last_write = Zxid(reader.i64("last write").ok()?);
+    Some(ResumeInfo { last_write, has_all_moves: reader.bool("all moves").ok()? })
+}
+
+/// Appends the information on a resumed session, if there is any.
+pub(super) fn put_resume_info(writer: &mut Writer, info: Option<ResumeInfo>) {
+    if let Some(info) = info {
+        writer.i64(info.last_write.0).bool(info.has_all_moves);
+    }
 }
 
 /// The memory limit that a learner reports in a PING, in bytes.

@@ -87,6 +87,24 @@ pub struct QuorateExtension {
     /// In LEADERINFO: whether the sender counts an ACK for all earlier txns. In FOLLOWERINFO: whether it accepts
     /// [`Packet::CommitRange`].
     pub accepts_ranges: bool,
+    /// In LEADERINFO: whether the sender pings at least every [`PING_INTERVAL_MAX`](crate::PING_INTERVAL_MAX).
+    pub pings_often: bool,
+    /// In LEADERINFO: whether the replies about sessions have a [`ResumeInfo`], and the leader sends
+    /// [`Packet::MoveUnrecorded`].
+    pub has_resume_info: bool,
+    /// In FOLLOWERINFO: the epoch of which the sender still has every move of a session that it has received.
+    pub witness_of: Option<Epoch>,
+    /// In a guest's OBSERVERINFO: whether it has tried all other voters, and could reach none.
+    pub has_no_alternative: bool,
+}
+
+/// What a leader knows about a session that it gives to a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResumeInfo {
+    /// The session's last write of this epoch; 0 for none.
+    pub last_write: Zxid,
+    /// Whether the history has every move of the previous epoch after which a client has read.
+    pub has_all_moves: bool,
 }
 
 /// Orders the connections that have held one session. The default is that of the connection that opened it.
@@ -100,8 +118,13 @@ pub struct Ticket {
 /// A connection's request for a session that exists already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// A client has presented the session on a new connection, which has negotiated this timeout.
-    Resume { timeout_ms: i32 },
+    /// A client has presented the session on a new connection.
+    Resume {
+        /// The timeout that the connection has negotiated.
+        timeout_ms: i32,
+        /// Whether its server holds back its reads until a quorum has confirmed the leader.
+        holds_reads: bool,
+    },
     /// A server has kept the connection with this ticket through a pause.
     Kept(Ticket),
 }
@@ -234,11 +257,22 @@ pub enum Packet {
         session: SessionId,
         /// Whether it is alive. If so, it belongs to the learner from now on.
         valid: bool,
+        /// `None` if it is not, and from a server before 0.5.
+        info: Option<ResumeInfo>,
     },
     /// A learner requests a session for a connection. It replaces REVALIDATE between servers that accept claims.
     Claim(SessionId, Claim),
     /// The reply to the oldest claim: the connection's ticket from now on, or `None` if it does not get the session.
-    Claimed(SessionId, Option<Ticket>),
+    /// Servers before 0.5 add no information.
+    Claimed(SessionId, Option<Ticket>, Option<ResumeInfo>),
+    /// The leader has given a session to another connection, and a quorum may not get a record of that. Only between
+    /// Quorate servers; releases before 0.5 skip it.
+    MoveUnrecorded,
+    /// The sender does not serve yet, since a new epoch is being established. Likewise.
+    NewEpoch {
+        /// Whether the new leader has heard from a quorum within the last second.
+        has_quorum: bool,
+    },
     /// The sender's last packet: a forwarded request will never get a txn if the learner's next synchronization lacks it.
     /// Only between Quorate servers; releases before 0.4 skip it.
     Dismiss,
@@ -248,7 +282,8 @@ pub enum Packet {
     Renew,
     /// The oldest pending renewal of this learner is complete.
     Renewed {
-        /// The sessions whose end is proposed but not committed, in ascending order.
+        /// The sessions that it does not cover, in ascending order: their end is proposed but not committed, or the record
+        /// of their move is deferred.
         closing: Vec<SessionId>,
     },
     /// Transfers leadership without an election. Only between Quorate servers: the receiver becomes leader, or follows

@@ -94,7 +94,7 @@ fn captured_packets_round_trip() {
         ("00000005 0000000100000002 ffffffff ffffffff", Packet::Ping(zxid(0x1_0000_0002))),
         (
             "00000006 ffffffffffffffff 00000009 01000020b48a0000 01 ffffffff",
-            Packet::Revalidated { session, valid: true },
+            Packet::Revalidated { session, valid: true, info: None },
         ),
         ("00000007 0000000000000000 ffffffff ffffffff", Packet::Sync),
     ];
@@ -216,6 +216,10 @@ fn a_mark() -> impl Strategy<Value = Option<Box<QuorateExtension>>> {
             accepts_renewals: keeper_flags.is_some(),
             accepts_claims: keeper_flags.is_some(),
             accepts_ranges: lineage.is_some(),
+            pings_often: lineage.is_none(),
+            has_resume_info: keeper_flags.is_none(),
+            witness_of: keeper_flags.map(|flags| Epoch(flags.into())),
+            has_no_alternative: sessions.is_some(),
         }
     });
     proptest::option::of(mark.prop_map(Box::new))
@@ -346,13 +350,27 @@ fn older_leaders_ignore_learner_extensions() {
 }
 
 #[test]
-fn claims_and_dismissal_survive_a_round_trip() {
+fn packets_of_a_pause_survive_a_round_trip() {
     let (session, ticket) = (SessionId(-7), Ticket { epoch: Epoch(3), number: 9 });
-    let claims = [Claim::Resume { timeout_ms: 4_000 }, Claim::Kept(ticket), Claim::Kept(Ticket::default())];
-    let replies = [Packet::Claimed(session, Some(ticket)), Packet::Claimed(session, None), Packet::Dismiss];
-    for (side, packets) in
-        [(Side::Leader, claims.map(|it| Packet::Claim(session, it))), (Side::Learner, replies)]
-    {
+    let claims = [
+        Claim::Resume { timeout_ms: 4_000, holds_reads: true },
+        Claim::Kept(ticket),
+        Claim::Kept(Ticket::default()),
+    ];
+    let info = Some(crate::ResumeInfo { last_write: Zxid(7), has_all_moves: true });
+    let replies = [
+        Packet::Claimed(session, Some(ticket), info),
+        Packet::Claimed(session, Some(ticket), None),
+        Packet::Claimed(session, None, None),
+        Packet::Revalidated { session, valid: true, info },
+        Packet::Dismiss,
+        Packet::MoveUnrecorded,
+        Packet::NewEpoch { has_quorum: true },
+    ];
+    for (side, packets) in [
+        (Side::Leader, claims.map(|it| Packet::Claim(session, it)).to_vec()),
+        (Side::Learner, replies.to_vec()),
+    ] {
         for packet in packets {
             let mut bytes = BytesMut::new();
             encode(&packet, &mut bytes);

@@ -21,6 +21,8 @@ const FAILURES_MIN: u32 = 3;
 const PAUSE_MS: Millis = Millis(1_000);
 /// How long a failure counts: longer than the pause and the longest interval for resending a vote.
 const RECENT_MS: Millis = Millis(5_000);
+/// How long a sign of a new epoch counts. A new leader and its learners exchange two in this time.
+pub(crate) const NEW_EPOCH_SIGN_MS: Millis = Millis(1_000);
 
 /// The links to one leader that have ended before LEADERINFO, without a success in between.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +44,10 @@ pub(crate) struct LeaderSearch {
     hint: Option<(Vote, Millis)>,
     failed_handshakes: Option<FailedHandshakes>,
     masters: MasterSearch,
+    /// The last sign that a quorum is establishing a new epoch.
+    new_epoch_seen_at: Option<Millis>,
+    /// The epoch of which this server has every move of a session that it has received: see `leader::moves`.
+    pub(crate) witness_of: Option<Epoch>,
 }
 
 impl LeaderSearch {
@@ -53,6 +59,8 @@ impl LeaderSearch {
             hint: None,
             failed_handshakes: None,
             masters: MasterSearch::default(),
+            new_epoch_seen_at: None,
+            witness_of: None,
         }
     }
 
@@ -73,13 +81,22 @@ impl LeaderSearch {
     }
 
     /// Records a leader that its predecessor has chosen, without an election.
-    pub(crate) fn on_designated(&mut self, vote: Vote) {
+    pub(crate) fn on_designated(&mut self, now: Millis, vote: Vote) {
+        self.on_new_epoch_seen(now);
         (self.round, self.vote) = (self.round.max(vote.round), vote);
     }
 
     /// Names the established epoch in the vote, since servers that join later compare those of leader and followers.
     pub(crate) fn on_established(&mut self, leader: ServerId, epoch: Epoch) {
         self.vote = Vote { leader, epoch: raw_epoch(epoch), ..self.vote };
+    }
+
+    pub(crate) fn on_new_epoch_seen(&mut self, now: Millis) {
+        self.new_epoch_seen_at = Some(now);
+    }
+
+    pub(crate) fn sees_new_epoch(&self, now: Millis) -> bool {
+        self.new_epoch_seen_at.is_some_and(|at| now.since(at) < NEW_EPOCH_SIGN_MS)
     }
 
     pub(crate) fn on_leader_lost(&mut self, now: Millis, leader: ServerId) {
@@ -94,6 +111,7 @@ impl LeaderSearch {
     /// Makes the next rounds begin with `vote`, which is for this server's successor.
     pub(crate) fn set_hint(&mut self, now: Millis, vote: Vote) {
         self.hint = Some((vote, now + HINT_MS));
+        self.on_new_epoch_seen(now);
     }
 
     pub(crate) fn hint(&self, now: Millis) -> Option<Vote> {

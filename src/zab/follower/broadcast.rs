@@ -115,8 +115,11 @@ impl Follower {
             return None;
         };
         let delivered = ctx.log_tail.delivered();
-        *serving |= *is_in_sync && delivered >= *serve_from && !Standby::is_ahead_of_quorum(ctx);
-        let is_serving = *serving;
+        if !*serving && *is_in_sync && delivered >= *serve_from && !Standby::is_ahead_of_quorum(ctx) {
+            *serving = true;
+            self.on_serving(ctx);
+        }
+        let is_serving = self.is_serving();
 
         // A proposed membership takes effect once its txn is delivered, whether by COMMIT or by COMMITANDACTIVATE. One
         // with counter 0 has no txn, and is activated with the epoch.
@@ -150,6 +153,25 @@ impl Follower {
             });
         }
         None
+    }
+
+    /// Acknowledges the proposals that are durable. Once an ACK has left, no crash may remove the txn from this log.
+    pub(super) fn acknowledge(&mut self, ctx: &mut ZabContext) {
+        let durable = ctx.log_tail.durable();
+        let (Some(link), FollowerPhase::Broadcast { .. }) = (self.link, &self.phase) else { return };
+        // An observer master sends only committed txns, and expects no acknowledgement.
+        if durable > self.acked && self.observer_master.is_none() {
+            let logged = ctx.log_tail.after(self.acked).take_while(|proposal| proposal.zxid <= durable);
+            let acks = logged.map(|proposal| proposal.zxid);
+
+            // Apache ZooKeeper counts an ACK only for the txn that it names.
+            let acks = match self.accepted.ranges {
+                true => acks.last().into_iter().map(Packet::Ack).collect(),
+                false => acks.map(Packet::Ack).collect(),
+            };
+            self.acked = durable;
+            ctx.effects.send_all(vec![link], acks);
+        }
     }
 
     /// Reports that the requests on this link will get no further txns.

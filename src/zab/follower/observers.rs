@@ -19,6 +19,7 @@ use tracing::{info, warn};
 
 use super::Follower;
 use super::inform::{FeedTrigger, GuestBatch};
+use super::new_epoch::pass_on_new_epoch;
 use crate::codec::packet::{FORWARDED_OPS, Packet, SYNC_OP, WriteRoom};
 use crate::context::ZabContext;
 use crate::effects::{SendOrder, ZabEvent};
@@ -211,6 +212,7 @@ impl Follower {
                 self.send_leader_info(ctx, link, packet);
             }
             (packet @ Packet::LearnerInfo { .. }, ObserverStage::Connected(greeting @ None)) => {
+                pass_on_new_epoch(ctx, link, &packet);
                 *greeting = Some(Box::new(packet));
             }
             (_, ObserverStage::Connected(_)) => self.drop_observer(ctx, link, "it did not introduce itself"),
@@ -280,13 +282,16 @@ impl Follower {
                     ctx.effects.send(link, packet, SendOrder::InOrder);
                 }
             }
-            (Some(Requester::Local(LocalRequester::Client)), Packet::Revalidated { session, valid }) => {
+            (
+                Some(Requester::Local(LocalRequester::Client)),
+                Packet::Revalidated { session, valid, info },
+            ) => {
                 ctx.deliver(); // the txn that opened the session may have arrived in this step
-                ctx.effects.emit(ZabEvent::SessionRevalidated(session, valid));
+                ctx.effects.emit(ZabEvent::SessionRevalidated(session, valid, info));
             }
-            (Some(Requester::Local(LocalRequester::Client)), Packet::Claimed(session, ticket)) => {
+            (Some(Requester::Local(LocalRequester::Client)), Packet::Claimed(session, ticket, info)) => {
                 ctx.deliver();
-                ctx.effects.emit(ZabEvent::SessionClaimed(session, ticket));
+                ctx.effects.emit(ZabEvent::SessionClaimed(session, ticket, info));
             }
             (Some(Requester::Local(requester)), _) => {
                 ctx.complete_sync(ctx.log_tail.committed(), requester.to_event())
@@ -305,10 +310,10 @@ impl Follower {
             return;
         }
 
-        // Observers are pinged four times per tick, like the Quorate learners of a leader.
+        // Observers are pinged like the Quorate learners of a leader.
         let (now, tick) = (ctx.now(), ctx.settings.tick);
         let (sync_limit, init_limit) = (ctx.sync_limit(), ctx.init_limit());
-        let is_pinged = now.since(self.observers.pinged) >= Millis(tick.0 / 4);
+        let is_pinged = now.since(self.observers.pinged) >= ctx.settings.ping_interval();
         if is_pinged {
             self.observers.pinged = now;
         }
@@ -330,16 +335,12 @@ impl Follower {
                         self.send_leader_info(ctx, link, *packet);
                         continue;
                     }
-
-                    // This server is still not in sync after a tick, so the observer is better off with another one.
-                    if let Some(Packet::LearnerInfo { id: Some(id), .. }) = greeting.as_deref()
-                        && ctx.idle_time(observer.last_received) > tick
-                    {
-                        if let Some(suppressed) = ctx.rejections.record(ctx.now()) {
-                            info!(observer = %id, suppressed, "refusing an observer: this server is not in sync itself");
+                    if let Some(greeting) = greeting.as_deref() {
+                        if ctx.idle_time(observer.last_received) > tick {
+                            self.refuse_waiting_observer(ctx, link);
+                        } else if is_pinged {
+                            pass_on_new_epoch(ctx, link, greeting);
                         }
-                        ctx.drop_link(link);
-                        self.forget_observer(ctx, link);
                         continue;
                     }
                     (tick, "it did not introduce itself")
@@ -378,6 +379,19 @@ impl Follower {
                 ctx.effects.send(link, Packet::Ping(committed), SendOrder::InOrder);
             }
         }
+    }
+
+    /// Closes the link of an observer that has waited a tick for this server to get in sync. It is better off with another one.
+    fn refuse_waiting_observer(&mut self, ctx: &mut ZabContext, link: LinkId) {
+        if let Some(Observer { stage: ObserverStage::Connected(Some(greeting)), .. }) =
+            self.observers.links.get(&link)
+            && let Packet::LearnerInfo { id: Some(id), .. } = **greeting
+            && let Some(suppressed) = ctx.rejections.record(ctx.now())
+        {
+            info!(observer = %id, suppressed, "refusing an observer: this server is not in sync itself");
+        }
+        ctx.drop_link(link);
+        self.forget_observer(ctx, link);
     }
 
     /// Passes the leader's room on to the observers that lack it.

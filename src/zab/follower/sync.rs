@@ -13,7 +13,7 @@ use tracing::{info, warn};
 
 use super::fuzzy_snapshot::FuzzySnapshot;
 use super::{AcceptedPackets, Follower, FollowerPhase, SyncProgress, log};
-use crate::codec::packet::Packet;
+use crate::codec::packet::{Packet, QuorateExtension};
 use crate::context::ZabContext;
 use crate::disk::LeaderEpoch;
 use crate::effects::{SendOrder, ZabEvent};
@@ -60,20 +60,8 @@ impl Follower {
         }
 
         ctx.search.on_handshake_succeeded();
-        self.quorate = mark.is_some();
-        if let Some(mark) = mark.as_ref().filter(|_| ctx.standby.is_none()) {
-            self.accepted = AcceptedPackets {
-                renewals: mark.accepts_renewals,
-                claims: mark.accepts_claims,
-                ranges: mark.accepts_ranges,
-            };
-        }
         self.epoch = epoch;
-
-        // A leader of release 0.2 names no ancestors.
-        self.lineage = mark.as_ref().and_then(|mark| mark.lineage);
-        let named = mark.map(|mark| mark.ancestors).filter(|it| self.lineage.is_some() && !it.is_empty());
-        self.ancestors = named.unwrap_or_else(|| ctx.ancestors_of(self.lineage));
+        self.adopt_extension(ctx, mark);
 
         // The server at this address may not be the one that was elected. A standby has its own checks of its source.
         let is_stranger =
@@ -111,6 +99,32 @@ impl Follower {
         None
     }
 
+    /// Records what the extension of LEADERINFO says about the leader.
+    fn adopt_extension(&mut self, ctx: &ZabContext, mark: Option<Box<QuorateExtension>>) {
+        self.quorate = mark.is_some();
+        if let Some(mark) = mark.as_ref().filter(|_| ctx.standby.is_none()) {
+            self.accepted = AcceptedPackets {
+                renewals: mark.accepts_renewals,
+                claims: mark.accepts_claims,
+                ranges: mark.accepts_ranges,
+                resume_info: mark.has_resume_info,
+            };
+        }
+        self.are_moves_recorded = self.accepted.resume_info;
+
+        // A Quorate leader pings more often, so its silence is noticed earlier.
+        if let Some(mark) = &mark {
+            let settings = &ctx.settings;
+            self.silence_max =
+                if mark.pings_often { settings.short_silence_max } else { settings.leader_silence_max };
+        }
+
+        // A leader of release 0.2 names no ancestors.
+        self.lineage = mark.as_ref().and_then(|mark| mark.lineage);
+        let named = mark.map(|mark| mark.ancestors).filter(|it| self.lineage.is_some() && !it.is_empty());
+        self.ancestors = named.unwrap_or_else(|| ctx.ancestors_of(self.lineage));
+    }
+
     /// Leaves a leader that this server cannot follow now, and looks for one again after a pause.
     fn retry_later(&mut self, ctx: &mut ZabContext, reason: &str) -> ZabRole {
         if self.observer_master.is_some() {
@@ -143,6 +157,9 @@ impl Follower {
         if let Some(next) = Standby::check_source(ctx, self.lineage, &packet) {
             return Some(next);
         }
+
+        // The synchronization may remove the records of moves.
+        ctx.search.witness_of.take_if(|_| !matches!(packet, Packet::Ping(_)));
 
         match packet {
             // A disk that is not complete may lack txns or have damaged files, so nothing is appended to it.

@@ -32,6 +32,8 @@ pub(crate) struct MasterSearch {
     since: Option<Millis>,
     /// Observer masters that failed this server. Others are tried first.
     failed: BTreeSet<ServerId>,
+    /// Those that did not reply to their last attempt.
+    unreachable: BTreeSet<ServerId>,
     /// When the last one was lost, if this server's clients can wait for the next.
     lost_at: Option<Millis>,
 }
@@ -40,6 +42,21 @@ impl MasterSearch {
     pub(crate) fn is_urgent(&self, now: Millis) -> bool {
         self.lost_at.is_some_and(|at| now.since(at) < URGENT_MS)
     }
+
+    /// Goes on hurrying, since the clients wait for a new epoch.
+    pub(super) fn prolong_urgency(&mut self, now: Millis) {
+        if self.is_urgent(now) {
+            self.lost_at = Some(now);
+        }
+    }
+}
+
+/// Records that `source` is reachable, and returns whether this is a guest that can reach no other voter.
+pub(super) fn on_source_reached(ctx: &mut ZabContext, source: ServerId) -> bool {
+    let is_guest = ctx.standing() == Standing::Guest;
+    let unreachable = &mut ctx.search.masters().unreachable;
+    unreachable.remove(&source);
+    is_guest && ctx.membership.current().voters().all(|it| it.id == source || unreachable.contains(&it.id))
 }
 
 /// The observer master to sync from, and the leader. Guests and standbys do not know the leader, and use their source
@@ -86,6 +103,10 @@ impl Follower {
     /// The server at the other end of the link.
     pub(super) fn source(&self) -> ServerId {
         self.observer_master.unwrap_or(self.leader)
+    }
+
+    pub(super) fn on_source_unreachable(&self, ctx: &mut ZabContext) {
+        ctx.search.masters().unreachable.extend(self.observer_master);
     }
 
     /// Leaves an observer master. If it never served this server, the next one is tried; otherwise a member first

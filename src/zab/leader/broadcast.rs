@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Leader, LeaderPhase, LearnerStage};
-use crate::codec::packet::{FORWARDED_OPS, ForwardedRequest, Packet, Proposal, SYNC_OP};
+use crate::codec::packet::{FORWARDED_OPS, ForwardedRequest, Proposal, SYNC_OP};
 use crate::context::ZabContext;
-use crate::effects::{SendOrder, ZabEvent};
+use crate::effects::ZabEvent;
 use crate::machine::ZabRole;
 use crate::membership::membership_of;
 use crate::replication::learner_feed::{FeedPosition, LearnerType, feed, last_to_send};
@@ -98,6 +98,8 @@ impl Leader {
         ctx.deliver();
         self.complete_own_syncs(ctx);
         self.complete_renewals(ctx);
+        self.send_confirmed_replies(ctx);
+        self.check_awaited_voters(ctx);
 
         self.serve_if_delivered(ctx).or_else(|| self.continue_transfer(ctx))
     }
@@ -217,13 +219,6 @@ impl Leader {
         self.on_confirmation(ctx);
         self.on_catch_up_ack(ctx, link);
         None
-    }
-
-    /// Sends the replica's reply about a session, unless the learner has left meanwhile.
-    pub(crate) fn reply(&self, ctx: &mut ZabContext, link: LinkId, packet: Packet) {
-        if self.learners.get(&link).is_some_and(super::learner::LearnerHandler::has_up_to_date) {
-            ctx.effects.send(link, packet, SendOrder::InOrder);
-        }
     }
 }
 

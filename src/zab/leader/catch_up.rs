@@ -11,6 +11,7 @@
 
 use tracing::info;
 
+use super::LeaderPhase;
 use super::learner::{CatchUpState, LearnerHandler};
 use super::{Leader, LearnerStage};
 use crate::codec::packet::{Packet, Proposal};
@@ -149,6 +150,18 @@ impl Leader {
     /// Keeps the txns in memory that joining learners still need.
     pub(super) fn pin(&self, ctx: &mut ZabContext) {
         ctx.log_tail.pin(self.learners.values().filter_map(LearnerHandler::pinned_after).min());
+    }
+
+    pub(crate) fn awaits_voter(&self) -> bool {
+        self.awaits_voter
+    }
+
+    /// Stops waiting for voters once all are in sync, or the lease of a missing one has ended.
+    pub(super) fn check_awaited_voters(&mut self, ctx: &ZabContext) {
+        if self.awaits_voter && self.phase == LeaderPhase::Broadcast {
+            self.awaits_voter = ctx.now().since(self.since) < ctx.sync_limit()
+                && !ctx.membership.voters().is_subset(&self.in_sync_voters(ctx));
+        }
     }
 
     pub(crate) fn txn_demand(&self, ctx: &ZabContext) -> TxnDemand {

@@ -19,6 +19,9 @@ use crate::membership::Reconfig;
 use crate::replication::learner_feed::LearnerType;
 use quorate_base::{EnsembleConfig, Epoch, LinkId, ServerId, Zxid};
 
+/// Maximum number of guests that a leader serves because they reach no follower. Each costs it as much as a follower.
+const STRANDED_GUESTS_MAX: usize = 8;
+
 impl Leader {
     /// Processes FOLLOWERINFO or OBSERVERINFO: checks and identifies a learner. During the discovery, the new epoch
     /// must be above the one that the learner has accepted.
@@ -86,6 +89,7 @@ impl Leader {
         learner.kind = if observer { LearnerType::Observer } else { LearnerType::Follower };
         learner.dialect = Dialect::of(mark.as_deref());
         learner.is_guest = is_guest;
+        learner.witness_of = mark.and_then(|mark| mark.witness_of);
         learner.stage = LearnerStage::Identified;
         self.on_identified(ctx, link, id, accepted)
     }
@@ -166,7 +170,7 @@ impl Leader {
             return true;
         }
 
-        let is_full = !self.can_start_guest_sync(ctx);
+        let is_full = !self.can_start_guest_sync(ctx, greeting);
         if is_full {
             // The guest tries another member.
             ctx.drop_link(link);
@@ -185,16 +189,20 @@ impl Leader {
         }
     }
 
-    /// Whether the leader synchronizes one more guest: only if no follower can do that. A leader without a quorum may
-    /// have been replaced, and would keep the guest from its successor.
-    fn can_start_guest_sync(&self, ctx: &ZabContext) -> bool {
+    /// Whether the leader synchronizes one more guest: only if no follower can do that, or the guest reaches none. A leader
+    /// without a quorum may have been replaced, and would keep the guest from its successor.
+    fn can_start_guest_sync(&self, ctx: &ZabContext, greeting: &Packet) -> bool {
+        let is_stranded =
+            matches!(greeting, Packet::LearnerInfo { mark: Some(mark), .. } if mark.has_no_alternative);
+        let guest_count = self.learners.values().filter(|learner| learner.is_guest).count();
         let is_synchronizing = |learner: &LearnerHandler| {
             learner.is_in_sync() && learner.is_quorate() && ctx.membership.is_voter(learner.id)
         };
         let joining = self.learners.values().filter(|learner| learner.is_guest && !learner.is_in_sync());
         self.phase == LeaderPhase::Broadcast
             && ctx.membership.is_quorum(&self.connected(ctx))
-            && !self.learners.values().any(is_synchronizing)
+            && (is_stranded && guest_count < STRANDED_GUESTS_MAX
+                || !self.learners.values().any(is_synchronizing))
             && ctx.guests.may_sync(ctx.now(), joining.count())
     }
 
@@ -237,10 +245,17 @@ impl Leader {
                 accepts_renewals: true,
                 accepts_claims: true,
                 accepts_ranges: true,
+                pings_often: true,
+                has_resume_info: true,
                 ..mark
             })
         });
+        let has_unrecorded_move =
+            mark.is_some() && ctx.status().is_serving() && ctx.search.witness_of.is_none();
         ctx.effects.send(link, Packet::LeaderInfo { epoch: self.epoch, mark }, SendOrder::AfterSync);
+        if has_unrecorded_move {
+            ctx.effects.send(link, Packet::MoveUnrecorded, SendOrder::InOrder);
+        }
     }
 
     /// Processes ACKEPOCH: the learner has accepted the epoch, and reports its history.
@@ -342,6 +357,11 @@ impl Leader {
 
     /// Adopts the epoch after a quorum has accepted it, and starts to synchronize the learners.
     fn on_epoch_accepted(&mut self, ctx: &mut ZabContext) {
+        let voters = self.learners.values().map(|learner| (learner.id, learner.witness_of));
+        let witnesses = voters.chain([(ctx.id(), ctx.search.witness_of)]);
+        let witnesses = witnesses.filter(|(_, epoch)| *epoch == Some(Epoch(self.epoch.0 - 1)));
+        self.quorum.count_witnesses(&ctx.membership, witnesses.map(|(id, _)| id).collect());
+
         let zxid = Zxid::new(self.epoch, 0);
         let current = ctx.membership.current();
         if current.version == Zxid::ZERO && ctx.membership.proposed().is_none() {

@@ -30,6 +30,8 @@ pub(super) struct EpochQuorum {
     promised: BTreeSet<ServerId>,
     promised_max: Epoch,
     epoch_acks: BTreeSet<ServerId>,
+    /// Whether the witnesses of the previous epoch among them are a quorum.
+    has_witnesses: bool,
     new_leader_acks: BTreeSet<ServerId>,
     /// Voters that have more txns than the leader, and so cannot follow it.
     ahead_of_leader: BTreeSet<ServerId>,
@@ -49,6 +51,7 @@ impl EpochQuorum {
             promised: BTreeSet::from([leader]),
             promised_max: accepted,
             epoch_acks: BTreeSet::new(),
+            has_witnesses: false,
             new_leader_acks: BTreeSet::new(),
             ahead_of_leader: BTreeSet::new(),
             voter_summaries: BTreeMap::new(),
@@ -102,6 +105,16 @@ impl EpochQuorum {
     /// Whether a quorum has accepted the new epoch.
     pub(super) fn has_accepted(&self, membership: &Membership) -> bool {
         self.epoch_acks.contains(&self.leader) && membership.is_quorum(&self.epoch_acks)
+    }
+
+    /// Counts the voters among `candidates` whose histories this one is known to include. Later learners do not count,
+    /// since their synchronization may remove txns.
+    pub(super) fn count_witnesses(&mut self, membership: &Membership, candidates: BTreeSet<ServerId>) {
+        self.has_witnesses = membership.is_quorum(&(&candidates & &self.epoch_acks));
+    }
+
+    pub(super) fn has_witnesses(&self) -> bool {
+        self.has_witnesses
     }
 
     pub(super) fn is_ahead(&self, id: ServerId) -> bool {

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use super::confirmations::PingCounter;
 use super::syncs::PendingSync;
 use crate::WriteRoom;
-use crate::codec::packet::QuorateExtension;
+use crate::codec::packet::{Packet, QuorateExtension};
 use crate::inspect::LearnerProgress;
 use crate::replication::learner_feed::LearnerType;
 use crate::resources::Resources;
@@ -106,6 +106,7 @@ pub(super) struct LearnerHandler {
     pub(super) kind: LearnerType,
     pub(super) dialect: Dialect,
     pub(super) is_guest: bool,
+    pub(super) witness_of: Option<Epoch>,
     pub(super) stage: LearnerStage,
     pub(super) connected: Millis,
     pub(super) last_received: Millis,
@@ -121,6 +122,8 @@ pub(super) struct LearnerHandler {
     pub(super) is_log_pinned: bool,
     /// The syncs that it has forwarded, oldest first.
     pub(super) syncs: VecDeque<PendingSync>,
+    /// The replies about its sessions that wait, oldest first, each with the confirmation round that it needs.
+    pub(super) session_replies: VecDeque<(u64, Packet)>,
     pub(super) unacked: OldestPending,
     pub(super) pings: PingCounter,
 }
@@ -132,6 +135,7 @@ impl LearnerHandler {
             kind: LearnerType::Follower,
             dialect: Dialect::Apache,
             is_guest: false,
+            witness_of: None,
             stage: LearnerStage::Connected,
             connected: now,
             last_received: now,
@@ -142,6 +146,7 @@ impl LearnerHandler {
             acked: Zxid::ZERO,
             is_log_pinned: true,
             syncs: VecDeque::new(),
+            session_replies: VecDeque::new(),
             unacked: OldestPending::default(),
             pings: PingCounter::default(),
         }

@@ -1,10 +1,13 @@
 //! A leader's pings: signs of life for its learners, whose replies confirm it.
 
-use super::Leader;
+use std::collections::BTreeSet;
+
+use super::{Leader, LeaderPhase};
 use crate::codec::packet::Packet;
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
-use quorate_base::{LinkId, Zxid};
+use crate::election::search::NEW_EPOCH_SIGN_MS;
+use quorate_base::{LinkId, ServerId, Zxid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PingTargets {
@@ -21,6 +24,26 @@ impl Leader {
         });
         for link in due.map(|(link, _)| *link).collect::<Vec<_>>() {
             self.ping_one(ctx, link);
+        }
+    }
+
+    /// Tells the Quorate learners that the epoch is on its way. Its syncs may take longer than they would wait otherwise;
+    /// if one hangs, this leader steps down by itself.
+    pub(super) fn announce_epoch(&self, ctx: &mut ZabContext) {
+        if self.phase == LeaderPhase::Discovery || ctx.status().is_serving() {
+            return;
+        }
+        let identified = self.learners.iter().filter(|(_, learner)| learner.is_identified());
+        let heard =
+            identified.clone().filter(|(_, it)| ctx.now().since(it.last_received) < NEW_EPOCH_SIGN_MS);
+        let heard: BTreeSet<ServerId> = heard.map(|(_, learner)| learner.id).chain([ctx.id()]).collect();
+        let has_quorum = ctx.membership.is_quorum(&heard);
+
+        if has_quorum {
+            ctx.search.on_new_epoch_seen(ctx.clock.now());
+        }
+        for (link, _) in identified.filter(|(_, learner)| learner.is_quorate()) {
+            ctx.effects.send(*link, Packet::NewEpoch { has_quorum }, SendOrder::Unordered);
         }
     }
 

@@ -27,12 +27,13 @@ impl LeaderTimers {
         }
     }
 
-    /// Returns the learners to ping now. All get two pings per tick, as from Apache ZooKeeper, and Quorate learners four.
-    pub(super) fn poll_pings(&mut self, now: Millis, tick: Millis) -> Option<PingTargets> {
+    /// Returns the learners to ping now. All get two pings per tick, as from Apache ZooKeeper, and Quorate learners one
+    /// per `interval`.
+    pub(super) fn poll_pings(&mut self, now: Millis, tick: Millis, interval: Millis) -> Option<PingTargets> {
         if now.since(self.pinged) >= Millis(tick.0 / 2) {
             (self.pinged, self.pinged_quorate) = (now, now);
             Some(PingTargets::All)
-        } else if now.since(self.pinged_quorate) >= Millis(tick.0 / 4) {
+        } else if now.since(self.pinged_quorate) >= interval {
             self.pinged_quorate = now;
             Some(PingTargets::Quorate)
         } else {
@@ -75,7 +76,8 @@ mod tests {
     fn quorate_learners_get_twice_as_many_pings() {
         use PingTargets::{All, Quorate};
         let mut timers = LeaderTimers::new(Millis(0));
-        let due = (1..=2_000).filter_map(|ms| Some((ms, timers.poll_pings(Millis(ms), Millis(2_000))?)));
+        let due = (1..=2_000)
+            .filter_map(|ms| Some((ms, timers.poll_pings(Millis(ms), Millis(2_000), Millis(500))?)));
         assert_eq!(due.collect::<Vec<_>>(), [(500, Quorate), (1_000, All), (1_500, Quorate), (2_000, All)]);
     }
 }

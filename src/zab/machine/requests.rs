@@ -2,7 +2,7 @@
 //! Each request goes to the current role.
 
 use super::{Zab, ZabRole};
-use crate::codec::packet::{Packet, Proposal, Ticket};
+use crate::codec::packet::Proposal;
 use crate::effects::ZabEvent;
 use crate::election::Looking;
 use crate::follower::Follower;
@@ -98,18 +98,15 @@ impl Zab {
         }
     }
 
-    /// Leader: sends the reply to `ZabEvent::RevalidateSession`.
-    pub fn revalidated(&mut self, link: LinkId, session: SessionId, valid: bool) {
-        if let ZabRole::Leading(leader) = &mut self.role {
-            leader.reply(&mut self.ctx, link, Packet::Revalidated { session, valid });
-        }
+    /// Leader: whether it has just been elected, and a voter that may still have clients has not joined it yet.
+    #[inline]
+    pub fn awaits_voter(&self) -> bool {
+        matches!(&self.role, ZabRole::Leading(leader) if leader.awaits_voter())
     }
 
-    /// Leader: sends the reply to `ZabEvent::ClaimSession`.
-    pub fn claimed(&mut self, link: LinkId, session: SessionId, ticket: Option<Ticket>) {
-        if let ZabRole::Leading(leader) = &mut self.role {
-            leader.reply(&mut self.ctx, link, Packet::Claimed(session, ticket));
-        }
+    /// Whether this server has seen within the last second that a new epoch is being established.
+    pub fn sees_new_epoch(&self, now: Now) -> bool {
+        self.ctx.search.sees_new_epoch(now.mono)
     }
 
     /// Sets the size up to which txns beyond `Settings::commit_log_count` are kept in memory for learners, at most 16

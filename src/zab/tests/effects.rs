@@ -78,7 +78,8 @@ impl World {
             ZabEvent::LeaseRenewed(..) => {}
             ZabEvent::SyncCompleted => self.nodes.get_mut(&node).expect("a node").synced += 1,
             ZabEvent::RevalidateSession(link, _, session, _) => {
-                self.zab(node).revalidated(link, session, true)
+                let reply = Packet::Revalidated { session, valid: true, info: None };
+                self.zab(node).reply_on_session(link, reply, crate::ReplyTime::Now)
             }
             ZabEvent::ClaimSession(..)
             | ZabEvent::SessionClaimed(..)

@@ -80,7 +80,7 @@ fn renewal_behind_apache_waits_for_the_delivery_of_earlier_commits() {
         solo.hear(Packet::Proposal(proposal(zxid(counter))));
         solo.hear(Packet::Commit(zxid(counter)));
     }
-    solo.hear(Packet::Revalidated { session: SessionId::NONE, valid: false });
+    solo.hear(Packet::Revalidated { session: SessionId::NONE, valid: false, info: None });
     assert_eq!(solo.renewed, [], "the second txn is beyond the bound");
     solo.tell(Input::Synced(solo.zab.ctx.effects.written()));
     assert_eq!((solo.renewed, solo.revalidated), (vec![started], vec![]));

@@ -304,13 +304,13 @@ fn observer_requests_are_forwarded_and_replies_keep_their_order() {
     let asked = solo.sent.iter().zip(&solo.sent_on).filter(|(_, link)| **link == LINK).count();
     assert_eq!(asked, 4, "{:?}", solo.sent);
     for session in [ours, theirs] {
-        solo.hear(Packet::Revalidated { session, valid: true });
+        solo.hear(Packet::Revalidated { session, valid: true, info: None });
     }
     assert_eq!(solo.revalidated, vec![ours]);
     solo.hear(Packet::Sync);
     assert_eq!(
         (solo.synced, solo.informed()),
-        (1, vec![Packet::Revalidated { session: theirs, valid: true }])
+        (1, vec![Packet::Revalidated { session: theirs, valid: true, info: None }])
     );
     solo.hear(Packet::Sync);
     assert_eq!((solo.synced, solo.informed()), (1, vec![Packet::Sync]));

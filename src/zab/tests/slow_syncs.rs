@@ -43,7 +43,7 @@ impl SlowEnsemble {
             (node.busy_until, node.install_ms) = (NEVER, NEVER);
             let settings = &mut node.zab.as_mut().expect("it is up").ctx.settings;
             (settings.init_limit_ticks, settings.sync_limit_ticks) = (init_limit, sync_limit);
-            settings.leader_silence_max = Millis(TICK);
+            (settings.leader_silence_max, settings.short_silence_max) = (Millis(TICK), Millis(TICK));
         }
         let disks =
             world.nodes.keys().map(|node| (*node, SlowDisk { sync_ms, ..SlowDisk::default() })).collect();
@@ -155,6 +155,16 @@ fn election_with_slow_syncs_takes_one_epoch() {
         ensemble.write_twice();
         assert_eq!((ensemble.count("discovers"), ensemble.count("looks")), (1, 2), "{case:?}");
     }
+}
+
+#[test]
+fn learners_wait_for_a_leader_that_stores_its_epoch_for_longer_than_init_limit() {
+    let mut ensemble = SlowEnsemble::new((5, 2, 3 * TICK / 2));
+    ensemble.world.crash(ensemble.leader, Crash::Kill);
+    ensemble.run_until(World::may_propose);
+    let zxid = ensemble.world.propose().expect("there is a leader");
+    ensemble.run_until(|world| world.canon.last().is_some_and(|(last, _)| *last == zxid));
+    assert_eq!((ensemble.count("discovers"), ensemble.count("looks")), (1, 2));
 }
 
 #[test]

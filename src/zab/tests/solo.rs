@@ -133,7 +133,7 @@ impl Solo {
                 Effect::Event(ZabEvent::Deliver(due)) => {
                     self.delivered.extend(due.iter().map(|proposal| proposal.zxid));
                 }
-                Effect::Event(ZabEvent::SessionRevalidated(session, _)) => self.revalidated.push(session),
+                Effect::Event(ZabEvent::SessionRevalidated(session, ..)) => self.revalidated.push(session),
                 Effect::Event(ZabEvent::LearnerSync(link)) => {
                     self.zab.sync_learner(link);
                     self.zab.finish_step(now);

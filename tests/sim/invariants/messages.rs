@@ -179,6 +179,8 @@ impl Sender {
             | Packet::Ping(_)
             | Packet::Revalidated { .. }
             | Packet::Claimed(..)
+            | Packet::MoveUnrecorded
+            | Packet::NewEpoch { .. }
             | Packet::Dismiss
             | Packet::Room(_)
             | Packet::Sync

@@ -75,11 +75,14 @@ fn connections_watches_and_idle_locks_survive_a_pause() {
             let ended = world.disrupt(disruption);
             world.run_for_ms(3 * world.setup.session_timeout.0 / 1_000);
 
-            // Without a dismissal, the writes that were in flight are in doubt.
-            let is_orderly = !matches!(disruption, Disruption::Kill(_) | Disruption::Silence(_));
+            // Without a dismissal or a new epoch, the writes that were in flight stay in doubt.
+            let keeps_writers = !matches!(
+                disruption,
+                Disruption::Kill(Target::SourceOf(_)) | Disruption::Silence(Target::SourceOf(_))
+            );
             for slot in SERVERS.into_iter().filter(|slot| Some(*slot) != ended) {
                 world.assert_kept(&before, &[holder(slot), reader(slot)]);
-                if is_orderly {
+                if keeps_writers {
                     world.assert_kept(&before, &[writer(slot)]);
                     let done = world.successful_writes(writer(slot));
                     assert!(done == BURST_WRITES, "pause: {done} writes on {slot:?} have succeeded");
@@ -88,6 +91,36 @@ fn connections_watches_and_idle_locks_survive_a_pause() {
             }
         });
     }
+}
+
+#[test]
+fn frozen_leader_keeps_its_clients_without_a_snapshot() {
+    run_with_clients(Setup { commit_log_count: 5, ..setup(0) }, "frozen leader", 0, |world| {
+        let ([leader, follower, _], before, snapshots) =
+            (world.voters(), world.serials(), world.syncs.snapshots);
+        world.freeze(leader, Micros::of_ms(2_500));
+        world.run_for_ms(1_800);
+        world.begin_burst(writer(follower), 2_000);
+        world.run_for_ms(3_000);
+        assert!(world.syncs.snapshots == snapshots, "pause: a snapshot was sent");
+        world.assert_kept(&before, &clients_of(leader));
+    });
+}
+
+#[test]
+fn guest_that_reaches_only_the_leader_keeps_its_clients() {
+    run_with_clients(setup(0), "stranded guest", 0, |world| {
+        let ([leader, one, other], before) = (world.voters(), world.serials());
+        world.separate(&[GUEST], &[one, other]);
+        world.break_link(world.source_of(GUEST).0);
+        world.run_for_ms(3_000);
+        assert!(
+            world.is_serving(GUEST) && world.source_of(GUEST).1 == leader,
+            "pause: the leader refuses the guest"
+        );
+        world.assert_kept(&before, &clients_of(GUEST));
+        world.open_all();
+    });
 }
 
 #[test]

@@ -154,7 +154,7 @@ impl Replica {
     }
 
     /// Adds every reply that is ready to the client's replies of this step.
-    fn flush(&mut self, now: Now, conn: ConnId) {
+    pub(crate) fn flush(&mut self, now: Now, conn: ConnId) {
         let mut watcher = None;
         while let Some(next) = self.clients.take_ready(conn) {
             let NextRequest::Read { xid, identities, local } = next else { continue };

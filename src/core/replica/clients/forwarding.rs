@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use crate::proto::{Id, Op};
 use crate::replica::machine::{Replica, ReplyTo, in_ms};
+use crate::replica::resume::read_barriers::ReadBarriers;
 use crate::replica::roles::lead::PendingProposal;
 use crate::replica::roles::role::ServingRole;
 use crate::tree::TxnHeader;
@@ -43,8 +44,14 @@ impl ClientWrite {
 }
 
 /// Removes the write that has led to `txn`, and returns who waits for it.
-pub(crate) fn take_origin(forwarded: &mut VecDeque<ClientWrite>, txn: &TxnHeader) -> ReplyTo {
-    let write = forwarded.pop_front_if(|oldest| (oldest.session, oldest.xid) == (txn.session, txn.cxid));
+pub(crate) fn take_origin(
+    forwarded: &mut VecDeque<ClientWrite>,
+    txn: &TxnHeader,
+    barriers: &ReadBarriers,
+) -> ReplyTo {
+    let write = forwarded.pop_front_if(|oldest| {
+        (oldest.session, oldest.xid) == (txn.session, txn.cxid) && !barriers.precedes(txn, oldest.origin)
+    });
     write.map_or(ReplyTo::Nobody, |write| write.origin)
 }
 
@@ -56,6 +63,7 @@ impl Replica {
         }
         match &mut self.split_role(now) {
             (ServingRole::Learning(learning), ctx) => {
+                learning.resumes.on_write(write.session);
                 ctx.zab.forward(write.to_request());
                 learning.forwarded.push_back(write);
             }

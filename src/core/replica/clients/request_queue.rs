@@ -176,8 +176,12 @@ impl Clients {
     /// Takes the client's oldest request if it can be answered.
     pub fn take_ready(&mut self, conn: ConnId) -> Option<NextRequest> {
         let client = self.by_conn.get_mut(&conn)?;
+        let is_held = |state: &RequestState| {
+            self.barriers.holds(client.session)
+                && matches!(state, RequestState::Ready(local, _) if local.shows_tree())
+        };
         let PendingRequest { xid, pending_bytes, state, .. } =
-            client.pending.pop_front_if(|request| request.is_ready())?;
+            client.pending.pop_front_if(|request| request.is_ready() && !is_held(&request.state))?;
         client.replies.release(pending_bytes);
 
         match state {

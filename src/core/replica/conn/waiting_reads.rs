@@ -13,7 +13,7 @@ use super::{ConnectionCore, ConnectionPhase, OUTPUT_HIGH_WATERMARK, READS_PER_HO
 use crate::proto::reply_bytes::SHARED_BYTES_MIN;
 use crate::proto::response::{encode_reply, encode_reply_with};
 use crate::proto::{Id, ReplyHeader, Request, Response};
-use crate::replica::event::{AfterReply, ClientRequest, CloseMode, Event, RequestKind};
+use crate::replica::event::{AfterReply, ClientRequest, CloseMode, Event, Replies, RequestKind};
 use crate::replica::read::{self, LocalRequest, ReadContext, Reply};
 use crate::tree::{Hint, Hints, PrefetchDepth, Tree};
 use quorate_base::{Millis, SessionId, Zxid};
@@ -42,24 +42,17 @@ impl ConnectionCore {
             RequestKind::Local(local) => {
                 let bytes = clamped(bytes + self.reply_bytes(&local));
                 self.pending_bytes += bytes as usize;
+                if self.holds_reads && local.shows_tree() {
+                    self.send_waiting_reads();
+                    let (kind, identities) = (RequestKind::Local(local), Arc::clone(self.auth_info.list()));
+                    return self.send(ClientRequest { xid, bytes, pending_bytes: bytes, kind, identities });
+                }
                 let read = WaitingRead { xid, local, identities: None, bytes, arrived: now };
                 self.waiting_reads.push_back(read);
             }
             RequestKind::Write { .. } | RequestKind::MalformedMulti { .. } | RequestKind::Sync(_) => {
-                // Reads that are ready are answered first, even above the high watermark. Otherwise the event loop
-                // would have to answer them, and all clients would wait.
-                while self.has_ready_reads() {
-                    self.answer_read_batch();
-                }
-
-                // The other reads go to the event loop, too, since they must not see this write.
-                while let Some(WaitingRead { xid, local, identities, bytes, .. }) =
-                    self.waiting_reads.pop_front()
-                {
-                    let identities = identities.unwrap_or_else(|| Arc::clone(self.auth_info.list()));
-                    let kind = RequestKind::Local(local);
-                    self.send(ClientRequest { xid, bytes, pending_bytes: bytes, kind, identities });
-                }
+                // The waiting reads must not see this write.
+                self.send_waiting_reads();
 
                 // A learner forwards the identities with each write.
                 let pending_bytes = clamped(bytes + self.auth_info.bytes());
@@ -69,6 +62,57 @@ impl ConnectionCore {
                 self.send(ClientRequest { xid, bytes, pending_bytes, kind, identities });
             }
         }
+    }
+
+    /// Passes the reads that wait here to the event loop.
+    fn send_waiting_reads(&mut self) {
+        // Reads that are ready are answered first, even above the high watermark. Otherwise the event loop
+        // would have to answer them, and all clients would wait.
+        while self.has_ready_reads() {
+            self.answer_read_batch();
+        }
+
+        while let Some(WaitingRead { xid, local, identities, bytes, .. }) = self.waiting_reads.pop_front() {
+            let identities = identities.unwrap_or_else(|| Arc::clone(self.auth_info.list()));
+            let kind = RequestKind::Local(local);
+            self.send(ClientRequest { xid, bytes, pending_bytes: bytes, kind, identities });
+        }
+    }
+
+    /// Sends the replies of the event loop, and answers the reads that have waited behind them.
+    pub(super) fn on_replies(&mut self, replies: &Replies) {
+        let in_loop = self.in_loop.checked_sub(replies.count());
+        self.in_loop = in_loop.expect("every reply has a request in the event loop");
+        self.pending_bytes -= replies.pending_bytes;
+
+        let mut remaining = &replies.frames[..];
+        self.output.own.reserve(remaining.len());
+
+        // The events of a change precede the first reply that includes it.
+        for run in &replies.runs {
+            self.drain(run.state);
+            self.last_operation.zxid = run.state;
+            let (frames, rest) = remaining.split_at(run.bytes);
+            self.refusals.copy(frames, &mut self.output.own);
+            if let Some(reply) = &run.large {
+                encode_reply(reply.header, &reply.response, &mut self.output);
+
+                // The reply is withheld, so the client would take the next one for it.
+                if reply.then == AfterReply::Close {
+                    return self.after_reply(reply.then);
+                }
+            }
+            remaining = rest;
+        }
+
+        if self.in_loop == 0 {
+            self.largest_bytes = 0;
+        }
+        self.after_reply(replies.then);
+
+        // Reads that waited behind these replies can run once the event loop has no more requests of this
+        // client.
+        self.answer_ready_reads();
     }
 
     /// Gives the waiting reads the current identities, so that the next credential does not count for them.

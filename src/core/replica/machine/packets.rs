@@ -15,7 +15,7 @@ impl Replica {
         if let Packet::LeaderInfo { mark: Some(mark), .. } = packet {
             mark.keeper_flags = self.keeper_flags();
             mark.accepts_claims &= self.settings.keeps_connections == Switch::On;
-        } else if let Packet::Claimed(session, ticket) = packet
+        } else if let Packet::Claimed(session, ticket, _) = packet
             && let (ServingRole::Learning(learning), ctx) = &mut self.split_role(now)
         {
             learning.resumes.on_observer_claimed(ctx, link, *session, ticket);
@@ -26,7 +26,7 @@ impl Replica {
     /// Applies the rules on sessions to a learner's packet.
     fn admit_packet(&mut self, now: Now, link: LinkId, packet: &mut Packet) {
         // Requests that the sender may not make are rewritten, not dropped, since it waits for a txn for each.
-        self.guests.restrict(link, packet, self.settings.timeouts);
+        self.guests.restrict(link, packet);
         let Packet::Request(request) = packet else { return };
         match &mut self.split_role(now) {
             (ServingRole::Learning(learning), _) => learning.resumes.reject_if_moved(link, request),
@@ -77,35 +77,7 @@ impl Replica {
                 self.leader_keeper_flags = mark.as_ref().and_then(|mark| Some((*epoch, mark.keeper_flags?)));
                 self.guests.adopt_policy(mark.as_deref(), &self.settings).err().map(|error| error.to_string())
             }
-            Packet::LearnerInfo { .. }
-            | Packet::AckEpoch { .. }
-            | Packet::AckEpochForSnapshot { .. }
-            | Packet::SpaceReport(_)
-            | Packet::Room(_)
-            | Packet::MemoryLimit(_)
-            | Packet::DiskProgress
-            | Packet::Diff(..)
-            | Packet::Trunc(..)
-            | Packet::SnapPart(_)
-            | Packet::Snap { .. }
-            | Packet::NewLeader { .. }
-            | Packet::UpToDate
-            | Packet::Ack(_)
-            | Packet::Commit(_)
-            | Packet::CommitRange { .. }
-            | Packet::CommitAndActivate { .. }
-            | Packet::Ping(_)
-            | Packet::Pong { .. }
-            | Packet::Request(_)
-            | Packet::Claim(..)
-            | Packet::Claimed(..)
-            | Packet::Dismiss
-            | Packet::Revalidate { .. }
-            | Packet::Revalidated { .. }
-            | Packet::TransferLeadership { .. }
-            | Packet::Renew
-            | Packet::Renewed { .. }
-            | Packet::Sync => None,
+            _ => None,
         };
 
         // `zab` never sees an invalid packet, only the loss of its link.

@@ -13,7 +13,7 @@ impl TxnPreparer<'_> {
         let session = self.requester.session;
 
         // A local session is not in the tracker, but may write anything except ephemeral nodes.
-        match self.tracker.check(session, self.requester.server) {
+        match self.tracker.check(session, self.requester.server, self.zxid) {
             Err(SessionError::Unknown) if self.locals.may_write(session) => Ok(()),
             checked => checked.map_err(code_of),
         }
@@ -24,7 +24,7 @@ impl TxnPreparer<'_> {
     pub(super) fn check_global_session(&mut self, op: Op) -> Checked<()> {
         let session = self.requester.session;
         let is_local = matches!(op, Op::Create | Op::Create2) && self.locals.has(session);
-        match self.tracker.check(session, self.requester.server) {
+        match self.tracker.check(session, self.requester.server, self.zxid) {
             Err(SessionError::Unknown) if is_local => Err(ErrorCode::EphemeralOnLocalSession),
             checked => checked.map_err(code_of),
         }

@@ -9,13 +9,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::session_resumes::SessionGrant;
 use crate::proto::ErrorCode;
 use crate::replica::prepare::Switch;
 use crate::replica::roles::lead::{Leading, PendingProposal};
 use crate::replica::roles::role::RoleContext;
 use crate::tree::{Txn, TxnBody};
 use quorate_base::{Epoch, Millis, ServerId, SessionId};
-use quorate_zab::{Claim, Ticket, WriteRoom};
+use quorate_zab::{Claim, ResumeInfo, Ticket, WriteRoom};
 
 /// The xid of a move is `i32::MIN` plus its ticket's number. Up to this number it stays far from the xids of clients, so no
 /// learner takes the txn for that of a forwarded write.
@@ -78,14 +79,14 @@ impl SessionHolders {
 }
 
 impl Leading {
-    /// Decides a claim for a connection of `server`. Returns the connection's ticket if it gets the session.
+    /// Decides a claim for a connection of `server`. Returns `None` unless the connection gets the session.
     pub(super) fn decide_claim(
         &mut self,
         ctx: &mut RoleContext<'_>,
         server: ServerId,
         session: SessionId,
         claim: Claim,
-    ) -> Option<Ticket> {
+    ) -> Option<SessionGrant> {
         if !self.tracker.is_alive(session) {
             return None;
         }
@@ -93,7 +94,7 @@ impl Leading {
         let ticket = self.holders.decide(epoch, session, owner, claim)?;
 
         // The client of a kept connection may be dead, so only a resume counts as traffic.
-        if let Claim::Resume { timeout_ms } = claim {
+        if let Claim::Resume { timeout_ms, .. } = claim {
             self.tracker.reopen(
                 ctx.now.mono,
                 session,
@@ -104,11 +105,21 @@ impl Leading {
             self.tracker.set_owner(session, server);
         }
 
+        if claim != Claim::Kept(ticket) {
+            self.reject_deferred_writes(session);
+        }
+
         // Clients whose locks are refused for space reconnect again and again, which must not use up the reserve.
         if self.space.room(ctx.own_space) == WriteRoom::All {
             self.log_move(ctx, session);
+        } else if self.holders.unlogged_moves.contains(&session) {
+            ctx.zab.on_move_unrecorded();
         }
-        Some(ticket)
+        let info = ResumeInfo {
+            last_write: self.tracker.last_write(session),
+            has_all_moves: ctx.zab.has_all_moves(),
+        };
+        Some(SessionGrant { ticket: Some(ticket), info: Some(info) })
     }
 
     /// Proposes the session's last move, unless the log has it. Precedes each write and sync.
@@ -118,6 +129,9 @@ impl Leading {
             && ctx.settings.keeps_connections == Switch::On
             && !ctx.status.is_standalone()
         {
+            if !self.can_propose(ctx.zab) {
+                ctx.zab.on_move_deferred(session);
+            }
             self.submit(ctx, PendingProposal::Move { session, xid });
         }
     }
@@ -136,7 +150,7 @@ mod tests {
     use super::*;
 
     const SESSION: SessionId = SessionId(7);
-    const RESUME: Claim = Claim::Resume { timeout_ms: 4_000 };
+    const RESUME: Claim = Claim::Resume { timeout_ms: 4_000, holds_reads: true };
 
     fn kept(epoch: u32, number: u32) -> Claim {
         Claim::Kept(Ticket { epoch: Epoch(epoch), number })

@@ -6,13 +6,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::proto::Op;
 use crate::replica::close_reason::CloseReason;
 use crate::replica::machine::in_ms;
-use crate::replica::roles::learn::moved_write;
+use crate::replica::roles::learn::{moved_write, needs_holder};
 use crate::replica::roles::role::RoleContext;
 use quorate_base::{ConnId, LinkId, Millis, SessionId};
-use quorate_zab::packet::{Claim, ForwardedRequest, Ticket};
+use quorate_zab::packet::{Claim, ForwardedRequest, ResumeInfo, Ticket};
 
 #[derive(Debug, Default)]
 pub(crate) struct SessionResumes {
@@ -36,26 +35,26 @@ enum PresentedTo {
 #[derive(Debug)]
 struct PendingClaim {
     claimant: PresentedTo,
-    /// Whether a client has resumed the session through this server since.
+    /// Whether a client has resumed the session through this server since, or has written in it.
     is_outdated: bool,
 }
 
-/// The leader's reply about a presented session.
+/// The leader's reply for a connection that gets its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Validity {
-    /// It is alive, and belongs to the requesting server.
-    Alive(Option<Ticket>),
-    /// It is unknown or closing, or a later connection has it.
-    Gone,
+pub(crate) struct SessionGrant {
+    /// `None` if the leader accepts no claims.
+    pub ticket: Option<Ticket>,
+    /// `None` unless the leader and every server on the way run 0.5 or later.
+    pub info: Option<ResumeInfo>,
 }
 
 /// What becomes of a connection that has presented or claimed a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ResumeDecision {
     /// A new connection gets the session.
-    Grant(Option<Ticket>),
+    Grant(SessionGrant),
     /// A kept connection still has it.
-    Keep(Option<Ticket>),
+    Keep(SessionGrant),
     /// The client is told that its session has expired.
     Refuse,
     Close(CloseReason),
@@ -72,7 +71,7 @@ impl SessionResumes {
     ) {
         self.revalidating.push_back((session, conn));
         if ctx.zab.accepts_claims() {
-            ctx.zab.claim(session, Claim::Resume { timeout_ms: in_ms(timeout) });
+            ctx.zab.claim(session, Claim::Resume { timeout_ms: in_ms(timeout), holds_reads: true });
         } else {
             ctx.zab.revalidate(session, in_ms(timeout));
         }
@@ -121,12 +120,13 @@ impl SessionResumes {
         }
     }
 
-    /// Handles the leader's reply about the session of this server's client. Returns `None` if that client has left.
+    /// Handles the leader's reply about the session of this server's client, which has no grant if the session is unknown or
+    /// closing, or a later connection has it. Returns `None` if that client has left.
     pub(super) fn on_reply(
         &mut self,
         ctx: &mut RoleContext<'_>,
         session: SessionId,
-        validity: Validity,
+        grant: Option<SessionGrant>,
     ) -> Option<(ConnId, ResumeDecision)> {
         // Replies arrive in the order of the requests, so only the oldest can match.
         let (_, conn) = self.revalidating.pop_front_if(|(revalidated, _)| *revalidated == session)?;
@@ -136,29 +136,37 @@ impl SessionResumes {
 
         // If the client has presented the session again since, only the newer connection gets it.
         let is_latest = self.presented.get(&session).is_none_or(|presented_to| *presented_to == own);
-        let decision = match (validity, claim) {
-            (Validity::Alive(ticket), None) if is_latest => ResumeDecision::Grant(ticket),
-            (Validity::Alive(ticket), Some(claim)) if !claim.is_outdated => {
+        let decision = match (grant, claim) {
+            (Some(grant), None) if is_latest => ResumeDecision::Grant(grant),
+            (Some(grant), Some(claim)) if !claim.is_outdated => {
                 self.assign_session(ctx, session, own);
-                ResumeDecision::Keep(ticket)
+                ResumeDecision::Keep(grant)
             }
-            (Validity::Alive(_), _) => ResumeDecision::Close(CloseReason::Replaced),
-            (Validity::Gone, None) => ResumeDecision::Refuse,
-            (Validity::Gone, Some(_)) => ResumeDecision::Close(CloseReason::ClaimRefused),
+            (Some(_), _) => ResumeDecision::Close(CloseReason::Replaced),
+            (None, None) => ResumeDecision::Refuse,
+            (None, Some(_)) => ResumeDecision::Close(CloseReason::ClaimRefused),
         };
         Some((conn, decision))
     }
 
     /// Makes the leader reject an observer's write if its session has moved to a newer connection. The write is still
-    /// forwarded, since the observer waits for its txn, and matches later ones only after it. As on a leader, an older
-    /// connection may still close its session.
-    pub fn reject_if_moved(&self, link: LinkId, request: &mut ForwardedRequest) {
-        let is_allowed =
-            [Op::CreateSession, Op::CloseSession, Op::Sync].map(Op::as_wire).contains(&request.op);
-        let presented_to = self.presented.get(&request.session);
-        let has_moved = presented_to.is_some_and(|presented_to| *presented_to != PresentedTo::Observer(link));
-        if has_moved && !is_allowed {
-            moved_write(request);
+    /// forwarded, since the observer waits for its txn, and matches later ones only after it.
+    pub fn reject_if_moved(&mut self, link: LinkId, request: &mut ForwardedRequest) {
+        if !needs_holder(request.op) {
+            return;
+        }
+        match self.presented.get(&request.session) {
+            Some(holder) if *holder != PresentedTo::Observer(link) => moved_write(request),
+            Some(_) | None => self.on_write(request.session),
+        }
+    }
+
+    /// Outdates the pending claims of a session that writes through this server. Their connections write nothing yet, and
+    /// the leader's replies would not name this write.
+    #[inline]
+    pub fn on_write(&mut self, session: SessionId) {
+        if !self.claims.is_empty() {
+            self.outdate_claims(session);
         }
     }
 
@@ -174,7 +182,7 @@ impl SessionResumes {
 
     /// Handles a client's resume, which outranks every earlier claim.
     fn on_presented(&mut self, ctx: &mut RoleContext<'_>, session: SessionId, target: PresentedTo) {
-        self.claims.get_mut(&session).into_iter().flatten().for_each(|claim| claim.is_outdated = true);
+        self.outdate_claims(session);
         self.assign_session(ctx, session, target);
     }
 
@@ -188,6 +196,10 @@ impl SessionResumes {
         if ctx.service.tree.read(|tree| tree.sessions().contains_key(&session)) {
             self.presented.insert(session, target);
         }
+    }
+
+    fn outdate_claims(&mut self, session: SessionId) {
+        self.claims.get_mut(&session).into_iter().flatten().for_each(|claim| claim.is_outdated = true);
     }
 
     fn add_claim(&mut self, session: SessionId, claimant: PresentedTo) {

@@ -16,9 +16,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::propose::ProposalRequest;
+use super::learn::{MOVED_BODY, moved_write, needs_holder};
 use super::reap::Reaper;
 use super::role::RoleContext;
-use crate::proto::{Id, Request};
+use crate::proto::{Id, Op, Request};
 use crate::replica::clients::forwarding::ClientWrite;
 use crate::replica::deliver::PendingTxn;
 use crate::replica::limits::memory::GrowthLimit;
@@ -167,6 +168,29 @@ impl Leading {
         (proposed.collect(), self.waiting.drain(..).filter_map(own).collect())
     }
 
+    /// Makes the deferred writes of a session fail, since it has a new connection whose reads do not wait for them.
+    pub fn reject_deferred_writes(&mut self, session: SessionId) {
+        for proposal in &mut self.waiting {
+            if let PendingProposal::Forwarded(_, request) = proposal
+                && request.session == session
+                && needs_holder(request.op)
+            {
+                moved_write(request);
+            } else if let PendingProposal::OwnWrite(write) = proposal
+                && write.session == session
+                && needs_holder(write.op.as_wire())
+            {
+                (write.op, write.body) = (Op::SetData, Bytes::from_static(MOVED_BODY));
+            }
+        }
+    }
+
+    /// Returns the zxid of a session's last proposal that is not applied; 0 for none.
+    pub fn last_proposal_of(&self, session: SessionId) -> Zxid {
+        let mut headers = self.proposed.iter().rev().map(|due| due.txn.header);
+        headers.find(|header| header.session == session).map_or(Zxid::ZERO, |header| header.zxid)
+    }
+
     pub fn outstanding_count(&self) -> usize {
         self.proposed.len()
     }
@@ -282,6 +306,9 @@ impl Leading {
         for _ in 0..DEFERRED_PORTION {
             let Some(proposal) = self.waiting.pop_front_if(|_| ctx.zab.next_zxid().is_some()) else { break };
             self.propose_pending(ctx, proposal);
+            if self.waiting.is_empty() {
+                ctx.zab.on_deferred_proposed();
+            }
         }
         self.close_expired(ctx);
     }

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use crate::proto::Op;
 use crate::replica::clients::forwarding::{ClientWrite, take_origin};
 use crate::replica::deliver::PendingTxn;
+use crate::replica::resume::read_barriers::ReadBarriers;
 use crate::replica::resume::session_resumes::SessionResumes;
 use crate::tree::Txn;
 use quorate_base::{Epoch, Millis, ServerId};
@@ -86,7 +87,7 @@ impl Learning {
 
     /// Finds the client that waits for a txn, which has the session and cxid of the oldest forwarded write. Txns of
     /// other servers' clients match none.
-    pub fn due(&mut self, proposal: Proposal) -> PendingTxn {
+    pub fn due(&mut self, proposal: Proposal, barriers: &ReadBarriers) -> PendingTxn {
         // Txns that were received before this one and are still here were never committed.
         while self.received.pop_front_if(|txn| txn.header.zxid < proposal.zxid).is_some() {}
         let due = match self.received.pop_front_if(|txn| txn.header.zxid == proposal.zxid) {
@@ -94,7 +95,7 @@ impl Learning {
             None => PendingTxn::read(proposal),
         };
 
-        PendingTxn { origin: take_origin(&mut self.forwarded, &due.txn.header), ..due }
+        PendingTxn { origin: take_origin(&mut self.forwarded, &due.txn.header, barriers), ..due }
     }
 
     /// Returns the number of pending writes.
@@ -106,6 +107,12 @@ impl Learning {
         self.forwarded.shrink_to_fit();
         self.received.shrink_to_fit();
     }
+}
+
+/// Returns whether the leader rejects this operation from a connection whose session has moved. As in ZooKeeper, that
+/// connection may still close its session.
+pub(crate) fn needs_holder(op: i32) -> bool {
+    ![Op::CreateSession, Op::CloseSession, Op::Sync].map(Op::as_wire).contains(&op)
 }
 
 /// Replaces a request by one that the leader rejects because its session has moved.

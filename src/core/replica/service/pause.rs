@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a write takes effect at most once, and in the order of its client;
 //! * no write, sync or renewal leaves before every kept connection has its session from the new leader;
-//! * a pause has a time limit, after which the connections close.
+//! * a connection waits for half of its timeout at most, and longer than a second or two only for a new epoch.
 //!
 //! See also: the rules (`docs/internals/replication.md`), the claims (`resume`).
 
@@ -17,6 +17,7 @@ use crate::replica::clients::forwarding::{ClientWrite, take_origin};
 use crate::replica::close_reason::CloseReason;
 use crate::replica::machine::{Replica, ReplyTo};
 use crate::replica::prepare::Switch;
+use crate::replica::resume::read_barriers::ReadBarriers;
 use crate::replica::roles::role::ServingRole;
 use crate::replica::sessions::guests::ClientPolicy;
 use crate::tree::TxnHeader;
@@ -27,9 +28,9 @@ use quorate_zab::{ServerState, Standing};
 const VOTER_PAUSE_MAX: Millis = Millis(1_000);
 /// A server without a vote can join only after the voters.
 const OBSERVER_PAUSE_MAX: Millis = Millis(2_000);
-/// How long a voter's writes in doubt wait for a new leader. They may already have waited for a silent leader, and most of them
-/// close their connections anyway.
-const DOUBT_MAX: Millis = Millis(300);
+/// How long even a short session waits for the first sign of a new epoch. Its client may have used up half of its timeout
+/// while the leader was silent.
+const FIRST_SIGN_WAIT: Millis = Millis(300);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PauseCause {
@@ -47,6 +48,9 @@ pub(super) struct ServiceTerms {
     epoch: Epoch,
     keeper_flags: u16,
     policy: Option<ClientPolicy>,
+    /// Whether a write that is lost in a crash can be sent again: this server has its request, and the leader has told
+    /// it of the writes of earlier connections.
+    can_resend: bool,
 }
 
 #[derive(Debug)]
@@ -67,8 +71,8 @@ impl Pause {
     }
 
     /// Returns the client whose write was in flight, and has led to `txn`.
-    pub fn take_origin(&mut self, txn: &TxnHeader) -> ReplyTo {
-        take_origin(&mut self.in_flight, txn)
+    pub fn take_origin(&mut self, txn: &TxnHeader, barriers: &ReadBarriers) -> ReplyTo {
+        take_origin(&mut self.in_flight, txn, barriers)
     }
 
     pub fn is_promotion(&self) -> bool {
@@ -92,6 +96,7 @@ impl Replica {
         self.role = ServingRole::Idle;
         self.pause_service(Pause { since: now.mono, cause, terms, in_flight, waiting });
         self.limit_lease();
+        self.clients.barriers.on_paused();
 
         // The leader's reply to a connect request is lost with the role.
         for conn in self.clients.conns() {
@@ -117,21 +122,28 @@ impl Replica {
             return;
         }
 
-        let is_voter = self.zab.ensemble().is_voter(zab.id);
-        if is_voter && duration >= DOUBT_MAX {
-            self.drop_writes_in_doubt();
+        if let Some(reason) = self.obstacle_to_pause(now) {
+            return self.abandon_pause(now, reason);
         }
 
-        let limit = if is_voter { VOTER_PAUSE_MAX } else { OBSERVER_PAUSE_MAX };
-        match self.obstacle_to_pause(now).or((duration >= limit).then_some(CloseReason::NoLeaderInTime)) {
-            Some(reason) => self.abandon_pause(now, reason),
+        // No other server could serve these clients now, and the new leader will give each session a full timeout.
+        if self.zab.sees_new_epoch(now) || self.is_in_next_epoch() {
+            return self.drop_clients_where(CloseReason::HalfTimeout, |_, client| {
+                duration.0 >= client.timeout.0 / 2
+            });
+        }
+
+        let is_voter = self.zab.ensemble().is_voter(zab.id);
+        if duration >= if is_voter { VOTER_PAUSE_MAX } else { OBSERVER_PAUSE_MAX } {
+            self.abandon_pause(now, CloseReason::NoLeaderInTime);
+        } else if duration >= FIRST_SIGN_WAIT {
             // These clients need the other half of their timeout to reach another server.
-            None => self.drop_clients_where(CloseReason::HalfTimeout, |_, client| {
+            self.drop_clients_where(CloseReason::HalfTimeout, |_, client| {
                 client
                     .lease
                     .as_ref()
                     .is_none_or(|lease| now.mono.since(lease.covered()).0 >= client.timeout.0 / 2)
-            }),
+            });
         }
     }
 
@@ -140,7 +152,11 @@ impl Replica {
         if let Some(reason) = self.obstacle_to_resume(now) {
             return self.abandon_pause(now, reason);
         }
-        self.drop_writes_in_doubt();
+
+        // No txn of the old epoch can commit any more if the next one lacks it.
+        let old = self.serving.pause().and_then(|pause| pause.terms.as_ref());
+        let can_resend = old.is_some_and(|terms| terms.can_resend) && self.is_in_next_epoch();
+        self.drop_writes_in_doubt(|replica, write| !can_resend || !replica.is_resendable(write));
         self.drop_clients_without_session();
 
         // Only after a promotion may the leader accept no claims. A session then belongs to its first writer.
@@ -156,6 +172,7 @@ impl Replica {
     pub(super) fn send_paused_requests(&mut self, now: Now, pause: Pause) {
         let Pause { since, in_flight, waiting, .. } = pause;
         info!(paused = %now.mono.since(since), connections = self.clients.count(), "serving the kept connections again");
+        self.release_outdated_reads(now);
 
         for write in in_flight.into_iter().chain(waiting) {
             // The client of a closed connection may have written through another one since.
@@ -183,7 +200,8 @@ impl Replica {
         };
         let (keeper_flags, policy) = (self.keeper_flags().unwrap_or(0), self.guests.policy().cloned());
         let is_possible = self.settings.keeps_connections == Switch::On && self.zab.accepts_claims();
-        is_possible.then_some(ServiceTerms { epoch, keeper_flags, policy })
+        let can_resend = matches!(self.role, ServingRole::Learning(_)) && self.zab.has_resume_info();
+        is_possible.then_some(ServiceTerms { epoch, keeper_flags, policy, can_resend })
     }
 
     fn obstacle_to_pause(&self, now: Now) -> Option<CloseReason> {
@@ -215,19 +233,37 @@ impl Replica {
         }
     }
 
-    /// Closes the connections whose writes the synchronization has not completed, unless those may be sent again.
-    fn drop_writes_in_doubt(&mut self) {
-        let Some(pause) = self.serving.pause_mut().filter(|pause| pause.cause == PauseCause::Loss) else {
+    /// Returns whether this server has a role in the epoch after the one in which it has served the kept clients.
+    fn is_in_next_epoch(&self) -> bool {
+        let old = self.serving.pause().and_then(|pause| pause.terms.as_ref());
+        !matches!(self.role, ServingRole::Idle)
+            && old.is_some_and(|old| self.zab.epochs().current.0 == old.epoch.0 + 1)
+    }
+
+    /// Returns whether a claim covers this write: it is of the connection that has its global session, and no earlier
+    /// connection may have one pending.
+    fn is_resendable(&self, write: &ClientWrite) -> bool {
+        self.clients.conn_of(write.session).is_some_and(|conn| write.origin == ReplyTo::Request(conn))
+            && self.is_global(write.session)
+            && !self.clients.barriers.holds(write.session)
+    }
+
+    /// Closes the connection of each session that has a write in doubt for which `is_final` holds, and drops its writes.
+    pub(crate) fn drop_writes_in_doubt(&mut self, is_final: impl Fn(&Replica, &ClientWrite) -> bool) {
+        let Some(pause) = self.serving.pause().filter(|pause| pause.cause == PauseCause::Loss) else {
             return;
         };
-        let mut sessions = BTreeSet::new();
-        for write in std::mem::take(&mut pause.in_flight) {
+        let final_writes = pause.in_flight.iter().filter(|write| is_final(self, write));
+        let sessions: BTreeSet<SessionId> = final_writes.map(|write| write.session).collect();
+        let Some(pause) = self.serving.pause_mut().filter(|_| !sessions.is_empty()) else { return };
+
+        for write in pause.in_flight.iter().filter(|write| sessions.contains(&write.session)) {
             self.clients.closes.on_dropped(write.session, write.xid);
 
             // The leader knows no holder of a local session, so the write could overtake those of its next connection.
             self.locals.remove(write.session);
-            sessions.insert(write.session);
         }
+        pause.in_flight.retain(|write| !sessions.contains(&write.session));
         self.drop_clients_where(CloseReason::WriteInDoubt, |_, client| sessions.contains(&client.session));
     }
 

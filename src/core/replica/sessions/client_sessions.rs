@@ -159,17 +159,10 @@ impl Replica {
         }
     }
 
-    /// Grants the session that a client has requested, and disconnects an older client of the same session.
+    /// Grants the session that a client has requested, if it is still connected.
     pub(crate) fn grant(&mut self, conn: ConnId) {
-        let Some(client) = self.clients.client(conn) else { return };
-
-        // Another connection may have got the session while this one waited for the leader.
-        if let Some(previous) = self.clients.conn_of(client.session).filter(|previous| *previous != conn) {
-            self.drop_client(previous, CloseReason::Replaced);
-        }
-
         let is_read_only = self.is_read_only();
-        let client = self.clients.grant(conn).expect("the client was found above");
+        let Some(client) = self.clients.grant(conn) else { return };
         let response = ConnectResponse {
             timeout_ms: in_ms(client.timeout),
             session: client.session,

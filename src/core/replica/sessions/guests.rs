@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * a guest ends, extends and uses only sessions that its clients opened or resumed there, or that it has claimed;
-//! * a session of a guest's client has a timeout within the limits of the ensemble;
+//! * a session of a guest's client has a timeout within the limits that the ensemble had when the guest joined;
 //! * a guest serves no client that a member would refuse for a missing credential.
 //!
 //! See also: the ranges of session ids (`session::ids`), synchronizing guests (`zab`).
@@ -30,8 +30,9 @@ use quorate_zab::{GUEST_SCHEMES, Standing};
 /// policy.
 #[derive(Debug, Default)]
 pub(crate) struct Guests {
-    /// The first session id of each guest's range.
-    ranges: BTreeMap<LinkId, SessionId>,
+    /// The first session id of each guest's range, and the limits of timeouts that the guest was given with it. A reload
+    /// may have changed those of this server since.
+    ranges: BTreeMap<LinkId, (SessionId, TimeoutLimits)>,
     /// The guest to which a client has moved with a session that was opened elsewhere.
     resumed: BTreeMap<SessionId, LinkId>,
     /// The client policy of this guest's ensemble; `None` on other servers, or before the guest has joined.
@@ -46,10 +47,10 @@ impl Guests {
             Packet::LeaderInfo { mark: Some(mark), .. } => {
                 let Some(first) = &mut mark.sessions else { return };
                 *first = ids.next_range();
-                self.ranges.insert(link, *first);
+                self.ranges.insert(link, (*first, settings.timeouts));
                 mark.client_policy = Some(ClientPolicy::of(settings).encode());
             }
-            Packet::Revalidated { session, valid: true } | Packet::Claimed(session, Some(_))
+            Packet::Revalidated { session, valid: true, .. } | Packet::Claimed(session, Some(_), _)
                 if self.ranges.contains_key(&link) =>
             {
                 self.resumed.insert(*session, link);
@@ -61,8 +62,8 @@ impl Guests {
     /// Removes foreign sessions from a guest's packet, and limits the timeouts in it. A request that is not allowed is
     /// replaced by one that the leader rejects, since the guest waits for its txn. Packets of other servers do not
     /// change.
-    pub fn restrict(&self, link: LinkId, packet: &mut Packet, timeouts: TimeoutLimits) {
-        let Some(range) = self.ranges.get(&link) else { return };
+    pub fn restrict(&self, link: LinkId, packet: &mut Packet) {
+        let Some((range, timeouts)) = self.ranges.get(&link) else { return };
 
         let is_in_range = |session: SessionId| {
             session.0.checked_sub(range.0).is_some_and(|offset| (0..SessionId::GUEST_RANGE).contains(&offset))
@@ -84,7 +85,7 @@ impl Guests {
                 }
             }
             Packet::Request(request) if !is_own(request.session) => moved_write(request),
-            Packet::Revalidate { timeout_ms, .. } | Packet::Claim(_, Claim::Resume { timeout_ms }) => {
+            Packet::Revalidate { timeout_ms, .. } | Packet::Claim(_, Claim::Resume { timeout_ms, .. }) => {
                 *timeout_ms = limited(*timeout_ms)
             }
             Packet::Pong { touched, .. } => {
@@ -227,12 +228,12 @@ mod tests {
 
     /// The sessions of one guest, to which a client has moved with session 9.
     fn sessions() -> Guests {
-        let ranges = BTreeMap::from([(GUEST, RANGE_START)]);
+        let ranges = BTreeMap::from([(GUEST, (RANGE_START, LIMITS))]);
         Guests { ranges, resumed: BTreeMap::from([(SessionId(9), GUEST)]), policy: None }
     }
 
     fn restricted(link: LinkId, mut packet: Packet) -> Packet {
-        sessions().restrict(link, &mut packet, LIMITS);
+        sessions().restrict(link, &mut packet);
         packet
     }
 

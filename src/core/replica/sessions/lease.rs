@@ -14,12 +14,15 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use super::client_sessions::ADMISSION_TIMEOUT;
+use crate::replica::clients::Client;
 use crate::replica::machine::Replica;
 use quorate_base::{ConnId, Millis, Now, SessionId};
 use quorate_zab::LeaseKind;
 use quorate_zab::invariants::{Check, ensure};
 
 const NEVER: Millis = Millis(u64::MAX);
+/// Delay of the next renewal for a resumed session that the last one did not cover.
+const RESUME_RETRY: Millis = Millis(50);
 
 /// The lease of a server, as its connections see it. It has lapsed until the first renewal.
 #[derive(Debug, Default)]
@@ -89,11 +92,12 @@ impl PartialEq for SessionLease {
     }
 }
 
-/// A renewal that has not completed, with the traffic that it covers.
+/// A renewal that has not completed, with the traffic and the resumes that it covers.
 #[derive(Debug)]
 struct PendingRenewal {
     started: Millis,
     touches: Vec<(ConnId, Millis)>,
+    resumed: Vec<ConnId>,
 }
 
 /// The event loop's side of the lease.
@@ -105,6 +109,8 @@ pub(crate) struct LeaseRenewer {
     is_revoked: bool,
     /// Traffic since the last renewal began.
     touches: Vec<(ConnId, Millis)>,
+    /// The connections whose reads wait for the next renewal.
+    resumed: Vec<ConnId>,
     /// Oldest first.
     pending: VecDeque<PendingRenewal>,
     /// When the next renewal begins.
@@ -123,6 +129,7 @@ impl LeaseRenewer {
             renewed: None,
             is_revoked: false,
             touches,
+            resumed: Vec::new(),
             pending,
             due: NEVER,
             last_step: Millis(0),
@@ -157,6 +164,12 @@ impl LeaseRenewer {
     /// Schedules a renewal at once.
     pub fn renew_now(&mut self, now: Millis) {
         self.due = self.due.min(now);
+    }
+
+    /// Schedules a renewal for this time, which releases the reads of a resumed connection.
+    pub fn confirm_resume(&mut self, conn: ConnId, at: Millis) {
+        self.resumed.push(conn);
+        self.due = self.due.min(at);
     }
 
     pub fn check_invariants(&self) -> Check {
@@ -230,8 +243,9 @@ impl Replica {
 
         // A renewal proves something only for the traffic that was reported before it began. Without traffic the next
         // one follows after a quarter of `syncLimit`, so that one delay does not let the lease lapse.
-        let touches = std::mem::take(&mut self.lease.touches);
-        self.lease.pending.push_back(PendingRenewal { started: now.mono, touches });
+        let (touches, resumed) =
+            (std::mem::take(&mut self.lease.touches), std::mem::take(&mut self.lease.resumed));
+        self.lease.pending.push_back(PendingRenewal { started: now.mono, touches, resumed });
         self.lease.due = now.mono + Millis((self.lease.sync_limit.0 / 4).max(1));
         self.zab.renew_lease(now);
     }
@@ -246,7 +260,8 @@ impl Replica {
         };
 
         // Earlier renewals that are still pending are covered by this one.
-        for (conn, at) in self.lease.pending.drain(..=index).flat_map(|renewal| renewal.touches) {
+        let renewals: Vec<PendingRenewal> = self.lease.pending.drain(..=index).collect();
+        for &(conn, at) in renewals.iter().flat_map(|renewal| &renewal.touches) {
             // If the session ended before the leader received this traffic, it is among `closing`, or its end is
             // applied by now and the client is gone.
             let client = self.clients.client(conn).filter(|it| closing.binary_search(&it.session).is_err());
@@ -255,7 +270,16 @@ impl Replica {
             }
         }
 
+        for conn in renewals.into_iter().flat_map(|renewal| renewal.resumed) {
+            let Some(&Client { session, .. }) = self.clients.client(conn) else { continue };
+            match closing.binary_search(&session) {
+                Ok(_) => self.lease.confirm_resume(conn, now.mono + RESUME_RETRY),
+                Err(_) => self.clients.barriers.on_renewed(session),
+            }
+        }
+
         self.lease.publish(Some((started, kind)), &self.service.lease);
+        self.release_passed_reads(now);
         self.admit_deferred_clients(now);
     }
 

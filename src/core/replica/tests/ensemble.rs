@@ -141,7 +141,6 @@ fn leader_loss_keeps_sessions_and_restarts_their_timeouts() {
     ensemble.wait(8_000);
     assert_eq!(ensemble.closed.get(&at), None);
     ensemble.stop(leader);
-    assert!(ensemble.closed.contains_key(&at), "over half of its timeout has passed");
     ensemble.wait_for_service();
     ensemble.wait(8_000);
 

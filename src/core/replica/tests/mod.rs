@@ -18,6 +18,7 @@ mod random;
 mod read_only;
 mod reads;
 mod reap;
+mod scripts;
 mod sessions;
 mod slow_disks;
 mod successor;
@@ -79,6 +80,7 @@ pub(super) fn settings() -> Settings {
             init_limit_ticks: 10,
             sync_limit_ticks: 5,
             leader_silence_max: Millis(2_000),
+            short_silence_max: Millis(2_000),
             reconfig: zab::Reconfig::Disabled,
             standalone_enabled: true,
             observer: false,

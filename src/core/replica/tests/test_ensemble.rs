@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::proto::ConnectResponse;
+use crate::replica::CloseReason;
 use quorate_base::{LinkId, LogPosition, Recovered, TxnBatch};
 use quorate_zab::Input;
 use quorate_zab::{Packet, ServerState};
@@ -31,6 +32,10 @@ pub(super) struct TestEnsemble {
     conns: BTreeMap<ClientConn, ConnectionCore>,
     received: BTreeMap<ClientConn, BytesMut>,
     pub(super) closed: BTreeMap<ClientConn, CloseMode>,
+    /// Why the event loop has closed a connection.
+    pub(super) close_reasons: BTreeMap<ClientConn, CloseReason>,
+    /// Senders and receivers between which packets and votes are lost.
+    pub(super) cuts: BTreeSet<(i64, i64)>,
     conn_count: u64,
     pub(super) transferred: Option<Result<ServerId, String>>,
     /// The last status that each server has reported.
@@ -77,6 +82,8 @@ impl TestEnsemble {
             conns: BTreeMap::new(),
             received: BTreeMap::new(),
             closed: BTreeMap::new(),
+            close_reasons: BTreeMap::new(),
+            cuts: BTreeSet::new(),
             conn_count: 0,
             transferred: None,
             reported: BTreeMap::new(),
@@ -118,6 +125,13 @@ impl TestEnsemble {
                 self.queue.push_back((near.0, Event::Zab(Input::LinkDown(near.1))));
             }
         }
+        self.run();
+    }
+
+    /// Breaks the links of a server, which both of their ends notice.
+    pub(super) fn drop_links_of(&mut self, id: i64) {
+        let ends = self.links.extract_if(.., |near, far| near.0 == id || far.0 == id);
+        self.queue.extend(ends.map(|((at, link), _)| (at, Event::Zab(Input::LinkDown(link)))));
         self.run();
     }
 
@@ -224,6 +238,7 @@ impl TestEnsemble {
                 let part = TxnBatch { txns, next: LogPosition { after, at: None } };
                 self.queue.push_back((id, Event::Zab(Input::LogRead(link, Ok(part)))));
             }
+            Effect::Vote(to, _) if self.cuts.contains(&(id, to.0)) => {}
             Effect::Vote(to, vote) => {
                 self.queue.push_back((to.0, Event::Zab(Input::Vote(ServerId(id), vote))))
             }
@@ -267,7 +282,11 @@ impl TestEnsemble {
 
     pub(super) fn send(&mut self, near: (i64, LinkId), packet: Packet) {
         self.sent.push((near, packet.clone()));
-        if let Some((id, link)) = self.links.get(&near).filter(|_| !(self.loses)(&packet)) {
+        if let Some((id, link)) = self
+            .links
+            .get(&near)
+            .filter(|far| !(self.loses)(&packet) && !self.cuts.contains(&(near.0, far.0)))
+        {
             let event = Event::Packets(*link, vec![packet]);
             match &mut self.lagging {
                 Some((lagging, delayed)) if lagging == id => delayed.push(event),
@@ -301,6 +320,9 @@ impl TestEnsemble {
 
     pub(super) fn send_to_client(&mut self, at: ClientConn, message: ConnectionMessage) {
         let now = self.now.mono;
+        if let ConnectionMessage::Disconnect(reason) = message {
+            self.close_reasons.entry(at).or_insert(reason);
+        }
         if let Some(conn) = self.conns.get_mut(&at) {
             conn.on_message(now, message);
             self.collect(at);

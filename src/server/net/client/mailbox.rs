@@ -59,6 +59,8 @@ impl Mailbox {
             | ConnectionMessage::Connected(_)
             | ConnectionMessage::Notify(_)
             | ConnectionMessage::LockWriteRefused
+            | ConnectionMessage::HoldReads
+            | ConnectionMessage::ReleaseReads
             | ConnectionMessage::Disconnect(_)
             | ConnectionMessage::Close(_) => 0,
         };

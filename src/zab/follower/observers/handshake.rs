@@ -75,6 +75,8 @@ impl Follower {
             Box::new(QuorateExtension {
                 accepts_renewals: self.accepted.renewals,
                 accepts_claims: self.accepted.claims,
+                has_resume_info: self.accepted.resume_info,
+                pings_often: true,
                 ..mark
             })
         });

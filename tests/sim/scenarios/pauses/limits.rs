@@ -29,26 +29,14 @@ fn isolated_member_closes_after_a_second_or_half_a_timeout() {
 
             world.wait_until("it gives up its leader", |world| !world.is_serving(isolated));
             let paused = world.queue.now();
-            world.run_until(half_timeout.clamp(paused, paused + Micros::of_s(1)) + SLACK);
+            world
+                .run_until(half_timeout.clamp(paused + Micros::of_ms(300), paused + Micros::of_s(1)) + SLACK);
             world.assert_closed(&before, &clients_of(isolated));
 
             world.run_for_ms(3_000);
             world.release_lock(isolated);
         });
     }
-}
-
-#[test]
-fn isolated_member_closes_a_write_in_doubt_early() {
-    run_with_clients(setup(0), "write in doubt", 0, |world| {
-        let ([_, isolated, _], before) = (world.voters(), world.serials());
-        world.separate(&[isolated], &SERVERS);
-        world.request(writer(isolated), set(10));
-        world.wait_until("it gives up its leader", |world| !world.is_serving(isolated));
-        world.run_for_ms(500);
-        world.assert_closed(&before, &[writer(isolated)]);
-        world.assert_kept(&before, &[holder(isolated)]);
-    });
 }
 
 #[test]

@@ -27,6 +27,25 @@ fn write_in_doubt_is_not_sent_again() {
 }
 
 #[test]
+fn write_in_doubt_is_not_sent_again_after_a_voter_has_restarted() {
+    run_with_clients(setup(0), "restarted witness", 0, |world| {
+        let ([leader, follower, restarted], before) = (world.voters(), world.serials());
+        world.separate(&[follower], &[leader]);
+        world.request(writer(follower), set(10));
+        world.run_for_ms(10);
+
+        // It may have had the only other copy of a move's record, in memory.
+        world.crash(restarted, Crash::Kill);
+        world.crash(leader, Crash::Kill);
+        world.open_all();
+        world.start(restarted);
+        world.run_for_ms(2_000);
+        world.assert_closed(&before, &[writer(follower)]);
+        world.assert_kept(&before, &[holder(follower)]);
+    });
+}
+
+#[test]
 fn delayed_write_never_follows_a_request_of_the_next_connection() {
     for variant in variants(6) {
         run_with_clients(setup(variant), "delayed write", variant, |world| {

@@ -17,6 +17,7 @@ use crate::replica::machine::ReplyTo;
 use crate::replica::prepare::{PrepContext, PrepRequest, Requester, ServerLimit, prepare};
 use crate::replica::roles::learn::MOVED_BODY;
 use crate::replica::roles::role::RoleContext;
+use crate::session::SessionError;
 use crate::tree::{LimitKind, Txn, TxnBody, TxnHeader};
 use quorate_base::wire::Reader;
 use quorate_base::{ServerId, SessionId, Zxid};
@@ -112,6 +113,16 @@ impl Leading {
                 Some(request) => PrepRequest::Write(request, None),
             }
         };
+
+        // A learner matches these errors by their xids, too, so they must not reach a later connection of the session.
+        let is_refused =
+            matches!(prep, PrepRequest::Malformed | PrepRequest::Rejected(ErrorCode::ThrottledOp));
+        let has_moved = is_refused
+            && ctx
+                .zab
+                .next_zxid()
+                .is_some_and(|zxid| self.tracker.check(session, server, zxid) == Err(SessionError::Moved));
+        let prep = if has_moved { PrepRequest::Rejected(ErrorCode::SessionMoved) } else { prep };
 
         let requester = Requester { session, server, identities: &identities };
         self.propose(ctx, ProposalRequest { requester, cxid, request: prep, origin });
