@@ -287,7 +287,7 @@ table! {
     /// whether clients [stay connected through an election](membership.md#elections-and-clients). Sidecars follow their
     /// ensemble
     KEEP_CONNECTIONS = "quorate.keepConnections".default("true");
-    /// how long a follower [waits for a silent Quorate leader](membership.md#time-limits): from one tick to
+    /// how long a follower [waits for a silent Quorate leader](membership.md#time-limits): from 2 s or one tick, whichever is less, to
     /// `syncLimit` ticks
     LEADER_SILENCE_IN_MS = "quorate.leaderSilenceInMs"
         .default_note("2 s, or less with a tick below that");

@@ -169,7 +169,7 @@ fn run(commands: &str) -> String {
 }
 
 #[test]
-fn scripts_match_golden_files() {
+fn service_scripts_match_golden_files() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/service");
     let mut failures = Vec::new();
     for entry in fs::read_dir(folder).expect("the scripts are there") {
