@@ -38,7 +38,7 @@ enum LinkPhase {
     Broadcasting,
 }
 
-/// Whether the sender has sent the extension of a Quorate server.
+/// Whether a side has sent the extension of a Quorate server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Extension {
     Present,
@@ -50,6 +50,7 @@ enum Extension {
 #[derive(Clone, Copy, Debug)]
 struct Sender {
     extension: Extension,
+    peer_extension: Extension,
     phase: LinkPhase,
     proposed: Zxid,
     committed: Zxid,
@@ -61,6 +62,7 @@ struct Sender {
 
 const FRESH: Sender = Sender {
     extension: Extension::Absent,
+    peer_extension: Extension::Absent,
     phase: LinkPhase::Fresh,
     proposed: Zxid::ZERO,
     committed: Zxid::ZERO,
@@ -107,7 +109,9 @@ impl Messages {
                 link,
                 Packet::LearnerInfo { mark: Some(mark), .. } | Packet::LeaderInfo { mark: Some(mark), .. },
             ) => {
-                self.senders.entry((slot, *link)).or_insert(FRESH).peer_accepts_ranges = mark.accepts_ranges;
+                let sender = self.senders.entry((slot, *link)).or_insert(FRESH);
+                (sender.peer_extension, sender.peer_accepts_ranges) =
+                    (Extension::Present, mark.accepts_ranges);
             }
             ServerEvent::Received(
                 link,
@@ -149,6 +153,12 @@ impl Sender {
             }
             // This ping makes a guest wait.
             Packet::Ping(Zxid::NONE) if self.phase == Fresh => (&[Fresh], Fresh),
+            // Only Quorate learners get these, in any phase of their synchronization.
+            Packet::NewEpoch { .. } | Packet::MoveUnrecorded if self.peer_extension == Extension::Absent => {
+                return false;
+            }
+            Packet::NewEpoch { .. } => return true,
+            Packet::MoveUnrecorded => (&[LeaderInfoSent, Syncing, NewLeaderSent, Broadcasting], self.phase),
             Packet::DiskProgress => (&[LearnerInfoSent, EpochAccepted, InSync], self.phase),
             Packet::LearnerInfo { .. } => (&[Fresh], LearnerInfoSent),
             Packet::AckEpoch { .. } | Packet::AckEpochForSnapshot { .. } => {
@@ -179,8 +189,6 @@ impl Sender {
             | Packet::Ping(_)
             | Packet::Revalidated { .. }
             | Packet::Claimed(..)
-            | Packet::MoveUnrecorded
-            | Packet::NewEpoch { .. }
             | Packet::Dismiss
             | Packet::Room(_)
             | Packet::Sync
