@@ -156,10 +156,12 @@ impl World {
         served.conn.on_frame(mono, bytes.slice(4..));
 
         let is_loop_blocked = server.frozen.is_some();
+        let has_lapsed = !served.conn.check_lease(mono);
         let session = self.clients.get(client).and_then(|client| Some(client.session.as_ref()?.id));
         if let Some(session) = session {
-            // The server may still refuse a session that reconnects.
-            let is_certain = self.clients[client].is_live() && !is_abandoned && !is_loop_blocked;
+            // The server may still refuse a session that reconnects, and reads no frame after the end of its lease.
+            let is_certain =
+                self.clients[client].is_live() && !is_abandoned && !is_loop_blocked && !has_lapsed;
             let heartbeat = if is_certain { Heartbeat::Received } else { Heartbeat::Possible };
             self.invariants.sessions.on_heartbeat(process.slot, mono, session, heartbeat);
         }
