@@ -71,7 +71,7 @@ class IdleClient(BackgroundClient):
 
 
 class BusyClient(BackgroundClient):
-    """A client that always has `depth` writes of its own node pending. Write N must create version N."""
+    """A client that keeps `depth` writes of its own node pending. Write N must create version N."""
 
     kind = "busy"
 
@@ -80,6 +80,12 @@ class BusyClient(BackgroundClient):
         self.path, self._depth = f"/busy-{self.client.session:x}", depth
         self.sent = self.acknowledged = 0
         assert self.client.create(self.path, b"0") == OK
+        self._is_writing = threading.Event()
+        self.start()
+
+    def begin_writes(self) -> None:
+        """Ends the time in which the client only pings."""
+        self._is_writing.set()
 
     def check_node(self, reader: Client) -> None:
         """Fails unless the node has each acknowledged write once, and no gap. `reader` must be in sync."""
@@ -92,6 +98,9 @@ class BusyClient(BackgroundClient):
 
     def _work(self) -> None:
         self.client.socket.settimeout(self.read_timeout)
+        while not self._is_writing.wait(ping_interval(self.timeout_seconds)):
+            self.client.ping()
+
         while not self._stopped.is_set():
             while self.sent < self.acknowledged + self._depth:
                 self._send()

@@ -55,14 +55,14 @@ def check_election(
         for server, timeout in places
         for part in range(IDLE_CLIENTS)
     ]
-    time.sleep(ping_interval(max(timeouts)))
     busy = [BusyClient(server, timeout, depth) for server, timeout in places for depth in DEPTHS]
     clients = idle + busy
     assert {client.timeout_seconds for client in clients} == set(timeouts)
+    time.sleep(ping_interval(max(timeouts)))
 
     with slow_syncs(members.members, sync_ms / 1000) if sync_ms else contextlib.nullcontext():
         for client in busy:
-            client.start()
+            client.begin_writes()
         until("each busy client writes", lambda: all(one.acknowledged > 3 for one in busy), 20)
         assert members.leader() is leader, "the leader has changed before the fault"
 
