@@ -198,6 +198,7 @@ fn settings() -> Settings {
         reaping: Reaping { every: Millis(60_000), per_minute_max: 10_000, unused_after: None },
         txn_bytes_max: 2 << 20,
         diff_per_mille: 330,
+        leader_serves: Switch::On,
         keeps_connections: Switch::On,
         closes_root: Switch::Off,
         memory: MemoryPolicy::default(),

@@ -77,9 +77,7 @@ def check_elections(members: Ensemble, candidates: Candidates, kind: str, count:
 
     print(f"{count} x {kind}: of {total}, {len(suspensions)} latches suspended, {len(errors)} writers failed")
     assert not suspensions
-    # Only a leader that hands over can confirm which writes it has dropped.
-    if kind in ("handover", "stop"):
-        assert not errors
+    assert not errors
 
 
 def elect(members: Ensemble, kind: str, number: int = 0) -> set:
