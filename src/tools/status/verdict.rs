@@ -107,8 +107,8 @@ impl EnsembleOverview {
         let without_dns: Vec<&Row> = self.members().filter(|row| self.is_cut_off_by_dns(row)).collect();
         if !without_dns.is_empty() {
             return Some(format!(
-                "repair DNS: {} cannot resolve the names of other voters. Restart no member until then, since it would \
-                 forget their addresses. Then start those that are stopped",
+                "start the voters that are stopped, and repair DNS: {} cannot resolve the names of other voters. Restart \
+                 no running member until then, since it would forget their addresses",
                 addresses(&without_dns)
             ));
         }
@@ -306,11 +306,7 @@ mod tests {
             let mut survey = survey([Err(NoQuorum), Err(NoQuorum), Err(Refused)]);
             let dns_failure = Some(DnsFailure { code, message: "why".to_owned(), seconds: 1 });
             report(&mut survey, 0).peers = vec![PeerReport { id, dns_failure, ..PeerReport::default() }];
-            assert_eq!(
-                survey.next_step().unwrap().starts_with("repair DNS: a:2181 "),
-                is_dns,
-                "{id} {code:?}"
-            );
+            assert_eq!(survey.next_step().unwrap().contains("repair DNS: a:2181 "), is_dns, "{id} {code:?}");
 
             let remark = format!("a:2181: cannot resolve the name of server {id} (why); check DNS");
             assert!(crate::status::table::remarks(&survey).contains(&remark));

@@ -268,7 +268,7 @@ pub enum Packet {
     /// The leader has given a session to another connection, and a quorum may not get a record of that. Only between
     /// Quorate servers; releases before 0.5 skip it.
     MoveUnrecorded,
-    /// The sender does not serve yet, since a new epoch is being established. Likewise.
+    /// A new epoch is being established, or has just been. Likewise.
     NewEpoch {
         /// Whether the new leader has heard from a quorum within the last second.
         has_quorum: bool,

@@ -7,7 +7,7 @@ use crate::codec::packet::Packet;
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
 use crate::machine::Zab;
-use quorate_base::{LinkId, Millis, Zxid};
+use quorate_base::{Epoch, LinkId, Millis, Zxid};
 
 impl Zab {
     /// Whether this server leads, or the replies about its sessions name their last writes.
@@ -20,7 +20,8 @@ impl Follower {
     /// Handles [`Packet::NewEpoch`]. `quorum_seen_at` is `None` if the new leader misses its quorum.
     pub(super) fn on_new_epoch(&mut self, ctx: &mut ZabContext, quorum_seen_at: Option<Millis>) {
         self.is_source_waiting = true;
-        if let Some(now) = quorum_seen_at {
+        let is_new = self.epoch == Epoch(0) || self.epoch > self.previous_epoch;
+        if let Some(now) = quorum_seen_at.filter(|_| is_new) {
             ctx.search.on_new_epoch_seen(now);
             ctx.search.masters().prolong_urgency(now);
         }

@@ -27,10 +27,13 @@ impl Leader {
         }
     }
 
-    /// Tells the Quorate learners that the epoch is on its way. Its syncs may take longer than they would wait otherwise;
-    /// if one hangs, this leader steps down by itself.
+    /// Tells the Quorate learners that are not in sync yet of the new epoch. Its syncs may take longer than they would wait
+    /// otherwise; if one hangs, this leader steps down by itself. A slower member gets these signs for `syncLimit` more.
     pub(super) fn announce_epoch(&self, ctx: &mut ZabContext) {
-        if self.phase == LeaderPhase::Discovery || ctx.status().is_serving() {
+        let is_serving = ctx.status().is_serving();
+        if self.phase == LeaderPhase::Discovery
+            || is_serving && ctx.now().since(self.since) >= ctx.sync_limit()
+        {
             return;
         }
         let identified = self.learners.iter().filter(|(_, learner)| learner.is_identified());
@@ -39,11 +42,15 @@ impl Leader {
         let heard: BTreeSet<ServerId> = heard.map(|(_, learner)| learner.id).chain([ctx.id()]).collect();
         let has_quorum = ctx.membership.is_quorum(&heard);
 
-        if has_quorum {
+        if has_quorum && !is_serving {
             ctx.search.on_new_epoch_seen(ctx.clock.now());
         }
-        for (link, _) in identified.filter(|(_, learner)| learner.is_quorate()) {
-            ctx.effects.send(*link, Packet::NewEpoch { has_quorum }, SendOrder::Unordered);
+
+        // A learner that returns within the epoch must know from LEADERINFO that this is no new one for it.
+        let order = if is_serving { SendOrder::InOrder } else { SendOrder::Unordered };
+        for (link, _) in identified.filter(|(_, it)| it.is_quorate() && !(is_serving && it.has_up_to_date()))
+        {
+            ctx.effects.send(*link, Packet::NewEpoch { has_quorum }, order);
         }
     }
 

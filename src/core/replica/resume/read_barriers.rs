@@ -93,7 +93,7 @@ impl Replica {
             ReadBarrier { conn, last_write, forwarded: 0, needs_renewal: false, is_outdated: false };
         match (&self.role, info) {
             // The renewals of a standby wait for the disks. Its source's leader has confirmed the resume itself.
-            (_, Some(_)) => barrier.needs_renewal = self.needs_lease() && !self.zab.is_following(),
+            (_, Some(_)) => barrier.needs_renewal = self.needs_lease() && self.zab.standby_status().is_none(),
             (ServingRole::Learning(learning), None) => {
                 let writes = learning.forwarded.iter().filter(|write| write.session == session);
                 barrier.forwarded = writes.filter(|write| write.origin != ReplyTo::Nobody).count();

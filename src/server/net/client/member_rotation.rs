@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! * one member is tried at a time, since a second connect request would move the session;
+//! * a member that still answers `srvr` is waited for, since a new session needs its disks;
 //! * a search begins with the member that has ended the last one.
 //!
 //! See also: its users (`ensemble_proxy`, `startup::guest`).
@@ -12,7 +13,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::config::GuestSettings;
 use crate::net::dial::{self, human_duration};
@@ -21,7 +24,7 @@ use crate::net::stream::AnyStream;
 use crate::net::tls::PortTls;
 use quorate_base::Address;
 
-/// Time limit of the first attempt. It doubles after each timeout, since on slow disks every member is late.
+/// Time limit of the first attempt. It doubles after each timeout, since on a slow network every member is late.
 const ATTEMPT_LIMIT_MIN: Duration = Duration::from_secs(1);
 const ATTEMPT_LIMIT_MAX: Duration = Duration::from_secs(8);
 
@@ -91,28 +94,44 @@ impl MemberRotation {
     {
         let deadline = Instant::now() + limit;
         let stream = dial::connect(&self.resolver, std::slice::from_ref(address), tried, limit).await?;
-        if let Some(server) = stream.peer_addr().ok().filter(|server| !tried.contains(server)) {
+        let server = stream.peer_addr().map_err(|error| format!("{address}: {error}"))?;
+        if !tried.contains(&server) {
             tried.push(server);
         }
 
-        let opened = async {
-            let stream: AnyStream = match &self.tls {
-                Some(tls) => {
-                    tls.encrypt(stream, &self.addresses).await.map_err(|error| format!("TLS: {error}"))?
-                }
-                None => Box::new(stream),
-            };
-            handshake(stream).await
+        let given_up = async {
+            sleep(limit / 2).await;
+            let is_alive = timeout_at(deadline, self.is_alive(server)).await == Ok(true);
+            let extension = if is_alive { ATTEMPT_LIMIT_MAX } else { Duration::ZERO };
+            sleep_until(deadline + extension).await;
+            limit + extension
         };
-        let opened = timeout_at(deadline, opened).await;
-        let opened = opened.unwrap_or_else(|_| Err(format!("no reply for {}", human_duration(limit))));
+        let opened = tokio::select! {
+            opened = async { handshake(self.encrypt(stream).await?).await } => opened,
+            waited = given_up => Err(format!("no reply for {}", human_duration(waited))),
+        };
         opened.map_err(|reason| format!("{address}: {reason}"))
+    }
+
+    /// Returns whether a server replies to `srvr` on a second connection.
+    async fn is_alive(&self, server: SocketAddr) -> bool {
+        let Ok(stream) = TcpStream::connect(server).await else { return false };
+        let Ok(mut stream) = self.encrypt(stream).await else { return false };
+        stream.write_all(b"srvr").await.is_ok()
+            && stream.flush().await.is_ok()
+            && stream.read_u8().await.is_ok()
+    }
+
+    async fn encrypt(&self, stream: TcpStream) -> Result<AnyStream, String> {
+        match &self.tls {
+            Some(tls) => tls.encrypt(stream, &self.addresses).await.map_err(|error| format!("TLS: {error}")),
+            None => Ok(Box::new(stream)),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -154,6 +173,21 @@ mod tests {
     async fn slow_member_gets_more_time_in_the_next_attempt() {
         let slow = server(b"1", ATTEMPT_LIMIT_MIN + Duration::from_millis(200)).await;
         assert_eq!(rotation(vec![slow], Resolver::default()).find(read_byte).await, Ok(b'1'));
+    }
+
+    #[tokio::test]
+    async fn member_that_answers_srvr_gets_the_request_only_once() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let slow = Address { host: "127.0.0.1".to_owned(), port: listener.local_addr().unwrap().port() };
+        tokio::spawn(async move {
+            let (mut request, _) = listener.accept().await.unwrap();
+            let (mut probe, _) = listener.accept().await.unwrap();
+            probe.write_all(b"Zookeeper version").await.unwrap();
+            sleep(ATTEMPT_LIMIT_MIN).await;
+            request.write_all(b"1").await.unwrap();
+        });
+        let members = rotation(vec![slow, server(b"2", Duration::ZERO).await], Resolver::default());
+        assert_eq!(members.find(read_byte).await, Ok(b'1'));
     }
 
     #[tokio::test]
