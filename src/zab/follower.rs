@@ -63,8 +63,6 @@ pub(super) struct Follower {
     accepted: AcceptedPackets,
     /// The silence after which this server leaves it in the broadcast phase.
     silence_max: Millis,
-    /// This server's current epoch when this role began.
-    previous_epoch: Epoch,
     /// Whether the source has said that it waits for a new epoch.
     is_source_waiting: bool,
     /// Whether the leader has recorded every move of a session so far.
@@ -152,7 +150,6 @@ impl Follower {
             quorate: false,
             accepted: AcceptedPackets::default(),
             silence_max: ctx.sync_limit(),
-            previous_epoch: ctx.disk.epochs().current,
             is_source_waiting: false,
             are_moves_recorded: false,
             room: None,
@@ -406,7 +403,7 @@ impl Follower {
 
         // Until the epoch is established, only the leader knows whether it still has a quorum.
         let is_established = self.observer_master.is_some() || self.is_in_broadcast();
-        if !self.is_serving() && is_established && self.epoch > self.previous_epoch {
+        if is_established && self.epoch > ctx.search.served_epoch {
             ctx.search.on_new_epoch_seen(self.last_received);
         }
 

@@ -15,6 +15,7 @@ mod epoch_quorum;
 mod fitness;
 mod free_space;
 mod learner;
+mod liveness;
 pub(super) mod moves;
 mod pings;
 mod renewals;
@@ -67,6 +68,8 @@ pub(super) struct Leader {
     next_anonymous_id: i64,
     last_proposed: Zxid,
     uncommitted: OldestPending,
+    /// The time of the last commit. It shows that the disks of a quorum complete their syncs.
+    committed_at: Millis,
     /// Requests of learners that wait until the tree has the initial history, oldest first.
     deferred: Vec<(LinkId, Packet)>,
     /// Syncs of this server's clients.
@@ -110,6 +113,7 @@ impl Leader {
             next_anonymous_id: -1,
             last_proposed: Zxid::ZERO,
             uncommitted: OldestPending::default(),
+            committed_at: now,
             deferred: Vec::new(),
             syncs: VecDeque::new(),
             renewals: Renewals::default(),
@@ -300,17 +304,6 @@ impl Leader {
             && ctx.membership.is_quorum(&self.connected(ctx))
     }
 
-    /// The last progress on the disks that the epoch or the next commit waits for. An epoch and a new log file take
-    /// several syncs in a row, and each of them gets the whole time limit.
-    fn last_disk_progress(&self, ctx: &ZabContext) -> Millis {
-        let is_awaited =
-            |logged: Zxid| self.phase != LeaderPhase::Broadcast || logged <= ctx.log_tail.committed();
-        let voters = self.learners.values().filter(|learner| ctx.membership.is_voter(learner.id));
-        let disks = voters.map(|learner| (learner.acked, learner.resources.disk_progress()));
-        let disks = disks.chain([(ctx.log_tail.durable(), ctx.resources.disk_progress())]);
-        disks.filter(|(logged, _)| is_awaited(*logged)).map(|(_, at)| at).max().unwrap_or(Millis(0))
-    }
-
     /// This server, and the voters that are connected and not silent.
     fn connected(&self, ctx: &ZabContext) -> BTreeSet<ServerId> {
         // A learner that has not accepted the epoch yet may still refuse it.
@@ -331,32 +324,9 @@ impl Leader {
             return Some("no quorum is connected");
         }
         // Links can be alive while disks are stuck: a connected quorum must also acknowledge.
-        let since = self.uncommitted.since()?.max(self.last_disk_progress(ctx));
+        let since = self.uncommitted.since()?.max(self.last_disk_progress(ctx)).max(self.committed_at);
         let is_stuck = ctx.idle_time(since) > ctx.sync_limit();
         is_stuck.then_some("a proposal could not be committed in time")
-    }
-
-    /// Disconnects learners that are silent or do not acknowledge proposals. Returns whether there were any.
-    fn drop_unresponsive(&mut self, ctx: &mut ZabContext) -> bool {
-        // An Apache ZooKeeper learner sends nothing during its synchronization.
-        let (joining, limit) = (ctx.init_limit() + ctx.sync_limit(), ctx.sync_limit());
-        let fault = |learner: &LearnerHandler| {
-            let idle_time = ctx.idle_time(learner.last_received);
-            let unacked_since =
-                learner.unacked.since().map(|since| since.max(learner.resources.disk_progress()));
-            let unacked_time = unacked_since.map_or(Millis(0), |since| ctx.idle_time(since));
-            if idle_time > if learner.has_up_to_date() { limit } else { joining } {
-                return Some(format!("no message for {idle_time}"));
-            }
-            (unacked_time > limit).then(|| format!("no acknowledgement of a proposal for {unacked_time}"))
-        };
-
-        let unresponsive = self.learners.iter().filter_map(|(link, learner)| Some((*link, fault(learner)?)));
-        let unresponsive: Vec<(LinkId, String)> = unresponsive.collect();
-        for (link, reason) in &unresponsive {
-            self.drop_learner(ctx, *link, reason);
-        }
-        !unresponsive.is_empty()
     }
 
     /// Gives up leadership without a successor.

@@ -17,6 +17,7 @@ use tracing::{info, warn};
 use crate::config::{Config, ServerMode};
 use crate::exit::{Failure, PortKind};
 use crate::net::client::ensemble_proxy::EnsembleProxy;
+use crate::net::client::member_rotation::Handshake;
 use crate::net::resolver::Resolver;
 use crate::net::tls::PortTls;
 use crate::runtime::listeners;
@@ -107,7 +108,7 @@ async fn read_membership(
     proxy: &EnsembleProxy,
     credential: Option<&[u8]>,
 ) -> Result<Result<String, i32>, Box<dyn Error + Send + Sync>> {
-    let opened = proxy.members.find(|stream| async move {
+    let opened = proxy.members.find(Handshake::NewSession, |stream| async move {
         let connection = Connection::over(Box::new(stream), SESSION_TIMEOUT, REPLY_BYTES_MAX).await;
         connection.map_err(|error| error.to_string())
     });

@@ -46,6 +46,8 @@ pub(crate) struct LeaderSearch {
     masters: MasterSearch,
     /// The last sign that a quorum is establishing a new epoch.
     new_epoch_seen_at: Option<Millis>,
+    /// The last epoch in which this server has served clients; 0 before the first.
+    pub(crate) served_epoch: Epoch,
     /// The epoch of which this server has every move of a session that it has received: see `leader::moves`.
     pub(crate) witness_of: Option<Epoch>,
 }
@@ -60,6 +62,7 @@ impl LeaderSearch {
             failed_handshakes: None,
             masters: MasterSearch::default(),
             new_epoch_seen_at: None,
+            served_epoch: Epoch(0),
             witness_of: None,
         }
     }

@@ -20,7 +20,7 @@ impl Follower {
     /// Handles [`Packet::NewEpoch`]. `quorum_seen_at` is `None` if the new leader misses its quorum.
     pub(super) fn on_new_epoch(&mut self, ctx: &mut ZabContext, quorum_seen_at: Option<Millis>) {
         self.is_source_waiting = true;
-        let is_new = self.epoch == Epoch(0) || self.epoch > self.previous_epoch;
+        let is_new = self.epoch == Epoch(0) || self.epoch > ctx.search.served_epoch;
         if let Some(now) = quorum_seen_at.filter(|_| is_new) {
             ctx.search.on_new_epoch_seen(now);
             ctx.search.masters().prolong_urgency(now);
@@ -40,6 +40,7 @@ impl Follower {
     /// Makes this server a witness of the epoch in which it begins to serve. It has every earlier proposal by now.
     pub(super) fn on_serving(&self, ctx: &mut ZabContext) {
         let is_witness = self.are_moves_recorded && self.observer_master.is_none();
+        ctx.search.served_epoch = self.epoch;
         ctx.search.witness_of = is_witness.then_some(self.epoch);
     }
 }

@@ -173,7 +173,7 @@ impl Leader {
         }
 
         ctx.set_status(ServerState::Leading(self.epoch));
-        ctx.search.witness_of = Some(self.epoch);
+        (ctx.search.served_epoch, ctx.search.witness_of) = (self.epoch, Some(self.epoch));
 
         // Learners that need the tree, and requests that need checking against it, have waited for this.
         self.synchronize_waiting(ctx);

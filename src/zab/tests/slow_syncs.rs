@@ -158,12 +158,13 @@ fn election_with_slow_syncs_takes_one_epoch() {
 }
 
 #[test]
-fn learners_wait_for_a_leader_that_stores_its_epoch_for_longer_than_init_limit() {
+fn short_limits_elect_and_write_with_syncs_of_one_and_a_half_ticks() {
     let mut ensemble = SlowEnsemble::new((5, 2, 3 * TICK / 2));
     ensemble.world.crash(ensemble.leader, Crash::Kill);
     ensemble.run_until(World::may_propose);
-    let zxid = ensemble.world.propose().expect("there is a leader");
-    ensemble.run_until(|world| world.canon.last().is_some_and(|(last, _)| *last == zxid));
+
+    // The second txn waits for two syncs, which is longer than `syncLimit`.
+    ensemble.write_twice();
     assert_eq!((ensemble.count("discovers"), ensemble.count("looks")), (1, 2));
 }
 

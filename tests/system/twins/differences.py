@@ -13,16 +13,14 @@ def _waits(seconds: int) -> Figures:
 # Java's client backs off for up to a second before each server, and for another when it has tried all three.
 ALL_RECONNECT = {"disconnected": 18, "suspended": 3, **_waits(4)}
 ONE_MEMBER_RECONNECTS = {"disconnected": 6, "suspended": 1, **_waits(2)}
-# The leader's six clients, and on each follower the writer and the four idle ones with sessions of 6 s.
-LEADER_AND_WRITERS_RECONNECT = {**ALL_RECONNECT, "disconnected": 16}
 
 DIFFERENCES = {
     "silent leader": {
-        "pause-leader-3s": LEADER_AND_WRITERS_RECONNECT,
-        "pause-leader-8s": LEADER_AND_WRITERS_RECONNECT,
-        "slow-links-leader-5s": LEADER_AND_WRITERS_RECONNECT,
+        "pause-leader-3s": {"disconnected": 6, "suspended": 1},
+        "pause-leader-8s": {"suspended": 1},
+        "slow-links-leader-5s": {"suspended": 1},
         "slow-links-follower-5s": ONE_MEMBER_RECONNECTS,
-        "partition-leader-5s": LEADER_AND_WRITERS_RECONNECT,
+        "partition-leader-5s": {"suspended": 1},
         "partition-follower-5s": ONE_MEMBER_RECONNECTS,
         "partition-all-5s": ALL_RECONNECT,
         "cut-link-follower-5s": ONE_MEMBER_RECONNECTS,
@@ -39,10 +37,8 @@ DIFFERENCES = {
         "stall-snapshots-follower-20s": ONE_MEMBER_RECONNECTS,
         "stall-snapshots-all-8s": {"write_wait": 9},
         "stall-snapshots-all-20s": {"disconnected": 18, "suspended": 3, "write_wait": 24, "read_wait": 14},
-        # A write may wait for twenty syncs in an election.
-        "slow-failover-leader-1s": _waits(20),
-        "slow-failover-leader-3s": _waits(60),
-        "short-limits-failover-leader-1.4s": _waits(28),
+        # A write may wait for fifteen syncs in an election.
+        "slow-failover-leader-3s": _waits(45),
     },
     "disk reserve": {"full-all-14s": {"write_wait": 20}},
     "running copies": {"copy-all": {"administrator": 1, **_waits(40)}},

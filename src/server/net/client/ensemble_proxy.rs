@@ -22,7 +22,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info};
 
 use super::accept::ClientListener;
-use super::member_rotation::MemberRotation;
+use super::member_rotation::{Handshake, MemberRotation};
 use super::port::ClientPort;
 use crate::config::GuestSettings;
 use crate::net::dial;
@@ -33,6 +33,8 @@ use crate::net::stream::AnyStream;
 use crate::net::tls::{HANDSHAKE, PortTls};
 use quorate_core::replica::read::membership_mask::MembershipMask;
 
+/// The position of the session id in a connect request with its length.
+const SESSION_ID_BYTES: std::ops::Range<usize> = 20..28;
 /// Timeout for the first request of a client.
 const OPENING_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum length of a connect request, which has 45 bytes with the usual password. As a length, the bytes of a
@@ -136,8 +138,10 @@ impl EnsembleProxy {
     /// Proxies a client's connection to the ensemble until one side closes it, or this server can serve the client.
     async fn proxy(&self, mut client: TcpStream, address: SocketAddr) {
         let Ok(Ok(mut opening)) = timeout(OPENING_LIMIT, read_opening(&mut client)).await else { return };
+        let is_new = opening.get(SESSION_ID_BYTES).is_some_and(|id| id.iter().all(|byte| *byte == 0));
+        let kind = if is_new { Handshake::NewSession } else { Handshake::Other };
         let found = tokio::select! {
-            found = self.members.find(|server| send_opening(server, &opening)) => found,
+            found = self.members.find(kind, |server| send_opening(server, &opening)) => found,
             () = wait_until_abandoned(&client, &opening) => return,
         };
         let (server, mut reply) = match found {

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * one member is tried at a time, since a second connect request would move the session;
-//! * a member that still answers `srvr` is waited for, since a new session needs its disks;
+//! * a member that still answers `srvr` gets more time for a new session, which needs its disks;
 //! * a search begins with the member that has ended the last one.
 //!
 //! See also: its users (`ensemble_proxy`, `startup::guest`).
@@ -28,6 +28,14 @@ use quorate_base::Address;
 const ATTEMPT_LIMIT_MIN: Duration = Duration::from_secs(1);
 const ATTEMPT_LIMIT_MAX: Duration = Duration::from_secs(8);
 
+/// What a handshake asks of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handshake {
+    NewSession,
+    /// A resume or a four-letter word, which waits for no disk.
+    Other,
+}
+
 /// The client ports of the ensemble, and whose turn it is.
 pub struct MemberRotation {
     addresses: Vec<Address>,
@@ -50,7 +58,7 @@ impl MemberRotation {
 
     /// Runs `handshake` on a connection to one member after the other, until it succeeds in time. The error has the
     /// last reason for each address.
-    pub async fn find<T, F>(&self, handshake: impl Fn(AnyStream) -> F) -> Result<T, String>
+    pub async fn find<T, F>(&self, kind: Handshake, handshake: impl Fn(AnyStream) -> F) -> Result<T, String>
     where
         F: Future<Output = Result<T, String>>,
     {
@@ -62,7 +70,7 @@ impl MemberRotation {
         let mut remaining = count;
         while remaining > 0 && limit <= ATTEMPT_LIMIT_MAX {
             let (deadline, tried_before) = (Instant::now() + limit, tried.len());
-            match self.attempt(&self.addresses[index], &mut tried, limit, &handshake).await {
+            match self.attempt(index, kind, &mut tried, limit, &handshake).await {
                 Ok(found) => {
                     self.first.store(index, Relaxed);
                     return Ok(found);
@@ -84,7 +92,8 @@ impl MemberRotation {
     /// those in `tried` come last.
     async fn attempt<T, F>(
         &self,
-        address: &Address,
+        index: usize,
+        kind: Handshake,
         tried: &mut Vec<SocketAddr>,
         limit: Duration,
         handshake: &impl Fn(AnyStream) -> F,
@@ -92,7 +101,7 @@ impl MemberRotation {
     where
         F: Future<Output = Result<T, String>>,
     {
-        let deadline = Instant::now() + limit;
+        let (address, deadline) = (&self.addresses[index], Instant::now() + limit);
         let stream = dial::connect(&self.resolver, std::slice::from_ref(address), tried, limit).await?;
         let server = stream.peer_addr().map_err(|error| format!("{address}: {error}"))?;
         if !tried.contains(&server) {
@@ -101,7 +110,11 @@ impl MemberRotation {
 
         let given_up = async {
             sleep(limit / 2).await;
-            let is_alive = timeout_at(deadline, self.is_alive(server)).await == Ok(true);
+            let is_alive = kind == Handshake::NewSession
+                && timeout_at(deadline, self.is_alive(server)).await == Ok(true);
+
+            // The member may be cut off, so a client that gives up meanwhile begins with the next one.
+            self.first.store((index + 1) % self.addresses.len(), Relaxed);
             let extension = if is_alive { ATTEMPT_LIMIT_MAX } else { Duration::ZERO };
             sleep_until(deadline + extension).await;
             limit + extension
@@ -165,14 +178,17 @@ mod tests {
         let hangs = server(b"", Duration::from_secs(3_600)).await;
         let addresses = vec![hangs, server(b"", Duration::ZERO).await, server(b"3", Duration::ZERO).await];
         let members = rotation(addresses, Resolver::default());
-        assert_eq!(members.find(read_byte).await, Ok(b'3'));
+        assert_eq!(members.find(Handshake::NewSession, read_byte).await, Ok(b'3'));
         assert_eq!(members.first.load(Relaxed), 2);
     }
 
     #[tokio::test]
     async fn slow_member_gets_more_time_in_the_next_attempt() {
         let slow = server(b"1", ATTEMPT_LIMIT_MIN + Duration::from_millis(200)).await;
-        assert_eq!(rotation(vec![slow], Resolver::default()).find(read_byte).await, Ok(b'1'));
+        assert_eq!(
+            rotation(vec![slow], Resolver::default()).find(Handshake::NewSession, read_byte).await,
+            Ok(b'1')
+        );
     }
 
     #[tokio::test]
@@ -187,13 +203,14 @@ mod tests {
             request.write_all(b"1").await.unwrap();
         });
         let members = rotation(vec![slow, server(b"2", Duration::ZERO).await], Resolver::default());
-        assert_eq!(members.find(read_byte).await, Ok(b'1'));
+        assert_eq!(members.find(Handshake::NewSession, read_byte).await, Ok(b'1'));
     }
 
     #[tokio::test]
     async fn search_ends_if_every_member_closes() {
         let closes = server(b"", Duration::ZERO).await;
-        let error = rotation(vec![closes.clone()], Resolver::default()).find(read_byte).await;
+        let error =
+            rotation(vec![closes.clone()], Resolver::default()).find(Handshake::NewSession, read_byte).await;
         assert_eq!(error, Err(format!("{closes}: closed")));
     }
 
@@ -212,6 +229,6 @@ mod tests {
         let name = Address { host: "zk".to_owned(), port };
         resolver.lookup(&name).await;
         dns.set(Reply::Failure);
-        assert_eq!(rotation(vec![name], resolver).find(read_byte).await, Ok(b'2'));
+        assert_eq!(rotation(vec![name], resolver).find(Handshake::NewSession, read_byte).await, Ok(b'2'));
     }
 }

@@ -1,0 +1,48 @@
+//! Tells slow learners and disks from those that hang.
+//!
+//! See also: the limits (`docs/internals/replication.md`), a leader whose own disk hangs (`fitness`).
+
+use super::learner::LearnerHandler;
+use super::{Leader, LeaderPhase};
+use crate::context::ZabContext;
+use quorate_base::{LinkId, Millis, Zxid};
+
+impl Leader {
+    /// The last progress on the disks that the epoch or the next commit waits for. An epoch and a new log file take
+    /// several syncs in a row, and each of them gets the whole time limit.
+    pub(super) fn last_disk_progress(&self, ctx: &ZabContext) -> Millis {
+        let is_awaited =
+            |logged: Zxid| self.phase != LeaderPhase::Broadcast || logged <= ctx.log_tail.committed();
+        let voters = self.learners.values().filter(|learner| ctx.membership.is_voter(learner.id));
+        let disks = voters.map(|learner| (learner.acked, learner.resources.disk_progress()));
+        let disks = disks.chain([(ctx.log_tail.durable(), ctx.resources.disk_progress())]);
+        disks.filter(|(logged, _)| is_awaited(*logged)).map(|(_, at)| at).max().unwrap_or(Millis(0))
+    }
+
+    /// Disconnects learners that are silent or do not acknowledge proposals. Returns whether there were any.
+    pub(super) fn drop_unresponsive(&mut self, ctx: &mut ZabContext) -> bool {
+        // An Apache ZooKeeper learner sends nothing during its synchronization.
+        let (joining, limit) = (ctx.init_limit() + ctx.sync_limit(), ctx.sync_limit());
+        let fault = |learner: &LearnerHandler| {
+            let idle_time = ctx.idle_time(learner.last_received);
+
+            // A proposal may wait for two syncs. That is no fault of a follower that has every committed txn.
+            let kept_up_at =
+                if learner.acked >= ctx.log_tail.committed() { self.committed_at } else { Millis(0) };
+            let progress = learner.resources.disk_progress().max(kept_up_at);
+            let unacked_since = learner.unacked.since().map(|since| since.max(progress));
+            let unacked_time = unacked_since.map_or(Millis(0), |since| ctx.idle_time(since));
+            if idle_time > if learner.has_up_to_date() { limit } else { joining } {
+                return Some(format!("no message for {idle_time}"));
+            }
+            (unacked_time > limit).then(|| format!("no acknowledgement of a proposal for {unacked_time}"))
+        };
+
+        let unresponsive = self.learners.iter().filter_map(|(link, learner)| Some((*link, fault(learner)?)));
+        let unresponsive: Vec<(LinkId, String)> = unresponsive.collect();
+        for (link, reason) in &unresponsive {
+            self.drop_learner(ctx, *link, reason);
+        }
+        !unresponsive.is_empty()
+    }
+}
