@@ -12,6 +12,7 @@
 //! A server without a vote also introduces itself as a follower. Since a leader counts only voters, it is treated like
 //! an observer, but a reconfig can give it a vote without a new link.
 
+mod announcements;
 mod broadcast;
 mod fuzzy_snapshot;
 mod inform;
@@ -26,6 +27,7 @@ use std::collections::VecDeque;
 
 use tracing::{info, warn};
 
+use self::announcements::{AcceptedPackets, Announcements};
 use self::fuzzy_snapshot::FuzzySnapshot;
 use self::observers::Observers;
 pub(super) use self::sync_source::MasterSearch;
@@ -37,7 +39,7 @@ use super::inspect::ZabStatus;
 use super::leader::Leader;
 use super::machine::ZabRole;
 use super::membership::membership_of;
-use crate::codec::packet::{Packet, Proposal, QuorateExtension, WriteRoom};
+use crate::codec::packet::{Packet, Proposal, QuorateExtension};
 use crate::election::search::NEW_EPOCH_SIGN_MS;
 use crate::election::vote::{Notification, PeerState, Vote};
 use crate::invariants::{Check, ensure};
@@ -61,14 +63,7 @@ pub(super) struct Follower {
     /// Whether the leader runs Quorate, according to its extension.
     quorate: bool,
     accepted: AcceptedPackets,
-    /// The silence after which this server leaves it in the broadcast phase.
-    silence_max: Millis,
-    /// Whether the source has said that it waits for a new epoch.
-    is_source_waiting: bool,
-    /// Whether the leader has recorded every move of a session so far.
-    are_moves_recorded: bool,
-    /// The last room that the leader has announced.
-    room: Option<WriteRoom>,
+    announced: Announcements,
     /// The leader's history; `None` if it has no id.
     lineage: Option<Lineage>,
     ancestors: Ancestors,
@@ -83,15 +78,6 @@ pub(super) struct Follower {
     acked: Zxid,
     /// Committed reconfigs that take effect once delivered, with the leader after each.
     activations: VecDeque<(Zxid, ServerId)>,
-}
-
-/// The optional packets that a leader or observer master has announced in LEADERINFO.
-#[derive(Clone, Copy, Debug, Default)]
-struct AcceptedPackets {
-    renewals: bool,
-    claims: bool,
-    ranges: bool,
-    resume_info: bool,
 }
 
 #[derive(Debug)]
@@ -149,10 +135,12 @@ impl Follower {
             epoch: Epoch(0),
             quorate: false,
             accepted: AcceptedPackets::default(),
-            silence_max: ctx.sync_limit(),
-            is_source_waiting: false,
-            are_moves_recorded: false,
-            room: None,
+            announced: Announcements {
+                silence_max: ctx.sync_limit(),
+                is_source_waiting: false,
+                are_moves_recorded: false,
+                room: None,
+            },
             lineage: None,
             ancestors: Ancestors::default(),
             last_received: now,
@@ -286,7 +274,9 @@ impl Follower {
         // `syncLimit` after it.
         let idle_time = ctx.idle_time(self.last_received);
         let limit = match &self.phase {
-            FollowerPhase::AwaitingLeaderInfo if self.observer_master.is_some() && self.is_source_waiting => {
+            FollowerPhase::AwaitingLeaderInfo
+                if self.observer_master.is_some() && self.announced.is_source_waiting =>
+            {
                 NEW_EPOCH_SIGN_MS
             }
             // An observer master replies at once, or another one is tried.
@@ -303,7 +293,7 @@ impl Follower {
             | FollowerPhase::InstallingSnapshot { .. }
             | FollowerPhase::Syncing(_) => ctx.init_limit(),
             FollowerPhase::AwaitingUpToDate(_) => ctx.sync_limit(),
-            FollowerPhase::Broadcast { .. } => self.silence_max,
+            FollowerPhase::Broadcast { .. } => self.announced.silence_max,
         };
 
         // This does not count the longest pause of this process, in which the leader's packets could not be read.

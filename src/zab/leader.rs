@@ -68,8 +68,6 @@ pub(super) struct Leader {
     next_anonymous_id: i64,
     last_proposed: Zxid,
     uncommitted: OldestPending,
-    /// The time of the last commit. It shows that the disks of a quorum complete their syncs.
-    committed_at: Millis,
     /// Requests of learners that wait until the tree has the initial history, oldest first.
     deferred: Vec<(LinkId, Packet)>,
     /// Syncs of this server's clients.
@@ -113,7 +111,6 @@ impl Leader {
             next_anonymous_id: -1,
             last_proposed: Zxid::ZERO,
             uncommitted: OldestPending::default(),
-            committed_at: now,
             deferred: Vec::new(),
             syncs: VecDeque::new(),
             renewals: Renewals::default(),
@@ -324,7 +321,7 @@ impl Leader {
             return Some("no quorum is connected");
         }
         // Links can be alive while disks are stuck: a connected quorum must also acknowledge.
-        let since = self.uncommitted.since()?.max(self.last_disk_progress(ctx)).max(self.committed_at);
+        let since = self.uncommitted.since()?.max(self.last_disk_progress(ctx)).max(self.timers.committed_at);
         let is_stuck = ctx.idle_time(since) > ctx.sync_limit();
         is_stuck.then_some("a proposal could not be committed in time")
     }

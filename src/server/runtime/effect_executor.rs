@@ -100,6 +100,8 @@ pub struct EffectExecutor {
     pub is_outsider: bool,
     /// When this server stopped serving; `None` while it serves.
     not_serving_since: Option<Millis>,
+    /// The role before `status`, until the change is logged.
+    previous_status: Option<ServerState>,
     /// Limits the log lines about exceeded quotas.
     limits_passed: LogThrottle,
 }
@@ -136,6 +138,7 @@ impl EffectExecutor {
             configured: ConfiguredMembership::new(config),
             is_outsider: config.guest.is_some(),
             not_serving_since: Some(now),
+            previous_status: None,
             limits_passed: LogThrottle::new(QUOTA_LOG_INTERVAL),
         }
     }
@@ -240,6 +243,7 @@ impl EffectExecutor {
     /// Where the event loop writes inline, the replies go first. They belong to earlier txns, so they need not wait for
     /// this sync.
     pub fn flush(&mut self) -> Duration {
+        self.log_status();
         self.count_proposals();
         if self.batch.written != self.written {
             self.batch.written = self.written;
@@ -317,7 +321,12 @@ impl EffectExecutor {
         } else {
             self.not_serving_since.get_or_insert(now);
         }
+        self.previous_status = Some(previous);
+    }
 
+    /// Logs a change of the role. That follows the effects of its step, so that the role applies when the line appears.
+    fn log_status(&mut self) {
+        let (Some(previous), (status, _)) = (self.previous_status.take(), self.status) else { return };
         if self.is_outsider && !previous.is_serving() && !status.is_serving() {
             debug!(from = ?previous, to = ?status, "server role changed");
         } else {

@@ -44,7 +44,7 @@ impl Follower {
                 self.on_ping(ctx, zxid)
             }
             Packet::Room(room) => {
-                self.room = Some(room);
+                self.announced.room = Some(room);
                 None
             }
             Packet::Revalidated { .. } | Packet::Claimed(..) | Packet::Sync => {

@@ -19,7 +19,7 @@ impl Zab {
 impl Follower {
     /// Handles [`Packet::NewEpoch`]. `quorum_seen_at` is `None` if the new leader misses its quorum.
     pub(super) fn on_new_epoch(&mut self, ctx: &mut ZabContext, quorum_seen_at: Option<Millis>) {
-        self.is_source_waiting = true;
+        self.announced.is_source_waiting = true;
         let is_new = self.epoch == Epoch(0) || self.epoch > ctx.search.served_epoch;
         if let Some(now) = quorum_seen_at.filter(|_| is_new) {
             ctx.search.on_new_epoch_seen(now);
@@ -33,13 +33,13 @@ impl Follower {
     }
 
     pub(super) fn on_move_unrecorded(&mut self, ctx: &mut ZabContext) {
-        self.are_moves_recorded = false;
+        self.announced.are_moves_recorded = false;
         ctx.search.witness_of = None;
     }
 
     /// Makes this server a witness of the epoch in which it begins to serve. It has every earlier proposal by now.
     pub(super) fn on_serving(&self, ctx: &mut ZabContext) {
-        let is_witness = self.are_moves_recorded && self.observer_master.is_none();
+        let is_witness = self.announced.are_moves_recorded && self.observer_master.is_none();
         ctx.search.served_epoch = self.epoch;
         ctx.search.witness_of = is_witness.then_some(self.epoch);
     }

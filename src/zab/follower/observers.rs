@@ -396,7 +396,7 @@ impl Follower {
 
     /// Passes the leader's room on to the observers that lack it.
     fn pass_on_room(&mut self, ctx: &mut ZabContext) {
-        let Some(room) = self.room else { return };
+        let Some(room) = self.announced.room else { return };
         for (link, observer) in &mut self.observers.links {
             let is_due = observer.quorate && matches!(observer.stage, ObserverStage::InSync);
             if is_due && observer.room.replace(room) != Some(room) {

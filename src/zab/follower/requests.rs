@@ -73,7 +73,7 @@ impl Zab {
     /// leader that announces nothing.
     #[inline]
     pub fn announced_room(&self) -> Option<WriteRoom> {
-        self.role.follower()?.room
+        self.role.follower()?.announced.room
     }
 
     /// Records a change of the free space. A learner reports it, and a leader may transfer leadership soon.

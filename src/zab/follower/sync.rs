@@ -110,12 +110,12 @@ impl Follower {
                 resume_info: mark.has_resume_info,
             };
         }
-        self.are_moves_recorded = self.accepted.resume_info;
+        self.announced.are_moves_recorded = self.accepted.resume_info;
 
         // A Quorate leader pings more often, so its silence is noticed earlier.
         if let Some(mark) = &mark {
             let settings = &ctx.settings;
-            self.silence_max =
+            self.announced.silence_max =
                 if mark.pings_often { settings.short_silence_max } else { settings.leader_silence_max };
         }
 

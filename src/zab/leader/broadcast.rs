@@ -85,7 +85,7 @@ impl Leader {
         while let Some(zxid) = self.next_commit(ctx) {
             ctx.log_tail.commit(zxid);
             self.uncommitted.complete(zxid);
-            self.committed_at = ctx.now();
+            self.timers.committed_at = ctx.now();
             if let Some(ensemble) =
                 ctx.membership.proposed().cloned().filter(|proposed| proposed.version <= zxid)
                 && let Some(role) = self.commit_reconfig(ctx, ensemble)

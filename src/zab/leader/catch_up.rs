@@ -207,7 +207,7 @@ pub(super) fn send_committed(
     let zxid = proposal.zxid;
 
     // An Apache ZooKeeper learner expects the reply to a sync before the commit of any later txn.
-    while learner.syncs.pop_front_if(|sync| sync.after < zxid).is_some() {
+    while learner.pending.syncs.pop_front_if(|sync| sync.after < zxid).is_some() {
         ctx.effects.send(link, Packet::Sync, SendOrder::InOrder);
     }
 

@@ -89,8 +89,8 @@ impl Leader {
         learner.kind = if observer { LearnerType::Observer } else { LearnerType::Follower };
         learner.dialect = Dialect::of(mark.as_deref());
         learner.is_guest = is_guest;
-        learner.witness_of = mark.and_then(|mark| mark.witness_of);
         learner.stage = LearnerStage::Identified;
+        self.quorum.on_witness_report(id, mark.and_then(|mark| mark.witness_of));
         self.on_identified(ctx, link, id, accepted)
     }
 
@@ -357,10 +357,8 @@ impl Leader {
 
     /// Adopts the epoch after a quorum has accepted it, and starts to synchronize the learners.
     fn on_epoch_accepted(&mut self, ctx: &mut ZabContext) {
-        let voters = self.learners.values().map(|learner| (learner.id, learner.witness_of));
-        let witnesses = voters.chain([(ctx.id(), ctx.search.witness_of)]);
-        let witnesses = witnesses.filter(|(_, epoch)| *epoch == Some(Epoch(self.epoch.0 - 1)));
-        self.quorum.count_witnesses(&ctx.membership, witnesses.map(|(id, _)| id).collect());
+        self.quorum.on_witness_report(ctx.id(), ctx.search.witness_of);
+        self.quorum.count_witnesses(&ctx.membership, Epoch(self.epoch.0 - 1));
 
         let zxid = Zxid::new(self.epoch, 0);
         let current = ctx.membership.current();

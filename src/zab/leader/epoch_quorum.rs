@@ -32,6 +32,8 @@ pub(super) struct EpochQuorum {
     epoch_acks: BTreeSet<ServerId>,
     /// Whether the witnesses of the previous epoch among them are a quorum.
     has_witnesses: bool,
+    /// The epoch of which each server is a witness, if any.
+    witnessed: BTreeMap<ServerId, Epoch>,
     new_leader_acks: BTreeSet<ServerId>,
     /// Voters that have more txns than the leader, and so cannot follow it.
     ahead_of_leader: BTreeSet<ServerId>,
@@ -52,6 +54,7 @@ impl EpochQuorum {
             promised_max: accepted,
             epoch_acks: BTreeSet::new(),
             has_witnesses: false,
+            witnessed: BTreeMap::new(),
             new_leader_acks: BTreeSet::new(),
             ahead_of_leader: BTreeSet::new(),
             voter_summaries: BTreeMap::new(),
@@ -107,10 +110,16 @@ impl EpochQuorum {
         self.epoch_acks.contains(&self.leader) && membership.is_quorum(&self.epoch_acks)
     }
 
-    /// Counts the voters among `candidates` whose histories this one is known to include. Later learners do not count,
+    pub(super) fn on_witness_report(&mut self, id: ServerId, epoch: Option<Epoch>) {
+        self.witnessed.remove(&id);
+        self.witnessed.extend(epoch.map(|epoch| (id, epoch)));
+    }
+
+    /// Counts the witnesses of `previous` whose histories this one is known to include. Later learners do not count,
     /// since their synchronization may remove txns.
-    pub(super) fn count_witnesses(&mut self, membership: &Membership, candidates: BTreeSet<ServerId>) {
-        self.has_witnesses = membership.is_quorum(&(&candidates & &self.epoch_acks));
+    pub(super) fn count_witnesses(&mut self, membership: &Membership, previous: Epoch) {
+        let witnesses = self.epoch_acks.iter().filter(|id| self.witnessed.get(id) == Some(&previous));
+        self.has_witnesses = membership.is_quorum(&witnesses.copied().collect());
     }
 
     pub(super) fn has_witnesses(&self) -> bool {

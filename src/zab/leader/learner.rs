@@ -99,6 +99,15 @@ impl Dialect {
     }
 }
 
+/// The replies that a leader owes a learner.
+#[derive(Debug, Default)]
+pub(super) struct PendingReplies {
+    /// The syncs that it has forwarded, oldest first.
+    pub(super) syncs: VecDeque<PendingSync>,
+    /// The replies about its sessions that wait, oldest first, each with the confirmation round that it needs.
+    pub(super) session_replies: VecDeque<(u64, Packet)>,
+}
+
 /// A learner's connection and its progress.
 #[derive(Debug)]
 pub(super) struct LearnerHandler {
@@ -106,7 +115,6 @@ pub(super) struct LearnerHandler {
     pub(super) kind: LearnerType,
     pub(super) dialect: Dialect,
     pub(super) is_guest: bool,
-    pub(super) witness_of: Option<Epoch>,
     pub(super) stage: LearnerStage,
     pub(super) connected: Millis,
     pub(super) last_received: Millis,
@@ -120,10 +128,7 @@ pub(super) struct LearnerHandler {
     pub(super) acked: Zxid,
     /// Whether the txns that it lacks are kept in memory for it.
     pub(super) is_log_pinned: bool,
-    /// The syncs that it has forwarded, oldest first.
-    pub(super) syncs: VecDeque<PendingSync>,
-    /// The replies about its sessions that wait, oldest first, each with the confirmation round that it needs.
-    pub(super) session_replies: VecDeque<(u64, Packet)>,
+    pub(super) pending: PendingReplies,
     pub(super) unacked: OldestPending,
     pub(super) pings: PingCounter,
 }
@@ -135,7 +140,6 @@ impl LearnerHandler {
             kind: LearnerType::Follower,
             dialect: Dialect::Apache,
             is_guest: false,
-            witness_of: None,
             stage: LearnerStage::Connected,
             connected: now,
             last_received: now,
@@ -145,8 +149,7 @@ impl LearnerHandler {
             last_commit_sent: Zxid::ZERO,
             acked: Zxid::ZERO,
             is_log_pinned: true,
-            syncs: VecDeque::new(),
-            session_replies: VecDeque::new(),
+            pending: PendingReplies::default(),
             unacked: OldestPending::default(),
             pings: PingCounter::default(),
         }

@@ -28,7 +28,7 @@ impl Leader {
 
             // A proposal may wait for two syncs. That is no fault of a follower that has every committed txn.
             let kept_up_at =
-                if learner.acked >= ctx.log_tail.committed() { self.committed_at } else { Millis(0) };
+                if learner.acked >= ctx.log_tail.committed() { self.timers.committed_at } else { Millis(0) };
             let progress = learner.resources.disk_progress().max(kept_up_at);
             let unacked_since = learner.unacked.since().map(|since| since.max(progress));
             let unacked_time = unacked_since.map_or(Millis(0), |since| ctx.idle_time(since));

@@ -65,7 +65,7 @@ impl Leader {
         let confirmed = self.confirmations.confirmed();
         for (link, learner) in &mut self.learners {
             while let Some((_, reply)) =
-                learner.session_replies.pop_front_if(|(round, _)| *round <= confirmed)
+                learner.pending.session_replies.pop_front_if(|(round, _)| *round <= confirmed)
             {
                 ctx.effects.send(*link, reply, SendOrder::InOrder);
             }
@@ -76,12 +76,12 @@ impl Leader {
     fn reply_on_session(&mut self, ctx: &mut ZabContext, link: LinkId, reply: Packet, time: ReplyTime) {
         let Some(learner) = self.learners.get_mut(&link).filter(|it| it.has_up_to_date()) else { return };
         match time {
-            ReplyTime::Now if learner.session_replies.is_empty() => {
+            ReplyTime::Now if learner.pending.session_replies.is_empty() => {
                 ctx.effects.send(link, reply, SendOrder::InOrder)
             }
-            ReplyTime::Now => learner.session_replies.push_back((0, reply)),
+            ReplyTime::Now => learner.pending.session_replies.push_back((0, reply)),
             ReplyTime::Confirmed => {
-                learner.session_replies.push_back((self.confirmations.next(), reply));
+                learner.pending.session_replies.push_back((self.confirmations.next(), reply));
 
                 // The round may pass a record that waits here, or that no follower gets before a reconfig is committed.
                 if self.renewals.has_deferred_moves() || ctx.membership.proposed().is_some() {

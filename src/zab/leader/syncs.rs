@@ -47,13 +47,13 @@ impl Leader {
     pub(crate) fn add_learner_sync(&mut self, ctx: &mut ZabContext, link: LinkId) {
         let sync = self.next_sync();
         if let Some(learner) = self.learners.get_mut(&link) {
-            learner.syncs.push_back(sync);
+            learner.pending.syncs.push_back(sync);
             self.request_confirmation(ctx);
         }
     }
 
     pub(super) fn pending_sync_count(&self) -> usize {
-        self.syncs.len() + self.learners.values().map(|learner| learner.syncs.len()).sum::<usize>()
+        self.syncs.len() + self.learners.values().map(|learner| learner.pending.syncs.len()).sum::<usize>()
     }
 
     fn next_sync(&self) -> PendingSync {
@@ -103,7 +103,8 @@ impl Leader {
     pub(super) fn reply_to_syncs(&mut self, ctx: &mut ZabContext, leader: ServerId) {
         let (committed, confirmed_round) = (self.committed_in_epoch(ctx), self.confirmations.confirmed());
         for (link, learner) in self.learners.iter_mut().filter(|(_, learner)| learner.is_in_sync()) {
-            while let Some(sync) = learner.syncs.pop_front_if(|sync| sync.is_due(committed, confirmed_round))
+            while let Some(sync) =
+                learner.pending.syncs.pop_front_if(|sync| sync.is_due(committed, confirmed_round))
             {
                 // The learner must have every txn that was proposed before its sync when it gets the reply.
                 let unsent = ctx.log_tail.after(learner.last_commit_sent);

@@ -14,6 +14,8 @@ pub(super) struct LeaderTimers {
     quorum_checked: Millis,
     next_transfer: Millis,
     space_comparable_at: Millis,
+    /// The time of the last commit. It shows that the disks of a quorum complete their syncs.
+    pub(super) committed_at: Millis,
 }
 
 impl LeaderTimers {
@@ -24,6 +26,7 @@ impl LeaderTimers {
             quorum_checked: now,
             next_transfer: now,
             space_comparable_at: now,
+            committed_at: now,
         }
     }
 
