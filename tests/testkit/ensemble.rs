@@ -129,7 +129,12 @@ pub fn spawn_members(count: usize, more: &str, expected_warnings: &[&str]) -> Ve
 
 /// Starts `count` members, each with an admin port.
 pub fn spawn_members_with_admin_ports(count: usize) -> Vec<Member> {
-    spawn(voters(count, ClientAddress::PortOnly).with_admin_ports(), |_| String::new(), "", &[])
+    spawn_members_with_admin_ports_and(count, "")
+}
+
+/// Does the same with these further lines.
+pub fn spawn_members_with_admin_ports_and(count: usize, more: &str) -> Vec<Member> {
+    spawn(voters(count, ClientAddress::PortOnly).with_admin_ports(), |_| String::new(), more, &[])
 }
 
 fn voters(count: usize, address: ClientAddress) -> EnsembleFiles {

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::column;
 use crate::testkit::client::{Client, query};
-use crate::testkit::ensemble::{Member, spawn_members_with_admin_ports};
+use crate::testkit::ensemble::{Member, spawn_members_with_admin_ports_and};
 use crate::testkit::process::{ProgramOutput, program};
 
 fn run(arguments: &str) -> ProgramOutput {
@@ -44,7 +44,8 @@ fn wait_until(is_done: impl Fn() -> bool) {
 
 #[test]
 fn history_and_undo_survive_a_rolling_restart_under_load() {
-    let mut members = spawn_members_with_admin_ports(3);
+    // Otherwise a new leader would keep the txns that its predecessor has missed.
+    let mut members = spawn_members_with_admin_ports_and(3, "quorate.keepConnections=false\n");
     members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let server = format!("--server 127.0.0.1:{}", members[0].port);
     run(&format!("shell {server} create /app precious")).expect_success();

@@ -136,7 +136,9 @@ def test_paused_follower_answers_no_read_of_an_expired_session(site):
 
 def test_short_stalls_disconnect_nobody(site):
     stall_seconds = 3
-    servers = first, follower, _ = by_role(start_ensemble(site, tickTime=2000, syncLimit=6))
+    # By default, a leader that pauses for this long is replaced.
+    patient = {"quorate.leaderSilenceInMs": 12000}
+    servers = first, follower, _ = by_role(start_ensemble(site, tickTime=2000, syncLimit=6, **patient))
     writer = connect(first)
     assert writer.create("/value") == 0
     readers = [Reader(Client(server, timeout_ms=12000), "/value", interval=0.2) for server in servers]
