@@ -77,7 +77,7 @@ pub(super) struct Leader {
     transfer: Option<Transfer>,
     timers: LeaderTimers,
     /// Whether a voter has not been in sync yet, and `syncLimit` has not passed since the epoch was established.
-    awaits_voter: bool,
+    is_missing_voter: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +117,7 @@ impl Leader {
             confirmations: Confirmations::default(),
             transfer: None,
             timers: LeaderTimers::new(now),
-            awaits_voter: true,
+            is_missing_voter: true,
         }
     }
 

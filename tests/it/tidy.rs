@@ -114,7 +114,6 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
         "rustc_hash",
         "maps connections to clients; lists of them are sorted",
     ),
-    ("bool", "src/zab/", "revalidated takes", "it forwards jute's bool"),
     ("bool", "src/zab/invariants.rs", "ensure takes", "it is a condition, as in `assert!`"),
     (
         "fields",

@@ -181,7 +181,7 @@ impl Replica {
         let zab = &self.settings.zab;
         let recent_bytes = match self.status.current() {
             _ if self.settings.keeps_connections == Switch::Off => 0,
-            ServerState::Leading(_) if self.zab.awaits_voter() => {
+            ServerState::Leading(_) if self.zab.is_missing_voter() => {
                 zab.recent_txn_bytes() * AWAITED_VOTER_FACTOR
             }
             ServerState::Joining(_) | ServerState::Following(..) if self.zab.ensemble().is_voter(zab.id) => {

@@ -152,14 +152,14 @@ impl Leader {
         ctx.log_tail.pin(self.learners.values().filter_map(LearnerHandler::pinned_after).min());
     }
 
-    pub(crate) fn awaits_voter(&self) -> bool {
-        self.awaits_voter
+    pub(crate) fn is_missing_voter(&self) -> bool {
+        self.is_missing_voter
     }
 
     /// Stops waiting for voters once all are in sync, or the lease of a missing one has ended.
     pub(super) fn check_awaited_voters(&mut self, ctx: &ZabContext) {
-        if self.awaits_voter && self.phase == LeaderPhase::Broadcast {
-            self.awaits_voter = ctx.now().since(self.since) < ctx.sync_limit()
+        if self.is_missing_voter && self.phase == LeaderPhase::Broadcast {
+            self.is_missing_voter = ctx.now().since(self.since) < ctx.sync_limit()
                 && !ctx.membership.voters().is_subset(&self.in_sync_voters(ctx));
         }
     }

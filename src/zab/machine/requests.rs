@@ -100,8 +100,8 @@ impl Zab {
 
     /// Leader: whether it has just been elected, and a voter that may still have clients has not joined it yet.
     #[inline]
-    pub fn awaits_voter(&self) -> bool {
-        matches!(&self.role, ZabRole::Leading(leader) if leader.awaits_voter())
+    pub fn is_missing_voter(&self) -> bool {
+        matches!(&self.role, ZabRole::Leading(leader) if leader.is_missing_voter())
     }
 
     /// Whether this server has seen within the last second that a new epoch is being established.
