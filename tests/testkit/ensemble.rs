@@ -134,7 +134,7 @@ pub fn spawn_members_with_admin_ports(count: usize) -> Vec<Member> {
 
 /// Does the same with these further lines.
 pub fn spawn_members_with_admin_ports_and(count: usize, more: &str) -> Vec<Member> {
-    spawn(voters(count, ClientAddress::PortOnly).with_admin_ports(), |_| String::new(), more, &[])
+    spawn(voters(count, ClientAddress::PortOnly).with_admin_ports(), |_| more.to_owned(), "", &[])
 }
 
 fn voters(count: usize, address: ClientAddress) -> EnsembleFiles {

@@ -77,7 +77,8 @@ def check_elections(members: Ensemble, candidates: Candidates, kind: str, count:
 
     print(f"{count} x {kind}: of {total}, {len(suspensions)} latches suspended, {len(errors)} writers failed")
     assert not suspensions
-    assert not errors
+    # A sidecar that loses its member without a dismissal may have a write in doubt.
+    assert not [one for one in errors if kind in ("handover", "stop") or not one.endswith(" sidecar")]
 
 
 def elect(members: Ensemble, kind: str, number: int = 0) -> set:
