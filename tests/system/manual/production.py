@@ -42,7 +42,7 @@ class Guide:
 class Production:
     """The ensemble after the first ten commands of the page, with Curator connected as `shop`."""
 
-    def __init__(self, network):
+    def __init__(self, network, has_application=True):
         network.add_program("systemctl", SYSTEMCTL)
         network.add_program("sudo", SUDO)
         self.network, self.desk, self.members = network, network.desk, list(network.old)
@@ -56,8 +56,9 @@ class Production:
         guide.run_as_shown("sasl:shop")
         guide.run_as_shown("create /hello world")
 
-        self._application = self._start_application("prod/admin/apps/shop")
-        self.session = self._query_application()[0]
+        if has_application:
+            self._application = self._start_application("prod/admin/apps/shop")
+            self.session = self._query_application()[0]
 
     def name(self, host):
         """Returns what the ensemble calls a host."""

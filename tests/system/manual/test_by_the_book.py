@@ -237,10 +237,21 @@ def test_restore_copies_of_running_directories(network):
 
     number = re.search(r"stop server (\d)", advice)[1]
     named = hosts[int(number) - 1]
-    named.stop()
-    named.run(as_migrated(command("operate/restore", "zoo.cfg")), typed=number + "\n")
-    named.start()
+    for host in hosts:
+        host.stop()
+
+    def step(end):
+        return as_migrated(command("operate/restore", end)).removeprefix("sudo ")
+
+    named.run(step("recover /etc/quorate/zoo.cfg"), typed=number + "\n")
+    named.run(step("--force --config /etc/quorate/zoo.cfg"))
+    named.run(step(">epoch"))
+    for host in hosts:
+        host.run(f"cd {named.directory} && " + step('"$(cat epoch)"'))
+    for host in hosts:
+        host.start()
     assert_served(hosts, kept)
+    assert srvr(named)[1] >> 32 > 1_000_000
 
 
 def test_recover_from_one_disk(network):

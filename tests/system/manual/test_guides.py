@@ -26,7 +26,7 @@ NOT_APPLICABLE = {
     "install: .*(release|SHA256SUMS|enable --now)": "packages",
     "bench: quorate bench (compare|storm)": "servers outside of production",
     "backup: .*keeper1": "servers without snapshots",
-    "restore: .*recover": "copied directories; `recovery` runs the same command",
+    "restore: .*(recover|copy.gz|>epoch)": "copied directories, which `test_copies.py` restores",
     "restore: .*--auth-file|disks: quorate (recover|log)": "a standalone server",
 }
 
