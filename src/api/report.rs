@@ -207,6 +207,9 @@ pub struct DiskReport {
     /// Whether the server is standalone, although this disk has been a member's.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub left_ensemble: bool,
+    /// The first txn since which no digest has agreed with the tree, while that may still be an error of ZooKeeper.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub digest_mismatch: Option<String>,
     /// Copies of replaced or damaged data that it keeps, and their size.
     pub set_aside_copies: u64,
     pub set_aside_bytes: u64,

@@ -36,6 +36,11 @@ pub struct DiskState {
     /// `None` if no Quorate leader has named the history.
     pub lineage: Option<Lineage>,
     pub ancestors: Ancestors,
+    /// The zxid after which every leader of this history, up to the current epoch, is known to have run Quorate.
+    pub quorate_after: Option<Zxid>,
+    /// The txn after which a member's disk has continued this history as a standalone server. In the rest of that epoch,
+    /// other disks may have other txns under the same zxids.
+    pub standalone_after: Option<Zxid>,
 }
 
 /// A disk, as other servers compare it.
@@ -127,7 +132,7 @@ impl fmt::Display for DiskCondition {
 impl DiskState {
     /// Creates the state of a disk whose history has no recorded ancestors.
     pub fn new(condition: DiskCondition, lineage: Option<Lineage>) -> DiskState {
-        DiskState { condition, lineage, ancestors: Ancestors::default() }
+        DiskState { condition, lineage, ..DiskState::default() }
     }
 }
 

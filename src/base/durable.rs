@@ -13,7 +13,7 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 
-use super::{ByteChunks, DiskState, EnsembleConfig, Epoch, OldFiles, Zxid};
+use super::{ByteChunks, DigestRule, DiskState, EnsembleConfig, Epoch, OldFiles, Zxid};
 
 /// The number of a write, from 1 in each process. Writes become durable in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -175,11 +175,12 @@ pub enum DiskSpace {
 /// Checks whether a txn with this zxid can be applied.
 pub type CheckTxn = fn(Zxid, &Bytes) -> Result<(), String>;
 
-/// Applies a checked txn to a tree. An error says that the digests differ afterwards.
-pub type ApplyTxn<T> = fn(&mut T, Zxid, Bytes) -> Result<(), String>;
+/// Applies a checked txn to a tree. An error says that its digest proves the tree wrong.
+pub type ApplyTxn<T> = fn(&mut T, Zxid, Bytes, DigestRule) -> Result<(), String>;
 
-/// Applies txns to a copy of a snapshot's tree, or to the empty tree. An error describes the first digest that differs.
-pub type VerifyDigests<T> = fn(Option<&T>, &[(Zxid, Bytes)]) -> Result<(), String>;
+/// Applies txns to a copy of a snapshot's tree, or to the empty tree. An error describes the first digest that proves it
+/// wrong.
+pub type VerifyDigests<T> = fn(Option<&T>, &[(Zxid, Bytes)], DigestRule) -> Result<(), String>;
 
 /// The body of a snapshot file, which is read piece by piece.
 pub struct BodyStream<'a> {
@@ -209,8 +210,8 @@ impl StateDecoder<ByteChunks> {
             empty: Bytes::from_static(empty),
             read: |snapshot| Ok(ByteChunks::from(snapshot.body.pieces.collect::<Vec<_>>())),
             check: |_, _| Ok(()),
-            apply: |_, _, _| Ok(()),
-            verify: |_, _| Ok(()),
+            apply: |_, _, _, _| Ok(()),
+            verify: |_, _, _| Ok(()),
         }
     }
 }

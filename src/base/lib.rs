@@ -7,12 +7,14 @@ pub mod absence_advice;
 mod address;
 pub mod byte_chunks;
 mod digest_algorithm;
+mod digest_rule;
 mod disk_state;
 pub mod durable;
 pub mod ensemble_config;
 pub mod id;
 pub mod identity;
 mod lineage;
+mod log_state;
 pub mod memory;
 pub mod metrics;
 pub mod path;
@@ -29,6 +31,7 @@ pub mod wire;
 
 pub use byte_chunks::ByteChunks;
 pub use digest_algorithm::DigestAlgorithm;
+pub use digest_rule::DigestRule;
 pub use disk_state::{DiskCondition, DiskState, DiskSummary, OldFiles};
 pub use durable::{
     ApplyTxn, BodyStream, CheckTxn, Compression, DiskSpace, Epochs, LogPosition, Recovered,
@@ -37,4 +40,5 @@ pub use durable::{
 pub use ensemble_config::{Address, EnsembleConfig, EnsembleConfigError, Member, MemberRole, PeerAddress};
 pub use id::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};
 pub use lineage::{Ancestors, Branch, Continuity, Fingerprint, Lineage, LineageId, Origin};
+pub use log_state::{LogState, PurgeScope};
 pub use time::{LogThrottle, Millis, Now};

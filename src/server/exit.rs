@@ -231,6 +231,7 @@ fn directory_setting(raw: &RawConfig, path: &Path) -> Option<Setting> {
 fn status_of_storage(error: &storage::Error) -> u8 {
     match error {
         storage::Error::Io { .. }
+        | storage::Error::NoRoom { .. }
         | storage::Error::MissingDirectory { .. }
         | storage::Error::Misplaced { .. } => UNUSABLE,
         storage::Error::WithRemedy { damage, .. } => status_of_storage(damage),

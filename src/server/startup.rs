@@ -5,6 +5,7 @@ pub mod config_pointer;
 pub(crate) mod configured_membership;
 pub(crate) mod crash_loop_guard;
 pub(crate) mod credentials;
+pub(crate) mod decision;
 pub(crate) mod guest;
 pub(crate) mod identity;
 pub(crate) mod initial_restore;

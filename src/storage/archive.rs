@@ -7,10 +7,10 @@
 //!   restores or replaces the data ends that, even a release that knows nothing of the archive;
 //! * every txn in the archive is also in a later snapshot, so its files may be removed at any time.
 //!
-//! See also: moving the files (`rewrite`), removing them (`purge::archive`), reading them (`offline::past`).
+//! See also: moving the files (`rewrite`), removing them (`space`), reading them (`offline::past`).
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use crate::disk::Disk;
 use crate::error::Error;
@@ -116,23 +116,13 @@ impl Archive {
     pub(crate) fn logs_and(&self, current: Vec<NamedFile>) -> Vec<NamedFile> {
         self.files.iter().filter(|it| it.is_log).map(|it| it.file.clone()).chain(current).collect()
     }
-
-    /// Returns all files, in the order in which they are given up.
-    pub(crate) fn into_files(self) -> Vec<NamedFile> {
-        self.orphans.into_iter().chain(self.files.into_iter().map(|it| it.file)).collect()
-    }
 }
 
-/// Removes the whole archive, and returns its files. That is durable with the next sync of their directories.
-pub(crate) fn remove_all(disk: &dyn Disk, dir: &Path, log_dir: &Path) -> Result<Vec<PathBuf>, Error> {
-    let files = Archive::list(disk, dir, log_dir)?.into_files();
-    remove(disk, files.into_iter().map(|file| file.path).collect())
-}
-
-/// Removes files in this order, and returns them.
-pub(crate) fn remove(disk: &dyn Disk, paths: Vec<PathBuf>) -> Result<Vec<PathBuf>, Error> {
-    paths.iter().try_for_each(|path| disk.remove(path).map_err(Error::io("remove", path)))?;
-    Ok(paths)
+/// Removes the whole archive. That is durable with the next sync of its directories.
+pub(crate) fn remove_all(disk: &dyn Disk, dir: &Path, log_dir: &Path) -> Result<(), Error> {
+    let Archive { files, orphans } = Archive::list(disk, dir, log_dir)?;
+    let mut files = orphans.into_iter().chain(files.into_iter().map(|it| it.file));
+    files.try_for_each(|file| disk.remove(&file.path).map_err(Error::io("remove", &file.path)))
 }
 
 /// Returns the name of a snapshot or log, as it was before the file was archived.

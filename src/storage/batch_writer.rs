@@ -6,6 +6,8 @@
 //! See also: which thread performs the writes (`writer`).
 
 use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use super::error::Error;
@@ -20,6 +22,11 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// is less.
 const SPACE_CHECK_BYTES: u64 = 1 << 20;
 const LOOK_EVERY_PART: u64 = 16;
+/// The first pause of a snapshot that waits for room, and the longest. Each is twice as long as the one before.
+const ROOM_PAUSE_MIN: Duration = Duration::from_secs(1);
+const ROOM_PAUSE_MAX: Duration = Duration::from_secs(8);
+/// Interval of the check for a stop during those pauses.
+const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A report of the disk thread.
 #[derive(Debug)]
@@ -33,6 +40,8 @@ pub enum DiskReport {
     },
     /// The free disk space: every second, and after each small fraction of the reserve that is written.
     FreeSpace(FreeSpaceReport),
+    /// A leader's snapshot waits for this many bytes of space, and all later writes with it. Repeated until they are durable.
+    NoRoom(u64),
     /// The disk failed, and the process must exit.
     Failed(Error),
 }
@@ -45,6 +54,8 @@ pub(super) struct BatchWriter {
     space_check: SpaceCheck,
     /// Whether no batch has come since the last check of the space.
     is_idle: bool,
+    /// Set to end the wait for room.
+    pub(super) is_stopping: Arc<AtomicBool>,
 }
 
 impl fmt::Debug for BatchWriter {
@@ -62,6 +73,7 @@ impl BatchWriter {
             report: Box::new(report),
             space_check,
             is_idle: true,
+            is_stopping: Arc::default(),
         }
     }
 
@@ -75,8 +87,19 @@ impl BatchWriter {
         // The disk may hold any part of the failed batch. A later write could leave a gap behind it.
         self.store.failure()?;
 
-        let started = Instant::now();
-        let performed = self.store.perform(batch);
+        let mut started = Instant::now();
+        let mut performed = self.store.perform(batch);
+
+        // The leader is spared another snapshot meanwhile, since this server joins it only once its writes are durable.
+        let mut pause = ROOM_PAUSE_MIN;
+        while let (Err(Error::NoRoom { missing_bytes, .. }), true) = (&performed, self.store.is_blocked()) {
+            (self.report)(DiskReport::NoRoom(*missing_bytes));
+            if !self.sleep_unless_stopping(pause) {
+                return performed.map(drop);
+            }
+            pause = ROOM_PAUSE_MAX.min(2 * pause);
+            (started, performed) = (Instant::now(), self.store.perform(batch));
+        }
         on_written();
         match performed {
             Ok(seq) if !batch.is_empty() => {
@@ -93,6 +116,16 @@ impl BatchWriter {
         self.pace.on_written(txn_bytes(batch));
         self.is_idle = false;
         Ok(())
+    }
+
+    /// Returns whether the whole pause has passed.
+    fn sleep_unless_stopping(&mut self, pause: Duration) -> bool {
+        let end = Instant::now() + pause;
+        while Instant::now() < end && !self.is_stopping.load(Relaxed) {
+            self.check_free_space();
+            std::thread::sleep(STOP_CHECK_INTERVAL);
+        }
+        !self.is_stopping.load(Relaxed)
     }
 
     /// Ends the log file.

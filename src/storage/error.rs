@@ -110,6 +110,12 @@ pub enum Error {
         path: PathBuf,
         why: String,
     },
+    /// A snapshot does not fit, although every file that may go has made way. The other files are unchanged.
+    #[error(
+        "no space for a snapshot in {}: it needs {} MiB more; enlarge the volume, or move other files off it",
+        dir.display(), missing_bytes.div_ceil(1 << 20)
+    )]
+    NoRoom { dir: PathBuf, snapshot_bytes: u64, missing_bytes: u64 },
     /// A snapshot was discarded, since the history was replaced or truncated while it was written.
     #[error("snapshot {zxid} is discarded: the data was replaced while it was written")]
     HistoryReplaced { zxid: Zxid },
@@ -134,7 +140,8 @@ impl Error {
     /// Whether the cause is a full file system, or an exhausted quota.
     pub fn is_full(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
-        matches!(self, Error::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded))
+        matches!(self, Error::NoRoom { .. })
+            || matches!(self, Error::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded))
     }
 
     /// Whether data was lost: a file is missing or unreadable, or has content that no server wrote.
@@ -157,6 +164,7 @@ impl Error {
             | Error::Misplaced { .. }
             | Error::Conflict { .. }
             | Error::Refused { .. }
+            | Error::NoRoom { .. }
             | Error::HistoryReplaced { .. } => false,
         }
     }

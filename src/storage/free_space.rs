@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::disk::{Disk, Space};
 use super::error::Error;
 use super::snapshot::Snapshots;
+use super::space::Volumes;
 use quorate_base::DiskSpace;
 
 /// The reserve is at most 1/8 of a file system.
@@ -59,19 +60,24 @@ impl VolumeSpace {
 
     /// The size of the largest snapshot that fits after [`Snapshots::lend_reserve`].
     pub fn lendable_bytes(self) -> u64 {
-        self.free_bytes.saturating_sub(self.reserve_bytes / UNLENT_PART)
+        self.free_bytes.saturating_sub(self.unlent_bytes())
+    }
+
+    /// The part of the reserve that such a snapshot leaves.
+    pub(super) fn unlent_bytes(self) -> u64 {
+        self.reserve_bytes / UNLENT_PART
     }
 }
 
 impl Snapshots {
-    /// Returns the space for snapshots, and that for the log. Both may be on one file system.
-    pub fn volumes(&self) -> Result<[VolumeSpace; 2], Error> {
+    pub fn volumes(&self) -> Result<Volumes, Error> {
         let volume = |dir: &PathBuf| -> Result<VolumeSpace, Error> {
             let space = self.disk.space(dir).map_err(Error::io("read the free space of", dir))?;
             let reserve_bytes = reserve_of(space, self.reserve_bytes);
             Ok(VolumeSpace { free_bytes: space.free_bytes, total_bytes: space.total_bytes, reserve_bytes })
         };
-        Ok([volume(&self.dir)?, volume(&self.log_dir)?])
+        let snapshots = volume(&self.dir)?;
+        Ok(Volumes::new(snapshots, if self.log_dir == self.dir { snapshots } else { volume(&self.log_dir)? }))
     }
 
     /// Lets the next snapshot use most of the reserve, since a purge will then free more than that.
@@ -79,12 +85,9 @@ impl Snapshots {
         self.shared.is_reserve_lent.store(true, Relaxed);
     }
 
-    /// Returns the free space that a snapshot which begins now must leave.
-    pub(super) fn take_reserve(&self) -> Result<u64, Error> {
-        if !self.shared.is_reserve_lent.swap(false, Relaxed) {
-            return Ok(self.reserve_bytes);
-        }
-        Ok(self.volumes()?[0].reserve_bytes / UNLENT_PART)
+    /// Returns whether the snapshot that begins now may use the reserve.
+    pub(super) fn take_lent_reserve(&self) -> bool {
+        self.shared.is_reserve_lent.swap(false, Relaxed)
     }
 }
 

@@ -18,6 +18,8 @@ pub(super) const VERSION_DIR: &str = "version-2";
 pub const LOCK_FILE: &str = "quorate.lock";
 /// The name of [`Layout::cut_marker`].
 pub(super) const CUT_MARKER: &str = "quorate-cut";
+/// The name of [`Layout::fix_marker`].
+pub(super) const FIX_MARKER: &str = "quorate-fixed";
 
 /// A server's data directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,6 +95,11 @@ impl Layout {
     /// The marker file of a log that an administrator has cut.
     pub(super) fn cut_marker(&self) -> PathBuf {
         self.logs().join(CUT_MARKER)
+    }
+
+    /// The marker file of a log for which an administrator has made a copy with new checksums.
+    pub(super) fn fix_marker(&self) -> PathBuf {
+        self.logs().join(FIX_MARKER)
     }
 }
 

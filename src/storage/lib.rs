@@ -19,14 +19,14 @@
 //! | `version-2/quorate-undo.*` | the next `quorate-state` | `undo_restore` |
 //! | `version-2/quorate-synced` | a zxid and its checksum | `synced_mark` |
 //! | `version-2/quorate-committed` | the same | `committed_mark` |
-//! | `version-2/quorate-cut` | empty | `offline` |
+//! | `version-2/quorate-cut`, `quorate-fixed` | empty | `offline` |
 //! | `quorate-sessions`, `.old` in `dataDir` | lines of JSON | `datadir::session_log` |
 //! | `quorate-source` in `dataDir` | text | `source_record` |
 //! | `<zoo.cfg>.dynamic.<version>`, `.next`, `.bak` | properties | `dynamic_config` |
 //! | `quorate.dynamic.<version>`, `.next` in `dataDir` | properties | `dynamic_config` |
 //! | `version-2/quorate-marker` | one line of text | `rewrite` |
 //! | `version-2/quorate-log.<zxid>`, `quorate-unsynced.<zxid>` | a log being replaced; empty | `log_sync` |
-//! | `version-2/quorate-standalone` | empty | `standalone_mark` |
+//! | `version-2/quorate-standalone` | a zxid | `standalone_mark` |
 //! | `version-2/quorate-archive.*` | replaced files that the new history continues | `archive` |
 //! | `damaged-<n>/`, `version-2/replaced-<n>.*`, `superseded-<n>.*` | replaced files, unchanged | `set_aside` |
 //! | `quorate.lock` | the path of the configuration, if the server has written it | `store` |
@@ -39,12 +39,12 @@ mod free_space;
 mod layout;
 mod log;
 pub mod offline;
-mod purge;
 mod rewrite;
 mod set_aside;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim_disk;
 mod snapshot;
+mod space;
 mod startup;
 mod state;
 mod store;
@@ -57,11 +57,11 @@ pub use error::Error;
 pub use free_space::{FreeSpaceReport, VolumeSpace};
 pub use layout::{EnsembleFiles, LOCK_FILE, Layout};
 pub use offline::{inspect, past, restore, stopped, undo_restore};
-pub use purge::{FileUsage, Purged, Retention};
 #[cfg(any(test, feature = "sim"))]
 pub use sim_disk::SimDisk;
 pub use snapshot::copy;
 pub use snapshot::{Snapshots, encode_snapshot};
+pub use space::{Housekeeping, Purged, Remedy, Removal, Retention, Sacrifice, Volumes};
 pub use startup::history::LoadTimes;
 pub use state::dynamic_config::StoredMembership;
 pub use state::source_record::source_record;

@@ -5,7 +5,7 @@
 //! * a directory is locked while it is changed, so the files of a running server are never touched;
 //! * a copy never overwrites an existing file.
 //!
-//! See also: purges and truncations by a running server (`purge`, `rewrite`).
+//! See also: purges and truncations by a running server (`space`, `rewrite`).
 
 pub mod inspect;
 pub mod past;
@@ -20,7 +20,10 @@ use bytes::Bytes;
 
 use super::disk::{Disk, exists, parent, replace_file, sync_dir};
 use super::error::Error;
-use super::layout::{CUT_MARKER, Layout, NamedFile, create_dirs, list_logs, list_snapshots, refuse_missing};
+use super::layout::{
+    CUT_MARKER, FIX_MARKER, Layout, NamedFile, VERSION_DIR, create_dirs, list_logs, list_snapshots,
+    refuse_missing,
+};
 use super::snapshot::Snapshots;
 use super::store::{lock_dirs, lock_used_dirs};
 use crate::log::format::{self, Entry, HEADER};
@@ -146,7 +149,8 @@ pub fn refuse_existing(disk: &dyn Disk, target: &Path) -> Result<(), Error> {
     if exists(disk, target)? { Err(Error::refused(target, "it already exists")) } else { Ok(()) }
 }
 
-/// Copies a log file with corrected checksums to another file, which must not exist yet.
+/// Copies a log file with corrected checksums to another file, which must not exist yet. The next start on the
+/// log's directory then accepts no digest mismatch.
 pub fn copy_repaired(
     disk: &dyn Disk,
     path: &Path,
@@ -156,6 +160,15 @@ pub fn copy_repaired(
     refuse_existing(disk, target)?;
     let (repaired, bytes) = repair(disk, path, check)?;
     replace_file(disk, target, &bytes).map_err(Error::io("write", target))?;
+
+    // The marker stays with the log, which the copy is to replace. That directory may be a read-only original.
+    let marker = path.with_file_name(FIX_MARKER);
+    if !repaired.txns.is_empty()
+        && std::path::absolute(path).is_ok_and(|path| parent(&path).ends_with(VERSION_DIR))
+        && let Err(error) = replace_file(disk, &marker, b"")
+    {
+        tracing::warn!(file = %marker.display(), %error, "cannot mark the log as repaired");
+    }
     Ok(repaired)
 }
 

@@ -18,6 +18,7 @@ use super::snapshot::{SnapshotMeta, Snapshots};
 use crate::archive::{self, ArchiveLabel};
 use crate::log::{format, sync};
 use crate::snapshot::compress::{split_suffix, suffix};
+use crate::space::room::Purpose;
 use crate::startup::replay::{logs_for, truncate_file};
 use crate::state::file::StateFile;
 use crate::state::record::StateRecord;
@@ -60,35 +61,36 @@ pub(super) fn truncate(
     state.end_rewrite(zxid)
 }
 
-/// Replaces the history with a snapshot. The log must have been rolled.
+/// Replaces the history with a snapshot. The log must have been rolled. After [`Error::NoRoom`] the history is unchanged,
+/// and the call can be repeated with the size from that error.
 pub(super) fn replace(
     snapshots: &Snapshots,
     layout: &Layout,
     state: &mut StateFile,
     (zxid, digest, body): (Zxid, u64, &SnapshotBody),
-    old: OldFiles,
+    (old, known_bytes): (OldFiles, Option<u64>),
 ) -> Result<(), Error> {
     let disk = &*snapshots.disk;
-    let mut generation = snapshots.lock_generation();
     let dir = layout.snapshots();
     let compression = snapshots.compression;
 
     // The snapshot is written under a temporary name first. If that fails, the old history is untouched.
     let (replacement, meta) = (dir.join(REPLACEMENT), SnapshotMeta { zxid, digest, compression });
-    let prepared = write_replacement(snapshots, &replacement, meta, body, old).and_then(|old| {
+    snapshots.space().is_replacing = true;
+    snapshots.write_with_room(
+        &replacement,
+        (meta, &|out| body.write_to(out)),
+        Purpose::Replacement(old),
+        known_bytes,
+    )?;
+
+    let mut generation = snapshots.lock_generation();
+    let prepared = fit_old_files(snapshots, old).and_then(|old| {
         sync_dir(disk, &dir)?;
         state.begin_rewrite(zxid, Some(old)).map(|()| old)
     });
-    let old = prepared.inspect_err(|error| {
-        // A leftover only takes space; the next start removes it too.
-        let _ = disk.remove(&replacement);
-        if error.is_full() {
-            tracing::error!(
-                %zxid, dir = %dir.display(),
-                "no space for the new snapshot: the old files are unchanged; enlarge the volume, or move other files off it"
-            );
-        }
-    })?;
+    // A leftover only takes space; the next start removes it too.
+    let old = prepared.inspect_err(|_| drop(disk.remove(&replacement)))?;
 
     // The new snapshot is durable. From the marker on, the next start uses it instead of the old history.
     begin(disk, layout, Marker::Replace(zxid, compression))?;
@@ -97,32 +99,20 @@ pub(super) fn replace(
     *generation += 1;
 
     redo_replace(disk, layout, (zxid, compression), ArchiveLabel::of(old, zxid), old)?;
-    *snapshots.archive_bytes() = None;
+    {
+        let mut space = snapshots.space();
+        (space.archive, space.is_replacing) = (None, false);
+    }
     end(disk, layout)?;
     state.end_rewrite(zxid)
 }
 
-/// Writes the new snapshot, for which the archive makes way. Returns `old`, unless there is no room to archive those files.
-fn write_replacement(
-    snapshots: &Snapshots,
-    path: &Path,
-    meta: SnapshotMeta,
-    body: &SnapshotBody,
-    old: OldFiles,
-) -> Result<OldFiles, Error> {
-    let write = || snapshots.write_replacement(path, meta, |out| body.write_to(out));
-    let remove_archive = || archive::remove_all(&*snapshots.disk, &snapshots.dir, &snapshots.log_dir);
-
-    // The size of the snapshot is not known in advance.
-    match write() {
-        Err(error) if error.is_full() && !remove_archive()?.is_empty() => write()?,
-        written => written?,
-    }
-
+/// Returns `old`, unless the new snapshot has left no room to archive those files.
+fn fit_old_files(snapshots: &Snapshots, old: OldFiles) -> Result<OldFiles, Error> {
     if snapshots.has_room_for_archive() {
         return Ok(old);
     }
-    remove_archive()?;
+    archive::remove_all(&*snapshots.disk, &snapshots.dir, &snapshots.log_dir)?;
     Ok(if matches!(old, OldFiles::Archived { .. }) { OldFiles::Deleted } else { old })
 }
 
@@ -296,7 +286,7 @@ fn redo_replace(
     // The steps below sync both directories. An archive whose successor goes is of no use any more.
     match label {
         Some(label) => archived.iter().rev().try_for_each(|file| label.archive(disk, &file.path))?,
-        None => drop(archive::remove_all(disk, &dir, &layout.logs())?),
+        None => archive::remove_all(disk, &dir, &layout.logs())?,
     }
 
     let Some(mut copy) = copy else {

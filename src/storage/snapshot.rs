@@ -22,10 +22,11 @@ use simd_adler32::Adler32;
 pub(super) use self::read::{check, check_file, read_file, stream_body};
 use super::disk::{Disk, DiskFile, sync_dir};
 use super::error::Error;
-use super::free_space::ReserveWriter;
 use super::layout::snapshot_path;
-use crate::purge::read_back::ReadBacks;
 use crate::snapshot::compress::Encoder;
+use crate::space::SpaceState;
+use crate::space::read_back::ReadBacks;
+use crate::space::room::{Body, Purpose};
 use quorate_base::{Compression, Zxid};
 
 /// "ZKSN", version 2, database -1.
@@ -45,9 +46,6 @@ const PIECE_BYTES: usize = 256 * 1024;
 /// A snapshot is synced each time this many bytes were written, to keep syncs of the txn log short: a journaling file
 /// system may have to write other files' new blocks before it can complete the log's sync.
 const SYNC_EVERY_BYTES: u64 = 1 << 20;
-/// The same for a snapshot that replaces the history. No log is written meanwhile, so this only limits dirty pages and
-/// the time without visible progress.
-const REPLACEMENT_SYNC_EVERY_BYTES: u64 = 16 << 20;
 /// Prefix of the temporary file name used by `Snapshots::write`.
 pub(super) const TMP_PREFIX: &str = "quorate-snapshot.";
 
@@ -71,9 +69,8 @@ pub struct Snapshots {
 pub(super) struct Shared {
     /// Counts truncations and replacements of the history. Locked while snapshots are renamed.
     history: Mutex<u64>,
-    replacement_bytes: Arc<AtomicU64>,
-    /// See [`Snapshots::archive_bytes`].
-    archive_bytes: Mutex<Option<[u64; 2]>>,
+    pub replacement_bytes: Arc<AtomicU64>,
+    pub space: Mutex<SpaceState>,
     pub read_backs: Mutex<ReadBacks>,
     /// See [`Snapshots::lend_reserve`].
     pub is_reserve_lent: AtomicBool,
@@ -144,92 +141,60 @@ impl Snapshots {
     }
 
     /// Writes the snapshot at `zxid` with the tree's digest at that txn. `body` writes sessions, ACL table, nodes and
-    /// end marker. The log must be durable up to `zxid`, and the body must not contain effects of later txns.
+    /// end marker, and may be called again. The log must be durable up to `zxid`, and the body must not contain effects of
+    /// later txns.
     pub fn write(
         &self,
         zxid: Zxid,
         digest: u64,
-        body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+        body: impl Fn(&mut dyn io::Write) -> io::Result<()>,
     ) -> Result<(), Error> {
-        self.write_through(&format!("{:x}", zxid.0), zxid, digest, body)
+        self.write_through(&format!("{:x}", zxid.0), Purpose::Periodic, (zxid, digest, &body))
     }
 
-    /// Like [`Snapshots::write`], for a server that stops and loses its log. This snapshot may use the reserve, and need
-    /// not wait for another one, even of the same zxid.
+    /// Like [`Snapshots::write`], for a server that stops. This snapshot may use the reserve, and need not wait for
+    /// another one, even of the same zxid.
     pub fn write_final(
         &self,
         zxid: Zxid,
         digest: u64,
-        body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+        body: impl Fn(&mut dyn io::Write) -> io::Result<()>,
     ) -> Result<(), Error> {
-        self.lend_reserve();
-        self.write_through("final", zxid, digest, body)
+        self.write_through("final", Purpose::Final, (zxid, digest, &body))
     }
 
     /// Writes a snapshot through the temporary file with this name.
     fn write_through(
         &self,
         tmp_name: &str,
-        zxid: Zxid,
-        digest: u64,
-        body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+        purpose: Purpose,
+        (zxid, digest, body): (Zxid, u64, Body<'_>),
     ) -> Result<(), Error> {
         // The content goes to a temporary name, so that a start never finds a partial snapshot under a real one.
         let generation = *self.lock_generation();
         let tmp = self.dir.join(format!("{TMP_PREFIX}{tmp_name}.tmp"));
-        let head = SnapshotMeta { zxid, digest, compression: self.compression };
-        let reserve_bytes = self.take_reserve()?;
-        let write_body = |out: &mut dyn io::Write| {
-            body(&mut ReserveWriter::new(out, &*self.disk, &self.dir, reserve_bytes))
-        };
+        let meta = SnapshotMeta { zxid, digest, compression: self.compression };
+        self.write_with_room(&tmp, (meta, body), purpose, None)?;
 
-        let written = write_file(&*self.disk, &tmp, head, write_body).and_then(|()| {
-            // The history may have been truncated or replaced while the tree was written. No such change can begin
-            // until the snapshot has its name.
-            let guard = self.lock_generation();
-            if *guard != generation {
-                return Err(Error::HistoryReplaced { zxid });
-            }
-            let path = self.path(zxid);
-            self.disk.rename(&tmp, &path).map_err(Error::io("create", &path))?;
-            self.forget_read_back(zxid);
-            sync_dir(&*self.disk, &self.dir)
-        });
+        // A leftover only takes space; the next start removes it too.
+        self.publish(&tmp, zxid, generation).inspect_err(|_| drop(self.disk.remove(&tmp)))
+    }
 
-        if written.is_err() {
-            // A leftover only takes space; the next start removes it too.
-            let _ = self.disk.remove(&tmp);
+    /// Gives a snapshot its name, unless the history was truncated or replaced while it was written.
+    fn publish(&self, tmp: &Path, zxid: Zxid, generation: u64) -> Result<(), Error> {
+        let guard = self.lock_generation();
+        if *guard != generation {
+            return Err(Error::HistoryReplaced { zxid });
         }
-        written
-    }
-
-    /// Returns a counter of the bytes written for snapshots that replace the history. Each of those is a single write
-    /// of the store, however long it takes.
-    pub fn replacement_bytes(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.shared.replacement_bytes)
-    }
-
-    /// Like [`write_file`], for a snapshot that will replace the history.
-    pub(super) fn write_replacement(
-        &self,
-        path: &Path,
-        head: SnapshotMeta,
-        body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
-    ) -> Result<(), Error> {
-        let mut file = SyncedWriter::create(&*self.disk, path).map_err(Error::io("create", path))?;
-        file.sync_every_bytes = REPLACEMENT_SYNC_EVERY_BYTES;
-        file.written_bytes = self.replacement_bytes();
-        write_sections(file, path, head, body)
+        let path = self.path(zxid);
+        self.disk.rename(tmp, &path).map_err(Error::io("create", &path))?;
+        self.forget_read_back(zxid);
+        sync_dir(&*self.disk, &self.dir)
     }
 
     /// Path of the snapshot at `zxid`, as written with this compression.
     pub fn path(&self, zxid: Zxid) -> PathBuf {
         snapshot_path(&self.dir, zxid, self.compression)
-    }
-
-    /// The most that the archive takes beside the snapshots and beside the log; `None` if it must be measured.
-    pub(super) fn archive_bytes(&self) -> MutexGuard<'_, Option<[u64; 2]>> {
-        self.shared.archive_bytes.lock().expect("no thread panics while it holds the size of the archive")
     }
 
     /// Prevents renames of snapshots while the guard lives. Its value identifies the current history.
@@ -249,7 +214,7 @@ pub(super) fn write_file(
     write_sections(file, path, head, body)
 }
 
-fn write_sections(
+pub(super) fn write_sections(
     file: SyncedWriter,
     path: &Path,
     head: SnapshotMeta,
@@ -268,7 +233,7 @@ pub fn encode_snapshot<W: io::Write>(
     encode(out, SnapshotMeta { zxid, digest, compression: Compression::None }, body)
 }
 
-fn encode<W: io::Write>(
+pub(super) fn encode<W: io::Write>(
     out: W,
     head: SnapshotMeta,
     body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
@@ -321,9 +286,9 @@ pub(super) struct SyncedWriter {
     offset: u64,
     /// Number of durable bytes.
     synced: u64,
-    sync_every_bytes: u64,
+    pub sync_every_bytes: u64,
     /// Shows the progress to other threads.
-    written_bytes: Arc<AtomicU64>,
+    pub written_bytes: Arc<AtomicU64>,
     buffer: Vec<u8>,
 }
 
@@ -480,19 +445,19 @@ mod tests {
     #[test]
     fn snapshot_is_synced_incrementally() {
         let disk = SimDisk::new(1);
-        let mut left = Vec::new();
+        let left = std::cell::RefCell::new(Vec::new());
         let body = |out: &mut dyn io::Write| {
             disk.sync_dir(Path::new("/"))?;
             for _ in 0..40 {
                 out.write_all(&[1; 256 * 1024])?;
                 let copy = disk.copy(1);
                 copy.crash_with(CrashLoss::All);
-                left.push(copy.files()[0].1);
+                left.borrow_mut().push(copy.files()[0].1);
             }
             out.write_all(EMPTY)
         };
         snapshots(&disk, Compression::None).write(Zxid(1), 0, body).unwrap();
-        for (at, left) in (1..).zip(left) {
+        for (at, left) in (1..).zip(left.into_inner()) {
             let written = at * 256 * 1024;
             assert!(written <= left + SYNC_EVERY_BYTES, "{left} bytes are durable of {written}");
         }
@@ -508,9 +473,9 @@ mod tests {
             (0..pieces).try_for_each(|_| out.write_all(&[1; 256 * 1024]))
         };
         let full = snapshots.write(Zxid(1), 0, |out| fill(out, 64)).unwrap_err();
-        assert!(full.is_full(), "{full}");
-        let kept = "1048576 are reserved for the log";
-        assert!(full.to_string().contains(kept), "it ends before the disk is full: {full}");
+        assert!(full.is_full() && full.to_string().contains("it needs 6 MiB more"), "{full}");
+        let into_reserve = snapshots.write(Zxid(1), 0, |out| fill(out, 47)).unwrap_err();
+        assert!(into_reserve.is_full(), "it ends before the disk is full: {into_reserve}");
         assert_eq!(disk.files(), [], "and leaves nothing");
         snapshots.write(Zxid(1), 0, |out| fill(out, 36).and_then(|()| out.write_all(EMPTY))).unwrap();
     }

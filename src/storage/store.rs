@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * writes become durable in the order given; the appends of a batch share one sync;
-//! * an error is final: nothing more is written, and every later call returns the same error;
+//! * an error is final: nothing more is written, and every later call returns the same error. Only a leader's snapshot
+//!   that finds no room can be tried again;
 //! * the directories are locked as long as the store lives.
 //!
 //! See also: batching (`writer`), snapshots beside the log (`snapshot`).
@@ -27,7 +28,9 @@ use crate::state::committed_mark::CommittedMark;
 use crate::state::file::StateFile;
 use crate::state::standalone_mark::StandaloneMark;
 use crate::state::{dynamic_config, source_record};
-use quorate_base::{Compression, DiskState, Recovered, StateDecoder, Write, WriteSeq};
+use quorate_base::{
+    Compression, DiskState, Millis, OldFiles, Recovered, SnapshotBody, StateDecoder, Write, WriteSeq, Zxid,
+};
 
 /// How a start handles damage that may have hit acknowledged txns, and a wrong tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -60,6 +63,8 @@ pub struct Options {
     pub reserve_bytes: u64,
     /// What a start does with damaged or missing data.
     pub damage: OnDamage,
+    /// `syncLimit`, as the [gap](quorate_base::DigestRule::gap) that a digest mismatch must outlast.
+    pub digest_gap: Millis,
 }
 
 impl Default for Options {
@@ -74,6 +79,7 @@ impl Default for Options {
             compression: Compression::None,
             reserve_bytes: 64 << 20,
             damage: OnDamage::Refuse,
+            digest_gap: Millis(10_000),
         }
     }
 }
@@ -92,8 +98,19 @@ pub struct Store {
     durable: WriteSeq,
     free_space: FreeSpaceMonitor,
     failure: Option<Error>,
+    /// Whether the server has peers, so that a snapshot which replaces the history can wait for room.
+    has_peers: bool,
+    blocked: Option<BlockedReplacement>,
     recovery: RecoveryInfo,
     _locks: Vec<Box<dyn DiskLock>>,
+}
+
+/// A snapshot that will replace the history once it has room.
+#[derive(Clone, Copy, Debug)]
+struct BlockedReplacement {
+    seq: WriteSeq,
+    old: OldFiles,
+    snapshot_bytes: u64,
 }
 
 impl Store {
@@ -116,6 +133,7 @@ impl Store {
 
         // The log continues in a new file: no process appends to one that an earlier process has written.
         let free_space = FreeSpaceMonitor::new(disk.clone(), layout.dirs(), options.reserve_bytes);
+        let has_peers = options.damage == OnDamage::Report;
         let log = Log::new(disk, layout.logs(), options, recovered.last_zxid());
         let store = Store {
             layout,
@@ -128,6 +146,8 @@ impl Store {
             durable: WriteSeq(0),
             free_space,
             failure: None,
+            has_peers,
+            blocked: None,
             recovery: info,
             _locks: locks,
         };
@@ -135,13 +155,15 @@ impl Store {
     }
 
     /// Performs writes in order, and returns the number of the last durable one: the last of this batch, or of an
-    /// earlier one if it is empty. `WriteSeq(0)` if there was none. An error is final.
+    /// earlier one if it is empty. `WriteSeq(0)` if there was none. An error is final, unless the store
+    /// [is blocked](Self::is_blocked).
     pub fn perform(&mut self, batch: &[(WriteSeq, Write)]) -> Result<WriteSeq, Error> {
+        let first = self.blocked.map_or(WriteSeq(0), |blocked| blocked.seq);
         self.unless_failed(|store| {
-            for (_, write) in batch {
+            for (seq, write) in batch.iter().filter(|(seq, _)| *seq >= first) {
                 // A start leaves a damaged disk as it is. Its verdict is stored before anything else changes.
                 store.state.establish()?;
-                store.perform_one(write)?;
+                store.perform_one(*seq, write)?;
             }
 
             // One sync for all appends of the batch. The other writes are durable already.
@@ -150,6 +172,12 @@ impl Store {
             store.durable = batch.last().map_or(store.durable, |(seq, _)| *seq);
             Ok(store.durable)
         })
+    }
+
+    /// Returns whether the last batch has stopped at a snapshot without room. Only that batch may be performed next, and
+    /// continues there.
+    pub fn is_blocked(&self) -> bool {
+        self.blocked.is_some()
     }
 
     /// Ends the log file, so that the next append begins a new one, as before a snapshot is taken. An error is final.
@@ -242,7 +270,7 @@ impl Store {
     fn unless_failed<T>(&mut self, act: impl FnOnce(&mut Store) -> Result<T, Error>) -> Result<T, Error> {
         self.failure()?;
         let result = act(self);
-        self.failure = result.as_ref().err().cloned();
+        self.failure = result.as_ref().err().filter(|_| !self.is_blocked()).cloned();
         result
     }
 
@@ -254,11 +282,38 @@ impl Store {
         self.log.roll()?.map_or(Ok(()), |progress| self.state.on_synced(progress))
     }
 
+    fn replace(
+        &mut self,
+        seq: WriteSeq,
+        snapshot: (Zxid, u64, &SnapshotBody),
+        old: OldFiles,
+    ) -> Result<(), Error> {
+        let (old, known_bytes) = match self.blocked.take() {
+            Some(blocked) => (blocked.old, Some(blocked.snapshot_bytes)),
+            None => (self.standalone.old_files(old), None),
+        };
+
+        // The open log file is about to be removed or renamed, so it is closed first.
+        let zxid = snapshot.0;
+        self.roll_log()?;
+        self.committed.begin_rewrite(zxid)?;
+        let replaced =
+            rewrite::replace(&self.snapshots, &self.layout, &mut self.state, snapshot, (old, known_bytes));
+        if let Err(Error::NoRoom { snapshot_bytes, .. }) = replaced {
+            self.blocked = self.has_peers.then_some(BlockedReplacement { seq, old, snapshot_bytes });
+        }
+        replaced?;
+
+        self.standalone.update(&*self.snapshots.disk, &self.layout, zxid)?;
+        self.log.reset(zxid);
+        Ok(())
+    }
+
     /// Performs one write. It is durable on return, unless it is an append.
-    fn perform_one(&mut self, write: &Write) -> Result<(), Error> {
+    fn perform_one(&mut self, seq: WriteSeq, write: &Write) -> Result<(), Error> {
         match write {
             Write::Append { zxid, txn } => {
-                self.standalone.update(&*self.snapshots.disk, &self.layout)?;
+                self.standalone.update(&*self.snapshots.disk, &self.layout, self.log.last())?;
                 self.log.append(*zxid, txn)?;
             }
             Write::Epochs(new) => {
@@ -276,20 +331,7 @@ impl Store {
                     self.log.reset(*zxid);
                 }
             }
-            Write::Replace { zxid, body, digest, old } => {
-                // The open log file is about to be removed or renamed, so it is closed first.
-                self.roll_log()?;
-                self.committed.begin_rewrite(*zxid)?;
-                rewrite::replace(
-                    &self.snapshots,
-                    &self.layout,
-                    &mut self.state,
-                    (*zxid, *digest, body),
-                    self.standalone.old_files(*old),
-                )?;
-                self.standalone.update(&*self.snapshots.disk, &self.layout)?;
-                self.log.reset(*zxid);
-            }
+            Write::Replace { zxid, body, digest, old } => self.replace(seq, (*zxid, *digest, body), *old)?,
             Write::Ensemble { current, proposed } => {
                 // No disk may have a proposed membership without its txn.
                 self.sync_log()?;

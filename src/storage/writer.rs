@@ -10,7 +10,7 @@
 //! after a failure (`server`).
 
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -29,6 +29,7 @@ pub struct DiskWriter {
     queue: Option<Sender<DiskRequest>>,
     thread: Option<JoinHandle<Result<(), Error>>>,
     state: Arc<WriterState>,
+    is_stopping: Arc<AtomicBool>,
 }
 
 #[derive(Debug)]
@@ -61,12 +62,14 @@ impl DiskWriter {
     /// Starts the thread. `report` is called on the thread that performs the writes.
     pub fn start(store: Store, report: impl FnMut(DiskReport) + Send + 'static) -> io::Result<DiskWriter> {
         let (orders, inbox) = channel();
-        let batch_writer = Mutex::new(BatchWriter::new(store, report));
-        let state = Arc::new(WriterState { batch_writer, queued: AtomicUsize::new(0) });
+        let batch_writer = BatchWriter::new(store, report);
+        let is_stopping = Arc::clone(&batch_writer.is_stopping);
+        let state =
+            Arc::new(WriterState { batch_writer: Mutex::new(batch_writer), queued: AtomicUsize::new(0) });
         let of_thread = Arc::clone(&state);
         let builder = std::thread::Builder::new().name("disk".to_owned());
         let thread = builder.spawn(move || run(&of_thread, &inbox))?;
-        Ok(DiskWriter { queue: Some(orders), thread: Some(thread), state })
+        Ok(DiskWriter { queue: Some(orders), thread: Some(thread), state, is_stopping })
     }
 
     /// Queues writes, which share one sync. After a failure it does nothing: the failure was reported.
@@ -97,7 +100,8 @@ impl DiskWriter {
         self.send(DiskRequest::Roll);
     }
 
-    /// Performs everything queued, ends the thread and unlocks the directories.
+    /// Performs everything queued, ends the thread and unlocks the directories. A snapshot that waits for room is dropped
+    /// with all later writes, none of which was reported.
     pub fn stop(mut self) -> Result<(), Error> {
         self.end()
     }
@@ -113,8 +117,10 @@ impl DiskWriter {
 
     fn end(&mut self) -> Result<(), Error> {
         self.queue = None;
+        self.is_stopping.store(true, Ordering::Relaxed);
         match self.thread.take().map(JoinHandle::join) {
             None => Ok(()),
+            Some(Ok(_)) if self.state.batch_writer().store.is_blocked() => Ok(()),
             Some(Ok(done)) => done.and_then(|()| self.state.batch_writer().store.failure()),
             Some(Err(panic)) => std::panic::resume_unwind(panic),
         }
@@ -284,7 +290,7 @@ mod tests {
                 reports.send("durable").unwrap();
             }
             DiskReport::Failed(_) => reports.send("failed").unwrap(),
-            DiskReport::FreeSpace(_) => {}
+            DiskReport::FreeSpace(_) | DiskReport::NoRoom(_) => {}
         };
         let writer = DiskWriter::start(open(&disk), fail_after_batch).unwrap();
 
@@ -394,7 +400,7 @@ mod tests {
                     DiskReport::Durable { .. } => break,
                     DiskReport::FreeSpace(FreeSpaceReport { room: DiskSpace::Enough, .. }) => {}
                     DiskReport::FreeSpace(it) => break 'low it,
-                    DiskReport::Failed(err) => panic!("{err}"),
+                    other @ (DiskReport::NoRoom(_) | DiskReport::Failed(_)) => panic!("{other:?}"),
                 }
             }
         };

@@ -119,6 +119,7 @@ impl ZabContext {
             sessions,
             lineage: self.disk.lineage(),
             ancestors: self.disk.ancestors().clone(),
+            standalone_after: self.disk.standalone_after(),
             ..QuorateExtension::default()
         }
     }

@@ -47,6 +47,24 @@ pub struct LeaderEpoch {
     pub epoch: Epoch,
 }
 
+/// What a leader or an observer master says about its history.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LeaderHistory {
+    /// `None` if it has no id.
+    pub lineage: Option<Lineage>,
+    pub ancestors: Ancestors,
+    /// See [`DiskState::standalone_after`].
+    pub standalone_after: Option<Zxid>,
+}
+
+/// What the leader of an epoch runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaderProduct {
+    Quorate,
+    /// It may be Apache ZooKeeper.
+    Unknown,
+}
+
 impl OwnDisk {
     pub(super) fn new(state: DiskState, epochs: Epochs, reached: Zxid, last_applied: Zxid) -> OwnDisk {
         OwnDisk { state, epochs, reached, last_applied, ..OwnDisk::default() }
@@ -97,6 +115,14 @@ impl OwnDisk {
 
     pub(super) fn ancestors(&self) -> &Ancestors {
         &self.state.ancestors
+    }
+
+    pub(super) fn quorate_after(&self) -> Option<Zxid> {
+        self.state.quorate_after
+    }
+
+    pub(super) fn standalone_after(&self) -> Option<Zxid> {
+        self.state.standalone_after
     }
 
     /// Lets a disk without data wait for its peers. This is not stored: every start asks them again.
@@ -187,6 +213,24 @@ impl ZabContext {
         Continuity::of(self.disk.lineage(), self.disk_summary().last, other)
     }
 
+    /// Whether this log has txns of the ensemble where another history has those of a standalone server.
+    pub(super) fn is_overwritten_by(&self, other: &LeaderHistory) -> bool {
+        let last = self.disk_summary().last;
+        let unshared = other.standalone_after.filter(|after| self.disk.standalone_after() != Some(*after));
+        unshared.is_some_and(|after| last > after && last.epoch() == after.epoch())
+    }
+
+    /// Records who leads `epoch`, whose initial history is in the log. This must precede the adoption of that epoch.
+    pub(super) fn record_leader(&mut self, epoch: Epoch, product: LeaderProduct) {
+        // This server does not know who has led an epoch that it has missed.
+        let current = self.disk.epochs().current;
+        let has_missed_txns = epoch > current.next() && self.log_tail.last().epoch() > current;
+        let earlier = self.disk.quorate_after().filter(|_| !has_missed_txns);
+        let quorate_after =
+            (product == LeaderProduct::Quorate).then(|| earlier.unwrap_or(Zxid::new(epoch, 0)));
+        self.store_state(DiskState { quorate_after, ..self.disk.state.clone() });
+    }
+
     /// Takes the vote from this disk, unless it has lost it for a reason that says more about its files.
     pub(super) fn give_up_vote(&mut self, condition: DiskCondition) {
         let is_foreign = matches!(self.disk.condition(), DiskCondition::Foreign { .. });
@@ -251,10 +295,16 @@ impl ZabContext {
     pub(super) fn replace_history(
         &mut self,
         from: LeaderEpoch,
-        (lineage, ancestors): (Option<Lineage>, Ancestors),
+        history: LeaderHistory,
         zxid: Zxid,
         snapshot: (SnapshotBody, u64),
     ) {
+        let is_overwritten = self.is_overwritten_by(&history);
+        let LeaderHistory { lineage, ancestors, standalone_after } = history;
+        if is_overwritten {
+            self.on_foreign(from.leader, from.epoch);
+        }
+
         // A leader that has just restarted sends an old tree, and the txns after it. Nothing is missing then, but the copy
         // is kept all the same, since those txns may not arrive.
         let goes_back = self.has_applied_after(zxid) && self.disk.is_usable();
@@ -268,7 +318,7 @@ impl ZabContext {
             old => old,
         };
 
-        if old == OldFiles::Replaced && self.may_lose_txns_up_to(applied, lineage) {
+        if old == OldFiles::Replaced && (is_overwritten || self.may_lose_txns_up_to(applied, lineage)) {
             error!(
                 leader = %from.leader, %applied,
                 "the leader's data may lack txns that this server has applied: its files are set aside as replaced-N.*; \
@@ -303,7 +353,7 @@ impl ZabContext {
             | DiskCondition::Foreign { .. } => DiskCondition::Incomplete,
         };
         (self.disk.reached, self.disk.last_applied) = (Zxid::ZERO, Zxid::ZERO);
-        self.store_state(DiskState { condition, lineage, ancestors });
+        self.store_state(DiskState { condition, lineage, ancestors, quorate_after: None, standalone_after });
     }
 
     /// Whether a history that replaces this one may lack a txn up to `applied`. A recovery or a promotion has all txns up
@@ -356,7 +406,14 @@ impl ZabContext {
 
     /// Names the history on this disk, which is a prefix of the one with this lineage.
     pub(super) fn set_lineage(&mut self, lineage: Option<Lineage>, ancestors: Ancestors) {
-        self.store_state(DiskState { condition: self.disk.condition(), lineage, ancestors });
+        self.store_state(DiskState { lineage, ancestors, ..self.disk.state.clone() });
+    }
+
+    /// Like [`set_lineage`](Self::set_lineage), for a log that a leader continues.
+    pub(super) fn continue_history(&mut self, history: LeaderHistory) {
+        let LeaderHistory { lineage, ancestors, standalone_after } = history;
+        let standalone_after = standalone_after.max(self.disk.standalone_after());
+        self.store_state(DiskState { lineage, ancestors, standalone_after, ..self.disk.state.clone() });
     }
 
     /// The ancestors of a history, as far as this disk knows them: if it is its own, or the successor of that.

@@ -33,6 +33,7 @@ use self::observers::Observers;
 pub(super) use self::sync_source::MasterSearch;
 use self::touches::Touches;
 use super::context::ZabContext;
+use super::disk::{LeaderHistory, LeaderProduct};
 use super::effects::{SendOrder, ServerState};
 use super::election::Looking;
 use super::inspect::ZabStatus;
@@ -45,7 +46,7 @@ use crate::election::vote::{Notification, PeerState, Vote};
 use crate::invariants::{Check, ensure};
 use crate::standby::Standby;
 use crate::standby::source_lag::SourcePhase;
-use quorate_base::{Ancestors, EnsembleConfig, Epoch, Lineage, LinkId, MemberRole, Millis, ServerId, Zxid};
+use quorate_base::{Ancestors, EnsembleConfig, Epoch, LinkId, MemberRole, Millis, ServerId, Zxid};
 
 /// Initial pause between two attempts to connect. It doubles each time.
 const REDIAL_MS: Millis = Millis(50);
@@ -64,9 +65,7 @@ pub(super) struct Follower {
     quorate: bool,
     accepted: AcceptedPackets,
     announced: Announcements,
-    /// The leader's history; `None` if it has no id.
-    lineage: Option<Lineage>,
-    ancestors: Ancestors,
+    history: LeaderHistory,
     /// When the last packet from the leader arrived, or the first attempt to connect began.
     last_received: Millis,
     last_keep_alive: Millis,
@@ -140,9 +139,9 @@ impl Follower {
                 is_source_waiting: false,
                 are_moves_recorded: false,
                 room: None,
+                leader_product: LeaderProduct::Unknown,
             },
-            lineage: None,
-            ancestors: Ancestors::default(),
+            history: LeaderHistory::default(),
             last_received: now,
             last_keep_alive: now,
             phase: FollowerPhase::Connecting { attempts: 1, again_at: None },
@@ -213,6 +212,7 @@ impl Follower {
                     .lineage_shared_with(ctx, self.leader)
                     .filter(|_| self.observer_master.is_none()),
                 ancestors: Ancestors::default(),
+                standalone_after: None,
                 accepts_claims: self.observer_master.is_some() && ctx.search.is_urgent(ctx.now()),
                 accepts_ranges: self.observer_master.is_none() && ctx.standby.is_none(),
                 witness_of: ctx.search.witness_of.filter(|_| self.observer_master.is_none()),

@@ -3,11 +3,13 @@
 use super::context::ZabContext;
 use super::disk::LeaderEpoch;
 use super::effects::ServerState;
-use super::machine::Zab;
+use super::machine::{Zab, ZabRole};
 use super::standby::StandbyStatus;
 use crate::codec::packet::Proposal;
 use crate::election::vote::Vote;
-use quorate_base::{DiskCondition, DiskSummary, Epoch, Epochs, Lineage, LinkId, ServerId, Zxid};
+use quorate_base::{
+    DigestRule, DiskCondition, DiskSummary, Epoch, Epochs, Lineage, LinkId, PurgeScope, ServerId, Zxid,
+};
 
 /// A learner, as seen by its leader or observer master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +98,40 @@ pub struct ZabStatus {
 impl Zab {
     pub fn disk_condition(&self) -> DiskCondition {
         self.ctx.disk.condition()
+    }
+
+    /// Whether this server continues the data on its disk. A standalone one does so even if the disk is not complete.
+    /// That gives the disk no vote, should it become a member's again.
+    pub fn is_data_accepted(&self) -> bool {
+        matches!(self.role, ZabRole::Standalone(_)) || self.ctx.disk.is_complete()
+    }
+
+    /// The files that a purge may remove from this disk.
+    pub fn purge_scope(&self) -> PurgeScope {
+        // An election has yet to decide about the txns of a standalone run.
+        let last = self.ctx.log_tail.last();
+        let is_contested =
+            self.ctx.disk.standalone_after().is_some_and(|after| after.epoch() == last.epoch());
+        match self.disk_condition() {
+            // The condition is that of a snapshot which has not replaced the files yet.
+            _ if self.durable() == Zxid::ZERO && last > Zxid::ZERO => PurgeScope::Archive,
+            _ if matches!(self.role, ZabRole::Standalone(_)) => PurgeScope::Redundant,
+            _ if is_contested && !self.status().is_serving() => PurgeScope::Archive,
+            DiskCondition::Complete => PurgeScope::Redundant,
+            DiskCondition::Empty
+            | DiskCondition::LogLost
+            | DiskCondition::Restored
+            | DiskCondition::Incomplete => PurgeScope::Expired,
+            DiskCondition::Damaged | DiskCondition::WrongTree | DiskCondition::Foreign { .. } => {
+                PurgeScope::Archive
+            }
+        }
+    }
+
+    /// When the digest of a delivered txn proves that the tree is wrong.
+    pub fn digest_rule(&self) -> DigestRule {
+        let strict = self.ctx.disk.quorate_after().map(|after| (after, Zxid(i64::MAX)));
+        DigestRule { gap: self.ctx.sync_limit(), strict }
     }
 
     /// Txns that are durable but not delivered: without a leader it is unknown whether they are committed.

@@ -301,6 +301,47 @@ fn check_flag_detects_startup_errors() {
     assert_eq!((status, text.as_str()), (Some(0), "configuration is valid\n"));
 }
 
+#[test]
+fn check_flag_refuses_the_disks_that_a_start_refuses_and_changes_nothing() {
+    let (dir, plain) = (Dir::new(), Dir::new());
+    for (name, text) in [("id", "one"), ("other", "two"), ("token", "first 0")] {
+        dir.write(name, text);
+    }
+    let identity = |name: &str| {
+        let (id, token) = (dir.path(name), dir.path("token"));
+        format!("quorate.ensembleIdFile={}\nquorate.bootstrapTokenFile={}\n", id.display(), token.display())
+    };
+    let port = free_port();
+    let config = |dir: &Dir, more: &str| {
+        format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n{more}", dir.data())
+    };
+
+    for (dir, more) in [(&dir, identity("id")), (&plain, String::new())] {
+        let mut server = Server::start(dir, &config(dir, &more), &[]);
+        assert_eq!(Client::connect(port).create("/a", b""), 0);
+        assert_eq!(run_with(dir, &["--check", "zoo.cfg"]).0, Some(0), "beside the running server");
+        assert!(server.stop().success());
+    }
+
+    let assert_refused = |dir: &Dir, more: &str, expected: &str| {
+        dir.write("zoo.cfg", &config(dir, more));
+        let before = files(&dir.path(""));
+        let (checked, text) = run_with(dir, &["--check", "zoo.cfg"]);
+        assert!(text.contains(expected) && files(&dir.path("")) == before, "{more}: {text}");
+        let (started, text) = run_until_exit(dir, &config(dir, more));
+        assert!(
+            text.contains(expected) && started == checked && started != Some(0),
+            "{more}: {checked:?} {text}"
+        );
+    };
+    assert_refused(&plain, &identity("id"), "holds data but no identity");
+    assert_refused(&dir, &identity("other"), "expected \"two\"");
+    assert_refused(&dir, &identity("missing"), "missing");
+    assert_refused(&plain, "quorate.follow=127.0.0.1:1\n", "following another ensemble would replace");
+    plain.write("data/version-2/quorate-undo.1-2-begun", "");
+    assert_refused(&plain, "", "undoing a restore was interrupted");
+}
+
 /// Starts one of three voters. The bootstrap token with which they elect their first leader stays valid.
 fn voter_with_token(dir: &Dir, shared: &Dir, id: usize, members: &str) -> Server {
     dir.write("data/myid", &format!("{id}\n"));

@@ -24,6 +24,8 @@ use crate::world::{Repair, SimEvent, World};
 
 /// Time after which a process restarts that ended for a damaged file.
 const RESTART_AFTER: Micros = Micros::of_ms(100);
+/// Time after which a leader's snapshot looks for room again.
+const ROOM_PAUSE: Micros = Micros::of_ms(200);
 /// Maximum duration of a snapshot.
 const SNAPSHOT_MAX: Micros = Micros::of_ms(80);
 
@@ -67,6 +69,10 @@ impl World {
 
         let last = *last;
         if let Err(err) = running.files.write(&batch) {
+            if running.files.is_blocked() {
+                running.batch = batch;
+                return self.queue.after(ROOM_PAUSE, SimEvent::DiskDone(process));
+            }
             return self.on_disk_error(process.slot, &err);
         }
         let has_more = !running.queued.is_empty();
@@ -103,7 +109,7 @@ impl World {
         }
 
         if free_space != DiskSpace::Enough {
-            drop(running.files.purge()); // if this fails, the disk is as full as before
+            drop(running.files.purge(running.replica.log_state())); // if this fails, the disk is as full as before
         }
 
         self.trace.line(|| format!("   {slot:?} has free space: {free_space:?}"));
@@ -147,7 +153,7 @@ impl World {
         let running = self.servers[process.slot.0].running.as_mut().expect("a current process runs");
         let image = running.snapshot.take().expect("a snapshot is being written");
         let zxid = image.zxid();
-        let written = running.files.snapshot(&image);
+        let written = running.files.snapshot(&image, running.replica.log_state());
         let is_full = self.servers[process.slot.0].full_at.is_some();
         match written {
             Err(err) if !(err.is_full() && is_full) => self.on_disk_error(process.slot, &err),
@@ -207,7 +213,7 @@ impl World {
         server.disk.power_off_after(ops);
         let written = running.files.write(&batch);
         let written = written.and_then(|()| match running.snapshot.take() {
-            Some(image) => running.files.snapshot(&image),
+            Some(image) => running.files.snapshot(&image, running.replica.log_state()),
             None => Ok(()),
         });
         drop(written); // the process that waited for the result is gone

@@ -9,9 +9,9 @@
 
 use std::sync::Arc;
 
-use quorate_base::{DiskSpace, LogPosition, Recovered, TxnBatch, Write, WriteSeq, Zxid};
+use quorate_base::{DiskSpace, LogPosition, LogState, Recovered, TxnBatch, Write, WriteSeq, Zxid};
 use quorate_core::tree::{Tree, TreeSnapshot};
-use quorate_storage::{Error, Layout, OnDamage, Options, SimDisk, Snapshots, Store};
+use quorate_storage::{Error, Housekeeping, Layout, OnDamage, Options, SimDisk, Snapshots, Store};
 
 /// Number of snapshots that are kept.
 const SNAPSHOTS_KEPT: usize = 3;
@@ -79,6 +79,7 @@ impl Files {
         };
         let (store, recovered) = Store::open(Arc::new(disk.clone()), layout, options, &Tree::contents())?;
         let snapshots = store.snapshots();
+        snapshots.set_housekeeping(housekeeping(LogState::default()));
         Ok((Files { store, snapshots }, recovered))
     }
 
@@ -97,9 +98,20 @@ impl Files {
         self.store.free_space().map(|report| report.room)
     }
 
-    /// Removes snapshots and logs that no start needs.
-    pub fn purge(&self) -> Result<(), Error> {
-        self.snapshots.purge(SNAPSHOTS_KEPT).map(drop)
+    /// Runs a round of housekeeping, with purging on and due.
+    pub fn purge(&mut self, state: LogState) -> Result<(), Error> {
+        let is_refusing = self.free_space()? != DiskSpace::Enough;
+        let server = Housekeeping { is_purge_due: true, is_refusing, ..housekeeping(state) };
+        self.snapshots.set_housekeeping(server);
+        match self.snapshots.keep_house(&server) {
+            Err(Error::HistoryReplaced { .. }) => Ok(()),
+            purged => purged.map(drop),
+        }
+    }
+
+    /// Returns whether the last batch waits for room, and must be written again.
+    pub fn is_blocked(&self) -> bool {
+        self.store.is_blocked()
     }
 
     /// Reads a part of the log.
@@ -108,11 +120,14 @@ impl Files {
     }
 
     /// Writes a snapshot, begins a new log, and removes files that no start needs.
-    pub fn snapshot(&mut self, image: &TreeSnapshot) -> Result<(), Error> {
+    pub fn snapshot(&mut self, image: &TreeSnapshot, state: LogState) -> Result<(), Error> {
         self.store.roll()?;
-        match self.snapshots.write(image.zxid(), image.digest(), |out| image.write_body(out)) {
-            Ok(()) => self.purge(),
-            Err(err) => Err(err),
-        }
+        self.snapshots.set_housekeeping(housekeeping(state));
+        self.snapshots.write(image.zxid(), image.digest(), |out| image.write_body(out))?;
+        self.purge(LogState { is_snapshot_running: false, ..state })
     }
+}
+
+fn housekeeping(state: LogState) -> Housekeeping {
+    Housekeeping { is_purging: true, snapshots_kept: SNAPSHOTS_KEPT, state, ..Housekeeping::default() }
 }

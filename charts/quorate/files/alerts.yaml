@@ -141,7 +141,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: The data of {{ $labels.namespace }}/{{ $labels.pod }} differs from its leader's
-      description: The member copies the leader's tree by itself; keep its PVC. If the alert persists, compare the reports in `kubectl quorate report`.
+      description: If ZooKeeper leads, it may only have miscalculated a digest. Otherwise the member copies the leader's tree by itself; keep its PVC. If the alert persists, compare the reports in `kubectl quorate report`.
   - alert: QuorateSourceLost
     expr: quorate_source_connected == 0
     for: 1m

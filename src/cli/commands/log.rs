@@ -275,7 +275,9 @@ fn print_recovery(found: RecoveryPreview<Tree>, form: OutputFormat) -> Result<()
             "the digest in the snapshot does not match the tree, and no later txn shows which of them is right"
         )?;
     } else if mismatches > 0 {
-        say!("the digests of {mismatches} txns do not match the tree: servers have diverged")?;
+        say!(
+            "the digests of {mismatches} txns do not match the tree; a start takes that for errors of ZooKeeper"
+        )?;
     }
     Ok(())
 }

@@ -8,7 +8,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use tracing::error;
+use tracing::{error, warn};
 
 use super::close_reason::CloseReason;
 use super::event::Effect;
@@ -29,6 +29,10 @@ use quorate_zab::packet::Proposal;
 const TXNS_PER_HOLD: usize = 16;
 /// How many times as many txns are kept for a missing voter as for guests. A frozen leader misses seconds of them.
 const AWAITED_VOTER_FACTOR: usize = 8;
+
+/// The warning about a mismatch that does not prove a wrong tree.
+pub(super) const DIGEST_DOUBT: &str =
+    "digest mismatch in a txn that ZooKeeper may have miscalculated; continuing unless it lasts";
 
 /// A txn that is applied once it is committed.
 #[derive(Debug)]
@@ -234,11 +238,27 @@ impl Replica {
         self.drop_client_if_moved(*origin, txn);
         self.mark_if_superseded(txn);
 
-        // Revoking the lease stops the connections from serving the wrong tree, even before they receive a message.
-        if let Some(DigestMismatch { expected, found }) = applied.mismatch {
-            error!(zxid = %applied.zxid, expected, found, "tree digest mismatch");
-            self.revoke_lease();
-            self.zab.on_digest_mismatch(now);
+        if applied.raises_doubt || applied.mismatch.is_some() {
+            self.on_digest_mismatch(now, applied);
+        }
+    }
+
+    #[cold]
+    fn on_digest_mismatch(&mut self, now: Now, applied: &ApplyResult) {
+        let (zxid, rule) = (applied.zxid, self.zab.digest_rule());
+        match applied.mismatch.filter(|mismatch| rule.is_proof(zxid, mismatch.outlasted)) {
+            // Revoking the lease stops the connections from serving the wrong tree, even before they receive a message.
+            Some(DigestMismatch { expected, found, .. }) => {
+                error!(%zxid, expected, found, "tree digest mismatch");
+                self.revoke_lease();
+                self.zab.on_digest_mismatch(now);
+            }
+            None if applied.raises_doubt => {
+                if let Some(suppressed) = self.digest_warnings.record(now.mono) {
+                    warn!(%zxid, suppressed, "{DIGEST_DOUBT}");
+                }
+            }
+            None => {}
         }
     }
 }

@@ -35,7 +35,7 @@ use super::snapshot_scheduler::{SnapshotScheduler, SnapshotTrigger};
 use crate::session::LocalSessions;
 use crate::session::ids::SessionIds;
 use crate::tree::{Tree, TreeSnapshot};
-use quorate_base::{ConnId, DiskSpace, EnsembleConfig, Epoch, Millis, Now, ServerId};
+use quorate_base::{ConnId, DiskSpace, EnsembleConfig, Epoch, LogThrottle, Millis, Now, ServerId};
 use quorate_zab::effects::{self, ZabEvent};
 use quorate_zab::{Input, WriteRoom, Zab};
 
@@ -60,6 +60,8 @@ pub struct Replica {
     pub(super) written: Namespaces,
     pub(super) snapshots: SnapshotScheduler,
     pub(super) own_space: OwnSpace,
+    /// Limits the warnings about digests, which a client of Apache ZooKeeper can cause with each write.
+    pub(super) digest_warnings: LogThrottle,
     pub(super) effects: Vec<Effect>,
     membership_source: MembershipSource,
     pub(super) received_snapshot: Option<ReceivedSnapshot>,
@@ -207,7 +209,7 @@ impl Replica {
                 }
                 self.zab.step(now, input);
             }
-            Event::SnapshotTaken(_, _) => self.snapshots.on_taken(),
+            Event::SnapshotTaken(zxid, outcome) => self.snapshots.on_taken(outcome.ok().map(|()| zxid)),
             Event::ClientConnected(conn, request) => self.on_client_up(now, conn, request),
             Event::Requests(conn, requests) => self.on_requests(now, conn, requests),
             Event::SessionTouched(conn, at) => self.on_touched(conn, at),

@@ -38,12 +38,13 @@ pub use conn::sasl::Sasl;
 pub use event::{Admission, CloseMode, ConnectionMessage, Effect, Event, PauseChange};
 pub use limits::memory::{MemoryPolicy, MemoryStatus};
 pub use machine::Replica;
+pub use quorate_base::LogState;
 pub use quorate_base::memory::tree_limit_bytes;
 pub use reports::inspect::{ReplicaStatus, ReplicaSummary};
 pub use restore::RestoreError;
 pub use sessions::lease::{ServerLease, SessionLease};
 pub use settings::{Reaping, RecoverError, RuntimeSettings, Settings};
-pub use snapshot_scheduler::{LogState, SnapshotPolicy};
+pub use snapshot_scheduler::SnapshotPolicy;
 
 #[cfg(test)]
 mod tests;

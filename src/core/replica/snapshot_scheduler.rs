@@ -11,7 +11,7 @@
 use super::machine::Replica;
 use crate::tree::{Tree, TreeSnapshot};
 use quorate_base::rng::Rng;
-use quorate_base::{Millis, Zxid};
+use quorate_base::{LogState, Millis, Zxid};
 
 /// A snapshot up to this size is cheap enough to be written at any time.
 const SMALL_BYTES: u64 = 16 << 20;
@@ -25,25 +25,6 @@ pub struct SnapshotPolicy {
     pub bytes: Option<u64>,
 }
 
-/// What a server must know to keep its files within their volumes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogState {
-    /// The last txn in the tree.
-    pub applied: Zxid,
-    /// Whether that is the last one in the log, too.
-    pub is_log_applied: bool,
-    /// The size of the txns since the last snapshot began.
-    pub log_bytes: u64,
-    /// The size that an uncompressed snapshot would have.
-    pub tree_bytes: u64,
-    pub is_snapshot_running: bool,
-    /// The number of snapshots that have ended since the start.
-    pub snapshot_count: u64,
-    /// The txn after which a learner may need the log.
-    pub needed_after: Option<Zxid>,
-    pub is_disk_whole: bool,
-}
-
 impl Replica {
     pub fn log_state(&self) -> LogState {
         LogState {
@@ -54,7 +35,7 @@ impl Replica {
             is_snapshot_running: self.snapshots.is_writing,
             snapshot_count: self.snapshots.ended_count,
             needed_after: self.zab.log_needed_after(),
-            is_disk_whole: self.zab.disk_condition().is_complete(),
+            scope: self.zab.purge_scope(),
         }
     }
 
@@ -63,10 +44,10 @@ impl Replica {
         self.zab.on_log_paused(pause);
     }
 
-    /// Starts a snapshot before the policy asks for one, unless one is running or the disk is not complete. A later step
+    /// Starts a snapshot before the policy asks for one, unless one is running or a leader must replace the data. A later step
     /// returns its `Effect::TakeSnapshot`. Returns whether it has started.
     pub fn begin_snapshot(&mut self) -> bool {
-        let begins = self.zab.disk_condition().is_complete() && self.snapshots.begin();
+        let begins = self.zab.is_data_accepted() && self.snapshots.begin();
         if begins {
             let (bytes, image) = self.committed_tree(|tree| (tree.image_bytes(), tree.image()));
             self.snapshots.on_replaced(bytes);
@@ -80,11 +61,23 @@ impl Replica {
     pub fn final_snapshot(&self) -> Option<TreeSnapshot> {
         let ensemble = self.zab.ensemble();
         let has_vote = ensemble.members.is_empty() || ensemble.is_voter(self.settings.zab.id);
-        let may_win = has_vote && !self.zab.is_following() && self.zab.disk_condition().is_complete();
+        self.exact_tree().filter(|_| has_vote && !self.zab.is_following())
+    }
+
+    /// Like [`final_snapshot`](Self::final_snapshot), for a log that survives. `None` unless a start would replay a txn
+    /// with a wrong digest, for which releases before 0.5 refuse the disk.
+    pub fn snapshot_for_rollback(&self) -> Option<TreeSnapshot> {
+        let is_needed = self.committed_tree(Tree::last_mismatch) > self.snapshots.written;
+        is_needed.then(|| self.exact_tree()).flatten()
+    }
+
+    fn exact_tree(&self) -> Option<TreeSnapshot> {
+        // Nothing is durable while a leader's snapshot is written, which may wait for room without an end.
+        let is_stored = self.zab.is_data_accepted() && self.zab.durable() > Zxid::ZERO;
 
         // A tree from a fuzzy snapshot has parts of later txns until all of those are applied.
         let has_exact_data = |tree: &Tree| tree.zxid() > Zxid::ZERO && tree.fuzzy_until().is_none();
-        self.committed_tree(|tree| (may_win && has_exact_data(tree)).then(|| tree.image()))
+        self.committed_tree(|tree| (is_stored && has_exact_data(tree)).then(|| tree.image()))
     }
 }
 
@@ -115,6 +108,8 @@ pub(super) struct SnapshotScheduler {
     required_after: Option<Zxid>,
     is_writing: bool,
     ended_count: u64,
+    /// The last snapshot that this process has written; 0 for none.
+    written: Zxid,
     /// The started snapshot, while it waits for the log to have its last txn.
     deferred: Option<(SnapshotTrigger, Zxid, TreeSnapshot)>,
 }
@@ -133,6 +128,7 @@ impl SnapshotScheduler {
             required_after: None,
             is_writing,
             ended_count: 0,
+            written: Zxid::ZERO,
             deferred: None,
         };
         snapshots.randomize_threshold();
@@ -200,8 +196,9 @@ impl SnapshotScheduler {
         self.deferred.take_if(|(of, last, _)| *of == trigger && *last <= durable).map(|(.., image)| image)
     }
 
-    /// Records that the snapshot was written, or failed. In both cases the next one may start.
-    pub fn on_taken(&mut self) {
+    /// Records that the snapshot at this zxid was `written`, or has failed. In both cases the next one may start.
+    pub fn on_taken(&mut self, written: Option<Zxid>) {
+        self.written = written.unwrap_or(self.written);
         self.ended_count += 1;
         self.is_writing = false;
     }
@@ -242,7 +239,7 @@ mod tests {
             for _ in 0..2 {
                 let due = (1..).find(|_| snapshots.is_due_after_txn(1 << 20, 200 << 20)).expect("it is due");
                 assert_eq!(due, 200);
-                snapshots.on_taken();
+                snapshots.on_taken(None);
             }
         }
     }
@@ -252,7 +249,7 @@ mod tests {
         let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 2, bytes: None }, 1);
         snapshots.on_replaced(100 << 20);
         let is_due = |mebibytes: &u64| {
-            snapshots.on_taken();
+            snapshots.on_taken(None);
             snapshots.is_due_after_txn(1 << 20, mebibytes << 20)
         };
         assert_eq!((101..900).filter(is_due).collect::<Vec<_>>(), [200, 400, 800]);
@@ -265,7 +262,7 @@ mod tests {
             let mut snapshots = SnapshotScheduler::new(policy, seed);
             let due = (1..=200).find(|_| snapshots.is_due_after_txn(4, 0)).expect("it is due");
             assert!((51..=100).contains(&due), "{due}");
-            snapshots.on_taken();
+            snapshots.on_taken(None);
             snapshots.set_policy(SnapshotPolicy { txns: 10, bytes: None });
             let due = (1..=200).find(|_| snapshots.is_due_after_txn(400, 0)).expect("it is due");
             assert!((6..=10).contains(&due), "{due}");
@@ -277,7 +274,7 @@ mod tests {
         let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 2, bytes: None }, 1);
         assert!((0..2).any(|_| snapshots.is_due_after_txn(1, 0)));
         assert!((0..9).all(|_| !snapshots.is_due_after_txn(1, 0)));
-        snapshots.on_taken();
+        snapshots.on_taken(None);
         assert!(snapshots.is_due_after_txn(1, 0));
     }
 }

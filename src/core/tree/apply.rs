@@ -7,22 +7,16 @@
 //!
 //! See also: validating requests (`replica::prepare`).
 
-use std::mem;
-
-use super::apply_result::{ApplyResult, DigestMismatch, NodeChange, Outcome, Outcomes};
+use super::apply_result::{ApplyResult, NodeChange, Outcome, Outcomes};
 use super::data_tree::{NewChild, Tree};
 use super::digest::NodeContent;
-use super::node::NodeKind;
+use super::mismatch::MismatchRecord;
 use super::node_lookup::NodeLocation;
 use super::paths::split;
 use super::quota::{UsageDelta, data_bytes};
 use super::txn::{CreateTxn, PARENT_CVERSION_UNKNOWN, SetDataTxn, Txn, TxnBody, TxnHeader};
 use crate::proto::{Acl, ErrorCode, StatPersisted};
-use quorate_base::{Epoch, SessionId, Zxid};
-
-/// Maximum number of creates in a multi that are examined for a known digest error, see
-/// [`Tree::has_known_digest_error`].
-const QUIRKS_MAX: usize = 8;
+use quorate_base::{Epoch, Zxid};
 
 /// Receives each change while it is applied.
 type ChangeListener<'a> = &'a mut dyn FnMut(NodeChange<'_>);
@@ -32,8 +26,7 @@ type ChangeListener<'a> = &'a mut dyn FnMut(NodeChange<'_>);
 pub(super) struct ApplyState {
     /// The start of the epoch that this server leads, or led last.
     epoch_start: Zxid,
-    /// The known error of the last txn's digest.
-    digest_off: u64,
+    pub(super) mismatches: MismatchRecord,
 }
 
 impl Tree {
@@ -51,8 +44,10 @@ impl Tree {
         listener: ChangeListener<'_>,
     ) -> ApplyResult {
         let outcomes = self.apply_only(found, txn, listener);
+        let was_in_doubt = self.apply_state.mismatches.is_open();
         let mismatch = self.compare_digest(txn);
-        ApplyResult { zxid: txn.header.zxid, outcomes, mismatch }
+        let raises_doubt = self.apply_state.mismatches.is_open() && !was_in_doubt;
+        ApplyResult { zxid: txn.header.zxid, outcomes, mismatch, raises_doubt }
     }
 
     /// Applies the next txn to a tree that may partly contain it and later ones, because an Apache ZooKeeper leader
@@ -263,106 +258,6 @@ impl Tree {
     /// snapshots.
     pub fn begin_epoch(&mut self, epoch: Epoch) {
         self.apply_state.epoch_start = Zxid::new(epoch, 0);
-    }
-
-    /// Compares the digest after a txn with the one in the txn or the snapshot, and adds it to the history.
-    fn compare_digest(&mut self, txn: &Txn) -> Option<DigestMismatch> {
-        let zxid = txn.header.zxid;
-
-        // A tree from a fuzzy snapshot is ahead of the txns that are replayed on it, so their digests cannot match.
-        // Comparing begins at the zxid of the snapshot's own digest.
-        let expected = match self.digest_due {
-            Some((due, expected)) if due <= zxid => {
-                self.digest_due = None;
-                if due == zxid {
-                    self.compare_stated(expected);
-                }
-                None
-            }
-            Some(_) => None, // the tree still has effects of later txns
-            None => {
-                self.history.note(zxid, self.digest);
-                txn.digest
-            }
-        };
-
-        // Now the tree can be verified, so the snapshot's mismatch no longer counts.
-        if expected.is_some() && mem::take(&mut self.in_doubt) {
-            self.mismatch_count -= 1;
-        }
-
-        // A known error of an Apache ZooKeeper leader is not a mismatch. It is remembered, since the digests of the
-        // next txns may have it, too.
-        let found = self.digest;
-        let mismatch =
-            expected.filter(|expected| *expected != found && !self.has_known_digest_error(txn, *expected));
-        let difference = expected.filter(|_| mismatch.is_none()).map(|expected| expected.wrapping_sub(found));
-
-        self.apply_state.digest_off = difference.unwrap_or(0);
-        self.mismatch_count += u64::from(mismatch.is_some());
-        mismatch.map(|expected| DigestMismatch { expected, found })
-    }
-
-    /// Compares the digest with the one in the snapshot, see [`Tree::is_digest_unverified`].
-    pub(super) fn compare_stated(&mut self, expected: u64) {
-        self.in_doubt = expected != self.digest;
-        self.mismatch_count += u64::from(self.in_doubt);
-    }
-
-    /// Returns whether the digest of an Apache ZooKeeper leader has a known error. The operation of a create request
-    /// decides whether the node is a container. But the leader goes by the request's flags when it computes the digest
-    /// of this txn, and of those that it prepares meanwhile.
-    fn has_known_digest_error(&self, txn: &Txn, expected: u64) -> bool {
-        let body = &txn.body;
-        let bodies = if let TxnBody::Multi(bodies) = body { bodies } else { std::slice::from_ref(body) };
-        let creates = bodies.iter().filter_map(|body| self.possible_digest_errors(txn.header.session, body));
-
-        // The error of the previous txn may persist. The flags are not in the txn, so every combination is tried.
-        let mut sums = vec![0, self.apply_state.digest_off];
-        for errors in creates.take(QUIRKS_MAX) {
-            sums = sums.iter().flat_map(|sum| errors.iter().map(|error| sum.wrapping_add(*error))).collect();
-        }
-        sums.contains(&expected.wrapping_sub(self.digest))
-            || bodies.iter().any(|body| self.changes_exhausted_node(body))
-    }
-
-    /// Returns whether a txn changes a node whose sequence counter is at its end. The counter then stays there in every
-    /// tree, but overflows in the pending changes from which an Apache ZooKeeper leader computes digests.
-    fn changes_exhausted_node(&self, body: &TxnBody) -> bool {
-        let is_exhausted =
-            |path: &str| self.node(path).is_some_and(|node| node.stat_persisted().cversion == i32::MAX);
-        let has_exhausted_parent =
-            |path: &str| path.rfind('/').is_some_and(|slash| is_exhausted(&path[..slash.max(1)]));
-
-        match body {
-            TxnBody::Create(create) => has_exhausted_parent(&create.path),
-            TxnBody::Delete { path, .. } => has_exhausted_parent(path),
-            TxnBody::CloseSession { paths } => paths.iter().any(|path| has_exhausted_parent(path)),
-            TxnBody::SetData(set) => is_exhausted(&set.path),
-            TxnBody::SetAcl { path, .. } => is_exhausted(path),
-            TxnBody::CreateSession { .. }
-            | TxnBody::Error { .. }
-            | TxnBody::Check { .. }
-            | TxnBody::Multi(_) => false,
-        }
-    }
-
-    /// Returns the digest error of a create for each kind of node that its flags may have named, 0 for the actual one.
-    fn possible_digest_errors(&self, session: SessionId, body: &TxnBody) -> Option<Vec<u64>> {
-        let TxnBody::Create(create) = body else { return None };
-        let flagged: &[NodeKind] = match create.kind.node_kind(session) {
-            NodeKind::Persistent => &[NodeKind::Persistent, NodeKind::Container],
-            NodeKind::Container => &[NodeKind::Persistent, NodeKind::Container, NodeKind::Ephemeral(session)],
-            NodeKind::Ephemeral(_) | NodeKind::Ttl(_) => return None,
-        };
-
-        let node = self.node(&create.path)?;
-        let sums = node.sums(&create.path);
-        let error_as = |kind: &NodeKind| {
-            let stat = StatPersisted { ephemeral_owner: kind.as_owner(), ..*node.stat_persisted() };
-            u64::from(sums.with(&create.path, &stat).part).wrapping_sub(u64::from(sums.part))
-        };
-        Some(flagged.iter().map(error_as).collect())
     }
 }
 

@@ -10,7 +10,7 @@ use std::ops::Deref;
 use super::NodeKind;
 use super::txn::{CreateKind, CreateTxn, SetDataReason, Txn, TxnBody};
 use crate::proto::{Acl, Op, Response, Stat};
-use quorate_base::{SessionId, Zxid};
+use quorate_base::{Millis, SessionId, Zxid};
 
 /// The result of applying a txn.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,8 +18,10 @@ pub struct ApplyResult {
     pub zxid: Zxid,
     /// The outcomes: one for each operation of a multi, in order; exactly one for every other txn.
     pub outcomes: Outcomes,
-    /// The digests of the txn and of the tree if they differ, which means that this tree or the leader's is wrong.
+    /// The digests of the txn and of the tree if they differ, unless that is a known error of Apache ZooKeeper.
     pub mismatch: Option<DigestMismatch>,
+    /// Whether they differ, for any reason, and those of the txn before did not.
+    pub raises_doubt: bool,
 }
 
 /// Outcomes in order. A single one, the usual case, needs no allocation.
@@ -38,6 +40,8 @@ pub struct DigestMismatch {
     pub expected: u64,
     /// The digest of the tree.
     pub found: u64,
+    /// The time since the txn before, if the mismatch was there already.
+    pub outlasted: Option<Millis>,
 }
 
 /// The result of one operation.

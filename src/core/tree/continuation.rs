@@ -12,25 +12,29 @@ use super::DigestMismatch;
 use super::data_tree::{ROOT, Tree};
 use super::node::NodeKind;
 use super::txn::Txn;
-use quorate_base::Zxid;
+use quorate_base::{DigestRule, Zxid};
 
 impl Tree {
-    /// Applies txns to a copy of a tree, or to the empty one. An error describes the first digest that differs.
-    pub(super) fn verify(tree: Option<&Tree>, txns: &[(Zxid, Bytes)]) -> Result<(), String> {
+    /// Applies txns to a copy of a tree, or to the empty one. An error describes the first digest that proves it wrong.
+    pub(super) fn verify(
+        tree: Option<&Tree>,
+        txns: &[(Zxid, Bytes)],
+        rule: DigestRule,
+    ) -> Result<(), String> {
         if txns.is_empty() {
             return Ok(());
         }
 
         let mut copy = tree.cloned().unwrap_or_default();
-        txns.iter().try_for_each(|(zxid, txn)| copy.apply_logged(*zxid, txn.clone()))
+        txns.iter().try_for_each(|(zxid, txn)| copy.apply_logged(*zxid, txn.clone(), rule))
     }
 
-    /// Applies a txn of the log. An error describes a digest that differs.
-    pub(super) fn apply_logged(&mut self, zxid: Zxid, txn: Bytes) -> Result<(), String> {
+    /// Applies a txn of the log. An error describes a digest that proves the tree wrong.
+    pub(super) fn apply_logged(&mut self, zxid: Zxid, txn: Bytes, rule: DigestRule) -> Result<(), String> {
         let txn = Txn::decode(txn).map_err(|error| format!("the txn {zxid} cannot be decoded: {error}"))?;
         self.repack_during_replay();
-        match self.apply(&txn).mismatch {
-            Some(DigestMismatch { found, expected }) => Err(format!(
+        match self.apply(&txn).mismatch.filter(|mismatch| rule.is_proof(zxid, mismatch.outlasted)) {
+            Some(DigestMismatch { found, expected, .. }) => Err(format!(
                 "tree digest mismatch after txn {zxid}: found {found:#x}, expected {expected:#x}"
             )),
             None => Ok(()),

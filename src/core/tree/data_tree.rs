@@ -154,7 +154,8 @@ impl Tree {
         self.history.iter()
     }
 
-    /// Returns the number of txns and snapshots whose digest did not match the tree.
+    /// Returns the number of txns and snapshots whose digest did not match the tree, without the known errors of Apache
+    /// ZooKeeper.
     pub fn digest_mismatch_count(&self) -> u64 {
         self.mismatch_count
     }

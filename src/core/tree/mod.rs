@@ -26,6 +26,7 @@ pub mod tenant;
 pub mod txn;
 
 mod apply;
+mod mismatch;
 mod repack;
 mod repair;
 

@@ -345,9 +345,12 @@ fn tree_of_another_history_is_no_continuation() {
 fn missing_txn_fails_the_verification() {
     let mut txns: Vec<_> =
         creations(&["/a", "/b", "/c"]).iter().map(|txn| (txn.header.zxid, txn.to_bytes())).collect();
-    assert_eq!(Tree::verify(None, &txns), Ok(()));
+    assert_eq!(Tree::verify(None, &txns, quorate_base::DigestRule::STRICT), Ok(()));
     txns.remove(txns.len() - 2);
-    assert!(Tree::verify(None, &txns).is_err_and(|error| error.contains("digest mismatch")));
+    assert!(
+        Tree::verify(None, &txns, quorate_base::DigestRule::STRICT)
+            .is_err_and(|error| error.contains("digest mismatch"))
+    );
 }
 
 proptest! {

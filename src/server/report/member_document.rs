@@ -23,7 +23,7 @@ use crate::net::resolver::Resolver;
 use crate::net::tls::PortTls;
 use quorate_api::date::compact;
 use quorate_api::tenant::{FenceReport, TenantMode, TenantQuota};
-use quorate_base::{Lineage, MemberRole, Origin, ServerId};
+use quorate_base::{DiskCondition, Lineage, MemberRole, Origin, ServerId};
 use quorate_zab::effects::ServerState;
 use quorate_zab::{LearnerProgress, RefusedMember, STANDBY_ID_OFFSET};
 
@@ -164,6 +164,10 @@ fn disk_report(report: &StatusReport, server: &ServerHandle) -> DiskReport {
         missing_voters: Some(zab.missing.iter().map(|id| id.0).collect()),
         needs_recovery: zab.needs_recovery,
         left_ensemble: report.has_left_ensemble,
+        digest_mismatch: replica
+            .mismatch_since
+            .filter(|_| zab.disk.condition != DiskCondition::WrongTree)
+            .map(|zxid| zxid.to_string()),
         set_aside_copies: server.stats.set_aside_copies.value(),
         set_aside_bytes: server.stats.set_aside_bytes.value(),
         free_bytes: Some(server.stats.disk_free.value()),

@@ -50,6 +50,13 @@ impl StatusReport {
         if self.replica.is_sending_clients_away {
             return Some((ReasonCode::DiskFull, DISK_FULL.to_owned()));
         }
+        if let missing_mb @ 1.. = clients.server.stats.disk_missing.value().div_ceil(1 << 20) {
+            let reason = format!(
+                "disk full: the leader's snapshot needs {missing_mb} MiB more. Enlarge this server's volume, or move other \
+                 files off it; the server then joins by itself"
+            );
+            return Some((ReasonCode::DiskFull, reason));
+        }
         if self.status().is_serving() {
             return self.refusal().map(|reason| (ReasonCode::WeakerAuth, reason.to_owned()));
         }

@@ -190,6 +190,8 @@ others {
     stage_reply: Histogram,
     /// Bytes that can be written until the fullest disk reaches its reserve.
     disk_free: Gauge,
+    /// Bytes for which a leader's snapshot waits; 0 if none does.
+    disk_missing: Gauge,
     /// Bytes of that disk that are reserved for accepted txns.
     disk_reserve: Gauge,
     /// Copies of replaced or damaged data on the disks, and their size.

@@ -79,6 +79,7 @@ pub fn start(
             }
 
             health.on_durable(seq);
+            stats.disk_missing.set(0);
 
             let step = |driver: &mut Driver| {
                 let _context = runtime.enter();
@@ -94,6 +95,7 @@ pub fn start(
             stats.disk_reserve.set(report.reserve_bytes);
             disk_space.send_if_modified(|last| std::mem::replace(last, report.room) != report.room);
         }
+        DiskReport::NoRoom(missing_bytes) => on_no_room(missing_bytes, &stats, &health),
         DiskReport::Failed(failure) => {
             error!(%failure, "disk failure; stopping the server");
             let _ = writeln!(std::io::stderr(), "quorate server: {failure}");
@@ -108,6 +110,19 @@ pub fn start(
     let writer =
         writer.map_err(|error| Failure::Unexpected(format!("cannot start the disk thread: {error}")))?;
     Ok((writer, receiver, disk_space_receiver))
+}
+
+fn on_no_room(missing_bytes: u64, stats: &ServerStats, health: &Health) {
+    if stats.disk_missing.value() == 0 {
+        error!(
+            missing_mb = missing_bytes.div_ceil(1 << 20),
+            "no space for the leader's snapshot; waiting until the volume is enlarged, or other files are moved off it"
+        );
+    }
+    stats.disk_missing.set(missing_bytes);
+
+    // The disk does not hang, and a restart would only fetch the snapshot again.
+    health.on_disk_progress();
 }
 
 /// Stores the last durable write, and wakes the receiver unless `try_handle` has done its work.

@@ -57,6 +57,8 @@ pub struct EndedLoop {
     pub durable: watch::Receiver<WriteSeq>,
     /// The tree with every write that this server has acknowledged to a client, if a snapshot of it could be of use.
     pub tree: Option<TreeSnapshot>,
+    /// The same, if an earlier release needs a snapshot to open a log that survives.
+    pub rollback_tree: Option<TreeSnapshot>,
 }
 
 /// The reason why the event loop has stopped waiting.
@@ -101,12 +103,14 @@ impl EventLoop {
             // After the stop signal, the loop runs until the pending requests have their replies, or until the
             // deadline.
             if deadline.is_some_and(|deadline| clock::mono() >= deadline || driver.is_drained()) {
-                let tree = driver.replica.final_snapshot();
+                let (tree, rollback_tree) =
+                    (driver.replica.final_snapshot(), driver.replica.snapshot_for_rollback());
                 return EndedLoop {
                     executor: driver.executor,
                     inbox: self.inbox,
                     durable: self.durable,
                     tree,
+                    rollback_tree,
                 };
             }
 

@@ -13,10 +13,11 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio_util::task::TaskTracker;
 
 use self::round::{Round, RoundOutcome};
+use crate::clock;
 use crate::config::{HistorySettings, StorageSettings};
-use quorate_base::{DiskSpace, Millis, Zxid};
-use quorate_core::replica::{LogState, Replica};
-use quorate_storage::{Snapshots, VolumeSpace};
+use quorate_base::{DiskSpace, LogState, Millis, Zxid};
+use quorate_core::replica::Replica;
+use quorate_storage::{Housekeeping, Retention, Snapshots};
 
 /// The volumes are checked after this time, and after this many bytes of txns.
 const ROUND_INTERVAL: Millis = Millis(1_000);
@@ -84,7 +85,7 @@ impl Housekeeper {
         match self.running.as_mut().map(oneshot::Receiver::try_recv) {
             Some(Ok(outcome)) => {
                 (self.running, self.outcome) = (None, outcome);
-                self.on_round_done(replica);
+                self.on_round_done(replica, space);
             }
             Some(Err(TryRecvError::Closed)) => self.running = None,
             Some(Err(TryRecvError::Empty)) | None => {}
@@ -98,12 +99,29 @@ impl Housekeeper {
         self.snapshots.slow_log(slowdown);
         replica.on_log_paused(self.snapshots.take_log_pause());
 
+        let server = self.housekeeping(state, space);
+        self.snapshots.set_housekeeping(server);
         if self.running.is_none() {
-            self.start_round_if_due(now, state, space);
+            self.start_round_if_due(now, server);
         }
     }
 
-    fn on_round_done(&mut self, replica: &mut Replica) {
+    fn housekeeping(&self, state: LogState, space: DiskSpace) -> Housekeeping {
+        let PurgePolicy { interval, snapshots_kept, history } = self.policy;
+        Housekeeping {
+            is_purging: interval.is_some(),
+            snapshots_kept: snapshots_kept as usize,
+            history: history.time.map(|time| Retention {
+                since_ms: clock::now().wall_ms.saturating_sub_unsigned(time.0),
+                bytes_max: history.bytes_max,
+            }),
+            is_purge_due: false,
+            is_refusing: space != DiskSpace::Enough,
+            state,
+        }
+    }
+
+    fn on_round_done(&mut self, replica: &mut Replica, space: DiskSpace) {
         // The outcome says nothing about the space after a snapshot that the round has not seen.
         let state = replica.log_state();
         if state.is_snapshot_running || self.has_new_snapshot(&state) {
@@ -113,7 +131,7 @@ impl Housekeeper {
 
         let Some(volumes) = self.outcome.volumes.filter(|_| self.policy.interval.is_some()) else { return };
         let needs_reserve = self.outcome.needs_reserve && state.is_log_applied;
-        let is_due = needs_reserve || self.outcome.needs_snapshot || is_snapshot_due(&state, volumes);
+        let is_due = needs_reserve || self.housekeeping(state, space).is_snapshot_due(volumes);
         let has_begun = is_due && replica.begin_snapshot();
         if has_begun && needs_reserve {
             self.snapshots.lend_reserve();
@@ -134,15 +152,17 @@ impl Housekeeper {
         if state.is_snapshot_running {
             self.paced_from = Some(self.paced_from.unwrap_or(u64::MAX).min(state.log_bytes));
         }
-        let sixteenths = self.paced_from.zip(self.outcome.volumes).map_or(0.0, |(from, [_, log])| {
-            16.0 * state.log_bytes.saturating_sub(from) as f64 / log.usable_bytes().max(ROUND_BYTES) as f64
+        let sixteenths = self.paced_from.zip(self.outcome.volumes).map_or(0.0, |(from, volumes)| {
+            16.0 * state.log_bytes.saturating_sub(from) as f64
+                / volumes.log.usable_bytes().max(ROUND_BYTES) as f64
         });
 
         // Between snapshots, the log still must not fill the volume before a round notices that one is due.
         (16_f64.powf(sixteenths.min(3.0) - 0.5) as u32).max(1)
     }
 
-    fn start_round_if_due(&mut self, now: Millis, state: LogState, space: DiskSpace) {
+    fn start_round_if_due(&mut self, now: Millis, server: Housekeeping) {
+        let state = server.state;
         let due_interval = self.policy.interval.filter(|_| now >= self.next_purge);
         let has_new_snapshot = self.has_new_snapshot(&state);
         let is_recent = self.last_round.is_some_and(|(at, last)| {
@@ -156,10 +176,7 @@ impl Housekeeper {
         self.last_round = Some((now, state));
         let round = Round {
             snapshots: self.snapshots.clone(),
-            policy: self.policy,
-            state,
-            is_refusing: space != DiskSpace::Enough,
-            is_purge_due: due_interval.is_some(),
+            server: Housekeeping { is_purge_due: due_interval.is_some(), ..server },
             has_new_snapshot,
             outcome: self.outcome,
         };
@@ -167,22 +184,6 @@ impl Housekeeper {
         self.running = Some(outcome);
         self.tasks.spawn_blocking(move || sender.send(round.run()));
     }
-}
-
-/// A snapshot that does not fit easily is left to a round, which can make room first.
-fn is_snapshot_due(state: &LogState, [snapshots, log]: [VolumeSpace; 2]) -> bool {
-    is_log_long(state, log) && fits_easily(state.tree_bytes, snapshots)
-}
-
-/// Whether a snapshot leaves a quarter of the usable space for the txns that are logged meanwhile.
-fn fits_easily(snapshot_bytes: u64, volume: VolumeSpace) -> bool {
-    snapshot_bytes < volume.usable_bytes() / 4 * 3
-}
-
-/// Whether the log has outgrown a sixteenth of its usable space, and also the tree, unless there is no room for that.
-fn is_log_long(state: &LogState, log: VolumeSpace) -> bool {
-    let limit = state.tree_bytes.clamp(log.usable_bytes() / 16, log.usable_bytes() / 3);
-    state.log_bytes >= limit.max(ROUND_BYTES)
 }
 
 #[cfg(test)]
@@ -195,17 +196,6 @@ mod tests {
     use quorate_base::{ServerId, StateDecoder};
     use quorate_storage::{Layout, Options, SimDisk, Store};
 
-    const IDLE: LogState = LogState {
-        applied: Zxid(1),
-        is_log_applied: true,
-        log_bytes: 0,
-        tree_bytes: 0,
-        is_snapshot_running: false,
-        snapshot_count: 0,
-        needed_after: None,
-        is_disk_whole: true,
-    };
-
     #[test]
     fn log_is_paced_only_with_purging() {
         let (disk, layout) = (Arc::new(SimDisk::new(1)), Layout::in_dir(Path::new("/d"), ServerId(1)));
@@ -214,21 +204,9 @@ mod tests {
             let text = format!("dataDir=/d\nclientPort=2181\nautopurge.purgeInterval={hours}\n");
             let (config, _) =
                 check(&RawConfig::parse("zoo.cfg", &text).unwrap(), &HostInputs::default()).unwrap();
-            Housekeeper::new(store.snapshots(), TaskTracker::new(), &config.storage).log_slowdown(&IDLE)
+            Housekeeper::new(store.snapshots(), TaskTracker::new(), &config.storage)
+                .log_slowdown(&LogState::default())
         });
         assert_eq!(slowdowns, [0, 1]);
-    }
-
-    #[test]
-    fn snapshot_is_due_by_the_log_relative_to_tree_and_volume() {
-        let volume =
-            VolumeSpace { free_bytes: 1_024 << 20, total_bytes: 2_048 << 20, reserve_bytes: 64 << 20 };
-        let due_mib = |tree_mib: u64| {
-            (1..2_000).find(|log_mib: &u64| {
-                let state = LogState { log_bytes: log_mib << 20, tree_bytes: tree_mib << 20, ..IDLE };
-                is_snapshot_due(&state, [volume; 2])
-            })
-        };
-        assert_eq!([1, 100, 500, 1_000].map(due_mib), [Some(60), Some(100), Some(320), None]);
     }
 }

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * no file is created, changed or locked, and no port is opened, so that a server may run meanwhile.
 //!
-//! See also: the meaning of settings (`config`).
+//! See also: the meaning of settings (`config`), what a start refuses (`decision`).
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -14,11 +14,12 @@ use crate::ServerArgs;
 use crate::config::{Config, ConfigError, ServerMode};
 use crate::exit::Failure;
 use crate::monitors::reachability;
+use crate::startup::decision::StartDecision;
 use crate::startup::load::{LoadedConfig, load_for_start};
 use crate::startup::membership::{has_left_ensemble, layout_of};
 use quorate_api::report::STANDALONE_MEMBER;
 use quorate_base::settings::keys;
-use quorate_base::{EnsembleConfig, ServerId, SourceRecord};
+use quorate_base::{EnsembleConfig, SourceRecord};
 use quorate_storage::inspect::check_dirs;
 use quorate_storage::stopped::stored_membership;
 use quorate_storage::{Error, FileSystem, Layout, Options, source_record};
@@ -28,13 +29,14 @@ use quorate_zab::NO_SOURCE;
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     let loaded = load_for_start(args)?;
     let layout = layout_of(&loaded);
-    check_directories(&loaded, &layout).map_err(|failure| failure.with_setting(&loaded.raw, ServerId(0)))?;
+    loaded.authenticator()?;
+    let checked = check_directories(&loaded, &layout).and_then(|()| StartDecision::reach(&loaded));
+    checked.map_err(|failure| failure.with_setting(&loaded.raw, loaded.config.id()))?;
 
     // Without reconfig the configured membership takes precedence over the stored one.
     let stored =
         stored_membership(&FileSystem, &layout)?.current.filter(|_| loaded.config.changes.reconfig_enabled);
     let stored = stored.and_then(|(text, _)| EnsembleConfig::parse(&text).ok()).unwrap_or_default();
-    check_named(&loaded.config, &stored)?;
     check_client_port(&loaded, &stored)?;
 
     // A standby whose settings no longer name its source can start, so this is only a warning.
@@ -54,19 +56,6 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     };
     let written = io::stdout().write_all(text.as_bytes());
     written.map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
-}
-
-/// Rejects an id that no membership contains: the disk, or `myid`, belongs to another server.
-pub(crate) fn check_named(config: &Config, ensemble: &EnsembleConfig) -> Result<(), Failure> {
-    let ServerMode::Ensemble(mode) = &config.mode else { return Ok(()) };
-    let is_named = [ensemble, &mode.members].iter().any(|ensemble| ensemble.members.contains_key(&mode.id));
-    // A standby without members will be standalone.
-    if is_named || config.guest.is_some() || mode.members.members.is_empty() {
-        return Ok(());
-    }
-    let location = config.data_dir.join("myid").display().to_string();
-    let expected = "the id of a server that has a server.N line";
-    Err(ConfigError::new(location, "myid", Some(&mode.id.to_string()), expected).into())
 }
 
 /// Returns why the others could not reach this member. Only a warning: a proxy may forward their connections.

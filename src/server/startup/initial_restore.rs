@@ -18,20 +18,23 @@ use tracing::info;
 
 use crate::config::{Config, ServerMode};
 use crate::exit::Failure;
-use crate::startup::identity::{DiskIdentity, StartMode, establish};
+use crate::startup::decision::StartDecision;
+use crate::startup::identity::{DiskIdentity, StartMode};
+use crate::startup::load::LoadedConfig;
+use crate::startup::membership::layout_of;
 use quorate_api::exit_message::RESTORE_FAILED;
 use quorate_api::report::RestoreReport;
 use quorate_base::{DiskCondition, Epoch};
+use quorate_storage::FileSystem;
 use quorate_storage::stopped::{accept_epoch, mark_condition};
-use quorate_storage::{FileSystem, Layout};
 
 /// Restores the backup that the configuration names, if this disk is new. Returns the identity of the disk after that,
 /// and what was restored.
 pub async fn restore(
-    config: &Config,
-    layout: &Layout,
+    loaded: &LoadedConfig,
     identity: Option<DiskIdentity>,
 ) -> Result<(Option<DiskIdentity>, Option<String>), Failure> {
+    let (config, layout) = (&loaded.config, &layout_of(loaded));
     let Some(known) = &identity else { return Ok((None, None)) };
     let backup = config.identity.as_ref().and_then(|files| files.restore.as_ref());
     let Some(backup) = backup.filter(|_| !known.initialised && known.mode != StartMode::Join) else {
@@ -49,7 +52,7 @@ pub async fn restore(
     // The mark withholds the vote until the disks are compared. The identity is read again, since the disk now has
     // data.
     mark_condition(&FileSystem, layout, DiskCondition::Restored)?;
-    Ok((establish(config, layout)?, restored))
+    Ok((StartDecision::reach(loaded)?.execute(loaded)?, restored))
 }
 
 /// Returns the epoch of a membership that the operator has set without a `reconfig`; 0 for any other membership.

@@ -21,7 +21,7 @@ use crate::net::admin::commands::authorization::CommandLimits;
 use crate::net::admin::commands::inspection::Inspection;
 use crate::net::admin::commands::promotion::standby_settings;
 use crate::net::admin::{AdminScope, AdminToken, HttpTimeouts};
-use crate::startup::credentials::Credentials;
+use crate::startup::credentials::{Authenticator, Credentials};
 use crate::startup::membership::layout_of;
 use crate::startup::super_user::SuperUser;
 use crate::startup::{memory_limit, stateful_set};
@@ -53,6 +53,13 @@ pub struct LoadedConfig {
 }
 
 impl LoadedConfig {
+    /// Returns SASL for clients; `None` if it is not configured.
+    pub(crate) fn authenticator(&self) -> Result<Option<Authenticator>, Failure> {
+        let sasl = self.config.security.sasl.as_ref().zip(self.credentials.sasl.clone());
+        let tenant_users = self.credentials.tenant_users.clone();
+        sasl.map(|(sasl, accounts)| Authenticator::new(accounts, tenant_users, sasl.mapping)).transpose()
+    }
+
     /// Returns the settings of ZooKeeper's commands on the admin port.
     pub fn commands(&self) -> Commands {
         let admin = self.config.admin.as_ref();

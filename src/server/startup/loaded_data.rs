@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tracing::info;
 
-use crate::config::{Config, EmptyDiskVote};
+use crate::config::{Config, EmptyDiskVote, ServerMode};
 use crate::exit::Failure;
 use crate::report::stats::ServerStats;
 use crate::startup::identity::StartMode;
@@ -40,6 +40,10 @@ pub fn options_of(config: &Config) -> Options {
         compression: storage.snapshot_compression,
         reserve_bytes: storage.reserve_bytes,
         damage: OnDamage::Refuse,
+        digest_gap: match &config.mode {
+            ServerMode::Standalone => Options::default().digest_gap,
+            ServerMode::Ensemble(mode) => Millis(config.tick.0 * u64::from(mode.sync_limit_ticks)),
+        },
     }
 }
 

@@ -4,7 +4,7 @@
 //! * a server votes only with both volumes as it left them, since acknowledged txns may be only in the log;
 //! * a log that was stored with the data moves to its own volume completely; an interrupted move starts over.
 //!
-//! See also: making and checking identities (`identity`), reading a log (`storage`).
+//! See also: checking identities (`decision`), reading a log (`storage`).
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -55,64 +55,85 @@ pub(crate) fn identity(config: &Config) -> Result<Option<DiskIdentity>, Failure>
     identity::read(&config.data_log_dir.join(FILE))
 }
 
-/// Returns why acknowledged txns may be missing, or `None` if the log belongs to the data. Moves a log that was stored
-/// with the data to its configured volume.
-pub(crate) fn find_mismatch(
-    data: &DiskIdentity,
-    log: Option<&DiskIdentity>,
-    config: &Config,
-    layout: &Layout,
-) -> Result<Option<&'static str>, Failure> {
-    if LogVolume::configured(config) == LogVolume::SharedWithData {
-        // Starting without the separate log would lose the txns since the last snapshot.
-        return match data.log {
-            LogVolume::Separate => Err(Failure::InvalidData(format!(
-                "the log of the data in {} is on another volume: mount it, and set dataLogDir to it",
-                config.data_dir.display()
-            ))),
-            LogVolume::SharedWithData | LogVolume::Unknown => Ok(None),
-        };
+/// What has happened to the log since the last start, or must happen to it.
+#[derive(Debug)]
+pub(crate) enum LogChange {
+    None,
+    /// These files were stored with the data, and move to the log's own volume.
+    Move(Vec<PathBuf>),
+    /// A move was interrupted after it had copied these files.
+    RemoveCopies(Vec<PathBuf>),
+    /// It was temporary, and is gone.
+    Lost,
+    /// Its volume is new, so acknowledged txns may be missing.
+    Missing,
+    /// Its volume belongs to other data.
+    Foreign,
+}
+
+impl LogChange {
+    /// Compares the identities of both volumes. Changes no file.
+    pub(crate) fn of(
+        data: &DiskIdentity,
+        log: Option<&DiskIdentity>,
+        config: &Config,
+    ) -> Result<LogChange, Failure> {
+        if LogVolume::configured(config) == LogVolume::SharedWithData {
+            // Starting without the separate log would lose the txns since the last snapshot.
+            return match data.log {
+                LogVolume::Separate => Err(Failure::InvalidData(format!(
+                    "the log of the data in {} is on another volume: mount it, and set dataLogDir to it",
+                    config.data_dir.display()
+                ))),
+                LogVolume::SharedWithData | LogVolume::Unknown => Ok(LogChange::None),
+            };
+        }
+
+        let remaining = logs(&config.data_dir)?;
+        Ok(match log {
+            Some(log) if log.incarnation != data.incarnation => LogChange::Foreign,
+            Some(_) if remaining.is_empty() => LogChange::None,
+            // All logs were copied before the volume got its identity, so the remaining ones are copies.
+            Some(_) => LogChange::RemoveCopies(remaining),
+            // Once the data has recorded the volume, the logs that remain with the data may be incomplete.
+            None if !remaining.is_empty() && data.log != LogVolume::Separate => LogChange::Move(remaining),
+            None => {
+                // The log volume has no identity. It is lost only if it is blank although the data once had a log.
+                let is_blank = !config.data_log_dir.join("version-2").exists();
+                let content = identity::content(&config.data_dir)?;
+                let had_log = match data.log {
+                    // Without data there was no log either: the first start was interrupted.
+                    LogVolume::Separate => content != DataContent::None,
+                    LogVolume::SharedWithData => false,
+                    LogVolume::Unknown => content == DataContent::Data,
+                };
+                match config.identity.as_ref().is_some_and(|files| files.has_temporary_log) {
+                    _ if !is_blank || !had_log => LogChange::None,
+                    true => LogChange::Lost,
+                    false => LogChange::Missing,
+                }
+            }
+        })
     }
 
-    let remaining = logs(&config.data_dir)?;
-    match log {
-        Some(log) if log.incarnation == data.incarnation => {
-            // All logs were copied before the volume got its identity, so the remaining ones are copies.
-            if !remaining.is_empty() {
-                record_volume(&mut data.clone(), Some(log), config)?;
-                remove(&config.data_dir, &remaining)?;
+    /// Changes the files of data that stays in use.
+    pub(crate) fn apply(
+        self,
+        data: &DiskIdentity,
+        log: Option<&DiskIdentity>,
+        config: &Config,
+        layout: &Layout,
+    ) -> Result<(), Failure> {
+        match self {
+            LogChange::None | LogChange::Missing | LogChange::Foreign => Ok(()),
+            LogChange::Move(names) => move_logs(data, config, &names),
+            LogChange::RemoveCopies(names) => {
+                record_volume(&mut data.clone(), log, config)?;
+                remove(&config.data_dir, &names)
             }
-            Ok(None)
-        }
-        Some(_) => Ok(Some("the log volume belongs to another data volume")),
-        // Once the data has recorded the volume, the logs that remain with the data may be incomplete.
-        None if !remaining.is_empty() && data.log != LogVolume::Separate => {
-            move_logs(data, config, &remaining)?;
-            Ok(None)
-        }
-        None => {
-            // The log volume has no identity. It is lost only if it is blank although the data once had a log.
-            let is_blank = !config.data_log_dir.join("version-2").exists();
-            let content = identity::content(&config.data_dir)?;
-            let had_log = match data.log {
-                // Without data there was no log either: the first start was interrupted.
-                LogVolume::Separate => content != DataContent::None,
-                LogVolume::SharedWithData => false,
-                LogVolume::Unknown => content == DataContent::Data,
-            };
-            let is_expected = config.identity.as_ref().is_some_and(|files| files.has_temporary_log);
-
-            if !is_blank || !had_log {
-                return Ok(None);
-            }
-            if !is_expected {
-                return Ok(Some("the log volume is new"));
-            }
-
-            // A temporary log is expected to be lost. The snapshots stay, without a vote: if too few complete disks are
-            // left for a quorum, they may be the best data that remains.
-            mark_condition(&FileSystem, layout, DiskCondition::LogLost)?;
-            Ok(None)
+            // The snapshots stay, without a vote: if too few complete disks are left for a quorum, they may be the best
+            // data that remains.
+            LogChange::Lost => Ok(mark_condition(&FileSystem, layout, DiskCondition::LogLost)?),
         }
     }
 }
@@ -169,8 +190,9 @@ fn logs(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let dir = dir.join("version-2");
     let Some(entries) = if_exists(&dir, fs::read_dir(&dir))? else { return Ok(Vec::new()) };
     let is_log = |name: &PathBuf| {
-        name.to_str()
-            .is_some_and(|name| name.starts_with("log.") || name == "quorate-marker" || name == "quorate-cut")
+        name.to_str().is_some_and(|name| {
+            name.starts_with("log.") || ["quorate-marker", "quorate-cut", "quorate-fixed"].contains(&name)
+        })
     };
     Ok(entries.flatten().map(|entry| PathBuf::from(entry.file_name())).filter(is_log).collect())
 }

@@ -51,13 +51,14 @@ use crate::runtime::{disk_thread, memory};
 use crate::source;
 use crate::startup::crash_loop_guard::CrashLoopGuard;
 use crate::startup::credentials::Authenticator;
-use crate::startup::identity::{self, DiskIdentity};
+use crate::startup::decision::StartDecision;
+use crate::startup::identity::DiskIdentity;
 use crate::startup::limits::clients_max;
 use crate::startup::load::LoadedConfig;
 use crate::startup::loaded_data::{LoadedData, load_stats, open};
 use crate::startup::membership::{self, disk_of, layout_of};
 use crate::startup::memory_limit::MemoryShares;
-use crate::startup::{check, config_pointer, guest, initial_restore, settings};
+use crate::startup::{config_pointer, guest, initial_restore, settings};
 use crate::{ServerArgs, clock, logs};
 use quorate_api::report::STANDALONE_MEMBER;
 use quorate_base::{EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
@@ -87,10 +88,7 @@ pub fn serve(args: &ServerArgs, loaded: LoadedConfig, host: Host) -> Result<(), 
     let shutdown = CancellationToken::new();
 
     let live = Arc::new(RuntimeConfig::new(logs::set_level, loaded.raw.clone(), loaded.found.clone()));
-    let sasl = loaded.config.security.sasl.as_ref().zip(loaded.credentials.sasl.clone());
-    let tenant_users = loaded.credentials.tenant_users.clone();
-    let authenticator =
-        sasl.map(|(sasl, accounts)| Authenticator::new(accounts, tenant_users, sasl.mapping)).transpose()?;
+    let authenticator = loaded.authenticator()?;
     let (tls, tasks) = (ServerTls::plain(), TaskTracker::new());
     let start = Startup {
         loaded,
@@ -215,10 +213,8 @@ impl Startup {
         let ports = BoundPorts::bind(&self.loaded.config, &ensemble).await?;
 
         // The order matters: the identity decides whether the disk counts as empty, and only an empty disk is restored.
-        let identity = identity::establish(&self.loaded.config, &self.layout())?;
-        let (identity, restored) =
-            initial_restore::restore(&self.loaded.config, &self.layout(), identity).await?;
-        identity::check_standby(&self.loaded.config, &self.layout())?;
+        let identity = StartDecision::reach(&self.loaded)?.execute(&self.loaded)?;
+        let (identity, restored) = initial_restore::restore(&self.loaded, identity).await?;
         if let Some(identity) = &identity {
             disk.get_or_init(|| identity.as_disk_info(restored));
         }
@@ -286,7 +282,6 @@ impl Startup {
 
         let settings = settings::of_replica(&self.loaded, identity.as_ref(), self.authenticator.as_ref());
         let ensemble = membership::establish(&self.layout(), &settings, &mut store, &recovered)?;
-        check::check_named(config, &ensemble)?;
 
         // The transports need every membership that may become effective. Collected here, since the replica consumes
         // `recovered`.

@@ -74,7 +74,7 @@ pub fn restore(
     disk: Arc<dyn Disk>,
     layout: &Layout,
     copy: BackupInfo,
-    body: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+    body: impl Fn(&mut dyn io::Write) -> io::Result<()>,
 ) -> Result<Restored, Error> {
     let files = Snapshots::new(disk, layout.snapshots(), layout.logs(), Compression::None);
     let disk = &*files.disk;
@@ -109,7 +109,7 @@ pub fn restore(
     let epochs = Epochs { accepted: epoch, current: epoch };
     let succeeded = old.state.lineage.filter(|_| matches!(copy.origin, Origin::Recovery(_)));
     let ancestors = old.state.ancestors.of_successor(succeeded);
-    let state = DiskState { condition: DiskCondition::Complete, lineage, ancestors };
+    let state = DiskState { ancestors, ..DiskState::new(DiskCondition::Complete, lineage) };
     let record = StateRecord::new(state, epochs, zxid);
     dynamic_config::remove_proposed(disk, layout)?;
     StateRecord { membership: old.membership(), ..record }.store(disk, &dir)?;

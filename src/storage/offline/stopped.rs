@@ -25,9 +25,14 @@ pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition
     let dir = layout.snapshots();
     create_dirs(disk, &dir)?;
     let evidence = Evidence::read(disk, layout)?;
-    if !evidence.state.condition.is_complete() && evidence.state.condition != condition {
-        return Ok(());
-    }
+    let is_log_lost = condition == DiskCondition::LogLost;
+    let condition = match evidence.state.condition {
+        DiskCondition::Complete => condition,
+        stored if stored == condition => condition,
+        // A standalone server continues such a disk, and loses its temporary log like any other.
+        DiskCondition::Incomplete if is_log_lost => DiskCondition::Incomplete,
+        _ => return Ok(()),
+    };
 
     // A new record would hide damage, so only the refusal is written then.
     let Some(mut record) = evidence.to_record() else { return store_refusal(disk, &dir, condition) };
@@ -35,7 +40,7 @@ pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition
     record.state.condition = condition;
 
     // The record must no longer expect the log: it ends where the remaining files do, and has no open log or links.
-    if condition == DiskCondition::LogLost {
+    if is_log_lost {
         let end = evidence.named_zxids().max().unwrap_or(Zxid::NONE);
         record = StateRecord {
             membership: record.membership,
@@ -44,7 +49,7 @@ pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition
     }
 
     // The mark would still ask for the lost log, or is left from a stale record.
-    if condition == DiskCondition::LogLost || evidence.record.is_none() {
+    if is_log_lost || evidence.record.is_none() {
         SyncedMark::remove(disk, &dir)?;
     }
 

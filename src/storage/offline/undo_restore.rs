@@ -32,7 +32,7 @@ use crate::state::record::{REFUSAL, STATE, StateRecord, refusal_path, state_path
 use crate::state::{committed_mark, synced_mark};
 use crate::store::{lock_dirs, lock_used_dirs};
 use crate::{archive, rewrite};
-use quorate_base::{DiskCondition, DiskState, Epochs, Lineage, Origin, StateDecoder, Zxid};
+use quorate_base::{DigestRule, DiskCondition, DiskState, Epochs, Lineage, Origin, StateDecoder, Zxid};
 
 const COPY_PREFIX: &str = "replaced-";
 const JOURNAL_PREFIX: &str = "quorate-undo.";
@@ -117,7 +117,7 @@ pub fn exchange<T>(
 }
 
 /// Refuses directories in which an exchange was interrupted.
-pub(crate) fn refuse_unfinished(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
+pub fn refuse_unfinished(disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
     let Some(journal) = UndoJournal::find(disk, layout)? else { return Ok(()) };
     let reason =
         "undoing a restore was interrupted; run `quorate snapshot restore --undo` again to complete it";
@@ -230,14 +230,17 @@ fn read_locked<T>(
     let old = kept_evidence(disk, &files)?;
     let links = old.record.as_ref().map_or(Vec::new(), |record| record.links.clone());
     let rules = ReplayRules { check: contents.check, links: &links, allows_hole: old.record.is_some() };
-    let limits = ApplyLimits::new(Zxid(i64::MAX), None, &StoredMembership::default());
+    let digests = DigestRule { gap: crate::Options::default().digest_gap, strict: old.quorate_txns() };
+    let limits = ApplyLimits::new(Zxid(i64::MAX), None, &StoredMembership::default(), digests);
     let history = find_history(disk, layout, (&old.snapshots, &old.logs), (rules, limits), contents)?;
 
     let unusable = |what: String| {
         Error::refused(&layout.data_dir, format!("not undone: {COPY_PREFIX}{copy}.* cannot be used: {what}"))
     };
     let damage = history.damage.clone().or(old.check_end(layout, &history).err());
-    damage.map_or_else(|| history.verify(contents), |damage| Err(damage.to_string())).map_err(unusable)?;
+    damage
+        .map_or_else(|| history.verify(contents, digests), |damage| Err(damage.to_string()))
+        .map_err(unusable)?;
     if matches!(old.state.condition, DiskCondition::Damaged | DiskCondition::WrongTree) {
         return Err(unusable(format!("its condition was {}", old.state.condition)));
     }

@@ -19,7 +19,7 @@ use crate::layout::{Layout, NamedFile};
 use crate::snapshot::{self, Sections};
 use crate::startup::log_window::{AppliedTxns, ApplyLimits, LogWindow};
 use crate::startup::replay::{Replay, ReplayRules, replay, replay_in_pieces};
-use quorate_base::{RecoveredSnapshot, StateDecoder, Zxid};
+use quorate_base::{DigestRule, RecoveredSnapshot, StateDecoder, Zxid};
 
 /// Number of pieces of the log that are read before the tree takes them.
 const PIECES_AHEAD: usize = 2;
@@ -67,10 +67,10 @@ impl<T> History<T> {
         self.replay.end(self.snapshot.as_ref().map_or(Zxid::NONE, |snapshot| snapshot.zxid))
     }
 
-    /// Checks the tree against the digests of all txns. An error describes the first one that differs.
-    pub(crate) fn verify(&self, contents: &StateDecoder<T>) -> Result<(), String> {
+    /// Checks the tree against the digests of all txns. An error describes the first one that proves it wrong.
+    pub(crate) fn verify(&self, contents: &StateDecoder<T>, rule: DigestRule) -> Result<(), String> {
         self.applied.mismatch.clone().map_or(Ok(()), Err)?;
-        (contents.verify)(self.snapshot.as_ref().map(|snapshot| &snapshot.body), &self.replay.txns)
+        (contents.verify)(self.snapshot.as_ref().map(|snapshot| &snapshot.body), &self.replay.txns, rule)
     }
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::log::format::is_reconfig;
 use crate::state::dynamic_config::StoredMembership;
-use quorate_base::{ApplyTxn, EnsembleConfig, SourceRecord, Zxid};
+use quorate_base::{ApplyTxn, DigestRule, EnsembleConfig, SourceRecord, Zxid};
 
 /// Size of the last txns, which are held in any case. If this server leads, it sends them to its learners. Checking
 /// them on a copy of the tree takes up to ten times as much memory.
@@ -24,6 +24,8 @@ pub(crate) const HELD_BYTES: usize = 1 << 20;
 pub(crate) struct ApplyLimits {
     last: Zxid,
     last_reconfig: Zxid,
+    /// How it judges their digests.
+    pub digests: DigestRule,
 }
 
 impl ApplyLimits {
@@ -31,15 +33,16 @@ impl ApplyLimits {
         committed: Zxid,
         source: Option<&SourceRecord>,
         membership: &StoredMembership,
+        digests: DigestRule,
     ) -> ApplyLimits {
         match source {
             // A standby's stored membership is its own, while the reconfigs are those of its source.
             Some(SourceRecord::Following { promotions }) if promotions.is_empty() => {
-                ApplyLimits { last: committed, last_reconfig: Zxid::NONE }
+                ApplyLimits { last: committed, last_reconfig: Zxid::NONE, digests }
             }
             // Any txn may be the one that promotes this standby.
             Some(SourceRecord::Following { .. } | SourceRecord::Joined { .. }) => {
-                ApplyLimits { last: Zxid::NONE, last_reconfig: Zxid::NONE }
+                ApplyLimits { last: Zxid::NONE, last_reconfig: Zxid::NONE, digests }
             }
             Some(SourceRecord::Left(_)) | None => {
                 let stored =
@@ -47,6 +50,7 @@ impl ApplyLimits {
                 ApplyLimits {
                     last: committed,
                     last_reconfig: stored.map_or(Zxid::NONE, |stored| stored.version),
+                    digests,
                 }
             }
         }
@@ -61,7 +65,7 @@ impl ApplyLimits {
 #[derive(Debug, Default)]
 pub(crate) struct AppliedTxns {
     pub count: usize,
-    /// The first digest that differs.
+    /// The first digest that proves the tree wrong.
     pub mismatch: Option<String>,
 }
 
@@ -91,7 +95,7 @@ impl<T> LogWindow<T> {
             self.applied.count += 1;
 
             // A mismatch does not end the replay: the tools that recover a disk need all of its txns.
-            if let Err(mismatch) = (self.apply)(tree, zxid, txn) {
+            if let Err(mismatch) = (self.apply)(tree, zxid, txn, self.limits.digests) {
                 self.applied.mismatch.get_or_insert(mismatch);
             }
         }

@@ -6,19 +6,19 @@
 //!
 //! See also: the records (`proof`), snapshots and log (`history`), acting on the verdict (`recover`).
 
-use crate::disk::Disk;
+use crate::disk::{Disk, exists};
 use crate::error::Error;
 use crate::layout::Layout;
 use crate::startup::history::{History, find_history};
 use crate::startup::log_window::ApplyLimits;
 use crate::startup::replay::{ReplayRules, last_valid_txn};
-use crate::state::committed_mark;
 use crate::state::dynamic_config::{self, StoredMembership};
 use crate::state::proof::Evidence;
 use crate::state::record::{StateRecord, state_path};
 use crate::state::source_record::source_record;
+use crate::state::{committed_mark, standalone_mark};
 use crate::store::{OnDamage, Options};
-use quorate_base::{DiskCondition, DiskState, Epoch, Epochs, SourceRecord, StateDecoder, Zxid};
+use quorate_base::{DigestRule, DiskCondition, DiskState, Epoch, Epochs, SourceRecord, StateDecoder, Zxid};
 
 /// What a disk holds, and whether that is all that it had.
 pub(crate) struct Verdict<T> {
@@ -66,7 +66,12 @@ impl<T> Verdict<T> {
             OnDamage::Refuse => Zxid(i64::MAX),
             OnDamage::Report => committed_mark::load(disk, &layout.snapshots()),
         };
-        let limits = ApplyLimits::new(committed, source.as_ref(), &membership);
+        let limits = ApplyLimits::new(
+            committed,
+            source.as_ref(),
+            &membership,
+            digest_rule(disk, layout, options, &evidence),
+        );
         let files = (&evidence.snapshots[..], &evidence.logs[..]);
         let history = find_history(disk, layout, files, (rules, limits), contents)?;
 
@@ -75,7 +80,7 @@ impl<T> Verdict<T> {
         let damage = interrupted.or(checked.err()).or(source_damage);
         let found = match damage {
             Some(damage) => Some((DiskCondition::Damaged, damage)),
-            None => check_tree(layout, &evidence, || history.verify(contents)),
+            None => check_tree(layout, &evidence, || history.verify(contents, limits.digests)),
         };
         let (condition, damage) = found.unzip();
 
@@ -84,8 +89,13 @@ impl<T> Verdict<T> {
         let reached = if damage.is_some() { reached(disk, &evidence, &history) } else { Zxid::ZERO };
         epochs.accepted = epochs.accepted.max(reached.epoch().min(Epoch::MAX));
 
-        let state =
-            DiskState { condition: condition.unwrap_or(evidence.state.condition), ..evidence.state.clone() };
+        let state = DiskState {
+            condition: condition.unwrap_or(evidence.state.condition),
+            quorate_after: quorate_after(options, &evidence, history.end()),
+            standalone_after: standalone_mark::load(disk, layout, history.end())?
+                .or(evidence.state.standalone_after),
+            ..evidence.state.clone()
+        };
         Ok(Verdict { evidence, history, state, damage, reached, epochs, membership, source })
     }
 
@@ -108,6 +118,23 @@ impl<T> Verdict<T> {
         }
         record
     }
+}
+
+/// Returns how the digests in the log are judged.
+fn digest_rule(disk: &dyn Disk, layout: &Layout, options: &Options, evidence: &Evidence) -> DigestRule {
+    // Only the digests show whether `log fix` has given a new checksum to damaged data.
+    if exists(disk, &layout.fix_marker()).unwrap_or(true) {
+        return DigestRule::STRICT;
+    }
+    DigestRule { gap: options.digest_gap, strict: evidence.quorate_txns() }
+}
+
+/// Returns the [`DiskState::quorate_after`] with which a server continues a history that ends with `end`.
+fn quorate_after(options: &Options, evidence: &Evidence, end: Zxid) -> Option<Zxid> {
+    let recorded = evidence.quorate_txns().filter(|(_, last)| end <= *last).map(|(after, _)| after);
+
+    // A server without peers computes all further digests itself.
+    recorded.or((options.damage == OnDamage::Refuse).then(|| end.max(Zxid::ZERO)))
 }
 
 /// Checks that no file is damaged or missing.

@@ -44,10 +44,12 @@ impl StateFile {
         self.reset_mark()?;
         self.save()?;
 
-        let (disk, cut) = (&*self.disk, self.layout.cut_marker());
+        let disk = &*self.disk;
         epochs::write(disk, &self.layout.snapshots(), self.record.epochs)?;
-        if exists(disk, &cut).unwrap_or(true) {
-            remove_file(disk, &cut)?;
+        for marker in [self.layout.cut_marker(), self.layout.fix_marker()] {
+            if exists(disk, &marker).unwrap_or(true) {
+                remove_file(disk, &marker)?;
+            }
         }
         self.is_established = true;
         Ok(())

@@ -116,6 +116,14 @@ impl Evidence {
         }
     }
 
+    /// Returns the txn after which, and the one up to which, Quorate is known to have computed the digests. ZooKeeper may
+    /// have appended to the log without making the record stale, and a later epoch may have had any leader.
+    pub(crate) fn quorate_txns(&self) -> Option<(Zxid, Zxid)> {
+        let record = self.record.as_ref()?;
+        let last = record.end.max(self.synced).min(Zxid::new(record.epochs.current, Zxid::LAST_COUNTER));
+        Some((record.state.quorate_after?, last))
+    }
+
     pub(crate) fn membership(&self) -> Option<MembershipSeal> {
         self.record.as_ref().and_then(|record| record.membership)
     }

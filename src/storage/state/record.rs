@@ -119,6 +119,8 @@ impl StateRecord {
         if !self.state.ancestors.is_empty() {
             lines.push(format!("ancestors {}", self.state.ancestors));
         }
+        lines.extend(self.state.quorate_after.map(|zxid| format!("quorate-after {:x}", zxid.0)));
+        lines.extend(self.state.standalone_after.map(|zxid| format!("standalone-after {:x}", zxid.0)));
         lines.push(format!("epochs {} {}", self.epochs.accepted, self.epochs.current));
         lines.extend(self.membership.map(|MembershipSeal { version, checksum }| match checksum {
             Some(checksum) => format!("membership {version:x} {checksum:08x}"),
@@ -160,6 +162,8 @@ impl StateRecord {
                 "condition" => record.state.condition = DiskCondition::parse(value)?,
                 "history" => record.state.lineage = Some(Lineage::parse(value)?),
                 "ancestors" => record.state.ancestors = Ancestors::parse(value)?,
+                "quorate-after" => record.state.quorate_after = Some(zxid(value)?),
+                "standalone-after" => record.state.standalone_after = Some(zxid(value)?),
                 "epochs" => record.epochs = Epochs { accepted: epoch(first)?, current: epoch(second)? },
                 "membership" => {
                     let checksum = u32::from_str_radix(second, 16).ok();
@@ -228,7 +232,7 @@ mod tests {
     use quorate_base::Origin;
 
     const TEXT: &str = "condition Foreign 3 7\nhistory 00000000000000ab 2 restore\n\
-        ancestors 0000000000000002 0000000000000001\nepochs 5 4\n\
+        ancestors 0000000000000002 0000000000000001\nquorate-after 3\nstandalone-after 4\nepochs 5 4\n\
         membership 100000000 0000002a\nend 400000009 synced\nrewriting 400000010\nold damaged\n\
         log 400000001\nlink 400000001 300000002\n";
 
@@ -243,7 +247,17 @@ mod tests {
             old_files: OldFiles::Damaged,
             open_log: Some(Zxid(0x4_0000_0001)),
             links: vec![LogLink { first: Zxid(0x4_0000_0001), before: Zxid(0x3_0000_0002) }],
-            ..StateRecord::new(DiskState { condition, lineage, ancestors }, epochs, Zxid(0x4_0000_0009))
+            ..StateRecord::new(
+                DiskState {
+                    condition,
+                    lineage,
+                    ancestors,
+                    quorate_after: Some(Zxid(3)),
+                    standalone_after: Some(Zxid(4)),
+                },
+                epochs,
+                Zxid(0x4_0000_0009),
+            )
         }
     }
 

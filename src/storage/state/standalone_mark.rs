@@ -1,7 +1,8 @@
 //! The file `quorate-standalone`: a member's disk has txns from a time in which it ran as a standalone server.
 //!
 //! Those txns have the ensemble's lineage and zxids, so nothing else tells them from the ensemble's own. The mark keeps a
-//! leader's snapshot from deleting them, or from archiving them as the ensemble's past.
+//! leader's snapshot from deleting them, or from archiving them as the ensemble's past. It has the txn before them in
+//! hex, so that this server can warn the others if it wins.
 //!
 //! Invariants:
 //! * the mark is durable before the first such txn is written;
@@ -11,10 +12,10 @@ use std::path::PathBuf;
 
 use tracing::error;
 
-use crate::disk::{Disk, exists, remove_file, replace_file};
+use crate::disk::{Disk, exists, read_file, remove_file, replace_file};
 use crate::error::Error;
-use crate::layout::Layout;
-use quorate_base::OldFiles;
+use crate::layout::{Layout, zxid_in_name};
+use quorate_base::{OldFiles, Zxid};
 
 const FILE: &str = "quorate-standalone";
 
@@ -34,14 +35,16 @@ impl StandaloneMark {
         Ok(if exists(disk, &path(layout))? { StandaloneMark::Remove } else { StandaloneMark::Keep })
     }
 
-    /// Creates or removes the file, if that is due.
+    /// Creates or removes the file, if that is due. The log ends with `last`.
     #[inline]
-    pub(crate) fn update(&mut self, disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
+    pub(crate) fn update(&mut self, disk: &dyn Disk, layout: &Layout, last: Zxid) -> Result<(), Error> {
         match std::mem::take(self) {
             StandaloneMark::Keep => Ok(()),
+            // An earlier run has left the ensemble's history already.
+            StandaloneMark::Create if exists(disk, &path(layout))? => Ok(()),
             StandaloneMark::Create => {
-                let path = path(layout);
-                replace_file(disk, &path, b"").map_err(Error::io("write", &path))
+                let (path, text) = (path(layout), format!("{:x}\n", last.0));
+                replace_file(disk, &path, text.as_bytes()).map_err(Error::io("write", &path))
             }
             StandaloneMark::Remove => remove_file(disk, &path(layout)),
         }
@@ -66,6 +69,18 @@ impl StandaloneMark {
             | OldFiles::Damaged => old,
         }
     }
+}
+
+/// Returns the txn before the standalone ones of a log that ends with `last`; `None` without the mark.
+pub(crate) fn load(disk: &dyn Disk, layout: &Layout, last: Zxid) -> Result<Option<Zxid>, Error> {
+    let bytes = match read_file(disk, &path(layout)) {
+        Err(error) if error.is_damage() => Some(Vec::new()),
+        read => read?,
+    };
+
+    // Release 0.4 leaves the file empty. Then any txn of the last epoch may be a standalone one.
+    let epoch_start = Zxid::new(last.max(Zxid::ZERO).epoch(), 0);
+    Ok(bytes.map(|bytes| zxid_in_name(String::from_utf8_lossy(&bytes).trim(), "").unwrap_or(epoch_start)))
 }
 
 fn path(layout: &Layout) -> PathBuf {

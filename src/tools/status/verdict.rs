@@ -27,6 +27,8 @@ const STOP_OLD: &str = "stop the old ensemble for good, as `quorate promote` pri
                         quorate.follow from the promoted servers";
 const COMPARE_LINEAGES: &str = "see the logs of the servers with the other lineage. After a restore or a recovery on only \
                                  some of them, decide which data to keep. Give the others an empty dataDir, and keep the old one";
+const CONFIRM_DIGEST: &str = "ZooKeeper miscalculates some digests, and then the next write ends this. If it lasts, give that \
+                              member an empty dataDir before it can lead, and keep the old one";
 const REPLACE_TREE: &str =
     "keep that server running: a leader replaces its tree. Without one, see its reason above";
 const UNITE_STANDBYS: &str = "to promote all members, run `quorate promote`, with --force if the followed ensemble is lost. To \
@@ -48,6 +50,10 @@ impl EnsembleOverview {
         let wrong =
             self.rows.iter().filter(|row| row.answer.info.condition() == Some(DiskCondition::WrongTree));
         let wrong: Vec<&Row> = wrong.collect();
+        let is_doubtful = |row: &&Row| {
+            row.answer.info.report.as_ref().is_some_and(|report| report.disk.digest_mismatch.is_some())
+        };
+        let doubtful: Vec<&Row> = self.rows.iter().filter(is_doubtful).collect();
 
         let has_others = self.ensemble.as_ref().is_some_and(|ensemble| ensemble.members.len() > 1);
         let is_alone = |row: &&Row| has_others && row.answer.info.role == Some(Role::Standalone);
@@ -74,6 +80,8 @@ impl EnsembleOverview {
             }),
             self.different_lineages().map(|text| problem(text, COMPARE_LINEAGES)),
             (!wrong.is_empty()).then(|| problem(format!("wrong tree: {}", addresses(&wrong)), REPLACE_TREE)),
+            (!doubtful.is_empty() && self.has_quorum())
+                .then(|| problem(format!("digest mismatch: {}", addresses(&doubtful)), CONFIRM_DIGEST)),
         ];
         problems.into_iter().flatten().collect()
     }

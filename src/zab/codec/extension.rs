@@ -29,6 +29,8 @@ const PROGRESS_SCHEME: &str = "quorate-disk-progress";
 const LINEAGE_SCHEME: &str = "quorate-history";
 /// The scheme of the identity with the ancestors of that history. Release 0.2 would not parse a longer lineage.
 const ANCESTORS_SCHEME: &str = "quorate-ancestors";
+/// The scheme of the identity with the txn after which that history has those of a standalone server.
+const STANDALONE_SCHEME: &str = "quorate-standalone";
 /// The scheme of the identity by which a leader offers the operations of ClickHouse Keeper.
 const KEEPER_SCHEME: &str = "quorate-keeper";
 /// The scheme of the identity by which a leader accepts renewals of leases.
@@ -82,6 +84,7 @@ pub(super) fn with_identities(mark: QuorateExtension, identities: &[Id]) -> Quor
     QuorateExtension {
         lineage,
         ancestors: ancestors.unwrap_or_default(),
+        standalone_after: find(STANDALONE_SCHEME).and_then(|identity| identity.id.parse().ok()).map(Zxid),
         keeper_flags,
         accepts_renewals: find(RENEWALS_SCHEME).is_some(),
         accepts_claims: find(CLAIMS_SCHEME).is_some(),
@@ -111,6 +114,7 @@ pub(super) fn identities_of(mark: &QuorateExtension) -> impl Iterator<Item = Id>
         flag(mark.has_resume_info, RESUME_INFO_SCHEME),
         mark.witness_of.map(|epoch| (WITNESS_SCHEME, epoch.0.to_string())),
         flag(mark.has_no_alternative, NO_ALTERNATIVE_SCHEME),
+        mark.standalone_after.map(|zxid| (STANDALONE_SCHEME, zxid.0.to_string())),
     ];
     identities.into_iter().flatten().map(|(scheme, id)| Id::new(scheme, id))
 }

@@ -76,6 +76,8 @@ pub struct QuorateExtension {
     pub lineage: Option<Lineage>,
     /// In LEADERINFO: the ancestors of that history.
     pub ancestors: Ancestors,
+    /// In LEADERINFO: the txn after which that history has those of a standalone server.
+    pub standalone_after: Option<Zxid>,
     /// In LEADERINFO: the leader's feature flags of ClickHouse Keeper, whose operations a forwarded multi may then
     /// have.
     pub keeper_flags: Option<u16>,

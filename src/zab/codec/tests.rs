@@ -212,6 +212,7 @@ fn a_mark() -> impl Strategy<Value = Option<Box<QuorateExtension>>> {
             client_policy: client_policy.flatten(),
             lineage,
             ancestors: quorate_base::Ancestors::default().of_successor(lineage),
+            standalone_after: keeper_flags.map(|flags| Zxid(flags.into())),
             keeper_flags,
             accepts_renewals: keeper_flags.is_some(),
             accepts_claims: keeper_flags.is_some(),

@@ -1,6 +1,7 @@
 //! What a learner has been told by the server at the other end of its link.
 
 use crate::codec::packet::WriteRoom;
+use crate::disk::LeaderProduct;
 use quorate_base::Millis;
 
 /// What the leader or observer master has said about itself so far.
@@ -14,6 +15,7 @@ pub(super) struct Announcements {
     pub(super) are_moves_recorded: bool,
     /// The last room that the leader has announced.
     pub(super) room: Option<WriteRoom>,
+    pub(super) leader_product: LeaderProduct,
 }
 
 /// The optional packets that a leader or observer master has announced in LEADERINFO.

@@ -15,7 +15,7 @@ use super::fuzzy_snapshot::FuzzySnapshot;
 use super::{AcceptedPackets, Follower, FollowerPhase, SyncProgress, log};
 use crate::codec::packet::{Packet, QuorateExtension};
 use crate::context::ZabContext;
-use crate::disk::LeaderEpoch;
+use crate::disk::{LeaderEpoch, LeaderHistory, LeaderProduct};
 use crate::effects::{SendOrder, ZabEvent};
 use crate::election::Looking;
 use crate::machine::ZabRole;
@@ -64,8 +64,10 @@ impl Follower {
         self.adopt_extension(ctx, mark);
 
         // The server at this address may not be the one that was elected. A standby has its own checks of its source.
-        let is_stranger =
-            self.lineage.is_some_and(|lineage| ctx.peers.is_strange(ctx, (lineage, &self.ancestors)));
+        let is_stranger = self
+            .history
+            .lineage
+            .is_some_and(|lineage| ctx.peers.is_strange(ctx, (lineage, &self.history.ancestors)));
         if is_stranger && ctx.disk.is_complete() && !ctx.is_following() {
             return Some(
                 self.retry_later(ctx, "no quorum of voters is known to follow the leader's lineage"),
@@ -119,10 +121,17 @@ impl Follower {
                 if mark.pings_often { settings.short_silence_max } else { settings.leader_silence_max };
         }
 
+        // An observer master passes on whether its leader accepts renewals, which only Quorate does.
+        let is_from_leader = self.observer_master.is_none() && ctx.standby.is_none();
+        if mark.as_ref().is_some_and(|mark| is_from_leader || mark.accepts_renewals) {
+            self.announced.leader_product = LeaderProduct::Quorate;
+        }
+
         // A leader of release 0.2 names no ancestors.
-        self.lineage = mark.as_ref().and_then(|mark| mark.lineage);
-        let named = mark.map(|mark| mark.ancestors).filter(|it| self.lineage.is_some() && !it.is_empty());
-        self.ancestors = named.unwrap_or_else(|| ctx.ancestors_of(self.lineage));
+        let QuorateExtension { lineage, ancestors, standalone_after, .. } = *mark.unwrap_or_default();
+        let named = Some(ancestors).filter(|it| lineage.is_some() && !it.is_empty());
+        let ancestors = named.unwrap_or_else(|| ctx.ancestors_of(lineage));
+        self.history = LeaderHistory { lineage, ancestors, standalone_after };
     }
 
     /// Leaves a leader that this server cannot follow now, and looks for one again after a pause.
@@ -154,7 +163,7 @@ impl Follower {
     /// Processes DIFF, TRUNC or SNAP: reduces this server's history to its common part with the leader's, or replaces
     /// it.
     pub(super) fn on_sync_start(&mut self, ctx: &mut ZabContext, packet: Packet) -> Option<ZabRole> {
-        if let Some(next) = Standby::check_source(ctx, self.lineage, &packet) {
+        if let Some(next) = Standby::check_source(ctx, self.history.lineage, &packet) {
             return Some(next);
         }
 
@@ -235,10 +244,11 @@ impl Follower {
     /// Whether the leader's history may be continued in this log. Txns that a standby has logged after its promotion
     /// were never delivered, and are truncated like uncommitted ones.
     fn may_keep_log(&self, ctx: &ZabContext) -> bool {
-        match ctx.continuity(self.lineage) {
+        match ctx.continuity(self.history.lineage) {
+            _ if ctx.is_overwritten_by(&self.history) => false,
             Continuity::Continues | Continuity::Unknown => true,
             Continuity::Branched => {
-                self.lineage.is_some_and(|lineage| matches!(lineage.origin, Origin::Promotion(_)))
+                self.history.lineage.is_some_and(|lineage| matches!(lineage.origin, Origin::Promotion(_)))
             }
             Continuity::Foreign => false,
         }
@@ -246,8 +256,8 @@ impl Follower {
 
     /// Receives the txns that this log lacks. It is a prefix of the leader's, so it takes that history's id first.
     fn continue_log(&mut self, ctx: &mut ZabContext, committed: Zxid) {
-        if self.lineage.is_some() {
-            ctx.set_lineage(self.lineage, self.ancestors.clone());
+        if self.history.lineage.is_some() {
+            ctx.continue_history(self.history.clone());
         }
         self.phase = FollowerPhase::Syncing(SyncProgress::new(ctx, committed));
     }
@@ -268,8 +278,7 @@ impl Follower {
         let FollowerPhase::InstallingSnapshot { zxid, queue } = &mut self.phase else { return None };
         let (zxid, queue) = (*zxid, std::mem::take(queue));
 
-        let history = (self.lineage, self.ancestors.clone());
-        ctx.replace_history(self.leader_epoch(), history, zxid, (body, digest));
+        ctx.replace_history(self.leader_epoch(), self.history.clone(), zxid, (body, digest));
 
         // The queued packets continue the new history. The first one that ends this role discards the rest.
         self.phase = FollowerPhase::Syncing(SyncProgress::new(ctx, zxid));
@@ -353,6 +362,7 @@ impl Follower {
         }
 
         // Writes become durable in the order of the requests: history, then epoch. The acknowledgement waits for both.
+        ctx.record_leader(self.epoch, self.announced.leader_product);
         ctx.adopt_epoch(self.epoch);
         ctx.on_in_epoch();
         self.send(ctx, Packet::Ack(zxid), SendOrder::AfterSync);

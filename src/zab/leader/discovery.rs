@@ -13,6 +13,7 @@ use super::learner::Dialect;
 use super::{Leader, LeaderPhase, LearnerHandler, LearnerStage};
 use crate::codec::packet::{Packet, QuorateExtension};
 use crate::context::ZabContext;
+use crate::disk::LeaderProduct;
 use crate::effects::SendOrder;
 use crate::machine::ZabRole;
 use crate::membership::Reconfig;
@@ -369,6 +370,7 @@ impl Leader {
 
         // The id comes before the epoch, so that no disk has that epoch under the id of its predecessor.
         ctx.set_lineage(self.lineage, ctx.ancestors_of(self.lineage));
+        ctx.record_leader(self.epoch, LeaderProduct::Quorate);
 
         // The current epoch is written only now: it tells later elections that this disk has the epoch's initial
         // history.

@@ -144,7 +144,7 @@ impl Zab {
         self.enter(next);
     }
 
-    /// Reacts to a digest mismatch between this tree and a txn: the server stops serving and voting until a leader has
+    /// Reacts to a txn whose digest proves this tree wrong: the server stops serving and voting until a leader has
     /// replaced the tree. A standalone server has no other copy, so its next start refuses the data.
     pub fn on_digest_mismatch(&mut self, now: Now) {
         self.ctx.clock.set(now);

@@ -176,3 +176,77 @@ fn new_connection_gets_the_current_role() {
     assert_eq!((*to, sent.state), (id(3), PeerState::Leading));
     assert_eq!(sent.report.as_ref().and_then(|report| report.lineage), solo.state.lineage);
 }
+
+#[test]
+fn txns_that_a_standalone_run_has_overwritten_are_set_aside() {
+    let lineage = Some(lineage(1, Origin::Empty));
+    let snap = || Packet::Snap { zxid: zxid(9), body: Bytes::new() };
+    for (after, is_known, expected) in
+        [(1, false, OldFiles::Replaced), (2, false, archived(1, zxid(2))), (1, true, archived(1, zxid(2)))]
+    {
+        let standalone_after = Some(zxid(after));
+        let mark =
+            || Some(Box::new(QuorateExtension { lineage, standalone_after, ..QuorateExtension::default() }));
+        for packet in [snap(), Packet::Diff(zxid(2), None)] {
+            let mut disk = disk_of_lineage_1(DiskCondition::Complete);
+            disk.state.standalone_after = standalone_after.filter(|_| is_known);
+            let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk);
+            solo.follow(mark());
+
+            let is_diff = matches!(packet, Packet::Diff(..));
+            solo.hear(packet);
+            if is_diff && expected == OldFiles::Replaced {
+                solo.follow(mark());
+                solo.hear(snap());
+            } else if is_diff {
+                assert_eq!((solo.old_files.len(), solo.state.standalone_after), (0, standalone_after));
+                continue;
+            }
+            assert_eq!(solo.old_files, [expected]);
+            assert_eq!(solo.state.standalone_after, standalone_after, "a later leader must know it, too");
+        }
+    }
+}
+
+#[test]
+fn digests_are_strict_only_in_epochs_whose_quorate_leader_is_known() {
+    let (earlier, start) = (Some(zxid(0)), |epoch| Some(Zxid::new(Epoch(epoch), 0)));
+    for (epoch, is_quorate, missed, expected) in [
+        (2, true, false, earlier),
+        (3, true, false, earlier),
+        (3, true, true, start(3)),
+        (2, false, false, None),
+    ] {
+        let mut disk = disk_of_lineage_1(DiskCondition::Complete);
+        disk.state.quorate_after = earlier;
+        let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk);
+        solo.elect();
+        solo.tell(Input::LinkUp { link: LINK, dialed: Some(id(3)) });
+        solo.hear(Packet::LeaderInfo { epoch: Epoch(epoch), mark: is_quorate.then(Box::default) });
+        solo.hear(Packet::Diff(zxid(2), None));
+        if missed {
+            let zxid = Zxid::new(Epoch(2), 1);
+            solo.hear(Packet::Proposal(Proposal { zxid, txn: txn(zxid, 5, b"x") }));
+        }
+        solo.hear(Packet::NewLeader { zxid: Zxid::new(Epoch(epoch), 0), config: None });
+        assert_eq!(
+            solo.state.quorate_after, expected,
+            "epoch {epoch}, Quorate: {is_quorate}, missed: {missed}"
+        );
+    }
+}
+
+#[test]
+fn standalone_server_manages_an_incomplete_disk_without_completing_it() {
+    use quorate_base::PurgeScope::{Archive, Expired, Redundant};
+    for (condition, of_member) in [
+        (DiskCondition::Incomplete, Expired),
+        (DiskCondition::LogLost, Expired),
+        (DiskCondition::Foreign { leader: id(2), epoch: Epoch(1) }, Archive),
+    ] {
+        let member = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_lineage_1(condition));
+        let alone = Solo::on_disk(ensemble(&[], &[]), disk_of_lineage_1(condition));
+        assert_eq!([member.zab.purge_scope(), alone.zab.purge_scope()], [of_member, Redundant]);
+        assert_eq!(alone.zab.disk_condition(), condition);
+    }
+}

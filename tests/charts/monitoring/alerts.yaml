@@ -170,7 +170,7 @@ tests:
     - exp_labels: {severity: critical, namespace: shop, pod: zk-0}
       exp_annotations:
         summary: The data of shop/zk-0 differs from its leader's
-        description: The member copies the leader's tree by itself; keep its PVC. If the alert persists, compare the reports in `kubectl quorate report`.
+        description: If ZooKeeper leads, it may only have miscalculated a digest. Otherwise the member copies the leader's tree by itself; keep its PVC. If the alert persists, compare the reports in `kubectl quorate report`.
   - {eval_time: 1m, alertname: QuorateSourceLost, exp_alerts: []}
   - eval_time: 2m
     alertname: QuorateSourceLost

@@ -159,7 +159,7 @@ fn start_copy(world: &mut World, slot: Slot, change: impl Fn(&mut Settings)) -> 
                         events.push_back(Event::Zab(Input::Synced(seq)));
                     }
                     Effect::TakeSnapshot(image) => {
-                        files.snapshot(&image).expect("its disk has no faults");
+                        files.snapshot(&image, replica.log_state()).expect("its disk has no faults");
                         events.push_back(Event::SnapshotTaken(image.zxid(), Ok(())));
                     }
                     // There are no other servers, and no clients.

@@ -22,8 +22,8 @@ use crate::terminal::output;
 
 const NOTES: &str = "\
 One server is enough: the others are found from the membership. The exit code is 1 without a quorum, and for two leaders, two
-lineages or a wrong tree. The last line then says what to do. A dash means that a value is unknown. Apache ZooKeeper reports
-its membership only on its admin port, or if 4lw.commands.whitelist contains conf.
+lineages or a digest mismatch. The last line then says what to do. A dash means that a value is unknown. Apache ZooKeeper
+reports its membership only on its admin port, or if 4lw.commands.whitelist contains conf.
 
 Examples:
   quorate status                                     the current context, or else localhost:2181

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::Replica;
 use crate::replica::ServerContext;
 use crate::replica::clients::Clients;
+use crate::replica::deliver::DIGEST_DOUBT;
 use crate::replica::limits::space::OwnSpace;
 use crate::replica::membership::{EffectiveMembership, MembershipSource};
 use crate::replica::reports::namespace_stats::Namespaces;
@@ -18,7 +19,7 @@ use crate::replica::snapshot_scheduler::SnapshotScheduler;
 use crate::session::ids::SessionIds;
 use crate::session::{LocalSessions, SessionMode};
 use crate::tree::Tree;
-use quorate_base::{DiskCondition, Epoch, Millis, Now, Recovered, Zxid};
+use quorate_base::{DiskCondition, Epoch, LogThrottle, Millis, Now, Recovered, Zxid};
 use quorate_zab::{Reconfig, Standing, Zab, ZabRecovered};
 
 impl Replica {
@@ -91,6 +92,7 @@ impl Replica {
             written,
             snapshots,
             own_space: OwnSpace::default(),
+            digest_warnings: LogThrottle::new(Millis(1_000)),
             effects: Vec::new(),
             membership_source: source,
             received_snapshot: None,
@@ -105,6 +107,11 @@ fn tree_of(recovered: &mut Recovered<Tree>, source: MembershipSource) -> Result<
     let last = recovered.last_zxid();
     let mut tree = recovered.snapshot.take().map_or_else(Tree::new, |snapshot| snapshot.body);
     let zxid = tree.zxid();
+
+    // The txns that the start has applied already are not delivered again.
+    if tree.last_mismatch() > Zxid::ZERO && recovered.state.condition != DiskCondition::WrongTree {
+        tracing::warn!(zxid = %tree.last_mismatch(), "{DIGEST_DOUBT}");
+    }
 
     // A fuzzy snapshot has parts of later txns, and is correct only once the log has replayed all of them.
     match tree.fuzzy_until().filter(|reaches| *reaches > last) {

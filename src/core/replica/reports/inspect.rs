@@ -39,6 +39,8 @@ pub struct ReplicaStatus {
     pub digest: u64,
     /// Number of txns after which the tree did not have the expected digest.
     pub digest_mismatch_count: u64,
+    /// The first txn since which no digest has agreed with the tree.
+    pub mismatch_since: Option<Zxid>,
     /// Number of nodes, including the root.
     pub node_count: usize,
     /// Bytes of all paths and data.
@@ -115,7 +117,8 @@ impl Replica {
             last_txn_ms: tree.last_txn_ms(),
             last_processed: tree.last_processed(),
             digest,
-            digest_mismatch_count: tree.digest_mismatch_count(),
+            digest_mismatch_count: tree.differing_digest_count(),
+            mismatch_since: tree.mismatch_since(),
             node_count: tree.node_count(),
             size_bytes: tree.size_bytes(),
             ephemeral_count: tree.ephemeral_owners().map(|(_, count)| count).sum(),

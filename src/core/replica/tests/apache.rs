@@ -4,7 +4,7 @@ use super::*;
 use crate::tree::{CreateKind, CreateTxn, DeleteReason, SetDataReason, SetDataTxn, TxnBody, TxnHeader};
 use quorate_base::{Epoch, LinkId};
 use quorate_zab::Input;
-use quorate_zab::packet::{Packet, Proposal};
+use quorate_zab::packet::{Packet, Proposal, QuorateExtension};
 use quorate_zab::{Notification, PeerState, ServerState, Vote};
 
 const MEMBERS: &str = "server.1=a:2888:3888\nserver.2=b:2888:3888\nserver.3=c:2888:3888\nversion=0";
@@ -36,6 +36,10 @@ impl Member {
 
     /// Starts a member that follows server 3, which leads epoch 1 and sends no Quorate extension.
     fn following() -> Member {
+        Member::following_with(None)
+    }
+
+    fn following_with(mark: Option<Box<QuorateExtension>>) -> Member {
         let mut settings = settings();
         settings.ensemble = EnsembleConfig::parse(MEMBERS).expect("a membership");
         let now = Now { mono: Millis(1_000), wall_ms: WALL_MS };
@@ -50,7 +54,7 @@ impl Member {
             member.step(Event::Zab(Input::Vote(ServerId(from), notification)));
         }
         member.step(Event::Zab(Input::LinkUp { link: LINK, dialed: Some(ServerId(3)) }));
-        member.receive(Packet::LeaderInfo { epoch: Epoch(1), mark: None });
+        member.receive(Packet::LeaderInfo { epoch: Epoch(1), mark });
         member
     }
 }
@@ -154,4 +158,63 @@ fn snapshot_in_parts_is_installed_whole_or_released() {
     member.receive(Packet::Snap { zxid, body: Bytes::new() });
     member.receive(Packet::NewLeader { zxid: Zxid::new(Epoch(1), 0), config: None });
     assert!(has_released(&member) && member.replica.inspect().digest == trees[2].digest());
+}
+
+/// A txn of a leader: its body, its time in units of `syncLimit`, and the error of its digest.
+type Digested = (TxnBody, i64, u64);
+
+/// Returns a member in sync that has applied these txns.
+fn after_digests(mark: Option<Box<QuorateExtension>>, txns: Vec<Digested>) -> Member {
+    let mut member = Member::following_with(mark);
+    member.receive(Packet::Diff(Zxid::ZERO, None));
+    member.receive(Packet::NewLeader { zxid: Zxid::new(Epoch(1), 0), config: None });
+    member.receive(Packet::UpToDate);
+
+    let (mut tree, gap) = (Tree::new(), member.replica.zab.digest_rule().gap);
+    for (counter, (body, time, error)) in (1..).zip(txns) {
+        let zxid = Zxid::new(Epoch(1), counter);
+        let header = TxnHeader { session: SessionId(5), cxid: 1, zxid, time: time * gap.0 as i64 };
+        let mut txn = Txn { header, body, digest: None };
+        tree.apply(&txn);
+        txn.digest = Some(tree.digest() + error);
+        member.receive(Packet::Proposal(Proposal { zxid, txn: txn.to_bytes() }));
+        member.receive(Packet::Commit(zxid));
+    }
+    member
+}
+
+#[test]
+fn mismatch_under_an_apache_leader_costs_the_vote_only_if_it_outlasts_a_gap() {
+    let (single, multi) = (|| set("/", 1), || TxnBody::Multi(vec![set("/", 1)]));
+    for (case, txns, is_open, is_wrong) in [
+        ("forgiven", vec![(single(), 0, 7), (single(), 0, 8), (single(), 5, 0)], false, false),
+        ("after a gap, but new", vec![(single(), 0, 0), (single(), 5, 7)], true, false),
+        ("without a gap", vec![(single(), 0, 7), (single(), 0, 7)], true, false),
+        ("a multi with an error of its own", vec![(multi(), 0, 7), (multi(), 1, 8)], true, false),
+        ("lasting", vec![(single(), 0, 7), (single(), 1, 8)], true, true),
+        ("lasting through a multi", vec![(single(), 0, 7), (multi(), 1, 7)], true, true),
+    ] {
+        let wrong_count = txns.iter().filter(|(.., error)| *error > 0).count() as u64;
+        let Member { replica, .. } = after_digests(None, txns);
+        let status = replica.inspect();
+        assert_eq!(
+            (status.mismatch_since.is_some(), replica.has_wrong_tree()),
+            (is_open, is_wrong),
+            "{case}"
+        );
+        assert_eq!((status.digest_mismatch_count, status.zab.has_vote), (wrong_count, !is_wrong), "{case}");
+        assert_eq!(replica.snapshot_for_rollback().is_some(), !is_wrong, "{case}");
+    }
+}
+
+#[test]
+fn first_mismatch_under_a_quorate_leader_costs_the_vote() {
+    assert!(after_digests(Some(Box::default()), vec![(set("/", 1), 0, 7)]).replica.has_wrong_tree());
+}
+
+#[test]
+fn snapshot_after_a_mismatch_spares_the_one_for_a_rollback() {
+    let mut member = after_digests(None, vec![(set("/", 1), 0, 7), (set("/", 2), 0, 0)]);
+    member.step(Event::SnapshotTaken(Zxid::new(Epoch(1), 1), Ok(())));
+    assert!(member.replica.snapshot_for_rollback().is_none());
 }

@@ -4,8 +4,9 @@ use bytes::Bytes;
 
 use super::*;
 use crate::proto::{Op, Response};
+use crate::tree::NodeKind;
 use crate::tree::txn::{CreateKind, DeleteReason, SetDataReason};
-use quorate_base::Zxid;
+use quorate_base::{SessionId, Zxid};
 
 fn header(zxid: i64) -> TxnHeader {
     TxnHeader { session: SessionId(5), cxid: 1, zxid: Zxid(zxid), time: 1_000 + zxid }

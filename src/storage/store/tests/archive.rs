@@ -4,10 +4,10 @@ use std::ops::ControlFlow;
 
 use super::*;
 use crate::past::PastFiles;
-use crate::purge::Retention;
 use crate::restore::{BackupInfo, restore};
 use crate::sim_disk::CrashLoss;
-use quorate_base::{Lineage, LineageId, Origin, SnapshotBody};
+use crate::space::{Housekeeping, Retention};
+use quorate_base::{Lineage, LineageId, LogState, Origin, PurgeScope};
 
 const MIB: u64 = 1 << 20;
 
@@ -152,8 +152,11 @@ fn archive_ends_with_its_lineage_or_its_successor() {
 #[test]
 fn purge_counts_archived_snapshots_and_keeps_them_for_the_history_time() {
     let (disk, mut store) = after_snap();
-    let purge = |store: &Store, history, needed| {
-        store.snapshots().purge_to_fit(3, history, needed).unwrap();
+    let purge = |store: &Store, history, needed_after| {
+        let state = LogState { needed_after, scope: PurgeScope::Redundant, ..LogState::default() };
+        let server =
+            Housekeeping { is_purging: true, is_purge_due: true, history, state, ..Housekeeping::default() };
+        store.snapshots().keep_house(&server).unwrap();
         archive(&disk).join(" ")
     };
     let all = "snapshot.0 snapshot.4 log.1 log.5";
@@ -175,20 +178,23 @@ fn purge_counts_archived_snapshots_and_keeps_them_for_the_history_time() {
 #[test]
 fn archive_goes_oldest_first_when_space_is_short() {
     let (disk, store) = after_snap();
+    let fit_archive = |tree_bytes| {
+        let state = LogState { tree_bytes, ..LogState::default() };
+        store.snapshots().keep_house(&Housekeeping { state, ..Housekeeping::default() }).unwrap().removals
+    };
     leave_free(&disk, 8 * MIB);
-    assert!(store.snapshots().fit_archive(MIB).unwrap().is_empty());
+    assert!(fit_archive(MIB).is_empty());
 
     // There is room for two such trees, but one byte too few for the archive.
-    let archived_snapshots =
-        disk.files().into_iter().filter(|(path, _)| path.to_str().unwrap().contains(".snapshot."));
-    let volume = store.snapshots().volumes().unwrap()[0];
+    let archived = disk.files().into_iter().filter(|(path, _)| path.to_str().unwrap().contains("archive"));
+    let volume = store.snapshots().volumes().unwrap().snapshots;
     let spare = volume.usable_bytes() - volume.reserve_bytes.max(MIB);
-    let tree_bytes = (spare - archived_snapshots.map(|(_, bytes)| bytes).sum::<u64>()) / 2 + 1;
-    store.snapshots().fit_archive(tree_bytes).unwrap();
+    let tree_bytes = (spare - archived.map(|(_, bytes)| bytes).sum::<u64>()) / 2 + 1;
+    fit_archive(tree_bytes);
     assert_eq!(archive(&disk), ["snapshot.4", "log.1", "log.5"]);
 
     leave_free(&disk, MIB / 2);
-    store.snapshots().fit_archive(0).unwrap();
+    fit_archive(0);
     assert_eq!((archive(&disk).len(), past(&disk)), (0, vec![21, 22]));
 }
 

@@ -110,7 +110,7 @@ impl Model {
             && is_body
             && found.txns == after
             && found.epochs == epochs
-            && found.state == self.state
+            && DiskState { quorate_after: None, ..found.state.clone() } == self.state
             && (&found.ensemble_current, &found.ensemble_proposed) == (&self.ensemble.0, &proposed)
     }
 }

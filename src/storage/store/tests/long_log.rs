@@ -27,11 +27,11 @@ fn contents() -> StateDecoder<Vec<i64>> {
         empty: Bytes::from_static(EMPTY),
         read: |_| Ok(Vec::new()),
         check: |_, _| Ok(()),
-        apply: |tree, zxid, _| {
+        apply: |tree, zxid, _, _| {
             tree.push(zxid.0);
             Ok(())
         },
-        verify: |_, _| Ok(()),
+        verify: |_, _, _| Ok(()),
     }
 }
 
@@ -83,7 +83,7 @@ fn standby_holds_its_whole_log_during_a_promotion() {
 
 #[test]
 fn digest_mismatch_among_applied_txns_makes_the_tree_wrong() {
-    let contents = StateDecoder { apply: |_, _, _| Err("mismatch".to_owned()), ..contents() };
+    let contents = StateDecoder { apply: |_, _, _, _| Err("mismatch".to_owned()), ..contents() };
     let recovered =
         Store::open(Arc::new(committed(long_log(vec![], SET_DATA), 7)), layout(), member(), &contents)
             .unwrap()

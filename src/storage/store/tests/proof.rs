@@ -141,7 +141,7 @@ fn damaged_state_takes_the_vote_only_of_a_member() {
     let disk = three_epochs();
     disk.flip_bit(&data("quorate-state"), 3, 0);
     assert_eq!(condition(&disk), Damaged);
-    assert_eq!(open(&disk).1.state, DiskState::default());
+    assert_eq!(open(&disk).1.state.condition, Complete);
 }
 
 #[test]
@@ -172,7 +172,8 @@ fn truncated_log_is_not_damage_without_force_sync() {
 #[test]
 fn wrong_tree_is_reported_or_refused() {
     let disk = written();
-    let contents = StateDecoder { verify: |_, _| Err("mismatch".to_owned()), ..StateDecoder::unread(EMPTY) };
+    let contents =
+        StateDecoder { verify: |_, _, _| Err("mismatch".to_owned()), ..StateDecoder::unread(EMPTY) };
     let open = |options| Store::open(Arc::new(disk.clone()), layout(), options, &contents);
     assert_eq!(open(member()).unwrap().1.state.condition, WrongTree);
     let error = open(options()).unwrap_err().to_string();
@@ -180,6 +181,48 @@ fn wrong_tree_is_reported_or_refused() {
 
     perform(&mut open(member()).unwrap().0, [epochs(1)]).unwrap();
     assert_eq!(condition(&disk), WrongTree);
+}
+
+#[test]
+fn digests_are_strict_for_txns_that_quorate_has_logged_and_after_a_fix() {
+    let is_refused = |disk: &SimDisk| {
+        let verify = |_: Option<&_>, txns: &[(Zxid, Bytes)], rule: quorate_base::DigestRule| {
+            if txns.iter().any(|(zxid, _)| rule.is_proof(*zxid, None)) { Err(String::new()) } else { Ok(()) }
+        };
+        let contents = StateDecoder { verify, ..StateDecoder::unread(EMPTY) };
+        Store::open(Arc::new(disk.clone()), layout(), options(), &contents).is_err()
+    };
+    assert!(is_refused(&written()));
+
+    let disk = without_state(written());
+    assert!(!is_refused(&disk) && !is_refused(&disk), "ZooKeeper may have written these txns");
+
+    // The bit is in the checksum of the first entry.
+    let (damaged, fixed) = (log("log.5"), log("log.5.fixed"));
+    disk.flip_bit(&damaged, 23, 1);
+    crate::offline::copy_repaired(&disk, &damaged, &fixed, |_, _| Ok(())).unwrap();
+    disk.rename(&fixed, &damaged).unwrap();
+    assert!(is_refused(&disk));
+    drop(open(&disk));
+    assert!(!is_refused(&disk), "a start that has passed the check ends it");
+}
+
+#[test]
+fn member_learns_where_its_disk_began_to_run_standalone() {
+    let disk = written();
+    for zxid in [9, 10] {
+        let (mut store, _) = open(&disk);
+        store.begin_standalone();
+        perform(&mut store, appends(zxid..=zxid)).unwrap();
+    }
+
+    // The record keeps it after the mark has gone.
+    for zxid in [11, 12] {
+        let (mut store, found) = open_with(&disk, member()).unwrap();
+        assert_eq!(found.state.standalone_after, Some(Zxid(8)));
+        store.begin_member().unwrap();
+        perform(&mut store, appends(zxid..=zxid)).unwrap();
+    }
 }
 
 #[test]
@@ -201,7 +244,7 @@ fn offline_changes_keep_the_lineage_and_an_earlier_condition() {
     accept_epoch(&disk, &layout(), Epoch(9)).unwrap();
     mark_condition(&disk, &layout(), Restored).unwrap();
     mark_condition(&disk, &layout(), LogLost).unwrap();
-    let (_, found) = open(&disk);
+    let (_, found) = open_with(&disk, member()).unwrap();
     assert_eq!((found.state, found.epochs.accepted), (DiskState::new(Restored, LINEAGE), Epoch(9)));
 }
 

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use super::*;
-use quorate_base::SnapshotBody;
 
 #[test]
 fn refill_shows_progress_and_syncs_every_16_mib() {

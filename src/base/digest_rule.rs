@@ -1,0 +1,28 @@
+//! When a digest that differs proves that a tree is wrong.
+//!
+//! Apache ZooKeeper computes a txn's digest from the changes that it has not applied yet, and gets some of those wrong.
+//! Its next digests are right again once these changes are applied, whereas a tree that has diverged stays so.
+//!
+//! See also: the comparison (`quorate_core::tree`), the consequences (`docs/internals/disks.md`).
+
+use crate::{Millis, Zxid};
+
+/// The rule for a running server and for its start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DigestRule {
+    /// `syncLimit`: after this time between two txns, the leader has applied the first one.
+    pub gap: Millis,
+    /// The txns after the first zxid and up to the second, whose digests are never wrong.
+    pub strict: Option<(Zxid, Zxid)>,
+}
+
+impl DigestRule {
+    /// The rule by which every mismatch counts.
+    pub const STRICT: DigestRule = DigestRule { gap: Millis(0), strict: Some((Zxid::NONE, Zxid(i64::MAX))) };
+
+    /// Returns whether a mismatch at `zxid` proves a wrong tree. It has `outlasted` the gap before that txn, if any.
+    pub fn is_proof(self, zxid: Zxid, outlasted: Option<Millis>) -> bool {
+        self.strict.is_some_and(|(after, last)| after < zxid && zxid <= last)
+            || outlasted.is_some_and(|gap| gap >= self.gap)
+    }
+}
