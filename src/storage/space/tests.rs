@@ -1,6 +1,5 @@
 //! Plans on a simulated disk, with the executor and real files.
 
-mod legacy;
 mod properties;
 
 use std::path::Path;
