@@ -358,11 +358,17 @@ impl Follower {
 
         // During the broadcast the link shows whether the leader is alive. Before it, this server could wait for all of
         // `initLimit`.
-        if has_stepped_down && !self.is_in_broadcast() {
-            Some(self.resync(ctx, "the leader gave up leadership"))
-        } else {
-            None
+        if !has_stepped_down || self.is_in_broadcast() {
+            return None;
         }
+
+        // That is no fault: a member that starts late may begin another round before the winner has counted this one.
+        let reason = "the leader has begun another election";
+        if let Some(master) = self.observer_master {
+            return Some(self.leave_master(ctx, master, reason));
+        }
+        info!(leader = %self.leader, reason, "leaving the leader");
+        Some(ZabRole::Looking(Looking::start(ctx)))
     }
 
     /// Ends a step: acknowledges the txns that are durable, and delivers those that are committed. Packets that
