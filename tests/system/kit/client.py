@@ -150,6 +150,11 @@ class Client(Connection):
         self.send_set(path, data)
         return self.receive()[0]
 
+    def multi(self, *operations: tuple[str, bytes]) -> int:
+        """Sends pairs of an operation and its body as one txn."""
+        body = b"".join(i32(OP[op]) + boolean(False) + i32(-1) + body for op, body in operations)
+        return self.call("multi", body + i32(-1) + boolean(True) + i32(-1))[0]
+
     def send_get(self, path: str) -> None:
         self.send("getData", ustr(path) + boolean(False))
 

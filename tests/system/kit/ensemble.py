@@ -188,6 +188,9 @@ class Server:
     def zxid(self) -> int | None:
         return client.srvr(self)[1]
 
+    def metric(self, name: str) -> int:
+        return int(re.search(rf"^zk_{name}\t(\d+)", self.word("mntr"), re.MULTILINE)[1])
+
     def http(self, path: str, method="GET", seconds=10, headers=None, body=None) -> tuple[int, str]:
         """Returns the status and the body of a reply of the admin port. By default `super` sends a POST."""
         if headers is None:
@@ -214,6 +217,10 @@ class Server:
 
     def output(self) -> str:
         return (self.site.logs / f"{self.name}.log").read_text(errors="replace")
+
+    def log_lines(self, level: str, text: str = "") -> list[str]:
+        """Returns the lines with `text` that the server has logged at a level such as `WARN`, in any run."""
+        return [line for line in self.output().splitlines() if f" {level} " in line and text in line]
 
     def files(self, kind: str) -> list[Path]:
         """Returns the files of the kind `log` or `snapshot`, the oldest first."""

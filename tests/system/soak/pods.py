@@ -50,9 +50,6 @@ class Pod(Server):
         self.check_running()
         return super().mode()
 
-    def metric(self, name: str) -> int:
-        return int(re.search(rf"^zk_{name}\t(\d+)", self.word("mntr"), re.MULTILINE)[1])
-
     def probe(self, path: str) -> int:
         return self.http(path, seconds=3)[0]
 
