@@ -10,7 +10,7 @@ use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, curator, drift, edits,
     faults, injection, losses, manifests, monitoring, operator_faults, outages, plugin, quick_start,
     recovery, restores, rollouts, rules, sidecars, sizes, standbys, tenant_curator, tenant_moves, tenants,
-    tls, versions, volume_restores, volumes, zookeeper_chart, zookeeper_failures,
+    tls, velero, versions, volume_restores, volumes, zookeeper_chart, zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -208,6 +208,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// Volumes are restored in another namespace without Secrets or status; they serve after the command that the status
         /// gives.
         "no-secret", Limited => restores::without_secret(namespace, report);
+        /// The manual's steps for Velero restore one backup of a secured ensemble twice. Each time, zxids are higher than before,
+        /// and a client with a later session learns that it has expired.
+        "velero", Limited => velero::restored_twice(namespace, report);
         /// An ensemble is deleted with its data; a new one is restored from its backup in S3, and expires the old clients'
         /// sessions.
         "s3-restore", Limited, needs [SeaweedFs] => backups::restore_from_s3(namespace, report);

@@ -33,6 +33,7 @@ pub mod tenant_curator;
 pub mod tenant_moves;
 pub mod tenants;
 pub mod tls;
+pub mod velero;
 pub mod versions;
 pub mod volume_restores;
 pub mod volumes;

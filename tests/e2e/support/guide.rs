@@ -39,6 +39,13 @@ impl Guide {
         Ok(guide)
     }
 
+    /// Puts the program at `path` in the repository on the reader's `PATH`.
+    pub fn add_program(&self, path: &str) -> anyhow::Result<()> {
+        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+        let name = program.file_name().context("the path names no file")?;
+        Ok(symlink(&program, self.folder.path().join(name))?)
+    }
+
     /// Returns the headings of the sections, in order.
     pub fn headings(&self) -> Vec<&str> {
         self.sections().map(|(heading, _)| heading).collect()
@@ -57,7 +64,8 @@ impl Guide {
         self.text.split("\n## ").skip(1).filter_map(|section| section.split_once('\n'))
     }
 
-    async fn shell(&self, commands: &str) -> anyhow::Result<String> {
+    /// Runs commands in a new shell, and returns their stdout.
+    pub async fn shell(&self, commands: &str) -> anyhow::Result<String> {
         // A background job that outlived a failure would keep the shell's stderr open.
         let script = format!(
             "set -euo pipefail; cd {:?}\n\
