@@ -251,7 +251,7 @@ impl MemberDisk {
         let tree = replay(found);
 
         // A tree that may be wrong continues no other disk, whose files must therefore be kept.
-        let is_faithful = is_faithful && tree.digest_mismatch_count() == 0;
+        let is_faithful = is_faithful && !tree.may_be_wrong();
         let predecessor = lineage.filter(|_| is_faithful).map(|lineage| lineage.id);
         let origin = Origin::Recovery(Branch { predecessor, zxid: tree.zxid() });
 

@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::disk::{Disk, Space};
 use super::error::Error;
 use super::snapshot::Snapshots;
-use super::space::Volumes;
+use super::space::inventory::Volumes;
 use quorate_base::DiskSpace;
 
 /// The reserve is at most 1/8 of a file system.

@@ -24,7 +24,7 @@ use super::disk::{Disk, DiskFile, sync_dir};
 use super::error::Error;
 use super::layout::snapshot_path;
 use crate::snapshot::compress::Encoder;
-use crate::space::SpaceState;
+use crate::space::executor::SpaceState;
 use crate::space::read_back::ReadBacks;
 use crate::space::room::{Body, Purpose};
 use quorate_base::{Compression, Zxid};

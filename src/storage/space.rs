@@ -9,8 +9,8 @@
 //!
 //! See also: the rules (`docs/internals/space.md`), when a round runs (`server`), truncation and replacement (`rewrite`).
 
-mod executor;
-mod inventory;
+pub(crate) mod executor;
+pub(crate) mod inventory;
 mod plan;
 pub(crate) mod read_back;
 mod retention;
@@ -18,8 +18,7 @@ pub(crate) mod room;
 
 use std::path::PathBuf;
 
-pub(crate) use self::executor::SpaceState;
-pub use self::inventory::Volumes;
+use self::inventory::Volumes;
 use crate::free_space::VolumeSpace;
 use quorate_base::{LogState, PurgeScope};
 

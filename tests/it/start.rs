@@ -337,6 +337,7 @@ fn check_flag_refuses_the_disks_that_a_start_refuses_and_changes_nothing() {
     assert_refused(&plain, &identity("id"), "holds data but no identity");
     assert_refused(&dir, &identity("other"), "expected \"two\"");
     assert_refused(&dir, &identity("missing"), "missing");
+    plain.write("data/myid", "100\n");
     assert_refused(&plain, "quorate.follow=127.0.0.1:1\n", "following another ensemble would replace");
     plain.write("data/version-2/quorate-undo.1-2-begun", "");
     assert_refused(&plain, "", "undoing a restore was interrupted");

@@ -52,6 +52,11 @@ impl Tree {
         self.apply_state.mismatches.open.map(|open| open.first)
     }
 
+    /// Returns whether a mismatch that is no known error has not been forgiven yet.
+    pub fn may_be_wrong(&self) -> bool {
+        self.in_doubt || self.mismatch_since().is_some_and(|first| self.last_mismatch() >= first)
+    }
+
     /// Returns the last txn whose digest a strict check refuses; 0 for none.
     pub fn last_mismatch(&self) -> Zxid {
         self.apply_state.mismatches.last_unexplained

@@ -1,7 +1,7 @@
 //! The tree as it was at a moment, from a snapshot and the txns after it.
 //!
 //! Invariants:
-//! * a tree is returned only if no txn is missing, and its digests agree with those in the txns;
+//! * a tree is returned only if no txn is missing, and its digest agrees with the last one in the txns;
 //! * a running server only names and sends files: the tree is built by the caller.
 
 use std::ops::ControlFlow;
@@ -91,15 +91,16 @@ impl LocalHistory {
         let snapshot = recipe.files.first().and_then(|(name, _)| files.find(name));
         let mut tree = load(snapshot.context("the snapshot was purged meanwhile")?)?.tree;
 
-        // The txns carry digests of the tree, so a txn that is missing in between shows as a mismatch.
+        // The txns carry digests of the tree, so a txn that is missing in between shows as a mismatch. Unlike an
+        // error of ZooKeeper, that lasts.
         let mut is_exact = true;
         files.visit_from(tree.zxid().next(), |logged| {
             let follows = logged.zxid <= zxid && tree.zxid().may_precede(logged.zxid);
             let Some(txn) = Txn::decode(logged.bytes).ok().filter(|_| follows) else {
                 return ControlFlow::Break(());
             };
-            is_exact = tree.apply(&txn).mismatch.is_none();
-            if is_exact { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            is_exact = tree.apply(&txn).mismatch.is_none() && (is_exact || tree.mismatch_since().is_none());
+            ControlFlow::Continue(())
         })?;
 
         // If txns are missing right after `zxid`, the tree may be older than the moment. The digest of the next txn

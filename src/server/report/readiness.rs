@@ -53,7 +53,7 @@ impl StatusReport {
         if let missing_mb @ 1.. = clients.server.stats.disk_missing.value().div_ceil(1 << 20) {
             let reason = format!(
                 "disk full: the leader's snapshot needs {missing_mb} MiB more. Enlarge this server's volume, or move other \
-                 files off it; the server then joins by itself"
+                 files off it; the server then joins by itself. If you delete nodes instead, restart it"
             );
             return Some((ReasonCode::DiskFull, reason));
         }

@@ -61,6 +61,13 @@ pub struct EndedLoop {
     pub rollback_tree: Option<TreeSnapshot>,
 }
 
+impl EndedLoop {
+    fn of(driver: Box<Driver>, inbox: Inbox, durable: watch::Receiver<WriteSeq>) -> EndedLoop {
+        let (tree, rollback_tree) = (driver.replica.final_snapshot(), driver.replica.snapshot_for_rollback());
+        EndedLoop { executor: driver.executor, inbox, durable, tree, rollback_tree }
+    }
+}
+
 /// The reason why the event loop has stopped waiting.
 enum Wakeup {
     Stop,
@@ -103,15 +110,7 @@ impl EventLoop {
             // After the stop signal, the loop runs until the pending requests have their replies, or until the
             // deadline.
             if deadline.is_some_and(|deadline| clock::mono() >= deadline || driver.is_drained()) {
-                let (tree, rollback_tree) =
-                    (driver.replica.final_snapshot(), driver.replica.snapshot_for_rollback());
-                return EndedLoop {
-                    executor: driver.executor,
-                    inbox: self.inbox,
-                    durable: self.durable,
-                    tree,
-                    rollback_tree,
-                };
+                return EndedLoop::of(driver, self.inbox, self.durable);
             }
 
             // Let the connections that are ready queue their writes, so that these share a sync with the deferred ones.

@@ -131,7 +131,10 @@ impl Housekeeper {
 
         let Some(volumes) = self.outcome.volumes.filter(|_| self.policy.interval.is_some()) else { return };
         let needs_reserve = self.outcome.needs_reserve && state.is_log_applied;
-        let is_due = needs_reserve || self.housekeeping(state, space).is_snapshot_due(volumes);
+        // A hopeless snapshot would only slow the log.
+        let is_due = needs_reserve
+            || self.housekeeping(state, space).is_snapshot_due(volumes)
+                && self.snapshots.may_fit(state.tree_bytes, volumes);
         let has_begun = is_due && replica.begin_snapshot();
         if has_begun && needs_reserve {
             self.snapshots.lend_reserve();

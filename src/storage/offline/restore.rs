@@ -24,7 +24,7 @@ use crate::startup::recover::prepare_dirs;
 use crate::state::proof::Evidence;
 use crate::state::record::{StateRecord, refusal_path, state_path};
 use crate::state::synced_mark::mark_path;
-use crate::state::{dynamic_config, epochs, source_record};
+use crate::state::{dynamic_config, epochs, source_record, standalone_mark};
 use crate::store::{Options, lock_dirs, lock_used_dirs};
 use quorate_base::{Compression, DiskCondition, DiskState, Epoch, Epochs, Lineage, LineageId, Origin, Zxid};
 
@@ -95,6 +95,9 @@ pub fn restore(
 
     // The archive is not the past of the copy, which may need its space.
     archive::remove_all(disk, &dir, &layout.logs())?;
+    if copy.origin == Origin::Restore {
+        standalone_mark::pin(disk, layout, old.named_zxids().max().unwrap_or(Zxid::ZERO))?;
+    }
 
     // The snapshot gets its name at the moment of the restore: from then on the copy has the highest zxid, and a start
     // uses it. Its epoch makes the old state stale.
@@ -300,6 +303,15 @@ pub(crate) mod tests {
             let (_, found) = open(&disk, &layout).unwrap();
             assert_eq!(found.last_zxid(), Zxid::new(Epoch(5), 6));
         }
+    }
+
+    #[test]
+    fn empty_standalone_mark_does_not_cover_the_restored_history() {
+        let [_, layout] = layouts();
+        let disk = written(&layout);
+        disk.put(Path::new("/data/version-2/quorate-standalone"), b"");
+        let zxid = restored(&disk, &layout, copy()).unwrap().zxid;
+        assert_eq!(standalone_mark::load(&disk, &layout, zxid).unwrap(), Some(Zxid::new(Epoch(5), 0)));
     }
 
     #[test]

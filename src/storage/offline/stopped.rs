@@ -30,7 +30,7 @@ pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition
         DiskCondition::Complete => condition,
         stored if stored == condition => condition,
         // A standalone server continues such a disk, and loses its temporary log like any other.
-        DiskCondition::Incomplete if is_log_lost => DiskCondition::Incomplete,
+        stored @ (DiskCondition::Incomplete | DiskCondition::Restored) if is_log_lost => stored,
         _ => return Ok(()),
     };
 

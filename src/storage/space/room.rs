@@ -118,7 +118,22 @@ impl Snapshots {
                     self.volumes()?.snapshots.free_bytes
                 }
             };
-        if free_bytes < needed_bytes { Err(self.no_room(bytes, needed_bytes - free_bytes)) } else { Ok(()) }
+        match purpose {
+            _ if free_bytes >= needed_bytes => Ok(()),
+            Purpose::Periodic | Purpose::Final => Err(self.no_room(bytes, needed_bytes - free_bytes)),
+            // A member on which the snapshot only just fits would fill its volume with the next txns. It also needs room
+            // for another snapshot, and for its reserve, which grows with a small volume.
+            Purpose::Replacement(_) => {
+                let missing_bytes =
+                    2 * bytes + 2 * volumes.snapshots.reserve_bytes + MARGIN_BYTES - free_bytes;
+                Err(self.no_room(bytes, missing_bytes / 3 * 4))
+            }
+        }
+    }
+
+    /// Returns whether a snapshot is worth an attempt: the last one has found room, or this one would without a purge.
+    pub fn may_fit(&self, tree_bytes: u64, volumes: Volumes) -> bool {
+        self.space().unwritten_bytes.min(tree_bytes) <= volumes.snapshots.usable_bytes()
     }
 
     fn no_room(&self, snapshot_bytes: u64, missing_bytes: u64) -> Error {

@@ -296,9 +296,10 @@ fn leaders_snapshot_takes_the_space_only_of_files_that_it_continues() {
         assert!(files.purge(3).is_err() && store.is_blocked());
         assert_eq!(snapshots(&files), [0, 1, 2, 3, 4]);
         let free_bytes = files.volumes().unwrap().snapshots.free_bytes;
-        leave_free(&disk, free_bytes + missing_bytes - 1);
-        assert!(matches!(store.perform(&batch), Err(Error::NoRoom { missing_bytes: 1, .. })));
-        leave_free(&disk, free_bytes + missing_bytes + 1_000);
+        assert!(free_bytes + missing_bytes > 6 * UNIT, "the advice leaves no room for the next snapshot");
+        leave_free(&disk, 3 * UNIT);
+        assert!(matches!(store.perform(&batch), Err(Error::NoRoom { .. })));
+        leave_free(&disk, free_bytes + missing_bytes);
         assert_eq!(store.perform(&batch).unwrap(), WriteSeq(10));
 
         drop(store);

@@ -42,10 +42,7 @@ impl StandaloneMark {
             StandaloneMark::Keep => Ok(()),
             // An earlier run has left the ensemble's history already.
             StandaloneMark::Create if exists(disk, &path(layout))? => Ok(()),
-            StandaloneMark::Create => {
-                let (path, text) = (path(layout), format!("{:x}\n", last.0));
-                replace_file(disk, &path, text.as_bytes()).map_err(Error::io("write", &path))
-            }
+            StandaloneMark::Create => store(disk, layout, last),
             StandaloneMark::Remove => remove_file(disk, &path(layout)),
         }
     }
@@ -81,6 +78,16 @@ pub(crate) fn load(disk: &dyn Disk, layout: &Layout, last: Zxid) -> Result<Optio
     // Release 0.4 leaves the file empty. Then any txn of the last epoch may be a standalone one.
     let epoch_start = Zxid::new(last.max(Zxid::ZERO).epoch(), 0);
     Ok(bytes.map(|bytes| zxid_in_name(String::from_utf8_lossy(&bytes).trim(), "").unwrap_or(epoch_start)))
+}
+
+/// Ties a mark of release 0.4 to the log that ends with `last`, before a restore begins another history.
+pub(crate) fn pin(disk: &dyn Disk, layout: &Layout, last: Zxid) -> Result<(), Error> {
+    load(disk, layout, last)?.map_or(Ok(()), |after| store(disk, layout, after))
+}
+
+fn store(disk: &dyn Disk, layout: &Layout, after: Zxid) -> Result<(), Error> {
+    let (path, text) = (path(layout), format!("{:x}\n", after.0));
+    replace_file(disk, &path, text.as_bytes()).map_err(Error::io("write", &path))
 }
 
 fn path(layout: &Layout) -> PathBuf {

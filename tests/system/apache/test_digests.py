@@ -97,6 +97,19 @@ def test_followers_elect_if_the_leader_stops_after_a_wrong_digest(mixed):
         assert not follower.log_lines("ERROR")
 
 
+def test_past_after_a_forgiven_digest_can_be_saved(mixed, tmp_path):
+    follower, _, leader = mixed
+    write_with_wrong_digest(leader, is_last=False)
+    await_mismatches([follower], 1)
+    assert Client(follower, SESSION_MS).sync() == OK
+    follower.kill()
+
+    # A moment after the last txn would be the present, which needs no replay by the tool.
+    last = json.loads(quorate("log", "dump", "--json", log_with(follower, "/wrong")).stdout.splitlines()[-2])
+    saved = quorate("snapshot", "save", tmp_path / "past", "--config", follower.config, "--at", last["zxid"])
+    assert saved.returncode == 0, saved.stdout + saved.stderr
+
+
 def test_two_wrong_digests_with_a_gap_cost_no_vote(mixed):
     *followers, _ = mixed
     clients = [Client(follower, SESSION_MS) for follower in followers]
