@@ -8,6 +8,7 @@ pub(crate) mod limit_monitor;
 pub(crate) mod reach_monitor;
 pub(crate) mod reachability;
 pub(crate) mod replication_timer;
+pub(crate) mod room_monitor;
 pub(crate) mod session_recorder;
 pub(crate) mod set_aside_monitor;
 pub(crate) mod stage_timer;

@@ -343,6 +343,24 @@ fn check_flag_refuses_the_disks_that_a_start_refuses_and_changes_nothing() {
     assert_refused(&plain, "", "undoing a restore was interrupted");
 }
 
+#[test]
+fn check_flag_refuses_a_wrong_directory_beside_the_right_one() {
+    let (dir, port) = (Dir::new(), free_port());
+    let config = |data: &str, log: &str| {
+        let [data, log] = [data, log].map(|name| dir.path(name).display().to_string());
+        format!("dataDir={data}\ndataLogDir={log}\nclientPort={port}\nadmin.enableServer=false\n")
+    };
+    let mut server = Server::start(&dir, &config("data", "log"), &[]);
+    assert_eq!(Client::connect(port).create("/a", b""), 0);
+    assert!(server.stop().success());
+
+    for wrong in [config("data", "other-log"), config("other-data", "log")] {
+        dir.write("zoo.cfg", &wrong);
+        assert_eq!(run_with(&dir, &["--check", "zoo.cfg"]).0, Some(22), "{wrong}");
+        assert_eq!(run_until_exit(&dir, &wrong).0, Some(22), "{wrong}");
+    }
+}
+
 /// Starts one of three voters. The bootstrap token with which they elect their first leader stays valid.
 fn voter_with_token(dir: &Dir, shared: &Dir, id: usize, members: &str) -> Server {
     dir.write("data/myid", &format!("{id}\n"));

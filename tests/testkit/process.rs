@@ -175,8 +175,11 @@ impl Server {
     }
 
     fn wait_for_any(&mut self, parts: &[&str]) {
+        // Other lines prolong the wait, but not for ever.
+        let deadline = std::time::Instant::now() + 3 * TIMEOUT;
         loop {
-            let Ok(line) = self.log.recv_timeout(TIMEOUT) else {
+            let left = deadline.saturating_duration_since(std::time::Instant::now());
+            let Ok(line) = self.log.recv_timeout(TIMEOUT.min(left)) else {
                 panic!("the server never logged {parts:?}, but\n{}", self.seen.join("\n"));
             };
             self.seen.push(line);

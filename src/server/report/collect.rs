@@ -4,9 +4,9 @@ use super::fence;
 use super::status_report::StatusReport;
 use crate::handle::ServerHandle;
 use crate::runtime::peer_transports::PeerTransports;
-use quorate_base::{Millis, ServerId};
+use quorate_base::{DiskCondition, DiskSummary, Epoch, Millis, ServerId, Zxid};
 use quorate_core::replica::Replica;
-use quorate_zab::LearnerProgress;
+use quorate_zab::{LearnerProgress, ZabStatus};
 
 /// Returns the current status. `status_age` is the time since the server's role changed.
 pub fn collect(
@@ -16,7 +16,10 @@ pub fn collect(
     between: Option<&PeerTransports>,
     server: &ServerHandle,
 ) -> StatusReport {
-    let replica_status = replica.inspect();
+    let mut replica_status = replica.inspect();
+    if server.stats.disk_missing.value() > 0 {
+        hide_unwritten_snapshot(&mut replica_status.zab);
+    }
     let (digests, quotas) = replica.service().tree.read(|tree| (tree.digests().collect(), tree.quotas()));
     let link = |learner: &LearnerProgress| {
         Some((learner.link, between.and_then(|between| between.quorum.traffic(learner.link))?))
@@ -42,4 +45,16 @@ pub fn collect(
             .map(|between| between.quorum.source_errors())
             .unwrap_or_default(),
     }
+}
+
+/// Reports an incomplete disk without txns, while the leader's snapshot is only in memory. A recovery or a promotion must not
+/// rely on it.
+fn hide_unwritten_snapshot(zab: &mut ZabStatus) {
+    zab.disk = DiskSummary {
+        condition: DiskCondition::Incomplete,
+        epoch: Epoch(0),
+        last: Zxid::ZERO,
+        history: None,
+    };
+    (zab.has_vote, zab.last_logged, zab.epochs.current) = (false, Zxid::ZERO, Epoch(0));
 }

@@ -72,7 +72,7 @@ pub async fn finish(
         false => (rollback_tree, "releases before 0.5 would refuse a digest in the log"),
     };
     let mut saved = Ok(());
-    if let Some(tree) = tree {
+    if let Some(tree) = tree.filter(|_| !writes.is_discarding()) {
         writes.roll();
         if durable.wait_for(|durable| *durable >= written).await.is_ok() {
             saved = tokio::task::spawn_blocking(move || write_snapshot(&snapshots, &tree, reason))

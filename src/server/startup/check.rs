@@ -16,13 +16,14 @@ use crate::exit::Failure;
 use crate::monitors::reachability;
 use crate::startup::decision::StartDecision;
 use crate::startup::load::{LoadedConfig, load_for_start};
-use crate::startup::membership::{has_left_ensemble, layout_of};
+use crate::startup::membership::{disk_of, has_left_ensemble, layout_of};
+use crate::startup::settings;
 use quorate_api::report::STANDALONE_MEMBER;
 use quorate_base::settings::keys;
 use quorate_base::{EnsembleConfig, SourceRecord};
-use quorate_storage::inspect::check_dirs;
+use quorate_storage::inspect::{check_both_dirs, check_dirs};
 use quorate_storage::stopped::stored_membership;
-use quorate_storage::{Error, FileSystem, Layout, Options, source_record};
+use quorate_storage::{Error, FileSystem, Layout, OnDamage, Options, source_record};
 use quorate_zab::NO_SOURCE;
 
 /// Checks the configuration, and prints notes and warnings if it can be used.
@@ -45,8 +46,12 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     let no_source = (is_following && loaded.config.source.is_none()).then(|| NO_SOURCE.to_owned());
     let left_ensemble = has_left_ensemble(&loaded).then(|| STANDALONE_MEMBER.to_owned());
 
+    let lost_files = check_lost_files(&loaded, &layout)?;
+
     let mut text = String::new();
-    for line in loaded.notes.iter().chain(&loaded.warnings).chain(&no_source).chain(&left_ensemble) {
+    for line in
+        loaded.notes.iter().chain(&loaded.warnings).chain(&no_source).chain(&left_ensemble).chain(&lost_files)
+    {
         text += &format!("{line}\n");
     }
     text.extend(listen_warning(&loaded.config, &stored).map(|line| line + "\n"));
@@ -56,6 +61,19 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     };
     let written = io::stdout().write_all(text.as_bytes());
     written.map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
+}
+
+/// Fails if a server without peers lacks its snapshots or its log. Any other starts without its vote, so it gets a warning.
+fn check_lost_files(loaded: &LoadedConfig, layout: &Layout) -> Result<Option<String>, Failure> {
+    let config = &loaded.config;
+    let on_damage = disk_of(layout).membership(&settings::of_replica(loaded, None, None)).on_damage;
+    let options = Options { trust_empty: config.storage.trust_empty, ..Options::default() };
+    match check_both_dirs(&FileSystem, layout, &options) {
+        // With identity files, the start decides about a volume that is new.
+        Err(error) if !error.is_damage() || config.identity.is_some() => Ok(None),
+        Err(error) if on_damage == OnDamage::Refuse => Err(error.into()),
+        checked => Ok(checked.err().map(|error| error.to_string())),
+    }
 }
 
 /// Returns why the others could not reach this member. Only a warning: a proxy may forward their connections.

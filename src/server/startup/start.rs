@@ -23,6 +23,7 @@ use crate::exit::{Failure, PortKind};
 use crate::handle::{Findings, ServerHandle, TRACE_MASK};
 use crate::limits::backpressure::Backpressure;
 use crate::limits::token_bucket::SessionRequest;
+use crate::monitors::room_monitor;
 use crate::monitors::stage_timer::StageTimer;
 use crate::net::admin::health::Health;
 use crate::net::admin::runtime_config::RuntimeConfig;
@@ -161,6 +162,7 @@ impl Startup {
             Arc::clone(&health),
         );
         self.tasks.spawn(watcher.run(self.shutdown.clone()));
+        let has_own_process = reload_signal.is_some();
         self.tasks.spawn(reload.run(reload_signal, self.shutdown.clone()));
         self.tasks.spawn(memory::trim_periodically(Arc::clone(&health), self.shutdown.clone()));
 
@@ -181,6 +183,11 @@ impl Startup {
         self.follow_pods(&mut event_loop, &health);
         health.on_started(Arc::clone(&event_loop.driver.executor.clients));
         crate::monitors::start(&self.loaded, &event_loop.driver.executor, &self.tasks, &self.shutdown);
+        if has_own_process {
+            let monitor = room_monitor::run(Arc::clone(&event_loop.driver.executor.clients.server));
+            let monitor = self.stop.clone().run_until_cancelled_owned(monitor);
+            self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(monitor));
+        }
 
         // A task beside the first connections: on a separate thread every batch would cost two more wake-ups.
         let ended = self.tasks.spawn(event_loop.run()).await.expect(TASK_ENDS);

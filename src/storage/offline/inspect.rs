@@ -200,6 +200,18 @@ pub fn check_dirs(disk: &dyn Disk, layout: &Layout, options: &Options) -> Result
     prepare_dirs(disk, layout, &Options { dir_autocreate: false, ..options.clone() })
 }
 
+/// Fails if one directory has data and the other one none, as with a wrong `dataDir` or `dataLogDir`. A server may be running.
+pub fn check_both_dirs(disk: &dyn Disk, layout: &Layout, options: &Options) -> Result<(), Error> {
+    let evidence = crate::state::proof::Evidence::read(disk, layout)?;
+    match (evidence.snapshots.is_empty(), evidence.logs.is_empty()) {
+        (false, true) => evidence.check_open_log(layout),
+        (true, false) if !options.trust_empty => {
+            Err(Error::LogWithoutSnapshot { data: layout.snapshots(), log: layout.logs() })
+        }
+        (false, false) | (true, _) => Ok(()),
+    }
+}
+
 /// Reads the directories of a stopped server as a start would, without changing anything. Damage is an error.
 pub fn preview_recovery<T>(
     disk: &dyn Disk,

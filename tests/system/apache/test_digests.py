@@ -13,6 +13,7 @@ from system.kit.client import OK, OPEN_ACL, Client
 from system.kit.ensemble import OPEN, connect_string
 from system.kit.jute import acl, buf, i32, i64, ustr, vec
 from system.kit.programs import released
+from system.kit.sidecar import start_sidecar
 from system.kit.writer import assert_served, in_session
 
 # No session expires during a case, since that would be a txn.
@@ -108,6 +109,14 @@ def test_past_after_a_forgiven_digest_can_be_saved(mixed, tmp_path):
     last = json.loads(quorate("log", "dump", "--json", log_with(follower, "/wrong")).stdout.splitlines()[-2])
     saved = quorate("snapshot", "save", tmp_path / "past", "--config", follower.config, "--at", last["zxid"])
     assert saved.returncode == 0, saved.stdout + saved.stderr
+
+
+def test_sidecar_stores_no_tree_after_a_wrong_digest(ensemble):
+    servers = ensemble([Q, Q, Z], highest_leads=True, settings=SETTINGS)
+    sidecar = start_sidecar(servers)
+    write_with_wrong_digest(sidecar, is_last=False)
+    assert sidecar.stop() == 0
+    assert not [file for file in sidecar.data_dir.rglob("snapshot.*") if b"/wrong" in file.read_bytes()]
 
 
 def test_two_wrong_digests_with_a_gap_cost_no_vote(mixed):

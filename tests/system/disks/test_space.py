@@ -1,5 +1,6 @@
 """Snapshots that need room, and repaired disks on small volumes: docs/internals/space.md."""
 
+import json
 import os
 import shutil
 import time
@@ -152,6 +153,8 @@ def test_follower_without_space_for_the_leaders_snapshot_waits(site):
         assert (status, "MiB more" in text) == (503, True), text
         (error,) = follower.log_lines("ERROR", NO_SPACE)
         assert "missing_mb=" in error
+        report = json.loads(follower.http("/v1/member")[1])
+        assert (report["disk"]["complete"], report["lastZxid"]) == (False, "0x0"), report
 
         began = time.monotonic()
         assert follower.stop() == 0
@@ -166,6 +169,28 @@ def test_follower_without_space_for_the_leaders_snapshot_waits(site):
     until("the follower joins", follower.is_serving, 25)
     tree.verify(follower)
     assert_served([follower], paths)
+
+
+def test_follower_that_waits_for_space_blocks_no_election(site):
+    servers = follower, complete, emptied = configure_small_follower(site, PURGING | {"snapCount": 1000})
+    tree = Tree()
+    start(servers)
+    follower.stop()
+    tree.outgrow_log(complete, 6)
+    with filled(follower.data_dir, free_mib=4):
+        follower.start()
+        await_missing_space(follower)
+
+        # With one complete disk, the election needs a report from every voter.
+        converge([complete, emptied])
+        complete.kill()
+        emptied.kill()
+        emptied.wipe()
+        complete.start()
+        emptied.start()
+        until("the others elect a leader", emptied.is_serving, 60)
+        tree.verify(emptied)
+        await_missing_space(follower)
 
 
 def test_follower_without_purging_deletes_only_the_archive(site):
