@@ -32,6 +32,9 @@ pub const STANDALONE_SOURCE: &str = "cannot follow a standalone server: it has n
 pub const STANDALONE_MEMBER: &str = "standalone on the disk of an ensemble's member: the other members do not get its writes, and \
                                      if it joins them again, the writes of one side can be lost. If the ensemble still exists, \
                                      stop this server, and check its server.N lines";
+/// The warning about `quorate.refuseGrowth` without a memory limit, with the remedy.
+pub const UNLIMITED_GROWTH: &str = "quorate.refuseGrowth has no effect, since the server has no memory limit; give it one, as \
+                                    with systemd's MemoryMax or `quorate setup set --memory`";
 /// Why a standby is not restored, with the remedies.
 pub const STANDBY_RESTORE: &str = "a standby has the data of the ensemble that it follows: restore that one. Or promote the \
                                    standbys first, with `quorate promote --force` if it is lost";
@@ -108,6 +111,12 @@ pub struct MemberDocument {
     /// The nodes whose ACL is lost, with the remedy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub acl_warning: Option<String>,
+    /// Why `quorate.refuseGrowth` has no effect, with the remedy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub growth_warning: Option<String>,
+    /// `None` without users for DIGEST-MD5, and from a server before 0.5.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub logins: Option<LoginsReport>,
     /// `None` unless the server enforces tenants.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<crate::tenant::FenceReport>,
@@ -115,6 +124,15 @@ pub struct MemberDocument {
     pub connections: u64,
     pub version: String,
     pub uptime_seconds: u64,
+}
+
+/// The SASL users of a server, as far as everybody may know them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct LoginsReport {
+    pub count: usize,
+    /// Equal on servers whose users have the same names.
+    pub names_hash: String,
 }
 
 /// The committed membership.

@@ -333,11 +333,14 @@ impl ServerInfo {
             None => {
                 // Older standbys report no membership, and are observers to their clients.
                 let roles = (self.role, answer.role);
+                // A server whose id is not in the membership can still observe.
+                let is_outsider = roles == (Some(Role::Observer), Some(Role::Observer));
                 matches!(
                     roles,
                     (Some(Role::Standalone), Some(Role::Standalone))
                         | (Some(Role::Standby), Some(Role::Observer))
                 ) && self.zxid >= answer.zxid
+                    || is_outsider && secure_port == Some(address.port)
             }
         }
     }

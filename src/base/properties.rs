@@ -78,7 +78,7 @@ fn is_blank(c: char) -> bool {
 }
 
 /// Returns whether the line ends with an odd number of backslashes, and so continues on the next one.
-fn ends_open(line: &str) -> bool {
+pub(crate) fn ends_open(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 

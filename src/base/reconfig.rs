@@ -6,7 +6,12 @@
 //!
 //! See also: when a reconfig may be proposed (`zab`), permissions (`replica`).
 
+use std::collections::BTreeSet;
+
 use super::{Address, EnsembleConfig, Member, ServerId, Zxid};
+
+/// The number of txns that a member may lack by default, and still be in sync.
+pub const IN_SYNC_LAG: u16 = 100;
 
 /// The strings of a reconfig request.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -46,6 +51,14 @@ impl EnsembleConfig {
         Ok(next)
     }
 
+    /// Returns how many more voters may fail if these servers are in sync; `None` if they are no quorum. With groups or
+    /// weights that depends on who fails, and the result is 0.
+    pub fn tolerated_failures(&self, in_sync: &BTreeSet<ServerId>) -> Option<usize> {
+        let usable = self.voters().filter(|voter| in_sync.contains(&voter.id)).count();
+        let spare = usable.saturating_sub(self.voters().count() / 2 + 1);
+        self.is_quorum(in_sync).then_some(if self.is_hierarchical() { 0 } else { spare })
+    }
+
     /// Applies an incremental change, which ZooKeeper allows only without groups and weights.
     fn changed_by_steps(&self, change: &ReconfigChange) -> Result<EnsembleConfig, ReconfigChangeError> {
         if self.is_hierarchical() {
@@ -74,6 +87,11 @@ impl EnsembleConfig {
         }
         Ok(next)
     }
+}
+
+/// Returns the candidate that should lead next: the one with the smallest lag, then the lowest id.
+pub fn choose_successor(lags: impl Iterator<Item = (ServerId, u64)>) -> Option<ServerId> {
+    lags.min_by_key(|(id, lag)| (*lag, *id)).map(|(id, _)| id)
 }
 
 fn entries(list: &Option<String>) -> impl Iterator<Item = &str> {

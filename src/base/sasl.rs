@@ -11,6 +11,11 @@ pub trait Mechanism: std::fmt::Debug + Send + Sync {
     fn check_credential(&self, _credential: &str) -> CredentialState {
         CredentialState::Wrong
     }
+
+    /// Returns the number of users, and a hash of their names; `None` if the mechanism has no list of them.
+    fn user_summary(&self) -> Option<(usize, String)> {
+        None
+    }
 }
 
 /// What a user's name and password are worth.

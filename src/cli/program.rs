@@ -9,8 +9,8 @@ use crate::arguments::command_line;
 #[cfg(feature = "operator")]
 use crate::commands::kubernetes;
 use crate::commands::{
-    bench, console, context, data_dirs, history, local, log, manual, promote, recipes, recover, sessions,
-    setup, shell, sidecar, snapshot, status, tenant, top, undo,
+    bench, console, context, data_dirs, history, local, log, manual, member, promote, recipes, recover,
+    sessions, setup, shell, sidecar, snapshot, status, tenant, top, undo,
 };
 use crate::connection;
 use crate::terminal::output;
@@ -55,12 +55,16 @@ Examples:
     Group(recipes::group::GroupArgs),
     /// Read, write and watch a value.
     Config(recipes::config::ConfigArgs),
+    /// Print a node's value and each later one, in a line each.
+    Watch(recipes::config::WatchArgs),
     /// Run commands on any ZooKeeper ensemble, interactively or from a script.
     Shell(shell::ShellArgs),
     /// Name ensembles and their connection options, and select one.
     Context(context::ContextArgs),
     /// Show the members of an ensemble and whether it is healthy.
     Status(status::StatusArgs),
+    /// List, add, promote and remove members, and transfer leadership.
+    Member(member::MemberArgs),
     /// Serve a page on this machine that shows an ensemble, its data and its past.
     Console(console::ConsoleArgs),
     /// Show which paths, clients and users cause the traffic.
@@ -153,12 +157,14 @@ pub fn main() -> ExitCode {
         Command::Queue(args) => return recipes::queue::run(&args),
         Command::Group(args) => return recipes::group::run(&args),
         Command::Config(args) => return recipes::config::run(&args),
+        Command::Watch(args) => return recipes::config::run_watch(&args),
         Command::Local(args) => local::run(&args),
         Command::Setup(args) => setup::run(&args),
         Command::Shell(args) => shell::run(&args),
         Command::Context(args) => context::run(&args),
         Command::Sidecar(args) => sidecar::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Member(args) => member::run(&args),
         Command::Console(args) => console::run(&args),
         Command::Top(args) => top::run(&args),
         Command::Sessions(args) => sessions::run(&args),

@@ -12,7 +12,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use crate::{cannot, escape};
-use quorate_security::authority::{CertificateAuthority, CertificateRequest};
+use quorate_base::settings::keys;
+use quorate_base::settings::tls_keys::{self, TlsKeys};
+use quorate_security::authority::CertificateAuthority;
 
 /// Validity of the certificates: longer than an ensemble on one machine is kept.
 const VALID: Duration = Duration::from_secs(3_650 * 86_400);
@@ -39,10 +41,9 @@ impl LocalCertificates {
             .map_err(io::Error::other)
             .map_err(cannot("create", "a certificate authority"))?;
         keys.write("ca.pem", &authority.certificate())?;
-        for (serial, name) in [(1, "member"), (2, "client")] {
-            let issued = authority.issue(&CertificateRequest { name, hosts: HOSTS, serial, until });
-            let issued = issued.map_err(io::Error::other).map_err(cannot("issue a certificate for", name))?;
-            keys.write(&format!("{name}.pem"), &(issued.key + &issued.certificate))?;
+        for name in ["member", "client"] {
+            let store = authority.issue_key_store(name, HOSTS, until).map_err(io::Error::other);
+            keys.write(&format!("{name}.pem"), &store.map_err(cannot("issue a certificate for", name))?)?;
         }
         Ok(keys)
     }
@@ -65,18 +66,19 @@ impl LocalCertificates {
     /// Returns the settings of a member: TLS between members, and connections with or without TLS on the client and
     /// admin ports.
     pub fn settings(&self) -> Vec<String> {
-        let switches = ["client.portUnification=true", "admin.portUnification=true"].map(str::to_owned);
-        self.stores("ssl").into_iter().chain(self.quorum_settings()).chain(switches).collect()
+        let switches =
+            [keys::CLIENT_PORT_UNIFICATION, keys::ADMIN_PORT_UNIFICATION].map(|key| format!("{key}=true"));
+        self.stores(tls_keys::CLIENTS).into_iter().chain(self.quorum_settings()).chain(switches).collect()
     }
 
     /// Returns the settings for TLS between members.
     pub fn quorum_settings(&self) -> Vec<String> {
-        self.stores("ssl.quorum").into_iter().chain(["sslQuorum=true".to_owned()]).collect()
+        self.stores(tls_keys::MEMBERS).into_iter().chain([format!("{}=true", keys::SSL_QUORUM)]).collect()
     }
 
-    fn stores(&self, prefix: &str) -> [String; 2] {
+    fn stores(&self, port: &TlsKeys) -> [String; 2] {
         let [key, trust] = ["member.pem", "ca.pem"].map(|name| escape(&self.file(name)));
-        [format!("{prefix}.keyStore.location={key}"), format!("{prefix}.trustStore.location={trust}")]
+        [format!("{}={key}", port.key_store), format!("{}={trust}", port.trust_store)]
     }
 
     /// Returns the flags with which Quorate's tools connect.

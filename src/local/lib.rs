@@ -93,7 +93,7 @@ pub async fn serves(port: u16) -> bool {
 
 /// Escapes a path for a properties file.
 pub fn escape(path: &Path) -> String {
-    path.to_string_lossy().replace('\\', "\\\\")
+    quorate_base::settings::escape(&path.to_string_lossy())
 }
 
 /// Returns a function that adds the failed action to an error.

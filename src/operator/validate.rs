@@ -315,7 +315,7 @@ fn catch_up(resource: &CoordinationEnsemble) -> Result<CatchUp, ValidationError>
     Ok(CatchUp {
         max_lag: u64::from(count(
             "spec.membership.catchUp.maxLagTransactions",
-            spec.max_lag_transactions.unwrap_or(100),
+            spec.max_lag_transactions.unwrap_or(crate::base::reconfig::IN_SYNC_LAG.into()),
             1_000_000,
         )?),
         settle: seconds("spec.membership.catchUp.settleSeconds", spec.settle_seconds.unwrap_or(5))?,

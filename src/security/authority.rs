@@ -92,6 +92,14 @@ impl CertificateAuthority {
         Ok(IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
     }
 
+    /// Issues a certificate with a random serial number, and returns its key and itself as one PEM text. From one file, a
+    /// running server never reads a new key with the old certificate.
+    pub fn issue_key_store(&self, name: &str, hosts: &[&str], until: SystemTime) -> Result<String, Error> {
+        let serial = u64::from_be_bytes(crate::random_bytes());
+        let issued = self.issue(&CertificateRequest { name, hosts, serial, until })?;
+        Ok(issued.key + &issued.certificate)
+    }
+
     /// Issues a revocation list with these serial numbers.
     pub fn revoke(&self, serials: &[u64], until: SystemTime) -> Result<String, Error> {
         let now = SystemTime::now();

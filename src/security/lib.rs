@@ -9,6 +9,7 @@
 //! See also: settings as text (`config`), permissions of identities (`tree::acl`), ports (`net`).
 
 pub mod authority;
+pub mod bundle;
 pub mod certificate;
 pub mod client_id;
 mod encrypted_key;

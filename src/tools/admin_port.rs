@@ -15,7 +15,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode};
-use quorate_base::{Address, Lineage};
+use quorate_base::{Address, Lineage, ServerId};
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -201,6 +201,12 @@ impl AdminPort {
         result_of(route, self.send_authorized(request).await?).await
     }
 
+    /// Asks a Quorate leader to transfer its leadership, and waits until it has.
+    pub async fn transfer(&self, to: ServerId) -> anyhow::Result<()> {
+        let order = serde_json::to_vec(&serde_json::json!({"to": to.0}))?;
+        self.call(Method::POST, "transfer", order).await.map(drop)
+    }
+
     /// Downloads a new snapshot, and passes each chunk to `take`. Returns its history, if the server names one.
     pub async fn snapshot(
         &self,
@@ -282,6 +288,10 @@ impl AdminPort {
                     .ok()
                     .and_then(|fields| KnownRefusal::parse(fields["error"].as_str()?));
                 ensure!(error != Some(KnownRefusal::OpenRoot), KnownRefusal::OpenRoot);
+                ensure!(
+                    !credential.0.starts_with("Bearer "),
+                    "the server refuses this token; --auth-file needs the one in its quorate.adminTokenFile"
+                );
                 let sasl = self.transport.user().map(|_| "; a SASL user does not count on the admin port");
                 ensure!(
                     !self.has_tenants().await,

@@ -22,6 +22,7 @@ pub mod discovery;
 pub mod environment;
 #[cfg(feature = "network")]
 pub mod inspection;
+pub mod membership;
 #[cfg(feature = "network")]
 pub mod peers;
 pub mod promote;

@@ -36,7 +36,11 @@ const REPLY_WAIT: Duration = Duration::from_secs(10);
 pub struct TenantList {
     /// By name, with the refusals of all members that have replied.
     pub tenants: BTreeMap<String, TenantReport>,
-    /// The members that have not, each with the reason.
+    /// The users in `quorate.tenantUsers` of those members.
+    pub users: BTreeSet<String>,
+    /// Those whom some member lacks, or knows with another password.
+    pub uneven_users: BTreeSet<String>,
+    /// The members that have not replied, each with the reason.
     pub silent: Vec<String>,
     /// As the members have reported it, before any change of this list.
     reported: Isolation,
@@ -49,6 +53,8 @@ struct MemberTenants {
     port: AdminPort,
     document: MemberDocument,
     tenants: Vec<TenantReport>,
+    /// The fingerprint of each user's login.
+    logins: BTreeMap<String, String>,
 }
 
 impl TenantList {
@@ -76,7 +82,14 @@ impl TenantList {
             let unasked = ids.filter(|id| replies.iter().all(|reply| reply.document.id != id.0));
             silent.extend(unasked.map(|id| format!("member {id}: --admin does not name it")));
         }
+
+        let users: BTreeSet<String> = replies.iter().flat_map(|reply| reply.logins.keys().cloned()).collect();
+        let is_uneven = |user: &&String| {
+            replies.iter().any(|reply| reply.logins.get(*user) != replies[0].logins.get(*user))
+        };
         Ok(TenantList {
+            uneven_users: users.iter().filter(is_uneven).cloned().collect(),
+            users,
             tenants: sum_refusals(replies),
             silent,
             reported: Isolation::from_reports(&overview),
@@ -123,7 +136,7 @@ async fn ask_tenants(port: &AdminPort, document: Value) -> anyhow::Result<Member
     ensure!(document.fence.is_some(), "tenants are off; set quorate.tenants=true, and restart the server");
     let report: TenantsReport = serde_json::from_value(port.call(Method::GET, "tenants", Vec::new()).await?)?;
     ensure!(document.serving, "the server has no leader");
-    Ok(MemberTenants { port: port.clone(), document, tenants: report.tenants })
+    Ok(MemberTenants { port: port.clone(), document, tenants: report.tenants, logins: report.logins })
 }
 
 /// Surveys the ensemble. Without client ports, it finds the members from the admin ports.

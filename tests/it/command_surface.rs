@@ -1,5 +1,7 @@
 //! What all commands have in common: the width of their help, `--json`, and their end on a closed pipe.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use crate::command_list::{commands, has_subcommands, output};
@@ -18,6 +20,21 @@ fn help_of_every_command_fits_100_columns() {
         );
     }
     assert_eq!(wide, Vec::<String>::new());
+}
+
+#[test]
+fn first_screen_is_short_and_help_all_lists_every_command() {
+    let listed = |arguments: &[&str]| {
+        let help = output(arguments);
+        let entries =
+            help.split("Options:").next().unwrap().lines().filter_map(|line| line.strip_prefix("  "));
+        BTreeSet::from_iter(
+            entries.filter_map(|entry| Some(format!("quorate {}", entry.split_once("  ")?.0))),
+        )
+    };
+    assert_eq!(listed(&["--help"]).len(), 25);
+    let all = commands().into_keys().filter(|name| name.split(' ').count() == 2);
+    assert_eq!(listed(&["help", "--all"]), BTreeSet::from_iter(all));
 }
 
 #[test]

@@ -45,6 +45,54 @@ fn three_containers_form_an_ensemble_and_report_their_modes() {
 }
 
 #[test]
+fn property_that_zookeeper_ignores_is_named_and_stops_a_start_on_its_data() {
+    let (dir, port) = (Dir::new(), free_port());
+    let plain =
+        [("ZOO_PORT_NUMBER", port.to_string()), ("ZOO_CFG_clientPortAddress", "127.0.0.1".to_owned())];
+    let with_flag = [&plain[..], &[("JVMFLAGS", "-Dzookeeper.reconfigEnabled=true".to_owned())]].concat();
+    let check = |variables: &[(&str, String)]| {
+        ProgramOutput::new(container(&dir, variables, "server --container --check").output().unwrap())
+    };
+    let warning = "-Dzookeeper.reconfigEnabled=true takes effect, although ZooKeeper ignores it";
+    assert!(check(&with_flag).expect_success().contains(warning));
+
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/zookeeper-3.9.5/standalone");
+    crate::data_dirs::copy_all(sample.as_ref(), &dir.path("data"));
+    assert!(
+        check(&with_flag)
+            .expect_failure(2)
+            .contains("ZooKeeper has ignored -Dzookeeper.reconfigEnabled=true")
+    );
+    check(&[&with_flag[..], &[("ZOO_RECONFIG_ENABLED", "no".to_owned())]].concat()).expect_success();
+
+    let mut server = spawn(&dir, &plain);
+    server.wait_until_serving();
+    assert!(server.stop().success());
+    assert!(check(&with_flag).expect_success().contains(warning));
+}
+
+#[test]
+fn failed_handshake_names_a_property_that_zookeeper_ignores() {
+    let (dir, peers) = (Dir::new(), [1, 2].map(Peer::new));
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
+    dir.write("jaas.conf", &format!("QuorumServer {{ {module} required user_a=b; }};\nQuorumLearner {{ {module} required username=a password=b; }};"));
+    let flags = format!(
+        "-Djava.security.auth.login.config={} -Dzookeeper.quorum.auth.enableSasl=true -Dzookeeper.quorum.auth.learnerRequireSasl=true",
+        dir.path("jaas.conf").display()
+    );
+    let servers = ("ZOO_SERVERS", peers.map(|peer| peer.to_string()).join(" "));
+    let start = |dir: &Dir, variables: &[(&str, String)]| {
+        let mut command = container(dir, variables, "zkServer.sh start-foreground --stop-with-stdin");
+        Server::run(command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()), &[""])
+    };
+
+    let other = Dir::new();
+    let _plain = start(&other, &[("ZOO_MY_ID", "1".to_owned()), servers.clone()]);
+    start(&dir, &[("ZOO_MY_ID", "2".to_owned()), servers, ("JVMFLAGS", flags)])
+        .wait_for("this server applies -Dzookeeper.quorum.auth.");
+}
+
+#[test]
 fn users_in_variables_are_the_only_clients() {
     let (dir, port) = (Dir::new(), free_port());
     dir.write("passwords", "one,t\"w\\o\r\n");

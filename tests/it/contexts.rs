@@ -171,6 +171,27 @@ fn credentials_in_variables_reach_another_ensemble_with_a_warning() {
 }
 
 #[test]
+fn missing_or_empty_file_of_contexts_leads_to_no_server() {
+    let desk = Desk::start();
+    desk.home.write("empty.json", "\n");
+    for file in ["missing.json", "empty.json"] {
+        let refused = desk.run(&format!("QUORATE_CONTEXTS_FILE={file} create /a"));
+        assert!(
+            refused.stderr.contains(&format!("QUORATE_CONTEXTS_FILE names {file}")),
+            "{}",
+            refused.stderr
+        );
+        assert_eq!(desk.succeed(&format!("QUORATE_CONTEXTS_FILE={file} get /name --server @two")), "two\n");
+    }
+    desk.succeed("QUORATE_CONTEXTS_FILE=missing.json context add two --server @two");
+}
+
+#[test]
+fn watch_prints_the_value_of_a_node() {
+    assert_eq!(Desk::start().run("watch /name --timeout 5s").stdout, "one\n");
+}
+
+#[test]
 fn closed_standard_error_causes_no_panic() {
     let desk = Desk::start();
     for line in ["shell help", "get /missing", "context use missing"] {

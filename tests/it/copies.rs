@@ -94,6 +94,8 @@ fn standalone_server_is_restored_from_any_backup_format() {
         let output = files.run(&format!("snapshot save {name} --admin {admin}")).expect_success();
         assert!(output.starts_with(&format!("{name} holds 5 nodes with ")), "{output}");
         assert!(files.run(&format!("snapshot check {name}")).expect_success().contains("valid, 5 nodes"));
+        let mode = std::os::unix::fs::MetadataExt::mode(&files.dir.path(name).metadata().unwrap());
+        assert_eq!(mode & 0o777, 0o600);
     }
 
     let save = format!("snapshot save copy --admin {admin}");

@@ -49,6 +49,10 @@ const TABLE: &[(&str, &str)] = &[
     ("quorate deleteall /imported; quorate ls /", "[app, copy, zookeeper]"),
     ("quorate setAcl /zookeeper/config world:anyone:r,sasl:alice:rw --auth-file <(echo super:$(<super))", ""),
     ("quorate reconfig -remove 4", "Committed new configuration…server.3=…"),
+    ("quorate member list", "…3 voters, tolerating 1 failure"),
+    ("quorate member add 1 127.0.0.1; quorate member promote 1", "…a member already…a voter already…"),
+    ("quorate member remove 3 --dry-run", "would remove server 3…2 voters, tolerating no failure…"),
+    ("quorate member transfer", "server … leads…"),
     // Recipes.
     ("quorate lock /lock -- quorate lock /lock --show", "…hold…"),
     ("quorate elect /mailer --name mail1 -- quorate elect /mailer --show", "…mail1…"),
@@ -62,6 +66,7 @@ const TABLE: &[(&str, &str)] = &[
     ("quorate create /old; quorate group delete /old; ! quorate stat /old", ""),
     ("quorate config set /level debug >&2; quorate config get /level", "debug"),
     ("head -1 <(quorate config watch /level)", "debug"),
+    ("head -1 <(quorate watch /level)", "debug"),
     // Inspection.
     ("quorate status", "…3 of 3 voters up…"),
     ("quorate top --once --json", "…\"silent\":[]…"),

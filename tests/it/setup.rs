@@ -138,10 +138,25 @@ fn bad_arguments_write_nothing() {
         ("setup add-member prod/admin zk2", "already member 2"),
         ("setup add-member prod/admin zk4", "not the folder of member 4"),
         ("setup add-member prod/admin zk5 --joined", "first add it"),
+        ("setup set prod/admin maxClientCnxn=9", "such as maxClientCnxns"),
+        ("setup set prod/admin tickTime=fast", "tickTime=fast"),
+        ("setup set prod/admin zookeeper.dataDir=/mnt", "without their data"),
+        ("setup set prod/admin server.4=zk4:1:2", "add-member"),
+        ("setup set prod/admin --unset snapCount", "is not set"),
+        ("setup set prod/admin --memory 2", "at least 64M"),
+        ("setup remove-app prod/admin shp", "no application shp"),
+        ("setup new-password prod/admin shp", "no application shp"),
+        ("setup remove-member prod/admin zk4", "not a member"),
+        ("setup rebuild prod prod/zk1", "is not empty"),
         ("local --secure --json --data prod", "already has a folder `admin`"),
     ] {
         work.assert_refused(line, reason);
     }
+
+    let settings = work.read("prod/admin/zoo.cfg");
+    work.write("prod/admin/zoo.cfg", &format!("{settings}tickTime=2s\n"));
+    work.assert_refused("setup renew prod/admin", "tickTime=2s");
+    work.write("prod/admin/zoo.cfg", &settings);
 
     work.write("prod/admin/members-ca.key", &work.read("prod/admin/ca.key"));
     work.assert_refused("setup renew prod/admin", "members-ca.key");
@@ -192,7 +207,8 @@ fn install_replaces_packaged_and_own_files_but_keeps_edits() {
     work.run(INSTALL);
     let after = work.files("m");
     for (path, text) in &before {
-        assert_eq!(after[path] != *text, path.extension().is_some_and(|it| it == "pem"), "{path:?}");
+        let is_renewed = path.extension().is_some_and(|it| it == "pem" || it == "json");
+        assert_eq!(after[path] != *text, is_renewed, "{path:?}");
         assert!(after.values().any(|kept| kept == text), "no copy of {path:?}");
     }
 
@@ -200,9 +216,127 @@ fn install_replaces_packaged_and_own_files_but_keeps_edits() {
     assert!(work.read("prod/zk4/zoo.cfg").contains("server.4=zk4:2888:3888:observer;;2281"));
     assert!(!work.read("prod/zk1/zoo.cfg").contains("zk4"));
     work.run("setup add-member prod/admin zk4 --joined");
-    assert!(work.run(INSTALL).contains("merge the changes"));
-    assert_eq!(work.read(CONFIG), edited);
-    assert!(work.read(&format!("{CONFIG}.new")).contains("server.4=zk4:2888:3888:participant;;2281"));
+    assert!(work.run(INSTALL).contains("kept your edits in m/etc/quorate/zoo.cfg: snapCount"));
+    assert_eq!(work.read(CONFIG), edited + "server.4=zk4:2888:3888:participant;;2281\n");
+}
+
+#[test]
+fn setting_reaches_new_members_and_recreated_folders() {
+    let work = Workspace::with_ensemble();
+    work.run(INSTALL);
+    work.write(CONFIG, &(work.read(CONFIG) + "jute.maxbuffer=1\n"));
+    work.run("setup set prod/admin jute.maxbuffer=4000000 --unset audit.enable --memory 2GiB");
+    fs::remove_dir_all(work.0.path("prod/zk1")).unwrap();
+    work.run("setup add-member prod/admin zk4");
+    assert!(work.read("prod/zk4/zoo.cfg").contains("\njute.maxbuffer=4000000\n"));
+
+    let output = work.run(INSTALL);
+    for part in
+        ["replace your jute.maxbuffer", "removes audit.enable", "daemon-reload && sudo systemctl restart"]
+    {
+        assert!(output.contains(part), "{output}");
+    }
+    assert!(work.read(CONFIG).contains("=4000000\n") && !work.read(CONFIG).contains("audit"));
+    assert_eq!(work.read(&format!("{UNIT}.d/quorate-memory.conf")), "[Service]\nMemoryMax=2G\n");
+
+    fs::set_permissions(work.0.path(CONFIG), fs::Permissions::from_mode(0o640)).unwrap();
+    work.run("setup set prod/admin maxClientCnxns=9");
+    assert!(work.run(INSTALL).contains("systemctl reload quorate"));
+    assert_eq!(mode(&work.0.path(CONFIG)), 0o640, "the file may have passwords");
+}
+
+#[test]
+fn edits_in_released_folders_are_taken_over_or_named() {
+    let work = Workspace::with_released_ensemble();
+    for id in 1..=3 {
+        let name = format!("prod/127.0.0.{id}/zoo.cfg");
+        work.write(
+            &name,
+            &format!("{}# For Solr.\njute.maxbuffer=9000000\nsnapCount={id}000\n", work.read(&name)),
+        );
+    }
+    let login = work.read("prod/admin/apps/shop/jaas.conf") + "KafkaServer {};\n";
+    work.write("prod/admin/apps/shop/jaas.conf", &login);
+
+    let output = work.run("setup add-member prod/admin 127.0.0.4");
+    assert!(output.contains("only prod/127.0.0.2/zoo.cfg has your snapCount"), "{output}");
+    assert!(output.contains("jaas.conf.old-1"), "{output}");
+    assert_eq!(work.read("prod/admin/apps/shop/jaas.conf.old-1"), login);
+    let new = work.read("prod/127.0.0.4/zoo.cfg");
+    assert!(new.contains("# For Solr.\njute.maxbuffer=9000000\n") && !new.contains("snapCount"), "{new}");
+
+    work.run("setup renew prod/admin");
+    assert!(work.read("prod/127.0.0.2/zoo.cfg").contains("snapCount=2000"));
+}
+
+#[test]
+fn directories_of_a_machine_neither_spread_nor_change() {
+    let work = Workspace::with_ensemble();
+    work.write("prod/zk1/zoo.cfg", &(work.read("prod/zk1/zoo.cfg") + "dataLogDir=/ssd\n"));
+    work.run("setup set prod/admin admin.serverPort=9090");
+    work.run(INSTALL);
+
+    work.run("setup rebuild new m/etc/quorate");
+    assert!(!work.read("new/zk2/zoo.cfg").contains("/ssd"));
+    assert!(work.read("new/admin/contexts.json").contains("https://:9090"));
+    assert!(work.run("setup install new/zk1 --root m").contains("kept dataLogDir"));
+    assert!(work.read(CONFIG).contains("dataLogDir=/ssd"));
+}
+
+#[test]
+fn login_is_removed_only_by_name_and_an_old_folder_does_not_bring_it_back() {
+    let work = Workspace::with_ensemble();
+    work.run(INSTALL);
+    copy_all(&work.0.path("prod"), &work.0.path("old"));
+    work.write("m/etc/quorate/apps/mine", "secret");
+    work.write("prod/admin/apps/shop/notes", "mine");
+
+    for _ in 0..2 {
+        work.run("setup remove-app prod/admin shop");
+    }
+    assert!(work.run(INSTALL).contains("mine is not in this folder"));
+    assert_eq!(
+        ["shop", "mine"].map(|app| work.0.path("m/etc/quorate/apps").join(app).exists()),
+        [false, true]
+    );
+    assert_eq!(Vec::from_iter(work.files("prod/admin/apps").into_values()), ["mine"]);
+
+    work.assert_refused(
+        "setup install old/zk1 --root m",
+        "(counter 1) lacks changes of the installed one (counter 3)",
+    );
+    for _ in 0..3 {
+        work.run("setup renew old/admin");
+    }
+    work.assert_refused("setup install old/zk1 --root m", "(counter 4) lacks changes");
+    copy_all(&work.0.path("prod/zk2"), &work.0.path("old/zk2"));
+    work.assert_refused("setup renew old/admin", "old/zk2 is newer than old/admin");
+    work.run("setup install old/zk1 --root m --force");
+
+    work.run("setup add-app prod/admin shop");
+    work.run(&format!("{INSTALL} --force"));
+    assert_ne!(work.read("m/etc/quorate/apps/shop"), work.read("old/zk1/apps/shop"));
+}
+
+#[test]
+fn files_of_other_editors_are_read_and_auth_follows_the_token() {
+    let work = Workspace::with_ensemble();
+    work.run(INSTALL);
+    for name in ["prod/admin/ensemble.json", "prod/admin/zoo.cfg", "prod/zk1/zoo.cfg", CONFIG] {
+        let text =
+            format!("\u{feff}{}", work.read(name).replace('\n', "\r\n").replace("\nserver.", "\n server."));
+        fs::write(work.0.path(name), Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes))).unwrap();
+    }
+    work.write("prod/admin/token", "\u{feff}mine\r\n");
+    for backup in ["shop~", "shop.bak"] {
+        work.write(&format!("prod/zk1/apps/{backup}"), "old");
+    }
+
+    work.run("setup remove-member prod/admin zk3");
+    assert!(!work.run(INSTALL).contains("warning"));
+    assert_eq!([work.read("prod/admin/auth"), work.read("m/etc/quorate/token")], ["Bearer mine\n", "mine"]);
+    assert!(!work.read(CONFIG).contains("zk3"));
+    assert_eq!(work.files("m/etc/quorate/apps").len(), 1);
 }
 
 #[test]

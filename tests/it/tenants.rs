@@ -218,12 +218,11 @@ fn every_command_names_the_holes() {
     check(&site, "…holds all data", 3);
     drop(standby);
 
-    // All commands share their lines, so one kind of hole is enough for the later rows.
     site.servers[0].kill();
-    check(&site, "member 1 at … is not known to enforce: connection refused", 7);
+    site.check(&[("until quorate status | grep 'tenants: 1, isolated'; do sleep 0.1; done", "…")]);
 
     let dir = &site.files.dirs[0];
     let config = std::fs::read_to_string(dir.path("zoo.cfg")).unwrap().replace(SETTING, "");
     site.servers[0] = Server::start(dir, &config, &[]);
-    check(&site, "member 1 at … does not enforce: it lacks quorate.tenants=true", 3);
+    check(&site, "member 1 at … does not enforce: it lacks quorate.tenants=true", 7);
 }

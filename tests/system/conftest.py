@@ -21,6 +21,8 @@ def pytest_addoption(parser):
 def pytest_configure():
     # A run that is stopped still removes its cgroups.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    # A run in the background ignores SIGINT, which the programs of a case must not inherit.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_sessionfinish(session):

@@ -11,6 +11,8 @@ use super::tls_keys::CLIENT_SWITCH;
 
 /// Bitnami's switch for the metrics port.
 pub const METRICS_SWITCH: &str = "ZOO_ENABLE_PROMETHEUS_METRICS";
+/// The value of `metricsProvider.className` that opens the metrics port.
+pub const PROMETHEUS_PROVIDER: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
 
 /// Defines a constant for each row, and the list of them.
 macro_rules! table {

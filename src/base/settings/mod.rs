@@ -12,9 +12,11 @@ mod java_parsing;
 mod key;
 pub mod keys;
 pub mod tls_keys;
+mod zoo_cfg;
 
 pub use java_parsing::JavaParser;
 pub use key::{Key, Reload, Variable};
+pub use zoo_cfg::{ZooCfg, canonical_key, escape};
 
 /// The treatment of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

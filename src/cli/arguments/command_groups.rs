@@ -11,8 +11,8 @@ const GROUPS: [(&str, &[&str]); 5] = [
     (
         "Inspect and manage",
         &[
-            "context", "shell", "status", "top", "sessions", "history", "console", "tenant", "bench",
-            "kubectl",
+            "context", "shell", "status", "member", "top", "sessions", "history", "console", "tenant",
+            "bench", "kubectl",
         ],
     ),
     (
@@ -21,6 +21,20 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ),
     ("Install", &["crds", "completions", "man"]),
 ];
+
+/// The commands that most users need. Only `help --all` lists the others.
+const COMMON: [&str; 25] = [
+    "server", "local", "setup", "sidecar", "operator", "lock", "elect", "context", "shell", "status",
+    "member", "top", "history", "console", "tenant", "backup", "restore", "undo", "recover", "create",
+    "delete", "get", "ls", "set", "watch",
+];
+
+/// The commands that the help lists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Listing {
+    Common,
+    All,
+}
 
 /// The aliases that `command_line` expands, with their descriptions.
 const ALIASES: [(&str, &str); 2] = [
@@ -37,21 +51,29 @@ pub fn with_aliases(program: Command) -> Command {
 }
 
 /// Returns the program with this list in its help.
-pub fn with_groups(program: Command) -> Command {
+pub fn with_groups(program: Command, listing: Listing) -> Command {
     let describe = |name: &str| match ALIASES.iter().find(|(alias, _)| *alias == name) {
         Some((_, about)) => Some((*about).to_owned()),
         None => Some(program.find_subcommand(name)?.get_about()?.to_string()),
     };
-    let shortcuts = Vec::from_iter(shortcuts::listed().map(|form| form.name));
+    let shortcuts = Vec::from_iter(shortcuts::listed().map(|form| form.name).chain(["watch"]));
 
     let mut list = String::new();
     for (heading, names) in GROUPS.into_iter().chain([("Read and change nodes", &shortcuts[..])]) {
+        let names =
+            Vec::from_iter(names.iter().filter(|name| listing == Listing::All || COMMON.contains(name)));
+        if names.is_empty() {
+            continue;
+        }
         let width = names.iter().map(|name| name.len()).fold("completions".len(), usize::max);
         list += &format!("{heading}:\n");
         list.extend(names.iter().filter_map(|name| Some(format!("  {name:width$}  {}\n", describe(name)?))));
         list.push('\n');
     }
 
+    if listing == Listing::Common {
+        list += "`quorate help --all` lists all commands.\n";
+    }
     list += "A command's --json and its connection options, such as --server, may also stand before it.\n\n";
     help_layout::fit(program).help_template(format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{list}Options:\n{{options}}"
@@ -65,7 +87,7 @@ mod tests {
     #[test]
     fn help_lists_every_command_once() {
         let program = crate::program();
-        let help = with_groups(program.clone()).render_help().to_string();
+        let help = with_groups(program.clone(), Listing::All).render_help().to_string();
         for name in program.get_subcommands().map(Command::get_name).chain(["backup", "restore"]) {
             assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name}: {help}");
         }

@@ -16,7 +16,7 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Args as _, Command};
 
-use super::command_groups;
+use super::command_groups::{self, Listing};
 use crate::commands::shell::shortcuts;
 use crate::commands::{recipes, shell};
 use crate::connect_string::ConnectStringError;
@@ -37,8 +37,13 @@ pub fn run_by_name(words: &[OsString]) -> Option<ExitCode> {
 }
 
 /// Parses the arguments. Exits after help or a usage error.
-pub(crate) fn parse(args: Vec<OsString>) -> anyhow::Result<ArgMatches> {
-    let program = command_groups::with_groups(crate::program());
+pub(crate) fn parse(mut args: Vec<OsString>) -> anyhow::Result<ArgMatches> {
+    let mut listing = Listing::Common;
+    if matches!(&args[..], [_, help, all] if (help == "help" || help == "--help") && all == "--all") {
+        listing = Listing::All;
+        args.pop();
+    }
+    let program = command_groups::with_groups(crate::program(), listing);
     let args = own_form(args, &program);
 
     // A bad connect string has the exit code 1 in these commands, as in zkCli.

@@ -23,9 +23,11 @@ use tokio::time::{Instant, sleep_until};
 
 use self::processes::{MemberExit, MemberProcesses};
 use self::secure::SecureEnsemble;
+use crate::commands::setup::add_basic_settings;
 use crate::stop_signals::StopSignals;
 use crate::terminal::output::say;
 use quorate_base::ServerId;
+use quorate_base::settings::{ZooCfg, keys};
 use quorate_local::free_port::FreePort;
 use quorate_local::temp_dir::TempDir;
 use quorate_local::{LocalCertificates, LocalEnsemble, MemberPorts, escape, serves, write_member};
@@ -251,19 +253,28 @@ fn ensemble_of(members: &[Member]) -> LocalEnsemble {
     LocalEnsemble::on_ports(members.iter().map(|member| ports(member.ports)).collect())
 }
 
-fn zoo_cfg(member: &Member, members: &[Member], data: &Path, keys: Option<&LocalCertificates>) -> String {
-    let Ports { admin, metrics, .. } = member.ports;
-    let mut text = format!(
-        "# Written by quorate local at each start.\n\
-         tickTime=2000\ninitLimit=10\nsyncLimit=5\ndataDir={}\nstandaloneEnabled=false\nmaxClientCnxns=0\n\
-         autopurge.purgeInterval=1\n4lw.commands.whitelist=*\n\
-         admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.rateLimiterIntervalInMS=0\n\
-         metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n\
-         metricsProvider.httpHost=127.0.0.1\nmetricsProvider.httpPort={metrics}\n",
-        escape(data)
-    );
+/// Returns the settings that a member has with and without `--secure`, except for the metrics port.
+fn local_settings(member: &Member, data: &Path) -> ZooCfg {
+    let mut file = ZooCfg::default();
+    file.comment("Written by quorate local at each start.")
+        .add(keys::DATA_DIR, escape(data))
+        .add(keys::MAX_CLIENT_CNXNS, 0)
+        .add(keys::ADMIN_SERVER_ADDRESS, "127.0.0.1")
+        .add(keys::ADMIN_SERVER_PORT, member.ports.admin)
+        .add(keys::ADMIN_RATE_LIMITER_INTERVAL_IN_MS, 0)
+        .add(keys::METRICS_HTTP_HOST, "127.0.0.1");
+    file
+}
+
+fn zoo_cfg(member: &Member, members: &[Member], data: &Path, tls: Option<&LocalCertificates>) -> String {
+    let mut file = local_settings(member, data);
+    add_basic_settings(&mut file)
+        .add(keys::FOUR_LETTER_WORDS, "*")
+        .add(keys::METRICS_CLASS_NAME, keys::PROMETHEUS_PROVIDER)
+        .add(keys::METRICS_HTTP_PORT, member.ports.metrics);
+    let mut text = file.to_string();
     text += &ensemble_of(members).settings();
-    for setting in keys.into_iter().flat_map(LocalCertificates::settings) {
+    for setting in tls.into_iter().flat_map(LocalCertificates::settings) {
         text += &format!("{setting}\n");
     }
     text

@@ -11,6 +11,7 @@ pub mod local;
 pub mod log;
 pub mod log_repair;
 pub mod manual;
+pub(crate) mod member;
 pub mod promote;
 pub(crate) mod recipes;
 pub mod recover;

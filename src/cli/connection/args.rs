@@ -3,12 +3,18 @@
 use anyhow::ensure;
 use clap::builder::NonEmptyStringValueParser;
 use clap::error::ErrorKind;
+use quorate_api::server_info::WAIT;
 use quorate_tools::admin_address::Admin;
+use quorate_tools::discovery::query::resolve;
+use quorate_tools::discovery::survey::survey;
+use quorate_tools::status::overview::Row;
+use tokio::time::Instant;
 
 use super::contexts::{Context, ContextFile, NO_CONTEXT, is_among};
 use super::options::{HEADING, parse_variable};
 use super::{ConnectionOptions, Endpoint};
 use crate::connect_string::ConnectString;
+use crate::runtime::block_on;
 
 /// The ports that a command uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -79,8 +85,8 @@ impl ConnectionArgs {
             (Some(_), Ok(None)) => {}
             (Some(flag), Ok(Some(servers))) if is_among(flag, &servers) => {}
             // `QUORATE_ADMIN` is of another ensemble, whose past `undo` must not write into this one.
-            (Some(flag), _) => {
-                self.warn_of_exported_credentials(flag, &options);
+            (Some(flag), exported) => {
+                self.warn_of_exported_credentials(flag, exported.ok().flatten(), &options);
                 return Ok(options);
             }
         }
@@ -91,7 +97,12 @@ impl ConnectionArgs {
     }
 
     /// Warns if `options` have credentials from variables, which were probably not meant for `servers`.
-    fn warn_of_exported_credentials(&self, servers: &ConnectString, options: &ConnectionOptions) {
+    fn warn_of_exported_credentials(
+        &self,
+        servers: &ConnectString,
+        exported: Option<ConnectString>,
+        options: &ConnectionOptions,
+    ) {
         let flags = &self.flags;
         let variables = [
             ("QUORATE_AUTH_FILE", options.auth_file != flags.auth_file),
@@ -100,7 +111,7 @@ impl ConnectionArgs {
         ];
         let used =
             Vec::from_iter(variables.into_iter().filter_map(|(name, is_used)| is_used.then_some(name)));
-        if !used.is_empty() {
+        if !used.is_empty() && !exported.is_some_and(|exported| is_in_ensemble(servers, &exported, options)) {
             eprintln!(
                 "warning: {servers} is not in QUORATE_SERVER, but gets the credentials of {}",
                 used.join(" and ")
@@ -141,13 +152,33 @@ impl ConnectionArgs {
     }
 }
 
+/// Returns whether the ensemble at `known` lists all of `servers` as its members.
+fn is_in_ensemble(servers: &ConnectString, known: &ConnectString, options: &ConnectionOptions) -> bool {
+    let has_all = async || {
+        let rows = survey(&known.addresses, &Admin::default(), &options.read_tls().ok()?).await.rows;
+        for address in &servers.addresses {
+            let sockets = resolve(address, Instant::now() + WAIT).await.ok()?;
+            let is_there = |row: &&Row| row.answer.sockets.iter().any(|socket| sockets.contains(socket));
+            rows.iter().find(is_there)?.id?;
+        }
+        Some(())
+    };
+    // The caller may run in a runtime already.
+    std::thread::scope(|scope| matches!(scope.spawn(|| block_on(has_all())).join(), Ok(Ok(Some(())))))
+}
+
 /// Opens the current context, unless the options name another ensemble.
 fn open_current(options: ConnectionOptions, ports: PortUse) -> anyhow::Result<Endpoint> {
     let names_ensemble = options.server.is_some()
         || ports == PortUse::AdminOnly && matches!(options.admin, Some(Admin::At(_)));
     let (name, context) = match current_context() {
         Ok(Some(current)) => current,
-        Ok(None) => return open_without_context(&options),
+        Ok(None) => {
+            if !names_ensemble && parse_variable::<String>("QUORATE_CONTEXT")?.is_none() {
+                ContextFile::check_named()?;
+            }
+            return open_without_context(&options);
+        }
         // A damaged file must not stop a command that names its ensemble.
         Err(error) if names_ensemble => {
             eprintln!("quorate: continuing without a context: {error:#}");

@@ -71,6 +71,12 @@ impl Endpoint {
         ContextFile::read()?.find(name)?.open(name, ConnectionOptions::default())
     }
 
+    /// Returns whether no context and no option has said where the ensemble is, or how to reach it.
+    pub fn is_default(&self) -> bool {
+        let has_options = self.context.is_some() || self.admin.is_some() || self.transport.has_tls();
+        !has_options && self.servers == Endpoint::default().servers
+    }
+
     /// Returns the members, for queries that never prompt for a credential.
     pub fn members(&self) -> Members {
         Members {

@@ -14,6 +14,7 @@ use super::restarts::stranded;
 use super::server_list::Servers;
 use super::view::EnsembleView;
 use super::{memory_limit, volume_migration};
+use crate::base::reconfig::choose_successor;
 use crate::base::{EnsembleConfig, MemberRole, ServerId};
 use crate::crd::{ConditionReason, OperationKind, OperationStatus, OperationStep, VolumeType};
 use crate::desired_state::{Pool, voters_of};
@@ -258,7 +259,7 @@ fn leave(view: &EnsembleView<'_>, leader: &MemberReport, change: &MembershipDiff
     // A reconfig is committed only with a quorum of the new config, too.
     let mut rest: EnsembleConfig = view.members.clone();
     rest.members.retain(|id, _| !gone(id));
-    if rest.voters().next().is_none() || !rest.is_quorum(&staying) {
+    if rest.tolerated_failures(&staying).is_none() {
         if !change.candidates.is_empty() {
             // Members that stay have given up their votes for a while, as for other volumes, and get them back first.
             return promote(view, change);
@@ -381,5 +382,5 @@ fn reconfigure(
 pub fn successor(view: &EnsembleView<'_>, among: &BTreeSet<ServerId>) -> Option<ServerId> {
     let leader = view.leader.map(|leader| leader.id);
     let fit = among.iter().copied().filter(|id| Some(*id) != leader && view.is_healthy(*id));
-    fit.min_by_key(|id| (view.lag(*id), *id))
+    choose_successor(fit.filter_map(|id| Some((id, view.lag(id)?))))
 }

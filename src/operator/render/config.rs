@@ -9,7 +9,6 @@
 //! See also: the meaning of a setting (`docs/reference/configuration.md`).
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use k8s_openapi::api::core::v1::{ConfigMap, PodTemplateSpec};
 use serde::Serialize;
@@ -18,7 +17,7 @@ use serde_json::{Value, json};
 use super::bootstrap;
 use super::names::{self, STABLE_TEMPLATE};
 use crate::base::EnsembleConfig;
-use crate::base::settings::{Key, Reload, keys, tls_keys};
+use crate::base::settings::{Key, Reload, ZooCfg, keys, tls_keys};
 use crate::crd::{
     AuthSpec, BootstrapSpec, ClientAuth, ClientSasl, ClientTls, LogFormat, LogLevel, VolumeType,
 };
@@ -105,10 +104,7 @@ pub fn settings_text(desired: &DesiredState) -> String {
         (keys::STANDALONE_ENABLED, "false".to_owned()),
         (keys::ADMIN_ENABLE_SERVER, "true".to_owned()),
         (keys::ADMIN_SERVER_PORT, ports.admin.to_string()),
-        (
-            keys::METRICS_CLASS_NAME,
-            "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider".to_owned(),
-        ),
+        (keys::METRICS_CLASS_NAME, keys::PROMETHEUS_PROVIDER.to_owned()),
         (keys::METRICS_HTTP_PORT, ports.metrics.to_string()),
         (keys::ENSEMBLE_ID_FILE, format!("{IDENTITY_PATH}/ensembleId")),
         (keys::BOOTSTRAP_TOKEN_FILE, format!("{IDENTITY_PATH}/bootstrapToken")),
@@ -143,11 +139,11 @@ pub fn settings_text(desired: &DesiredState) -> String {
     lines.extend(auth_lines(desired));
     let additional = spec.additional.iter().map(|(key, value)| (key.as_str(), value));
 
-    let mut text = String::new();
+    let mut file = ZooCfg::default();
     for (key, value) in lines.iter().map(|(key, value)| (key.name, value)).chain(additional) {
-        writeln!(text, "{key}={value}").expect("writing to a String never fails");
+        file.add(key, value);
     }
-    text
+    file.to_string()
 }
 
 /// Returns a line with the value in the spec, or else with the server's default.
@@ -309,24 +305,21 @@ fn with_members(
     start: &[(&Key, String)],
     link: Option<PeerTlsMode>,
 ) -> String {
-    let mut text = format!("{settings}{MEMBERS_LINE}\n");
+    let mut rest = ZooCfg::default();
     for (key, value) in start {
-        writeln!(text, "{key}={value}").expect("writing to a String never fails");
+        rest.add(key, value);
     }
 
     // The file of an older template may be for pods without certificates, which cannot use any TLS mode.
     if let Some(link) = link.filter(|_| settings.contains(TLS_PATH)) {
         let (connects, accepts_both) = link.ssl_flags();
-        writeln!(text, "{}={connects}\n{}={accepts_both}", keys::SSL_QUORUM, keys::PORT_UNIFICATION)
-            .expect("writing to a String never fails");
+        rest.add(keys::SSL_QUORUM, connects).add(keys::PORT_UNIFICATION, accepts_both);
     }
 
-    for line in members.lines() {
-        writeln!(text, "{line}").expect("writing to a String never fails");
-    }
+    rest.add_members(members);
     if is_assigned(members.version) {
         // Copied disks have the addresses of their original. This config replaces them by its higher version.
-        writeln!(text, "version={:x}", members.version.0).expect("writing to a String never fails");
+        rest.add(keys::VERSION, format!("{:x}", members.version.0));
     }
-    text
+    format!("{settings}{MEMBERS_LINE}\n{rest}")
 }

@@ -7,7 +7,6 @@
 //! See also: when ensembles are reconciled (`controller`).
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -192,7 +191,7 @@ async fn evaluate(
     };
 
     // Planning is pure, so it gets its random values from here, whether it needs a new identity or not.
-    let generated = generate_secrets().map_err(cannot("read random bytes"))?;
+    let generated = generate_secrets();
     let observed = observe(reader, &resource, &desired, memo.memory.clone(), generated).await;
     let mut observed = observed.map_err(cannot("read the objects of the ensemble"))?;
     observed.refusals.extend(memo.refusals.values().cloned());
@@ -372,8 +371,6 @@ pub(super) fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
 }
 
-fn generate_secrets() -> std::io::Result<GeneratedSecrets> {
-    let mut random = [0; 80];
-    std::fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
-    Ok(GeneratedSecrets::new(&random, Timestamp::now().as_second()))
+fn generate_secrets() -> GeneratedSecrets {
+    GeneratedSecrets::new(&crate::security::random_bytes::<80>(), Timestamp::now().as_second())
 }

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::admission::grant_advice;
 use super::observe::MemberAccess;
 use super::plan::{TenancyPlan, TenantAction, TenantPlan};
-use super::secrets::{SecretWrite, TRUST_STORE, TRUST_STORE_PASSWORD};
+use super::secrets::SecretWrite;
 use super::state::{FINALIZER, TenancyState};
 use super::status::{Readiness, ReadyReason, status};
 use crate::api::refusal::KnownRefusal;
@@ -30,6 +30,7 @@ use crate::event;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::admin_client;
 use crate::runtime::controller::ReconcileContext;
+use crate::security::bundle::{TRUST_STORE, TRUST_STORE_PASSWORD};
 use crate::security::trust_store;
 
 /// Annotation of a member's pod: when its kubelet was last prompted to update the mounted logins.

@@ -8,7 +8,6 @@
 //! See also: the result (`state`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read as _;
 
 use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
@@ -86,10 +85,8 @@ pub async fn observe(
         secrets: BTreeMap::new(),
         endpoints: None,
         members: Err("tenants are off".to_owned()),
-        seed: [0; 32],
+        seed: crate::security::random_bytes(),
     };
-    let random = std::fs::File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut state.seed));
-    random.map_err(ReconcileError::new)?;
 
     // An operator that watches both namespaces may serve these tenants, so only those without a status get one, and
     // those that are moving from an ensemble of this operator.

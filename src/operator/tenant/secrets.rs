@@ -19,13 +19,11 @@ use super::state::{ClientEndpoints, TenancyState};
 use crate::crd::{CoordinationTenant, Retention};
 use crate::object::CustomMetadata;
 use crate::render::{ENSEMBLE, SERVICE_LABEL};
+use crate::security::bundle::{ClientBundle, TRUST_STORE};
 use crate::security::hex;
 
 /// Annotation: name and purpose of a Secret. Unlike an owner's uid, it survives the restore of a namespace.
 const PURPOSE: &str = "quorate.dev/purpose";
-pub const TRUST_STORE: &str = "truststore.p12";
-/// Java reads no certificate without a password. It protects nothing, since certificates are public.
-pub const TRUST_STORE_PASSWORD: &str = "changeit";
 /// Keys that exist only while the ensemble has TLS for clients.
 const TLS_KEYS: [&str; 4] = ["secureConnectString", "ca.crt", "truststore.password", TRUST_STORE];
 /// Suffixes of the Secrets that an ensemble has, or may get later.
@@ -168,22 +166,7 @@ pub fn ca_write(state: &TenancyState, tenant: &CoordinationTenant) -> Option<Sec
 pub fn client_texts(tenant: &CoordinationTenant, endpoints: &ClientEndpoints, password: &str) -> Texts {
     let (user, path) = (tenant.user(), tenant.path());
     let ClientEndpoints { plain, secure, trusted } = endpoints;
-    let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
-    let jaas =
-        format!("Client {{\n  {module} required\n  username=\"{user}\"\n  password=\"{password}\";\n}};\n");
-    let mut texts = vec![
-        ("connectString", format!("{}{path}", if plain.is_empty() { secure } else { plain })),
-        ("username", user),
-        ("password", password.to_owned()),
-        ("jaas.conf", jaas),
-    ];
-    if !secure.is_empty() {
-        texts.extend([
-            ("secureConnectString", format!("{secure}{path}")),
-            ("ca.crt", trusted.clone()),
-            ("truststore.password", TRUST_STORE_PASSWORD.to_owned()),
-        ]);
-    }
+    let texts = ClientBundle { user: &user, password, path: &path, plain, secure, trusted }.texts();
     texts.into_iter().map(|(key, text)| (key.to_owned(), text)).collect()
 }
 

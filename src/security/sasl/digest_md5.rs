@@ -210,6 +210,13 @@ impl Mechanism for DigestMd5 {
         Box::new(Server { scope: self.scope, users: Arc::clone(&self.users), nonce: None })
     }
 
+    fn user_summary(&self) -> Option<(usize, String)> {
+        let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
+        let names =
+            BTreeSet::from_iter(users.ordinary.iter().chain(users.tenants.iter()).map(|(name, _)| name));
+        Some((names.len(), hex(&fingerprint(&Vec::from_iter(names).join("\n"), "")[..8])))
+    }
+
     fn check_credential(&self, credential: &str) -> CredentialState {
         let Some((user, password)) = credential.split_once(':') else { return CredentialState::Wrong };
         let users = self.users.read().unwrap_or_else(PoisonError::into_inner);

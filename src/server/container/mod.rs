@@ -10,6 +10,7 @@
 
 mod authentication;
 mod harmless;
+mod ignored_properties;
 mod java_env;
 pub mod jvm_flags;
 mod layout;
@@ -25,6 +26,7 @@ use std::path::{Path, PathBuf};
 
 use crate::config::{ConfigError, RawConfig, Setting, is_known};
 use crate::exit::{Failure, in_written_file};
+pub(crate) use ignored_properties::IgnoredProperties;
 use jvm_flags::JavaFlags;
 use quorate_base::settings::keys;
 use quorate_base::text::without_bom;

@@ -101,7 +101,9 @@ pub async fn connect_with(
         Ok(stream)
     };
     let secured = timeout(deadline.saturating_sub(started.elapsed()), secured).await;
-    secured.unwrap_or_else(|_| Err(format!("no TLS handshake within {}", human_duration(deadline))))
+    let secured =
+        secured.unwrap_or_else(|_| Err(format!("no TLS handshake within {}", human_duration(deadline))));
+    secured.map_err(|error| tls.explain(&error))
 }
 
 /// Returns the first established connection, or `None` if every address has failed. Errors are added to `failures`,

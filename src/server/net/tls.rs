@@ -49,6 +49,8 @@ pub struct TransportSecurity {
     pub reloads: bool,
     /// SASL between servers; `None` if it is not configured.
     pub sasl: Option<Arc<QuorumAuth>>,
+    /// A likely cause of failed handshakes, for their errors.
+    pub hint: Option<Arc<str>>,
 }
 
 impl TransportSecurity {
@@ -62,6 +64,7 @@ impl TransportSecurity {
             first_byte,
             reloads: false,
             sasl: None,
+            hint: None,
         }
     }
 }
@@ -210,12 +213,18 @@ impl PortTls {
         Ok(Box::new(tls.connect(stream, &hosts).await?))
     }
 
+    /// Returns the error of a handshake with its likely cause, if one is known.
+    pub fn explain(&self, error: &dyn std::fmt::Display) -> String {
+        self.security().hint.map_or_else(|| error.to_string(), |hint| format!("{error}; {hint}"))
+    }
+
     /// Logs why a connection was not accepted, unless other rejections were logged shortly before.
     pub fn log_rejection(&self, port: &str, address: SocketAddr, reason: &dyn std::fmt::Display) {
         if reason.to_string() == NO_BYTE {
             return debug!(from = %address, "{NO_BYTE} on the {port} port");
         }
         if let Some(suppressed) = self.record_rejection() {
+            let reason = self.explain(reason);
             warn!(from = %address, %reason, suppressed, "connection rejected on the {port} port");
         }
     }

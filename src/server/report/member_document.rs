@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use quorate_api::reason::ReasonCode;
 use quorate_api::report::{
-    ConfigReport, DiskReport, LineageReport, MemberDocument, MemoryReport, PeerReport, PortCertificate,
-    ReachReport, RefusedServer, RefusingLeader, SourceReport, StandbyMembership, SyncedServer,
+    ConfigReport, DiskReport, LineageReport, LoginsReport, MemberDocument, MemoryReport, PeerReport,
+    PortCertificate, ReachReport, RefusedServer, RefusingLeader, SourceReport, StandbyMembership,
+    SyncedServer, UNLIMITED_GROWTH,
 };
 
 use super::exposure::{machine_capacity_bytes, quorum_port_warning, root_warning};
@@ -96,6 +97,8 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
             tree_limit_bytes: replica.memory.tree_limit_bytes,
             growth_refused: replica.memory.is_growth_refused,
         },
+        growth_warning: replica.memory.lacks_limit.then(|| UNLIMITED_GROWTH.to_owned()),
+        logins: logins_report(&clients.server),
         source: source_report(report),
         near_limits: report.near_limits.iter().map(crate::monitors::limit_monitor::describe).collect(),
         standby: zab.standby.as_ref().map(|standby| StandbyMembership {
@@ -120,6 +123,11 @@ fn role_name(status: ServerState) -> &'static str {
         ServerState::Observing(..) => "Observer",
         ServerState::Looking | ServerState::Discovering | ServerState::Joining(_) => "Looking",
     }
+}
+
+fn logins_report(server: &ServerHandle) -> Option<LoginsReport> {
+    let (count, names_hash) = server.service.settings.sasl.as_ref()?.mechanism.user_summary()?;
+    Some(LoginsReport { count, names_hash })
 }
 
 fn fence_report(report: &StatusReport, server: &ServerHandle) -> FenceReport {

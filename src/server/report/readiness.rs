@@ -53,7 +53,7 @@ impl StatusReport {
         if let missing_mb @ 1.. = clients.server.stats.disk_missing.value().div_ceil(1 << 20) {
             let reason = format!(
                 "disk full: the leader's snapshot needs {missing_mb} MiB more. Enlarge this server's volume, or move other \
-                 files off it; the server then joins by itself. If you delete nodes instead, restart it"
+                 files off it; the server then joins by itself"
             );
             return Some((ReasonCode::DiskFull, reason));
         }
@@ -103,7 +103,11 @@ impl StatusReport {
                 reason,
                 "The others cannot reach the address at which this server listens: restart it with quorumListenOnAllIPs=true",
             ),
-            None => absence_advice::correct(reason, &self.cut_off_voters),
+            // The last probe may be older than the connection to a voter.
+            None => {
+                let cut_off = self.cut_off_voters.iter().copied().filter(|id| self.is_unreachable(*id));
+                absence_advice::correct(reason, &Vec::from_iter(cut_off))
+            }
         }
     }
 

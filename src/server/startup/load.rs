@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::ServerArgs;
 use crate::clock;
 use crate::config::{AdminSettings, Config, ConfigError, HostInputs, RawConfig, ServerMode, check};
-use crate::container::{Container, Survey, jvm_flags};
+use crate::container::{Container, IgnoredProperties, Survey, jvm_flags};
 use crate::exit::{Failure, if_exists, in_file};
 use crate::net::admin::commands::Commands;
 use crate::net::admin::commands::authorization::CommandLimits;
@@ -25,6 +25,7 @@ use crate::startup::credentials::{Authenticator, Credentials};
 use crate::startup::membership::layout_of;
 use crate::startup::super_user::SuperUser;
 use crate::startup::{memory_limit, stateful_set};
+use quorate_api::report::UNLIMITED_GROWTH;
 use quorate_base::settings::keys;
 use quorate_base::{LogThrottle, Millis, ServerId, Zxid, properties};
 use quorate_datadir::past::LocalHistory;
@@ -119,6 +120,9 @@ pub fn load_for_start(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
     let survey = Survey::of_process(&loaded.raw);
     let warnings = if loaded.container.is_some() { survey.check()? } else { survey.check_named()? };
     loaded.warnings.extend(warnings);
+    if let Some(container) = &loaded.container {
+        IgnoredProperties::find(container, &loaded.raw).check(&loaded.config)?;
+    }
     Ok(loaded)
 }
 
@@ -190,6 +194,9 @@ fn load_beside(
 
     config.memory_limit_bytes = memory_limit::of_process();
     config.memory_high_bytes = memory_limit::high_of_process();
+    if config.refuses_growth && config.memory_limit_bytes.is_none() {
+        notes.push(UNLIMITED_GROWTH.to_owned());
+    }
 
     // Absolute, since the server may have to create their parent directories.
     config.data_dir = absolute(&config.data_dir);
@@ -200,13 +207,15 @@ fn load_beside(
     let token_file = config.admin.as_ref().and_then(|admin| admin.token_file.as_deref());
     let load_token = |path: &Path| AdminToken::load(path).map(Arc::new).map_err(in_file(path));
     let admin_token = token_file.map(load_token).transpose()?;
-    let credentials = Credentials::load(&config, raw)?;
+    let mut credentials = Credentials::load(&config, raw)?;
     warnings.extend(credentials.sasl_warning(&config));
     notes.extend(config.security.host_names_note(raw));
 
     if let Some(container) = &container {
         notes.push(container.summary.clone());
-        warnings.extend(container.warnings.iter().cloned());
+        let ignored = IgnoredProperties::find(container, raw);
+        warnings.extend(container.warnings.iter().cloned().chain(ignored.warnings()));
+        credentials.members.hint = ignored.handshake_hint().map(Arc::from);
     }
 
     let raw = raw.clone();

@@ -11,6 +11,7 @@
 use std::fs::{self, File};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -51,15 +52,29 @@ impl LocalFile {
     }
 }
 
+const SET_GROUP_ID: u32 = 0o2000;
+
 /// A temporary file beside the final one. It is removed when this handle is dropped.
 pub struct TempFile(pub(super) PathBuf);
 
 impl TempFile {
+    /// Creates the empty file, which no other user can read. Writers keep its mode.
     pub(super) fn of(file: &Path) -> anyhow::Result<TempFile> {
         let name = file.file_name().with_context(|| format!("{} is not a file name", file.display()))?;
         // The id of the process would not do: it is 1 in every container. The suffix determines the compression.
         let random = RandomState::new().hash_one(());
-        Ok(TempFile(file.with_file_name(format!("{TEMP_PREFIX}{random:016x}.{}", name.to_string_lossy()))))
+        let path = file.with_file_name(format!("{TEMP_PREFIX}{random:016x}.{}", name.to_string_lossy()));
+
+        // A directory that passes its group on is shared on purpose, as a volume is by the pods with its `fsGroup`.
+        let is_shared =
+            fs::metadata(path.with_file_name(".")).is_ok_and(|dir| dir.mode() & SET_GROUP_ID != 0);
+        let created = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(if is_shared { 0o640 } else { 0o600 })
+            .open(&path);
+        created.with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(TempFile(path))
     }
 
     /// Removes the temporary files that killed processes have left in a directory. The next backup retries what fails.

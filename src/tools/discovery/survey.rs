@@ -21,6 +21,16 @@ use quorate_client::transport::Transport;
 
 /// Queries these servers, and every other member of their ensemble.
 pub async fn survey(named: &[Address], admin: &Admin, transport: &Transport) -> EnsembleOverview {
+    survey_members(named, None, admin, transport).await
+}
+
+/// Like [`survey`]. A `known` membership replaces the one that the servers report, which ZooKeeper often does not.
+pub async fn survey_members(
+    named: &[Address],
+    known: Option<&EnsembleConfig>,
+    admin: &Admin,
+    transport: &Transport,
+) -> EnsembleOverview {
     // These queries have no secrets, so they try TLS and then plain text, whatever the scheme.
     let (admin_port, admin_addresses) = match admin {
         Admin::OnHosts(port, _) => (*port, Vec::new()),
@@ -52,7 +62,8 @@ pub async fn survey(named: &[Address], admin: &Admin, transport: &Transport) -> 
     let reports: Vec<ServerInfo> = reports.into_iter().flatten().collect();
 
     let infos: Vec<&ServerInfo> = named.iter().map(|answer| &answer.info).chain(&reports).collect();
-    let (ensemble, source) = choose_ensemble(&infos);
+    let (reported, source) = choose_ensemble(&infos);
+    let ensemble = known.cloned().or(reported);
     let rows = async {
         let Some(ensemble) = &ensemble else { return named.into_iter().map(Row::of_other).collect() };
         rows_of(ensemble, named, admin_port, transport).await
@@ -374,7 +385,13 @@ impl ClientAddress {
         };
         // A wildcard address: use the member's host.
         let host = if is_wildcard(&client.host) { host } else { client.host.clone() };
-        ClientAddress { address: Address { host, port: client.port }, address_is: AddressSource::Known }
+
+        // An address that several members have, such as a loopback one, leads to at most one of them.
+        let has_same =
+            |other: &&Member| other.client.iter().chain(&other.secure_client).any(|at| at == client);
+        let is_shared = !is_wildcard(&client.host) && ensemble.members.values().filter(has_same).count() > 1;
+        let address_is = if is_shared { AddressSource::Assumed } else { AddressSource::Known };
+        ClientAddress { address: Address { host, port: client.port }, address_is }
     }
 }
 
@@ -394,6 +411,10 @@ mod tests {
     fn clients_reach_a_member_on_its_host_unless_the_membership_names_another() {
         let text = "server.1=a:1:2;2182\nserver.2=b:1:2;[::]:2183\nserver.3=c:1:2;front:2184\nserver.4=d:1:2\nversion=0";
         assert_eq!(places(text), ["a:2182 Known", "b:2183 Known", "front:2184 Known", "d:2181 Assumed"]);
+        assert_eq!(
+            places("server.1=a:1:2;127.0.0.1:7\nserver.2=b:1:2;127.0.0.1:7"),
+            ["127.0.0.1:7 Assumed"; 2]
+        );
         assert_eq!(places("server.1=a:1:2\nserver.2=a:3:4"), ["a:0 Assumed", "a:0 Assumed"]);
         assert_eq!(places("server.1=a:1:2;7;2181\nserver.2=b:1:2;7;8"), ["a:2181 Known", "b:8 Known"]);
         assert_eq!(places("server.1=a:1:2;2181;8\nserver.2=b:1:2;;8"), ["a:2181 Known", "b:2181 Assumed"]);

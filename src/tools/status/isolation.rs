@@ -1,7 +1,7 @@
 //! Whether the fences of tenants hold on every server that has the data.
 //!
 //! Invariants:
-//! * a member is a hole unless its own report shows that it enforces;
+//! * a member is a hole unless its own report shows that it enforces, or it is known to be stopped;
 //! * isolation is claimed only without holes, and without a tenant in the mode `report`;
 //! * a warning does not end that claim: a firewall, which no server sees, may close the quorum port.
 
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::overview::{EnsembleOverview, Row};
 use super::table::{address, size};
-use quorate_api::server_info::Role;
+use quorate_api::server_info::{Role, UnavailableReason};
 
 /// The state of all fences of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +118,8 @@ fn exposures(overview: &EnsembleOverview) -> Vec<String> {
 
 /// Returns the servers that may not enforce, and those that hold all data outside the membership.
 fn holes(overview: &EnsembleOverview) -> Vec<String> {
-    let members = overview.members().chain(&overview.source).filter_map(|row| {
+    let running = overview.members().chain(&overview.source).filter(|row| !is_stopped(overview, row));
+    let members = running.filter_map(|row| {
         let name = row.id.map_or("server".to_owned(), |id| format!("member {id}"));
         let reach = if row.leads() { "; as the leader, it decides on the writes of all members" } else { "" };
         Some(format!("{name} at {} {}{reach}", address(row), flaw(row)?))
@@ -131,6 +132,13 @@ fn holes(overview: &EnsembleOverview) -> Vec<String> {
     let unlisted = (overview.ensemble.is_none() && !is_alone)
         .then(|| "the membership is unknown, so there may be servers that do not enforce".to_owned());
     members.chain(outsiders).chain(unlisted).collect()
+}
+
+/// Returns whether nothing listens at a member's client port, and the leader has no connection to it.
+fn is_stopped(overview: &EnsembleOverview, row: &Row) -> bool {
+    let leader = overview.leader().and_then(|leader| leader.answer.info.report.as_ref());
+    let is_away = leader.zip(row.id).is_some_and(|(leader, id)| leader.synced.iter().all(|it| it.id != id.0));
+    is_away && row.answer.fault == Some(UnavailableReason::Refused) && row.answer.info.report.is_none()
 }
 
 /// Returns why a server is a hole; `None` if it is not.

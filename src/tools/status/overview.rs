@@ -61,6 +61,11 @@ impl Row {
         self.serves() && self.answer.info.role == Some(Role::Leader)
     }
 
+    /// Returns the id of the server that replies, if that is not the member at this address.
+    pub fn other_id(&self) -> Option<ServerId> {
+        self.answer.info.id.filter(|id| self.id.is_some_and(|own| own != *id) && !self.is_standby())
+    }
+
     /// Returns whether the server may be serving: it is, or this machine cannot reach it.
     pub(crate) fn may_serve(&self) -> bool {
         match &self.answer.fault {
@@ -87,10 +92,27 @@ impl EnsembleOverview {
     /// Returns whether there is a serving quorum. A server that lost its quorum continues to serve for some seconds, so
     /// enough other voters must possibly be alive, too.
     pub fn has_quorum(&self) -> bool {
-        let alive: BTreeSet<ServerId> =
-            self.rows.iter().filter(|row| row.may_serve()).filter_map(|row| row.id).collect();
+        // At an assumed port, another server says nothing about the member.
+        let may_vote = |row: &&Row| {
+            row.may_serve() && (row.address_is == AddressSource::Assumed || self.misfit(row).is_none())
+        };
+        let alive: BTreeSet<ServerId> = self.rows.iter().filter(may_vote).filter_map(|row| row.id).collect();
         self.members().any(Row::serves)
             && self.ensemble.as_ref().is_none_or(|ensemble| ensemble.is_quorum(&alive))
+    }
+
+    /// Returns why the server that replies is not the member that the membership lists at its address.
+    pub fn misfit(&self, row: &Row) -> Option<String> {
+        let (info, id) = (&row.answer.info, row.id?);
+        if let Some(other) = row.other_id() {
+            return Some(format!("replies as server {other}"));
+        }
+
+        // A standby without its report looks like an observer. ZooKeeper tells its id only with its membership.
+        let is_identified = info.is_quorate() || info.ensemble.is_some();
+        let observes =
+            info.role == Some(Role::Observer) && is_identified && !self.rows.iter().any(Row::is_standby);
+        (observes && self.ensemble.as_ref()?.is_voter(id)).then(|| "replies as an observer".to_owned())
     }
 
     /// Returns the members; every server if the membership is unknown.
@@ -132,7 +154,7 @@ impl EnsembleOverview {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
     use quorate_api::server_info::ServerInfo;
     use quorate_base::Zxid;

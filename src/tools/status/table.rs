@@ -109,6 +109,9 @@ pub fn size(bytes: u64) -> String {
 
 /// Returns the problem of a server; `None` if there is none.
 fn error(survey: &EnsembleOverview, row: &Row) -> Option<String> {
+    if let Some(misfit) = survey.misfit(row) {
+        return Some(misfit);
+    }
     let (info, fault) = (&row.answer.info, row.answer.fault.as_ref()?);
     if let Some(by) = info.report.as_ref().and_then(|report| report.refused_by.as_ref()) {
         return Some(format!(
@@ -173,7 +176,7 @@ pub fn summary(survey: &EnsembleOverview) -> Option<String> {
     };
 
     let votes = |row: &&Row| row.id.and_then(|id| ensemble.role(id)) == Some(MemberRole::Participant);
-    let voters = || survey.rows.iter().filter(votes);
+    let voters = || survey.rows.iter().filter(votes).filter(|row| survey.misfit(row).is_none());
     let (serving, running) = (
         voters().filter(|row| row.serves()).count(),
         voters().filter(|row| row.answer.has_replied()).count(),
@@ -231,6 +234,8 @@ pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
             .chain(acl_warning(info).cloned())
             .chain(kept)
             .chain(memory)
+            .chain(growth_warning(info).cloned())
+            .chain(login_warning(survey, row))
             .chain(near_limits)
             .chain(unknown_keys)
             .chain(differences)
@@ -258,6 +263,22 @@ fn dns_warning(info: &ServerInfo) -> Option<String> {
     Some(format!("cannot resolve the name of {} ({message}); check DNS", peers.join(", ")))
 }
 
+/// Returns a warning if another member has other users than this one.
+fn login_warning(survey: &EnsembleOverview, row: &Row) -> Option<String> {
+    let logins = |row: &Row| row.id.and(row.answer.info.report.as_ref()?.logins.clone());
+    let own = logins(row)?;
+    survey.rows.iter().filter_map(logins).any(|other| other != own).then(|| {
+        format!(
+            "has other logins than another member ({} in all), so some connections fail; give all members the same",
+            own.count
+        )
+    })
+}
+
+fn growth_warning(info: &ServerInfo) -> Option<&String> {
+    info.report.as_ref()?.growth_warning.as_ref()
+}
+
 fn acl_warning(info: &ServerInfo) -> Option<&String> {
     info.report.as_ref()?.acl_warning.as_ref()
 }
@@ -267,7 +288,7 @@ fn has_left_ensemble(info: &ServerInfo) -> bool {
 }
 
 /// Returns a line for each set of disabled four-letter words, with the servers whose disk space is unknown because of
-/// them.
+/// them, and one if the membership is unknown for lack of an admin port.
 pub fn notes(survey: &EnsembleOverview) -> Vec<String> {
     let mut missing: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for row in &survey.rows {
@@ -282,7 +303,15 @@ pub fn notes(survey: &EnsembleOverview) -> Vec<String> {
             addresses.join(", ")
         )
     };
-    missing.into_iter().map(note).collect()
+
+    let lacks_report = |row: &Row| {
+        let info = &row.answer.info;
+        info.is_quorate() && info.report.is_none() && info.role != Some(Role::Standalone)
+    };
+    let admin_port = (survey.ensemble.is_none() && survey.rows.iter().any(lacks_report)).then(|| {
+        "no admin port has reported the membership: open that port, 8080 by default, or name it with --admin".to_owned()
+    });
+    missing.into_iter().map(note).chain(admin_port).collect()
 }
 
 /// Returns the survey as one JSON object.
@@ -299,6 +328,8 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "reason": info.reason().map(correct),
             "aclWarning": acl_warning(info),
             "dnsWarning": dns_warning(info),
+            "growthWarning": growth_warning(info),
+            "loginWarning": login_warning(survey, row),
             "listenWarning": info.listen_warning(),
             "history": info.lineage(),
             "role": info.role.map(Role::name),

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use quorate_base::{DiskCondition, ServerId, absence_advice};
 
-use super::overview::{EnsembleOverview, Row};
+use super::overview::{AddressSource, EnsembleOverview, Row};
 use quorate_api::dns::DnsFailureCode;
 use quorate_api::server_info::{Role, UnavailableReason};
 
@@ -34,6 +34,8 @@ const REPLACE_TREE: &str =
 const UNITE_STANDBYS: &str = "to promote all members, run `quorate promote`, with --force if the followed ensemble is lost. To \
                               follow it with all, give those that are no standbys quorate.follow and an empty dataDir, and keep \
                               the old one";
+const CORRECT_ID: &str = "the member with that id does not run. Take its id out with `quorate member remove`, and add the \
+                          server that runs under its own id";
 const REJOIN: &str = "stop that server, and give it the server.N lines and an empty dataDir. Keep the old one: only it has \
                       what its clients have written";
 
@@ -67,6 +69,9 @@ impl EnsembleOverview {
         let left: Vec<&Row> = self.members().filter(is_left).filter(|row| row.id.is_some()).collect();
         let is_split = !left.is_empty() && self.members().any(Row::is_standby);
 
+        let is_mistaken = |row: &&Row| row.other_id().is_some() && row.address_is == AddressSource::Known;
+        let mistaken: Vec<&Row> = self.rows.iter().filter(is_mistaken).collect();
+
         let problems = [
             (!old.is_empty()).then(|| {
                 problem(format!("two leaders: the old ensemble is led by {}", old.join(", ")), STOP_OLD)
@@ -79,6 +84,12 @@ impl EnsembleOverview {
                 problem(format!("some members are standbys, but not {}", addresses(&left)), UNITE_STANDBYS)
             }),
             self.different_lineages().map(|text| problem(text, COMPARE_LINEAGES)),
+            (!mistaken.is_empty()).then(|| {
+                problem(
+                    format!("a member's address has a server with another id: {}", addresses(&mistaken)),
+                    CORRECT_ID,
+                )
+            }),
             (!wrong.is_empty()).then(|| problem(format!("wrong tree: {}", addresses(&wrong)), REPLACE_TREE)),
             (!doubtful.is_empty() && self.has_quorum())
                 .then(|| problem(format!("digest mismatch: {}", addresses(&doubtful)), CONFIRM_DIGEST)),
@@ -122,8 +133,8 @@ impl EnsembleOverview {
         }
 
         // With too few voters, no remedy of a single server can help.
-        let running =
-            self.members().filter(|row| row.answer.has_replied()).filter_map(|row| row.id).collect();
+        let running = self.members().filter(|row| row.answer.has_replied() && self.misfit(row).is_none());
+        let running = running.filter_map(|row| row.id).collect();
         if let Some(ensemble) = self.ensemble.as_ref().filter(|ensemble| !ensemble.is_quorum(&running)) {
             let missing = ensemble.voters().filter(|voter| !running.contains(&voter.id));
             let missing: Vec<String> = missing.map(|voter| format!("server {}", voter.id)).collect();
@@ -295,6 +306,23 @@ mod tests {
 
         report(&mut survey, 1);
         assert_eq!(problems(&survey), ["some members are standbys, but not b:2181"]);
+    }
+
+    #[test]
+    fn voter_whose_address_has_another_server_is_not_counted() {
+        let mut survey = survey([Ok(1), Ok(1), Ok(1)]);
+        let summary = |survey: &EnsembleOverview| crate::status::table::summary(survey).unwrap();
+
+        // Without its membership, ZooKeeper does not tell who it is.
+        survey.rows[0].answer.info.role = Some(Role::Observer);
+        assert_eq!(summary(&survey), "quorum: 3 of 3 voters up, 3 leads");
+        survey.rows[0].answer.info.version = Some("quorate 0.5.0".to_owned());
+        assert_eq!(summary(&survey), "quorum: 2 of 3 voters up, 3 leads");
+        assert!(survey.is_healthy());
+
+        survey.rows[1].answer.info.id = Some(ServerId(6));
+        assert_eq!(summary(&survey), "no quorum: 1 of 3 voters running");
+        assert_eq!(problems(&survey), ["a member's address has a server with another id: b:2181"]);
     }
 
     #[test]

@@ -87,6 +87,47 @@ async fn ctrl_c_and_sigint_each_reach_the_command_once() {
 }
 
 #[tokio::test]
+async fn ctrl_c_spares_a_job_in_the_background_of_a_script() {
+    if lacks_tools(TOOLS) {
+        return;
+    }
+    let (_ensemble, servers) = start(1);
+    let script = r#"trap : INT; quorate lock /a -- bash -c "$JOB" & wait $!; wait $!; echo status=$?"#;
+    let mut terminal = Terminal::open(&servers, script, "sleep 1; echo ready; sleep 3; exit 7");
+    terminal.text_after("ready").await;
+    terminal.press("\x03").await;
+    assert_eq!(terminal.text_after("status=").await, "7");
+}
+
+#[tokio::test]
+async fn closed_terminal_sends_the_command_one_sighup() {
+    if lacks_tools(TOOLS) {
+        return;
+    }
+    let ((_ensemble, servers), dir) = (start(1), crate::testkit::process::Dir::new());
+    let file = dir.path("count");
+    // The handler runs at once, so two signals that follow each other closely both count.
+    let job = format!(
+        r#"PERL_SIGNALS=unsafe exec perl -le '$SIG{{HUP}} = sub {{ ++$n }}; sleep 1; print "ready"; sleep 1 until $n;
+        select undef, undef, undef, 0.1 for 1..10; open F, ">", @ARGV; print F $n' {}"#,
+        file.display()
+    );
+    let mut terminal = Terminal::open(&servers, "job; :", &job);
+    terminal.text_after("ready").await;
+    terminal.0.child.kill().await.unwrap();
+
+    let count = async {
+        loop {
+            match std::fs::read_to_string(&file) {
+                Ok(text) if !text.is_empty() => return text,
+                Ok(_) | Err(_) => tokio::time::sleep(std::time::Duration::from_millis(100)).await,
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(std::time::Duration::from_secs(60), count).await.unwrap(), "1\n");
+}
+
+#[tokio::test]
 async fn command_that_handles_sigquit_survives_the_quit_key() {
     if lacks_tools(TOOLS) {
         return;

@@ -22,11 +22,12 @@ pytestmark = pytest.mark.ci
 NOT_APPLICABLE = {
     "(migration|go-back): |follow: .*(new1|myid|zkServer)": "moving from and to ZooKeeper",
     "containers: ": "containers",
-    "security: |membership: .*addauth|install: .*(useradd|install -[dDm])": "a configuration by hand",
+    "security: |membership: .*super.txt|install: .*(useradd|install -[dDm])": "a configuration by hand",
     "install: .*(release|SHA256SUMS|enable --now)": "packages",
     "bench: quorate bench (compare|storm)": "servers outside of production",
     "backup: .*keeper1": "servers without snapshots",
     "restore: .*(recover|copy.gz|>epoch)": "copied directories, which `test_copies.py` restores",
+    "three-machines: .*rebuild": "a lost folder, which `test_setup.py` replaces",
     "restore: .*--auth-file|disks: quorate (recover|log)": "a standalone server",
 }
 
@@ -60,9 +61,14 @@ def three_machines(prod, guide):
     guide.run_as_shown("quorate status")
     desk.run_until(guide.command("get /shop/hello"), "world")
 
-    guide.run("prod/admin billing")
+    guide.run("add-app prod/admin billing")
+    desk.run("quorate setup add-app prod/admin mail")
+    prod.install_folders(prod.members[:2])
+    desk.run_until("quorate status", "zk3:2281: has other logins than another member (2 in all)")
+    desk.run("quorate tenant list", "the members differ in the login of billing")
+    prod.install_folders(prod.members[2:])
     guide.run("sasl:billing")
-    prod.install_folders()
+    change_logins_and_settings(prod, guide)
     for host in prod.members:
         desk.run_until(as_application("billing", f"ls / --server {host}:2281/billing"))
     desk.run(as_application("billing", "get /shop/hello --server zk1:2281"), "Insufficient perm", status=1)
@@ -78,28 +84,49 @@ def three_machines(prod, guide):
     until("every port has a new certificate", lambda: not serials() & old)
 
     added = prod.network.add_host("zk4")
-    guide.run("prod/admin zk4")
-    guide.run("observer;;2281'")
+    guide.run("add-member prod/admin zk4")
+    guide.run("add 4 zk4", "server.4=zk4:2888:3888:observer;;0.0.0.0:2281")
     prod.set_up(added)
-    desk.run_until("quorate status | grep 'zk4.*observer.*serves'")
-    guide.run("participant;;2281'")
+    guide.run("promote 4", "4 voters, tolerating 1 failure")
     guide.run("--joined")
     guide.run("install prod/admin")
     prod.members.append(added)
     prod.install_folders()
 
 
+def change_logins_and_settings(prod, guide):
+    desk = prod.desk
+    desk.run("cp -a prod/admin old-admin")
+    guide.run("--memory 2G")
+    guide.run("prod/admin mail")
+    guide.run("new-password prod/admin billing")
+    guide.run("prod/admin super")
+    prod.install_folders()
+
+    for host in prod.members:
+        host.run("systemctl reload quorate")
+        desk.run_until(f"{CURL} https://{host}:8080/commands/configuration", '"max_client_cnxns": 200')
+        for folder in "old-admin", "old-admin/apps/billing", "old-admin/apps/mail":
+            login = f"QUORATE_CONTEXTS_FILE={folder}/contexts.json quorate ls / --server {host}:2281"
+            desk.run_until(f"! {login}", "wrong user or password")
+    desk.run("quorate tenant list --auth-file old-admin/auth", "refuses this token", status=1)
+    desk.run("quorate tenant list && rm -r old-admin", "billing")
+
+
 def membership(prod, guide):
     leader = prod.leader()
     successor = next(host for host in prod.members if host is not leader)
-    guide.run("/v1/transfer", own={"zk1": leader.name, ": 2": f": {successor.name[-1]}"})
-    until(f"{successor} leads", lambda: prod.leader() is successor)
+    guide.run("member list", "leader", "4 voters, tolerating 1 failure")
+    guide.run("transfer 2", f"server {successor.name[-1]} leads", own={"2": successor.name[-1]})
+    assert prod.leader() is successor
 
-    guide.run("-remove 4")
+    # The removal of a leader begins with a transfer.
+    prod.desk.run("quorate member transfer 4")
+    machines = Guide("three-machines", prod.desk)
+    assert "elect" not in machines.run("remove 4", "3 voters, tolerating 1 failure")
     systemctl("stop", prod.members.pop())
-    with edited_json(prod.desk.path("prod/admin/ensemble.json")) as ensemble:
-        ensemble["members"].pop()
-    prod.desk.run("quorate setup renew prod/admin && quorate setup install prod/admin")
+    machines.run("remove-member prod/admin zk4")
+    machines.run("install prod/admin")
     prod.install_folders()
 
 
@@ -276,8 +303,8 @@ def follow(prod, guide):
         for index, member in enumerate(ensemble["members"]):
             member.update(id=100 + index, host=standbys[index].address)
     guide.run("renew standby/admin")
+    guide.run("zk3:2281")
     for host in standbys:
-        append(desk, f"standby/{host.address}/zoo.cfg", pages.settings(guide.page, "follow.clients"))
         prod.set_up(host)
 
     guide.run("install standby/admin")

@@ -4,6 +4,7 @@ import pytest
 
 from system.kit.clock import LIMIT_SECONDS
 from system.kit.programs import QUORATE, TESTS
+from system.manual.production import Guide, Production, systemctl
 from system.manual.reader import SUDO
 
 pytestmark = pytest.mark.ci
@@ -81,3 +82,40 @@ def test_session_of_a_removed_login_can_be_closed_by_its_user(network):
     holder.wait(LIMIT_SECONDS)
     host.run("quorate sessions close --user sasl:shop --yes", "closed 1 of 1")
     host.run("quorate ls /shop/job", "[]")
+
+
+def test_ensemble_goes_on_after_the_loss_of_the_administrators_folder(network):
+    prod = Production(network, has_application=False)
+    desk, guide = prod.desk, Guide("three-machines", prod.desk)
+    prod.members[1].run("quorate status", "3 of 3 voters up", "refuseGrowth has no effect")
+    prod.members[0].run(f"cp -a /etc/quorate {desk.directory}/zk1-etc")
+    desk.run("rm -r prod")
+
+    guide.run("prod zk1-etc")
+    guide.run("install prod/admin")
+    read = "QUORATE_CONTEXTS_FILE=prod/admin/apps/shop/contexts.json quorate get /hello"
+    desk.run(read, "world")
+    prod.install_folders()
+
+    # Each member connects anew, and needs only the new authorities.
+    desk.run("openssl x509 -in prod/admin/ca.crt -out new.crt")
+    for host in prod.members:
+        desk.run_until(f"{read} --server {host}:2281/shop --tls-ca new.crt", "world")
+    for host in prod.members:
+        systemctl("restart", host)
+        prod.wait_for_members()
+    desk.run("quorate tenant list", "tenants: 1, isolated")
+
+
+def test_server_with_a_mistyped_id_is_neither_promoted_nor_counted(network):
+    prod = Production(network, has_application=False)
+    desk, added = prod.desk, network.add_host("zk4")
+    desk.run("quorate setup add-member prod/admin zk44 && quorate setup add-member prod/admin zk4", "add 5 zk4")
+    desk.run("quorate member add 4 zk4")
+    prod.set_up(added)
+    desk.run("quorate member promote 4 --timeout 30s", "has the id 5", status=1)
+
+    desk.run("quorate shell reconfig -add 'server.4=zk4:2888:3888:participant;;2281'")
+    desk.run_until("! quorate status", "3 of 4 voters up", "replies as server 5")
+    systemctl("stop", prod.members[0])
+    desk.run_until("! quorate status", "no quorum")

@@ -9,9 +9,6 @@
 //!
 //! See also: the headers that restrict the page itself (`http`).
 
-use std::fs::File;
-use std::io::{self, Read as _};
-
 use hyper::header::{HOST, ORIGIN};
 use hyper::{Method, Request};
 
@@ -21,10 +18,8 @@ use quorate_security::is_same_secret;
 pub struct Token(String);
 
 impl Token {
-    pub fn generate() -> io::Result<Token> {
-        let mut random = [0; 16];
-        File::open("/dev/urandom")?.read_exact(&mut random)?;
-        Ok(Token(format!("{:032x}", u128::from_be_bytes(random))))
+    pub fn generate() -> Token {
+        Token(quorate_security::hex(&quorate_security::random_bytes::<16>()))
     }
 
     /// Returns the address of the page.

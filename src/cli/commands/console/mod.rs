@@ -76,7 +76,7 @@ pub fn run(args: &ConsoleArgs) -> anyhow::Result<ExitCode> {
 
     block_on(LocalSet::new().run_until(async {
         let mut signals = StopSignals::listen().context("cannot listen for signals")?;
-        let token = Token::generate().context("cannot generate a token")?;
+        let token = Token::generate();
         let port = args.port.unwrap_or(0);
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
         let listener = listener.with_context(|| format!("cannot listen on 127.0.0.1:{port}"))?;

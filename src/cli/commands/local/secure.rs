@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorate_api::tenant::{TenantChange, TenantSpec};
+use quorate_base::settings::keys;
 use quorate_client::words;
 use quorate_local::{escape, write_member};
 use quorate_tools::tenants::TenantList;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{LOOK_EVERY, Member, Ports, ensemble_of};
+use super::{LOOK_EVERY, Member, Ports, ensemble_of, local_settings};
 use crate::commands::setup::{
-    CONTEXTS, Credentials, production_settings, read_context, security_settings, shell_word,
+    CONTEXTS, Credentials, add_production_settings, add_security_settings, read_context, shell_word,
 };
 use crate::connection::Endpoint;
 use crate::terminal::output::say;
@@ -115,17 +116,13 @@ impl SecureEnsemble {
 
 /// Returns a member's settings. `reconfig` stays off, since the next start may have other ports.
 fn zoo_cfg(member: &Member, members: &[Member], folder: &Path) -> String {
-    let (Ports { admin, metrics, .. }, folder) = (member.ports, escape(folder));
-    let mut text = format!(
-        "# Written by quorate local at each start.\ndataDir={}\nmaxClientCnxns=0\n\
-         admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.rateLimiterIntervalInMS=0\n\
-         metricsProvider.httpHost=127.0.0.1\nmetricsProvider.httpsPort={metrics}\n{}{}\n",
-        escape(&member.data_dir()),
-        production_settings(&folder),
-        security_settings(&folder)
-    );
+    let (mut file, folder) = (local_settings(member, &member.data_dir()), escape(folder));
+    file.add(keys::METRICS_HTTPS_PORT, member.ports.metrics);
+    add_production_settings(&mut file, &folder);
+    add_security_settings(&mut file, &folder).comment("");
     for Member { id, ports: Ports { client, quorum, election, .. }, .. } in members {
-        text += &format!("server.{id}=127.0.0.1:{quorum}:{election}:participant;;127.0.0.1:{client}\n");
+        let line = format!("127.0.0.1:{quorum}:{election}:participant;;127.0.0.1:{client}");
+        file.add(format!("{}{id}", keys::SERVER), line);
     }
-    text
+    file.to_string()
 }

@@ -1,4 +1,4 @@
-//! `quorate config`.
+//! `quorate config` and `quorate watch`.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -20,6 +20,14 @@ const EXAMPLES: &str = "
 pub struct ConfigArgs {
     #[command(subcommand)]
     action: Action,
+}
+
+/// Arguments of `quorate watch`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = help("quorate watch /config/level", "quorate watch"))]
+pub struct WatchArgs {
+    #[command(flatten)]
+    common: CommonArgs,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -73,11 +81,20 @@ pub fn run(args: &ConfigArgs) -> ExitCode {
                 Ok(0)
             })
         }
-        Action::Watch(common) => common.run(async |context| {
-            let changes = Config::bytes(&context.session, &context.path).changes();
-            context.follow(changes, line_of).await
-        }),
+        Action::Watch(common) => watch(common),
     }
+}
+
+/// Runs `quorate watch`.
+pub fn run_watch(args: &WatchArgs) -> ExitCode {
+    watch(&args.common)
+}
+
+fn watch(common: &CommonArgs) -> ExitCode {
+    common.run(async |context| {
+        let changes = Config::bytes(&context.session, &context.path).changes();
+        context.follow(changes, line_of).await
+    })
 }
 
 fn line_of(found: Option<Versioned<Vec<u8>>>) -> (String, Value) {

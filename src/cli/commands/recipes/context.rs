@@ -146,7 +146,7 @@ impl CommonArgs {
         let run = async {
             let opened = before(deadline, self.server.open_session(&endpoint)).await;
             let session = opened.with_context(|| format!("{endpoint}: no session within --timeout"))??;
-            let signals = StopSignals::listen().context("cannot listen for signals")?;
+            let signals = StopSignals::listen_unless_ignored().context("cannot listen for signals")?;
             let mut context = Context {
                 session,
                 path: self.path.clone(),

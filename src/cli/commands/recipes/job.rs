@@ -18,7 +18,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::descendants::{Descendants, Process, adopt_orphans, can_find_orphans};
 use super::reaper::{self, Exit, Launch, POLL_INTERVAL, Report, send};
-use super::terminal::{InterruptKey, own_foreground_group, pass_terminal};
+use super::terminal::{InterruptKey, is_hangup_of_group, own_foreground_group, pass_terminal};
+use crate::stop_signals::is_heeded;
 
 /// The time after which a process counts as having survived SIGKILL.
 const KILL_WAIT: Duration = Duration::from_secs(3);
@@ -97,7 +98,8 @@ impl Job {
         }
 
         // An earlier Ctrl-C may have missed the command, and is passed on.
-        self.interrupt_key.replace(shared_group.and_then(|_| InterruptKey::listen().ok()));
+        let is_interruptible = shared_group.is_some() && is_heeded(Signal::SIGINT);
+        self.interrupt_key.replace(is_interruptible.then(InterruptKey::listen).and_then(Result::ok));
         Ok(())
     }
 
@@ -118,9 +120,11 @@ impl Job {
 
     /// Sends a signal to all processes.
     pub fn signal(&self, signal: Signal) {
-        // Many programs abort their cleanup at a second SIGINT.
-        let spared_group = (signal == Signal::SIGINT && self.take_ctrl_c()).then(getpgrp);
-        self.descendants().signal(signal, spared_group);
+        // The terminal's signals reach the shared group by themselves, and many programs abort their cleanup at a second.
+        let is_shared = self.descendants().shared_group.is_some();
+        let has_reached_group = signal == Signal::SIGINT && self.take_ctrl_c()
+            || signal == Signal::SIGHUP && is_shared && is_hangup_of_group();
+        self.descendants().signal(signal, has_reached_group.then(getpgrp));
     }
 
     /// Returns whether Ctrl-C has reached both this process and the command since the last call.

@@ -9,7 +9,7 @@ use std::io;
 
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
-use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
+use nix::unistd::{Pid, getpgrp, getpid, getsid, tcgetpgrp, tcsetpgrp};
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 
@@ -34,6 +34,12 @@ impl InterruptKey {
 pub(super) fn own_foreground_group() -> Option<Pid> {
     // A group outside of this PID namespace has the id 0.
     tcgetpgrp(File::open(TERMINAL).ok()?).ok().filter(|group| *group == getpgrp() && group.as_raw() > 0)
+}
+
+/// Returns whether a SIGHUP comes from the closed terminal, and has reached the whole group. The leader of a session
+/// gets it alone.
+pub(super) fn is_hangup_of_group() -> bool {
+    File::open(TERMINAL).is_err() && getsid(None) != Ok(getpid())
 }
 
 /// Makes `to` the foreground group of the terminal, if `is_from` accepts the present one. Returns whether it did.

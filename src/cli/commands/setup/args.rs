@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use quorate_base::settings::canonical_key;
 use quorate_core::tree::tenant::{validate_name, validate_path};
 use quorate_security::certificate::GUEST;
 
@@ -35,6 +36,9 @@ pub enum SetupCommand {
         /// Write a machine's files below this directory, without creating a user or setting owners.
         #[arg(long, value_name = "DIR")]
         root: Option<PathBuf>,
+        /// Install a machine's folder even if it is older than the installed one.
+        #[arg(long)]
+        force: bool,
     },
     /// Write new certificates into the machines' folders.
     #[command(after_help = "Examples:\n  quorate setup renew prod/admin")]
@@ -50,7 +54,7 @@ pub enum SetupCommand {
         /// Name or IP address of the machine.
         #[arg(value_parser = parse_host)]
         host: String,
-        /// List the member as a voter in all folders, after `reconfig` has given it a vote.
+        /// List the member as a voter in all folders, after `quorate member promote`.
         #[arg(long)]
         joined: bool,
     },
@@ -63,6 +67,66 @@ pub enum SetupCommand {
         #[arg(value_parser = parse_app)]
         name: String,
     },
+    /// Change settings of all members, or their memory limit.
+    #[command(after_help = "\
+Examples:
+  quorate setup set prod/admin maxClientCnxns=200
+  quorate setup set prod/admin --unset maxClientCnxns --memory 4G")]
+    Set(SetArgs),
+    /// Give an application a new password, or the administrator a new password and token.
+    #[command(after_help = "\
+Examples:
+  quorate setup new-password prod/admin shop
+  quorate setup new-password prod/admin super")]
+    NewPassword {
+        /// The administrator's folder.
+        folder: PathBuf,
+        /// An application, or `super` for the administrator.
+        #[arg(value_parser = |name: &str| if name == "super" { Ok(name.to_owned()) } else { parse_app(name) })]
+        user: String,
+    },
+    /// Remove an application's login. Its data stays.
+    #[command(after_help = "Examples:\n  quorate setup remove-app prod/admin billing")]
+    RemoveApp {
+        /// The administrator's folder.
+        folder: PathBuf,
+        /// The name of the application.
+        #[arg(value_parser = parse_app)]
+        name: String,
+    },
+    /// Take a member out of all folders, after `quorate member remove`.
+    #[command(after_help = "Examples:\n  quorate setup remove-member prod/admin zk4")]
+    RemoveMember {
+        /// The administrator's folder.
+        folder: PathBuf,
+        /// Name or IP address of the machine.
+        #[arg(value_parser = parse_host)]
+        host: String,
+    },
+    /// Replace a lost administrator's folder. Passwords and data stay, and the authorities are new.
+    #[command(after_help = "Examples:\n  quorate setup rebuild prod zk1-etc")]
+    Rebuild {
+        /// The directory for the folders.
+        dir: PathBuf,
+        /// A copy of /etc/quorate of a member that has the latest folder.
+        from: PathBuf,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("changes").args(["settings", "unset", "memory"]).multiple(true).required(true))]
+pub struct SetArgs {
+    /// The administrator's folder.
+    pub folder: PathBuf,
+    /// Settings of zoo.cfg.
+    #[arg(value_name = "KEY=VALUE", value_parser = parse_setting)]
+    pub settings: Vec<(String, String)>,
+    /// Remove this setting. May be repeated.
+    #[arg(long, value_name = "KEY", value_parser = |key: &str| Ok::<_, String>(canonical_key(key).to_owned()))]
+    pub unset: Vec<String>,
+    /// Limit the memory of each member, such as 4G; `infinity` for no limit.
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
+    pub memory: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -78,6 +142,9 @@ pub struct NewArgs {
     /// Leave out TLS and required logins, for a trusted network.
     #[arg(long, conflicts_with = "app")]
     pub insecure: bool,
+    /// Limit the memory of each member, such as 4G. Writes that would exceed it are refused.
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
+    pub memory: Option<String>,
 }
 
 /// Returns a host in its canonical form, which is also the name of its folder.
@@ -115,4 +182,22 @@ pub fn parse_app(name: &str) -> Result<String, String> {
         return Err("expected a letter or a digit first".to_owned());
     }
     Ok(name.to_owned())
+}
+
+/// Returns a value of systemd's `MemoryMax`.
+pub fn parse_memory(text: &str) -> Result<String, String> {
+    let size = text.strip_suffix("iB").or(text.strip_suffix(['i', 'B'])).unwrap_or(text).to_ascii_uppercase();
+    let in_unit = |(unit, mebibytes): (char, u64)| {
+        Some(u64::from(size.strip_suffix(unit)?.parse::<u32>().ok()?) * mebibytes)
+    };
+    match [('M', 1), ('G', 1 << 10)].into_iter().find_map(in_unit) {
+        _ if text == "infinity" => Ok(text.to_owned()),
+        Some(64..) if !size.starts_with('+') => Ok(size),
+        Some(_) | None => Err("expected a size of at least 64M, such as 512M or 4G".to_owned()),
+    }
+}
+
+fn parse_setting(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    Ok((canonical_key(key.trim()).to_owned(), value.trim().to_owned()))
 }

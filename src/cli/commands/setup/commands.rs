@@ -1,19 +1,22 @@
-//! The subcommands of `quorate setup`, and the next steps that each prints.
+//! The subcommands of `quorate setup` that create an ensemble, renew it, and change its members.
 
-use std::path::Path;
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow, ensure};
-use serde_json::json;
 
 use super::args::{NewArgs, SetupArgs, SetupCommand};
+use super::changes;
 use super::context::{CONTEXTS, install_context};
 use super::credentials::random_text;
 use super::folders::{EnsembleFolders, Issuance};
-use super::install::{START, install_member};
+use super::install::{OlderFolder, START, install_member};
+use super::merge::listed;
+use super::next_steps::{print_app_steps, print_copies, print_membership_steps, report, shell_word};
 use super::roster::{Machine, Roster};
+use super::settings::initial_settings;
 use crate::commands::data_dirs::OutputFormat;
-use crate::terminal::result_output::{explain, print_result};
+use crate::terminal::result_output::explain;
 
 /// Session ids have one byte for the member.
 const TOO_MANY: &str = "the ids of members end at 255";
@@ -23,18 +26,32 @@ pub fn run(args: &SetupArgs) -> anyhow::Result<ExitCode> {
     let form = OutputFormat { json: args.json };
     match &args.command {
         SetupCommand::New(args) => create(args, form),
-        SetupCommand::Install { folder, root: None } if folder.join(CONTEXTS).exists() => {
+        SetupCommand::Install { folder, root: None, .. } if folder.join(CONTEXTS).exists() => {
             install_context(folder, form)
         }
-        SetupCommand::Install { folder, root } => install_member(folder, root.as_deref(), form),
-        SetupCommand::Renew { folder } => renew(&EnsembleFolders::open(folder)?, form),
+        SetupCommand::Install { folder, root, force } => {
+            let older = if *force { OlderFolder::Install } else { OlderFolder::Refuse };
+            install_member(folder, root.as_deref(), older, form)
+        }
+        SetupCommand::Renew { folder } => renew(EnsembleFolders::open(folder)?, form),
         SetupCommand::AddMember { folder, host, joined: false } => {
             add_member(EnsembleFolders::open(folder)?, host, form)
         }
         SetupCommand::AddMember { folder, host, joined: true } => {
             record_voter(EnsembleFolders::open(folder)?, host, form)
         }
-        SetupCommand::AddApp { folder, name } => add_app(&EnsembleFolders::open(folder)?, name, form),
+        SetupCommand::RemoveMember { folder, host } => {
+            remove_member(EnsembleFolders::open(folder)?, host, form)
+        }
+        SetupCommand::Rebuild { dir, from } => rebuild(EnsembleFolders::rebuild(dir, from)?, form),
+        SetupCommand::AddApp { folder, name } => changes::add_app(EnsembleFolders::open(folder)?, name, form),
+        SetupCommand::RemoveApp { folder, name } => {
+            changes::remove_app(EnsembleFolders::open(folder)?, name, form)
+        }
+        SetupCommand::NewPassword { folder, user } => {
+            changes::replace_password(EnsembleFolders::open(folder)?, user, form)
+        }
+        SetupCommand::Set(args) => changes::set(EnsembleFolders::open(&args.folder)?, args, form),
     }?;
     Ok(ExitCode::SUCCESS)
 }
@@ -53,13 +70,17 @@ fn create(args: &NewArgs, form: OutputFormat) -> anyhow::Result<()> {
         (1..=count).zip(&args.hosts).map(|(id, host)| Machine { id, host: host.clone(), joined: true });
     let roster = Roster {
         name,
-        id: random_text()?,
+        id: random_text(),
         secure: !args.insecure,
         last_member_id: count,
         members: members.collect(),
+        counter: 0,
+        stamps: Vec::new(),
+        removed_apps: BTreeSet::new(),
+        memory: args.memory.clone(),
     };
 
-    let folders = EnsembleFolders::create(&args.dir, roster)?;
+    let mut folders = EnsembleFolders::create(&args.dir, roster)?;
     args.app.iter().try_for_each(|app| folders.credentials.add_app(app))?;
     folders.write(Issuance::All)?;
     report(&folders, &args.app, form)?;
@@ -76,6 +97,10 @@ fn create(args: &NewArgs, form: OutputFormat) -> anyhow::Result<()> {
         form,
         "\nKeep {admin} private, and back it up. Select its context:\n  quorate setup install {admin}"
     )?;
+    if args.memory.is_none() {
+        let offer = "To refuse writes before the tree outgrows the machines, give the members a memory limit";
+        explain!(form, "\n{offer}:\n  quorate setup set {admin} --memory 2G")?;
+    }
     print_copies(&folders, &folders.roster.members, form)?;
     explain!(form, "\nStart the server on each machine:\n  {START}")?;
     args.app.iter().try_for_each(|app| print_app_steps(&folders, app, form))
@@ -87,9 +112,9 @@ fn is_same_series(one: &str, other: &str) -> bool {
     one != other && one.contains(char::is_numeric) && stem(one) == stem(other)
 }
 
-fn renew(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+fn renew(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
     folders.write(Issuance::All)?;
-    report(folders, &[], form)?;
+    report(&folders, &[], form)?;
     match folders.roster.secure {
         true => explain!(
             form,
@@ -97,7 +122,35 @@ fn renew(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
         )?,
         false => explain!(form, "updated the folders; an ensemble with --insecure has no certificates")?,
     }
-    print_copies(folders, &folders.roster.members, form)
+    print_copies(&folders, &folders.roster.members, form)
+}
+
+fn rebuild(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+    folders.write(Issuance::All)?;
+    report(&folders, &[], form)?;
+
+    let admin = shell_word(&folders.credentials.dir);
+    explain!(
+        form,
+        "wrote {admin} with the passwords and settings of that member; keep it private, and back it up"
+    )?;
+    let changed = folders.settings.differences(&initial_settings(&folders.roster));
+    if !changed.is_empty() {
+        explain!(
+            form,
+            "\nCheck in {admin}/zoo.cfg that these settings are for all members: {}",
+            listed(&changed)
+        )?;
+    }
+    explain!(form, "\nSelect its context:\n  quorate setup install {admin}")?;
+    if folders.roster.secure {
+        explain!(
+            form,
+            "\nThe authorities are new. First give each application its bundle from {admin}/apps, which trusts the old \
+             and the new one, and restart it. Then install all machines' folders, without a pause between them."
+        )?;
+    }
+    print_copies(&folders, &folders.roster.members, form)
 }
 
 fn add_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -> anyhow::Result<()> {
@@ -119,20 +172,12 @@ fn add_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -> a
     report(&folders, &[], form)?;
 
     // The members accept the new certificate only once the membership has its name.
-    let reconfig = |member: &Machine| {
-        let roster = &folders.roster;
-        format!("quorate shell --context {} reconfig -add '{}'", roster.name, roster.server_line(member))
-    };
-    explain!(
-        form,
-        "wrote the folder of member {}\n\nAdmit it as an observer:\n  {}",
-        member.id,
-        reconfig(&member)
-    )?;
+    let (id, context) = (member.id, &folders.roster.name);
+    explain!(form, "wrote the folder of member {id}")?;
+    explain!(form, "\nAdmit it as an observer:\n  quorate member add {id} {host} --context {context}")?;
     print_copies(&folders, std::slice::from_ref(&member), form)?;
     explain!(form, "\nStart the server on {host}:\n  {START}")?;
-    explain!(form, "\nWhen `quorate status` shows it with LAG 0, give it a vote, and record that:")?;
-    explain!(form, "  {}", reconfig(&Machine { joined: true, ..member }))?;
+    explain!(form, "\nGive it a vote, and record that:\n  quorate member promote {id} --context {context}")?;
     Ok(explain!(form, "  quorate setup add-member {} {host} --joined", shell_word(&folders.credentials.dir))?)
 }
 
@@ -144,71 +189,31 @@ fn record_voter(mut folders: EnsembleFolders, host: &str, form: OutputFormat) ->
 
     explain!(
         form,
-        "all folders list {host} as a voter; install them only if `quorate status` shows it as one"
+        "all folders list {host} as a voter; install them only if `quorate member list` shows it as one"
     )?;
-    explain!(
-        form,
-        "\nUpdate your context:\n  quorate setup install {}",
-        shell_word(&folders.credentials.dir)
-    )?;
-    print_copies(&folders, &folders.roster.members, form)
+    print_membership_steps(&folders, form)
 }
 
-fn add_app(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
-    ensure!(
-        folders.roster.secure,
-        "an ensemble with --insecure has no logins; applications connect to {}",
-        folders.roster.connect_string()
-    );
-    let verb = if folders.credentials.bundle(app).join("password").exists() { "kept" } else { "wrote" };
-    folders.credentials.add_app(app)?;
+fn remove_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -> anyhow::Result<()> {
+    let members = &mut folders.roster.members;
+    let place = members.iter().position(|member| member.host == host);
+    let member = members.remove(place.with_context(|| {
+        format!("{host} is not a member; if this command was interrupted, `quorate setup renew` completes it")
+    })?);
     folders.write(Issuance::Missing)?;
-    report(folders, &[app.to_owned()], form)?;
+    report(&folders, &[], form)?;
 
-    explain!(form, "{verb} the login of {app}; the members need no restart")?;
-    print_copies(folders, &folders.roster.members, form)?;
-    print_app_steps(folders, app, form)
-}
-
-/// Prints the folders that were written, with the bundles of `apps`, if `--json` asks for it.
-fn report(folders: &EnsembleFolders, apps: &[String], form: OutputFormat) -> anyhow::Result<()> {
-    let (roster, credentials) = (&folders.roster, &folders.credentials);
-    let members = roster.members.iter().map(|member| {
-        let folder = folders.folder(member);
-        json!({"id": member.id, "host": member.host, "voter": member.joined, "folder": folder.to_string_lossy()})
-    });
-    let apps =
-        apps.iter().map(|app| json!({"name": app, "folder": credentials.bundle(app).to_string_lossy()}));
-    let result = json!({
-        "ensemble": roster.name,
-        "servers": roster.connect_string(),
-        "adminFolder": credentials.dir.to_string_lossy(),
-        "members": Vec::from_iter(members),
-        "apps": Vec::from_iter(apps),
-    });
-    Ok(print_result(form, &result)?)
-}
-
-fn print_copies(folders: &EnsembleFolders, members: &[Machine], form: OutputFormat) -> anyhow::Result<()> {
-    for member in members {
-        let (folder, host) = (shell_word(&folders.folder(member)), &member.host);
-        explain!(form, "\nCopy {folder} to {host}, and run there:\n  sudo quorate setup install {host}")?;
-    }
-    Ok(())
-}
-
-fn print_app_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
+    let (id, context) = (member.id, &folders.roster.name);
+    explain!(form, "no folder lists {host} any more")?;
     explain!(
         form,
-        "\nGive {} to the application, and create its path:",
-        shell_word(&folders.credentials.bundle(app))
+        "\nIf it is still a member, first remove it:\n  quorate member remove {id} --context {context}"
     )?;
-    Ok(explain!(form, "  quorate tenant add {app} --writer sasl:{app} --context {}", folders.roster.name)?)
-}
-
-/// Returns a path as one word of a shell's command.
-pub fn shell_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-:".contains(letter));
-    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    explain!(form, "\nStop it on {host}:\n  sudo systemctl disable --now quorate")?;
+    print_membership_steps(&folders, form)?;
+    let folder = shell_word(&folders.folder(&member));
+    Ok(explain!(
+        form,
+        "\n{host} and {folder} still have all passwords; `quorate setup new-password` replaces them"
+    )?)
 }

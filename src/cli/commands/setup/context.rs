@@ -6,6 +6,9 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use super::files;
+use super::folders::CONFIG;
+use super::roster::{LABEL, MemberLabel};
+use super::settings::{CONFIG_DIR, admin_ports};
 use crate::commands::data_dirs::OutputFormat;
 use crate::connection::contexts::{Context, ContextFile};
 use crate::connection::{ConnectionOptions, Endpoint};
@@ -13,7 +16,8 @@ use crate::connection::{ConnectionOptions, Endpoint};
 pub const CONTEXTS: &str = "contexts.json";
 
 pub fn write_context(folder: &Path, name: &str, options: &Value) -> anyhow::Result<()> {
-    files::write_json(&folder.join(CONTEXTS), &json!({"current": name, "contexts": {name: options}}))
+    let text = serde_json::to_string_pretty(&json!({"current": name, "contexts": {name: options}}))?;
+    files::write_derived(&folder.join(CONTEXTS), &(text + "\n"))
 }
 
 /// Returns the name and the options of a folder's context, with absolute paths.
@@ -26,6 +30,16 @@ pub fn read_context(folder: &Path) -> anyhow::Result<(String, ConnectionOptions)
         *secret = path.with_file_name(&*secret);
     }
     Ok((name, options))
+}
+
+/// Returns the secure ensemble whose member is installed on this machine, without a login.
+pub fn installed_ensemble() -> Option<Endpoint> {
+    let dir = Path::new(CONFIG_DIR);
+    let roster = files::read_json::<MemberLabel>(&dir.join(LABEL)).ok()?.ensemble;
+    let admin = admin_ports(&files::read_config(&dir.join(CONFIG)).ok()??);
+    let options = json!({"server": roster.connect_string(), "admin": admin, "tlsCa": dir.join("ca.crt")});
+    let options: ConnectionOptions = serde_json::from_value(options).ok().filter(|_| roster.secure)?;
+    options.apply(Endpoint::default()).ok()
 }
 
 /// Saves a folder's context among those of the user, and selects it.

@@ -1,19 +1,17 @@
 //! The authorities and passwords in the administrator's folder, and what members and clients get of them.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use quorate_security::authority::{CertificateAuthority, CertificateRequest, IssuedCertificate};
-use quorate_security::jaas::DIGEST_MODULE;
-use quorate_security::{TlsContext, hex, trust_store};
+use quorate_security::authority::{CertificateAuthority, IssuedCertificate};
+use quorate_security::bundle::{ClientBundle, TRUST_STORE, TRUST_STORE_PASSWORD};
+use quorate_security::{TlsContext, hex, random_bytes, trust_store};
 use serde_json::json;
 
 use super::args::parse_app;
-use super::context::write_context;
-use super::files::{list, read, write};
+use super::context::{CONTEXTS, write_context};
+use super::files::{list, read, read_optional, remove, write, write_derived};
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Long, since a new authority means a new bundle for every application.
@@ -24,8 +22,6 @@ const CERTIFICATE_YEARS: u32 = 2;
 /// for the health check, and for tools on the member.
 pub const KEY_STORES: [(&str, &str, &[&str]); 2] =
     [("member.pem", "members-ca", &[]), ("server.pem", "ca", &["localhost", "127.0.0.1", "::1"])];
-/// Java reads no certificate without a password. It protects nothing, since certificates are public.
-const TRUST_STORE_PASSWORD: &str = "changeit";
 
 /// The secrets of an ensemble.
 #[derive(Debug)]
@@ -38,18 +34,43 @@ pub struct Credentials {
 impl Credentials {
     /// Creates the secrets of a new ensemble.
     pub fn create(&self, ensemble: &str) -> anyhow::Result<()> {
-        let (password, token) = (random_text()?, random_text()?);
-        write(&self.dir.join("super-password"), &password)?;
-        write(&self.dir.join("token"), &token)?;
-        if !self.is_secure {
-            // Without SASL, this line also makes a session that of `super`.
-            return write(&self.dir.join("auth"), format!("digest super:{password}\n"));
-        }
+        self.replace_admin_secrets()?;
+        self.create_authorities(ensemble)
+    }
 
-        write(&self.dir.join("auth"), format!("Bearer {token}\n"))?;
+    /// Gives the administrator a new password and a new token.
+    pub fn replace_admin_secrets(&self) -> anyhow::Result<()> {
+        write(&self.dir.join("super-password"), random_text())?;
+        write(&self.dir.join("token"), random_text())
+    }
+
+    /// Takes the passwords and the token from a member's files, and creates new authorities. Clients trust their old
+    /// authority, too, since the members use it until their folders are installed.
+    pub fn rebuild(&self, ensemble: &str, member: &Path) -> anyhow::Result<()> {
+        let mut secrets = vec![
+            (self.dir.join("token"), read_secret(&member.join("token"))?),
+            (self.dir.join("super-password"), read_secret(&member.join("users/super"))?),
+        ];
+        for app in logins_in(member)? {
+            secrets.push((self.bundle(&app).join("password"), read_secret(&member.join("apps").join(app))?));
+        }
+        let old_authority = self.is_secure.then(|| read(&member.join("ca.crt"))).transpose()?;
+
+        secrets.iter().try_for_each(|(path, secret)| write(path, secret))?;
+        self.create_authorities(ensemble)?;
+        let trusted = self.dir.join("ca.crt");
+        old_authority.map_or(Ok(()), |old| write(&trusted, read(&trusted)? + &old))
+    }
+
+    fn create_authorities(&self, ensemble: &str) -> anyhow::Result<()> {
+        if !self.is_secure {
+            return Ok(());
+        }
         let until = SystemTime::now() + AUTHORITY_YEARS * YEAR;
         for (_, stem, _) in KEY_STORES {
-            let authority = CertificateAuthority::new(&format!("{ensemble} {stem}"), until)?.to_pem();
+            // Some clients cannot tell two trusted authorities of one name apart.
+            let name = format!("{ensemble} {stem} {}", hex(&random_bytes::<4>()));
+            let authority = CertificateAuthority::new(&name, until)?.to_pem();
             write(&self.dir.join(format!("{stem}.key")), authority.key)?;
             write(&self.dir.join(format!("{stem}.crt")), authority.certificate)?;
         }
@@ -62,8 +83,24 @@ impl Credentials {
 
     /// Gives an application a password, unless it has one.
     pub fn add_app(&self, app: &str) -> anyhow::Result<()> {
-        let path = self.bundle(app).join("password");
-        if path.exists() { Ok(()) } else { write(&path, random_text()?) }
+        if self.has_app(app) { Ok(()) } else { self.replace_password(app) }
+    }
+
+    pub fn has_app(&self, app: &str) -> bool {
+        self.bundle(app).join("password").exists()
+    }
+
+    pub fn replace_password(&self, app: &str) -> anyhow::Result<()> {
+        write(&self.bundle(app).join("password"), random_text())
+    }
+
+    /// Removes the files of an application's bundle. Other files in its folder stay.
+    pub fn remove_app(&self, app: &str) -> anyhow::Result<()> {
+        let bundle = ClientBundle { user: app, password: "", path: "", plain: "", secure: app, trusted: "" };
+        let mut names = bundle.texts().into_iter().map(|(name, _)| name).chain([TRUST_STORE, CONTEXTS]);
+        names.try_for_each(|name| remove(&self.bundle(app).join(name)))?;
+        drop(std::fs::remove_dir(self.bundle(app)));
+        Ok(())
     }
 
     /// Writes new keys and certificates into a member's folder.
@@ -71,11 +108,8 @@ impl Credentials {
         let until = SystemTime::now() + CERTIFICATE_YEARS * YEAR;
         for (store, stem, aliases) in KEY_STORES {
             let (authority, hosts) = (self.authority(stem)?, [&[host], aliases].concat());
-            let serial = u64::from_be_bytes(random()?);
-            let issued = authority.issue(&CertificateRequest { name: host, hosts: &hosts, serial, until })?;
-            write(&folder.join(format!("{stem}.crt")), authority.certificate())?;
-            // In one file, a running server never reads a new key with the old certificate.
-            write(&folder.join(store), issued.key + &issued.certificate)?;
+            write_derived(&folder.join(format!("{stem}.crt")), &authority.certificate())?;
+            write(&folder.join(store), authority.issue_key_store(host, &hosts, until)?)?;
         }
         Ok(())
     }
@@ -96,21 +130,23 @@ impl Credentials {
             options["saslPasswordFile"] = json!("super-password");
         }
         write_context(&self.dir, ensemble, &options)?;
+        self.write_auth()?;
 
         for (app, password) in self.apps()? {
             let (bundle, server) = (self.bundle(&app), format!("{servers}/{app}"));
             let trusted = read(&self.dir.join("ca.crt"))?;
             let store = trust_store::pkcs12(&trusted, TRUST_STORE_PASSWORD).map_err(anyhow::Error::msg)?;
-            let jaas = format!(
-                "Client {{\n  {DIGEST_MODULE} required\n  username=\"{app}\"\n  password=\"{password}\";\n}};\n"
-            );
-            write(&bundle.join("connectString"), &server)?;
-            write(&bundle.join("secureConnectString"), &server)?;
-            write(&bundle.join("username"), &app)?;
-            write(&bundle.join("jaas.conf"), jaas)?;
-            write(&bundle.join("ca.crt"), trusted)?;
-            write(&bundle.join("truststore.p12"), store)?;
-            write(&bundle.join("truststore.password"), TRUST_STORE_PASSWORD)?;
+            let path = format!("/{app}");
+            let login = ClientBundle {
+                user: &app,
+                password: &password,
+                path: &path,
+                plain: "",
+                secure: servers,
+                trusted: &trusted,
+            };
+            login.texts().iter().try_for_each(|(name, text)| write_derived(&bundle.join(name), text))?;
+            write(&bundle.join(TRUST_STORE), store)?;
 
             let options =
                 json!({"server": server, "tlsCa": "ca.crt", "saslUser": app, "saslPasswordFile": "password"});
@@ -119,11 +155,29 @@ impl Credentials {
         Ok(())
     }
 
+    /// Writes the file for `--auth-file`. Without SASL, the form `digest` also makes a session that of `super`.
+    fn write_auth(&self) -> anyhow::Result<()> {
+        let path = self.dir.join("auth");
+        let line = match read_optional(&path)?.map_or(!self.is_secure, |old| old.contains("super:")) {
+            true => format!("digest super:{}\n", read_secret(&self.dir.join("super-password"))?),
+            false => format!("Bearer {}\n", read_secret(&self.dir.join("token"))?),
+        };
+        write_derived(&path, &line)
+    }
+
     /// Returns the applications with their passwords. An archive of a bundle, for example, is not one.
     fn apps(&self) -> anyhow::Result<Vec<(String, String)>> {
         let mut names = list(&self.dir.join("apps"))?;
-        names.retain(|name| parse_app(name).is_ok() && self.bundle(name).is_dir());
+        names.retain(|name| parse_app(name).is_ok() && self.has_app(name));
         names.iter().map(|app| Ok((app.clone(), read_secret(&self.bundle(app).join("password"))?))).collect()
+    }
+
+    /// Fails unless certificates can be issued.
+    pub fn check_authorities(&self) -> anyhow::Result<()> {
+        KEY_STORES
+            .iter()
+            .filter(|_| self.is_secure)
+            .try_for_each(|(_, stem, _)| self.authority(stem).map(drop))
     }
 
     fn authority(&self, stem: &str) -> anyhow::Result<CertificateAuthority> {
@@ -137,19 +191,27 @@ impl Credentials {
     }
 }
 
-/// Returns 128 random bits as hexadecimal digits.
-pub fn random_text() -> anyhow::Result<String> {
-    Ok(hex(&random::<16>()?))
+/// Returns the applications whose passwords are among a member's files. An editor's backup of such a file is none.
+pub fn logins_in(folder: &Path) -> anyhow::Result<Vec<String>> {
+    let names = list(&folder.join("apps"))?;
+    let is_backup =
+        |name: &&String| backup_of(name).is_some_and(|stem| names.iter().any(|other| other == stem));
+    Ok(names.iter().filter(|name| parse_app(name).is_ok() && !is_backup(name)).cloned().collect())
 }
 
-fn random<const N: usize>() -> anyhow::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    let filled = File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes));
-    filled.map(|()| bytes).context("cannot read /dev/urandom")
+/// Returns the name of the file whose backup has this name.
+pub fn backup_of(name: &str) -> Option<&str> {
+    [".bak", ".orig"].iter().find_map(|suffix| name.strip_suffix(suffix))
+}
+
+/// Returns 128 random bits as hexadecimal digits.
+pub fn random_text() -> String {
+    hex(&random_bytes::<16>())
 }
 
 fn read_secret(path: &Path) -> anyhow::Result<String> {
     let secret = read(path)?.trim_end().to_owned();
     ensure!(!secret.is_empty(), "{} is empty", path.display());
+    ensure!(!secret.contains(['\n', '\r']), "{} has more than one line", path.display());
     Ok(secret)
 }

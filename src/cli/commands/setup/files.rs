@@ -5,16 +5,19 @@
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, fchown};
-use std::path::Path;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use quorate_base::properties::decode_text;
+use quorate_base::settings::ZooCfg;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+/// Reads a text as the server does, in whichever encoding an editor has saved it.
 pub fn read(path: &Path) -> anyhow::Result<String> {
     ensure!(path.is_file() || !path.exists(), "{} is not a regular file", path.display());
-    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+    fs::read(path).map(decode_text).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Returns `None` for a missing file. A broken link is an error.
@@ -27,6 +30,23 @@ pub fn read_optional(path: &Path) -> anyhow::Result<Option<String>> {
 
 pub fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     serde_json::from_str(&read(path)?).with_context(|| format!("cannot parse {}", path.display()))
+}
+
+/// Returns `None` for a missing file.
+pub fn read_config(path: &Path) -> anyhow::Result<Option<ZooCfg>> {
+    read_optional(path)?.map(|text| parse_config(&text, path)).transpose()
+}
+
+pub fn parse_config(text: &str, path: &Path) -> anyhow::Result<ZooCfg> {
+    ZooCfg::parse(text).with_context(|| format!("cannot parse {}", path.display()))
+}
+
+/// Removes a file, if it exists.
+pub fn remove(path: &Path) -> anyhow::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("cannot remove {}", path.display())),
+    }
 }
 
 /// Returns the sorted names in a directory, without hidden ones; none if the directory is missing.
@@ -56,24 +76,56 @@ pub fn write(path: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
     write_as(path, content.as_ref(), 0o600, None)
 }
 
+/// Writes a file that is made from others. If the old one has more lines, somebody has added them, and it is kept.
+pub fn write_derived(path: &Path, text: &str) -> anyhow::Result<()> {
+    let length = |text: &str| text.lines().filter(|line| !line.trim().is_empty()).count();
+    if let Some(old) = read_optional(path)?.filter(|old| length(old) > length(text)) {
+        let copy = free_name(path)?;
+        write(&copy, old)?;
+        eprintln!("warning: {} loses lines; the old file is {}", path.display(), copy.display());
+    }
+    write(path, text)
+}
+
+/// Returns an unused name for a copy of a file.
+pub fn free_name(path: &Path) -> anyhow::Result<PathBuf> {
+    let mut names = (1..u32::MAX).map(|number| path.with_added_extension(format!("old-{number}")));
+    names.find(|name| !name.exists()).context("no free name for a copy")
+}
+
 pub fn write_json(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
     write(path, serde_json::to_string_pretty(value)? + "\n")
 }
 
-/// Writes a file durably. Missing directories are created as private ones.
+/// Replaces the text of a file, which keeps its owner, group and mode.
+pub fn rewrite(path: &Path, text: &str) -> anyhow::Result<()> {
+    let old = fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?;
+    replace(path, text.as_bytes(), old.mode() & 0o777, (Some(old.uid()), Some(old.gid())))
+}
+
 pub fn write_as(path: &Path, content: &[u8], mode: u32, group: Option<u32>) -> anyhow::Result<()> {
-    let replace = || {
+    replace(path, content, mode, (None, group))
+}
+
+/// Writes a file durably. Missing directories are created as private ones.
+fn replace(
+    path: &Path,
+    content: &[u8],
+    mode: u32,
+    (user, group): (Option<u32>, Option<u32>),
+) -> anyhow::Result<()> {
+    let write = || {
         let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
 
         // Without two dots, a server would take the file for a user's password, and fail to read it.
         let mut new = tempfile::NamedTempFile::with_prefix_in("..", dir)?;
         new.write_all(content)?;
-        fchown(new.as_file(), None, group)?;
+        fchown(new.as_file(), user, group)?;
         new.as_file().set_permissions(Permissions::from_mode(mode))?;
         new.as_file().sync_all()?;
         new.persist(path)?;
         File::open(dir)?.sync_all()
     };
-    replace().with_context(|| format!("cannot write {}", path.display()))
+    write().with_context(|| format!("cannot write {}", path.display()))
 }

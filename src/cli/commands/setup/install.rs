@@ -14,14 +14,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail, ensure};
+use quorate_base::settings::{self, Reload, keys};
 use quorate_security::TlsContext;
 use quorate_security::authority::IssuedCertificate;
 use serde_json::json;
 
-use super::credentials::KEY_STORES;
+use super::credentials::{KEY_STORES, backup_of, logins_in};
 use super::files;
-use super::installed_files::{FileChange, UNIT};
-use super::roster::{LABEL, Machine, MemberLabel};
+use super::folders::UNEDITED;
+use super::installed_files::{FileChange, MEMORY_LIMIT, UNIT};
+use super::roster::{LABEL, Machine, MemberLabel, Roster};
 use super::settings::{CONFIG_DIR, DATA_DIR};
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::{explain, print_result};
@@ -33,6 +35,13 @@ const UNIT_TEXT: &str = include_str!("quorate.service");
 const USER: &str = "quorate";
 const PROGRAM: &str = "/usr/bin/quorate";
 
+/// What happens to a folder whose counter is below the installed one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum OlderFolder {
+    Refuse,
+    Install,
+}
+
 /// The places of an installation.
 struct Destination {
     config: PathBuf,
@@ -41,10 +50,17 @@ struct Destination {
     data: PathBuf,
     /// `None` if the package has installed the unit.
     units: Option<PathBuf>,
+    /// The additions to the unit.
+    drop_ins: PathBuf,
 }
 
 /// Installs a machine's folder on this machine, or without owners below `root`.
-pub fn install_member(folder: &Path, root: Option<&Path>, form: OutputFormat) -> anyhow::Result<()> {
+pub fn install_member(
+    folder: &Path,
+    root: Option<&Path>,
+    older: OlderFolder,
+    form: OutputFormat,
+) -> anyhow::Result<()> {
     let label: MemberLabel = files::read_json(&folder.join(LABEL))
         .context("expected a folder of `quorate setup new`, such as prod/zk1")?;
     let destination = Destination::below(root.unwrap_or(Path::new("/")));
@@ -52,17 +68,19 @@ pub fn install_member(folder: &Path, root: Option<&Path>, form: OutputFormat) ->
         if root.is_none() {
             check_machine(&label)?;
         }
-        destination.check_member(&label)?;
-        destination.plan(read_folder(folder, &label)?)
+        label.ensemble.check_texts()?;
+        destination.check_member(&label, older)?;
+        destination.plan(read_folder(folder, &label)?, &label.ensemble)
     };
     let changes = plan().context("nothing was changed")?;
     let (is_first, has_data) = (!destination.config.join(LABEL).exists(), destination.has_data()?);
     let had_config = destination.config.join("zoo.cfg").exists();
 
     let (user, group) = root.is_none().then(create_user).transpose()?.unzip();
-    let Destination { config, records, data, units } = &destination;
+    let Destination { config, records, data, units, drop_ins } = &destination;
     create_dir(config, 0o755, None, None)?;
     units.iter().try_for_each(|units| create_dir(units, 0o755, None, None))?;
+    label.ensemble.memory.iter().try_for_each(|_| create_dir(drop_ins, 0o755, None, None))?;
     ["users", "apps"].iter().try_for_each(|name| create_dir(&config.join(name), 0o750, None, group))?;
 
     let _lock = files::lock(records)?;
@@ -70,19 +88,12 @@ pub fn install_member(folder: &Path, root: Option<&Path>, form: OutputFormat) ->
         (1..u32::MAX).map(|number| records.join(format!("replaced-{number}"))).find(|dir| !dir.exists());
     let copies = copies.context("no free name for the replaced files")?;
     changes.iter().try_for_each(|change| change.apply(group, &copies, form))?;
-
-    let (Machine { id, host, .. }, my_id) = (&label.member, data.join("myid"));
-    create_dir(data, 0o750, user, group)?;
-    let is_new_disk = !my_id.exists();
-    if is_new_disk {
-        files::write_as(&my_id, format!("{id}\n").as_bytes(), 0o644, group)?;
-        // The directory may be a new mount point of root's.
-        for path in [my_id, data.canonicalize()?] {
-            lchown(&path, user, group)
-                .with_context(|| format!("cannot give {} to {USER}", path.display()))?;
-        }
+    if let Some(text) = files::read_optional(&folder.join(UNEDITED))? {
+        files::write(&records.join(UNEDITED), text)?;
     }
 
+    let Machine { id, host, .. } = &label.member;
+    let is_new_disk = prepare_data_dir(data, *id, user, group)?;
     if is_first && has_data {
         eprintln!(
             "warning: {} already has data; start the server only if that is this ensemble's. It keeps its ACLs and \
@@ -90,14 +101,7 @@ pub fn install_member(folder: &Path, root: Option<&Path>, form: OutputFormat) ->
             data.display()
         );
     }
-    // The folder may be an old copy, so a login that it lacks is not removed.
-    let apps = config.join("apps");
-    for app in files::list(&apps)?.iter().filter(|app| !folder.join("apps").join(app).exists()) {
-        eprintln!(
-            "warning: {app} is not in this folder, but can still log in; to end that, delete {}",
-            apps.join(app).display()
-        );
-    }
+    warn_of_other_logins(folder, config)?;
 
     let has_news = changes.iter().any(FileChange::is_new);
     let result =
@@ -115,9 +119,53 @@ pub fn install_member(folder: &Path, root: Option<&Path>, form: OutputFormat) ->
             "\nThen run on the administrator's machine, which has the context:\n  quorate status"
         )?)
     } else if has_news {
-        Ok(explain!(form, "a running server applies new certificates and logins within seconds")?)
+        explain!(form, "a running server applies new certificates and logins within seconds")?;
+        Ok(activation(&changes).iter().try_for_each(|step| explain!(form, "\n{step}"))?)
     } else {
         Ok(explain!(form, "this folder has nothing new; if you expected a change, copy it again")?)
+    }
+}
+
+/// Creates the data directory and its `myid`, if they are missing. Returns whether `myid` was.
+fn prepare_data_dir(data: &Path, id: u8, user: Option<u32>, group: Option<u32>) -> anyhow::Result<bool> {
+    create_dir(data, 0o750, user, group)?;
+    let my_id = data.join("myid");
+    if my_id.exists() {
+        return Ok(false);
+    }
+    files::write_as(&my_id, format!("{id}\n").as_bytes(), 0o644, group)?;
+
+    // The directory may be a new mount point of root's.
+    for path in [my_id, data.canonicalize()?] {
+        lchown(&path, user, group).with_context(|| format!("cannot give {} to {USER}", path.display()))?;
+    }
+    Ok(true)
+}
+
+/// Warns of the installed logins that a folder neither has nor removes. They stay, since it may be an old copy.
+fn warn_of_other_logins(folder: &Path, config: &Path) -> anyhow::Result<()> {
+    let (apps, own) = (config.join("apps"), logins_in(folder)?);
+    for app in files::list(&apps)?.iter().filter(|app| !own.contains(app)) {
+        eprintln!(
+            "warning: {app} is not in this folder, but can still log in; to end that, delete {}",
+            apps.join(app).display()
+        );
+    }
+    Ok(())
+}
+
+/// Returns what a running server needs to apply the changed settings. It has the membership from its ensemble.
+fn activation(changes: &[FileChange]) -> Option<String> {
+    const RESTART: &str =
+        "Restart the server. Before the next machine, wait until `quorate status` shows all voters up:";
+    let changed = changes.iter().flat_map(FileChange::changed_keys).filter(|key| !keys::SERVER.matches(key));
+    let reloads = Vec::from_iter(changed.filter_map(|key| Some(settings::find(key)?.reload)));
+    if changes.iter().any(FileChange::changes_memory_limit) {
+        Some(format!("{RESTART}\n  sudo systemctl daemon-reload && sudo systemctl restart quorate"))
+    } else if reloads.contains(&Reload::Restart) {
+        Some(format!("{RESTART}\n  sudo systemctl restart quorate"))
+    } else {
+        (!reloads.is_empty()).then(|| "Apply the settings:\n  sudo systemctl reload quorate".to_owned())
     }
 }
 
@@ -126,27 +174,35 @@ impl Destination {
         let [config, data] = [CONFIG_DIR, DATA_DIR].map(|dir| root.join(dir.trim_start_matches('/')));
         let has_package = root.join("usr/lib/systemd/system").join(UNIT).exists();
         let units = (!has_package).then(|| root.join("etc/systemd/system"));
-        Destination { records: config.join(".setup"), config, data, units }
+        let drop_ins = root.join("etc/systemd/system/quorate.service.d");
+        Destination { records: config.join(".setup"), config, data, units, drop_ins }
     }
 
     fn has_data(&self) -> anyhow::Result<bool> {
         Ok(files::list(&self.data)?.iter().any(|name| name != "myid" && name != "lost+found"))
     }
 
-    /// Fails if the machine has the configuration or the data of another server.
-    fn check_member(&self, label: &MemberLabel) -> anyhow::Result<()> {
+    /// Fails if the machine has the configuration or the data of another server, or a newer folder.
+    fn check_member(&self, label: &MemberLabel, older: OlderFolder) -> anyhow::Result<()> {
         let (installed, id, data) = (self.config.join(LABEL), label.member.id, self.data.display());
         if installed.exists() {
             let old: MemberLabel = files::read_json(&installed)?;
             ensure!(
                 old.is_same_member(label),
-                "this machine is member {} ({}) of {} ensemble {}; install that folder, or stop the server and move \
-                 {} and {data} away",
+                "this machine is member {} ({}) of {} ensemble {}, and {data} may have its only data; install that folder. \
+                 If the administrator's folder is lost, see `quorate setup rebuild`. Only if the machine has left that \
+                 ensemble, stop the server, and rename {} and {data}",
                 old.member.id,
                 old.member.host,
                 if old.ensemble.id == label.ensemble.id { "the" } else { "another" },
                 old.ensemble.name,
                 self.config.display()
+            );
+            let (installed, given) = (old.ensemble.counter, label.ensemble.counter);
+            ensure!(
+                older == OlderFolder::Install || label.ensemble.continues(&old.ensemble),
+                "this folder (counter {given}) lacks changes of the installed one (counter {installed}), so it may have old \
+                 logins and settings; copy the current one, or pass --force"
             );
         }
 
@@ -155,25 +211,44 @@ impl Destination {
                 bail!("{data}/myid has {found:?}, but this folder is for member {id}")
             }
             None if self.has_data()? => bail!(
-                "{data} has data without a myid, as a single server does; stop that server, and move the directory \
-                 away. The ensemble starts empty, so first save the nodes that you need with `quorate export`"
+                "{data} has data without a myid, as a single server does; the ensemble starts empty, so first save the \
+                 nodes with `quorate export`. Then stop that server, rename the directory, and keep it"
             ),
             Some(_) | None => Ok(()),
         }
     }
 
-    fn plan(&self, texts: BTreeMap<String, String>) -> anyhow::Result<Vec<FileChange>> {
+    fn plan(&self, texts: BTreeMap<String, String>, roster: &Roster) -> anyhow::Result<Vec<FileChange>> {
         let originals = self.records.join("installed");
         let unit = self.units.iter().map(|units| (units.join(UNIT), UNIT.to_owned(), UNIT_TEXT.to_owned()));
-        let wanted = texts.into_iter().map(|(name, text)| (self.config.join(&name), name, text)).chain(unit);
-        wanted.map(|(target, name, text)| FileChange::plan(name, text, target, &originals)).collect()
+        let limit = roster.memory.iter().map(|size| {
+            (
+                self.drop_ins.join(MEMORY_LIMIT),
+                MEMORY_LIMIT.to_owned(),
+                format!("[Service]\nMemoryMax={size}\n"),
+            )
+        });
+        let own = texts.into_iter().map(|(name, text)| (self.config.join(&name), name, text));
+        let wanted = own
+            .chain(unit)
+            .chain(limit)
+            .map(|(target, name, text)| FileChange::plan(name, text, target, &originals));
+
+        let removed = roster.removed_apps.iter().map(|app| format!("apps/{app}"));
+        let removed =
+            removed.map(|name| FileChange::plan_removal(name.clone(), self.config.join(name), &originals));
+        wanted.chain(removed.filter_map(Result::transpose)).collect()
     }
 }
 
 /// Returns the files of a machine's folder by name. Fails if the copy is incomplete.
 fn read_folder(folder: &Path, label: &MemberLabel) -> anyhow::Result<BTreeMap<String, String>> {
     let mut names = Vec::from([LABEL, "zoo.cfg", "token", "users/super"].map(str::to_owned));
-    names.extend(files::list(&folder.join("apps"))?.iter().map(|app| format!("apps/{app}")));
+    // A folder that was copied over its predecessor still has the removed logins.
+    let apps = logins_in(folder)?
+        .into_iter()
+        .filter(|app| !label.ensemble.removed_apps.contains(backup_of(app).unwrap_or(app)));
+    names.extend(apps.map(|app| format!("apps/{app}")));
     for (store, stem, _) in KEY_STORES.into_iter().filter(|_| label.ensemble.secure) {
         let (path, authority) = (folder.join(store), format!("{stem}.crt"));
         let pair = IssuedCertificate { certificate: files::read(&path)?, key: String::new() };

@@ -4,15 +4,21 @@
 //! * the original of each installed file is kept, which tells own files from foreign ones, and shows edits;
 //! * a file is copied before it is replaced.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
+use quorate_base::settings::keys;
 
 use super::files;
+use super::folders::CONFIG;
+use super::merge::{Merge, listed};
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;
 
 pub const UNIT: &str = "quorate.service";
+/// The addition to the unit that has the memory limit.
+pub const MEMORY_LIMIT: &str = "quorate-memory.conf";
 /// The settings in the `zoo.cfg` of every package so far. Only its comments have changed.
 const PACKAGED_SETTINGS: [&str; 5] = [
     "dataDir=/var/lib/quorate",
@@ -39,8 +45,16 @@ enum FileAction {
     Replace(String),
     /// The user has edited the file, and the folder brings nothing new.
     KeepEdit,
-    /// The user's settings stay, and the new ones go to `NAME.new`.
+    /// The user's unit stays, and the new one goes to `NAME.new`.
     WriteBeside,
+    /// Updates the settings in the text `found`.
+    Merge {
+        found: String,
+        merge: Merge,
+        changed: BTreeSet<String>,
+    },
+    /// Removes the login with this password.
+    Remove(String),
 }
 
 impl FileChange {
@@ -50,23 +64,54 @@ impl FileChange {
         let action = match (files::read_optional(&target)?, files::read_optional(&original)?) {
             (None, _) => FileAction::Create,
             (Some(found), _) if found == text => FileAction::Confirm,
+            (Some(found), Some(last)) if name == CONFIG && !target.is_symlink() => {
+                plan_merge(&last, found, &text, &target)?
+            }
             (Some(_), Some(last)) if last == text => FileAction::KeepEdit,
-            _ if target.is_symlink() => bail!("{} is a symbolic link; move it away", target.display()),
+            _ if target.is_symlink() => {
+                bail!("{} is a symbolic link; replace it by a copy of its target", target.display())
+            }
             (Some(found), Some(last)) if found == last => FileAction::Replace(found),
             _ if name == UNIT => FileAction::WriteBeside,
-            (Some(_), Some(_)) if name == "zoo.cfg" => FileAction::WriteBeside,
             (Some(found), Some(_)) => FileAction::Replace(found),
             (Some(found), None) if is_packaged(&found) => FileAction::Replace(found),
             (Some(_), None) => {
-                bail!("{} is not from quorate setup; move it away, if no server needs it", target.display())
+                bail!("{} is not from quorate setup; rename it, if no server needs it", target.display())
             }
         };
         Ok(FileChange { name, text, target, original, action })
     }
 
+    /// Plans to remove the file at `target`; `None` if it is missing.
+    pub fn plan_removal(
+        name: String,
+        target: PathBuf,
+        originals: &Path,
+    ) -> anyhow::Result<Option<FileChange>> {
+        let (original, found) = (originals.join(&name), files::read_optional(&target)?);
+        Ok(found.map(|found| FileChange {
+            name,
+            text: String::new(),
+            target,
+            original,
+            action: FileAction::Remove(found),
+        }))
+    }
+
+    /// Returns the keys of `zoo.cfg` whose values change.
+    pub fn changed_keys(&self) -> impl Iterator<Item = &String> {
+        let changed = if let FileAction::Merge { changed, .. } = &self.action { Some(changed) } else { None };
+        changed.into_iter().flatten()
+    }
+
+    pub fn changes_memory_limit(&self) -> bool {
+        self.name == MEMORY_LIMIT && self.is_new()
+    }
+
     /// Returns whether the folder has a version of the file that the machine lacks.
     pub fn is_new(&self) -> bool {
         !matches!(self.action, FileAction::Confirm | FileAction::KeepEdit)
+            && !matches!(&self.action, FileAction::Merge { changed, .. } if changed.is_empty())
     }
 
     /// Installs the file, a secret with this `group`. The replaced file goes to the directory `copies`.
@@ -90,8 +135,28 @@ impl FileChange {
                 files::write(&copies.join(name), old)?;
                 write(target)?;
                 drop(explain!(form, "replaced {shown}; the old one is in {}", copies.display()));
+                if files::read_optional(original)?.is_some_and(|last| last != *old) {
+                    eprintln!("warning: only that old file has your edits of {shown}");
+                }
             }
             FileAction::KeepEdit => drop(explain!(form, "kept your edits in {shown}")),
+            FileAction::Merge { found, merge, changed } => {
+                if merge.result.to_string() != *found {
+                    let copy = copies.join(name);
+                    files::write(&copy, found)?;
+                    files::rewrite(target, &merge.result.to_string())?;
+                    report_merge(merge, changed, (target, &copy), form);
+                }
+                if !merge.kept.is_empty() {
+                    drop(explain!(form, "kept your edits in {shown}: {}", listed(&merge.kept)));
+                }
+            }
+            FileAction::Remove(old) => {
+                files::write(&copies.join(name), old)?;
+                files::remove(target)?;
+                drop(explain!(form, "removed {shown}"));
+                return files::remove(original);
+            }
             FileAction::WriteBeside => {
                 let beside = target.with_added_extension("new");
                 if let Some(old) = files::read_optional(&beside)? {
@@ -105,6 +170,46 @@ impl FileChange {
             drop(explain!(form, "to apply the new unit: sudo systemctl daemon-reload"));
         }
         files::write(original, text)
+    }
+}
+
+fn plan_merge(original: &str, found: String, update: &str, target: &Path) -> anyhow::Result<FileAction> {
+    let [original, before, update] = [original, &found, update].map(|text| files::parse_config(text, target));
+    let (mut original, before, update) = (original?, before?, update?);
+
+    // With another directory, the member would start without its data.
+    for key in [keys::DATA_DIR, keys::DATA_LOG_DIR] {
+        if update.value(key) != original.value(key) && update.value(key) != before.value(key) {
+            eprintln!(
+                "warning: kept {key} in {}; to change it, move the data and edit that file",
+                target.display()
+            );
+            original.copy_from(&update, key.name);
+        }
+    }
+    let merge = Merge::new(&original, &before, &update);
+    Ok(FileAction::Merge { changed: before.differences(&merge.result), found, merge })
+}
+
+fn report_merge(
+    merge: &Merge,
+    changed: &BTreeSet<String>,
+    (target, copy): (&Path, &Path),
+    form: OutputFormat,
+) {
+    let (shown, old) = (target.display(), copy.display());
+    let keys = if changed.is_empty() { "the form".to_owned() } else { listed(changed) };
+    drop(explain!(form, "changed {keys} in {shown}; the old file is {old}"));
+    merge.warn_of_overwritten(target, copy);
+
+    // An old copy of the administrator's folder lacks the later settings.
+    let is_removed = |key: &&String| merge.result.value(key).is_none() && !keys::SERVER.matches(key);
+    let removed = BTreeSet::from_iter(changed.iter().filter(is_removed).cloned());
+    if !removed.is_empty() {
+        eprintln!(
+            "warning: this folder removes {}; `quorate setup set` brings a setting back",
+            listed(&removed)
+        );
     }
 }
 

@@ -7,6 +7,7 @@
 //! See also: the same ensemble on one machine (`local`).
 
 mod args;
+mod changes;
 mod commands;
 mod context;
 mod credentials;
@@ -14,11 +15,14 @@ mod files;
 mod folders;
 mod install;
 mod installed_files;
+mod merge;
+mod next_steps;
 mod roster;
 mod settings;
 
-pub use args::SetupArgs;
-pub use commands::{run, shell_word};
-pub use context::{CONTEXTS, read_context};
+pub use args::{SetupArgs, parse_host};
+pub use commands::run;
+pub use context::{CONTEXTS, installed_ensemble, read_context};
 pub use credentials::Credentials;
-pub use settings::{production_settings, security_settings};
+pub use next_steps::shell_word;
+pub use settings::{add_basic_settings, add_production_settings, add_security_settings};

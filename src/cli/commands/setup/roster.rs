@@ -1,7 +1,12 @@
 //! The members of an ensemble, as the folders of `quorate setup` record them.
 
+use std::collections::BTreeSet;
+
 use quorate_base::Address;
+use quorate_base::settings::{ZooCfg, keys};
 use serde::{Deserialize, Serialize};
+
+use super::args::{parse_app, parse_memory};
 
 /// The file of a [`Roster`], in the administrator's folder.
 pub const ROSTER: &str = "ensemble.json";
@@ -18,6 +23,18 @@ pub struct Roster {
     /// The highest id so far. That of a removed member is not reused, since its disk may come back.
     pub last_member_id: u8,
     pub members: Vec<Machine>,
+    /// Rises with every change, which tells an old copy of a folder from the current one. 0 in folders of 0.4.
+    #[serde(default)]
+    pub counter: u64,
+    /// A random text for each change. An old copy that is changed again reaches the same counter, but not these.
+    #[serde(default)]
+    pub stamps: Vec<String>,
+    /// The logins that `install` removes.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed_apps: BTreeSet<String>,
+    /// The value of systemd's `MemoryMax`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<String>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -42,17 +59,29 @@ impl Roster {
         Vec::from_iter(voters.map(|member| Address { host: member.host.clone(), port }.to_string())).join(",")
     }
 
-    pub fn server_line(&self, member: &Machine) -> String {
-        let quorum = Address { host: member.host.clone(), port: 2888 };
-        let role = if member.joined { "participant" } else { "observer" };
-        format!("server.{}={quorum}:3888:{role};{}", member.id, if self.secure { ";2281" } else { "2181" })
+    /// Returns the `zoo.cfg` of the member `own`: the ensemble's `settings`, and the server lines.
+    pub fn config_of(&self, own: &Machine, settings: &ZooCfg) -> ZooCfg {
+        let (mut file, client) = (settings.clone(), if self.secure { ";2281" } else { "2181" });
+        for member in self.members.iter().filter(|member| member.joined || member.id == own.id) {
+            let quorum = Address { host: member.host.clone(), port: 2888 };
+            let role = if member.joined { "participant" } else { "observer" };
+            file.add(format!("{}{}", keys::SERVER, member.id), format!("{quorum}:3888:{role};{client}"));
+        }
+        file
     }
 
-    /// Returns `settings` with the server lines for `own` in place of any others.
-    pub fn with_server_lines(&self, settings: &str, own: &Machine) -> String {
-        let kept = settings.lines().filter(|line| !line.starts_with("server.")).map(str::to_owned);
-        let listed = self.members.iter().filter(|member| member.joined || member.id == own.id);
-        kept.chain(listed.map(|member| self.server_line(member))).map(|line| line + "\n").collect()
+    /// Checks the texts that become paths, and lines of a unit.
+    pub fn check_texts(&self) -> anyhow::Result<()> {
+        let apps = self.removed_apps.iter().map(|app| (app, parse_app(app)));
+        for (text, parsed) in apps.chain(self.memory.iter().map(|limit| (limit, parse_memory(limit)))) {
+            parsed.map_err(|error| anyhow::anyhow!("invalid value {text:?}: {error}"))?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether this roster has all changes of `other`.
+    pub fn continues(&self, other: &Roster) -> bool {
+        self.counter >= other.counter && other.stamps.last().is_none_or(|last| self.stamps.contains(last))
     }
 }
 

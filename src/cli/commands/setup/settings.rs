@@ -1,75 +1,86 @@
-//! The `zoo.cfg` that `quorate setup` writes, without its server lines.
+//! The `zoo.cfg` with which an ensemble of `quorate setup` begins, without its server lines.
 //!
 //! See also: the operator's settings, with which a test compares these (`operator::render`).
+
+use quorate_base::settings::{ZooCfg, keys, tls_keys};
 
 use super::roster::Roster;
 
 pub const CONFIG_DIR: &str = "/etc/quorate";
 pub const DATA_DIR: &str = "/var/lib/quorate";
 
-pub fn machine_settings(roster: &Roster) -> String {
-    let production = production_settings(CONFIG_DIR);
-    let (security, scheme) =
-        if roster.secure { (security_settings(CONFIG_DIR), "https") } else { (String::new(), "http") };
-    format!(
-        "# Written by quorate setup. A later `quorate setup install` keeps your edits.
-dataDir={DATA_DIR}
-reconfigEnabled=true
-# The machine's own name may resolve to a loopback address.
-quorumListenOnAllIPs=true
-{production}metricsProvider.{scheme}Port=7000
-{security}
-"
-    )
+/// Returns the first settings of an ensemble. Edits in folders of 0.4 are found by comparing them with these.
+pub fn initial_settings(roster: &Roster) -> ZooCfg {
+    let mut file = ZooCfg::default();
+    file.comment("Written by quorate setup. A later `quorate setup install` keeps your edits.")
+        .add(keys::DATA_DIR, DATA_DIR)
+        .add(keys::RECONFIG_ENABLED, true)
+        .comment("The machine's own name may resolve to a loopback address.")
+        .add(keys::QUORUM_LISTEN_ON_ALL_IPS, true);
+    add_production_settings(&mut file, CONFIG_DIR);
+    if roster.secure {
+        add_security_settings(file.add(keys::METRICS_HTTPS_PORT, 7000), CONFIG_DIR);
+    } else {
+        file.add(keys::METRICS_HTTP_PORT, 7000);
+    }
+    file.comment("");
+    file
 }
 
-/// Returns the settings of every such ensemble, for a member whose credentials are in `dir`.
-pub fn production_settings(dir: &str) -> String {
-    format!(
-        "tickTime=2000
-initLimit=10
-syncLimit=5
-standaloneEnabled=false
-autopurge.purgeInterval=1
-quorate.refuseGrowth=true
-audit.enable=true
-4lw.commands.whitelist=srvr,mntr,ruok
-quorate.adminTokenFile={dir}/token
-quorate.superPasswordFile={dir}/users/super
-metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider
-"
-    )
+/// Adds the time limits, and purging.
+pub fn add_basic_settings(file: &mut ZooCfg) -> &mut ZooCfg {
+    file.add(keys::TICK_TIME, 2000)
+        .add(keys::INIT_LIMIT, 10)
+        .add(keys::SYNC_LIMIT, 5)
+        .add(keys::STANDALONE_ENABLED, false)
+        .add(keys::AUTOPURGE_PURGE_INTERVAL, 1)
 }
 
-/// Returns the settings for TLS and logins, for a member whose credentials are in `dir`.
-pub fn security_settings(dir: &str) -> String {
-    format!(
-        "
-# Members trust only their own authority.
-sslQuorum=true
-ssl.quorum.keyStore.location={dir}/member.pem
-ssl.quorum.trustStore.location={dir}/members-ca.crt
-ssl.quorum.hostnameVerification=true
+/// Adds the settings of every such ensemble, for a member whose credentials are in `dir`.
+pub fn add_production_settings<'a>(file: &'a mut ZooCfg, dir: &str) -> &'a mut ZooCfg {
+    add_basic_settings(file)
+        .add(keys::REFUSE_GROWTH, true)
+        .add(keys::AUDIT_ENABLE, true)
+        .add(keys::FOUR_LETTER_WORDS, "srvr,mntr,ruok")
+        .add(keys::ADMIN_TOKEN_FILE, format!("{dir}/token"))
+        .add(keys::SUPER_PASSWORD_FILE, format!("{dir}/users/super"))
+        .add(keys::METRICS_CLASS_NAME, keys::PROMETHEUS_PROVIDER)
+}
 
-# Applications, tools and Prometheus see a certificate of the clients' authority.
-ssl.keyStore.location={dir}/server.pem
-ssl.trustStore.location={dir}/ca.crt
-ssl.clientAuth=none
-admin.forceHttps=true
-quorate.adminTls=client
-metricsProvider.ssl.keyStore.location={dir}/server.pem
-metricsProvider.ssl.need.client.auth=false
+/// Adds the settings for TLS and logins, for a member whose credentials are in `dir`.
+pub fn add_security_settings<'a>(file: &'a mut ZooCfg, dir: &str) -> &'a mut ZooCfg {
+    file.comment("")
+        .comment("Members trust only their own authority.")
+        .add(keys::SSL_QUORUM, true)
+        .add(tls_keys::MEMBERS.key_store, format!("{dir}/member.pem"))
+        .add(tls_keys::MEMBERS.trust_store, format!("{dir}/members-ca.crt"))
+        .add(tls_keys::MEMBERS.hostname_verification, true);
+    file.comment("")
+        .comment("Applications, tools and Prometheus see a certificate of the clients' authority.")
+        .add(tls_keys::CLIENTS.key_store, format!("{dir}/server.pem"))
+        .add(tls_keys::CLIENTS.trust_store, format!("{dir}/ca.crt"))
+        .add(tls_keys::CLIENT_AUTH, "none")
+        .add(keys::ADMIN_FORCE_HTTPS, true)
+        .add(keys::ADMIN_TLS, "client")
+        .add(tls_keys::METRICS.key_store, format!("{dir}/server.pem"))
+        .add(tls_keys::METRICS_AUTH, false);
+    file.comment("")
+        .comment("Every client logs in. The two directories have a password file for each user.")
+        .add(keys::ENFORCE_AUTH_ENABLED, true)
+        .add(keys::ENFORCE_AUTH_SCHEMES, "sasl")
+        .add(keys::JAAS_FILE, format!("{dir}/users"))
+        .add(keys::TENANT_USERS, format!("{dir}/apps"))
+        .add(keys::SUPER_USER, "super")
+        .add(keys::TENANTS, true)
+        .add(keys::CLOSE_ROOT, true)
+}
 
-# Every client logs in. The two directories have a password file for each user.
-enforce.auth.enabled=true
-enforce.auth.schemes=sasl
-java.security.auth.login.config={dir}/users
-quorate.tenantUsers={dir}/apps
-superUser=super
-quorate.tenants=true
-quorate.closeRoot=true
-"
-    )
+/// Returns the value of `--admin` for members with these settings.
+pub fn admin_ports(settings: &ZooCfg) -> String {
+    let port = settings.value(keys::ADMIN_SERVER_PORT).unwrap_or(keys::ADMIN_SERVER_PORT.default);
+    let has_tls =
+        settings.value(keys::ADMIN_FORCE_HTTPS).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    if has_tls { format!("https://:{port}") } else { port.to_owned() }
 }
 
 #[cfg(test)]
@@ -79,8 +90,20 @@ mod tests {
     #[test]
     fn production_settings_match_the_operator() {
         let rendered = include_str!("../../../../tests/golden/render/defaults.yaml");
-        let settings = production_settings(CONFIG_DIR);
+        let settings = add_production_settings(&mut ZooCfg::default(), CONFIG_DIR).to_string();
         let own = settings.lines().filter(|line| !line.contains(CONFIG_DIR) && !rendered.contains(line));
         assert_eq!(Vec::from_iter(own), ["audit.enable=true"]);
+    }
+
+    #[test]
+    fn initial_settings_are_those_of_the_released_folders() {
+        let released = include_str!("../../../../tests/data/setup-c343ccc7/prod/127.0.0.1/zoo.cfg");
+        let roster = serde_json::from_str(include_str!(
+            "../../../../tests/data/setup-c343ccc7/prod/admin/ensemble.json"
+        ));
+        assert_eq!(
+            initial_settings(&roster.unwrap()).to_string(),
+            released.split("server.1=").next().unwrap()
+        );
     }
 }

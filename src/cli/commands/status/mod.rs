@@ -22,7 +22,7 @@ use crate::terminal::output;
 
 const NOTES: &str = "\
 One server is enough: the others are found from the membership. The exit code is 1 without a quorum, and for two leaders, two
-lineages or a digest mismatch. The last line then says what to do. A dash means that a value is unknown. Apache ZooKeeper
+lineages, a wrong id or a digest mismatch. The last line then says what to do. A dash means that a value is unknown. Apache ZooKeeper
 reports its membership only on its admin port, or if 4lw.commands.whitelist contains conf.
 
 Examples:
@@ -49,7 +49,11 @@ pub struct StatusArgs {
 pub fn run(args: &StatusArgs) -> anyhow::Result<ExitCode> {
     let mut connection = args.connection.clone();
     connection.flags.server = args.servers.clone().or(connection.flags.server);
-    let members = connection.resolve_admin()?.members();
+    let mut endpoint = connection.resolve_admin()?;
+    if connection.flags.server.is_none() && endpoint.is_default() {
+        endpoint = crate::commands::setup::installed_ensemble().unwrap_or(endpoint);
+    }
+    let members = endpoint.members();
     let survey = || block_on(members.overview());
 
     // The servers do not reply at the same moment, so a change of the leader may look like two of them.

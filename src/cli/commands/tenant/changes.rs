@@ -39,6 +39,7 @@ pub fn add(args: &AddArgs) -> anyhow::Result<()> {
         ensure!(!overlaps, "{} overlaps {path} of tenant {name}", spec.path);
     }
 
+    warn_of_unknown_users(&list, &spec, &TenantSpec::default());
     let change = TenantChange { spec, version: None, adopts_data: args.adopt };
     if !confirm.dry_run {
         call(list.put(name, &change)).map_err(|error| match error.downcast_ref() {
@@ -92,6 +93,7 @@ pub fn set(args: &SetArgs) -> anyhow::Result<()> {
         }
     }
 
+    warn_of_unknown_users(&list, &spec, &tenant.spec);
     let change = TenantChange { spec, version: Some(tenant.version), adopts_data: false };
     if !confirm.dry_run {
         call(list.put(name, &change))?;
@@ -114,6 +116,17 @@ pub fn remove(args: &RemoveArgs) -> anyhow::Result<()> {
         call(list.remove(name, TenantRemoval { version: tenant.version, deletes_data: args.delete_data }))?;
     }
     print_result(&args.change, &list, &tenant.spec, &format!("removed, which {effect}"))
+}
+
+/// Warns of the SASL users that `spec` adds to `old`, and that no member has among the users of tenants.
+fn warn_of_unknown_users(list: &TenantList, spec: &TenantSpec, old: &TenantSpec) {
+    let is_new = |identity: &&String| !old.writers.contains(identity) && !old.readers.contains(identity);
+    let identities = spec.writers.iter().chain(&spec.readers).filter(is_new);
+    for user in identities.filter_map(|identity| identity.strip_prefix("sasl:")) {
+        if !list.users.is_empty() && !list.users.contains(user) {
+            eprintln!("warning: no member has {} in quorate.tenantUsers; check the name", printable(user));
+        }
+    }
 }
 
 fn find(list: &TenantList, name: &str) -> anyhow::Result<TenantReport> {

@@ -21,6 +21,12 @@ pub fn list(args: &SharedArgs) -> anyhow::Result<()> {
     }
 
     warn_of_silent(&list.silent);
+    for user in &list.uneven_users {
+        eprintln!(
+            "warning: the members differ in the login of {}, so some of its connections fail",
+            printable(user)
+        );
+    }
     if !list.tenants.is_empty() {
         let lines = [HEAD.map(str::to_owned)].into_iter().chain(list.tenants.values().map(row));
         say!("{}", table(&Vec::from_iter(lines)))?;

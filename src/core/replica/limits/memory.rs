@@ -39,6 +39,8 @@ pub struct MemoryStatus {
     pub tree_limit_bytes: Option<u64>,
     /// Whether this server leads, and refuses growth.
     pub is_growth_refused: bool,
+    /// Whether it should refuse growth, but has no limit at which to do so.
+    pub lacks_limit: bool,
 }
 
 /// A leader's limit for the tree, with the growth that it has proposed but not applied.

@@ -101,7 +101,7 @@ impl Replica {
         };
         let growth =
             if let ServingRole::Leading(leading) = &self.role { Some(&leading.growth) } else { None };
-        let MemoryPolicy { limit_bytes, high_bytes, .. } = self.settings.memory;
+        let MemoryPolicy { limit_bytes, high_bytes, refuses_growth } = self.settings.memory;
         let watch_count = self.service.watches.data_count();
         let (zxid, digest) = self.committed_tree(|tree| (tree.zxid(), tree.digest()));
 
@@ -135,6 +135,7 @@ impl Replica {
                 tree_bytes: tree_bytes(tree),
                 tree_limit_bytes: limit_bytes.into_iter().chain(high_bytes).min().map(tree_limit_bytes),
                 is_growth_refused: growth.is_some_and(|growth| growth.is_reached(tree)),
+                lacks_limit: refuses_growth && limit_bytes.is_none(),
             },
             written: self.written.clone(),
         })

@@ -14,13 +14,14 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::plan::{TenantAction, plan};
-use super::secrets::{self, SecretWrite, TRUST_STORE, Texts};
+use super::secrets::{self, SecretWrite, Texts};
 use super::state::{
     ClientEndpoints, EnsembleKey, FINALIZER, MemberReplies, TenancyState, TenantListing, is_open,
 };
 use super::status::status;
 use crate::api::tenant::{TenantChange, TenantReport, TenantsReport};
 use crate::crd::{CoordinationEnsemble, CoordinationTenant};
+use crate::security::bundle::TRUST_STORE;
 use crate::tests::mock::merge::merge;
 
 /// The ensemble `platform/main` with one member, and its tenants.

@@ -318,8 +318,13 @@ async fn change(
     request: Request<Incoming>,
     caller: Caller,
 ) -> Result<HttpResponse, Refusal> {
-    // A member's certificate replaces the token.
-    if !caller.is_member {
+    // A member's certificate replaces the token. So does `super` for a transfer, since it may even remove the leader.
+    let is_super = |clients: Arc<ClientPort>| {
+        authorization::is_super(request.headers(), caller.address, &clients.server)
+    };
+    let is_trusted =
+        caller.is_member || path == "/v1/transfer" && context.health.clients().is_some_and(is_super);
+    if !is_trusted {
         let checked = AdminToken::check(context.token.as_deref(), request.headers());
         checked.map_err(|(status, reason)| (status, reason.to_owned()))?;
     }

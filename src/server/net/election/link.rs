@@ -175,7 +175,9 @@ pub(super) async fn dial(
         }
     };
     let opened = timeout(settings.connect_timeout, opened).await;
-    opened.map_err(|elapsed| elapsed.to_string())?.map_err(|error| dial::reason(&error))?;
+    opened
+        .map_err(|elapsed| elapsed.to_string())?
+        .map_err(|error| settings.tls.explain(&dial::reason(&error)))?;
     Ok(Socket { stream, bytes: BytesMut::new() })
 }
 

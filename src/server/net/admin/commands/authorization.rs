@@ -240,6 +240,12 @@ pub(in crate::net::admin) fn audience(
         .map_or(Audience::Everybody, |()| Audience::Administrator)
 }
 
+/// Returns whether a request has the password of `super`.
+pub(in crate::net::admin) fn is_super(headers: &HeaderMap, from: IpAddr, server: &ServerHandle) -> bool {
+    authenticate(headers, from, server)
+        .is_some_and(|identities| identities.iter().any(|id| id.scheme == "super"))
+}
+
 /// Returns the identities in `Authorization: SCHEME CREDENTIAL`, which is checked like a client's `addauth`.
 fn authenticate(headers: &HeaderMap, from: IpAddr, server: &ServerHandle) -> Option<Vec<Id>> {
     let header = headers.get(AUTHORIZATION)?.to_str().ok()?;

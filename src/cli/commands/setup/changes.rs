@@ -1,0 +1,136 @@
+//! The subcommands of `quorate setup` that change logins and settings.
+
+use anyhow::{bail, ensure};
+use quorate_base::settings::{ZooCfg, escape, keys};
+
+use super::args::SetArgs;
+use super::credentials::logins_in;
+use super::folders::{CONFIG, EnsembleFolders, Issuance};
+use super::merge::without_members;
+use super::next_steps::{print_app_steps, print_copies, report, shell_word};
+use crate::commands::data_dirs::OutputFormat;
+use crate::terminal::result_output::explain;
+
+pub fn add_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
+    ensure!(
+        folders.roster.secure,
+        "an ensemble with --insecure has no logins; applications connect to {}",
+        folders.roster.connect_string()
+    );
+
+    // An interrupted removal may have left the old password.
+    if folders.roster.removed_apps.remove(app) {
+        folders.credentials.remove_app(app)?;
+    }
+    let verb = if folders.credentials.has_app(app) { "kept" } else { "wrote" };
+    folders.credentials.add_app(app)?;
+    folders.write(Issuance::Missing)?;
+    report(&folders, &[app.to_owned()], form)?;
+
+    explain!(form, "{verb} the login of {app}; the members need no restart")?;
+    print_copies(&folders, &folders.roster.members, form)?;
+    print_app_steps(&folders, app, form)
+}
+
+pub fn remove_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
+    if !folders.roster.removed_apps.contains(app) {
+        check_known(&folders, app)?;
+    }
+    folders.roster.removed_apps.insert(app.to_owned());
+    folders.write(Issuance::Missing)?;
+    report(&folders, &[], form)?;
+
+    explain!(form, "removed the login of {app}; each member closes its connections once it has its folder")?;
+    print_copies(&folders, &folders.roster.members, form)?;
+    Ok(explain!(
+        form,
+        "\nIts data stays behind its fence. To delete that, too:\n  quorate tenant remove {app} --delete-data --context {}",
+        folders.roster.name
+    )?)
+}
+
+pub fn replace_password(mut folders: EnsembleFolders, user: &str, form: OutputFormat) -> anyhow::Result<()> {
+    let app = (user != "super").then(|| user.to_owned());
+    match &app {
+        Some(app) => check_known(&folders, app).and_then(|()| folders.credentials.replace_password(app))?,
+        None => folders.credentials.replace_admin_secrets()?,
+    }
+    folders.write(Issuance::Missing)?;
+    report(&folders, app.as_slice(), form)?;
+
+    explain!(form, "wrote a new password for {user}; each member accepts only that once it has its folder")?;
+    print_copies(&folders, &folders.roster.members, form)?;
+    let last_step = match app {
+        Some(app) => format!(
+            "Give {} to the application, and restart it",
+            shell_word(&folders.credentials.bundle(&app))
+        ),
+        None => format!(
+            "The admin token is new, too. Your context needs no change; update any copy of {}, as for backups",
+            shell_word(&folders.credentials.dir.join("auth"))
+        ),
+    };
+    Ok(explain!(form, "\n{last_step}")?)
+}
+
+/// Fails unless an application has a bundle, or a login in a machine's folder.
+fn check_known(folders: &EnsembleFolders, app: &str) -> anyhow::Result<()> {
+    let mut is_known = folders.credentials.has_app(app);
+    for member in &folders.roster.members {
+        is_known |= logins_in(&folders.folder(member))?.iter().any(|name| name == app);
+    }
+    let apps = folders.credentials.dir.join("apps");
+    ensure!(
+        is_known && !folders.roster.removed_apps.contains(app),
+        "there is no application {app} in {}",
+        apps.display()
+    );
+    Ok(())
+}
+
+pub fn set(mut folders: EnsembleFolders, args: &SetArgs, form: OutputFormat) -> anyhow::Result<()> {
+    let (before, mut given) = (folders.settings.clone(), ZooCfg::default());
+    for (key, value) in &args.settings {
+        given.add(key, escape(value));
+        ensure!(given.value(key) == Some(value), "{key:?} is not a key");
+        folders.settings.copy_from(&given, key);
+    }
+    for key in &args.unset {
+        ensure!(
+            before.value(key).is_some(),
+            "{key} is not set in {}",
+            folders.credentials.dir.join(CONFIG).display()
+        );
+        folders.settings.copy_from(&ZooCfg::default(), key);
+    }
+    folders.roster.memory = args.memory.clone().or(folders.roster.memory);
+    check_settings(&folders, &before, args)?;
+
+    folders.write(Issuance::Missing)?;
+    report(&folders, &[], form)?;
+    explain!(form, "changed all folders; `install` says whether a member needs a reload or a restart")?;
+    print_copies(&folders, &folders.roster.members, form)
+}
+
+/// Fails unless a member could start with the changed settings, and with its data.
+fn check_settings(folders: &EnsembleFolders, before: &ZooCfg, args: &SetArgs) -> anyhow::Result<()> {
+    let settings = &folders.settings;
+    ensure!(
+        without_members(settings) == *settings,
+        "change the members with `quorate setup add-member` and `remove-member`"
+    );
+    ensure!(
+        settings.value(keys::PEER_TYPE).is_none(),
+        "the server lines decide the roles, not {}",
+        keys::PEER_TYPE
+    );
+    if let Some(key) =
+        [keys::DATA_DIR, keys::DATA_LOG_DIR].iter().find(|key| settings.value(key) != before.value(key))
+    {
+        bail!(
+            "with another {key}, all members would start without their data; move that on one machine at a time, and edit its zoo.cfg"
+        );
+    }
+
+    folders.check_settings(&args.settings)
+}

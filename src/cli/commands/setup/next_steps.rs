@@ -1,0 +1,72 @@
+//! What the subcommands print after they have written the folders.
+
+use std::path::Path;
+
+use serde_json::json;
+
+use super::folders::EnsembleFolders;
+use super::roster::Machine;
+use crate::commands::data_dirs::OutputFormat;
+use crate::terminal::result_output::{explain, print_result};
+
+/// Prints the folders that were written, with the bundles of `apps`, if `--json` asks for it.
+pub fn report(folders: &EnsembleFolders, apps: &[String], form: OutputFormat) -> anyhow::Result<()> {
+    let (roster, credentials) = (&folders.roster, &folders.credentials);
+    let members = roster.members.iter().map(|member| {
+        let folder = folders.folder(member);
+        json!({"id": member.id, "host": member.host, "voter": member.joined, "folder": folder.to_string_lossy()})
+    });
+    let apps =
+        apps.iter().map(|app| json!({"name": app, "folder": credentials.bundle(app).to_string_lossy()}));
+    let result = json!({
+        "ensemble": roster.name,
+        "servers": roster.connect_string(),
+        "adminFolder": credentials.dir.to_string_lossy(),
+        "members": Vec::from_iter(members),
+        "apps": Vec::from_iter(apps),
+    });
+    Ok(print_result(form, &result)?)
+}
+
+pub fn print_copies(
+    folders: &EnsembleFolders,
+    members: &[Machine],
+    form: OutputFormat,
+) -> anyhow::Result<()> {
+    for member in members {
+        let (folder, host) = (shell_word(&folders.folder(member)), &member.host);
+        explain!(form, "\nCopy {folder} to {host}, and run there:\n  sudo quorate setup install {host}")?;
+    }
+    Ok(())
+}
+
+/// Prints what must learn of another set of members.
+pub fn print_membership_steps(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+    explain!(
+        form,
+        "\nUpdate your context:\n  quorate setup install {}",
+        shell_word(&folders.credentials.dir)
+    )?;
+    print_copies(folders, &folders.roster.members, form)?;
+    Ok(explain!(
+        form,
+        "\nGive the applications their bundles again, or the servers {}",
+        folders.roster.connect_string()
+    )?)
+}
+
+pub fn print_app_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
+    explain!(
+        form,
+        "\nGive {} to the application, and create its path:",
+        shell_word(&folders.credentials.bundle(app))
+    )?;
+    Ok(explain!(form, "  quorate tenant add {app} --writer sasl:{app} --context {}", folders.roster.name)?)
+}
+
+/// Returns a path as one word of a shell's command.
+pub fn shell_word(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-:".contains(letter));
+    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
