@@ -117,6 +117,15 @@ impl MembershipView {
             return Ok(None);
         }
 
+        // A removed server stays connected, and would pass for the new one.
+        let has_id = |row: &&Row| row.answer.info.id == Some(id) && row.answer.address.host != host;
+        if let Some(row) = self.overview.rows.iter().find(has_id) {
+            bail!(
+                "a server with the id {id} still runs at {}; stop it, or choose another id",
+                row.answer.address
+            );
+        }
+
         let model = self.members.voters().last().context("the ensemble has no voter")?;
         let client = |of_model: &Option<Address>, own: &Option<ClientPort>| {
             let (own_host, own_port) = own.clone().unzip();
@@ -272,6 +281,16 @@ mod tests {
 
         view.overview.rows[0].answer.info.id = Some(ServerId(6));
         assert!(view.plan_promotion(ServerId(1)).unwrap_err().to_string().contains("has the id 6"));
+    }
+
+    #[test]
+    fn id_of_a_removed_server_that_still_runs_is_refused_elsewhere() {
+        let mut view = view([Ok(1), Ok(1), Ok(1)], MemberRole::Participant);
+        view.members.members.remove(&ServerId(1));
+        view.overview.rows[0].answer.info.id = Some(ServerId(1));
+        let add = |host| view.plan_add(ServerId(1), host, &OwnPorts::default());
+        assert!(add("d").unwrap_err().to_string().contains("still runs at a:2181"));
+        assert!(add("a").unwrap().is_some());
     }
 
     #[test]

@@ -110,7 +110,9 @@ def test_ensemble_goes_on_after_the_loss_of_the_administrators_folder(network):
 def test_server_with_a_mistyped_id_is_neither_promoted_nor_counted(network):
     prod = Production(network, has_application=False)
     desk, added = prod.desk, network.add_host("zk4")
-    desk.run("quorate setup add-member prod/admin zk44 && quorate setup add-member prod/admin zk4", "add 5 zk4")
+    desk.run(
+        "quorate setup add-member prod/admin zk44 && quorate setup add-member prod/admin zk4", "add 5 zk4"
+    )
     desk.run("quorate member add 4 zk4")
     prod.set_up(added)
     desk.run("quorate member promote 4 --timeout 30s", "has the id 5", status=1)

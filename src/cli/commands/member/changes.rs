@@ -40,7 +40,7 @@ pub async fn add(ensemble: &LiveEnsemble, args: &AddArgs) -> anyhow::Result<Outc
 
     let view = ensemble.commit(&view.members, Reconfig::Put(&member)).await?;
     let text = format!(
-        "added server.{id}={member}\nstart it, and give it a vote with `quorate member promote {id}`"
+        "added server.{id}={member}\nstart it with that line and those of the others, and give it a vote with `quorate member promote {id}`"
     );
     changed(text, view)
 }
