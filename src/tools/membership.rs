@@ -294,6 +294,16 @@ mod tests {
     }
 
     #[test]
+    fn pods_of_quorate_are_left_to_kubernetes_but_not_those_of_zookeeper() {
+        let mut view = view([Ok(1), Ok(1), Ok(1)], MemberRole::Participant);
+        assert!(!view.is_on_kubernetes());
+        view.members = EnsembleConfig::parse("server.1=main-0.main-peers.zk.svc.cluster.local:1:2").unwrap();
+        assert!(view.is_on_kubernetes());
+        view.overview.rows[0].answer.info.version = Some("zookeeper 3.9.5".to_owned());
+        assert!(!view.is_on_kubernetes());
+    }
+
+    #[test]
     fn new_line_has_the_form_of_the_others() {
         for (model, expected) in [
             ("a:1:2;;2281", Some("d:1:2:observer;;0.0.0.0:2281")),

@@ -87,7 +87,12 @@ def test_session_of_a_removed_login_can_be_closed_by_its_user(network):
 def test_ensemble_goes_on_after_the_loss_of_the_administrators_folder(network):
     prod = Production(network, has_application=False)
     desk, guide = prod.desk, Guide("three-machines", prod.desk)
-    prod.members[1].run("quorate status", "3 of 3 voters up", "refuseGrowth has no effect")
+    member = prod.members[1]
+    status = member.run("quorate status", "3 of 3 voters up")
+    check = member.run("sudo -u quorate quorate server --check /etc/quorate/zoo.cfg")
+    # The tests themselves may run with a memory limit.
+    has_no_limit = '"treeLimitBytes":null' in member.run("quorate status --json")
+    assert ["refuseGrowth has no effect" in text for text in (status, check)] == [has_no_limit] * 2
     prod.members[0].run(f"cp -a /etc/quorate {desk.directory}/zk1-etc")
     desk.run("rm -r prod")
 
