@@ -58,12 +58,18 @@ const SET_GROUP_ID: u32 = 0o2000;
 pub struct TempFile(pub(super) PathBuf);
 
 impl TempFile {
-    /// Creates the empty file, which no other user can read. Writers keep its mode.
-    pub(super) fn of(file: &Path) -> anyhow::Result<TempFile> {
+    /// Chooses the name, and creates nothing.
+    pub(super) fn name_for(file: &Path) -> anyhow::Result<TempFile> {
         let name = file.file_name().with_context(|| format!("{} is not a file name", file.display()))?;
         // The id of the process would not do: it is 1 in every container. The suffix determines the compression.
         let random = RandomState::new().hash_one(());
-        let path = file.with_file_name(format!("{TEMP_PREFIX}{random:016x}.{}", name.to_string_lossy()));
+        Ok(TempFile(file.with_file_name(format!("{TEMP_PREFIX}{random:016x}.{}", name.to_string_lossy()))))
+    }
+
+    /// Creates the empty file, which no other user can read. Writers keep its mode.
+    pub(super) fn of(file: &Path) -> anyhow::Result<TempFile> {
+        let temporary = TempFile::name_for(file)?;
+        let path = &temporary.0;
 
         // A directory that passes its group on is shared on purpose, as a volume is by the pods with its `fsGroup`.
         let is_shared =
@@ -72,9 +78,9 @@ impl TempFile {
             .write(true)
             .create_new(true)
             .mode(if is_shared { 0o640 } else { 0o600 })
-            .open(&path);
+            .open(path);
         created.with_context(|| format!("cannot write {}", path.display()))?;
-        Ok(TempFile(path))
+        Ok(temporary)
     }
 
     /// Removes the temporary files that killed processes have left in a directory. The next backup retries what fails.

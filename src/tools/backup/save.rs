@@ -115,7 +115,8 @@ impl NewBackup {
                 target.to_owned()
             }
         };
-        Ok(NewBackup { folder, whole: TempFile::of(&file)?, file, options })
+        let whole = if mode == Mode::DryRun { TempFile::name_for(&file)? } else { TempFile::of(&file)? };
+        Ok(NewBackup { folder, whole, file, options })
     }
 
     /// Returns whether the backup goes into a directory or a bucket, among others.
