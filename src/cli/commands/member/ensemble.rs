@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use quorate_api::server_info::read_membership;
 use quorate_base::{EnsembleConfig, Member, ServerId};
 use quorate_core::proto::ErrorCode;
 use quorate_tools::discovery::survey::survey_members;
@@ -20,6 +19,7 @@ use crate::connection::{ConnectionArgs, Endpoint};
 
 /// Interval of the checks while a command waits.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a voter that is behind may take to catch up before it counts as missing.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(3);
 /// How long an election after a change may take.
 const SETTLE_WAIT: Duration = Duration::from_secs(30);
@@ -59,9 +59,8 @@ impl LiveEnsemble {
             client.get_config().await
         };
         let (text, _) = in_session(&self.0, read).await?.context("cannot read the membership")?;
-        let members =
-            read_membership(&String::from_utf8_lossy(&text)).filter(|members| !members.members.is_empty());
-        let members = members.with_context(|| {
+        let members = EnsembleConfig::parse(&String::from_utf8_lossy(&text)).ok();
+        let members = members.filter(|members| !members.members.is_empty()).with_context(|| {
             format!("{} has no membership: it is a standalone server, or a sidecar", self.0)
         })?;
 
