@@ -71,6 +71,10 @@ rules:
 - apiGroups: [""]
   resources: [persistentvolumeclaims, pods]
   verbs: [delete, get, list, patch, watch]
+# A rollout waits until the client Service lists the member that was restarted last.
+- apiGroups: [discovery.k8s.io]
+  resources: [endpointslices]
+  verbs: [list]
 # Restarts respect PodDisruptionBudgets.
 - apiGroups: [""]
   resources: [pods/eviction]

@@ -7,7 +7,6 @@
 //!
 //! See also: which actions (`plan`), restarts of pods (`pods`).
 
-pub mod certificates;
 mod pods;
 pub mod reconfig_client;
 pub mod revalidate;
@@ -30,9 +29,9 @@ use super::object::{
 use super::plan::PlanAction;
 use super::render::has_certificates;
 use super::secret::SecretData;
-use crate::apply::certificates::CertificateStep;
 use crate::apply::reconfig_client::ReconfigTarget;
 use crate::base::{Member, ServerId, Zxid};
+use crate::certificates::CertificateStep;
 use crate::observe::admin_client::{self, AdminClient};
 use crate::observe::observed_state::{ObservedState, PodSummary, StatefulSetSummary};
 use crate::observe::pod_summary;

@@ -10,6 +10,7 @@
 //! See also: the servers (`server`), the client protocol (the crate `zookeeper-client`).
 
 pub mod apply;
+pub mod certificates;
 pub mod crd;
 pub mod desired_state;
 pub mod event;
@@ -29,7 +30,7 @@ mod tenant;
 pub mod validate;
 pub mod workload;
 
-pub use apply::{certificates, reconfig_client, revalidate};
+pub use apply::{reconfig_client, revalidate};
 pub use observe::{
     admin_client, application_issues, backup_run, member_report, observed_state, ownership, pod_diagnostics,
     pod_summary,

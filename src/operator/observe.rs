@@ -11,6 +11,7 @@ pub mod admin_client;
 pub mod application_issues;
 pub mod backup_run;
 mod collector;
+mod endpoint_slices;
 pub mod local_volume;
 pub mod member_report;
 pub mod observed_state;
@@ -37,7 +38,7 @@ use super::object::{ObjectKey, ObjectKind, Objects};
 use super::render::{self, DETACHED, ENSEMBLE, MOVING_VOLUMES, STABLE_TEMPLATE};
 use super::secret::SecretContent;
 use crate::api::recovery::RecoveryOrder;
-use crate::apply::certificates::Certificates;
+use crate::certificates::Certificates;
 use crate::observe::admin_client::AdminClient;
 use crate::observe::collector::ObjectCollector;
 use crate::observe::member_report::MemberReport;
@@ -95,6 +96,7 @@ pub async fn observe(
     let sidecars = sidecars.iter().filter_map(|pod| inject::sidecar_version(pod)).collect();
 
     let backup_runs = collector.backup_runs().await?;
+    let listed_pods = endpoint_slices::listed_pods(client, desired, &sets, &pods).await;
 
     // The members are read after the objects: that needs the addresses of the pods, and the certificates.
     let identity = SecretContent::read(identity, Identity::parse);
@@ -116,6 +118,7 @@ pub async fn observe(
         generated,
         sets,
         pods,
+        listed_pods,
         claims,
         reports,
         unreachable,

@@ -234,6 +234,8 @@ fn phase(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> EnsembleP
         EnsemblePhase::Pending
     } else if view.is_bootstrapping() {
         EnsemblePhase::Bootstrapping
+    } else if conditions::is_starting_copy(view, quorum) {
+        EnsemblePhase::Pending
     } else if quorum == QuorumState::Lost {
         EnsemblePhase::Recovering
     } else if quorum == QuorumState::Starting || plan.progress.membership_difference.is_some() {

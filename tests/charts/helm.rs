@@ -23,7 +23,7 @@ impl Chart {
         let file = tempfile::NamedTempFile::new()?;
         std::fs::write(&file, values)?;
         let mut helm = Command::new(std::env::var_os("HELM_BIN").unwrap_or_else(|| "helm".into()));
-        helm.args(["template", self.release, &format!("{ROOT}/charts/{}", self.folder), "--skip-tests"]);
+        helm.args(["template", self.release, &format!("{ROOT}/charts/{}", self.folder)]);
         let output = helm.arg("-f").arg(file.path()).args(options).output().context("cannot run Helm")?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(String::from_utf8(output.stdout)?)

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 
-use crate::helm::{OPERATOR, objects, paths};
+use crate::helm::{OPERATOR, ZOOKEEPER, objects, paths};
 
 /// For each value of the chart a setting, and its effect: the first object of this kind has this content at the JSON pointer.
 const EFFECTS: &str = r#"
@@ -132,6 +132,18 @@ fn monitors_depend_on_cluster() -> anyhow::Result<()> {
         let found = rendered.iter().filter_map(|object| object["kind"].as_str());
         let found: Vec<&str> = found.filter(|kind| of_monitoring.contains(kind)).collect();
         ensure!(found == expected, "with {versions}: {found:?} instead of {expected:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn test_pods_are_rendered_only_for_a_cluster() -> anyhow::Result<()> {
+    for chart in [OPERATOR, ZOOKEEPER] {
+        for (options, expected) in [(&[][..], 0), (&["--api-versions", "v1/Pod"][..], 1)] {
+            let rendered = objects(&chart.render("", options)?)?;
+            let pods = rendered.iter().filter(|object| object["kind"] == "Pod").count();
+            ensure!(pods == expected, "{pods} pods with {options:?}");
+        }
     }
     Ok(())
 }

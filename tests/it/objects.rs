@@ -94,6 +94,7 @@ fn render(spec: &str) -> String {
         generated: GeneratedSecrets::new(&[1; 80], 0),
         sets: BTreeMap::new(),
         pods: Vec::new(),
+        listed_pods: None,
         claims: Vec::new(),
         nodes: BTreeMap::new(),
         local_volumes: BTreeMap::new(),

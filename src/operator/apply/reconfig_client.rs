@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use zookeeper_client::{Client, EnsembleUpdate, SaslOptions, TlsOptions};
 
-use crate::apply::certificates::TlsSecret;
 use crate::base::{Member, ServerId, Zxid};
+use crate::certificates::TlsSecret;
 
 /// Timeout of the reconfig, including the connection.
 const TIMEOUT: Duration = Duration::from_secs(15);

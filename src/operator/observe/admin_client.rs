@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 
 use crate::api::http::{self, AnyStream};
 use crate::api::tenant::TenantsReport;
-use crate::apply::certificates::Certificates;
+use crate::certificates::Certificates;
 use crate::desired_state::DesiredState;
 use crate::observe::member_report::MemberReport;
 use crate::observe::observed_state::PodSummary;

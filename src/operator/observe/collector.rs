@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::backup_run::BackupRun;
 use super::observed_state::StatefulSetSummary;
 use super::{application_issues, if_allowed, ownership, typed};
-use crate::apply::certificates::{CaSecret, Certificates, TlsSecret};
+use crate::certificates::{CaSecret, Certificates, TlsSecret};
 use crate::crd::IssuerType;
 use crate::desired_state::DesiredState;
 use crate::object::{ObjectKey, ObjectKind, Objects};

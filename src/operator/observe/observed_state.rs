@@ -12,8 +12,8 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use crate::api::exit_message::FOREIGN_DISK;
 use crate::api::recovery::RecoveryOrder;
-use crate::apply::certificates::Certificates;
 use crate::base::ServerId;
+use crate::certificates::Certificates;
 use crate::crd::EnsembleStatus;
 use crate::desired_state::Pool;
 use crate::identity::{GeneratedSecrets, Identity};
@@ -45,6 +45,9 @@ pub struct ObservedState {
     /// The StatefulSets of the pools.
     pub sets: BTreeMap<Pool, StatefulSetSummary>,
     pub pods: Vec<PodSummary>,
+    /// UIDs of the pods that the client Service's EndpointSlices list as ready; `None` outside of a rollout, or without the right
+    /// to list them.
+    pub listed_pods: Option<BTreeSet<String>>,
     /// PVCs of the voters' pool.
     pub claims: Vec<PvcSummary>,
     /// Nodes of the ensemble's pods that are not ready or unreachable.
@@ -269,6 +272,8 @@ pub struct PlanState {
     pub shed_ms: Option<i64>,
     /// Time since which a pool has lacked a pod, in milliseconds since 1970.
     pub missing_since_ms: BTreeMap<Pool, i64>,
+    /// UID of the restarted pod that the client Service does not list yet, and since when, in milliseconds since 1970.
+    pub unlisted: Option<(String, i64)>,
 }
 
 impl ObservedState {

@@ -8,8 +8,8 @@
 
 use std::time::Duration;
 
-use crate::apply::certificates::CertificateStep;
 use crate::base::{Member, ServerId, Zxid};
+use crate::certificates::CertificateStep;
 use crate::crd::OperationStatus;
 use crate::object::{ManagedObject, ObjectKey};
 use crate::observe::observed_state::PlanState;

@@ -9,7 +9,7 @@
 use super::action::PlanAction;
 use super::tls::is_in_use;
 use super::view::EnsembleView;
-use crate::apply::certificates::CaCertificate;
+use crate::certificates::CaCertificate;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::render;
 

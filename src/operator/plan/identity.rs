@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::action::PlanAction;
 use super::objects::{apply_if_changed, settings_files};
-use super::restarts::rollout::RolloutPlan;
 use super::view::EnsembleView;
 use super::{bootstrap, empty_start, membership, recovery};
 use crate::base::{EnsembleConfig, Member, MemberRole, ServerId, Zxid};
@@ -88,7 +87,7 @@ pub fn stop_copy(desired: &DesiredState, observed: &ObservedState, now_ms: i64) 
     let Some(view) = EnsembleView::new(&stopped, observed, now_ms).filter(|_| has_pods) else {
         return Vec::new();
     };
-    let actions = super::objects::stateful_sets(&view, &[], &RolloutPlan::default()).into_iter();
+    let actions = super::objects::stateful_sets(&view, &[]).into_iter();
     actions.filter(|action| matches!(action, PlanAction::Apply(_))).collect()
 }
 

@@ -9,7 +9,8 @@
 use super::action::{PlanAction, RolloutStage};
 use super::membership::MembershipPlan;
 use super::restarts::rollout::RolloutPlan;
-use super::restarts::{restart_gate, rollout};
+use super::restarts::{restart_gate, rollout, version};
+use super::target::{HoldReason, Target};
 use super::view::EnsembleView;
 use super::workload_steps::WorkloadSteps;
 use super::{membership, objects, tls};
@@ -27,6 +28,19 @@ pub(super) struct InjectedMembers;
 impl WorkloadSteps for InjectedMembers {
     fn effective_state(&self, desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
         (effective_state(desired, observed), String::new())
+    }
+
+    fn new_target(&self, view: &EnsembleView<'_>, _: Pool) -> Target {
+        if view.desired.rollout.mode == RolloutMode::Paused || version::refusal(view).is_some() {
+            return Target::Held(HoldReason::RolloutStopped);
+        }
+
+        // The first template of a new ensemble is no better than its correction.
+        if rollout::has_stable_never_worked(view) || is_complete(view) {
+            Target::Proven
+        } else {
+            Target::Trying
+        }
     }
 
     fn repairs(&self, _: &EnsembleView<'_>) -> Vec<PlanAction> {
@@ -113,17 +127,16 @@ pub fn replace_blocker(
 /// Returns the stable template, and the one from which new pods get their members.
 pub fn template<'a>(view: &'a EnsembleView<'_>) -> InjectedTemplates<'a> {
     let templates = view.templates(Pool::Voters);
-    let is_held = view.desired.rollout.mode == RolloutMode::Paused || rollout::refusal(view).is_some();
-    let next = if is_held { &templates.stable } else { &templates.target };
-
-    // The first template of a new ensemble is no better than its correction.
-    let is_new = rollout::has_stable_never_worked(view);
-    let stable = if is_new || is_target_proven(view) { next } else { &templates.stable };
-    InjectedTemplates { stable, next }
+    let (stable, target) = (&templates.stable, &templates.target);
+    match view.target(Pool::Voters) {
+        Target::Stable | Target::Held(_) => InjectedTemplates { stable, next: stable },
+        Target::Trying => InjectedTemplates { stable, next: target },
+        Target::Proven => InjectedTemplates { stable: target, next: target },
+    }
 }
 
 /// Returns whether all members have been healthy on the target template for long enough, or the application has no pods.
-fn is_target_proven(view: &EnsembleView<'_>) -> bool {
+fn is_complete(view: &EnsembleView<'_>) -> bool {
     let mut ids = (0..view.desired.size).map(|ordinal| view.desired.id(Pool::Voters, ordinal));
     view.outdated().next().is_none() && ids.all(|id| view.is_healthy_for(id, view.desired.rollout.settle))
 }
@@ -132,10 +145,10 @@ fn is_target_proven(view: &EnsembleView<'_>) -> bool {
 pub fn rollout(view: &EnsembleView<'_>) -> (RolloutStage, String) {
     let outdated: Vec<&str> = view.outdated().map(|pod| pod.name.as_str()).collect();
     if outdated.is_empty() {
-        if view.templates(Pool::Voters).is_target_new() && !is_target_proven(view) {
-            return (RolloutStage::Soak, "waiting for all members to stay healthy".to_owned());
-        }
-        return (RolloutStage::Done, String::new());
+        return match view.target(Pool::Voters) {
+            Target::Trying => (RolloutStage::Soak, "waiting for all members to stay healthy".to_owned()),
+            Target::Stable | Target::Held(_) | Target::Proven => (RolloutStage::Done, String::new()),
+        };
     }
     let message = format!(
         "pods {} run members from an old template: run kubectl rollout restart statefulset/{}",

@@ -68,15 +68,17 @@ fn is_settled(desired: &DesiredState, observed: &ObservedState, set: &StatefulSe
     is_asked && is_in_force && pods.all(|pod| pod.template_hash == hash)
 }
 
-/// Returns the pod to restart next while some lack their log volume.
-pub fn next<'a>(view: &EnsembleView<'a>) -> Option<&'a PodSummary> {
-    view.templates(Pool::Voters).without_log.as_ref()?;
-    let next = without_claim(view).min_by_key(|pod| pod.ordinal)?;
+/// Returns the position of an outdated pod in the order of restarts; 0 if log volumes do not decide that order.
+pub fn turn(view: &EnsembleView<'_>, pod: &PodSummary) -> u32 {
+    let gets_volume = pod.pool == Pool::Voters && view.templates(Pool::Voters).without_log.is_some();
+    let Some(next) = without_claim(view).map(|pod| pod.ordinal).min().filter(|_| gets_volume) else {
+        return 0;
+    };
 
     // If the target changes while a member starts with its volume, the rollout no longer waits for that outdated pod. So it
     // goes first again, or two members would be down.
-    let mut earlier = view.outdated().filter(|pod| pod.pool == Pool::Voters && pod.ordinal < next.ordinal);
-    earlier.find(|pod| !view.is_steady(view.id_of(pod))).or(Some(next))
+    let is_due = pod.ordinal == next || pod.ordinal < next && !view.is_steady(view.id_of(pod));
+    if is_due { 1 + pod.ordinal } else { u32::MAX }
 }
 
 /// Returns the template for a pod that is created now: with the log volume only if it is the pod's turn.

@@ -13,7 +13,7 @@ use super::action::{PlanAction, Reason};
 use super::restarts::stranded;
 use super::server_list::Servers;
 use super::view::EnsembleView;
-use super::{memory_limit, volume_migration};
+use super::volume_migration;
 use crate::base::reconfig::choose_successor;
 use crate::base::{EnsembleConfig, MemberRole, ServerId};
 use crate::crd::{ConditionReason, OperationKind, OperationStatus, OperationStep, VolumeType};
@@ -221,7 +221,7 @@ impl MembershipDiff {
 fn has_set(view: &EnsembleView<'_>, id: ServerId) -> bool {
     let (pool, _) = view.desired.locate(id).expect("desired ids belong to a pool");
     let key = ObjectKey { kind: ObjectKind::StatefulSet, name: view.desired.pool_name(pool) };
-    !view.observed.foreign.contains_key(&key) && !memory_limit::blocks_new_set(view, pool)
+    !view.observed.foreign.contains_key(&key) && !view.is_new_set_held(pool)
 }
 
 /// Returns the status while the volumes of a member without a vote are replaced.

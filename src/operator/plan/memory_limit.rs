@@ -1,4 +1,4 @@
-//! Holds back a template that lowers the memory limit below what the data needs.
+//! Holds back a template that lowers the memory limit below what the data needs, and names a limit that fits.
 //!
 //! Invariants:
 //! * such a template reaches no member: not by a rollout, a repair, hibernation or the first observers;
@@ -8,6 +8,8 @@ use super::view::EnsembleView;
 use crate::api::report::MemoryReport;
 use crate::base::memory::{limit_bytes_for, tree_limit_bytes};
 use crate::desired_state::Pool;
+use crate::observe::observed_state::OomKill;
+use crate::quantity;
 use crate::render::DefaultLimits;
 
 const MIB: u64 = 1 << 20;
@@ -15,7 +17,7 @@ const MIB: u64 = 1 << 20;
 const LIMIT_STEP_BYTES: u64 = 64 * MIB;
 
 /// Returns why the target template is held back, with a limit that fits; `None` if it is not.
-pub fn blocker(view: &EnsembleView<'_>) -> Option<String> {
+pub(super) fn blocker(view: &EnsembleView<'_>) -> Option<String> {
     let templates = Some(view.templates(Pool::Voters)).filter(|templates| templates.is_target_new())?;
     let limit = view.observed.default_limits.memory_limit(&templates.target)?;
     let allowed = tree_limit_bytes(limit);
@@ -28,9 +30,7 @@ pub fn blocker(view: &EnsembleView<'_>) -> Option<String> {
         return None;
     }
 
-    // A third more keeps the tree below the 80 % at which the status warns.
-    let fitting =
-        limit_bytes_for(tree.saturating_add(tree / 3)).div_ceil(LIMIT_STEP_BYTES) * (LIMIT_STEP_BYTES / MIB);
+    let fitting = fitting_mebibytes(view)?;
     Some(format!(
         "the tree takes {} MiB, but the new memory limit of {} MiB allows only {} MiB, of which a fifth must stay free; \
          set resources.limits.memory to {fitting}Mi or more, or delete unused nodes",
@@ -40,9 +40,25 @@ pub fn blocker(view: &EnsembleView<'_>) -> Option<String> {
     ))
 }
 
-/// Returns whether the creation of a pool's StatefulSet must wait, since the pool has only the template that is held back.
-pub(super) fn blocks_new_set(view: &EnsembleView<'_>, pool: Pool) -> bool {
-    !view.observed.sets.contains_key(&pool) && blocker(view).is_some()
+/// Returns a memory limit that leaves the tree some room to grow; `None` if its size is unknown.
+pub fn fitting_mebibytes(view: &EnsembleView<'_>) -> Option<u64> {
+    let tree = u64::try_from(tree_mebibytes(view)).ok().filter(|size| *size > 0)?.saturating_mul(MIB);
+
+    // A third more keeps the tree below the 80 % at which the status warns.
+    Some(limit_bytes_for(tree.saturating_add(tree / 3)).div_ceil(LIMIT_STEP_BYTES) * (LIMIT_STEP_BYTES / MIB))
+}
+
+/// Describes an OOM kill, with a limit that fits if the size of the tree explains the kill.
+pub fn explain(view: &EnsembleView<'_>, kill: &OomKill) -> String {
+    let fitting = fitting_mebibytes(view).map(|size| format!("{size}Mi"));
+    match (&kill.limit, fitting) {
+        (Some(limit), Some(fitting)) if quantity::parse(limit) < quantity::parse(&fitting) => {
+            format!(
+                "OOMKilled with a memory limit of {limit} (raise resources.limits.memory to {fitting} or more)"
+            )
+        }
+        (Some(_) | None, _) => kill.to_string(),
+    }
 }
 
 /// Returns the size of the tree, rounded up; 0 if no server has reported it, which those of 0.2 never do.

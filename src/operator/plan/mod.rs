@@ -24,6 +24,7 @@ mod own_pods;
 pub mod recovery;
 mod restarts;
 mod server_list;
+mod target;
 pub mod tls;
 pub mod unknown_features;
 mod view;
@@ -39,6 +40,7 @@ mod tests;
 pub use action::{Plan, PlanAction, PodRemoval, Progress, Reason, RolloutProgress, RolloutStage};
 pub use objects::{external, rests_on};
 pub use restarts::disruption::max_unavailable;
+pub use restarts::listing::overdue_pod;
 pub use restarts::repair::failure_reason;
 pub use restarts::stranded::ACCEPT_OUTAGE;
 pub use restarts::upgrade_slot::{UpgradeSlot, UpgradeState, unpin_version};
@@ -52,7 +54,8 @@ use std::time::Duration;
 
 use super::desired_state::{DesiredState, Pool};
 use crate::observe::observed_state::{ObservedState, PlanState};
-use restarts::{balance, stranded, version};
+use restarts::{balance, listing, stranded, version};
+use target::Target;
 
 /// Requeue interval while a change is in progress.
 const REQUEUE_ACTIVE: Duration = Duration::from_secs(1);
@@ -152,7 +155,7 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
 
     // Then the StatefulSets. Kubernetes recreates a deleted pod at once, from the template that its StatefulSet has at that
     // moment: a restart before this write would bring the old pod back.
-    actions.extend(objects::stateful_sets(&view, &replaced, &rollout));
+    actions.extend(objects::stateful_sets(&view, &replaced));
     actions.extend(backup::decide(&view));
     actions.extend(objects::claims(&view));
     actions.extend(view.steps.member_claims(&view));
@@ -166,7 +169,7 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
 
     // A plan without actions may still wait for members, whose reports no watch delivers. Such waits are polled quickly.
     let waits = membership.blocks_restarts || is_changing(&view, &rollout.progress);
-    let is_quiet = actions.is_empty() && !waits && view.leader.is_some() && !rollout.is_target_proven;
+    let is_quiet = actions.is_empty() && !waits && view.leader.is_some();
     let hibernates = actions.is_empty() && desired.size == 0;
 
     // Balancing disconnects clients. During a change, they might move to the member that is restarted next.
@@ -174,7 +177,7 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
     let shed_ms = if balance.is_some() { Some(now_ms) } else { observed.memory.shed_ms };
     actions.extend(balance);
 
-    let missing_since_ms = stranded::missing_since_ms(&view);
+    let (missing_since_ms, unlisted) = (stranded::missing_since_ms(&view), listing::unlisted_since(&view));
     Plan {
         actions,
         requeue_after: if is_quiet || hibernates { REQUEUE_IDLE } else { REQUEUE_ACTIVE },
@@ -185,11 +188,20 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
             rollout: rollout.progress,
             storage: storage.to_owned(),
         },
-        memory: PlanState { gate: rollout.gate, shed_ms, missing_since_ms, ..observed.memory.clone() },
+        memory: PlanState {
+            gate: rollout.gate,
+            shed_ms,
+            missing_since_ms,
+            unlisted,
+            ..observed.memory.clone()
+        },
     }
 }
 
 /// Returns whether a new template, TLS mode or CA is on its way to the members.
 fn is_changing(view: &EnsembleView<'_>, rollout: &RolloutProgress) -> bool {
-    rollout.stage != RolloutStage::Done || tls::transition(view).is_some() || tls::is_ca_switch_due(view)
+    rollout.stage != RolloutStage::Done
+        || Pool::ALL.into_iter().any(|pool| *view.target(pool) == Target::Proven)
+        || tls::transition(view).is_some()
+        || tls::is_ca_switch_due(view)
 }

@@ -15,9 +15,10 @@ use serde_json::Value;
 use super::action::{PlanAction, Reason};
 use super::membership;
 use super::restarts::disruption;
-use super::restarts::rollout::{self, RolloutPlan};
-use super::view::EnsembleView;
-use super::{log_volume, memory_limit, volume_expansion, volume_migration, volumes};
+use super::restarts::rollout;
+use super::target::Target;
+use super::view::{EnsembleView, PoolTemplates};
+use super::{log_volume, volume_expansion, volume_migration, volumes};
 use crate::base::{EnsembleConfig, MemberRole};
 use crate::crd::{IssuerType, Retention};
 use crate::desired_state::{DesiredState, Pool};
@@ -139,11 +140,7 @@ pub fn settings_files(desired: &DesiredState, observed: &ObservedState) -> BTree
 ///
 /// A StatefulSet has the stable template, and the target template only while one of its pods is replaced. So a pod that dies
 /// in the middle of a rollout is created again from a template that is known to work.
-pub fn stateful_sets(
-    view: &EnsembleView<'_>,
-    replaced: &[(Pool, u32)],
-    rollout: &RolloutPlan,
-) -> Vec<PlanAction> {
+pub fn stateful_sets(view: &EnsembleView<'_>, replaced: &[(Pool, u32)]) -> Vec<PlanAction> {
     let mut actions = Vec::new();
     for &pool in view.desired.workload.managed_pools {
         // A StatefulSet that is deleted for other volumes is created again by a later plan.
@@ -155,24 +152,20 @@ pub fn stateful_sets(
 
         let replicas = membership::pods(view, pool);
         let set = view.observed.sets.get(&pool);
-        if (set.is_none() && replicas == 0) || memory_limit::blocks_new_set(view, pool) {
+        if (set.is_none() && replicas == 0) || view.is_new_set_held(pool) {
             continue;
         }
 
-        // The target becomes the stable template once it has proved itself, if the pool is scaled to zero and no pod runs
-        // on the old one, or if the old one has never worked.
-        let templates = view.templates(pool);
-        let has_no_pods =
-            set.is_some_and(|set| set.replicas == 0) && view.observed.pods.iter().all(|pod| pod.pool != pool);
-        let is_untried = rollout::has_stable_never_worked(view) && templates.without_log.is_none();
-        let fits = memory_limit::blocker(view).is_none();
-        let is_good = fits && (rollout.is_target_proven || has_no_pods || is_untried);
-
-        let replaced = replaced.iter().filter(|(at, _)| *at == pool).map(|(_, ordinal)| *ordinal);
-        let next = replaced.chain(rollout::ordinals_for_target(view, pool)).min();
-        let stable = if is_good { &templates.target } else { &templates.stable };
-        let template =
-            next.filter(|_| fits && !is_good).map_or(stable, |next| log_volume::template(view, pool, next));
+        let PoolTemplates { stable, target, .. } = view.templates(pool);
+        let (stable, template) = match view.target(pool) {
+            Target::Stable | Target::Held(_) => (stable, stable),
+            Target::Proven => (target, target),
+            Target::Trying => {
+                let replaced = replaced.iter().filter(|(at, _)| *at == pool).map(|(_, ordinal)| *ordinal);
+                let next = replaced.chain(rollout::ordinals_for_target(view, pool)).min();
+                (stable, next.map_or(stable, |next| log_volume::template(view, pool, next)))
+            }
+        };
 
         // The API server rejects changes of PVC templates, so new sizes and classes need a new StatefulSet.
         if pool == Pool::Voters
@@ -209,7 +202,7 @@ fn write_stateful_set(
     let mut desired = Cow::Borrowed(view.desired);
     if let Some(old) = outdated {
         // The StatefulSet stores the progress of other changes, which a crash right after its deletion would lose.
-        let is_calm = !view.templates(pool).is_target_new()
+        let is_calm = *view.target(pool) == Target::Stable
             && inputs.moving.is_empty()
             && view.observed.sets.get(&pool).is_some_and(|set| set.replicas == inputs.replicas);
         if is_calm {

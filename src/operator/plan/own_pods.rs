@@ -6,6 +6,7 @@ use super::action::PlanAction;
 use super::membership::{self, MembershipPlan};
 use super::restarts::repair;
 use super::restarts::rollout::{self, RolloutPlan};
+use super::target::Target;
 use super::view::EnsembleView;
 use super::workload_steps::WorkloadSteps;
 use super::{log_volume, tls, volumes};
@@ -23,6 +24,13 @@ impl WorkloadSteps for OwnPods {
         let (desired, storage) = volumes::effective_volumes(desired, observed);
         let tls = tls::effective_tls(&desired, observed, observed.sets.get(&Pool::Voters));
         (log_volume::defer_log_volume(DesiredState { tls, ..desired }, observed), storage)
+    }
+
+    fn new_target(&self, view: &EnsembleView<'_>, pool: Pool) -> Target {
+        let has_no_pods = view.observed.sets.get(&pool).is_some_and(|set| set.replicas == 0)
+            && view.observed.pods.iter().all(|pod| pod.pool != pool);
+        let is_untried = rollout::has_stable_never_worked(view) && view.templates(pool).without_log.is_none();
+        if has_no_pods || is_untried || rollout::is_complete(view) { Target::Proven } else { Target::Trying }
     }
 
     fn repairs(&self, view: &EnsembleView<'_>) -> Vec<PlanAction> {

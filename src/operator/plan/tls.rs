@@ -15,7 +15,7 @@ use super::objects::{apply_if_changed, settings_files};
 use super::restarts::version::supports_tls;
 use super::view::EnsembleView;
 use crate::api::report::PortCertificate;
-use crate::apply::certificates::{CaCertificate, CertificateStep, TlsSecret};
+use crate::certificates::{CaCertificate, CertificateStep, TlsSecret};
 use crate::crd::{ClientTls, IssuerType, QuorumTls};
 use crate::desired_state::{DesiredState, PeerTlsMode, TlsModes};
 use crate::object::{ObjectKey, ObjectKind};

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use super::identity;
+use super::target::{self, HoldReason, Target};
 use super::workload_steps::{self, WorkloadSteps};
 use crate::base::{EnsembleConfig, Millis, ServerId};
 use crate::desired_state::{DesiredState, Pool};
@@ -37,6 +38,7 @@ pub struct EnsembleView<'a> {
     /// Valid reports by server.
     pub reports: BTreeMap<ServerId, &'a MemberReport>,
     pub templates: BTreeMap<Pool, PoolTemplates>,
+    targets: BTreeMap<Pool, Target>,
     /// The steps that depend on where the members run.
     pub(super) steps: &'static dyn WorkloadSteps,
 }
@@ -83,7 +85,7 @@ impl<'a> EnsembleView<'a> {
         let committed = leader.map(|leader| &leader.members);
         let committed = committed.filter(|members| members.version >= identity.members.version);
 
-        Some(EnsembleView {
+        let mut view = EnsembleView {
             desired,
             observed,
             now_ms,
@@ -93,8 +95,11 @@ impl<'a> EnsembleView<'a> {
             split: split_brain(&reports),
             reports,
             templates: Pool::ALL.map(|pool| (pool, templates(desired, observed, pool))).into(),
+            targets: BTreeMap::new(),
             steps: workload_steps::of(desired),
-        })
+        };
+        view.targets = Pool::ALL.map(|pool| (pool, target::decide(&view, pool))).into();
+        Some(view)
     }
 
     /// Returns whether the ensemble has not committed its first transaction yet.
@@ -109,6 +114,17 @@ impl<'a> EnsembleView<'a> {
 
     pub fn templates(&self, pool: Pool) -> &PoolTemplates {
         &self.templates[&pool]
+    }
+
+    /// Returns which template the new pods of a pool get.
+    pub(super) fn target(&self, pool: Pool) -> &Target {
+        &self.targets[&pool]
+    }
+
+    /// Returns whether the creation of a pool's StatefulSet must wait, since its only template is held back.
+    pub(super) fn is_new_set_held(&self, pool: Pool) -> bool {
+        !self.observed.sets.contains_key(&pool)
+            && matches!(self.target(pool), Target::Held(HoldReason::MemoryLimit(_)))
     }
 
     /// Returns the id of a pod's server.

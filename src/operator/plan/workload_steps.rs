@@ -7,8 +7,9 @@ use super::injected_members::InjectedMembers;
 use super::membership::MembershipPlan;
 use super::own_pods::OwnPods;
 use super::restarts::rollout::RolloutPlan;
+use super::target::Target;
 use super::view::EnsembleView;
-use crate::desired_state::DesiredState;
+use crate::desired_state::{DesiredState, Pool};
 use crate::observe::observed_state::ObservedState;
 use crate::render::InjectedTemplates;
 use crate::workload::WorkloadMode;
@@ -18,6 +19,9 @@ pub(super) trait WorkloadSteps: Sync {
     /// Adapts the desired state to the existing pods, volumes and certificates. Also returns the storage requests that cannot
     /// be met.
     fn effective_state(&self, desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String);
+
+    /// Returns the state of a target template that differs from the stable one, and whose memory limit fits.
+    fn new_target(&self, view: &EnsembleView<'_>, pool: Pool) -> Target;
 
     /// Plans the replacement of failed pods.
     fn repairs(&self, view: &EnsembleView<'_>) -> Vec<PlanAction>;

@@ -91,9 +91,12 @@ pub(super) fn ensembles(ensembles: &[CheckedEnsemble], namespace: Option<&str>) 
 pub(super) fn ensemble(ensemble: &CheckedEnsemble) -> String {
     let status = status(&ensemble.resource);
     let mut text = ensembles(std::slice::from_ref(ensemble), Some(""));
-    if !status.endpoints.client.is_empty() {
-        text += &format!("\nclients connect to {}\n", status.endpoints.client);
-    }
+    text += &match (&status.endpoints.client[..], &status.endpoints.secure_client[..]) {
+        ("", "") => String::new(),
+        (plain, "") => format!("\nclients connect to {plain}\n"),
+        ("", secure) => format!("\nclients connect to {secure} with TLS\n"),
+        (plain, secure) => format!("\nclients connect to {plain}, or to {secure} with TLS\n"),
+    };
     if !status.endpoints.external.is_empty() {
         text += &format!("external clients connect to {}\n", status.endpoints.external.join(","));
     }

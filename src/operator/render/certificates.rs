@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::names;
 use super::services::{canonical_host, external_hosts};
-use crate::apply::certificates::CertificateSpec;
+use crate::certificates::CertificateSpec;
 use crate::crd::{CertManagerIssuer, ClientTls, IssuerType};
 use crate::desired_state::{DesiredState, Pool};
 use crate::object::{CustomMetadata, ManagedObject, ObjectKind};

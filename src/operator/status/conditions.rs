@@ -14,7 +14,7 @@ use super::{
     version,
 };
 use crate::base::ServerId;
-use crate::crd::{ConditionReason, ConditionStatus, ConditionType, QuorumHealth};
+use crate::crd::{ConditionReason, ConditionStatus, ConditionType, EnsemblePhase, QuorumHealth};
 use crate::observe::observed_state::{ObservedState, PodState, PodSummary};
 use crate::plan::{
     EnsembleView, Plan, Reason, RolloutProgress, RolloutStage, identity, volume_expansion, volume_migration,
@@ -33,8 +33,8 @@ pub(super) const ROLLING_UPDATE: &str = "RollingUpdate";
 /// Message of conditions while the members follow another ensemble.
 pub(super) const FOLLOWING_TEXT: &str =
     "the members follow another ensemble; promote them with `kubectl quorate promote`";
-/// Message while members that were hibernated have no leader yet.
-pub(super) const RESUMING: &str = "starting the members after hibernation";
+/// Message while the members of a copy, or members that were hibernated, have no leader yet.
+pub(super) const RESUMING: &str = "starting the members on their existing volumes";
 /// Message while the annotation `quorate.dev/paused` is set.
 pub(super) const PAUSED: &str = "quorate.dev/paused is true: the operator changes nothing";
 
@@ -49,9 +49,10 @@ pub(super) enum QuorumState {
     Lost,
     /// The operator cannot know: members are ready, but their reports cannot be read.
     Unknown,
-    /// Members start for the first time or after hibernation, and have not elected a leader yet.
+    /// Members start for the first time, or after they were stopped, and have not elected a leader yet.
     Starting,
-    Hibernated,
+    /// No member is to run: the ensemble is hibernated, or an unconfirmed copy.
+    Stopped,
 }
 
 impl QuorumState {
@@ -62,7 +63,7 @@ impl QuorumState {
             QuorumState::AtRisk => QuorumHealth::AtRisk,
             QuorumState::Lost => QuorumHealth::Lost,
             QuorumState::Unknown | QuorumState::Starting => QuorumHealth::Unknown,
-            QuorumState::Hibernated => QuorumHealth::None,
+            QuorumState::Stopped => QuorumHealth::None,
         }
     }
 }
@@ -128,7 +129,7 @@ impl NewCondition {
 /// Returns whether the ensemble has a quorum that serves writes.
 pub(super) fn quorum(view: &EnsembleView<'_>) -> QuorumState {
     if view.desired.size == 0 || is_copy(view) {
-        return QuorumState::Hibernated;
+        return QuorumState::Stopped;
     }
 
     // A missing leader is an outage only if the operator can see the members, and they had a leader to lose.
@@ -158,7 +159,12 @@ pub(super) fn is_copy(view: &EnsembleView<'_>) -> bool {
     identity::original(view.desired, view.observed).is_some()
 }
 
-/// Returns whether the ensemble has not served since its hibernation, and its members may still be starting.
+/// Returns whether the members of a copy start for the first time. The phase stays `Pending` until they have a leader.
+pub(super) fn is_starting_copy(view: &EnsembleView<'_>, quorum: QuorumState) -> bool {
+    quorum == QuorumState::Starting && view.observed.status.phase == EnsemblePhase::Pending
+}
+
+/// Returns whether the ensemble has not served since it was stopped, and its members may still be starting.
 fn is_resuming(view: &EnsembleView<'_>) -> bool {
     let available = view.observed.status.condition(ConditionType::Available);
     let limit = view.desired.rollout.member_timeout.0;
@@ -268,10 +274,14 @@ fn available(view: &EnsembleView<'_>, quorum: QuorumState) -> NewCondition {
             NewCondition::no(ConditionType::Available, "NoLeader", "no leader with a quorum is known")
         }
         QuorumState::Unknown => NewCondition::unknown(ConditionType::Available, "Unknown", view),
-        QuorumState::Hibernated => NewCondition::no(
+        QuorumState::Stopped => NewCondition::no(
             ConditionType::Available,
             ConditionReason::NoClientEndpoint.name(),
-            "the ensemble is hibernated",
+            if is_copy(view) {
+                "no member starts until the copy is confirmed"
+            } else {
+                "the ensemble is hibernated"
+            },
         ),
     }
 }
@@ -287,7 +297,8 @@ fn progressing(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> New
         return NewCondition::yes(ConditionType::Progressing, "Bootstrapping", "starting the first members");
     }
     if quorum == QuorumState::Starting {
-        return NewCondition::yes(ConditionType::Progressing, "Scaling", RESUMING);
+        let reason = if is_starting_copy(view, quorum) { "Bootstrapping" } else { "Scaling" };
+        return NewCondition::yes(ConditionType::Progressing, reason, RESUMING);
     }
 
     // Servers that someone else added stay for good, so that difference is no progress.
@@ -356,8 +367,11 @@ fn initialized(view: &EnsembleView<'_>) -> NewCondition {
 
 fn quorum_lost(view: &EnsembleView<'_>, quorum: QuorumState) -> NewCondition {
     match quorum {
-        QuorumState::Healthy | QuorumState::AtRisk | QuorumState::Hibernated => {
+        QuorumState::Healthy | QuorumState::AtRisk => {
             NewCondition::no(ConditionType::QuorumLost, "QuorumPresent", "a quorum of the voters is in sync")
+        }
+        QuorumState::Stopped => {
+            NewCondition::no(ConditionType::QuorumLost, "QuorumPresent", "the operator runs no members")
         }
         QuorumState::Starting => NewCondition::no(
             ConditionType::QuorumLost,

@@ -12,7 +12,8 @@ use super::{certificates, disks, dns, messages, nodes, restarts};
 use crate::base::ServerId;
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
 use crate::observe::observed_state::{PodState, PodSummary};
-use crate::plan::{EnsembleView, Plan, Reason, RolloutStage, Servers};
+use crate::plan::{EnsembleView, Plan, Reason, RolloutStage, Servers, memory_limit, overdue_pod};
+use crate::render;
 
 /// Age of a first pod until which no node or volume is normal, since clusters often create them on demand.
 const PLACING_MS: u64 = 120_000;
@@ -26,6 +27,7 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
     // Members that are down come before those that serve, but are at risk. DNS may be why they are down.
     let problem = fault
         .or_else(|| dns::problem(view))
+        .or_else(|| missing_endpoint(view))
         .or_else(|| unhealthy_members(view, plan, quorum))
         .or_else(|| oom_kills(view))
         .or_else(|| disks::full(view))
@@ -75,8 +77,9 @@ fn fault(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
 
 /// Returns the members that ran out of memory recently, even if they serve again.
 fn oom_kills(view: &EnsembleView<'_>) -> Option<Reason> {
-    let describe =
-        |pod: &PodSummary| Some(format!("pod {}: {}", pod.name, pod.recent_oom_kill(view.now_ms)?));
+    let describe = |pod: &PodSummary| {
+        Some(format!("pod {}: {}", pod.name, memory_limit::explain(view, pod.recent_oom_kill(view.now_ms)?)))
+    };
     let kills: Vec<String> = view.observed.pods.iter().filter_map(describe).collect();
     Some(Reason::new("OOMKilled", messages::list(kills.into_iter())?))
 }
@@ -88,10 +91,21 @@ pub(super) fn memory_limit(view: &EnsembleView<'_>) -> Option<Reason> {
         warnings.min_by_key(|(report, _)| (!report.memory.growth_refused, report.memory.tree_limit_bytes))?;
     let code = if report.memory.growth_refused { "MemoryFull" } else { "MemoryNearlyFull" };
     let pod = &view.pod_of(report.id)?.name;
-    Some(Reason::new(
-        code,
-        format!("pod {pod}: {warning}; raise resources.limits.memory, or delete unused nodes"),
-    ))
+    let fitting = memory_limit::fitting_mebibytes(view).map(|size| format!(" to {size}Mi or more"));
+    let advice =
+        format!("raise resources.limits.memory{}, or delete unused nodes", fitting.unwrap_or_default());
+    Some(Reason::new(code, format!("pod {pod}: {warning}; {advice}")))
+}
+
+/// Returns the restarted member that the rollout no longer waits for.
+fn missing_endpoint(view: &EnsembleView<'_>) -> Option<Reason> {
+    let text = format!(
+        "pod {} is ready, but the EndpointSlices of Service {} have not listed it within rollout.memberTimeout. The rollout goes \
+         on, so clients may find no member; check the controller manager and the pod's labels",
+        overdue_pod(view)?.name,
+        render::client_name(view.desired)
+    );
+    Some(Reason::new("MemberNotInService", text))
 }
 
 /// Returns the node that runs a majority of the voters. One or two voters, or a cluster of one node, cannot do better.
@@ -119,7 +133,7 @@ fn majority_on_one_node(view: &EnsembleView<'_>) -> Option<Reason> {
 
 /// Returns a message if members are not healthy that should be.
 fn unhealthy_members(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<Reason> {
-    if matches!(quorum, QuorumState::Hibernated | QuorumState::Starting) || view.is_bootstrapping() {
+    if matches!(quorum, QuorumState::Stopped | QuorumState::Starting) || view.is_bootstrapping() {
         return None;
     }
 

@@ -14,7 +14,7 @@ use crate::crd::{ConditionReason, ConditionType, VolumeType};
 use crate::desired_state::{DesiredState, Pool};
 use crate::observe::member_report::DiskState;
 use crate::observe::observed_state::PodState;
-use crate::plan::{EnsembleView, Reason, Servers, bootstrap};
+use crate::plan::{EnsembleView, Reason, Servers, bootstrap, memory_limit};
 
 /// Reason of `DisksComplete` while members get their data again.
 pub(super) const FILLING_DISKS: &str = "FillingDisks";
@@ -200,7 +200,7 @@ fn absence(view: &EnsembleView<'_>, id: ServerId) -> Option<String> {
         (PodState::Running | PodState::Starting, None)
             if let Some(kill) = pod.recent_oom_kill(view.now_ms) =>
         {
-            kill.to_string()
+            memory_limit::explain(view, kill)
         }
         (PodState::Running, None) => "is unreachable".to_owned(),
         (PodState::Terminating, None) => "is terminating".to_owned(),

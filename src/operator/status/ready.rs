@@ -31,7 +31,7 @@
 //! | an application's StatefulSet is missing, or cannot run members | False, ApplicationNotFit | False |
 //! | rejected by the API server (quota, admission) | False, RefusedByApiServer | the same if the object is invalid or denied |
 //! | hibernated | True, Hibernated | False |
-//! | members start after hibernation | False, WaitingForMembers | False |
+//! | members start after hibernation, or as a copy | False, WaitingForMembers | False |
 //! | quorum lost | False, QuorumLost | VotersUnrecoverable if too many disks lack data |
 //! | members are unreachable for the operator | Unknown, VotersUnreachable | False |
 //!
@@ -76,7 +76,7 @@ fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Opt
                 it.code == ConditionReason::RestoreFailed || it.code == ConditionReason::StorageForeign
             })
             .or(Some(first_leader(view))),
-        QuorumState::Hibernated | QuorumState::Healthy | QuorumState::AtRisk => None,
+        QuorumState::Stopped | QuorumState::Healthy | QuorumState::AtRisk => None,
     };
 
     // The condition has room for one reason, so the most urgent one wins. Unwritten objects come last, as any other change
@@ -97,7 +97,7 @@ fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Opt
         None => missing,
     });
 
-    let (code, text) = if quorum == QuorumState::Hibernated {
+    let (code, text) = if quorum == QuorumState::Stopped {
         ("Hibernated", "replicas is 0: the ensemble is hibernated".to_owned())
     } else {
         ("AllMembersSynced", count(view))

@@ -81,6 +81,19 @@ pub(super) fn origin(view: &EnsembleView<'_>) -> Option<Reason> {
 pub(super) fn failure(view: &EnsembleView<'_>) -> Option<Reason> {
     let restore = view.desired.bootstrap.restore.as_ref()?;
     let error = |pod: &PodSummary| {
+        // The log only says that the restore was killed, if the server has outlived it.
+        if let Some(kill) = pod
+            .oom_kill
+            .as_ref()
+            .filter(|_| view.is_bootstrapping() && !view.reports.contains_key(&view.id_of(pod)))
+        {
+            return Some(format!(
+                "pod {} cannot restore {}: {kill}",
+                pod.name,
+                render::restore_location(restore)
+            ));
+        }
+
         let (_, error) = pod.last_lines.lines().next_back()?.split_once(RESTORE_FAILED)?;
         let advice = if empty_start::has_found_empty(pod, &render::restore_location(restore)) {
             // Without a blocker this is no failure: the ensemble is about to begin without data.

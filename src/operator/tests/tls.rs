@@ -7,7 +7,7 @@
 use k8s_openapi::api::core::v1::Secret;
 
 use crate::api::report::PortCertificate;
-use crate::apply::certificates::{CaSecret, Certificates, TlsSecret};
+use crate::certificates::{CaSecret, Certificates, TlsSecret};
 use crate::desired_state::PeerTlsMode;
 use crate::identity::Identity;
 use crate::object::{ManagedObject, typed};

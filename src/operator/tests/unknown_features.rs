@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::mock::Mock;
 use super::{ENSEMBLE, ensemble, operator};
-use crate::apply::certificates::TlsSecret;
+use crate::certificates::TlsSecret;
 use crate::crd::{ConditionType, CoordinationEnsemble};
 use crate::identity::GeneratedSecrets;
 use crate::observe::observe;

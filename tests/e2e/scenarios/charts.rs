@@ -23,7 +23,8 @@ pub async fn install(namespace: &str, report: &Report) -> anyhow::Result<()> {
     // Also after a failure, since later scenarios need the operator.
     crate::install().await?;
     replaced?;
-    cluster::run("helm", &["test", "quorate", "--namespace", "quorate-system"], "").await?;
+    let tested = cluster::run("helm", &["test", "quorate", "--namespace", "quorate-system"], "").await?;
+    anyhow::ensure!(tested.contains("quorate-operator-test"), "the release has no test:\n{tested}");
     report.check_clients(Disruption::Scaling, &checker.end().await?)
 }
 

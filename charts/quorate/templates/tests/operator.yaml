@@ -1,3 +1,5 @@
+{{- /* Only a cluster lists kinds, so `helm template | kubectl apply` creates no test pod. */}}
+{{- if .Capabilities.APIVersions.Has "v1/Pod" }}
 # `helm test`: checks that an operator is active, and that the CustomResourceDefinition is compatible.
 apiVersion: v1
 kind: Pod
@@ -47,3 +49,4 @@ spec:
       readOnlyRootFilesystem: true
       capabilities:
         drop: [ALL]
+{{- end }}

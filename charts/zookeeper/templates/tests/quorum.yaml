@@ -1,3 +1,5 @@
+{{- /* Only a cluster lists kinds, so `helm template | kubectl apply` creates no test pod. */}}
+{{- if .Capabilities.APIVersions.Has "v1/Pod" }}
 {{- include "quorate-zookeeper.prepare" . }}
 # `helm test`: checks that the ensemble has a quorum.
 {{- $servers := list }}
@@ -30,3 +32,4 @@ spec:
     securityContext:
       {{- include "quorate-zookeeper.securityContext" (dict "value" .Values.containerSecurityContext "context" $) | nindent 6 }}
     {{- end }}
+{{- end }}

@@ -2,6 +2,7 @@
 
 pub(crate) mod balance;
 pub(crate) mod disruption;
+pub(crate) mod listing;
 pub(crate) mod repair;
 pub(crate) mod restart_gate;
 pub(crate) mod rollout;

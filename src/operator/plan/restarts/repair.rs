@@ -12,8 +12,10 @@ use super::disruption;
 use super::stranded::{self, REPELLED};
 use crate::base::ServerId;
 use crate::crd::{QuorumHealth, VolumeType};
+use crate::desired_state::Pool;
 use crate::observe::observed_state::{NodeReadiness, PodState, PodSummary};
 use crate::plan::action::{PlanAction, PodRemoval, Reason};
+use crate::plan::target::Target;
 use crate::plan::view::EnsembleView;
 use crate::plan::{log_volume, memory_limit, recovery};
 
@@ -35,19 +37,25 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     pods.extend(crate::plan::bootstrap::outdated_pods(view));
     pods.extend(crate::plan::empty_start::outdated_pods(view));
 
-    // While the target is held back, a pod that has failed on a lower memory limit returns to the stable template.
-    let has_target = memory_limit::blocker(view).is_none();
-    if !has_target && pods.is_empty() {
-        pods.extend(view.observed.pods.iter().filter(|pod| can_revert(view, pod)).filter_map(failed));
-    }
-    if has_target && pods.is_empty() {
-        pods.extend(log_volume::pods_to_update(view).filter_map(failed).chain(unretried_pods(view)));
-    }
-    if has_target && pods.is_empty() {
-        pods.extend(failed_pod_without_quorum(view).or_else(|| pod_blocking_scheduling(view)));
-    }
+    let template = match view.target(Pool::Voters) {
+        // A pod that has failed on a lower memory limit returns to the stable template.
+        Target::Held(_) => {
+            if pods.is_empty() {
+                pods.extend(view.observed.pods.iter().filter(|pod| can_revert(view, pod)).filter_map(failed));
+            }
+            "stable"
+        }
+        Target::Stable | Target::Trying | Target::Proven => {
+            if pods.is_empty() {
+                pods.extend(log_volume::pods_to_update(view).filter_map(failed).chain(unretried_pods(view)));
+            }
+            if pods.is_empty() {
+                pods.extend(failed_pod_without_quorum(view).or_else(|| pod_blocking_scheduling(view)));
+            }
+            "latest"
+        }
+    };
 
-    let template = if has_target { "latest" } else { "stable" };
     let restart = |(pod, why): (&PodSummary, String)| {
         let text = format!("replacing pod {} with one from the {template} template: {why}", pod.name);
         disruption::restart(view, pod, PodRemoval::DeleteNow, Reason::new("ReplacingPod", text))
@@ -64,12 +72,13 @@ pub fn failure_reason(view: &EnsembleView<'_>, pod: &PodSummary) -> Option<Strin
     }
 
     let age = pod.age_ms(view.now_ms);
-    let cause = |symptom: String| pod.oom_kill.as_ref().map_or(symptom, ToString::to_string);
+    let cause =
+        |symptom: String| pod.oom_kill.as_ref().map_or(symptom, |kill| memory_limit::explain(view, kill));
     match &pod.condition {
         PodState::Terminating => None,
         PodState::Unschedulable(why) if age > UNSCHEDULABLE_MS => Some(why.clone()),
         PodState::Stuck(reason, message) => Some(match &pod.oom_kill {
-            Some(kill) if reason == "CrashLoopBackOff" => kill.to_string(),
+            Some(kill) if reason == "CrashLoopBackOff" => memory_limit::explain(view, kill),
             Some(_) | None => format!("{reason}: {message}"),
         }),
         PodState::Starting if age > STARTUP_MS => Some(cause("its startup timed out".to_owned())),

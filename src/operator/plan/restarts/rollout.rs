@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use super::repair::failure_reason;
-use super::{disruption, restart_gate, stranded, version};
+use super::{disruption, listing, restart_gate, stranded, version};
 use crate::base::ServerId;
 use crate::crd::RolloutMode;
 use crate::desired_state::Pool;
@@ -18,8 +18,9 @@ use crate::observe::member_report::MemberReport;
 use crate::observe::observed_state::{PodState, PodSummary};
 use crate::plan::action::{PlanAction, Reason, RolloutProgress, RolloutStage};
 use crate::plan::membership::{MembershipPlan, successor};
+use crate::plan::target::{HoldReason, Target};
 use crate::plan::view::EnsembleView;
-use crate::plan::{identity, log_volume, memory_limit};
+use crate::plan::{identity, log_volume};
 
 /// Time for which a restart must have been safe without interruption: two reads of the members' reports.
 const GATE_MS: i64 = 2_000;
@@ -36,8 +37,6 @@ pub struct RolloutPlan {
     pub progress: RolloutProgress,
     /// The member that can be restarted safely, and since when, in milliseconds since 1970.
     pub gate: Option<(ServerId, i64)>,
-    /// Whether all members have been healthy on the target template for long enough, so that it becomes the stable one.
-    pub is_target_proven: bool,
 }
 
 /// A step of a supervised rollout that needs approval.
@@ -58,8 +57,9 @@ pub fn decide(view: &EnsembleView<'_>, membership: &MembershipPlan) -> RolloutPl
     // All pods may have the target template before it has proved itself. It soaks until then.
     let outdated: Vec<&PodSummary> = view.outdated().collect();
     if outdated.is_empty() {
-        let is_proven = view.templates.values().all(|templates| !templates.is_target_new());
-        return if is_proven { no_action(RolloutStage::Done, None, "") } else { soak(view) };
+        let is_trying = Pool::ALL.into_iter().any(|pool| *view.target(pool) == Target::Trying);
+        let soaking = if is_trying { soak(view) } else { None };
+        return soaking.unwrap_or_default();
     }
 
     // This check comes after the soak, so that it holds back only restarts that are still to come.
@@ -88,7 +88,15 @@ pub fn decide(view: &EnsembleView<'_>, membership: &MembershipPlan) -> RolloutPl
 
 /// Returns why the spec is not rolled out at all; `None` if it is.
 pub fn refusal(view: &EnsembleView<'_>) -> Option<(RolloutStage, String)> {
-    version::refusal(view).or_else(|| Some((RolloutStage::Stalled, memory_limit::blocker(view)?)))
+    version::refusal(view).or_else(|| match view.target(Pool::Voters) {
+        Target::Held(HoldReason::MemoryLimit(message)) => Some((RolloutStage::Stalled, message.clone())),
+        Target::Stable | Target::Held(HoldReason::RolloutStopped) | Target::Trying | Target::Proven => None,
+    })
+}
+
+/// Returns whether all members have been healthy on the target template for long enough, with any approval that this needs.
+pub fn is_complete(view: &EnsembleView<'_>) -> bool {
+    view.outdated().next().is_none() && version::refusal(view).is_none() && soak(view).is_none()
 }
 
 /// Returns the pod to restart next: observers first, then followers, then the leader; the highest ordinal first.
@@ -103,15 +111,14 @@ fn candidate<'a>(
         _ => (0, RolloutStage::Observers),
     };
 
-    // Members that are down or unsteady go first, such as one with a template that the spec has abandoned. Their restart costs
-    // little, while that of another member would rest the quorum on them.
     let key = |pod: &&&PodSummary| {
         let id = view.id_of(pod);
-        (stage(pod).0, view.is_in_sync(id), view.is_steady(id), std::cmp::Reverse((pod.pool, pod.ordinal)))
+        // Members that are down or unsteady go first, such as one with a template that the spec has abandoned. Their restart
+        // costs little, while that of another member would rest the quorum on them.
+        let health = (view.is_in_sync(id), view.is_steady(id));
+        (log_volume::turn(view, pod), stage(pod).0, health, std::cmp::Reverse((pod.pool, pod.ordinal)))
     };
     let pod = outdated.iter().min_by_key(key).expect("the caller has at least one");
-    // The StatefulSet controller stops at the first pod without its log volume, so these pods need ascending order.
-    let pod = log_volume::next(view).filter(|_| pod.pool == Pool::Voters).unwrap_or(pod);
     (stage(pod).1, pod)
 }
 
@@ -137,7 +144,7 @@ fn restart_leader(view: &EnsembleView<'_>, leader: &MemberReport, pod: &PodSumma
 
     // The transfer prepares the restart, so it passes the same gate. Afterwards the server is an outdated follower, and a
     // later plan restarts it as one.
-    if let Some(why) = restart_gate::restart_blocker(view, id) {
+    if let Some(why) = blocker(view, pod) {
         return no_action(RolloutStage::HandOver, Some(id), why);
     }
     let Some(to) = successor(view, &voters) else {
@@ -152,10 +159,15 @@ fn restart_leader(view: &EnsembleView<'_>, leader: &MemberReport, pod: &PodSumma
     RolloutPlan { action: Some(action), ..no_action(RolloutStage::HandOver, Some(id), text) }
 }
 
+/// Returns why the rollout must not stop a pod now; `None` if it may.
+fn blocker(view: &EnsembleView<'_>, pod: &PodSummary) -> Option<String> {
+    restart_gate::restart_blocker(view, view.id_of(pod)).or_else(|| listing::blocker(view, pod))
+}
+
 /// Restarts a pod once its restart has been safe for [`GATE_MS`].
 fn restart_if_safe(view: &EnsembleView<'_>, stage: RolloutStage, pod: &PodSummary) -> RolloutPlan {
     let id = view.id_of(pod);
-    if let Some(why) = restart_gate::restart_blocker(view, id) {
+    if let Some(why) = blocker(view, pod) {
         return no_action(stage, Some(id), why);
     }
 
@@ -195,7 +207,7 @@ fn restarting_member(view: &EnsembleView<'_>) -> Option<RolloutPlan> {
 
     // After a revert, a member that is down gets the stable template back without waiting for others.
     let is_down = |pod: &PodSummary| !view.is_in_sync(view.id_of(pod));
-    if view.outdated().all(|pod| is_down(pod) && !view.templates(pod.pool).is_target_new()) {
+    if view.outdated().all(|pod| is_down(pod) && *view.target(pod.pool) == Target::Stable) {
         return None;
     }
     let mut restarted = view.observed.pods.iter().filter(|pod| !view.is_outdated(pod));
@@ -225,8 +237,8 @@ fn is_awaited(view: &EnsembleView<'_>, id: ServerId) -> bool {
     stranded::reason(view, id).is_none() || !is_passed
 }
 
-/// Waits until all pods have stayed healthy on the target template, which then becomes the stable one.
-fn soak(view: &EnsembleView<'_>) -> RolloutPlan {
+/// Returns the progress until all pods have stayed healthy on the target template, which then becomes the stable one.
+fn soak(view: &EnsembleView<'_>) -> Option<RolloutPlan> {
     let pods = &view.observed.pods;
     let unsettled = pods.iter().filter(|pod| !is_settled(view, pod)).map(|pod| pod.name.clone());
     let missing = missing_pods(view);
@@ -235,16 +247,14 @@ fn soak(view: &EnsembleView<'_>) -> RolloutPlan {
         let text = format!("waiting for {} to stay healthy", waiting.join(", "));
         let refused = missing.iter().find_map(|(id, name)| refused(view, *id, name));
         let failed = refused.or_else(|| pods.iter().find_map(|pod| failed(view, pod)));
-        return failed.unwrap_or_else(|| no_action(RolloutStage::Soak, None, text));
+        return failed.or_else(|| Some(no_action(RolloutStage::Soak, None, text)));
     }
 
-    if let Some(annotation) = missing_approval(view, ApprovalStep::Final) {
-        let text = format!(
-            "all members have the new template; to complete the rollout, annotate the resource with {annotation}"
-        );
-        return no_action(RolloutStage::WaitingForApproval, None, text);
-    }
-    RolloutPlan { is_target_proven: true, ..no_action(RolloutStage::Done, None, "") }
+    let annotation = missing_approval(view, ApprovalStep::Final)?;
+    let text = format!(
+        "all members have the new template; to complete the rollout, annotate the resource with {annotation}"
+    );
+    Some(no_action(RolloutStage::WaitingForApproval, None, text))
 }
 
 /// Returns whether a pod's server has been healthy for long enough after its restart.

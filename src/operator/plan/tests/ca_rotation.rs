@@ -3,7 +3,7 @@
 //! See also: the checks of every rotation, for members and for clients (`world::tls`).
 
 use super::world::{Network, World};
-use crate::apply::certificates::{CaSecret, TlsSecret};
+use crate::certificates::{CaSecret, TlsSecret};
 
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;

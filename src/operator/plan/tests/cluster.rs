@@ -142,6 +142,7 @@ impl World {
                 self.restarting.remove(&id);
             }
         }
+        self.update_endpoints();
     }
 
     /// Returns why the API server refuses the pods of a template.
@@ -318,6 +319,7 @@ impl World {
     /// Starts a server on its disk, or on an empty one.
     fn start(&mut self, index: usize) {
         let origin = self.origin_in_settings(&self.pods[index]);
+        let oom_kill = self.oom_kill_at_start(&self.pods[index]);
         let pod = &mut self.pods[index];
         let placement = &self.placements[&pod.uid];
         let is_due = self.now_ms - placement.since_ms >= placement.start_ms;
@@ -330,6 +332,12 @@ impl World {
         if is_apart && !pod.has_log_claim {
             let why = "the log is on another volume".to_owned();
             pod.condition = PodState::Stuck("CrashLoopBackOff".to_owned(), why);
+            return;
+        }
+
+        if oom_kill.is_some() {
+            (pod.oom_kill, pod.last_termination) = (oom_kill, Some((137, "OOMKilled".to_owned())));
+            pod.condition = PodState::Stuck("CrashLoopBackOff".to_owned(), "back-off".to_owned());
             return;
         }
 

@@ -1,7 +1,7 @@
 //! Tests of an ensemble whose disks and identity were restored in another namespace.
 
 use super::world::World;
-use crate::apply::certificates::Certificates;
+use crate::certificates::Certificates;
 use crate::crd::EnsembleStatus;
 use crate::desired_state::DesiredState;
 use crate::identity::Identity;

@@ -6,6 +6,7 @@ use super::edits::{edit, fails, pick, seeds};
 use super::rollouts::{running, stall};
 use super::world::World;
 use crate::base::rng::Rng;
+use crate::crd::EnsembleStatus;
 use crate::render::DefaultLimits;
 use crate::status::condition;
 
@@ -157,31 +158,54 @@ fn random_story(seed: u64) -> Vec<String> {
     lines
 }
 
-/// Returns whether a story has failed by the known fault: a restored copy has no earlier template, so its first members
-/// get any limit.
-fn is_fault_of_copies(why: &str) -> bool {
-    why.starts_with("the data does not fit into a lower memory limit")
-        && why
-            .rsplit_once("are restored in another namespace")
-            .is_some_and(|(_, since)| !since.contains(" leads epoch "))
-}
-
 #[test]
-fn random_faults_and_edits_give_no_voter_too_low_a_memory_limit() {
-    for seed in seeds("QUORATE_HOSTILE_SEEDS", 0..1) {
-        match fails(&random_story(seed)) {
-            Some(why) if is_fault_of_copies(&why) => {
-                println!("expected failure: seed {seed} gives a restored copy too low a memory limit");
-            }
-            Some(why) => panic!("seed {seed}:\n{}\n{why}", random_story(seed).join("\n")),
-            None => {}
+fn random_faults_and_edits_keep_the_memory_limit_or_name_one_that_fits() {
+    // With the last seed, a copy starts with too low a limit.
+    for seed in seeds("QUORATE_HOSTILE_SEEDS", 0..1).chain([173_543]) {
+        if let Some(why) = fails(&random_story(seed)) {
+            panic!("seed {seed}:\n{}\n{why}", random_story(seed).join("\n"));
         }
     }
 }
 
 #[test]
-fn restored_copy_is_known_to_get_too_low_a_memory_limit() {
-    let why = fails(&random_story(173_543));
-    assert!(why.is_some_and(|why| is_fault_of_copies(&why)), "if that fault is mended, remove its exception");
-    println!("expected failure: seed 173543 gives a restored copy too low a memory limit");
+fn copy_with_too_low_a_memory_limit_names_one_that_fits_and_gets_it_without_a_quorum() {
+    for has_status in [true, false] {
+        let mut world = with_data("{}");
+        world.restore_copy();
+        if !has_status {
+            world.status = EnsembleStatus::default();
+        }
+        let ready = |world: &mut World, seconds| {
+            for _ in 0..seconds {
+                world.pass_time(1);
+                let status = serde_json::to_string(&world.status).expect("a status is plain data");
+                assert!(
+                    !status.to_lowercase().contains("hibernat") && !status.contains("\"Scaling\""),
+                    "{status}"
+                );
+            }
+            condition(&world.status, "Ready").expect("every status has it").message.clone()
+        };
+
+        world.spec(&limit("64Mi"));
+        assert!(ready(&mut world, 3).contains("copy-of="));
+        world.confirm_copy();
+        let mut message = ready(&mut world, 8);
+        assert!(
+            world.leader.is_none() && message.contains("OOMKilled with a memory limit of 64Mi"),
+            "{message}"
+        );
+
+        // Without the status of the original, only a server that has loaded the tree knows its size.
+        if !has_status {
+            world.spec(&limit("128Mi"));
+            message = ready(&mut world, 15);
+        }
+        assert!(message.contains("limits.memory to 256Mi"), "{message}");
+        world.spec(&limit("256Mi"));
+        world.settle(300);
+        world.quiet(60);
+        assert_eq!(reason(&world, "Ready"), "AllMembersSynced");
+    }
 }

@@ -18,6 +18,7 @@ mod disruption;
 mod edits;
 mod empty_start;
 mod hostile;
+mod listing;
 mod manifests;
 mod memory_limits;
 mod recoveries;

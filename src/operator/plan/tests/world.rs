@@ -11,6 +11,7 @@
 
 mod actions;
 mod checks;
+mod endpoints;
 mod facts;
 mod foreign_edits;
 mod hostile;
@@ -26,8 +27,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize as _;
 
 use super::cluster::Placement;
-use crate::apply::certificates::Certificates;
 use crate::base::{EnsembleConfig, ServerId};
+use crate::certificates::Certificates;
 use crate::crd::{CoordinationEnsemble, EnsembleSpec, EnsembleStatus, PullPolicy};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::Identity;
@@ -111,7 +112,7 @@ pub(super) struct World {
     pub(super) members: EnsembleConfig,
     pub(super) leader: Option<(ServerId, u32, i64)>,
     pub(super) epoch: u32,
-    status: EnsembleStatus,
+    pub(super) status: EnsembleStatus,
     orders: ControlAnnotations,
     memory: PlanState,
     pub(super) made: u32,
@@ -124,6 +125,7 @@ pub(super) struct World {
     /// Whether the disks are a copy, and no administrator has confirmed it.
     unconfirmed_copy: Option<()>,
     pub(super) network: Network,
+    pub(super) endpoints: endpoints::EndpointSlices,
     /// Source of random faults; `None` for none.
     pub(super) hostility: Option<hostile::FaultInjector>,
     /// Whether the ensemble has data that could be lost.
@@ -175,6 +177,7 @@ impl World {
             edited: BTreeSet::new(),
             unconfirmed_copy: None,
             network: Network::Open,
+            endpoints: endpoints::EndpointSlices::default(),
             hostility: None,
             has_served: false,
             is_stirred: false,
@@ -376,6 +379,7 @@ impl World {
 
         let (desired, _) = effective_state(&self.desired, &observed);
         self.status = status(&desired, &observed, &plan, self.now_ms);
+        self.check_memory_advice();
         // Without reports from the members, no plan may disrupt them.
         let disturbs = plan.actions.iter().any(|action| disturbing(&action));
         assert!(self.network == Network::Open || !disturbs, "members are out of reach: {:?}", plan.actions);

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Secret;
 
 use super::scene::{DAY_MS, StatusFixture};
-use crate::apply::certificates::TlsSecret;
+use crate::certificates::TlsSecret;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::secret::{self, SecretContent};
 

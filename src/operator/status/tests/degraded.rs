@@ -124,3 +124,26 @@ fn tree_near_the_memory_limit_sets_degraded() {
         assert_eq!(scene.says("Degraded"), expected);
     }
 }
+
+#[test]
+fn restore_that_is_killed_for_memory_says_so_in_ready() {
+    // The kernel kills the process that restores, or the whole container.
+    for last_lines in ["cannot restore s3://backups/main: signal: 9 (SIGKILL)", ""] {
+        let from = "{s3: {url: 's3://backups/main', credentialsSecret: aws}}";
+        let mut scene = StatusFixture::new(&format!("{{bootstrap: {{restore: {{from: {from}}}}}}}"));
+        scene.write_objects();
+        scene.make_pod(0);
+        kill(&mut scene, 0, Some("64Mi"));
+        scene.pod(0).last_lines = last_lines.to_owned();
+
+        for kind in ["Ready", "Stalled"] {
+            let condition = scene.condition(kind);
+            assert_eq!(condition.reason, "RestoreFailed");
+            assert!(
+                condition.message.contains("OOMKilled with a memory limit of 64Mi"),
+                "{}",
+                condition.message
+            );
+        }
+    }
+}

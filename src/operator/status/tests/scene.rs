@@ -13,9 +13,9 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use crate::api::report::PortCertificate;
-use crate::apply::certificates::Certificates;
 use crate::apply::update_certificates;
 use crate::base::{DiskSpace, ServerId, Zxid};
+use crate::certificates::Certificates;
 use crate::crd::{CoordinationEnsemble, EnsembleSpec, EnsembleStatus};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::GeneratedSecrets;
@@ -55,6 +55,7 @@ impl StatusFixture {
             generated: GeneratedSecrets::new(&[1; 80], 0),
             sets: BTreeMap::new(),
             pods: Vec::new(),
+            listed_pods: None,
             claims: Vec::new(),
             nodes: BTreeMap::new(),
             local_volumes: BTreeMap::new(),

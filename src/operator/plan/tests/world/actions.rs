@@ -78,6 +78,7 @@ impl World {
                 );
                 self.check_restart(*server);
                 if reason.code == "RollingUpdate" {
+                    self.check_listing(*server);
                     self.restarting.insert(*server);
                 }
                 self.memory = PlanState::default();

@@ -41,6 +41,7 @@ impl World {
             generated: GeneratedSecrets::new(&random, 0),
             sets: self.sets.clone(),
             pods: self.pods.clone(),
+            listed_pods: (!self.endpoints.is_forbidden).then(|| self.endpoints.listed.clone()),
             claims: self.claims.values().cloned().collect(),
             nodes: BTreeMap::new(),
             local_volumes: BTreeMap::new(),

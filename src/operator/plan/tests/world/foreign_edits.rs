@@ -60,7 +60,7 @@ impl World {
     }
 
     /// Simulates a restore of the volumes and Secrets into another namespace, without anything else.
-    pub(super) fn restore_copy(&mut self) {
+    pub(in crate::plan::tests) fn restore_copy(&mut self) {
         let Some(identity) =
             self.identity.clone().filter(|identity| identity.bootstrap.is_none() && self.has_data())
         else {
@@ -77,13 +77,14 @@ impl World {
         self.claims.values_mut().for_each(|claim| claim.class = Some("fast".to_owned()));
         self.sets.clear();
         self.pods.clear();
+        self.placements.clear();
         self.leader = None;
         self.orders.copy_of = None;
         self.unconfirmed_copy = Some(());
     }
 
     /// Adds the annotation that the status asks for, if this is a copy.
-    pub(super) fn confirm_copy(&mut self) {
+    pub(in crate::plan::tests) fn confirm_copy(&mut self) {
         if self.unconfirmed_copy.take().is_some() {
             self.orders.copy_of = Some(ORIGINAL.to_owned());
         }

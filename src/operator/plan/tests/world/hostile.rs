@@ -71,6 +71,7 @@ impl World {
         let (desired, storage) = effective_state(&self.desired, &observed);
         let plan = plan(&desired, &storage, &observed, self.now_ms);
         self.status = status(&desired, &observed, &plan, self.now_ms);
+        self.check_memory_advice();
         self.memory = plan.memory.clone();
 
         for action in &plan.actions {
@@ -122,8 +123,8 @@ impl World {
         }
     }
 
-    /// Injects a random fault: kills a pod, wipes a disk while every voter has all transactions, deletes the identity, or edits
-    /// objects.
+    /// Injects a random fault: kills a pod, wipes a disk while every voter has all transactions, deletes the identity, edits
+    /// objects, or delays the EndpointSlices.
     fn disturb(&mut self) {
         if self.roll(20) == 0 {
             self.confirm_copy();
@@ -159,6 +160,7 @@ impl World {
             4 | 5 => self.edit_object(index),
             6 | 7 => self.strip_owners(index),
             8 if index < 20 => self.restore_copy(),
+            9 | 10 => self.freeze_endpoints(index as u32),
             _ => {}
         }
     }

@@ -13,7 +13,7 @@ use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 
 use super::{DataOrigin, World, desired};
-use crate::apply::certificates::Certificates;
+use crate::certificates::Certificates;
 use crate::crd::{EnsemblePhase, EnsembleStatus};
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::backup_run::{BackupRun, RunState};

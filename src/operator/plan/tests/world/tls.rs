@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use super::World;
-use crate::apply::certificates::{Certificates, TlsSecret};
+use crate::certificates::{Certificates, TlsSecret};
 use crate::desired_state::PeerTlsMode;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::observed_state::PodState;
