@@ -38,10 +38,11 @@ Examples:
     Local(local::LocalArgs),
     /// Write and install the files of a secure ensemble on your machines.
     Setup(setup::SetupArgs),
-    /// Run a server beside an application, which reads from it over loopback.
+    /// Run beside an application, and keep it connected while members restart.
     #[command(after_help = "\
 Examples:
-  quorate sidecar --ensemble zk1:2181,zk2:2181       then connect the application to 127.0.0.1:2181")]
+  quorate sidecar --bundle apps/shop                 then connect the application to 127.0.0.1:2181/shop
+  quorate sidecar --ensemble zk1:2181,zk2:2181       the same for an ensemble without logins, with local reads")]
     Sidecar(sidecar::SidecarArgs),
     /// Run a command while holding a lock.
     Lock(recipes::lock::LockArgs),

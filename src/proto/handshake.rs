@@ -42,6 +42,17 @@ pub struct ConnectResponse {
 }
 
 impl ConnectRequest {
+    /// Returns the frame without its length.
+    pub fn encode(&self) -> Bytes {
+        let mut writer = Writer::new();
+        writer.i32(self.protocol_version).i64(self.last_zxid_seen.0).i32(self.timeout_ms);
+        writer.i64(self.session.0).buffer(Some(&self.password));
+        if let Some(read_only) = self.read_only {
+            writer.bool(read_only);
+        }
+        writer.finish()
+    }
+
     pub fn decode(frame: Bytes) -> Result<ConnectRequest, DecodeError> {
         let mut reader = Reader::new(frame);
         Ok(ConnectRequest {
@@ -56,6 +67,19 @@ impl ConnectRequest {
 }
 
 impl ConnectResponse {
+    /// Decodes the frame without its length.
+    pub fn decode(frame: &[u8]) -> Result<ConnectResponse, DecodeError> {
+        let mut reader = Reader::new(frame);
+        reader.i32("protocolVersion")?;
+        let (timeout_ms, session) = (reader.i32("timeOut")?, SessionId(reader.i64("sessionId")?));
+        let password = reader.slice("passwd")?.unwrap_or_default();
+        let len = i64::try_from(password.len()).unwrap_or(i64::MAX);
+        let password =
+            password.try_into().map_err(|_| DecodeError::Length { field: "passwd", len, max: 16 })?;
+        let read_only = if reader.remaining() == 0 { None } else { Some(reader.bool("readOnly")?) };
+        Ok(ConnectResponse { timeout_ms, session, password, read_only })
+    }
+
     /// Creates a refusal. Clients cannot tell whether the session is unknown, expired or closing, or the password
     /// wrong.
     pub fn refused(read_only: Option<bool>) -> ConnectResponse {
@@ -91,7 +115,8 @@ mod tests {
         let frame = hex("00000000 0000000000000000 00002710 0000000000000000 00000010
             00000000000000000000000000000000 00");
         assert_eq!(frame.len(), 0x2d);
-        let request = ConnectRequest::decode(frame).expect("whole");
+        let request = ConnectRequest::decode(frame.clone()).expect("whole");
+        assert_eq!(request.encode(), frame);
         assert_eq!(
             request,
             ConnectRequest {
@@ -112,6 +137,7 @@ mod tests {
         };
         let mut writer = Writer::new();
         response.encode(&mut writer);
+        assert_eq!(ConnectResponse::decode(&writer.bytes[4..]), Ok(response));
         assert_eq!(
             writer.finish(),
             hex("00000025 00000000 00002710 01000022edf30000 00000010 4f2646af307bb246455fec4cf9d67a5d 00")

@@ -3,17 +3,18 @@
 //! Invariants:
 //! * exit statuses that ZooKeeper has, too, have the same meaning.
 //!
-//! See also: printing the message (`server::run`).
+//! See also: the start (`startup`).
 
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitCode};
 
 use tracing::error;
 
 use crate::config::{ConfigError, RawConfig, Setting};
 use crate::startup::load::absolute;
+use crate::systemd::LevelWriter;
 use quorate_base::settings::keys;
 use quorate_base::{Address, ServerId};
 use quorate_storage as storage;
@@ -88,6 +89,15 @@ impl From<ConfigError> for Failure {
     fn from(problem: ConfigError) -> Failure {
         Failure::Config(vec![problem])
     }
+}
+
+/// Prints the failure of a command, if it has one, and returns its exit code.
+pub(super) fn report(command: &str, outcome: Result<(), Failure>) -> ExitCode {
+    let Err(failure) = outcome else { return ExitCode::SUCCESS };
+
+    // Printed in addition to the log line, because logging starts only after the configuration is read.
+    drop(LevelWriter(tracing::Level::ERROR).write_all(format!("{command}: {failure}\n").as_bytes()));
+    ExitCode::from(failure.status())
 }
 
 /// Returns the command that runs this program again, with the same arguments.

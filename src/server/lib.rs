@@ -3,7 +3,7 @@
 //! Invariants:
 //! * clients are accepted only once the data is loaded, and nothing is acknowledged after a disk failure;
 //! * SIGTERM ends the process within 2 s, with status 0 and with everything that was acknowledged on disk. With a
-//!   temporary log, a snapshot adds to that time.
+//!   temporary log, a snapshot adds to that time, and so does the wait for relays.
 //!
 //! See also: handling events (`replica`), sockets (`net`), files (`storage`).
 
@@ -18,6 +18,7 @@ mod monitors;
 pub mod net;
 mod probe;
 pub mod recovery;
+pub mod relay;
 pub mod report;
 mod runtime;
 mod source;
@@ -25,7 +26,6 @@ mod startup;
 mod systemd;
 pub mod testing;
 
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -122,13 +122,5 @@ pub fn run(args: &ServerArgs) -> ExitCode {
         (false, true) => probe::run(&args),
         (false, false) => startup::process::serve(&args),
     });
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            // Printed in addition to the log line, because logging starts only after the configuration is read.
-            let text = format!("quorate server: {failure}\n");
-            drop(systemd::LevelWriter(tracing::Level::ERROR).write_all(text.as_bytes()));
-            ExitCode::from(failure.status())
-        }
-    }
+    exit::report("quorate server", outcome)
 }

@@ -192,6 +192,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// Behind a sidecar, an application with Curator's defaults holds a latch and writes through a rolling upgrade, scaling
         /// to 5 and 3 members, and drained nodes, without a suspension or an error.
         "sidecar-latch", Exclusive, needs [CuratorImage] => curator::latch(namespace, report);
+        /// The same for a tenant in another namespace, of an ensemble that requires TLS and SASL.
+        "tenant-sidecar", Exclusive, needs [CuratorImage] => curator::tenant_latch(namespace, report);
         /// Fifty pods with sidecars start at once and terminate; reads on loopback are compared with reads through the Service.
         "sidecars-many", Exclusive => sidecars::mass_start(namespace, report);
         /// An application's StatefulSet with a member in each pod starts, is rolled out again, and loses no data.

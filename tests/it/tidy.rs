@@ -49,6 +49,7 @@ const CORE: &[&str] = &[
     "src/base/",
     "src/core/",
     "src/proto/",
+    "src/relay/",
     "src/zab/",
     "src/server/config/",
     "src/operator/validate.rs",
@@ -89,6 +90,12 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
         "src/core/watch.rs",
         "Mutex",
         "connections register while the event loop fires others, since reads bypass the loop",
+    ),
+    (
+        "pure core",
+        "src/core/replica/sessions/relays.rs",
+        "Mutex",
+        "connections register and drains dismiss them outside of the event loop",
     ),
     (
         "pure core",

@@ -114,7 +114,12 @@ pub struct Client {
     last_server: usize,
     /// The index of the server to which it connects; `None` for any.
     pub only_server: Option<usize>,
+    pub has_relay: bool,
+    /// Whether it has sent an unknown operation, after whose reply every server closes the connection.
+    expects_close: bool,
     rng: Rng,
+    /// Number of connections that have ended while it used them, and not by its own request.
+    pub lost_connections: u64,
     /// Number of expired sessions.
     pub expired: u64,
     /// Number of connections to servers in read-only mode.
@@ -149,6 +154,9 @@ impl Client {
             peer: None,
             last_server: 0,
             only_server: None,
+            has_relay: false,
+            expects_close: false,
+            lost_connections: 0,
             rng,
             expired: 0,
             read_only: 0,
@@ -230,6 +238,7 @@ impl Client {
         if self.phase == ClientPhase::Done {
             return;
         }
+        self.lost_connections += u64::from(self.is_live() && !self.expects_close);
         self.forget_connection();
         self.phase = ClientPhase::Disconnected(now + Micros::of_ms(5 + self.rng.below(60)));
     }
@@ -416,14 +425,22 @@ impl Client {
 
         let Pending { request, at, identities, .. } = &pending;
         let (floor, dialect) = (self.floor, self.workload.dialect);
-        let is_guest = self.guests.contains(&self.last_server);
-        let sent =
-            SentRequest { request, at: *at, floor, identities: *identities, is_read_only, is_guest, dialect };
+        let has_sidecar = self.has_relay || self.guests.contains(&self.last_server);
+        let sent = SentRequest {
+            request,
+            at: *at,
+            floor,
+            identities: *identities,
+            is_read_only,
+            has_sidecar,
+            dialect,
+        };
         oracle.on_reply(id, &sent, &mut reply);
         self.register(&pending.request, &reply);
         self.workload.on_reply(&oracle.model, &pending.request, &reply);
 
         match pending.request {
+            Request::Check { .. } => self.expects_close = true,
             Request::Sync if reply.err == 0 => self.floor = self.floor.max(pending.seen),
             Request::Close if reply.err == 0 => {
                 self.session = None;
@@ -472,6 +489,7 @@ impl Client {
         let waiting_since = self.pending.front().map_or(now, |pending| pending.at.max(self.received_at));
         if waiting_since + Micros(timeout.0 * 2 / 3) <= now {
             let pause = Micros::of_ms(1 + self.rng.below(20));
+            self.lost_connections += 1;
             self.disconnect(now + pause, actions);
             return self.wake(now, oracle, actions);
         }
@@ -534,6 +552,7 @@ impl Client {
         self.floor = Zxid::ZERO;
         self.identities = Identities::default();
         self.peer = None;
+        self.expects_close = false;
         self.workload.on_disconnected();
     }
 

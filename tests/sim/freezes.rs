@@ -135,6 +135,7 @@ impl World {
             | SimEvent::Dials(..)
             | SimEvent::ToClient(..)
             | SimEvent::ClientEnd(..)
+            | SimEvent::RelayTick(_)
             | SimEvent::Break(_)
             | SimEvent::Lie(_)
             | SimEvent::EpochEnds

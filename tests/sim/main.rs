@@ -31,6 +31,7 @@ mod oracle;
 mod outages;
 mod peers;
 mod queue;
+mod relays;
 mod request;
 mod restarts;
 mod run;

@@ -82,8 +82,8 @@ pub struct SentRequest<'a> {
     pub identities: Identities,
     /// Whether the server is in read-only mode.
     pub is_read_only: bool,
-    /// Whether the server is a guest.
-    pub is_guest: bool,
+    /// Whether the client is connected to a guest or a relay.
+    pub has_sidecar: bool,
     /// That of the connection when the reply arrives.
     pub dialect: Dialect,
 }

@@ -259,7 +259,7 @@ fn has_grown(world: &World) -> bool {
 }
 
 /// Runs all phases. Returns the duration of the recovery.
-fn run_phases(world: &mut World) -> Micros {
+pub fn run_phases(world: &mut World) -> Micros {
     let setup = world.setup.clone();
 
     let mut plan = FaultPlan::new(setup.seed ^ 0xfa17, setup.tick, setup.growth(), setup.frozen_leader);

@@ -13,6 +13,7 @@ mod foreign_disks;
 mod memberships;
 mod pauses;
 mod recoveries;
+mod relays;
 mod service;
 pub mod standbys;
 mod strangers;

@@ -33,6 +33,7 @@ use crate::observations::ServerSummary;
 use crate::queue::Micros;
 use crate::restarts;
 use crate::setup::Setup;
+use crate::stops::StopPhase;
 use crate::world::SimEvent;
 
 /// A machine's clocks.
@@ -102,8 +103,8 @@ pub struct ServerProcess {
     pub serves: bool,
     /// Whether it is in read-only mode.
     pub is_read_only: bool,
-    /// Whether an orderly stop has begun.
-    pub is_stopping: bool,
+    /// `None` until an orderly stop begins.
+    pub stop: Option<StopPhase>,
     status: ServerState,
     /// Number of changes of its role.
     pub role_changes: u64,
@@ -139,7 +140,7 @@ impl ServerProcess {
     pub fn accept(&mut self, now: Millis, client: (usize, u64)) -> ConnId {
         self.next_conn += 1;
         let id = ConnId(self.next_conn);
-        let address = IpAddr::V4(Ipv4Addr::new(10, 0, 0, client.0 as u8 + 1));
+        let address = IpAddr::V4(Ipv4Addr::new(10, 0, 0, (client.0 % 255) as u8 + 1));
         let conn = ConnectionCore::new(now, id, address, self.replica.service());
         self.clients.insert(id, ServerConnection { conn, client });
         id
@@ -307,7 +308,7 @@ impl Server {
             serves: false,
             is_read_only: false,
             status: ServerState::Looking,
-            is_stopping: false,
+            stop: None,
             role_changes: 0,
             is_continuing: false,
             next_link: 0,

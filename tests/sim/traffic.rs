@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use quorate_base::ConnId;
+use quorate_core::proto::ConnectRequest;
 use quorate_core::replica::{CloseMode, ConnectionMessage, Event};
 
 use crate::client::ClientAction;
@@ -19,6 +20,7 @@ use crate::invariants::local_sessions::RolePeriod;
 use crate::invariants::sessions::Heartbeat;
 use crate::network::{Process, Slot};
 use crate::queue::Micros;
+use crate::stops::StopPhase;
 use crate::world::{SimEvent, World};
 
 /// The state of a client's connection.
@@ -65,6 +67,9 @@ impl World {
         let now = self.queue.now();
         for action in actions {
             match action {
+                action if self.clients.get(client).is_some_and(|client| client.has_relay) => {
+                    self.on_relayed_action(client, action);
+                }
                 ClientAction::Connect(server) => {
                     let connection = &mut self.connections[client];
                     connection.serial += 1;
@@ -110,7 +115,7 @@ impl World {
         let process = self.process(slot);
         let server = &mut self.servers[slot.0];
         let mono = server.clock.now(now).mono;
-        let running = server.running.as_mut().filter(|running| running.serves && !running.is_stopping);
+        let running = server.running.as_mut().filter(|running| running.serves && running.stop.is_none());
         let (Some(process), Some(running)) = (process, running) else {
             self.on_client_end(client, serial);
             return;
@@ -121,7 +126,9 @@ impl World {
         self.connections[client].served_by = Some((process, conn));
 
         let mut actions = Vec::new();
-        if let Some(writer) = self.writer_at(client) {
+        if self.is_relay_link(client) {
+            self.on_link_connected(client);
+        } else if let Some(writer) = self.writer_at(client) {
             writer.on_connected(&mut actions);
         } else {
             self.clients[client].peer = Some(peer);
@@ -152,13 +159,21 @@ impl World {
         let server = &mut self.servers[process.slot.0];
         let mono = server.clock.now(self.queue.now()).mono;
         let running = server.running.as_mut().expect("a current process runs");
-        let Some(served) = running.clients.get_mut(&conn).filter(|_| !running.is_stopping) else { return };
+        let Some(served) =
+            running.clients.get_mut(&conn).filter(|_| running.stop != Some(StopPhase::Draining))
+        else {
+            return;
+        };
         served.conn.on_frame(mono, bytes.slice(4..));
 
+        let presented = || ConnectRequest::decode(bytes.slice(4..)).ok().map(|request| request.session);
+        let served_session = served.conn.granted().map(|granted| granted.session).or_else(presented);
         let is_loop_blocked = server.frozen.is_some();
         let has_lapsed = !served.conn.check_lease(mono);
         let session = self.clients.get(client).and_then(|client| Some(client.session.as_ref()?.id));
-        if let Some(session) = session {
+        if let Some(session) = served_session.filter(|_| self.is_relay_link(client)) {
+            self.invariants.sessions.on_heartbeat(process.slot, mono, session, Heartbeat::Possible);
+        } else if let Some(session) = session {
             // The server may still refuse a session that reconnects, and reads no frame after the end of its lease.
             let is_certain =
                 self.clients[client].is_live() && !is_abandoned && !is_loop_blocked && !has_lapsed;
@@ -181,6 +196,10 @@ impl World {
                 i32::from_be_bytes(bytes[at..at + 4].try_into().expect("a length has four bytes")) as usize;
             let frame = bytes.slice(at + 4..at + 4 + len);
             at += 4 + len;
+            if self.is_relay_link(client) {
+                self.on_link_frame(client, sent, frame);
+                continue;
+            }
             match self.writer_at(client) {
                 Some(writer) => writer.on_frame(now, frame),
                 None => self.clients[client].on_frame(now, (sent, frame), &mut self.oracle, &mut actions),
@@ -189,7 +208,7 @@ impl World {
                 break;
             }
         }
-        if self.connections[client].serial == serial || !actions.is_empty() {
+        if !self.is_relay_link(client) && (self.connections[client].serial == serial || !actions.is_empty()) {
             self.perform_actions(client, actions);
             self.run_client(client);
         }
@@ -216,6 +235,10 @@ impl World {
         }
         connection.serial += 1;
         connection.served_by = None;
+        if self.is_relay_link(client) {
+            return self.on_link_end(client);
+        }
+
         let now = self.queue.now();
         match self.writer_at(client) {
             Some(writer) => writer.on_closed(now),
@@ -293,6 +316,7 @@ impl World {
 
     /// Breaks a client's connection. Both ends see it.
     pub fn break_client(&mut self, client: usize) {
+        let client = self.relay.as_ref().and_then(|_| self.current_link(client)).unwrap_or(client);
         let serial = self.connections[client].serial;
         if let Some((process, _)) = self.connections[client].served_by {
             self.queue.after(Micros(200), SimEvent::ServerEnd(client, serial, process));

@@ -104,6 +104,10 @@ impl Workload {
         self.extra.clear();
     }
 
+    pub fn resume(&mut self) {
+        self.is_stopped = false;
+    }
+
     /// Adds a request that is sent as soon as possible, before those that were added earlier.
     pub fn enqueue(&mut self, request: Request) {
         self.extra.push(request);

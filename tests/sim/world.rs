@@ -27,6 +27,7 @@ use crate::observations::Observations;
 use crate::oracle::Oracle;
 use crate::outages::Outage;
 use crate::queue::{Micros, Queue};
+use crate::relays::Relay;
 use crate::server::Server;
 use crate::setup::Setup;
 use crate::trace::{Detail, Trace};
@@ -69,6 +70,8 @@ pub enum SimEvent {
     ServerEnd(usize, u64, Process),
     /// The client sees the end of its connection.
     ClientEnd(usize, u64),
+    /// A connection of the relay may have a due deadline.
+    RelayTick(ConnId),
     /// A link breaks, if it still exists.
     Break(usize),
     /// A lying guest takes its next step.
@@ -154,7 +157,9 @@ pub struct World {
     pub clients: Vec<Client>,
     /// The clients of a run with several histories.
     pub writers: Vec<Writer>,
-    /// The connections of the clients, and then of the writers.
+    /// The relay of all clients, if they have one.
+    pub relay: Option<Relay>,
+    /// The connections of the clients, and then of the writers or of the relay.
     pub connections: Vec<Connection>,
     /// Observations of the servers.
     pub observed: Observations,
@@ -219,6 +224,7 @@ impl World {
 
         World {
             writers: Vec::new(),
+            relay: None,
             network: Network::new(ids.len(), rng.next_u64()),
             liars: Vec::new(),
             links: Vec::new(),
@@ -286,6 +292,7 @@ impl World {
             }
             SimEvent::ServerEnd(client, serial, process) => self.on_server_end(client, serial, process),
             SimEvent::ClientEnd(client, serial) => self.on_client_end(client, serial),
+            SimEvent::RelayTick(conn) => self.on_relay_tick(conn),
             SimEvent::Break(link) => self.break_link(link),
             SimEvent::Lie(liar) => self.on_lie(liar),
             SimEvent::EpochEnds => self.on_epoch_end(),

@@ -66,15 +66,16 @@ spec:
     # The label namespace in the operator's metrics is that of the ensemble.
     honorLabels: true
 {{- if not .Values.watchNamespaces }}
+{{- range list (list "quorate-sidecars" "inject" "ensemble") (list "quorate-tenant-sidecars" "inject-tenant" "tenant") }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: quorate-sidecars
-  namespace: {{ .Release.Namespace }}
+  name: {{ index . 0 }}
+  namespace: {{ $.Release.Namespace }}
   labels:
     app.kubernetes.io/name: quorate-operator
-{{- with .Values.monitoring.labels }}
+{{- with $.Values.monitoring.labels }}
     {{- toYaml . | nindent 4 }}
 {{- end }}
 spec:
@@ -82,18 +83,19 @@ spec:
     any: true
   selector:
     matchExpressions:
-    - {key: quorate.dev/inject, operator: Exists}
+    - {key: quorate.dev/{{ index . 1 }}, operator: Exists}
   podMetricsEndpoints:
   - port: quorate-metrics
-    interval: {{ .Values.monitoring.interval }}
+    interval: {{ $.Values.monitoring.interval }}
     relabelings:
-    - sourceLabels: [__meta_kubernetes_pod_label_quorate_dev_inject]
-      targetLabel: ensemble
+    - sourceLabels: [__meta_kubernetes_pod_label_quorate_dev_{{ index . 1 | replace "-" "_" }}]
+      targetLabel: {{ index . 2 }}
     # With the names of the members' metrics, a sidecar would fire their alerts, and count in their panels.
     metricRelabelings:
     - sourceLabels: [__name__]
       targetLabel: __name__
       replacement: sidecar_$1
+{{- end }}
 {{- end }}
 {{- end }}
 {{- if has "PrometheusRule" $kinds }}

@@ -418,6 +418,27 @@ webhooks:
     scope: Namespaced
   sideEffects: None
   timeoutSeconds: 10
+# Adds a sidecar to pods with the label quorate.dev/inject-tenant. They never start without it, since it has their login.
+- name: tenants.quorate.dev
+  admissionReviewVersions: [v1]
+  clientConfig:
+    service:
+      name: quorate-webhook
+      namespace: {{ .Release.Namespace }}
+  failurePolicy: Fail
+  objectSelector:
+    matchExpressions:
+    - key: quorate.dev/inject-tenant
+      operator: Exists
+  reinvocationPolicy: IfNeeded
+  rules:
+  - apiGroups: [""]
+    apiVersions: [v1]
+    operations: [CREATE]
+    resources: [pods]
+    scope: Namespaced
+  sideEffects: None
+  timeoutSeconds: 10
 # Adds a member to pods with the label quorate.dev/inject-member. They never start without it, which would cost a vote.
 - name: members.quorate.dev
   admissionReviewVersions: [v1]

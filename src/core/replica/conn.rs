@@ -41,8 +41,9 @@ use self::sasl::RevokedLogin;
 use self::waiting_reads::WaitingRead;
 use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSession};
 use super::sessions::lease::SessionLease;
-use crate::proto::Id;
 use crate::proto::reply_bytes::ReplyBytes;
+use crate::proto::response::encode_notification;
+use crate::proto::{Id, notice};
 use crate::tree::{HINTS_MAX, Schemes};
 use crate::watch::{ClosedWatches, Overflow, Watcher};
 use quorate_base::sasl::Exchange;
@@ -271,6 +272,7 @@ impl ConnectionCore {
             ConnectionMessage::Connected(response) => self.on_connected(now, &response),
             ConnectionMessage::Replies(replies) => self.on_replies(&replies),
             ConnectionMessage::Notify(zxid) => self.drain(zxid),
+            ConnectionMessage::Notice => _ = self.output.own.raw(&encode_notification(&notice::event())),
             ConnectionMessage::LockWriteRefused => self.on_lock_write_refused(),
             ConnectionMessage::Disconnect(reason) => {
                 debug!(conn = %self.id, %reason, "closing client connection");
@@ -321,6 +323,7 @@ impl ConnectionCore {
         self.report_touch(now);
         self.state = ConnectionPhase::Closed(CloseMode::Immediate);
         self.events.push(Event::ClientDisconnected(self.id));
+        self.service.relays.remove(self.id);
 
         let mut closed = self.service.watches.close(&self.watcher);
         self.service.watches.remove_portion(&mut closed).then_some(closed)

@@ -195,6 +195,8 @@ pub enum ConnectionMessage {
     Replies(Replies),
     /// The mailbox has events of txns up to this one.
     Notify(Zxid),
+    /// The relay on this connection should move to another member.
+    Notice,
     /// The next write is a lock's, and is refused for want of disk space or memory. Its reply follows.
     LockWriteRefused,
     /// The event loop has given up the client.

@@ -254,6 +254,7 @@ impl Replica {
         self.check_pause(now);
         self.serve_read_only(now);
         self.admit_deferred_clients(now);
+        self.give_notices();
 
         // A guest is assigned session ids only when it joins.
         if self.ids.is_range_low() && matches!(self.role, ServingRole::Learning(_)) {

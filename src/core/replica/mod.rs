@@ -43,6 +43,7 @@ pub use quorate_base::memory::tree_limit_bytes;
 pub use reports::inspect::{ReplicaStatus, ReplicaSummary};
 pub use restore::RestoreError;
 pub use sessions::lease::{ServerLease, SessionLease};
+pub use sessions::relays::{RELAY_WAIT, Relays};
 pub use settings::{Reaping, RecoverError, RuntimeSettings, Settings};
 pub use snapshot_scheduler::SnapshotPolicy;
 

@@ -38,8 +38,12 @@ impl Replica {
             return self.refuse(conn, request.read_only);
         }
 
-        // The client has given up its previous connection, even if this server has not noticed it yet.
+        // The client has given up its previous connection, even if this server has not noticed it yet. But a relay that
+        // was sent away still needs that one, and may return here through a load balancer.
         if let Some(previous) = self.clients.conn_of(session) {
+            if self.service.relays.has_notice(previous) {
+                return self.drop_client(conn, CloseReason::NotServing);
+            }
             self.drop_client(previous, CloseReason::Replaced);
         }
 

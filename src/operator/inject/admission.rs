@@ -5,6 +5,8 @@
 //!
 //! See also: the connection (`webhook`), the sidecar (`sidecar`).
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Api, Client, ResourceExt as _};
@@ -14,9 +16,9 @@ use super::application_pod;
 use super::member_admission::{self, INJECT_MEMBER};
 use super::member_setup::MemberSetup;
 use super::resources::SidecarResources;
-use super::sidecar::{MetricsPort, Sidecar, has_sidecar, inject_sidecar};
+use super::sidecar::{Guest, MetricsPort, Sidecar, SidecarForm, has_sidecar, inject_sidecar};
 use crate::base::settings::keys;
-use crate::crd::{CoordinationEnsemble, EnsembleSpec};
+use crate::crd::{CoordinationEnsemble, CoordinationTenant, EnsembleSpec};
 use crate::desired_state::{DesiredState, PeerTlsMode};
 use crate::plan::{annotation, supports_tls};
 use crate::render::{self, MEMBER_VERSION, ServerImage};
@@ -25,6 +27,8 @@ use crate::validate::{Defaults, validate};
 
 /// Label that requests a sidecar. Its value is the name of an ensemble in the pod's namespace.
 pub const INJECT: &str = "quorate.dev/inject";
+/// Label that requests a sidecar with a tenant's login. Its value is the name of a tenant in the pod's namespace.
+pub const INJECT_TENANT: &str = "quorate.dev/inject-tenant";
 /// Annotation with the port for the application.
 const PORT: &str = "quorate.dev/inject-port";
 /// Annotation with the port for metrics, or `none`.
@@ -53,6 +57,8 @@ pub async fn review(review: &Value, client: &Client, defaults: &Defaults) -> Val
         ("quorate", member_admission::scale(request, client).await.map(|()| None))
     } else if request["operation"] == "DELETE" {
         ("quorate", member_admission::replace(request, client, defaults).await.map(|()| None))
+    } else if let Some(name) = label(INJECT_TENANT) {
+        (INJECT_TENANT, tenant_patch(request, name, client, defaults).await)
     } else if let Some(name) = label(INJECT_MEMBER) {
         (INJECT_MEMBER, member_admission::create(request, name, client, defaults).await)
     } else if let Some(name) = label(INJECT) {
@@ -79,8 +85,8 @@ pub async fn review(review: &Value, client: &Client, defaults: &Defaults) -> Val
     json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response})
 }
 
-/// Fails if the version of the cluster does not support sidecars.
-pub async fn check_version(client: &Client, ensemble: &str) -> Result<(), String> {
+/// Fails if the version of the cluster does not support sidecars. `instead` is what the application can connect to.
+pub async fn check_version(client: &Client, instead: &str) -> Result<(), String> {
     let version = client
         .apiserver_version()
         .await
@@ -88,7 +94,7 @@ pub async fn check_version(client: &Client, ensemble: &str) -> Result<(), String
     let minor = version.minor.trim_end_matches(|c: char| !c.is_ascii_digit()).parse::<u32>();
     if minor.is_ok_and(|minor| minor < MINOR_MIN) {
         return Err(format!(
-            "sidecars need Kubernetes 1.{MINOR_MIN}, but this cluster has {}.{}; remove the label, and connect to {ensemble}-client",
+            "sidecars need Kubernetes 1.{MINOR_MIN}, but this cluster has {}.{}; remove the label, and connect to {instead}",
             version.major, version.minor
         ));
     }
@@ -162,7 +168,7 @@ async fn sidecar_patch(
         return Ok(None);
     }
 
-    check_version(client, name).await?;
+    check_version(client, &format!("{name}-client")).await?;
     let (ensemble, desired) = ensemble(request, name, client, defaults).await?;
 
     // An ensemble that was applied together with the pod has no objects yet.
@@ -175,9 +181,59 @@ async fn sidecar_patch(
 
     let limits = ObjectReader::from(client).default_limits(&desired.namespace).await.map_err(failed)?;
     let resources = SidecarResources::read(&pod, ensemble.annotations(), limits)?;
-    let (port, metrics) = (port(&pod)?, metrics_port(&pod, &ensemble)?);
+    let (port, metrics) = (port(&pod)?, metrics_port(&pod, ensemble.annotations())?);
     inject_sidecar(&mut pod, &Sidecar { port, metrics, resources, ..sidecar(&desired, &setup)? })?;
     pod["metadata"]["annotations"][INJECTED] = json!(annotation(&setup.template, MEMBER_VERSION));
+    Ok(Some(replaced(&pod)))
+}
+
+/// Returns the patch that adds a sidecar with a tenant's login to a pod; `None` if the pod has one.
+async fn tenant_patch(
+    request: &Value,
+    name: &str,
+    client: &Client,
+    defaults: &Defaults,
+) -> Result<Option<Value>, String> {
+    let mut pod = application_pod::of_request(request)?;
+    if let Some(other) = [INJECT, INJECT_MEMBER].iter().find(|key| pod["metadata"]["labels"][key].is_string())
+    {
+        return Err(format!("the pod also has the label {other}; remove one of the two"));
+    }
+    if has_sidecar(&pod) {
+        return Ok(None);
+    }
+    if pod["spec"]["hostNetwork"] == true {
+        return Err(
+            "with hostNetwork, every process on the node would have the tenant's rights; remove the label, and use the \
+             tenant's Secret"
+                .to_owned(),
+        );
+    }
+    check_version(client, "the address in the tenant's Secret").await?;
+
+    let namespace = request["namespace"].as_str().unwrap_or("default");
+    let found = Api::<CoordinationTenant>::namespaced(client.clone(), namespace).get_opt(name).await;
+    let tenant = found.map_err(|error| format!("cannot read the tenant {name}: {error}"))?.ok_or_else(|| {
+        format!("no CoordinationTenant {name} in the namespace {namespace}; correct the label, or create the tenant first")
+    })?;
+    let limits = ObjectReader::from(client).default_limits(namespace).await;
+    let limits = limits.map_err(|error| format!("cannot read the LimitRanges of {namespace}: {error}"))?;
+
+    // The operator's image, since that of the members may be too old. Its pull secrets are in another namespace.
+    let image = ServerImage {
+        reference: format!("{}:{}", defaults.repository, defaults.tag),
+        pull_policy: defaults.pull_policy.map(|policy| format!("{policy:?}")),
+        pull_secrets: Vec::new(),
+    };
+    let sidecar = Sidecar {
+        form: SidecarForm::Relay { secret: tenant.secret_name(), path: tenant.path() },
+        image,
+        resources: SidecarResources::read(&pod, tenant.annotations(), limits)?,
+        port: port(&pod)?,
+        metrics: metrics_port(&pod, tenant.annotations())?,
+    };
+    inject_sidecar(&mut pod, &sidecar)?;
+    pod["metadata"]["annotations"][INJECTED] = json!(defaults.version);
     Ok(Some(replaced(&pod)))
 }
 
@@ -188,10 +244,10 @@ fn port(pod: &Value) -> Result<u16, String> {
     port.ok_or_else(|| format!("invalid value {text:?} of the annotation {PORT}; use a port from 1 to 65535"))
 }
 
-/// Returns the sidecar's port for metrics. The pod's annotation takes precedence over the ensemble's.
-fn metrics_port(pod: &Value, ensemble: &CoordinationEnsemble) -> Result<MetricsPort, String> {
-    let of_ensemble = ensemble.annotations().get(METRICS_PORT).map(String::as_str);
-    match pod["metadata"]["annotations"][METRICS_PORT].as_str().or(of_ensemble) {
+/// Returns the sidecar's port for metrics. The pod's annotation takes precedence over that of its ensemble or tenant.
+fn metrics_port(pod: &Value, inherited: &BTreeMap<String, String>) -> Result<MetricsPort, String> {
+    let inherited = inherited.get(METRICS_PORT).map(String::as_str);
+    match pod["metadata"]["annotations"][METRICS_PORT].as_str().or(inherited) {
         // The free ports of a node are unknown, and a server exits if it cannot open this one.
         None if pod["spec"]["hostNetwork"] == true => Ok(MetricsPort::Disabled),
         None => Ok(MetricsPort::FirstFree),
@@ -228,8 +284,8 @@ fn sidecar(desired: &DesiredState, setup: &MemberSetup) -> Result<Sidecar, Strin
     let required = required_schemes(setup);
     if !required.is_empty() && !required.iter().any(|scheme| CHECKED_SCHEMES.contains(&scheme.as_str())) {
         return Err(format!(
-            "{name} requires clients to authenticate by {}, which a sidecar does not support; remove the label, and connect \
-             to {}",
+            "{name} requires clients to authenticate by {}, which this sidecar does not support; use the label \
+             {INJECT_TENANT} with a CoordinationTenant instead, or connect to {}",
             required.join(" or "),
             render::client_name(desired)
         ));
@@ -237,13 +293,12 @@ fn sidecar(desired: &DesiredState, setup: &MemberSetup) -> Result<Sidecar, Strin
 
     let host = format!("{}.{}.svc", render::client_name(desired), desired.namespace);
     let has_certificate = setup.peer_tls != PeerTlsMode::Disabled;
-    Ok(Sidecar {
-        image: ServerImage::of(&setup.template),
+    let guest = Guest {
         ensemble: setup.client_address(&host),
         // With the voters in its arguments, the sidecar need not ask the ensemble for them when it starts.
         members: setup.members.voters().map(|member| format!("server.{}={member}", member.id)).collect(),
         certificate: if has_certificate { render::guests_name(desired) } else { String::new() },
         has_tenants: setup.setting(render::TENANTS) == "true",
-        ..Sidecar::default()
-    })
+    };
+    Ok(Sidecar::new(SidecarForm::Guest(guest), ServerImage::of(&setup.template)))
 }

@@ -49,7 +49,7 @@ pub fn inject_member(
         })?;
     }
 
-    connect_to(pod, desired.spec.network.ports.client)?;
+    connect_to(pod, desired.spec.network.ports.client, "")?;
     let volumes = volumes(desired, spec, container, ordinal);
     let member = member(container.clone());
     add_container(pod, member);

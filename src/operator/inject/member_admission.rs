@@ -45,7 +45,7 @@ pub async fn create(
         return Ok(None);
     }
 
-    check_version(client, name).await?;
+    check_version(client, &format!("{name}-client")).await?;
     let (resource, desired) = ensemble(request, name, client, defaults).await?;
     let Some(application) = desired.workload.application() else {
         return Err(format!(

@@ -32,14 +32,16 @@ pub struct SidecarResources {
 }
 
 impl SidecarResources {
-    /// Reads the annotations. For each resource `pod` takes precedence over `ensemble`. The error names the annotation.
+    /// Reads the annotations. For each resource `pod` takes precedence over `inherited`, which are those of its ensemble
+    /// or tenant. The error names the annotation.
     pub fn read(
         pod: &Value,
-        ensemble: &BTreeMap<String, String>,
+        inherited: &BTreeMap<String, String>,
         default_limits: DefaultLimits,
     ) -> Result<SidecarResources, String> {
         let amounts = |key: &str| -> Result<Amounts, String> {
-            let texts = [ensemble.get(key).map(String::as_str), pod["metadata"]["annotations"][key].as_str()];
+            let texts =
+                [inherited.get(key).map(String::as_str), pod["metadata"]["annotations"][key].as_str()];
             let amounts = texts.into_iter().flatten().map(|text| parse(key, text));
             Ok(amounts.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
         };

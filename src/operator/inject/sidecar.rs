@@ -5,7 +5,7 @@
 //! * it starts before all containers of the application, and stops after them;
 //! * existing variables, volumes and containers of the pod are never replaced.
 //!
-//! See also: which ensemble (`admission`).
+//! See also: which ensemble or tenant (`admission`).
 
 use serde_json::{Value, json};
 
@@ -19,6 +19,9 @@ const NAME: &str = "quorate-sidecar";
 const CERTIFICATE: &str = "quorate-guest";
 /// Mount path of the certificate.
 const CERTIFICATE_PATH: &str = "/etc/quorate/guest";
+/// Name and mount path of the volume with a tenant's Secret.
+const BUNDLE: &str = "quorate-tenant";
+const BUNDLE_PATH: &str = "/etc/quorate/tenant";
 /// Mount path of the data volume.
 const DATA_PATH: &str = "/var/lib/quorate";
 /// Environment variable with the connect string.
@@ -33,40 +36,70 @@ const METRICS_NAME: &str = "quorate-metrics";
 const WAIT_SECONDS: u32 = 60;
 const WAIT_MARGIN_SECONDS: u32 = 60;
 
-/// A sidecar for one ensemble.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// A sidecar for one pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sidecar {
+    pub form: SidecarForm,
     pub image: ServerImage,
     pub resources: SidecarResources,
+    /// Port for the application.
+    pub port: u16,
+    pub metrics: MetricsPort,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SidecarForm {
+    /// A server with a copy of an ensemble's data.
+    Guest(Guest),
+    /// A client with a tenant's login.
+    Relay {
+        /// Name of the tenant's Secret, in the pod's namespace.
+        secret: String,
+        /// The tenant's path, which is the application's chroot.
+        path: String,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Guest {
     /// Client address of the ensemble, in the form of `quorate sidecar --ensemble`.
     pub ensemble: String,
     /// Initial members as `server.N` lines. If there are none, the sidecar reads them from the ensemble.
     pub members: Vec<String>,
     /// Name of the Secret with the certificate, in the pod's namespace; empty if members accept connections without one.
     pub certificate: String,
-    /// Port for the application.
-    pub port: u16,
-    pub metrics: MetricsPort,
     /// Whether the sidecar enforces tenants. It supports no SASL, so it never gets their passwords.
     pub has_tenants: bool,
 }
 
 /// The port on which a sidecar serves `/metrics`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricsPort {
     /// The first port from [`METRICS_PORT`] that no container declares.
     FirstFree,
     Fixed(u16),
-    #[default]
     Disabled,
 }
 
-impl Sidecar {
-    fn container(&self, probe_port: i32, metrics_port: Option<i32>) -> Value {
+/// The parts of a sidecar that depend on its form.
+struct FormParts {
+    args: Vec<String>,
+    mounts: Vec<Value>,
+    volumes: Vec<Value>,
+}
+
+impl FormParts {
+    fn mount_secret(&mut self, volume: &str, secret: &str, path: &str) {
+        self.volumes.push(json!({"name": volume, "secret": {"secretName": secret, "defaultMode": 0o444}}));
+        self.mounts.push(json!({"name": volume, "mountPath": path, "readOnly": true}));
+    }
+}
+
+impl Guest {
+    fn parts(&self, port: u16, probe_port: i32, metrics_port: Option<i32>) -> FormParts {
         let mut args = vec![
-            "sidecar".to_owned(),
             format!("--ensemble={}", self.ensemble),
-            format!("--listen=127.0.0.1:{}", self.port),
+            format!("--listen=127.0.0.1:{port}"),
             format!("--data={DATA_PATH}"),
             format!("--probe-port={probe_port}"),
             format!("--wait={WAIT_SECONDS}"),
@@ -86,15 +119,53 @@ impl Sidecar {
             ]);
         }
 
-        let mut mounts = vec![json!({"name": NAME, "mountPath": DATA_PATH})];
+        let mounts = vec![json!({"name": NAME, "mountPath": DATA_PATH})];
+        let volumes = vec![json!({"name": NAME, "emptyDir": {"sizeLimit": "2Gi"}})];
+        let mut parts = FormParts { args, mounts, volumes };
         if !self.certificate.is_empty() {
-            args.extend([
+            parts.args.extend([
                 "sslQuorum=true".to_owned(),
                 format!("ssl.quorum.keyStore.location={CERTIFICATE_PATH}"),
                 format!("ssl.quorum.trustStore.location={CERTIFICATE_PATH}/ca.crt"),
             ]);
-            mounts.push(json!({"name": CERTIFICATE, "mountPath": CERTIFICATE_PATH, "readOnly": true}));
+            parts.mount_secret(CERTIFICATE, &self.certificate, CERTIFICATE_PATH);
         }
+        parts
+    }
+}
+
+impl Sidecar {
+    /// Returns a sidecar with the default port and resources, and without metrics.
+    pub fn new(form: SidecarForm, image: ServerImage) -> Sidecar {
+        Sidecar {
+            form,
+            image,
+            resources: SidecarResources::default(),
+            port: 2181,
+            metrics: MetricsPort::Disabled,
+        }
+    }
+
+    fn parts(&self, probe_port: i32, metrics_port: Option<i32>) -> FormParts {
+        let secret = match &self.form {
+            SidecarForm::Guest(guest) => return guest.parts(self.port, probe_port, metrics_port),
+            SidecarForm::Relay { secret, .. } => secret,
+        };
+
+        let mut args = vec![
+            format!("--bundle={BUNDLE_PATH}"),
+            format!("--listen=127.0.0.1:{}", self.port),
+            format!("--probe-port={probe_port}"),
+        ];
+        args.extend(metrics_port.map(|port| format!("--metrics-port={port}")));
+        let mut parts = FormParts { args, mounts: Vec::new(), volumes: Vec::new() };
+        parts.mount_secret(BUNDLE, secret, BUNDLE_PATH);
+        parts
+    }
+
+    fn container(&self, parts: &FormParts, probe_port: i32, metrics_port: Option<i32>) -> Value {
+        let args: Vec<&str> =
+            std::iter::once("sidecar").chain(parts.args.iter().map(String::as_str)).collect();
 
         // `restartPolicy: Always` makes an init container a native sidecar. The kubelet starts the application once the
         // startup probe succeeds.
@@ -118,7 +189,7 @@ impl Sidecar {
                 "capabilities": {"drop": ["ALL"]},
                 "seccompProfile": {"type": "RuntimeDefault"},
             },
-            "volumeMounts": mounts,
+            "volumeMounts": parts.mounts,
         });
 
         if let Some(port) = metrics_port {
@@ -128,13 +199,6 @@ impl Sidecar {
             container["imagePullPolicy"] = json!(policy);
         }
         container
-    }
-
-    fn volumes(&self) -> Vec<Value> {
-        let data = json!({"name": NAME, "emptyDir": {"sizeLimit": "2Gi"}});
-        let secret = json!({"secretName": self.certificate, "defaultMode": 0o444});
-        let certificate = json!({"name": CERTIFICATE, "secret": secret});
-        std::iter::once(data).chain((!self.certificate.is_empty()).then_some(certificate)).collect()
     }
 }
 
@@ -164,9 +228,15 @@ pub fn inject_sidecar(pod: &mut Value, sidecar: &Sidecar) -> Result<(), String> 
     };
     let probe_port = free_port(pod, PROBE_PORT, &[port, metrics_port.unwrap_or(port)])?;
 
-    connect_to(pod, port)?;
-    add_container(pod, sidecar.container(probe_port, metrics_port));
-    add_volumes(pod, sidecar.volumes());
+    let chroot = match &sidecar.form {
+        SidecarForm::Guest(_) => "",
+        SidecarForm::Relay { path, .. } => path,
+    };
+    connect_to(pod, port, chroot)?;
+
+    let parts = sidecar.parts(probe_port, metrics_port);
+    add_container(pod, sidecar.container(&parts, probe_port, metrics_port));
+    add_volumes(pod, parts.volumes);
     add_pull_secrets(pod, sidecar.image.pull_secrets.iter().map(String::as_str));
     spare_probe_port(pod, probe_port);
     Ok(())
@@ -188,8 +258,10 @@ pub fn check_port(pod: &Value, port: i32, remedy: impl Fn() -> String) -> Result
 }
 
 /// Sets the variable [`CONNECT`] in every container without it, to the address of the server in the same pod.
-pub fn connect_to(pod: &mut Value, port: i32) -> Result<(), String> {
-    let variable = json!({"name": CONNECT, "value": format!("127.0.0.1:{port}")});
+pub fn connect_to(pod: &mut Value, port: i32, chroot: &str) -> Result<(), String> {
+    // The kubelet would expand `$(NAME)`.
+    let variable =
+        json!({"name": CONNECT, "value": format!("127.0.0.1:{port}{}", chroot.replace('$', "$$"))});
     let spec = pod.get_mut("spec").and_then(Value::as_object_mut).ok_or("the pod has no spec")?;
     for list in ["initContainers", "containers"] {
         for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
@@ -218,7 +290,8 @@ fn ports(pod: &Value) -> impl Iterator<Item = (&str, i64)> {
 pub fn patch(ensemble: &str, port: u16) -> Result<String, String> {
     let image =
         ServerImage { reference: format!("quorate:{}", env!("CARGO_PKG_VERSION")), ..ServerImage::default() };
-    let sidecar = Sidecar { image, ensemble: ensemble.to_owned(), port, ..Sidecar::default() };
+    let guest = Guest { ensemble: ensemble.to_owned(), ..Guest::default() };
+    let sidecar = Sidecar { port, ..Sidecar::new(SidecarForm::Guest(guest), image) };
     let mut pod = json!({"spec": {"containers": [{"name": "APPLICATION"}]}});
     inject_sidecar(&mut pod, &sidecar)?;
     let patch = json!({"spec": {"template": pod}});
@@ -239,12 +312,12 @@ mod tests {
     use super::*;
 
     fn sidecar() -> Sidecar {
-        Sidecar {
+        let guest = Guest {
             ensemble: "zk-client:2181".to_owned(),
             certificate: "zk-guest".to_owned(),
-            port: 2181,
-            ..Sidecar::default()
-        }
+            ..Guest::default()
+        };
+        Sidecar::new(SidecarForm::Guest(guest), ServerImage::default())
     }
 
     #[test]

@@ -231,3 +231,39 @@ async fn metrics_port_avoids_the_ports_of_the_application() {
         assert!(refusal.contains("quorate.dev/inject-metrics-port"), "{refusal}");
     }
 }
+
+#[tokio::test]
+async fn tenant_gets_a_relay_with_its_secret_and_path() {
+    const LABEL: &str = "quorate.dev/inject-tenant";
+    let mock = Mock::start().await;
+    let rejection = created(&mock, pod("web", LABEL)).await.expect_err("there is no tenant");
+    assert!(rejection.contains("no CoordinationTenant zk in the namespace shop"), "{rejection}");
+
+    let spec = json!({"ensemble": {"name": "main", "namespace": "coord"}, "path": "/a$(B)", "quota": {"nodes": 1, "bytes": "1Mi"}});
+    let tenant = json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "CoordinationTenant", "metadata": {}, "spec": spec});
+    mock.put("/apis/quorate.dev/v1alpha1/namespaces/shop/coordinationtenants/zk", tenant);
+    mock.take_requests();
+    let injected = created(&mock, pod("web", LABEL)).await.expect("the tenant exists");
+    assert_allowed(&mock);
+
+    let spec = &injected["spec"];
+    let arguments = [
+        "sidecar",
+        "--bundle=/etc/quorate/tenant",
+        "--listen=127.0.0.1:2181",
+        "--probe-port=2180",
+        "--metrics-port=2179",
+    ];
+    assert_eq!(spec["initContainers"][0]["args"], json!(arguments));
+    assert_eq!(spec["volumes"][1]["secret"]["secretName"], "zk-zookeeper");
+    let application = json!({"name": "shop", "image": "shop", "env": [{"name": "ZOOKEEPER_CONNECT", "value": "127.0.0.1:2181/a$$(B)"}]});
+    assert_eq!(spec["containers"], json!([application]), "only the sidecar mounts the Secret");
+
+    let (mut on_host, mut twice) = (pod("web", LABEL), pod("web", LABEL));
+    on_host["spec"]["hostNetwork"] = json!(true);
+    twice["metadata"]["labels"][super::INJECT] = json!("main");
+    for (pod, reason) in [(on_host, "with hostNetwork"), (twice, "remove one of the two")] {
+        let rejection = created(&mock, pod).await.expect_err(reason);
+        assert!(rejection.contains(reason), "{rejection}");
+    }
+}

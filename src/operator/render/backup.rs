@@ -19,7 +19,7 @@ use super::{ServerImage, names, pod, store};
 use crate::crd::{BackupSpec, MemberPodSpec};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::Identity;
-use crate::inject::INJECT;
+use crate::inject::{INJECT, INJECT_TENANT};
 use crate::object::{self, ManagedObject, ObjectKind, typed};
 use crate::secret;
 use crate::security::backup_token;
@@ -153,7 +153,7 @@ pub fn backup_template(
 
     // With the labels from the spec, the pod could be taken for a member, or get a sidecar.
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
-    labels.retain(|label, _| ![ENSEMBLE, POOL, INJECT].contains(&label.as_str()));
+    labels.retain(|label, _| ![ENSEMBLE, POOL, INJECT, INJECT_TENANT].contains(&label.as_str()));
     labels.insert(BACKUP_OF.to_owned(), desired.name.clone());
     labels.insert("app.kubernetes.io/name".to_owned(), "quorate-backup".to_owned());
 

@@ -419,16 +419,16 @@ mod tests {
             .1
             .expect("the API server takes every object");
 
+        let mut set =
+            mock.object("/apis/apps/v1/namespaces/shop/statefulsets/zk").expect("the reconcile created it");
         mock.put(
             "/api/v1/namespaces/shop/pods/zk-0",
             json!({
                 "apiVersion": "v1", "kind": "Pod", "spec": {"nodeName": "a", "containers": []},
-                "metadata": {"labels": {"quorate.dev/ensemble": "zk", "quorate.dev/pool": "voters"}},
+                "metadata": set["spec"]["template"]["metadata"],
                 "status": {"conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z"}]},
             }),
         );
-        let mut set =
-            mock.object("/apis/apps/v1/namespaces/shop/statefulsets/zk").expect("the reconcile created it");
         set["spec"]["replicas"] = json!(1);
         mock.put("/apis/apps/v1/namespaces/shop/statefulsets/zk", set);
 

@@ -165,11 +165,11 @@ impl CoordinationTenant {
         format!("{DEFAULT_ROOT}/{}", self.owner())
     }
 
-    pub(super) fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         self.spec.path.clone().unwrap_or_else(|| self.default_path())
     }
 
-    pub(super) fn secret_name(&self) -> String {
+    pub(crate) fn secret_name(&self) -> String {
         self.spec.secret_name.clone().unwrap_or_else(|| format!("{}-zookeeper", self.name_any()))
     }
 

@@ -10,6 +10,7 @@ mod always_zero;
 pub mod format;
 mod near_limits;
 pub mod process;
+pub(crate) mod relay;
 mod source;
 mod tenants;
 

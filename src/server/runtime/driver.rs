@@ -220,15 +220,34 @@ impl Driver {
             .set_policy(clock::mono(), PurgePolicy { interval: purge_every, snapshots_kept, history });
     }
 
-    /// Stops reading requests of clients. A leader transfers its leadership, so that the ensemble needs no election.
-    pub fn on_stop(&mut self) {
+    /// Handles the stop signal: accepts no more clients. If there are relays, the others are served until those have left.
+    pub fn on_stop_signal(&mut self) {
         info!("stop requested");
         self.executor.ports.close_clients();
+        if self.dismiss_relays() {
+            self.hand_over();
+        }
+    }
+
+    /// Schedules the notice for all relays, and returns whether there are any.
+    pub fn dismiss_relays(&self) -> bool {
+        let relays = &self.executor.clients.server.service.relays;
+        relays.dismiss_all();
+        relays.count() > 0
+    }
+
+    /// Stops reading requests of clients, and sends observers and guests away.
+    pub fn stop_serving(&mut self) {
         self.executor.clients.stop_reading();
         self.step(Event::PrepareStop);
+        self.hand_over();
+    }
 
-        let voters = self.replica.inspect().ensemble.voters().count();
-        if matches!(self.executor.status.0, ServerState::Leading(_)) && voters > 1 {
+    /// Transfers the leadership, if this server has it, so that the ensemble needs no election.
+    fn hand_over(&mut self) {
+        let inspect = self.replica.inspect();
+        let has_successor = inspect.ensemble.voters().count() > 1 && inspect.zab.transferring.is_none();
+        if matches!(self.executor.status.0, ServerState::Leading(_)) && has_successor {
             self.step(Event::TransferLeadership(None));
         }
     }

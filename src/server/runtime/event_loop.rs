@@ -25,13 +25,14 @@ use crate::runtime::effect_executor::EffectExecutor;
 use crate::runtime::inbox::Inbox;
 use crate::runtime::loan::LoanSlot;
 use quorate_base::{DiskSpace, Millis, WriteSeq};
+use quorate_core::replica::RELAY_WAIT;
 use quorate_core::replica::event::Event;
 use quorate_core::tree::TreeSnapshot;
 
 const TICK: Duration = Duration::from_millis(25);
 /// Delay from which a tick counts as late. The event loop drains its inbox before a late tick.
 const LATE_TICK: Duration = Duration::from_millis(250);
-/// Timeout for pending requests and the leadership transfer after the stop signal.
+/// Timeout for pending requests and the leadership transfer once the relays have left.
 const STOP_WAIT: Millis = Millis(1200);
 
 /// The driver, and the sources of its events.
@@ -68,6 +69,29 @@ impl EndedLoop {
     }
 }
 
+/// The progress of a stop. Each step has a deadline.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StopPhase {
+    Running,
+    /// Clients are served while relays move to other members.
+    AwaitingRelays(Millis),
+    /// No more requests are read, and the pending ones get their replies.
+    Draining(Millis),
+}
+
+impl StopPhase {
+    /// Takes the next step if it is due. Returns whether the event loop ends.
+    fn advance(&mut self, driver: &mut Driver) -> bool {
+        if let StopPhase::AwaitingRelays(deadline) = *self
+            && (clock::mono() >= deadline || !driver.dismiss_relays())
+        {
+            *self = StopPhase::Draining(clock::mono() + STOP_WAIT);
+            driver.stop_serving();
+        }
+        matches!(*self, StopPhase::Draining(deadline) if clock::mono() >= deadline || driver.is_drained())
+    }
+}
+
 /// The reason why the event loop has stopped waiting.
 enum Wakeup {
     Stop,
@@ -88,7 +112,7 @@ impl EventLoop {
         let mut next_tick = Instant::now();
         let mut tick = pin!(sleep_until(next_tick)); // reused: a new timer in each iteration would wake the runtime
         let mut stopped = pin!(self.stop.cancelled());
-        let mut deadline: Option<Millis> = None;
+        let mut stop = StopPhase::Running;
         let mut driver = self.driver;
 
         loop {
@@ -107,9 +131,7 @@ impl EventLoop {
                 driver.tick(space);
             }
 
-            // After the stop signal, the loop runs until the pending requests have their replies, or until the
-            // deadline.
-            if deadline.is_some_and(|deadline| clock::mono() >= deadline || driver.is_drained()) {
+            if stop.advance(&mut driver) {
                 return EndedLoop::of(driver, self.inbox, self.durable);
             }
 
@@ -123,7 +145,7 @@ impl EventLoop {
             let loan = self.idle_driver.lend(driver);
             let wakeup = tokio::select! {
                 biased;
-                () = stopped.as_mut(), if deadline.is_none() => Wakeup::Stop,
+                () = stopped.as_mut(), if stop == StopPhase::Running => Wakeup::Stop,
                 Ok(()) = self.durable.changed() => Wakeup::Durable,
                 Ok(()) = self.disk_space.changed() => {
                     let disk_space = *self.disk_space.borrow_and_update();
@@ -146,8 +168,8 @@ impl EventLoop {
 
             match wakeup {
                 Wakeup::Stop => {
-                    deadline = Some(clock::mono() + STOP_WAIT);
-                    driver.on_stop();
+                    stop = StopPhase::AwaitingRelays(clock::mono() + RELAY_WAIT);
+                    driver.on_stop_signal();
                 }
                 Wakeup::Durable => {
                     // Copied first: an inline write reports to this channel, which a borrowed value locks.

@@ -1,4 +1,4 @@
-//! The scenario of a Java application with Curator's defaults behind a sidecar.
+//! The scenarios of a Java application with Curator's defaults behind either form of sidecar.
 //!
 //! See also: the application (`curator/LatchHolder.java`), other scenarios of sidecars (`sidecars`).
 
@@ -6,8 +6,11 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
 use crate::scenarios::outages::{NETWORK_STORAGE, drain};
+use crate::scenarios::tenant_curator::add_tenant;
 use crate::scenarios::{CHANGE_TIMEOUT, READY_TIMEOUT, ROLLOUT_TIMEOUT};
-use crate::support::cluster::{apply, ensemble, json, kubectl, patch, pods, settled, until, wait};
+use crate::support::cluster::{
+    apply, create_namespace, delete_namespace, ensemble, json, kubectl, patch, pods, settled, until, wait,
+};
 use crate::support::report::Report;
 
 const SIDECAR: &str = "127.0.0.1:2181";
@@ -18,19 +21,53 @@ const TRAILING_SAMPLES: usize = 4;
 pub async fn latch(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {NETWORK_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
+    let application = Application { namespace, connect_string: SIDECAR };
+    play(namespace, application, json!({"quorate.dev/inject": "main"}), report).await
+}
+
+/// The same for a tenant in another namespace, of an ensemble that requires TLS and SASL.
+pub async fn tenant_latch(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    let team = format!("{namespace}-team");
+    create_namespace(&team).await?;
+    let secured = "tls: {client: Required}, auth: {clientSasl: Required}";
+    let tenants = format!("tenants: {{enabled: true, namespaces: [{{name: {team}}}]}}");
+    ensemble(namespace, &format!("{{replicas: 3, {NETWORK_STORAGE}, {secured}, {tenants}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
+
+    let direct = add_tenant(&team, namespace).await?;
+    let connect_string =
+        &format!("{SIDECAR}{}", &direct[direct.find('/').context("the tenant has no path")?..]);
+    let application = Application { namespace: &team, connect_string };
+    play(namespace, application, json!({"quorate.dev/inject-tenant": "app"}), report).await?;
+    delete_namespace(&team, CHANGE_TIMEOUT).await.map(drop)
+}
+
+#[derive(Clone, Copy)]
+struct Application<'a> {
+    namespace: &'a str,
+    /// What its sidecar gives it in `ZOOKEEPER_CONNECT`.
+    connect_string: &'a str,
+}
+
+async fn play(
+    namespace: &str,
+    application: Application<'_>,
+    labels: Value,
+    report: &Report,
+) -> anyhow::Result<()> {
     let container = json!({
         "name": "holder", "image": "curator:e2e", "imagePullPolicy": "Never", "resources": {"requests": {"cpu": "100m"}},
     });
     let pod = json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "holder", "labels": {"quorate.dev/inject": "main"}},
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "holder", "labels": labels},
         "spec": {"restartPolicy": "Never", "terminationGracePeriodSeconds": 5, "containers": [container]},
     });
-    apply(namespace, &pod.to_string()).await?;
+    apply(application.namespace, &pod.to_string()).await?;
 
-    let outcome = run_phases(namespace, report).await;
+    let outcome = run_phases(namespace, application, report).await;
     if outcome.is_err() {
         for container in ["holder", "quorate-sidecar"] {
-            let log = kubectl(namespace, &["logs", "holder", "-c", container]).await;
+            let log = kubectl(application.namespace, &["logs", "holder", "-c", container]).await;
             let log = log.unwrap_or_else(|error| error.to_string());
             let lines: Vec<&str> = log.lines().filter(|line| parse_sample(line).is_none()).collect();
             report.log(format!("log of {container}:\n{}", lines.join("\n")));
@@ -39,9 +76,9 @@ pub async fn latch(namespace: &str, report: &Report) -> anyhow::Result<()> {
     outcome
 }
 
-async fn run_phases(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    wait(namespace, "pod/holder", "condition=Ready", CHANGE_TIMEOUT).await?;
-    let mut phases = Phases { namespace, report, samples_checked: 0, failed: Vec::new() };
+async fn run_phases(namespace: &str, application: Application<'_>, report: &Report) -> anyhow::Result<()> {
+    wait(application.namespace, "pod/holder", "condition=Ready", CHANGE_TIMEOUT).await?;
+    let mut phases = Phases { namespace, application, report, samples_checked: 0, failed: Vec::new() };
     phases.end("start", 3).await?;
 
     patch(namespace, r#"{"image": {"tag": "next"}}"#).await?;
@@ -56,7 +93,7 @@ async fn run_phases(namespace: &str, report: &Report) -> anyhow::Result<()> {
         phases.end(&format!("scaling to {replicas}"), replicas).await?;
     }
 
-    let own_node = json(namespace, &["pod/holder"]).await?["spec"]["nodeName"].take();
+    let own_node = json(application.namespace, &["pod/holder"]).await?["spec"]["nodeName"].take();
     let members = pods(namespace).await?;
     let nodes = members.iter().filter_map(|pod| pod["spec"]["nodeName"].as_str());
     let others: Vec<&str> = nodes.filter(|node| own_node != *node).collect();
@@ -73,6 +110,7 @@ async fn run_phases(namespace: &str, report: &Report) -> anyhow::Result<()> {
 /// The results of the phases. A failed phase does not end the scenario, so that one run shows the figures of all.
 struct Phases<'a> {
     namespace: &'a str,
+    application: Application<'a>,
     report: &'a Report,
     samples_checked: usize,
     failed: Vec<String>,
@@ -81,7 +119,7 @@ struct Phases<'a> {
 impl Phases<'_> {
     /// Waits until the ensemble has settled with `replicas` pods, and checks the samples since the previous phase.
     async fn end(&mut self, name: &str, replicas: usize) -> anyhow::Result<()> {
-        let namespace = self.namespace;
+        let (namespace, application) = (self.namespace, self.application);
         settled(namespace, ROLLOUT_TIMEOUT).await.with_context(|| name.to_owned())?;
         until(&format!("exactly {replicas} members run after the {name}"), CHANGE_TIMEOUT, || async {
             let pods = pods(namespace).await?;
@@ -90,9 +128,9 @@ impl Phases<'_> {
         })
         .await?;
 
-        let count = read_samples(namespace).await?.len() + TRAILING_SAMPLES;
+        let count = read_samples(application.namespace).await?.len() + TRAILING_SAMPLES;
         let all = until(&format!("the application reports after the {name}"), READY_TIMEOUT, || async {
-            Ok(Some(read_samples(namespace).await?).filter(|all| all.len() >= count))
+            Ok(Some(read_samples(application.namespace).await?).filter(|all| all.len() >= count))
         })
         .await?;
         let samples = &all[self.samples_checked..];
@@ -107,9 +145,11 @@ impl Phases<'_> {
             "{name}: {writes} writes, the longest in {longest_ms} ms, {errors} errors, {suspensions} suspensions"
         ));
 
-        let displaced = samples
-            .iter()
-            .find(|it| it["hasLatch"] != true || it["server"] != SIDECAR || it["connectString"] != SIDECAR);
+        let displaced = samples.iter().find(|it| {
+            it["hasLatch"] != true
+                || it["server"] != SIDECAR
+                || it["connectString"] != application.connect_string
+        });
         if let Some(sample) = displaced {
             self.report
                 .log(format!("{name}: the application has lost its latch or left its sidecar: {sample}"));

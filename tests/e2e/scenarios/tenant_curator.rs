@@ -46,7 +46,7 @@ async fn play(namespace: &str, tls: &str, report: &Report) -> anyhow::Result<()>
         format!("tls: {{client: {tls}}}, auth: {{clientSasl: Required}}, tenants: {{enabled: true}}");
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}, {secured}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
-    let connect_string = add_tenant(namespace).await?;
+    let connect_string = add_tenant(namespace, namespace).await?;
     start_application(namespace).await?;
     let mut last = wait_until_working(namespace).await.context("before the rollouts")?;
     let session = last["session"].clone();
@@ -66,12 +66,12 @@ async fn play(namespace: &str, tls: &str, report: &Report) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Adds the tenant `app`, and returns its connect string for TLS.
-async fn add_tenant(namespace: &str) -> anyhow::Result<String> {
+/// Adds the tenant `app` of the ensemble in `ensemble_namespace`, and returns its connect string for TLS.
+pub async fn add_tenant(namespace: &str, ensemble_namespace: &str) -> anyhow::Result<String> {
     wait(namespace, "crd/coordinationtenants.quorate.dev", "condition=Established", READY_TIMEOUT).await?;
     let tenant = json!({
         "apiVersion": "quorate.dev/v1alpha1", "kind": "CoordinationTenant", "metadata": {"name": "app"},
-        "spec": {"ensemble": {"name": "main", "namespace": namespace}, "quota": {"nodes": 100_000, "bytes": "256Mi"}},
+        "spec": {"ensemble": {"name": "main", "namespace": ensemble_namespace}, "quota": {"nodes": 100_000, "bytes": "256Mi"}},
     });
     apply(namespace, &tenant.to_string()).await?;
     wait(namespace, "coordinationtenant/app", "condition=Ready", CHANGE_TIMEOUT).await?;

@@ -132,8 +132,8 @@ impl Oracle {
         let node = self.model.at(CONFIG, known).unwrap_or(node);
         let is_first = node.stat.mzxid == 0;
 
-        // A guest turns the lines into comments for a read that sets a watch.
-        let is_masked = sent.is_guest && matches!(sent.request, Request::Get { watch: true, .. });
+        // A sidecar turns the lines into comments for a read that sets a watch.
+        let is_masked = sent.has_sidecar && matches!(sent.request, Request::Get { watch: true, .. });
         let shown = |text: &[u8]| match is_masked {
             true => String::from_utf8_lossy(text)
                 .replace("server.", "#erver.")

@@ -13,6 +13,8 @@ from system.manual import pages
 
 PAGE = "develop/connecting"
 HERE = Path(__file__).parent
+# In the order of the fields of `Example`.
+PROGRAMS = ("driver", "hello", "plain", "steady")
 # The examples without a bundle, where CLIENT stands for the cell of the page's table.
 PLAIN = {
     "Java": """
@@ -45,6 +47,8 @@ class Example:
     # The page's programs with and without a bundle. For C it has neither.
     hello: list | None = None
     plain: list | None = None
+    # The program of `Steady`. Only some libraries have one.
+    steady: list | None = None
     # The page's commands that write further files.
     preparation: str = ""
 
@@ -70,6 +74,7 @@ def java(version: str | None = None) -> Example:
         "Hello.java": block("java"),
         "Plain.java": _plain("Java"),
         "Driver.java": _driver("Driver.java"),
+        "Steady.java": _driver("Steady.java"),
     }
     script = f""". {shlex.quote(str(TESTS / "system/kit/libraries/jars.sh"))}
         jars pom.xml "$PWD/jars"
@@ -82,7 +87,7 @@ def java(version: str | None = None) -> Example:
     plain = [*JAVA, "-cp", classpath]
     secure = [*plain, *block("text", "-Dzookeeper").split()]
     # Curator's default session is long enough for the client's longest interval.
-    return Example(10, [*secure, "Driver"], [*secure, "Hello"], [*plain, "Plain"])
+    return Example(10, [*secure, "Driver"], [*secure, "Hello"], [*plain, "Plain"], [*plain, "Steady"])
 
 
 def python() -> Example:
@@ -90,14 +95,13 @@ def python() -> Example:
         "hello.py": block("python"),
         "plain.py": _plain("Python"),
         "driver.py": _driver("kazoo_driver.py"),
+        "steady.py": _driver("kazoo_steady.py"),
         "pins.txt": (TESTS / "system/requirements.txt").read_text(),
     }
     script = f"""{shlex.quote(sys.executable)} -m venv --clear venv
         PIP_CONSTRAINT=pins.txt venv/bin/{block("sh", "pip install")}"""
     directory = _build("python", files, script)
-    commands = (
-        [directory / "venv/bin/python", directory / f"{it}.py"] for it in ("driver", "hello", "plain")
-    )
+    commands = ([directory / "venv/bin/python", directory / f"{name}.py"] for name in PROGRAMS)
     return Example(_number("python", r"timeout=(\d+)") / 3, *commands)
 
 
@@ -107,13 +111,14 @@ def go() -> Example:
         "plain/main.go": _plain("Go"),
         "driver/hello.go": _replace(block("go"), r"func main\(", "func hello("),
         "driver/main.go": _driver("driver.go"),
+        "steady/main.go": _driver("steady.go"),
         "go.mod": "module hello\n\ngo 1.21\n",
         "go.sum": (TESTS / "system/refusals/drivers/go/go.sum").read_text(),
     }
     directory = _build(
         "go", files, f"need_go; {block('sh', 'go get')} go build -buildvcs=false -o bin/ ./..."
     )
-    commands = ([directory / "bin" / name] for name in ("driver", "hello", "plain"))
+    commands = ([directory / "bin" / name] for name in PROGRAMS)
     return Example(_number("go", r"(\d+)\*time.Second") / 3, *commands)
 
 

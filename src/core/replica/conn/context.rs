@@ -9,6 +9,7 @@ use crate::memory_gauge::MemoryGauge;
 use crate::replica::prepare::Switch;
 use crate::replica::reports::meters::Meters;
 use crate::replica::sessions::lease::ServerLease;
+use crate::replica::sessions::relays::Relays;
 use crate::tree::{AclCheck, Schemes, SharedTree, Tree};
 use crate::watch::Watches;
 use quorate_base::{LogThrottle, Millis, ServerId};
@@ -21,6 +22,7 @@ pub struct ServerContext {
     pub watches: Watches,
     pub settings: ClientSettings,
     pub lease: ServerLease,
+    pub relays: Relays,
     pub unsent: UnsentBytes,
     pub memory: Arc<MemoryGauge>,
     /// Whether this server orders writes itself, as a leader or standalone. Others forward them to their leader.
@@ -44,6 +46,7 @@ impl ServerContext {
                 .with_memory(Arc::clone(&memory)),
             settings,
             lease: ServerLease::default(),
+            relays: Relays::default(),
             unsent: UnsentBytes::default(),
             memory,
             is_leading: AtomicBool::new(false),

@@ -11,7 +11,7 @@ use tracing::warn;
 
 use super::{ConnectionCore, ConnectionPhase, Transport};
 use crate::proto::request::RequestHeader;
-use crate::proto::{ErrorCode, Op, Request, RequestError};
+use crate::proto::{ErrorCode, Op, Request, RequestError, notice};
 use crate::replica::event::{AfterReply, CloseMode, RequestKind};
 use crate::replica::read::LocalRequest;
 use crate::replica::read::membership_mask::{MaskRule, tracks_members};
@@ -111,6 +111,13 @@ impl ConnectionCore {
                     && let Some(rule) = self.mask_rule() =>
             {
                 RequestKind::Local(LocalRequest::MaskedMembership(rule))
+            }
+            Request::GetData(ref read)
+                if read.watch
+                    && read.path.as_deref() == Some(notice::PATH)
+                    && self.service.relays.register(self.id) =>
+            {
+                RequestKind::Local(LocalRequest::Error(notice::REGISTERED))
             }
             Request::GetData(ref read) => {
                 let setting = self.read_keeper_setting(read.path.as_deref());

@@ -28,23 +28,7 @@ pub enum MaskRule {
     UnlessUsable,
 }
 
-/// A filter that turns each line of a text into a comment, by replacing its first byte with `#`.
-#[derive(Debug, Default)]
-pub struct MembershipMask {
-    is_within_line: bool,
-}
-
-impl MembershipMask {
-    /// Masks the next piece of the text.
-    pub fn apply(&mut self, piece: &mut [u8]) {
-        for byte in piece {
-            if !self.is_within_line && *byte != b'\n' {
-                *byte = b'#';
-            }
-            self.is_within_line = *byte != b'\n';
-        }
-    }
-}
+pub type MembershipMask = crate::proto::membership_mask::MembershipMask;
 
 /// Returns whether a `getData` is the one with which clients track the members.
 #[inline]

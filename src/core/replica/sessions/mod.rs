@@ -3,4 +3,5 @@
 pub(crate) mod client_sessions;
 pub(crate) mod guests;
 pub(crate) mod lease;
+pub(crate) mod relays;
 pub(crate) mod session_closes;

@@ -135,6 +135,7 @@ fn restore_that_is_killed_for_memory_says_so_in_ready() {
         scene.make_pod(0);
         kill(&mut scene, 0, Some("64Mi"));
         scene.pod(0).last_lines = last_lines.to_owned();
+        scene.observed.reports.clear();
 
         for kind in ["Ready", "Stalled"] {
             let condition = scene.condition(kind);

@@ -58,6 +58,7 @@ impl Mailbox {
             | ConnectionMessage::CheckLease
             | ConnectionMessage::Connected(_)
             | ConnectionMessage::Notify(_)
+            | ConnectionMessage::Notice
             | ConnectionMessage::LockWriteRefused
             | ConnectionMessage::HoldReads
             | ConnectionMessage::ReleaseReads

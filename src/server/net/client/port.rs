@@ -31,6 +31,7 @@ use crate::monitors::session_recorder::SessionRecorder;
 use crate::net::lock;
 use crate::net::workers::Workers;
 use quorate_base::{ConnId, SessionId, Zxid};
+use quorate_core::replica::RELAY_WAIT;
 use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
 
 /// The settings and queues that only connections need.
@@ -162,7 +163,7 @@ impl ClientPort {
     }
 
     /// Refuses new connections and closes the open ones one by one, spread over `duration`. If the server is not
-    /// restarted, it accepts connections again after `return_after`.
+    /// restarted, it accepts connections again after `return_after`. Relays get their notice at once.
     pub fn drain(self: &Arc<Self>, duration: Duration, return_after: Option<Duration>) {
         // A later drain supersedes this one, whose timer must then not reopen the port.
         let number = self.drains.fetch_add(1, Relaxed) + 1;
@@ -181,10 +182,11 @@ impl ClientPort {
         // Closing one by one spreads the clients' reconnects over time.
         let clients = Arc::clone(self);
         self.server.tasks.spawn(async move {
-            let entries: Vec<Arc<ConnectionEntry>> = lock(&clients.connections).values().cloned().collect();
+            let mut entries = clients.entries();
+            entries.retain(|(conn, entry)| !clients.dismiss_relay(*conn, entry));
             let pause = duration / u32::try_from(entries.len().max(1)).unwrap_or(u32::MAX);
-            for entry in entries {
-                entry.abort.cancel();
+            for (conn, entry) in entries {
+                clients.send_away(conn, &entry);
                 tokio::select! {
                     () = clients.server.stop.cancelled() => return,
                     () = sleep(pause) => {}
@@ -241,14 +243,32 @@ impl ClientPort {
         Some(self.created.elapsed().saturating_sub(queued_at))
     }
 
-    /// Closes `percentage` percent of the connections at once, and returns their number.
+    /// Sends `percentage` percent of the clients away, and returns their number.
     pub fn shed(&self, percentage: u64) -> usize {
         let entries = self.entries();
         let count = usize::try_from(entries.len() as u64 * percentage / 100).unwrap_or(0);
-        for (_, entry) in &entries[..count] {
+        entries[..count].iter().for_each(|(conn, entry)| self.send_away(*conn, entry));
+        count
+    }
+
+    /// Closes a connection at once, unless it is a relay's.
+    fn send_away(&self, conn: ConnId, entry: &ConnectionEntry) {
+        if !self.dismiss_relay(conn, entry) {
             entry.abort.cancel();
         }
-        count
+    }
+
+    /// Gives a relay notice, and closes its connection if it stays. Returns whether the connection is a relay's.
+    fn dismiss_relay(&self, conn: ConnId, entry: &ConnectionEntry) -> bool {
+        let is_relay = self.server.service.relays.dismiss(conn);
+        if is_relay {
+            let (abort, stop) = (entry.abort.clone(), self.server.stop.clone());
+            self.server.tasks.spawn(stop.run_until_cancelled_owned(async move {
+                sleep(RELAY_WAIT.as_duration()).await;
+                abort.cancel();
+            }));
+        }
+        is_relay
     }
 
     /// Closes a connection at once.

@@ -1,0 +1,87 @@
+//! The relay's own requests, and the parts of replies that it reads.
+
+use bytes::Bytes;
+
+use quorate_base::Zxid;
+use quorate_base::wire::{Reader, Writer};
+use quorate_proto::membership_mask::MembershipMask;
+use quorate_proto::{ErrorCode, EventKind, Op, ReplyHeader, WatchedEvent, notice};
+
+/// The xid of the relay's own requests. Replies keep their order, so it would do no harm if the application used it, too.
+pub const OWN_XID: i32 = -16;
+pub const CONFIG_PATH: &str = "/zookeeper/config";
+const EVENT_XID: i32 = -1;
+const HEADER_BYTES: usize = 16;
+
+/// A frame of a member.
+#[derive(Debug)]
+pub enum MemberFrame {
+    Reply(ReplyHeader, Bytes),
+    Event(EventFrame),
+    /// The member is about to close this connection.
+    Notice,
+}
+
+/// A watch event, and its bytes.
+#[derive(Debug)]
+pub struct EventFrame {
+    pub event: WatchedEvent,
+    pub frame: Bytes,
+}
+
+impl MemberFrame {
+    /// Returns `None` for an invalid frame.
+    pub fn decode(frame: Bytes) -> Option<MemberFrame> {
+        let mut reader = Reader::new(&frame[..]);
+        let (xid, zxid, err) =
+            (reader.i32("xid").ok()?, Zxid(reader.i64("zxid").ok()?), reader.i32("err").ok()?);
+        if xid != EVENT_XID {
+            return Some(MemberFrame::Reply(ReplyHeader { xid, zxid, err }, frame));
+        }
+
+        let kind = reader.known("type", EventKind::from_wire).ok()?;
+        reader.i32("state").ok()?;
+        let event = WatchedEvent { kind, path: reader.string("path").ok()??, zxid };
+        Some(if notice::is_notice(&event) {
+            MemberFrame::Notice
+        } else {
+            MemberFrame::Event(EventFrame { event, frame })
+        })
+    }
+}
+
+/// Begins a request of the relay.
+pub fn request(op: Op) -> Writer {
+    let mut writer = Writer::new();
+    writer.i32(OWN_XID).i32(op.as_wire());
+    writer
+}
+
+/// Returns the request for a notice.
+pub fn registration() -> Bytes {
+    request(Op::GetData).string(notice::PATH).bool(true).take()
+}
+
+/// Returns whether the reply to a [`registration`] promises a notice.
+pub fn is_registered(reply: ReplyHeader) -> bool {
+    reply.err == ErrorCode::as_wire(notice::REGISTERED)
+}
+
+/// Returns a read of the membership. It sets no watch, so no server masks the reply.
+pub fn read_membership() -> Bytes {
+    request(Op::GetData).string(CONFIG_PATH).bool(false).take()
+}
+
+/// Returns the data in the reply to a `getData`; `None` if it has none.
+pub fn data(reply: &[u8]) -> Option<&[u8]> {
+    Reader::new(reply.get(HEADER_BYTES..)?).slice("data").ok()?
+}
+
+/// Hides the members in the reply to a `getData` of the membership.
+pub fn mask(reply: &[u8]) -> Bytes {
+    let mut masked = reply.to_vec();
+    if let Some(text) = data(reply) {
+        MembershipMask::default().apply(&mut masked[HEADER_BYTES + 4..][..text.len()]);
+    }
+    masked.into()
+}

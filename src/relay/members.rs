@@ -1,0 +1,86 @@
+//! The addresses at which the relay looks for a member: those of the membership, and those of its bundle.
+
+use std::net::IpAddr;
+
+use quorate_base::rng::Rng;
+use quorate_base::{Address, EnsembleConfig, Member};
+
+/// The parts of a bundle that tell one ensemble, or one tenant, from another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Bundle {
+    pub user: String,
+    pub chroot: String,
+    /// At least one.
+    pub addresses: Vec<Address>,
+}
+
+/// The known addresses of an ensemble.
+#[derive(Debug)]
+pub struct Members {
+    bundle: Bundle,
+    /// The addresses in the membership that was read last.
+    learned: Vec<Address>,
+}
+
+impl Members {
+    pub fn new(bundle: Bundle) -> Members {
+        Members { bundle, learned: Vec::new() }
+    }
+
+    pub fn bundle(&self) -> &Bundle {
+        &self.bundle
+    }
+
+    /// Applies a renewed bundle. Returns whether it is for the same ensemble. If not, the caller closes all connections: a
+    /// restored copy has the same sessions, and would accept a move.
+    #[must_use]
+    pub fn renew(&mut self, bundle: Bundle) -> bool {
+        let is_known = |address| self.bundle.addresses.contains(address) || self.learned.contains(address);
+        let is_same = (&bundle.user, &bundle.chroot) == (&self.bundle.user, &self.bundle.chroot)
+            && bundle.addresses.iter().any(is_known);
+        self.bundle = bundle;
+        if !is_same {
+            self.learned.clear();
+        }
+        is_same
+    }
+
+    /// Learns the members from the text of `/zookeeper/config`.
+    pub fn on_membership(&mut self, text: &str) {
+        let Ok(ensemble) = EnsembleConfig::parse(text) else { return };
+        let ports: Vec<u16> = self.bundle.addresses.iter().map(|address| address.port).collect();
+        let published = |member: &Member, pick: fn(&Member) -> &Option<Address>| pick(member).clone();
+
+        // The bundle shows which port of a line is meant. On Kubernetes, the lines do not have the one with TLS.
+        let picks: [fn(&Member) -> &Option<Address>; 2] = [|it| &it.secure_client, |it| &it.client];
+        let is_meant = |pick: &_| {
+            ensemble.members.values().filter_map(|it| published(it, *pick)).any(|it| ports.contains(&it.port))
+        };
+        let pick = picks.into_iter().find(is_meant);
+
+        let address = |member: &Member| {
+            let client = pick.and_then(|pick| published(member, pick));
+            let port = client.as_ref().map_or(ports[0], |client| client.port);
+            let host = client.map(|client| client.host).filter(|host| is_remote(host));
+            Some(Address { host: host.or_else(|| Some(member.addresses.first()?.host.clone()))?, port })
+        };
+        self.learned = ensemble.members.values().filter_map(address).collect();
+    }
+
+    /// Returns the addresses in the order in which to try them. `avoided` comes last.
+    pub fn candidates(&self, rng: &mut Rng, avoided: Option<&Address>) -> Vec<Address> {
+        // The bundle's come second, since they may lack new members, or lead to any member behind a Service.
+        let others = self.bundle.addresses.iter().filter(|address| !self.learned.contains(address));
+        let mut ranked: Vec<_> = (self.learned.iter().map(|it| (0, it)).chain(others.map(|it| (1, it))))
+            .map(|(rank, address)| (Some(address) == avoided, rank, rng.next_u64(), address))
+            .collect();
+        ranked.sort();
+        ranked.into_iter().map(|(.., address)| address.clone()).collect()
+    }
+}
+
+/// Returns whether a host of a client address means the same on another machine.
+fn is_remote(host: &str) -> bool {
+    let is_local = |address: IpAddr| address.is_unspecified() || address.is_loopback();
+    !host.eq_ignore_ascii_case("localhost") && !host.parse().is_ok_and(is_local)
+}

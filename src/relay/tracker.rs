@@ -1,0 +1,186 @@
+//! Follows the requests and replies on the current link, to know the state that another member would need.
+//!
+//! Invariants:
+//! * `watches` changes in the order of the member's replies and events, so it equals the member's once no request is pending.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::frames::{CONFIG_PATH, OWN_XID};
+use crate::messages::CloseReason;
+use crate::watches::{WatchKind, Watches};
+use quorate_base::Zxid;
+use quorate_proto::request::{AddWatchMode, ReadRequest, RequestHeader, SetWatchesRequest, WatcherKind};
+use quorate_proto::{ErrorCode, Op, ReplyHeader, Request};
+
+/// Limits of what is kept for one connection. Beyond them it is closed instead of moved.
+pub const WATCHES_MAX: usize = 100_000;
+const CREDENTIALS_MAX: usize = 64;
+/// The read by which ClickHouse changes the dialect of its connection.
+const KEEPER_FLAGS_PATH: &str = "/keeper/feature_flags";
+
+/// What becomes of a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplyUse {
+    Forward,
+    /// The application tracks the members, and must not find them.
+    Mask,
+    /// The relay has read the membership.
+    Membership,
+}
+
+/// What a successful reply changes.
+#[derive(Debug)]
+enum WatchChange {
+    Add(WatchKind, String),
+    /// The kind depends on whether the node exists.
+    AddExists(String),
+    Remove(WatcherKind, String),
+    /// A `setWatches`. Its watches count from the request, since the missed events come before the reply.
+    Restore,
+}
+
+#[derive(Debug)]
+struct PendingRequest {
+    xid: i32,
+    reply_use: ReplyUse,
+    change: Option<WatchChange>,
+}
+
+/// The state of a connection on its member.
+#[derive(Debug, Default)]
+pub struct Tracker {
+    pub watches: Watches,
+    /// The application's `auth` requests.
+    pub credentials: Vec<Bytes>,
+    /// Why that state cannot be set up on another member.
+    pub obstacle: Option<CloseReason>,
+    /// The highest zxid in a reply.
+    pub zxid: Zxid,
+    /// The requests without a reply, oldest first.
+    pending: VecDeque<PendingRequest>,
+}
+
+impl Tracker {
+    pub fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    pub fn on_membership_read(&mut self) {
+        self.pending.push_back(PendingRequest {
+            xid: OWN_XID,
+            reply_use: ReplyUse::Membership,
+            change: None,
+        });
+    }
+
+    /// Records a request of the application. `user` is the relay's login.
+    pub fn on_request(&mut self, frame: &Bytes, user: &str) {
+        let mut body = frame.clone();
+        let Ok(header) = RequestHeader::decode(&mut body) else {
+            return self.block(CloseReason::UnexpectedFrame);
+        };
+        let mut pending = PendingRequest { xid: header.xid, reply_use: ReplyUse::Forward, change: None };
+        let watched = |read: ReadRequest| read.path.filter(|_| read.watch);
+
+        // A request that cannot be decoded gets an error, and changes nothing.
+        match Op::from_wire(header.op).map(|_| Request::decode(header.op, body)) {
+            None => self.block(CloseReason::UnknownOp),
+            Some(Ok(Request::Ping)) => pending.xid = ReplyHeader::PING_XID,
+            Some(Ok(Request::GetData(read))) => {
+                match read.path.as_deref() {
+                    Some(CONFIG_PATH) if read.watch => pending.reply_use = ReplyUse::Mask,
+                    Some(KEEPER_FLAGS_PATH) => self.block(CloseReason::KeeperDialect),
+                    Some(_) | None => {}
+                }
+                pending.change = watched(read).map(|path| WatchChange::Add(WatchKind::Data, path));
+            }
+            Some(Ok(Request::Exists(read))) => pending.change = watched(read).map(WatchChange::AddExists),
+            Some(Ok(Request::GetChildren(read) | Request::GetChildren2(read))) => {
+                pending.change = watched(read).map(|path| WatchChange::Add(WatchKind::Child, path));
+            }
+            Some(Ok(Request::AddWatch { path, mode })) => {
+                let kind = match mode {
+                    AddWatchMode::Persistent => WatchKind::Persistent,
+                    AddWatchMode::PersistentRecursive => WatchKind::Recursive,
+                };
+                pending.change = path.map(|path| WatchChange::Add(kind, path));
+            }
+            Some(Ok(Request::RemoveWatches(remove))) => {
+                pending.change = remove.path.map(|path| WatchChange::Remove(remove.kind, path));
+            }
+            Some(Ok(Request::SetWatches(set) | Request::SetWatches2(set))) => {
+                self.on_set_watches(*set);
+                pending.change = Some(WatchChange::Restore);
+            }
+            Some(Ok(Request::Auth { .. })) => self.on_auth(frame),
+            Some(Ok(Request::Sasl { token })) => {
+                // The first token of DIGEST-MD5 is empty, and the second names the user.
+                let is_own =
+                    String::from_utf8_lossy(&token).split(',').any(|it| it == format!("username=\"{user}\""));
+                if !token.is_empty() && !is_own {
+                    self.block(CloseReason::OtherLogin);
+                }
+            }
+            Some(Ok(_) | Err(_)) => {}
+        }
+        self.pending.push_back(pending);
+    }
+
+    /// Records a reply, and returns what becomes of it.
+    pub fn on_reply(&mut self, header: ReplyHeader) -> ReplyUse {
+        self.zxid = self.zxid.max(header.zxid);
+
+        // Usually the oldest, but ZooKeeper replies to `auth` and SASL out of order.
+        let index = self.pending.iter().position(|pending| pending.xid == header.xid);
+        let Some(request) = index.and_then(|index| self.pending.remove(index)) else {
+            self.block(CloseReason::UnexpectedFrame);
+            return ReplyUse::Forward;
+        };
+
+        match (request.change, header.err) {
+            (Some(WatchChange::Add(kind, path)), 0) => self.add_watch(kind, path),
+            (Some(WatchChange::AddExists(path)), 0) => self.add_watch(WatchKind::Data, path),
+            (Some(WatchChange::AddExists(path)), err) if err == ErrorCode::NoNode.as_wire() => {
+                self.add_watch(WatchKind::Exist, path);
+            }
+            (Some(WatchChange::Remove(kind, path)), 0) => self.watches.remove(kind, &path),
+            (Some(WatchChange::Restore), err) if err != 0 => self.block(CloseReason::UnknownWatches),
+            (Some(_) | None, _) => {}
+        }
+        request.reply_use
+    }
+
+    fn on_set_watches(&mut self, set: SetWatchesRequest) {
+        let lists = [set.data, set.exist, set.child, set.persistent, set.recursive];
+        for (kind, paths) in WatchKind::ALL.into_iter().zip(lists) {
+            paths.into_iter().flatten().for_each(|path| self.add_watch(kind, path));
+        }
+    }
+
+    fn on_auth(&mut self, frame: &Bytes) {
+        if self.credentials.contains(frame) {
+            return;
+        }
+        if self.credentials.len() == CREDENTIALS_MAX {
+            return self.block(CloseReason::TooMuchState);
+        }
+        self.credentials.push(Bytes::copy_from_slice(frame)); // a slice would keep the whole buffer alive
+    }
+
+    fn add_watch(&mut self, kind: WatchKind, path: String) {
+        if self.obstacle.is_none() {
+            self.watches.add(kind, path);
+        }
+        if self.watches.count() > WATCHES_MAX {
+            self.block(CloseReason::TooMuchState);
+        }
+    }
+
+    /// Gives up moving this connection.
+    fn block(&mut self, reason: CloseReason) {
+        self.obstacle.get_or_insert(reason);
+        self.watches = Watches::default();
+    }
+}

@@ -1,0 +1,89 @@
+//! Reads an application's bundle, and follows its changes.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::state::Relay;
+use quorate_client::connect_string::ConnectString;
+use quorate_client::transport::Transport;
+use quorate_relay::Bundle;
+use quorate_security::Secret;
+
+const READ_INTERVAL: Duration = Duration::from_secs(1);
+const TRUSTED: &str = "ca.crt";
+
+/// The texts of the files that a relay needs.
+#[derive(Clone, PartialEq, Eq)]
+pub struct BundleFiles {
+    connect_string: String,
+    user: String,
+    password: String,
+    /// `None` if the ensemble has no TLS.
+    trusted: Option<String>,
+}
+
+impl BundleFiles {
+    pub fn read(directory: &Path) -> Result<BundleFiles, String> {
+        let read_optional = |name: &str| match std::fs::read_to_string(directory.join(name)) {
+            // An editor adds a line break.
+            Ok(text) => Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(format!("cannot read {}: {error}", directory.join(name).display())),
+        };
+        let read = |name: &str| {
+            read_optional(name)?.filter(|text| !text.is_empty()).ok_or_else(|| {
+                format!(
+                    "{} is missing or empty; expected the directory of an application from quorate setup, or the Secret of \
+                     a CoordinationTenant",
+                    directory.join(name).display()
+                )
+            })
+        };
+
+        let (connect_string, trusted) = match read_optional("secureConnectString")? {
+            Some(secure) => (secure, Some(read(TRUSTED)?)),
+            None => (read("connectString")?, None),
+        };
+        Ok(BundleFiles { connect_string, user: read("username")?, password: read("password")?, trusted })
+    }
+
+    /// Returns what the files in `directory` say.
+    pub fn parse(&self, directory: &Path) -> Result<(Bundle, Transport), String> {
+        let ConnectString { addresses, chroot } =
+            ConnectString::parse(&self.connect_string).map_err(|error| error.to_string())?;
+        let transport = match self.trusted {
+            Some(_) => {
+                Transport::of_pem(&directory.join(TRUSTED), None).map_err(|error| format!("{error:#}"))?
+            }
+            None => Transport::default(),
+        };
+        let login = (self.user.clone(), Secret::new(self.password.clone()));
+        Ok((Bundle { user: self.user.clone(), chroot, addresses }, transport.with_user(Some(login))))
+    }
+}
+
+/// Applies each change of the bundle that has lasted for two reads, since its files may be replaced one by one.
+pub async fn follow(relay: Arc<Relay>, directory: PathBuf, files: BundleFiles) {
+    let (mut handled, mut previous) = (Ok(files.clone()), Ok(files));
+    loop {
+        sleep(READ_INTERVAL).await;
+
+        // On another thread, since a network file system may hang.
+        let path = directory.clone();
+        let Ok(read) = tokio::task::spawn_blocking(move || BundleFiles::read(&path)).await else { return };
+        if std::mem::replace(&mut previous, read.clone()) != read || read == handled {
+            continue;
+        }
+
+        handled = read.clone();
+        match read.and_then(|files| files.parse(&directory)) {
+            Ok((bundle, transport)) => relay.state().renew(bundle, transport),
+            Err(error) => warn!(error, "cannot read the changed bundle; keeping the previous one"),
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The task of an application's connection: passes frames to its state machine, and performs the outputs.
+//!
+//! Invariants:
+//! * a side is read only while the other has room, so a slow reader slows the writer as it would without a relay;
+//! * nothing is written before the task has checked that its connection was not cancelled.
+//!
+//! See also: the state machine (`quorate_relay::Connection`).
+
+use std::future::{pending, poll_fn};
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::dialer::{self, MemberLink, MemberSearch};
+use super::framed::Framed;
+use super::state::Relay;
+use crate::clock;
+use quorate_base::ConnId;
+use quorate_core::proto::{ConnectRequest, ConnectResponse};
+use quorate_relay::{CloseReason, Connection, Input, Link, Output};
+
+/// Time limit for a client's connect request, and for the whole of a four-letter word.
+const OPENING_LIMIT: Duration = Duration::from_secs(10);
+/// Maximum size of a connect request. As a length, a four-letter word or the start of TLS is far greater.
+const CONNECT_BYTES_MAX: u32 = 1_024;
+/// Time limit for the last replies to an application whose connection is closed.
+const CLOSE_LIMIT: Duration = Duration::from_millis(300);
+
+/// Opens the next link; `None` if no member is reached.
+type Dial = Pin<Box<dyn Future<Output = Option<(MemberLink, ConnectResponse)>> + Send>>;
+
+struct ConnectionTask {
+    relay: Arc<Relay>,
+    id: ConnId,
+    core: Connection,
+    application: Framed,
+    current: Option<MemberLink>,
+    next: Option<MemberLink>,
+    dial: Option<Dial>,
+}
+
+/// Serves an accepted connection until it ends.
+pub async fn serve(relay: Arc<Relay>, mut stream: TcpStream) {
+    drop(stream.set_nodelay(true)); // a closed socket fails later
+    let Ok(Ok(Some(request))) = timeout(OPENING_LIMIT, read_opening(&relay, &mut stream)).await else {
+        return;
+    };
+
+    let (id, abort, core) = {
+        let mut state = relay.state();
+        let (id, abort) = state.add_connection();
+        state.assign_session(id, request.session, &request.password);
+        (id, abort, Connection::new(request, &state.members.bundle().user))
+    };
+    let application = Framed::new(Box::new(stream));
+    let mut task = ConnectionTask { relay, id, core, application, current: None, next: None, dial: None };
+    tokio::select! {
+        biased;
+        () = abort.cancelled() => {}
+        () = task.run() => {}
+    }
+    task.relay.state().remove_connection(id);
+}
+
+/// Returns the connect request. A four-letter word gets a member's reply instead.
+async fn read_opening(relay: &Arc<Relay>, stream: &mut TcpStream) -> io::Result<Option<ConnectRequest>> {
+    let length = stream.read_u32().await?;
+    if length <= CONNECT_BYTES_MAX {
+        let mut frame = vec![0; length as usize];
+        stream.read_exact(&mut frame).await?;
+        return Ok(ConnectRequest::decode(frame.into()).ok());
+    }
+
+    let word = length.to_be_bytes();
+    if !word.iter().all(u8::is_ascii_lowercase) {
+        if let Some(suppressed) = relay.failures.record(clock::mono()) {
+            warn!(
+                suppressed,
+                "closing client connection: no connect request; connect to the sidecar without TLS"
+            );
+        }
+    } else if let Some((_, mut member)) =
+        Box::pin(async { MemberSearch::new(relay, None).next().await }).await
+    {
+        member.write_all(&word).await?;
+        member.flush().await?;
+        tokio::io::copy(&mut member, stream).await?;
+    }
+    Ok(None)
+}
+
+impl ConnectionTask {
+    async fn run(&mut self) {
+        let mut was_moving = false;
+        let reason = loop {
+            if let Some(reason) = self.perform_outputs() {
+                break reason;
+            }
+            was_moving = self.core.is_moving();
+            let Some(input) = self.next_input().await else { return };
+            self.core.step(clock::mono(), input);
+        };
+
+        // The links end first, so that their member need not wait for them.
+        let member = self.current.take().map(|link| link.address.to_string());
+        (self.next, self.dial) = (None, None);
+        if was_moving {
+            self.relay.stats.failed_moves.add(1);
+            warn!(conn = %self.id, member, %reason, "cannot move to another member; closing client connection");
+        } else {
+            info!(conn = %self.id, member, %reason, "closing client connection");
+        }
+        let _ = timeout(CLOSE_LIMIT, self.application.send()).await; // the application may not be reading
+    }
+
+    /// Queues frames and replaces links. Returns the reason if the connection must be closed.
+    fn perform_outputs(&mut self) -> Option<CloseReason> {
+        while let Some(output) = self.core.pop_output() {
+            match output {
+                Output::Dial(request) => (self.next, self.dial) = (None, Some(self.dial(request))),
+                Output::Send(link, frame) => self.link(link).into_iter().for_each(|link| link.push(&frame)),
+                Output::Switch => self.current = self.next.take(),
+                Output::Reply(frame) => {
+                    self.relay.stats.packets_sent.add(1);
+                    self.application.push(&frame);
+                }
+                Output::Membership(text) => self.relay.state().members.on_membership(&text),
+                Output::Moved(took) => {
+                    self.relay.stats.move_time.observe(took.0);
+                    let member = self.current.as_ref().map(|link| link.address.to_string());
+                    info!(conn = %self.id, member, %took, "moved to another member");
+                }
+                Output::Close(reason) => return Some(reason),
+            }
+        }
+        None
+    }
+
+    fn link(&mut self, link: Link) -> Option<&mut Framed> {
+        let link = if link == Link::Current { &mut self.current } else { &mut self.next };
+        link.as_mut().map(|link| &mut link.frames)
+    }
+
+    fn dial(&self, request: ConnectRequest) -> Dial {
+        let (relay, avoided) =
+            (Arc::clone(&self.relay), self.current.as_ref().map(|link| link.address.clone()));
+        Box::pin(async move {
+            if let Some(avoided) = avoided {
+                return Some(dialer::open_another(relay, request, avoided).await);
+            }
+            if relay.state().sessions.is_barred(clock::mono(), request.session) {
+                return None;
+            }
+            // The application tries again by itself, and then knows that it is not connected.
+            let opened = MemberSearch::new(&relay, None).open(&request).await;
+            opened.inspect_err(|error| relay.on_dial_failure(error)).ok()
+        })
+    }
+
+    /// Waits for an input; `None` if the application has left, or reaches no member.
+    async fn next_input(&mut self) -> Option<Input> {
+        let deadline = self.core.deadline();
+        let tick = async {
+            match deadline {
+                Some(deadline) => sleep(deadline.since(clock::mono()).as_duration()).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            input = poll_fn(|context| self.poll_input(context)) => input,
+            () = tick => Some(Input::Tick),
+        }
+    }
+
+    fn poll_input(&mut self, context: &mut Context<'_>) -> Poll<Option<Input>> {
+        loop {
+            // All frames that have arrived are handled first, so that their outputs share a write.
+            for link in [Link::Current, Link::Next] {
+                match self.link(link).map(Framed::pop) {
+                    Some(Ok(Some(frame))) => return Poll::Ready(Some(Input::Reply(link, frame))),
+                    Some(Err(_)) => return Poll::Ready(Some(Input::Ended(link))),
+                    Some(Ok(None)) | None => {}
+                }
+            }
+            if let Some(frame) = self.application.pop().transpose() {
+                self.relay.stats.packets_received.add(1);
+                return Poll::Ready(frame.ok().map(Input::Request));
+            }
+
+            let links =
+                [&mut self.current, &mut self.next].into_iter().flatten().map(|link| &mut link.frames);
+            links.chain([&mut self.application]).for_each(|frames| _ = frames.poll_send(context));
+
+            // Each side gets one read, so that none starves the others.
+            let mut has_received = false;
+            for link in [Link::Current, Link::Next] {
+                let has_room = self.application.has_room();
+                match self.link(link).filter(|_| has_room).map(|frames| frames.poll_receive(context)) {
+                    Some(Poll::Ready(Ok(()))) => has_received = true,
+                    Some(Poll::Ready(Err(_))) => return Poll::Ready(Some(Input::Ended(link))),
+                    Some(Poll::Pending) | None => {}
+                }
+            }
+            if self.core.can_read() && self.link(Link::Current).is_none_or(|frames| frames.has_room()) {
+                match self.application.poll_receive(context) {
+                    Poll::Ready(Ok(())) => has_received = true,
+                    Poll::Ready(Err(_)) => return Poll::Ready(None),
+                    Poll::Pending => {}
+                }
+            }
+            if !has_received {
+                return self.poll_dial(context);
+            }
+        }
+    }
+
+    fn poll_dial(&mut self, context: &mut Context<'_>) -> Poll<Option<Input>> {
+        let Some(Poll::Ready(opened)) = self.dial.as_mut().map(|dial| dial.as_mut().poll(context)) else {
+            return Poll::Pending;
+        };
+        self.dial = None;
+        Poll::Ready(opened.map(|(link, response)| {
+            self.relay.state().assign_session(self.id, response.session, &response.password);
+            self.next = Some(link);
+            Input::Opened(response)
+        }))
+    }
+}

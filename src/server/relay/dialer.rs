@@ -1,0 +1,181 @@
+//! Opens a link to a member: TCP, TLS, the connect request, and SASL.
+//!
+//! Invariants:
+//! * only one member at a time gets the connect request, since a second one would move the session;
+//! * a member that does not respond to TCP or TLS delays the next one by [`ATTEMPT_DELAY`].
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::framed::Framed;
+use super::state::Relay;
+use crate::clock;
+use crate::net::dial::{self, human_duration};
+use quorate_api::http::AnyStream;
+use quorate_base::wire::{Reader, Writer};
+use quorate_base::{Address, Millis, SessionId};
+use quorate_client::transport::Transport;
+use quorate_core::proto::{ConnectRequest, ConnectResponse, Op};
+
+const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// Time limit for TCP, and again for TLS.
+const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// Limits of the time for a member's session and login, which is a third of the requested session timeout.
+const HANDSHAKE_LIMIT_MIN: Duration = Duration::from_secs(1);
+const HANDSHAKE_LIMIT_MAX: Duration = Duration::from_secs(10);
+/// Pause between two rounds of a move.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Any number would do, since no other request is pending.
+const SASL_XID: i32 = -33;
+
+/// A connection to a member, on which the relay has logged in.
+pub struct MemberLink {
+    pub address: Address,
+    pub frames: Framed,
+}
+
+/// Connections to the members, in the order in which they are established.
+pub struct MemberSearch {
+    relay: Arc<Relay>,
+    transport: Transport,
+    addresses: std::vec::IntoIter<Address>,
+    attempts: JoinSet<Result<(Address, AnyStream), String>>,
+    failures: Vec<String>,
+}
+
+impl MemberSearch {
+    pub fn new(relay: &Arc<Relay>, avoided: Option<&Address>) -> MemberSearch {
+        let mut state = relay.state();
+        MemberSearch {
+            relay: Arc::clone(relay),
+            transport: state.transport.clone(),
+            addresses: state.candidates(avoided).into_iter(),
+            attempts: JoinSet::new(),
+            failures: Vec::new(),
+        }
+    }
+
+    /// Returns the next connection; `None` once all addresses are tried.
+    pub async fn next(&mut self) -> Option<(Address, AnyStream)> {
+        loop {
+            if let Some(address) = self.addresses.next() {
+                self.attempts.spawn(connect(Arc::clone(&self.relay), self.transport.clone(), address));
+            } else if self.attempts.is_empty() {
+                return None;
+            }
+            match timeout(ATTEMPT_DELAY, self.attempts.join_next()).await {
+                Ok(Some(Ok(Ok(connected)))) => return Some(connected),
+                Ok(Some(Ok(Err(reason)))) => self.failures.push(reason),
+                Ok(Some(Err(_)) | None) | Err(_) => {}
+            }
+        }
+    }
+
+    /// Sends a connect request to one member after the other. The error has the reason for each.
+    pub async fn open(mut self, request: &ConnectRequest) -> Result<(MemberLink, ConnectResponse), String> {
+        let requested = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+        let limit = (requested / 3).clamp(HANDSHAKE_LIMIT_MIN, HANDSHAKE_LIMIT_MAX);
+
+        let mut refused_timeout = None;
+        while let Some((address, stream)) = self.next().await {
+            let mut frames = Framed::new(stream);
+            let reason = match timeout(limit, handshake(&mut frames, request, &self.transport)).await {
+                Ok(Ok((response, Ok(())))) => {
+                    if !response.is_refusal() {
+                        self.relay.state().on_logged_in();
+                    }
+                    return Ok((MemberLink { address, frames }, response));
+                }
+                // Every other member would open a session, too, which then lasts for its timeout.
+                Ok(Ok((_, Err(reason)))) if request.session == SessionId::NONE => {
+                    return Err(format!("{address}: cannot log in: {reason}"));
+                }
+                // Members get a new password one by one.
+                Ok(Ok((response, Err(reason)))) => {
+                    refused_timeout = u64::try_from(response.timeout_ms).ok().map(Millis);
+                    format!("cannot log in: {reason}")
+                }
+                Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                    "the server closed the connection: it does not serve, or is behind the client".to_owned()
+                }
+                Ok(Err(error)) => dial::reason(&error),
+                Err(_) => format!("no session within {}", human_duration(limit)),
+            };
+            self.failures.push(format!("{address}: {reason}"));
+        }
+
+        if let Some(timeout) = refused_timeout {
+            self.relay.state().sessions.bar(clock::mono(), request.session, timeout);
+        }
+        Err(self.failures.join("; "))
+    }
+}
+
+/// Opens a link for a move away from `avoided`. It tries again until the caller gives up.
+pub async fn open_another(
+    relay: Arc<Relay>,
+    request: ConnectRequest,
+    avoided: Address,
+) -> (MemberLink, ConnectResponse) {
+    loop {
+        match MemberSearch::new(&relay, Some(&avoided)).open(&request).await {
+            Ok(opened) => return opened,
+            Err(error) => relay.on_dial_failure(&error),
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn connect(
+    relay: Arc<Relay>,
+    transport: Transport,
+    address: Address,
+) -> Result<(Address, AnyStream), String> {
+    let stream = dial::connect(&relay.resolver, std::slice::from_ref(&address), &[], CONNECT_LIMIT).await?;
+    if stream.peer_addr().is_ok_and(|peer| peer == relay.listen) {
+        return Err(format!("{address}: that is this sidecar"));
+    }
+    drop(stream.set_nodelay(true)); // a closed socket fails later
+
+    match timeout(CONNECT_LIMIT, transport.encrypt(stream, &address.host)).await {
+        Ok(Ok(stream)) => Ok((address, stream)),
+        Ok(Err(error)) => Err(format!("{address}: TLS: {error:#}")),
+        Err(_) => Err(format!("{address}: no TLS handshake within {}", human_duration(CONNECT_LIMIT))),
+    }
+}
+
+/// Gets the session, and logs in unless that is refused. Returns the response, and why the login has failed.
+async fn handshake(
+    frames: &mut Framed,
+    request: &ConnectRequest,
+    transport: &Transport,
+) -> io::Result<(ConnectResponse, Result<(), &'static str>)> {
+    frames.push(&request.encode());
+    let response = ConnectResponse::decode(&frames.exchange().await?).map_err(io::Error::other)?;
+    let Some(mut sasl) = transport.exchange().filter(|_| !response.is_refusal()) else {
+        return Ok((response, Ok(())));
+    };
+
+    let mut token = Vec::new();
+    loop {
+        frames.push(&Writer::new().i32(SASL_XID).i32(Op::Sasl.as_wire()).buffer(Some(&token)).take());
+        let challenge = sasl_token(&frames.exchange().await?);
+        let challenge = challenge.ok_or("the server refuses the bundle's user or password; renew the bundle");
+        match challenge.and_then(|challenge| sasl.step(&challenge)) {
+            Ok(Some(next)) => token = next,
+            outcome => return Ok((response, outcome.map(drop))),
+        }
+    }
+}
+
+/// Returns the token in a server's reply; `None` if the login has failed.
+fn sasl_token(reply: &[u8]) -> Option<Vec<u8>> {
+    let mut reader = Reader::new(reply);
+    reader.skip("xid and zxid", 12).ok()?;
+    reader.i32("err").ok().filter(|err| *err == 0)?;
+    Some(reader.slice("token").ok()??.to_vec())
+}

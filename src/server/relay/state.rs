@@ -1,0 +1,114 @@
+//! What the connections of a relay share.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard};
+
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use crate::clock;
+use crate::net::lock;
+use crate::net::resolver::Resolver;
+use crate::report::metrics::relay::RelayStats;
+use quorate_base::rng::Rng;
+use quorate_base::{Address, ConnId, LogThrottle, SessionId};
+use quorate_client::transport::Transport;
+use quorate_relay::{Bundle, Members, Sessions};
+
+pub struct Relay {
+    pub listen: SocketAddr,
+    pub resolver: Resolver,
+    pub stats: RelayStats,
+    /// Limits the log lines that a client causes with each attempt to connect.
+    pub failures: LogThrottle,
+    state: Mutex<RelayState>,
+}
+
+pub struct RelayState {
+    pub members: Members,
+    /// TLS and the login.
+    pub transport: Transport,
+    /// Why the last search has found no member; `None` if it has found one.
+    pub dial_failure: Option<String>,
+    pub sessions: Sessions,
+    /// A token for each connection, which ends it.
+    connections: BTreeMap<ConnId, CancellationToken>,
+    last_conn: u64,
+    rng: Rng,
+}
+
+impl Relay {
+    pub fn new(bundle: Bundle, transport: Transport, listen: SocketAddr) -> Relay {
+        let state = RelayState {
+            members: Members::new(bundle),
+            transport,
+            dial_failure: None,
+            sessions: Sessions::default(),
+            connections: BTreeMap::new(),
+            last_conn: 0,
+            rng: Rng::new(clock::seed()),
+        };
+        let (resolver, stats, failures) = Default::default();
+        Relay { listen, resolver, stats, failures, state: Mutex::new(state) }
+    }
+
+    pub fn state(&self) -> MutexGuard<'_, RelayState> {
+        lock(&self.state)
+    }
+
+    /// Records that a search has found no member.
+    pub fn on_dial_failure(&self, error: &str) {
+        self.stats.dial_failures.add(1);
+        self.state().dial_failure = Some(error.to_owned());
+        if let Some(suppressed) = self.failures.record(clock::mono()) {
+            warn!(error, suppressed, "cannot reach the ensemble");
+        }
+    }
+}
+
+impl RelayState {
+    pub fn add_connection(&mut self) -> (ConnId, CancellationToken) {
+        self.last_conn += 1;
+        let conn = ConnId(self.last_conn);
+        (conn, self.connections.entry(conn).or_default().clone())
+    }
+
+    pub fn remove_connection(&mut self, conn: ConnId) {
+        self.connections.remove(&conn);
+        self.sessions.remove(conn);
+    }
+
+    pub fn connection_count(&self) -> usize {
+        self.connections.len()
+    }
+
+    /// Records the session of a connection, and ends an older one that has it.
+    pub fn assign_session(&mut self, conn: ConnId, session: SessionId, password: &[u8]) {
+        let older = self.sessions.assign(conn, session, password);
+        older.and_then(|older| self.connections.get(&older)).inspect(|abort| abort.cancel());
+    }
+
+    pub fn on_logged_in(&mut self) {
+        self.dial_failure = None;
+        self.sessions.lift_bars();
+    }
+
+    pub fn candidates(&mut self, avoided: Option<&Address>) -> Vec<Address> {
+        self.members.candidates(&mut self.rng, avoided)
+    }
+
+    pub fn renew(&mut self, bundle: Bundle, transport: Transport) {
+        self.transport = transport;
+        self.sessions.lift_bars();
+        if self.members.renew(bundle) {
+            return info!("bundle renewed");
+        }
+        let connections = self.connections.len();
+        warn!(
+            connections,
+            "the renewed bundle is for another ensemble, user or path; closing all connections"
+        );
+        self.connections.values().for_each(CancellationToken::cancel);
+    }
+}

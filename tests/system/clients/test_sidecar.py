@@ -1,0 +1,275 @@
+"""Applications behind `quorate sidecar --bundle` notice no restart, drain or removal of a member."""
+
+import contextlib
+import re
+import shutil
+import signal
+import statistics
+import time
+import urllib.request
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from system.clients import examples
+from system.clients.steady import Steady
+from system.kit import security
+from system.kit.client import OK, Client, listens, word
+from system.kit.clock import LIMIT_SECONDS, until
+from system.kit.ensemble import Ensemble
+from system.kit.jute import boolean, i32, ustr
+from system.kit.programs import QUORATE, Product, released
+from system.kit.setup_ensemble import SetupEnsemble
+from system.kit.site import Site
+from system.manual.production import CURL, systemctl
+
+APP = "shop"
+LIBRARIES = {"curator": examples.java, "kazoo": examples.python, "go": examples.go}
+
+
+class Relay:
+    """`quorate sidecar --bundle` with its defaults, and a copy of the bundle."""
+
+    endpoint = "127.0.0.1:2181"
+
+    def __init__(self, site: Site, bundle: Path):
+        self.site, self.bundle = site, site.directory / "bundle"
+        self.give(bundle)
+        self.process = site.spawn("sidecar", [QUORATE, "sidecar", "--bundle", self.bundle])
+        until("the sidecar listens", lambda: listens(self))
+
+    def give(self, bundle: Path) -> None:
+        shutil.copytree(bundle, self.bundle, dirs_exist_ok=True)
+
+    def steady(self, *libraries: str) -> list[Steady]:
+        return [Steady(self.site, it, LIBRARIES[it](), f"{self.endpoint}/{APP}") for it in libraries]
+
+    def metric(self, name: str) -> int:
+        text = urllib.request.urlopen("http://127.0.0.1:2180/metrics").read().decode()
+        return int(re.search(rf"^{name} (\d+)", text, re.MULTILINE)[1])
+
+    def moves(self) -> int:
+        return self.metric("quorate_move_time_count")
+
+    def output(self) -> str:
+        return (self.site.logs / "sidecar.log").read_text()
+
+
+@pytest.fixture
+def members(site) -> SetupEnsemble:
+    return SetupEnsemble(site, APP)
+
+
+@pytest.fixture
+def relay(site, members) -> Relay:
+    return Relay(site, members.bundle(APP))
+
+
+def _is_closed(client: Client) -> bool:
+    try:
+        client.ping()
+    except OSError:
+        return True
+    return False
+
+
+def _connect(relay: Relay, resume: Client, timeout_ms: int = 30_000) -> Client | None:
+    with contextlib.suppress(OSError):
+        return Client(relay, timeout_ms, resume=resume)
+    return None
+
+
+def _change_password(members: SetupEnsemble) -> None:
+    members.quorate(f"setup new-password prod/admin {APP}")
+    for member in members.members:
+        members.install_folder(member)
+    until("the members have the password", lambda: all("revoked" in it.output() for it in members.members))
+
+
+def _member(members: SetupEnsemble, name: str) -> SimpleNamespace:
+    """Returns a member's port as a `Client` needs it, with the application's login."""
+    bundle = members.bundle(APP)
+    tls, password = security.client_context(bundle / "ca.crt", None), (bundle / "password").read_text()
+    return SimpleNamespace(endpoint=f"{name}:2281", tls=tls, login=(APP, password))
+
+
+@pytest.mark.ci
+def test_nine_restarts(members, relay):
+    applications = relay.steady(*LIBRARIES)
+    for _ in range(3):
+        members.rolling_restart()
+
+    for application in applications:
+        application.check_unaffected()
+    # Each of the five sessions must leave its member in each round.
+    assert relay.moves() >= 15
+    print(f"{relay.moves()} moves in {relay.metric('quorate_move_time_sum')} ms")
+    assert " WARN " not in relay.output()
+
+
+def test_drain_of_each_member(members, relay):
+    applications = relay.steady("curator", "go")
+    token = (members.admin_folder / "token").read_text().strip()
+    for member in members.members:
+        order = f"""-H 'Authorization: Bearer {token}' -d '{{"returnAfterSeconds": 2}}'"""
+        members.desk.run(f"{CURL} --fail {order} https://{member}:8080/v1/drain")
+        members.desk.run_until(f"{CURL} https://{member}:8080/readyz", "ok")
+
+    # A member closes what is left after 10 s.
+    time.sleep(11)
+    for application in applications:
+        application.check_unaffected()
+    assert relay.moves() >= 4
+
+
+def test_removal_of_the_only_member_in_the_bundle(site, members):
+    bundle = site.directory / "narrow"
+    shutil.copytree(members.bundle(APP), bundle)
+    (bundle / "secureConnectString").write_text(f"zk3:2281/{APP}")
+    relay = Relay(site, bundle)
+    (application,) = relay.steady("go")
+
+    members.quorate("member remove 3")
+    until("the session has moved", relay.moves)
+    members.stop(members.members[2])
+    application.check_unaffected()
+    with Client(relay) as later:
+        assert later.create(f"/{APP}/later") == OK
+
+
+def test_crash_disconnects(members, relay):
+    (application,) = relay.steady("go")
+    for member in members.members:
+        members.kill(member)
+        members.wait_for_members(2)
+        members.start(member)
+        members.wait_for_members()
+
+    counts = application.finish()
+    assert counts["disconnections"] > 0
+    assert counts["writes"] <= counts["version"] <= counts["writes"] + counts["failures"]
+
+
+def test_renewed_bundle(site):
+    members = SetupEnsemble(site, APP, "billing")
+    relay = Relay(site, members.bundle(APP))
+    client = Client(relay)
+
+    # Other addresses of the same ensemble change nothing.
+    (relay.bundle / "secureConnectString").write_text(f"zk2:2281/{APP}\n")
+    until("the bundle is read", lambda: "bundle renewed" in relay.output())
+    assert client.create(f"/{APP}/before") == OK
+
+    _change_password(members)
+    assert _is_closed(client)
+    assert not _connect(relay, client)
+    assert "renew the bundle" in relay.output()
+    relay.give(members.bundle(APP))
+    client = until("the sidecar has the password", lambda: _connect(relay, client))
+    assert client.create(f"/{APP}/after") == OK
+
+    relay.give(members.bundle("billing"))
+    until("the sidecar has closed the other tenant's connection", lambda: _is_closed(client))
+    assert Client(relay).create("/billing/first") == OK
+
+
+def test_session_with_a_revoked_login_expires(members, relay):
+    client = Client(relay, timeout_ms=4_000)
+    assert client.create(f"/{APP}/lock", is_ephemeral=True) == OK
+    _change_password(members)
+
+    # The application never learns of the refusal, and keeps trying.
+    resumed = until("the session has expired", lambda: _connect(relay, client, 4_000), 20)
+    assert resumed.timeout_ms == 0
+    assert "lock" not in members.read(f"ls /{APP}")
+
+
+def test_connection_that_cannot_move_is_closed_alone(members, relay):
+    plain, keeper = Client(relay), Client(relay)
+    keeper.get("/keeper/feature_flags")
+    members.rolling_restart(lambda _: plain.ping())
+
+    assert _is_closed(keeper)
+    assert relay.metric("quorate_failed_moves") == 1
+    assert "ClickHouse Keeper" in relay.output()
+
+
+def test_impostor_delays_a_stop_by_ten_seconds(members):
+    follower = next(member for member in members.members if member is not members.leader())
+    impostor, other = (Client(_member(members, follower.name)) for _ in range(2))
+    impostor.call("getData", ustr("/zookeeper/notice/.") + boolean(True))
+
+    stop, began = follower.spawn("sudo systemctl stop quorate"), time.monotonic()
+    until("the notice arrives", lambda: impostor.ping() or impostor.event_count)
+    assert other.create(f"/{APP}/meanwhile") == OK
+    assert stop.wait(LIMIT_SECONDS) == 0
+    assert 10 <= time.monotonic() - began < 15
+
+    # Without a relay, nothing waits.
+    systemctl("start", follower)
+    members.wait_for_members()
+    other, began = Client(_member(members, follower.name)), time.monotonic()
+    systemctl("stop", follower)
+    assert time.monotonic() - began < 5
+
+
+@pytest.mark.parametrize("product", ["zookeeper", "last-release"])
+def test_plain_proxy_for_other_servers(site, product):
+    kind = Product.ZOOKEEPER if product == "zookeeper" else Product.QUORATE
+    servers = Ensemble(site, kind, secured=True, settings={"ssl.clientAuth": "want"})
+    for server in servers:
+        server.program = released()
+    servers.start()
+
+    bundle = site.directory / "by-hand"
+    bundle.mkdir()
+    shutil.copy(site.certificates / "ca.pem", bundle / "ca.crt")
+    texts = (servers.connect_string, *security.OWNER)
+    for name, text in zip(("secureConnectString", "username", "password"), texts, strict=True):
+        (bundle / name).write_text(text)
+    relay = Relay(site, bundle)
+    assert "Mode: " in word(relay, "srvr")
+
+    client = Client(relay)
+    assert client.create(f"/{APP}") == OK
+    (application,) = relay.steady("curator")
+    application.check_unaffected()
+    for server in servers:
+        server.stop()
+    assert _is_closed(client)
+    assert relay.moves() == 0
+
+
+def test_costs(members, relay):
+    """Prints the figures of the manual. Only the memory has a limit."""
+    clients = [Client(relay) for _ in range(100)]
+    for number, client in enumerate(clients):
+        assert client.create(f"/{APP}/{number}", bytes(100_000)) == OK
+        assert client.call("addWatch", ustr(f"/{APP}/{number}") + i32(1))[0] == OK
+        assert len(client.get(f"/{APP}/{number}")) == 100_000
+    members.rolling_restart(lambda _: [client.ping() for client in clients])
+
+    status = Path(f"/proc/{relay.process.pid}/status").read_text()
+    private_mib = int(re.search(r"RssAnon:\s+(\d+)", status)[1]) / 1024
+    print(f"private memory with 100 connections: {private_mib:.1f} MiB")
+    assert private_mib < 20
+
+    # A member accepts 60 connections from one address.
+    for client in clients[30:]:
+        client.close()
+    # Thirty connections reach each member about equally often.
+    paths = {"sidecar": clients[:30], "direct": [Client(_member(members, f"zk{it % 3 + 1}")) for it in range(30)]}
+    path = f"/{APP}/small"
+    clients[0].create(path, bytes(100))
+    for name, call in {"read": lambda it: it.get(path), "write": lambda it: it.set(path, bytes(100))}.items():
+        times = {way: [] for way in paths}
+        for index in range(3_000):
+            for way, connections in paths.items():
+                began = time.perf_counter()
+                call(connections[index % 30])
+                times[way].append(time.perf_counter() - began)
+        print(name, {way: f"{statistics.median(it) * 1e6:.0f} µs" for way, it in times.items()})
+
+    relay.process.send_signal(signal.SIGTERM)
+    assert relay.process.wait(LIMIT_SECONDS) == 0
