@@ -49,22 +49,23 @@ impl Members {
     pub fn on_membership(&mut self, text: &str) {
         let Ok(ensemble) = EnsembleConfig::parse(text) else { return };
         let ports: Vec<u16> = self.bundle.addresses.iter().map(|address| address.port).collect();
-        let published = |member: &Member, pick: fn(&Member) -> &Option<Address>| pick(member).clone();
 
         // The bundle shows which port of a line is meant. On Kubernetes, the lines do not have the one with TLS.
-        let picks: [fn(&Member) -> &Option<Address>; 2] = [|it| &it.secure_client, |it| &it.client];
-        let is_meant = |pick: &_| {
-            ensemble.members.values().filter_map(|it| published(it, *pick)).any(|it| ports.contains(&it.port))
-        };
-        let pick = picks.into_iter().find(is_meant);
+        let columns: [fn(&Member) -> Option<&Address>; 2] =
+            [|it| it.secure_client.as_ref(), |it| it.client.as_ref()];
+        let members = || ensemble.members.values();
+        let column = columns
+            .into_iter()
+            .find(|column| members().filter_map(column).any(|it| ports.contains(&it.port)));
+        let common_port = Some(ports[0]).filter(|first| ports.iter().all(|port| port == first));
 
         let address = |member: &Member| {
-            let client = pick.and_then(|pick| published(member, pick));
-            let port = client.as_ref().map_or(ports[0], |client| client.port);
-            let host = client.map(|client| client.host).filter(|host| is_remote(host));
-            Some(Address { host: host.or_else(|| Some(member.addresses.first()?.host.clone()))?, port })
+            let client = column.and_then(|column| column(member));
+            let host = client.map(|client| &client.host).filter(|host| is_remote(host));
+            let host = host.or(member.addresses.first().map(|peer| &peer.host))?.clone();
+            Some(Address { host, port: client.map(|client| client.port).or(common_port)? })
         };
-        self.learned = ensemble.members.values().filter_map(address).collect();
+        self.learned = members().filter_map(address).collect();
     }
 
     /// Returns the addresses in the order in which to try them. `avoided` comes last.

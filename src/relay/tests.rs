@@ -159,6 +159,7 @@ fn members_are_dialed_at_the_port_that_the_bundle_means() {
     for (given, clients, expected) in [
         ("a:2281", [";;0.0.0.0:2281", ";;10.0.0.2:2282"], "10.0.0.2:2282,a:2281"),
         ("a:2181", [";2181;2281", ";127.0.0.1:2182;2282"], "a:2181,b:2182"),
+        ("a:2181,a:2182", ["", ""], "a:2181,a:2182"),
         ("service:2281", [";0.0.0.0:2181", ";0.0.0.0:2181"], "a:2281,b:2281,service:2281"),
     ] {
         let mut members = Members::new(bundle("shop", given));

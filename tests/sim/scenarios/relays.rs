@@ -95,9 +95,9 @@ fn moves_between_lagging_members_lose_and_repeat_nothing() {
     for variant in variants(40) {
         run_with_relay(setup_of(3, variant), "lagging members", variant, |world| {
             let lost = world.lost_connections();
-            world.clients[1]
-                .workload
-                .enqueue(Request::AddWatch { path: "/".to_owned(), mode: AddMode::Recursive });
+            for path in ["/e", "/q", "/k0", "/k1"].map(str::to_owned) {
+                world.clients[1].workload.enqueue(Request::AddWatch { path, mode: AddMode::Recursive });
+            }
             let (_, others) = world.await_service();
             world.lag(others[0], Micros::of_ms(30));
             for _ in 0..60 {
