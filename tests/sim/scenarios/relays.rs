@@ -165,12 +165,17 @@ fn end_of_the_old_link_during_a_move_closes_at_once() {
 }
 
 #[test]
-fn move_that_cannot_end_closes_within_a_third_of_the_timeout() {
+fn move_that_cannot_end_answers_nothing_and_closes_in_time() {
     for variant in variants(6) {
         // The lease of the old member must outlast the move.
         let setup = Setup { sync_limit_ticks: 10, ..setup_of(3, variant) };
         run_with_relay(setup, "stuck move", variant, |world| {
             world.start_stuck_move(Micros::of_ms(900));
+            world.clients[0].workload.enqueue(Request::Ping);
+            world.run_client(0);
+            world.run_for_ms(1);
+            assert!(!world.clients[0].is_idle(), "relay: a ping has a reply that no member has sent");
+
             let limit = Micros(world.setup.session_timeout.0 / 3);
             let is_closed = world.run_within(limit, |world| !world.clients[0].is_live());
             assert!(is_closed, "relay: the move takes more than a third of the timeout");
