@@ -93,8 +93,6 @@ pub async fn observe(
     }
 
     let sidecars = reader.pods(namespace, INJECT, name).await?;
-    let sidecars = sidecars.iter().filter_map(|pod| inject::sidecar_version(pod)).collect();
-
     let backup_runs = collector.backup_runs().await?;
     let listed_pods = endpoint_slices::listed_pods(client, desired, &sets, &pods).await;
 
@@ -123,7 +121,7 @@ pub async fn observe(
         reports,
         unreachable,
         default_limits: reader.default_limits(namespace).await?,
-        sidecars,
+        sidecars: sidecars.iter().filter_map(|pod| inject::sidecar_version(pod)).collect(),
         application,
         backup_runs,
         status: resource.status.clone().unwrap_or_default(),

@@ -377,23 +377,31 @@ impl Client {
         }
     }
 
+    fn on_event(&mut self, mut event: Reply, oracle: &Oracle) {
+        let read = |body: &mut quorate_base::wire::Reader| -> Result<(i32, String), wire::DecodeError> {
+            let kind = body.i32("type")?;
+            body.i32("state")?;
+            Ok((kind, wire::string(body)?))
+        };
+        let (kind, path) =
+            read(&mut event.body).unwrap_or_else(|err| panic!("an event cannot be read: {err}"));
+        self.watches.on_event(&oracle.model, event.zxid, kind, &path);
+    }
+
     fn on_reply(&mut self, now: Micros, mut reply: Reply, oracle: &mut Oracle) {
         if reply.xid == EVENT_XID {
-            let mut body = reply.body.clone();
-            let read = |body: &mut quorate_base::wire::Reader| -> Result<(i32, String), wire::DecodeError> {
-                let kind = body.i32("type")?;
-                body.i32("state")?;
-                Ok((kind, wire::string(body)?))
-            };
-            let (kind, path) = read(&mut body).unwrap_or_else(|err| panic!("an event cannot be read: {err}"));
-            self.watches.on_event(&oracle.model, reply.zxid, kind, &path);
-            return;
+            return self.on_event(reply, oracle);
         }
 
         // Replies arrive in the order of the requests.
         let pending = self.pending.pop_front();
-        let pending = pending.unwrap_or_else(|| panic!("a reply without a request: {reply:?}"));
-        assert!(pending.xid == reply.xid, "a reply to {} came where {} was due", reply.xid, pending.xid);
+        let pending = pending.unwrap_or_else(|| panic!("order: a reply without a request: {reply:?}"));
+        assert!(
+            pending.xid == reply.xid,
+            "order: a reply to {} came where {} was due",
+            reply.xid,
+            pending.xid
+        );
 
         // The zxids that a session sees never decrease, on any connection.
         let session = self.session.as_mut().expect("a live client has a session");
@@ -401,7 +409,7 @@ impl Client {
         if pending.request.reflects_state() && pending.request != Request::Ping {
             assert!(
                 reply.zxid >= session.last_zxid,
-                "{} saw {} and then {}: {:?}",
+                "order: {} saw {} and then {}: {:?}",
                 session.id,
                 session.last_zxid,
                 reply.zxid,

@@ -177,7 +177,6 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
     let shed_ms = if balance.is_some() { Some(now_ms) } else { observed.memory.shed_ms };
     actions.extend(balance);
 
-    let (missing_since_ms, unlisted) = (stranded::missing_since_ms(&view), listing::unlisted_since(&view));
     Plan {
         actions,
         requeue_after: if is_quiet || hibernates { REQUEUE_IDLE } else { REQUEUE_ACTIVE },
@@ -188,14 +187,14 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
             rollout: rollout.progress,
             storage: storage.to_owned(),
         },
-        memory: PlanState {
-            gate: rollout.gate,
-            shed_ms,
-            missing_since_ms,
-            unlisted,
-            ..observed.memory.clone()
-        },
+        memory: PlanState { gate: rollout.gate, shed_ms, ..with_waits(&view) },
     }
+}
+
+/// Returns the state of the last plan, with the start of each wait that goes on.
+fn with_waits(view: &EnsembleView<'_>) -> PlanState {
+    let (missing_since_ms, unlisted) = (stranded::missing_since_ms(view), listing::unlisted_since(view));
+    PlanState { missing_since_ms, unlisted, ..view.observed.memory.clone() }
 }
 
 /// Returns whether a new template, TLS mode or CA is on its way to the members.

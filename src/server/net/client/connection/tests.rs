@@ -58,6 +58,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         watches: Watches::new(AclCheck::Enforced, usize::MAX),
         settings,
         lease: ServerLease::default(),
+        relays: Default::default(),
         unsent: Default::default(),
         memory: Arc::default(),
         is_leading: AtomicBool::new(true),
