@@ -110,7 +110,7 @@ async fn prometheus(folder: &Path) -> anyhow::Result<Child> {
     let targets: Vec<Value> = pods["items"].as_array().into_iter().flatten().flat_map(targets).collect();
     let jobs: Vec<Value> =
         monitors["items"].as_array().into_iter().flatten().map(|monitor| job(monitor, &targets)).collect();
-    ensure!(jobs.len() == 3, "{} PodMonitors instead of 3", jobs.len());
+    ensure!(jobs.len() == 4, "{} PodMonitors instead of 4", jobs.len());
     let rules = json("quorate-system", &["prometheusrule/quorate"]).await?;
     let file = |name: &str, content: &Value| -> anyhow::Result<String> {
         let path = folder.join(name);
