@@ -23,6 +23,7 @@
 ///     Ok(guard.release().await?)
 /// }
 /// ```
+#[doc = include_str!("recipes/examples.md")]
 #[doc(inline)]
 pub use quorate_recipes as recipes;
 
@@ -46,11 +47,6 @@ pub use quorate_recipes as recipes;
 /// ```
 #[doc(inline)]
 pub use quorate_server::testing;
-
-/// Runs the examples of the manual.
-#[cfg(doctest)]
-#[doc = include_str!("../docs/develop/recipes.md")]
-struct RecipesPage;
 
 #[doc(hidden)]
 pub use quorate_core::{proto, tree, watch};

@@ -1,4 +1,4 @@
-"""moving.py NAMESPACE SCENARIO: moves an application of kazoo clients to a CoordinationEnsemble, as docs/kubernetes/migration.md does.
+"""moving.py NAMESPACE SCENARIO: moves an application of kazoo clients to a CoordinationEnsemble, as docs/migrate/new-servers.md does.
 
   chart      from Apache ZooKeeper in the layout of Bitnami's chart: without a reconfig, and with one
   outside    from Apache ZooKeeper on this machine, by an exchange; back to it; and from there without a reconfig
@@ -107,7 +107,7 @@ def install_chart(release, *values):
 
 def chart():
     source, old = install_chart("zk")
-    with open(TESTS.parent / "docs/kubernetes/migration.md") as page:
+    with open(TESTS.parent / "docs/migrate/new-servers.md") as page:
         extend_policy = re.search(r"```sh\n(kubectl patch networkpolicy.*?)```", page.read(), re.DOTALL).group(1)
     extend_policy = extend_policy.replace("--namespace old", "--namespace " + NAMESPACE)
 

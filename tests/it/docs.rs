@@ -11,6 +11,7 @@
 //! See also: words and paths that no file may contain (`tidy`).
 
 mod command_reference;
+mod layout;
 mod readme_figures;
 mod settings_reference;
 
@@ -45,8 +46,8 @@ const REFERENCE_INTRODUCTION: &str = "\
 <!-- Generated from the CRD by `UPDATE_GOLDENFILES=1 cargo test`. To change a text, edit src/operator/crd. -->
 
 `kubectl explain coordinationensemble.spec` prints the same descriptions. \
-[Changes of the spec](operator.md#changes-of-the-spec) shows which fields restart the members, and which \
-cannot be changed. The [conditions](conditions.md#conditions) have their own page.
+[Changes of the spec](../kubernetes/ensembles.md#changes-of-the-spec) shows which fields restart the members, and which \
+cannot be changed. The [conditions](../kubernetes/conditions.md#conditions) have their own page.
 ";
 
 /// A page of the manual.
@@ -118,6 +119,7 @@ fn files(folder: &str, suffix: &str) -> Vec<String> {
 
 fn manual() -> Vec<Page> {
     let mut paths = files("docs", ".md");
+    paths.extend(files("tests", "README.md"));
     paths.push("README.md".to_owned());
     paths.iter().map(|path| Page::read(path)).collect()
 }
@@ -422,7 +424,7 @@ fn reference_is_generated_from_the_crd() {
 
 #[test]
 fn table_of_changes_covers_every_spec_field() {
-    let page = Page::read("docs/reference/operator.md");
+    let page = Page::read("docs/kubernetes/ensembles.md");
     let table = page.text.lines().skip_while(|line| !line.starts_with("| A change |"));
     let names: Vec<&str> = table.take_while(|line| line.starts_with('|')).flat_map(quoted).collect();
     let spec = schema("ensembles", "spec");
@@ -440,8 +442,8 @@ fn table_of_changes_covers_every_spec_field() {
 #[test]
 fn tests_of_the_guarantees_exist() {
     let page = Page::read("docs/develop/guarantees.md");
-    let names: Vec<&str> =
-        page.rows().flat_map(|row| quoted(cell(row, 1))).filter(|name| name.contains('_')).collect();
+    let comments = page.text.lines().filter_map(|line| line.split_once(" <!-- ")?.1.strip_suffix(" -->"));
+    let names: Vec<&str> = comments.collect();
     assert!(names.len() > 15, "{names:?}");
 
     let paths = ["src", "tests/it", "tests/sim"].into_iter().flat_map(|folder| files(folder, ".rs"));
@@ -498,7 +500,7 @@ fn source_files_in_the_internals_exist() {
 #[test]
 fn every_status_condition_is_documented() {
     let types = quorate::operator::crd::ConditionType::ALL.iter().map(|kind| kind.name());
-    let page = Page::read("docs/reference/conditions.md");
+    let page = Page::read("docs/kubernetes/conditions.md");
     // Some reasons have the name of a condition, and rows in which they follow other names.
     let has_own_row = |kind: &str| page.rows().any(|row| cell(row, 0) == format!("`{kind}`"));
     let missing: Vec<_> = types.filter(|kind| !has_own_row(kind)).collect();
@@ -516,7 +518,7 @@ fn every_exit_code_is_documented() {
     let mut codes: BTreeSet<u8> = numbers.collect();
     assert!(codes.len() >= 11, "{codes:?}");
     codes.insert(0);
-    let page = Page::read("docs/reference/status.md");
+    let page = Page::read("docs/operate/monitoring.md");
     codes.retain(|code| !page.rows().any(|row| cell(row, 0) == code.to_string()));
     assert_eq!(codes, BTreeSet::new());
 }

@@ -35,7 +35,7 @@
 {{- $mounts := dict -}}
 {{- range .volumeMounts }}{{ $_ := set $mounts .name (print .mountPath (get . "subPath")) }}{{ end -}}
 {{- if ne (get $mounts "data") "/bitnami/zookeeper" -}}
-{{- fail (printf "\n\nThe StatefulSet %s is not from Bitnami's chart: it has no container zookeeper with the volume data at /bitnami/zookeeper. Its members would start without their data. Install this chart under another name, and migrate as docs/operate/migration.md says" $fullname) -}}
+{{- fail (printf "\n\nThe StatefulSet %s is not from Bitnami's chart: it has no container zookeeper with the volume data at /bitnami/zookeeper. Its members would start without their data. Install this chart under another name, and migrate as docs/migrate/in-place.md says" $fullname) -}}
 {{- end -}}
 {{- if ne (hasKey $mounts "data-log") (not (empty $.Values.dataLogDir)) -}}
 {{- fail (printf "\n\ndataLogDir: the members would start without their log. Set it to %q, as it is now" (get $mounts "data-log")) -}}

@@ -231,14 +231,14 @@ table! {
     /// whether a client certificate that names a member replaces that token; needs TLS on the admin port
     ADMIN_TRUSTS_MEMBERS = "quorate.adminTrustsMembers".default("false");
     /// whether the leader [keeps the membership equal to the
-    /// pods](../kubernetes/chart-operation.md#change-the-number-of-members) of a StatefulSet, which the ZooKeeper
+    /// pods](../kubernetes/chart.md#change-the-number-of-members) of a StatefulSet, which the ZooKeeper
     /// chart relies on. The first `server.N` line must name pod 0, and members must reach each other's admin port
     /// without TLS. While a member delays its stop for the quorum, its `/v1/member` has `stopping`
     AUTO_RECONFIG = "quorate.autoReconfig".default("false");
     /// file with a token and the ids of the servers that may elect the first leader with empty disks. Each waits up
     /// to 2 minutes for the others
     BOOTSTRAP_TOKEN_FILE = "quorate.bootstrapTokenFile".default_note("none may");
-    /// whether ClickHouse gets [the extensions of its Keeper](compatibility.md#keepers-extensions)
+    /// whether ClickHouse gets [the extensions of its Keeper](../develop/systems.md#keepers-extensions)
     CLICKHOUSE = "quorate.clickhouse".default("false");
     /// maximum size of a client's pending requests and their replies, in KiB. At the limit, the server stops
     /// reading from the client. Other [limits](limits.md#sizes-and-counts) grow with it
@@ -258,10 +258,10 @@ table! {
     /// file with the ensemble's id. The server refuses a disk with another id, and an empty disk has no vote.
     /// Additional lines list ids whose disks are accepted, and relabelled with the id on the first line
     ENSEMBLE_ID_FILE = "quorate.ensembleIdFile".default_note("no check");
-    /// makes this server a [standby](../operate/follow.md) of the source with these quorum ports: `HOST:2888,…`
+    /// makes this server a [standby](../migrate/new-servers.md#follow-a-live-ensemble) of the source with these quorum ports: `HOST:2888,…`
     FOLLOW = "quorate.follow";
     /// whether a standby serves although its source [enforces more
-    /// authentication](standbys.md#settings-that-must-agree)
+    /// authentication](../migrate/new-servers.md#settings-that-must-agree)
     FOLLOW_ALLOW_WEAKER_AUTH = "quorate.follow.allowWeakerAuth".default("false");
     /// the source's client ports, where a standby checks settings and remaining clients: `HOST:2181,…`
     FOLLOW_CLIENTS = "quorate.follow.clients".default_note("port 2181 on the hosts of `quorate.follow`");
@@ -273,7 +273,7 @@ table! {
         .loosens(&["false"]);
     /// the SASL user (DIGEST-MD5) at the source
     FOLLOW_USER = "quorate.follow.user".default_note("as `quorum.auth.*`");
-    /// memory limit of a guest, in MiB. With more data, it [forwards its clients](../internals/sidecars.md)
+    /// memory limit of a guest, in MiB. With more data, it [forwards its clients](../internals/guests.md)
     GUEST_MEMORY_IN_MB = "quorate.guestMemoryInMb".default("0")
         .default_note("nine tenths of the container's limit");
     /// makes this server a guest, or [sidecar](../kubernetes/sidecars.md), of the ensemble with these client ports:
@@ -283,13 +283,13 @@ table! {
     GUEST_WAIT_IN_MS = "quorate.guestWaitInMs".default("60000");
     /// maximum size of the files that are kept only for `quorate.historyTime`, in MiB
     HISTORY_SIZE_IN_MB = "quorate.historySizeInMb".default("1024").reload(LiveInPods);
-    /// the [history](../operate/troubleshooting.md#keep-more-history) that a purge keeps: hours, or a number with
+    /// the [history](../operate/tools.md#keep-more-history) that a purge keeps: hours, or a number with
     /// `s`, `m`, `h` or `d`
     HISTORY_TIME = "quorate.historyTime".default("0").reload(LiveInPods);
-    /// whether clients [stay connected through an election](membership.md#elections-and-clients). Sidecars follow their
+    /// whether clients [stay connected through an election](../develop/guarantees.md#elections-and-clients). Sidecars follow their
     /// ensemble
     KEEP_CONNECTIONS = "quorate.keepConnections".default("true");
-    /// how long a follower [waits for a silent Quorate leader](membership.md#time-limits): from 2 s or one tick, whichever is less, to
+    /// how long a follower [waits for a silent Quorate leader](#time-limits): from 2 s or one tick, whichever is less, to
     /// `syncLimit` ticks
     LEADER_SILENCE_IN_MS = "quorate.leaderSilenceInMs"
         .default_note("2 s, or less with a tick below that");
@@ -310,7 +310,7 @@ table! {
     RESTORE = "quorate.restore";
     /// file that lists the disks that must not rejoin, one per line: the disk's `incarnation` from `/v1/member`, or
     /// `id=N` for every disk of that server. The operator also writes the order of a
-    /// [recovery](../operate/recovery.md) there
+    /// [recovery](../operate/failures.md#recover-a-lost-quorum) there
     RETIRED_FILE = "quorate.retiredFile";
     /// how long the startup probe of a member fails while it is not in sync, so that an application in the same pod
     /// starts after it
@@ -323,7 +323,7 @@ table! {
     /// Needs `quorate.ensembleIdFile`
     TEMPORARY_LOG = "quorate.temporaryLog".default("false")
         .default_note("`false`: the members wait for `quorate recover`");
-    /// whether the server enforces [tenants](../operate/tenants.md). It needs `super` or the admin token, and a
+    /// whether the server enforces [tenants](../operate/applications.md). It needs `super` or the admin token, and a
     /// restart
     TENANTS = "quorate.tenants".default("false");
     /// directory with [further SASL users](security.md#with-tenants), a file each. It needs `quorate.tenants`, and

@@ -1,6 +1,6 @@
 //! The part of the spec about scheduled backups.
 //!
-//! See also: the CronJob (`render::backup`), the files (`docs/reference/backups.md`).
+//! See also: the CronJob (`render::backup`), the files (`docs/operate/backup.md`).
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use schemars::JsonSchema;

@@ -1,6 +1,6 @@
 //! The part of the spec about the first data of an ensemble.
 //!
-//! See also: when these fields have an effect (`plan::bootstrap`), following another ensemble (`docs/operate/follow.md`).
+//! See also: when these fields have an effect (`plan::bootstrap`), following another ensemble (`docs/migrate/new-servers.md`).
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -48,7 +48,7 @@ macro_rules! named_enum {
 }
 
 named_enum! {
-    /// The type of a condition. `docs/reference/conditions.md` describes each.
+    /// The type of a condition. `docs/kubernetes/conditions.md` describes each.
     ConditionType {
         Ready,
         Available,

@@ -16,7 +16,7 @@ use crate::support::cluster::{apply, json, kubectl, run, settled, until, wait};
 use crate::support::guide::Guide;
 use crate::support::report::Report;
 
-const PAGE: &str = "docs/kubernetes/start.md";
+const PAGE: &str = "docs/kubernetes/operator.md";
 
 /// The only section that is not run: `tests/e2e/run` has loaded an image with the same name.
 const LOAD_IMAGE: &str = "Load the image";
@@ -33,11 +33,15 @@ const READER_PAUSE: Duration = Duration::from_secs(3);
 /// The nodes that take no pods, so that the cluster has only `node-1`.
 const OTHER_NODES: [&str; 2] = ["node-2", "node-3"];
 
-/// The page works as printed on one small node without an operator, and the operator can be upgraded there.
+/// The quick start works as printed on one small node without an operator, and the operator can be upgraded there.
 pub async fn as_printed(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let guide = Guide::open(PAGE, namespace).await?;
     let known = [LOAD_IMAGE, CREATE, START_WRITER, SEE_WRITES, DELETE_LEADER, CONNECT, CLEAN_UP];
-    ensure!(guide.headings() == known, "{PAGE} has other sections than the scenario: {:?}", guide.headings());
+    let headings = guide.headings();
+    ensure!(
+        headings.starts_with(&known),
+        "{PAGE} begins with other sections than the scenario: {headings:?}"
+    );
 
     without_operator(on_small_node(async {
         guide.follow(CREATE).await?;

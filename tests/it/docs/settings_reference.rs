@@ -35,7 +35,7 @@ ZooKeeper ignores these keys.
 {own}
 ## ZooKeeper's keys
 
-ZooKeeper's administrator's guide describes most of these keys. The last column has their [variables in a container](containers.md#variables). \
+ZooKeeper's administrator's guide describes most of these keys. The last column has their [variables in a container](../migrate/containers.md#variables). \
 \"Confluent\" stands for `ZOOKEEPER_` and the key in capitals, such as `ZOOKEEPER_TICK_TIME`.
 
 {of_zookeeper}

@@ -1,4 +1,4 @@
-//! Answers the questions of `docs/operate/troubleshooting.md` by its commands, on an ensemble with a client that misbehaves.
+//! Answers the questions of `docs/operate/tools.md` by its commands, on an ensemble with a client that misbehaves.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -7,7 +7,7 @@ use crate::testkit::client::Client;
 use crate::testkit::ensemble::{Member, spawn_members_with_admin_ports};
 use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated};
 
-const PAGE: &str = include_str!("../../../docs/operate/troubleshooting.md");
+const PAGE: &str = include_str!("../../../docs/operate/tools.md");
 
 /// The commands of the page, and the ensembles that they are run against.
 struct Manual {
@@ -57,7 +57,7 @@ fn first_row<'a>(table: &'a str, heading: &str) -> &'a str {
 }
 
 #[test]
-fn every_question_of_the_troubleshooting_page_is_answered_by_its_command() {
+fn every_question_of_the_tools_page_is_answered_by_its_command() {
     let mut manual = Manual::start();
     let mut owner = Client::connect(manual.members[1].port);
     assert_eq!(owner.authenticate("digest", "ann:secret").unwrap(), 0);

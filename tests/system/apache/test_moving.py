@@ -1,4 +1,4 @@
-"""An application moves from Apache ZooKeeper to Quorate and back, as in docs/operate/{follow,go-back}.md.
+"""An application moves from Apache ZooKeeper to Quorate and back, as in docs/migrate.
 
 The first move in each direction is an exchange of members, and the second one has no reconfig. No session and
 no acknowledged write may be lost, and epochs only rise.

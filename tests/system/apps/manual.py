@@ -6,6 +6,8 @@ from system.kit.programs import TESTS
 
 APPS = TESTS / "apps"
 PAGE = TESTS.parent / "docs/develop/systems.md"
+# Systems that few people still run have their sections here instead.
+OLD_SYSTEMS = APPS / "README.md"
 # The section with the settings of the ensemble.
 SERVERS = "server settings"
 # The sections of the systems whose names are not titles.
@@ -85,8 +87,9 @@ def unused(system, directory, hosts):
 
 
 def sections():
-    """Returns the sections of the page by their titles in lower case."""
-    texts = re.split(r"^## ", AS_TENANT.sub("", PAGE.read_text()), flags=re.MULTILINE)[1:]
+    """Returns the sections of both pages by their titles in lower case."""
+    pages = (AS_TENANT.sub("", page.read_text()) for page in (PAGE, OLD_SYSTEMS))
+    texts = (text for page in pages for text in re.split(r"^## ", page, flags=re.MULTILINE)[1:])
     return {section.name: section for section in map(Section, texts)}
 
 

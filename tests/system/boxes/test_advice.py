@@ -12,7 +12,7 @@ from system.kit.clock import until
 from system.kit.programs import TESTS, Product
 from system.kit.writer import assert_served, write
 
-PAGE = (TESTS.parent / "docs/operate/containers.md").read_text()
+PAGE = (TESTS.parent / "docs/migrate/containers.md").read_text()
 
 
 @pytest.mark.ci

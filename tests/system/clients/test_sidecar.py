@@ -259,7 +259,10 @@ def test_costs(members, relay):
     for client in clients[30:]:
         client.close()
     # Thirty connections reach each member about equally often.
-    paths = {"sidecar": clients[:30], "direct": [Client(_member(members, f"zk{it % 3 + 1}")) for it in range(30)]}
+    paths = {
+        "sidecar": clients[:30],
+        "direct": [Client(_member(members, f"zk{it % 3 + 1}")) for it in range(30)],
+    }
     path = f"/{APP}/small"
     clients[0].create(path, bytes(100))
     for name, call in {"read": lambda it: it.get(path), "write": lambda it: it.set(path, bytes(100))}.items():

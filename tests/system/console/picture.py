@@ -1,4 +1,4 @@
-"""`tests/system/run console/picture.py` draws docs/develop/console.png."""
+"""`tests/system/run console/picture.py` draws docs/operate/console.png."""
 
 from system.console.browser import RIGHT, Browser
 from system.console.test_keyboard import CURSOR, go_to
@@ -20,6 +20,6 @@ def test_draw(site, world, url):
     go_to(browser, "/kafka/brokers/ids/1")
     browser.expect("body", "Healthy", "kafka-1.example.org", "47 KiB", "payments", "holds")
 
-    picture = TESTS.parent / "docs/develop/console.png"
+    picture = TESTS.parent / "docs/operate/console.png"
     browser.screenshot(picture)
     site.run(["pngquant", "--force", "--strip", "--nofs", "--output", picture, "128", picture])

@@ -1,4 +1,4 @@
-"""Members that return after they ran standalone: "A member that ran standalone" in docs/operate/disks.md."""
+"""Members that return after they ran standalone, as in docs/operate/failures.md."""
 
 import copy
 

@@ -1,4 +1,4 @@
-"""The secure ensemble that `quorate setup` writes, installed as in docs/operate/three-machines.md."""
+"""The secure ensemble that `quorate setup` writes, installed as in docs/operate/install.md."""
 
 import re
 import shlex

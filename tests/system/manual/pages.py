@@ -6,7 +6,8 @@ import textwrap
 
 from system.kit.programs import TESTS
 
-PAGES = [f"operate/{name}" for name in ("migration", "follow", "go-back", "backup", "restore", "recovery")]
+# The pages of which some case must run each command. `test_guides.py` checks the same for `docs/operate`.
+PAGES = ["migrate/in-place", "migrate/new-servers", "operate/backup"]
 
 # The commands that the current case has asked for, as `PAGE: COMMAND`.
 used = set()
@@ -37,7 +38,13 @@ def commands(page):
 
 
 def all_commands():
-    return [f"{page}: {line}" for page in PAGES for line in commands(page)]
+    """Returns the commands of `PAGES`, but not those for Kubernetes, which `tests/e2e` runs."""
+    return [
+        f"{page}: {line}"
+        for page in PAGES
+        for line in commands(page)
+        if not line.startswith(("kubectl", " "))
+    ]
 
 
 def command(page, end):
@@ -48,7 +55,8 @@ def command(page, end):
     return found[0]
 
 
-def settings(page, part):
-    """Returns the lines of the only block of settings that has this part."""
-    (text,) = (text for language, text in blocks(page) if language == "properties" and part in text)
+def settings(page, part, without=None):
+    """Returns the lines of the only block of settings that has `part`, and lacks `without`."""
+    texts = (text for language, text in blocks(page) if language == "properties" and part in text)
+    (text,) = (text for text in texts if not without or without not in text)
     return text.splitlines()

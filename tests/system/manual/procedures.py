@@ -68,20 +68,27 @@ def configure_standbys(network, *lines):
     network.desk.write("token", "sesame")
     for number, host in enumerate(network.new, 100):
         host.write("/etc/quorate/token", "sesame")
-        host.configure(number, *pages.settings("operate/follow", "server.100="), "preAllocSize=64", *lines)
+        host.configure(
+            number, *pages.settings("migrate/new-servers", "server.100="), "preAllocSize=64", *lines
+        )
     return network.new
 
 
 def start_standbys(network, *lines):
     for host in configure_standbys(network, *lines):
         host.start()
-    network.desk.run_until(pages.command("operate/follow", "status new1:2181"), "3 of 3 running, 3 serving")
+    network.desk.run_until(
+        pages.command("migrate/new-servers", "status new1:2181"), "3 of 3 running, 3 serving"
+    )
     return network.new
 
 
-def save(end="save tree.gz"):
-    """Returns a command of `backup.md`, with the flags for a reader who has no context."""
-    return pages.command("operate/backup", end) + " --admin zk1:8080 --auth-file super"
+def save(end=None):
+    """Returns the command for a reader who has no context, or one of `backup.md` with the same flags."""
+    flags = " --admin zk1:8080 --auth-file super"
+    if end:
+        return pages.command("operate/backup", end) + flags
+    return pages.command("migrate/own-configuration", "save tree.gz" + flags)
 
 
 def as_migrated(command):
@@ -92,7 +99,7 @@ def as_migrated(command):
 
 def promote(*flags):
     """Returns the manual's command for a promotion, with more flags."""
-    return " ".join([pages.command("operate/follow", "--auth-file token"), *flags])
+    return " ".join([pages.command("migrate/new-servers", "--auth-file token"), *flags])
 
 
 def printed(output, start):

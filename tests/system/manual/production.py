@@ -1,4 +1,4 @@
-"""The secured ensemble of `three-machines.md`, its application, and the checks that follow each guide."""
+"""The secured ensemble of `operate/install.md`, its application, and the checks that follow each guide."""
 
 import json
 import os
@@ -22,7 +22,7 @@ class Guide:
     """A page of `docs/operate`, whose commands are typed on the desk unless a host is named."""
 
     def __init__(self, name, desk):
-        self.page, self.desk = f"operate/{name}", desk
+        self.page, self.desk = os.path.normpath(f"operate/{name}"), desk
 
     def command(self, end):
         return pages.command(self.page, end)
@@ -46,7 +46,7 @@ class Production:
         network.add_program("systemctl", SYSTEMCTL)
         network.add_program("sudo", SUDO)
         self.network, self.desk, self.members = network, network.desk, list(network.old)
-        self._guide = guide = Guide("three-machines", self.desk)
+        self._guide = guide = Guide("install", self.desk)
 
         guide.run("--app shop")
         guide.run("install prod/admin")
@@ -66,7 +66,7 @@ class Production:
 
     def set_up(self, host):
         host.path("quorate").symlink_to(QUORATE)
-        host.run(pages.command("operate/install", "quorate /usr/bin/"))
+        self._guide.run("quorate /usr/bin/", on=host)
         self.install_folders([host])
         self._guide.run("--now quorate", on=host)
 

@@ -38,7 +38,7 @@ def test_leave_the_source_and_go_back_without_a_reconfig(network):
     writer = Writer(network.site, old)
     new = start_standbys(network)
     writer.move(new)
-    desk.run_until(command("operate/follow", "token --dry-run"), "ready: the standbys would leave")
+    desk.run_until(command("migrate/new-servers", "token --dry-run"), "ready: the standbys would leave")
     stop_for_good(old, desk.run(promote(), "the new ensemble serves"))
     desk.run("quorate status new1", "3 of 3 voters up")
 
@@ -57,7 +57,7 @@ def test_leave_the_source_and_go_back_without_a_reconfig(network):
     paths = writer.end()
 
     def lags():
-        status = command("operate/go-back", "new1:2181,zk1:2181,zk2:2181,zk3:2181")
+        status = command("migrate/in-place", "new1:2181,zk1:2181,zk2:2181,zk3:2181")
         return [member["lag"] for member in json.loads(desk.run(f"{status} --json"))["members"]]
 
     until("no server lags", lambda: lags() == [0] * 6)
@@ -75,7 +75,7 @@ def test_exchange_the_members_and_go_back(network):
     desk, old = network.desk, start_ensemble(network, "reconfigEnabled=true", is_apache=True)
     writer = Writer(network.site, old)
     new = start_standbys(network, SUPER)
-    output = desk.run(command("operate/follow", "--source-auth-file super"), "has exchanged the members")
+    output = desk.run(command("migrate/new-servers", "--source-auth-file super"), "has exchanged the members")
     writer.wait_for_writes()
     writer.move(new)
     stop_for_good(old, output)
@@ -85,7 +85,7 @@ def test_exchange_the_members_and_go_back(network):
         host.configure(number, *BASICS, "dataDir=/var/lib/back", "reconfigEnabled=true", *lines)
         host.start_apache()
     serve(old)
-    desk.attempt(command("operate/go-back", "server.13=zk3:2888:3888;2181'"))
+    desk.attempt(command("migrate/in-place", "server.13=zk3:2888:3888;2181'"))
     until("ZooKeeper leads", lambda: any(host.mode() == "leader" for host in old))
     writer.move(old)
     for host in new:
@@ -96,17 +96,17 @@ def test_exchange_the_members_and_go_back(network):
 def test_replace_zookeeper_on_the_same_machines(network):
     desk, hosts = network.desk, start_ensemble(network, is_apache=True)
     writer = Writer(network.site, hosts)
-    hosts[0].run(command("operate/migration", "--check " + CONFIG), "configuration is valid")
-    hosts[0].run(command("operate/migration", "save tree.gz --admin localhost:8080"), "tree.gz holds")
+    hosts[0].run(command("migrate/in-place", "--check " + CONFIG), "configuration is valid")
+    hosts[0].run(command("migrate/in-place", "save tree.gz --admin localhost:8080"), "tree.gz holds")
 
     # With its default words, only the admin port of ZooKeeper has the membership.
     desk.run_until("quorate status zk1", "3 of 3 voters up")
-    status = command("operate/migration", "--server zk1:2181,zk2:2181,zk3:2181")
+    status = command("migrate/in-place", "--server zk1:2181,zk2:2181,zk3:2181")
     for host in sorted(hosts, key=lambda host: host.mode() == "leader"):
         desk.run_until(status, "3 of 3 voters up")
-        host.run(command("operate/migration", "zkServer.sh stop"))
-        host.run(command("operate/migration", "log check --config " + CONFIG), "result: last txn")
-        host.start(command("operate/migration", "quorate server " + CONFIG))
+        host.run(command("migrate/in-place", "zkServer.sh stop"))
+        host.run(command("migrate/in-place", "log check --config " + CONFIG), "result: last txn")
+        host.start(command("migrate/in-place", "quorate server " + CONFIG))
         serve([host])
     assert "zookeeper 3" not in desk.run_until(status, "3 of 3 voters up")
     writer.end()
@@ -121,9 +121,9 @@ def test_follow_a_standalone_zookeeper(network):
     desk.run(promote(), "standaloneEnabled=false and server.1=", status=1)
     desk.run(promote("--force"), "standaloneEnabled=false and server.1=", status=1)
 
-    old.edit_config(*settings("operate/follow", "server.1=zk1"))
-    old.run(command("operate/follow", "/myid"))
-    old.run(command("operate/follow", "zkServer.sh restart"))
+    old.edit_config(*settings("migrate/new-servers", "server.1=zk1"))
+    old.run(command("migrate/new-servers", "/myid"))
+    old.run(command("migrate/new-servers", "zkServer.sh restart"))
     writer.move(network.new)
     desk.run_until(promote("--dry-run"), "ready: ")
     stop_for_good([old], desk.run(promote()))
@@ -139,7 +139,7 @@ def test_promote_by_force_after_the_source_is_lost(network):
         "quorate status new1", "run `quorate promote --force`", "source: connection refused", status=1
     )
     network.desk.run_until(promote("--force --dry-run"))
-    network.desk.run(command("operate/follow", "--force"), "the new ensemble serves")
+    network.desk.run(command("migrate/new-servers", "--force"), "the new ensemble serves")
     writer.end()
 
 
@@ -149,7 +149,7 @@ def test_back_up_and_restore_a_standalone_server(network):
     desk.run(save(), "tree.gz holds")
     later = write(host, "later")
     desk.run(
-        command("operate/restore", "restore tree.gz --admin zk1:8080 --auth-file super"),
+        command("migrate/own-configuration", "restore tree.gz --admin zk1:8080 --auth-file super"),
         "its clients reconnect",
     )
     assert_served([host], kept)
@@ -176,7 +176,9 @@ def test_move_from_a_zookeeper_by_its_client_port(network):
     kept = write(source, "kept")
     desk.write("identity", "digest app:secret")
     desk.run(
-        command("operate/backup", "keeper1:9181 --auth-file identity").replace("keeper1:9181", "zk1:2181"),
+        command("migrate/own-configuration", "keeper1:9181 --auth-file identity").replace(
+            "keeper1:9181", "zk1:2181"
+        ),
         "tree.gz holds",
     )
 
@@ -197,7 +199,11 @@ def test_back_up_to_s3(network):
     desk.run("quorate snapshot stat " + url, "nodes:")
 
     later = write(host, "later")
-    desk.run(command("operate/restore", "restore s3://backups/zookeeper --admin zk1:8080 --auth-file super"))
+    desk.run(
+        command(
+            "migrate/own-configuration", "restore s3://backups/zookeeper --admin zk1:8080 --auth-file super"
+        )
+    )
     desk.run(command("operate/backup", "--keep 7 s3://backups/zookeeper"))
     assert_served([host], kept)
     assert not root_paths(host) & set(later)
@@ -207,9 +213,9 @@ def test_read_the_data_of_one_member(network):
     member, *_ = hosts = start_ensemble(network)
     kept = write(member, "kept")
     member.stop()
-    member.run(as_migrated(command("operate/disks", " copy")))
-    member.run(command("operate/disks", ">alone.cfg"))
-    member.start(command("operate/disks", "--config alone.cfg"))
+    member.run(as_migrated(command("operate/failures", " copy")))
+    member.run(command("operate/failures", ">alone.cfg"))
+    member.start(command("operate/failures", "--config alone.cfg"))
     member.run_until("quorate ls / --server localhost:12181", "kept-0")
     assert not member.mode(), "applications can reach the copy"
 
@@ -241,7 +247,7 @@ def test_restore_copies_of_running_directories(network):
         host.stop()
 
     def step(end):
-        return as_migrated(command("operate/restore", end)).removeprefix("sudo ")
+        return as_migrated(command("operate/backup", end)).removeprefix("sudo ")
 
     named.run(step("recover /etc/quorate/zoo.cfg"), typed=number + "\n")
     named.run(step("--force --config /etc/quorate/zoo.cfg"))
@@ -261,7 +267,7 @@ def test_recover_from_one_disk(network):
         host.kill()
         host.replace_disk()
     network.desk.run_until(
-        command("operate/recovery", "status") + " zk1:2181",
+        command("operate/failures", "status") + " zk1:2181",
         "no quorum: 1 of 3",
         "see `quorate recover`",
         status=1,
@@ -269,18 +275,19 @@ def test_recover_from_one_disk(network):
 
     kept.stop()
     kept.run(
-        as_migrated(command("operate/recovery", "--dry-run")),
+        as_migrated(command("operate/failures", "--dry-run")),
         "needs reconfigEnabled=true and standaloneEnabled=false",
         status=1,
     )
     for host in hosts:
         host.write("/etc/quorate/password", PASSWORD)
-        host.edit_config(*settings("operate/recovery", "reconfigEnabled"), without=SUPER.split("=")[0])
+        lines = settings("migrate/own-configuration", "standaloneEnabled", without="server.1")
+        host.edit_config(*lines, without=SUPER.split("=")[0])
     kept.run(
-        as_migrated(command("operate/recovery", "--dry-run")),
+        as_migrated(command("operate/failures", "--dry-run")),
         "server 2 at zk2:2181 does not reply: connection refused",
     )
-    steps = kept.run(as_migrated(command("operate/recovery", "zoo.cfg")), typed="1\n")
+    steps = kept.run(as_migrated(command("operate/failures", "zoo.cfg")), typed="1\n")
 
     kept.start(*printed(steps, "quorate server"))
     serve([kept])

@@ -1,4 +1,4 @@
-"""The steps for copies of all disks, on the secured ensemble of `three-machines.md`."""
+"""The steps for copies of all disks, on the secured ensemble of `operate/install.md`."""
 
 import ssl
 import time
@@ -15,7 +15,7 @@ START_OF_2026 = 1_767_225_600
 
 def test_restored_copies_continue_above_all_earlier_zxids(network):
     prod = Production(network, has_application=False)
-    guide = Guide("restore", prod.desk)
+    guide = Guide("backup", prod.desk)
     holder = connect(prod)
     assert holder.create("/shop/lock", is_ephemeral=True) == OK
     on_each_with(prod, "lock", f"cp -a {DATA} atomic")

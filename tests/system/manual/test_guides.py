@@ -1,4 +1,4 @@
-"""The guides of `docs/operate`, one after another, on the one ensemble of `three-machines.md`."""
+"""The guides of `docs/operate`, one after another, on the one ensemble of `install.md`."""
 
 import contextlib
 import datetime
@@ -18,49 +18,51 @@ from system.manual.production import CONFIG, CURL, DATA, Guide, Production, syst
 
 pytestmark = pytest.mark.ci
 
-# Patterns of `PAGE: COMMAND` for the commands that are not for this ensemble, and what they are for.
-NOT_APPLICABLE = {
-    "(migration|go-back): |follow: .*(new1|myid|zkServer)": "moving from and to ZooKeeper",
-    "containers: ": "containers",
-    "security: |membership: .*super.txt|install: .*(useradd|install -[dDm])": "a configuration by hand",
-    "install: .*(release|SHA256SUMS|enable --now)": "packages",
-    "bench: quorate bench (compare|storm)": "servers outside of production",
-    "backup: .*keeper1": "servers without snapshots",
-    "restore: .*(recover|copy.gz|>epoch)": "copied directories, which `test_copies.py` restores",
-    "three-machines: .*rebuild": "a lost folder, which `test_setup.py` replaces",
-    "restore: .*--auth-file|disks: quorate (recover|log)": "a standalone server",
+# Patterns of `PAGE: COMMAND` for the commands that this case leaves to others.
+RUN_ELSEWHERE = {
+    "backup: .*(recover|copy.gz|>epoch)": "test_copies.py",
+    "members: .*rebuild": "test_setup.py",
+    "(upgrading|troubleshooting): (helm|kubectl|quorate crds)": "they are for Kubernetes",
 }
 
 
 def test_all_guides_on_one_secured_ensemble(network):
     prod = Production(network)
-    for take_steps in (
-        three_machines,
-        membership,
-        monitoring,
-        troubleshooting,
-        bench,
-        tenants,
-        install,
-        disks,
-        backup,
-        restore,
-        recovery,
-        follow,
+    for page, take_steps in (
+        ("install", check_installation),
+        ("applications", change_applications),
+        ("members", add_member),
+        ("members", remove_member),
+        ("monitoring", monitor),
+        ("tools", inspect),
+        ("tools", change_data),
+        ("applications", change_tenants),
+        ("upgrading", upgrade),
+        ("troubleshooting", troubleshoot),
+        ("failures", replace_disk),
+        ("members", replace_machine),
+        ("backup", back_up),
+        ("backup", restore),
+        ("failures", recover),
+        ("../migrate/new-servers", follow),
     ):
-        take_steps(prod, Guide(take_steps.__name__.replace("_", "-"), prod.desk))
+        take_steps(prod, Guide(page, prod.desk))
         prod.check()
 
     names = [f"operate/{file.stem}" for file in (TESTS.parent / "docs/operate").glob("*.md")]
     unused = {f"{page}: {line}" for page in names for line in pages.commands(page)} - pages.used
-    assert not [line for line in unused if not re.match(f"operate/({'|'.join(NOT_APPLICABLE)})", line)]
+    assert not [line for line in unused if not re.match(f"operate/({'|'.join(RUN_ELSEWHERE)})", line)]
 
 
-def three_machines(prod, guide):
-    desk = prod.desk
+def check_installation(prod, guide):
     guide.run_as_shown("quorate status")
-    desk.run_until(guide.command("get /shop/hello"), "world")
+    prod.desk.run_until(guide.command("get /shop/hello"), "world")
+    bench = pages.command("benchmarks", "read=9,set=1")
+    prod.desk.run(bench + " --connections 3 --keys 10 --warm-up 0 --duration 1")
 
+
+def change_applications(prod, guide):
+    desk = prod.desk
     guide.run("add-app prod/admin billing")
     desk.run("quorate setup add-app prod/admin mail")
     prod.install_folders(prod.members[:2])
@@ -73,10 +75,12 @@ def three_machines(prod, guide):
         desk.run_until(as_application("billing", f"ls / --server {host}:2281/billing"))
     desk.run(as_application("billing", "get /shop/hello --server zk1:2281"), "Insufficient perm", status=1)
 
+
+def add_member(prod, guide):
     def serials():
         ports = [f"{host}:{port}" for host in prod.members for port in (2281, 8080, 7000)]
         fetch = "openssl s_client -connect {} 2>/dev/null | openssl x509 -noout -serial"
-        return {desk.run(fetch.format(port)) for port in ports}
+        return {prod.desk.run(fetch.format(port)) for port in ports}
 
     old = serials()
     guide.run("renew prod/admin")
@@ -97,7 +101,7 @@ def three_machines(prod, guide):
 def change_logins_and_settings(prod, guide):
     desk = prod.desk
     desk.run("cp -a prod/admin old-admin")
-    guide.run("--memory 2G")
+    Guide("members", desk).run("--memory 2G")
     guide.run("prod/admin mail")
     guide.run("new-password prod/admin billing")
     guide.run("prod/admin super")
@@ -113,7 +117,7 @@ def change_logins_and_settings(prod, guide):
     desk.run("quorate tenant list && rm -r old-admin", "billing")
 
 
-def membership(prod, guide):
+def remove_member(prod, guide):
     leader = prod.leader()
     successor = next(host for host in prod.members if host is not leader)
     guide.run("member list", "leader", "4 voters, tolerating 1 failure")
@@ -122,15 +126,14 @@ def membership(prod, guide):
 
     # The removal of a leader begins with a transfer.
     prod.desk.run("quorate member transfer 4")
-    machines = Guide("three-machines", prod.desk)
-    assert "elect" not in machines.run("remove 4", "3 voters, tolerating 1 failure")
+    assert "elect" not in guide.run("remove 4", "3 voters, tolerating 1 failure")
     systemctl("stop", prod.members.pop())
-    machines.run("remove-member prod/admin zk4")
-    machines.run("install prod/admin")
+    guide.run("remove-member prod/admin zk4")
+    guide.run("install prod/admin")
     prod.install_folders()
 
 
-def monitoring(prod, guide):
+def monitor(prod, guide):
     guide.run("quorate status", "3 of 3 voters up")
     guide.run("/readyz")
     guide.run(
@@ -141,7 +144,7 @@ def monitoring(prod, guide):
     assert any(re.search("audit.*shop.*create", host.output()) for host in prod.members)
 
 
-def troubleshooting(prod, guide):
+def inspect(prod, guide):
     desk = prod.desk
     for end, part in {
         "writes --once": "shop",
@@ -157,7 +160,7 @@ def troubleshooting(prod, guide):
     moment = {"03:00": now()}
     desk.run("quorate deleteall /app")
     desk.run_until(guide.command("--since 1h"), "delete", "super")
-    guide.run("--dry-run", "/app/config", own=moment)
+    guide.run("03:00 --dry-run", "/app/config", own=moment)
     guide.run("--yes", own=moment)
     desk.env["EDITOR"] = "sed -i s/old/new/"
     guide.run("edit /app/config")
@@ -175,16 +178,36 @@ def troubleshooting(prod, guide):
     desk.run("quorate sessions close --user sasl:billing --yes", "billing")
     idle.kill()
 
-    # The restarts of `install` apply these lines.
-    for host in prod.members:
-        append(host, CONFIG, pages.settings(guide.page, "historyTime"))
+    # The restarts of the upgrade apply these settings.
+    guide.run("historySizeInMb=4096")
+    prod.install_folders()
 
 
-def bench(prod, guide):
-    prod.desk.run(guide.command("read=9,set=1") + " --connections 3 --keys 10 --warm-up 0 --duration 1")
+def change_data(prod, guide):
+    desk = prod.desk
+    guide.run("shop/password")
+    guide.run("--context shop", "hello")
+    guide.run("use prod")
+    guide.run("the current context", typed="get /shop/hello\n")
+    guide.run("one command", "shop")
+    guide.run("no `shell`", "shop")
+    guide.run("status --json", "healthy")
+
+    guide.run("tree /app", "config")
+    guide.run("--older 7d")
+    desk.write("config.json", "{}")
+    guide.run("--file config.json")
+    guide.run("what it would delete", "/app/config")
+    guide.run("/app app.jsonl")
+    desk.run("quorate deleteall /app")
+    guide.run("back to /app")
+    desk.run("quorate get /app/config", "{}")
+
+    for end in "quorate console", "console --write":
+        desk.run_until(f"timeout 2 {guide.command(end)}", "http://127.0.0.1:", status=124)
 
 
-def tenants(prod, guide):
+def change_tenants(prod, guide):
     desk = prod.desk
     for name in "solr", "kafka", "monitor":
         desk.run("quorate setup add-app prod/admin " + name)
@@ -202,17 +225,32 @@ def tenants(prod, guide):
     desk.run(guide.command("--delete-data") + " --yes")
 
 
-def install(prod, guide):
+def upgrade(prod, guide):
     for host in prod.members:
-        systemctl("reload", host)
         guide.run("quorate /usr/bin/", on=host)
-        host.run("sudo -u quorate quorate server --check " + CONFIG, "configuration is valid")
-        systemctl("restart", host)
-        prod.wait_for_members()
-    guide.run("'ls /'", "shop")
+        guide.run("restart quorate", on=host)
+        prod.desk.run_until(guide.command("quorate status"), "3 of 3 voters up", "leads")
 
 
-def disks(prod, guide):
+def troubleshoot(prod, guide):
+    prod.desk.run("cp -r prod/admin/apps/shop bundle")
+    guide.run("quorate ls /", "hello")
+    guide.run("quorate status", "3 of 3 voters up")
+    guide.run("--check " + CONFIG, "configuration is valid", on=prod.members[0])
+
+
+def replace_machine(prod, guide):
+    host = prod.members[1]
+    host.kill()
+    host.run(f"rm -r {DATA} /etc/quorate /etc/systemd/system/quorate.service*")
+
+    host.run(f"cp -r {prod.desk.directory}/prod/zk2 .")
+    guide.run("install zk2", on=host)
+    guide.run("--now quorate", on=host)
+    host.run("rm -r zk2")
+
+
+def replace_disk(prod, guide):
     host = prod.members[0]
     systemctl("stop", host)
     prod.desk.run_until("quorate status", "2 of 3 voters up", "leads")
@@ -236,7 +274,7 @@ def disks(prod, guide):
     systemctl("start", host)
 
 
-def backup(prod, guide):
+def back_up(prod, guide):
     guide.run("--at 03:00", "before.gz holds", own={"03:00": now()})
     guide.run("/etc/quorate/token", "holds", on=prod.members[0])
 
@@ -245,6 +283,12 @@ def backup(prod, guide):
     guide.run("--keep 7 s3://backups/zookeeper")
     guide.run("list s3://backups/zookeeper", url)
     guide.run("save tree.gz", "tree.gz holds")
+
+    tools = Guide("tools", prod.desk)
+    prod.desk.run("quorate set /app/config changed")
+    tools.run("file:tree.gz /app", "/config", status=1)
+    tools.run("from the newest backup")
+    tools.run("file:tree.gz /app")
 
 
 def restore(prod, guide):
@@ -274,7 +318,7 @@ def restore(prod, guide):
     prod.desk.run("quorate get /shop/hello", "world")
 
 
-def recovery(prod, guide):
+def recover(prod, guide):
     # The leader has every acknowledged write.
     kept = prod.leader()
     lost = [host for host in prod.members if host is not kept]

@@ -57,6 +57,6 @@ def test_install_a_single_server(network):
         f"ln -s {QUORATE} quorate && ln -s {TESTS.parent}/manifests manifests/artifacts/deb/quorate.service ."
     )
 
-    reader = Reader(host, pages.steps("operate/install"))
+    reader = Reader(host, pages.steps("migrate/own-configuration"))
     reader.run("/usr/bin", "quorate.service", "useradd", "/var/lib", "/etc", "zoo.cfg", "enable")
     host.run_until(reader.next_step("ls /")[0], "zookeeper")

@@ -52,7 +52,7 @@ def test_printed_steps_restore_an_ensemble_and_undo_brings_back_every_write(netw
     emptied, complete, lagging = hosts
     kept = write(complete, "kept")
     desk.run(save())
-    steps = desk.run(command("operate/restore", "restore tree.gz") + " --admin zk1:8080", "tenants", status=2)
+    steps = desk.run(command("operate/backup", "restore tree.gz") + " --admin zk1:8080", "tenants", status=2)
     stop, start = printed(steps, "sudo systemctl")
 
     for line in printed(steps, "ssh "):
@@ -69,7 +69,7 @@ def test_printed_steps_restore_an_ensemble_and_undo_brings_back_every_write(netw
     assert not root_paths(complete) & set(later)
 
     # The member with the shorter old log reaches the end of the restored history, and the other one does not.
-    undo = command("operate/restore", "--undo")
+    undo = command("operate/backup", "--undo")
     complete.run(stop)
     undone = write(lagging, "undone")
     complete.run(undo, "Stop every member first", status=1)

@@ -1,4 +1,4 @@
-"""`operate/security.md` from top to bottom, on a running ensemble without any security."""
+"""`secure-by-hand.md` from top to bottom, on a running ensemble without any security."""
 
 import pytest
 
@@ -9,7 +9,7 @@ from system.manual.hosts import serve
 from system.manual.procedures import server_lines
 from system.manual.reader import SUDO, SYSTEMCTL, Reader
 
-PAGE = "operate/security"
+PAGE = "migrate/secure-by-hand"
 CONFIG = "/etc/quorate/zoo.cfg"
 TLS = "--tls-ca ca.pem --tls-cert client.pem"
 STATUS = f"quorate status zk1:2281,zk2:2281,zk3:2281 {TLS}"
@@ -69,7 +69,7 @@ def test_secure_a_live_ensemble_and_back_it_up(network, reconfig):
     desk.run(f"{bob} create /other", "Insufficient permission", status=1)
     desk.run(f"{bob} -e 'sync /' -e 'set /app mine' -e 'get /app' -e 'get /hello'", "mine", "world")
 
-    # The context replaces the flags that backup.md and restore.md show.
+    # The context replaces the flags that own-configuration.md shows.
     desk.run("quorate snapshot save tree.gz", "context prod", "tree.gz holds")
     desk.run("quorate sessions --admin zk1:8080", "SESSION")
     hosts = [f"--data-dir /var/lib/quorate  # {number} on zk{number}" for number in (1, 2, 3)]

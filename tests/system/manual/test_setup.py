@@ -86,7 +86,7 @@ def test_session_of_a_removed_login_can_be_closed_by_its_user(network):
 
 def test_ensemble_goes_on_after_the_loss_of_the_administrators_folder(network):
     prod = Production(network, has_application=False)
-    desk, guide = prod.desk, Guide("three-machines", prod.desk)
+    desk, guide = prod.desk, Guide("members", prod.desk)
     member = prod.members[1]
     status = member.run("quorate status", "3 of 3 voters up")
     check = member.run("sudo -u quorate quorate server --check /etc/quorate/zoo.cfg")

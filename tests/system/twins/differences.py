@@ -1,6 +1,6 @@
 """The figures in which Quorate may be worse, and how far.
 
-Each reason is a heading of docs/reference/faults.md. The entry of a story is its allowance.
+Each reason is a heading of docs/reference/limits.md. The entry of a story is its allowance.
 """
 
 Figures = dict[str, float]

@@ -1,6 +1,6 @@
 """Writes the tables of the kept results to target/system/twins.md, as a plugin or as a program.
 
-With UPDATE_GOLDENFILES=1 it also writes them into the manual, and renews the stored figures. It does so even
+With UPDATE_GOLDENFILES=1 it also writes them into README.md, and renews the stored figures. It does so even
 if stories have failed, and shows that in their rows, so only those have to be played again.
 """
 
@@ -14,7 +14,8 @@ from system.twins import results
 from system.twins.differences import Figures, reasons
 from system.twins.stories import SECTIONS, STORIES, Story
 
-PAGE = Path(__file__).parents[3] / "docs/reference/faults.md"
+PAGE = Path(__file__).with_name("README.md")
+REASONS = "../../../docs/reference/limits.md"
 MARKER = "<!-- `UPDATE_GOLDENFILES=1 tests/system/run twins` writes the rest of this page. -->\n"
 NO_REASON, NO_RESULT = "**none**", "**no result**"
 # The figures that share the column of the recipes, and the text for each.
@@ -47,7 +48,7 @@ def pytest_sessionfinish(session):
 
 
 def write_tables() -> bool:
-    """Returns False if it has written rows into the manual that must not stay there, and names them."""
+    """Returns False if it has written rows into the README that must not stay there, and names them."""
     is_update = os.environ.get("UPDATE_GOLDENFILES") == "1"
     text = "".join(_table(title, stories) for title, stories in SECTIONS.items())
     (OUTPUT / "twins.md").write_text(text)
@@ -102,7 +103,7 @@ def _cell(heading: str, figures: Figures) -> str:
 
 
 def _link(reason: str | None) -> str:
-    return f"[{reason}](#{reason.replace(' ', '-')})" if reason else NO_REASON
+    return f"[{reason}]({REASONS}#{reason.replace(' ', '-')})" if reason else NO_REASON
 
 
 if __name__ == "__main__":

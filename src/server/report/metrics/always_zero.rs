@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn manual_names_every_metric_that_is_always_zero() {
-        let page = include_str!("../../../../docs/reference/metrics.md");
+        let page = include_str!("../../../../docs/reference/metrics-and-files.md");
         for name in [COUNTERS, BASIC, ADVANCED, SETS].concat() {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }
