@@ -27,11 +27,11 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
     // Members that are down come before those that serve, but are at risk. DNS may be why they are down.
     let problem = fault
         .or_else(|| dns::problem(view))
-        .or_else(|| missing_endpoint(view))
         .or_else(|| unhealthy_members(view, plan, quorum))
         .or_else(|| oom_kills(view))
         .or_else(|| disks::full(view))
         .or_else(|| memory_limit(view))
+        .or_else(|| missing_endpoint(view))
         .or_else(|| certificates::expiring(view).map(|text| Reason::new("CertificatesExpiring", text)))
         .or_else(|| majority_on_one_node(view));
     match problem {
@@ -100,8 +100,9 @@ pub(super) fn memory_limit(view: &EnsembleView<'_>) -> Option<Reason> {
 /// Returns the restarted member that the rollout no longer waits for.
 fn missing_endpoint(view: &EnsembleView<'_>) -> Option<Reason> {
     let text = format!(
-        "pod {} is ready, but the EndpointSlices of Service {} have not listed it within rollout.memberTimeout. The rollout goes \
-         on, so clients may find no member; check the controller manager and the pod's labels",
+        "pod {} is ready, but the EndpointSlices of Service {} have not listed it within rollout.memberTimeout, or cannot be read. \
+         The rollout no longer waits for it, so clients may find no member; check the controller manager, the pod's labels and the \
+         operator's log",
         overdue_pod(view)?.name,
         render::client_name(view.desired)
     );

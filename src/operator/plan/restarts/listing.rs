@@ -6,9 +6,10 @@
 //!
 //! Invariants:
 //! * only the restart of a healthy member for a new template waits, and for `rollout.memberTimeout` at most;
-//! * EndpointSlices that the operator may not read block nothing.
+//! * EndpointSlices that the operator may not read block nothing, and neither does a Service that is missing or foreign.
 
 use super::stranded;
+use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::observed_state::PodSummary;
 use crate::plan::target::Target;
 use crate::plan::view::EnsembleView;
@@ -16,8 +17,8 @@ use crate::render;
 
 /// Returns why the rollout must not stop `next` yet; `None` if it may.
 pub fn blocker(view: &EnsembleView<'_>, next: &PodSummary) -> Option<String> {
-    let pod =
-        unlisted_pod(view).filter(|_| view.is_healthy(view.id_of(next)) && overdue_pod(view).is_none())?;
+    let must_wait = view.is_healthy(view.id_of(next)) && overdue_pod(view).is_none();
+    let pod = unlisted_pod(view).filter(|pod| must_wait && pod.uid != next.uid)?;
     Some(format!("waiting for Service {} to list pod {}", render::client_name(view.desired), pod.name))
 }
 
@@ -36,7 +37,8 @@ pub fn unlisted_since(view: &EnsembleView<'_>) -> Option<(String, i64)> {
     earlier.or_else(|| Some((uid.clone(), view.now_ms)))
 }
 
-/// Returns the newest pod with the target template, if it is ready but not listed, and the rollout has pods left.
+/// Returns the newest ready pod, if it is not listed, and the rollout has pods left. Its template does not matter, since the spec
+/// may have changed again since its restart.
 fn unlisted_pod<'a>(view: &EnsembleView<'a>) -> Option<&'a PodSummary> {
     let listed = view.observed.listed_pods.as_ref()?;
     let is_rolling_out = |pod: &PodSummary| *view.target(pod.pool) == Target::Trying;
@@ -44,7 +46,8 @@ fn unlisted_pod<'a>(view: &EnsembleView<'a>) -> Option<&'a PodSummary> {
         return None;
     }
 
-    let restarted = view.observed.pods.iter().filter(|pod| is_rolling_out(pod) && !view.is_outdated(pod));
-    let last = restarted.max_by_key(|pod| pod.created_ms)?;
-    (last.ready_since_ms.is_some() && !listed.contains(&last.uid)).then_some(last)
+    let service = ObjectKey { kind: ObjectKind::Service, name: render::client_name(view.desired) };
+    let ready = view.observed.pods.iter().filter(|pod| pod.ready_since_ms.is_some());
+    let last = ready.max_by_key(|pod| pod.created_ms)?;
+    (!listed.contains(&last.uid) && !view.observed.foreign.contains_key(&service)).then_some(last)
 }

@@ -58,6 +58,18 @@ fn rollout_warns_and_goes_on_after_the_member_timeout() {
 }
 
 #[test]
+fn second_edit_does_not_end_the_wait() {
+    let mut world = lagging("{}");
+    world.spec("{image: {tag: '3'}}");
+    world.pass_time(120);
+    // Only the pod that no client can reach anyway may restart.
+    assert_eq!(world.trace.matches("restarting pod main-1").count(), restarts(&world), "{}", world.trace);
+
+    world.freeze_endpoints(0);
+    world.settle(200);
+}
+
+#[test]
 fn endpoint_slices_that_the_operator_may_not_read_block_nothing() {
     let mut world = lagging("{}");
     world.endpoints.is_forbidden = true;

@@ -45,9 +45,8 @@ impl World {
             return;
         }
 
-        let is_updated =
-            |pod: &&PodSummary| is_new(pod.pool) && pod.template_hash == self.wanted_hash(pod.pool);
-        let Some(last) = self.pods.iter().filter(is_updated).max_by_key(|pod| pod.created_ms) else { return };
+        let last = self.pods.iter().filter(|pod| serves(pod)).max_by_key(|pod| pod.created_ms);
+        let Some(last) = last.filter(|last| last.uid != next.uid) else { return };
         let is_awaited =
             last.ready_for_ms(self.now_ms).is_some_and(|ms| ms <= self.desired.rollout.member_timeout.0);
         assert!(
