@@ -139,7 +139,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// `helm upgrade` replaces Apache ZooKeeper in a release of Bitnami's layout, and `helm rollback` brings it back; then 5
         /// and 3 members.
         "zookeeper-chart-takeover", Limited, needs [ApacheImage] => zookeeper_chart::taken_over(namespace, report);
-        /// A pod that is deleted during that takeover starts again, and the quorum holds; a wrong image reaches only one pod.
+        /// In that takeover a wrong image reaches one pod, and any that is deleted meanwhile. The right image repairs both.
         "zookeeper-chart-deletion", Limited, needs [ApacheImage] => zookeeper_chart::deleted_in_takeover(namespace, report);
         /// `charts/zookeeper` scales to 1, 3, 5, 3, 1 and 3 members without an operator, in an umbrella chart and with TLS.
         "zookeeper-chart", Limited => zookeeper_chart::scaled(namespace, report);
