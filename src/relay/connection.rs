@@ -26,6 +26,8 @@ use quorate_proto::{ConnectRequest, ConnectResponse, ReplyHeader};
 const MEMBERSHIP_INTERVAL: Millis = Millis(5_000);
 /// The share of the session timeout that a move may take. A client pings after a third, and gives up after two thirds.
 const MOVE_DIVISOR: u64 = 4;
+/// Size of the held requests from which on no more are read.
+const HELD_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
 enum Phase {
@@ -52,6 +54,9 @@ pub struct Connection {
     tracker: Tracker,
     /// Requests that wait until the phase is `Open`.
     held: Vec<Bytes>,
+    held_bytes: usize,
+    /// When the application has last sent anything.
+    last_request: Millis,
     /// When the membership is read next; `None` unless the server is a member that gives notice.
     membership_due: Option<Millis>,
     outputs: VecDeque<Output>,
@@ -67,6 +72,8 @@ impl Connection {
             phase: Phase::Dialing,
             tracker: Tracker::default(),
             held: Vec::new(),
+            held_bytes: 0,
+            last_request: Millis(0),
             membership_due: None,
         }
     }
@@ -91,8 +98,8 @@ impl Connection {
 
     /// Returns whether more may be read from the application. Requests that are read anyway are held without a limit.
     pub fn can_read(&self) -> bool {
-        // The first read shows whether the application has given up its connect request.
-        matches!(self.phase, Phase::Open) || self.held.is_empty()
+        // Only a read shows that the application has left, and may have taken its session elsewhere.
+        self.held_bytes < HELD_BYTES_MAX
     }
 
     /// Returns whether the member has given notice, and the session is not on another one yet.
@@ -117,16 +124,21 @@ impl Connection {
         match (&mut self.phase, input) {
             (Phase::Closed, _) | (_, Input::Tick) => {}
             (Phase::Open, Input::Request(frame)) => self.send(now, frame),
-            (_, Input::Request(frame)) => self.held.push(frame),
+            (_, Input::Request(frame)) => {
+                self.held_bytes += size_of::<Bytes>() + frame.len();
+                self.held.push(frame);
+            }
             (Phase::Dialing, Input::Opened(response)) => self.on_session(response)?,
             (Phase::Moving(_, moving), Input::Opened(response)) => {
                 moving.on_opened(&response, &self.tracker, &mut self.outputs)?;
             }
+            (_, Input::NoMember) => return Err(CloseReason::NoMember),
             (_, Input::Opened(_)) => return Err(CloseReason::UnexpectedFrame),
             (_, Input::Reply(link, frame)) => {
                 self.on_frame(now, link, MemberFrame::decode(frame).ok_or(CloseReason::UnexpectedFrame)?)?;
             }
             (Phase::Moving(_, moving), Input::Ended(Link::Next)) => moving.retry(&mut self.outputs),
+            (_, Input::Ended(_)) if self.tracker.is_closing => return Err(CloseReason::SessionClosed),
             // The member may have closed the link because its lease has lapsed, which the application must learn.
             (_, Input::Ended(_)) => return Err(CloseReason::LinkEnded),
         }
@@ -161,12 +173,18 @@ impl Connection {
                 self.membership_due = frames::is_registered(header).then_some(now);
                 let response = response.clone();
                 self.respond(&response);
+                self.last_request = now;
                 self.open(now);
             }
             (Phase::Dialing | Phase::Registering(_) | Phase::Closed, _) => {
                 return Err(CloseReason::MemberStopping);
             }
             (Phase::Open, MemberFrame::Notice) => {
+                // Each move extends the session, so a frozen application would keep its locks through a whole rollout.
+                if now.since(self.last_request).0 > self.timeout().0 * 2 / 3 {
+                    return Err(CloseReason::ApplicationSilent);
+                }
+
                 // This is the last reply on the link, so its zxid covers all events so far.
                 self.read_membership(now);
                 self.phase = Phase::Draining(now);
@@ -187,6 +205,10 @@ impl Connection {
         self.outputs.extend(match self.tracker.on_reply(header) {
             ReplyUse::Forward => Some(Output::Reply(frame)),
             ReplyUse::Mask => Some(Output::Reply(frames::mask(&frame))),
+            ReplyUse::Challenge => {
+                self.tracker.is_logging_in = frames::data(&frame).is_some_and(|token| !token.is_empty());
+                Some(Output::Reply(frame))
+            }
             ReplyUse::Membership => frames::data(&frame).map(text),
         });
     }
@@ -196,7 +218,7 @@ impl Connection {
         if let Phase::Draining(noticed) = self.phase
             && self.tracker.is_idle()
         {
-            self.tracker.obstacle.map_or(Ok(()), Err)?;
+            self.tracker.obstacle().map_or(Ok(()), Err)?;
             let resume = ConnectRequest {
                 last_zxid_seen: self.tracker.zxid,
                 read_only: Some(false),
@@ -206,7 +228,7 @@ impl Connection {
         }
 
         if let Phase::Moving(noticed, moving) = &mut self.phase
-            && moving.advance(now, &mut self.tracker, &mut self.outputs)
+            && moving.advance(now, &mut self.tracker, &mut self.outputs)?
         {
             self.outputs.push_back(Output::Moved(now.since(*noticed)));
             self.open(now);
@@ -215,11 +237,12 @@ impl Connection {
     }
 
     fn open(&mut self, now: Millis) {
-        self.phase = Phase::Open;
+        (self.phase, self.held_bytes) = (Phase::Open, 0);
         std::mem::take(&mut self.held).into_iter().for_each(|frame| self.send(now, frame));
     }
 
     fn send(&mut self, now: Millis, frame: Bytes) {
+        self.last_request = now;
         self.tracker.on_request(&frame, &self.user);
         self.outputs.push_back(Output::Send(Link::Current, frame));
         if self.membership_due.is_some_and(|due| now >= due) {

@@ -68,13 +68,16 @@ impl Members {
         self.learned = members().filter_map(address).collect();
     }
 
-    /// Returns the addresses in the order in which to try them. `avoided` comes last.
-    pub fn candidates(&self, rng: &mut Rng, avoided: Option<&Address>) -> Vec<Address> {
-        // The bundle's come second, since they may lack new members, or lead to any member behind a Service.
-        let others = self.bundle.addresses.iter().filter(|address| !self.learned.contains(address));
-        let mut ranked: Vec<_> = (self.learned.iter().map(|it| (0, it)).chain(others.map(|it| (1, it))))
-            .map(|(rank, address)| (Some(address) == avoided, rank, rng.next_u64(), address))
-            .collect();
+    /// Returns the addresses in the order in which to try them. `leaving` is the member that a move leaves, which comes last.
+    pub fn candidates(&self, rng: &mut Rng, leaving: Option<&Address>) -> Vec<Address> {
+        // A new connection goes where it would without a relay, so it follows an alias that now leads to another ensemble. A
+        // move must stay in its ensemble, and behind a Service it might get the same member again.
+        let (given, learned) = (&self.bundle.addresses, &self.learned);
+        let [first, second] = if leaving.is_some() { [learned, given] } else { [given, learned] };
+        let rank = |address| (Some(address) == leaving, !first.contains(address), !second.contains(address));
+
+        let all = first.iter().chain(second.iter().filter(|address| !first.contains(address)));
+        let mut ranked: Vec<_> = all.map(|address| (rank(address), rng.next_u64(), address)).collect();
         ranked.sort();
         ranked.into_iter().map(|(.., address)| address.clone()).collect()
     }

@@ -20,6 +20,8 @@ pub enum Input {
     Request(Bytes),
     /// A member has replied to [`Output::Dial`], and the relay has logged in there. That connection is now [`Link::Next`].
     Opened(ConnectResponse),
+    /// The search for [`Output::Dial`] has ended without a member.
+    NoMember,
     /// A reply or a watch event of a member.
     Reply(Link, Bytes),
     /// A link has ended.
@@ -50,6 +52,10 @@ pub enum Output {
 pub enum CloseReason {
     #[error("the member has closed the connection")]
     LinkEnded,
+    #[error("the application has closed its session")]
+    SessionClosed,
+    #[error("no member accepts the connection")]
+    NoMember,
     #[error("the session has expired, or is local to its member")]
     SessionRefused,
     #[error("the member is about to stop")]
@@ -59,13 +65,15 @@ pub enum CloseReason {
 
     #[error("the move takes more than a quarter of the session timeout")]
     MoveTimeout,
+    #[error("the application has been silent for two thirds of its session timeout")]
+    ApplicationSilent,
     #[error("too many watch events have arrived during the move")]
     TooManyEvents,
     #[error("the next member grants another session timeout")]
     OtherTimeout,
     #[error("the next member is read-only")]
     ReadOnly,
-    #[error("the next member is not Quorate 0.5 or later")]
+    #[error("the next server is no member, or not Quorate 0.5 or later")]
     OlderMember,
     #[error("the next member has refused a credential or the watches")]
     RestoreRefused,
@@ -74,10 +82,10 @@ pub enum CloseReason {
     UnknownOp,
     #[error("the application has asked for the extensions of ClickHouse Keeper")]
     KeeperDialect,
-    #[error("the application has logged in as another user")]
+    #[error("the application is logging in, or has logged in as another user")]
     OtherLogin,
     #[error("the application has too many watches or credentials")]
     TooMuchState,
-    #[error("the member has refused the application's setWatches")]
+    #[error("it is unknown which watches the application has")]
     UnknownWatches,
 }

@@ -19,6 +19,8 @@ use quorate_proto::{ConnectRequest, ConnectResponse, Op, ReplyHeader};
 const PING_PAUSE: Millis = Millis(2);
 /// Maximum size of the events that one move receives.
 const EVENT_BYTES_MAX: usize = 16 << 20;
+/// Number of attempts that may fail although the application has used up no watch. Further ones would fail, too.
+const FUTILE_ATTEMPTS_MAX: usize = 2;
 
 /// The progress on the next link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +47,7 @@ pub struct Move {
     old_events: Vec<EventFrame>,
     next_events: Vec<EventFrame>,
     event_bytes: usize,
+    futile_attempts: usize,
     /// The zxid up to which `old_events` is complete.
     old_zxid: Zxid,
     /// When the old member may be pinged; `None` while a ping has no reply.
@@ -61,6 +64,7 @@ impl Move {
             old_events: Vec::new(),
             next_events: Vec::new(),
             event_bytes: 0,
+            futile_attempts: 0,
             ping_allowed: Some(now),
         }
     }
@@ -121,31 +125,43 @@ impl Move {
     }
 
     /// Takes the next step, if one is due. Returns whether the links are switched, which ends the move.
-    pub fn advance(&mut self, now: Millis, tracker: &mut Tracker, outputs: &mut VecDeque<Output>) -> bool {
-        let Attempt::Ready { cut, early_count } = self.attempt else { return false };
+    pub fn advance(
+        &mut self,
+        now: Millis,
+        tracker: &mut Tracker,
+        outputs: &mut VecDeque<Output>,
+    ) -> Result<bool, CloseReason> {
+        let Attempt::Ready { cut, early_count } = self.attempt else { return Ok(false) };
         if self.old_zxid < cut {
             if self.ping_allowed.take_if(|allowed| now >= *allowed).is_some() {
                 outputs.push_back(Output::Send(Link::Current, frames::request(Op::Ping).finish()));
             }
-            return false;
+            return Ok(false);
         }
 
         // The next member judges by the state at the cut. So it keeps a watch for the creation of a node that has come and
         // gone, and would fire it a second time.
         let old_count = self.old_events.partition_point(|old| old.event.zxid <= cut);
         let fired = [&self.old_events[..old_count], &self.next_events[..early_count]];
-        let is_agreed = tracker.watches.fired_by(fired[0]) == tracker.watches.fired_by(fired[1]);
+        let [by_old, by_next] = fired.map(|events| tracker.watches.fired_by(events));
+        let is_agreed = by_old == by_next;
+
+        // An ACL can hide an event, and the old member then uses up the watch without one.
+        self.futile_attempts += usize::from(!is_agreed && by_old.is_empty());
+        if self.futile_attempts > FUTILE_ATTEMPTS_MAX {
+            return Err(CloseReason::UnknownWatches);
+        }
 
         self.old_events.drain(..old_count).for_each(|event| forward(event, tracker, outputs));
         if !is_agreed {
             self.resume.last_zxid_seen = cut;
             self.retry(outputs);
-            return false;
+            return Ok(false);
         }
 
         outputs.push_back(Output::Switch);
         self.next_events.drain(early_count..).for_each(|event| forward(event, tracker, outputs));
-        true
+        Ok(true)
     }
 
     /// Returns when [`Move::advance`] has something to do without another input.
@@ -175,5 +191,9 @@ pub fn forward(
     outputs: &mut VecDeque<Output>,
 ) {
     tracker.watches.on_event(&event);
-    outputs.push_back(Output::Reply(frame));
+
+    // The masked text has no use, and Java clients before 3.8 drop their connection at an event outside of their chroot.
+    if !(tracker.has_masked && event.path == frames::CONFIG_PATH) {
+        outputs.push_back(Output::Reply(frame));
+    }
 }

@@ -9,7 +9,9 @@ use quorate_base::wire::Writer;
 use quorate_base::{Address, ConnId, Millis, SessionId, Zxid};
 use quorate_proto::request::RequestHeader;
 use quorate_proto::response::encode_notification;
-use quorate_proto::{ConnectRequest, ConnectResponse, ErrorCode, Op, Request, notice};
+use quorate_proto::{
+    ConnectRequest, ConnectResponse, ErrorCode, EventKind, Op, Request, WatchedEvent, notice,
+};
 
 const SESSION: SessionId = SessionId(7);
 const GRANTED: ConnectResponse =
@@ -28,6 +30,15 @@ fn own_reply(link: Link, err: ErrorCode) -> Input {
     reply(link, frames::OWN_XID, err.as_wire())
 }
 
+fn changed(link: Link, path: &str) -> Input {
+    let event = WatchedEvent { kind: EventKind::DataChanged, path: path.to_owned(), zxid: Zxid::NONE };
+    Input::Reply(link, encode_notification(&event).slice(4..))
+}
+
+fn notice() -> Input {
+    Input::Reply(Link::Current, encode_notification(&notice::event()).slice(4..))
+}
+
 /// Returns a connection of the user `shop`, whose member has replied to the registration with this code.
 fn open(registration: ErrorCode) -> Connection {
     let request = ConnectRequest::decode(Bytes::from_static(&[0; 28])).expect("a request for a new session");
@@ -41,7 +52,7 @@ fn open(registration: ErrorCode) -> Connection {
 fn after_notice(op: i32, body: &mut Writer) -> (Connection, Vec<Output>) {
     let mut connection = open(notice::REGISTERED);
     step(&mut connection, Input::Request(Writer::new().i32(1).i32(op).raw(&body.take()).take()));
-    step(&mut connection, Input::Reply(Link::Current, encode_notification(&notice::event()).slice(4..)));
+    step(&mut connection, notice());
 
     // Both reads of the membership follow the request.
     let forwarded = step(&mut connection, reply(Link::Current, 1, 0));
@@ -118,6 +129,61 @@ fn next_member_without_notices_closes() {
 }
 
 #[test]
+fn unfinished_login_of_the_application_closes_instead_of_moving() {
+    let mut connection = open(ErrorCode::NoNode);
+    step(&mut connection, Input::Request(Writer::new().i32(1).i32(102).string("").take()));
+    step(
+        &mut connection,
+        Input::Reply(Link::Current, Writer::new().i32(1).i64(5).i32(0).string("nonce").take()),
+    );
+    step(&mut connection, notice());
+    let outputs = step(&mut connection, own_reply(Link::Current, ErrorCode::NoAuth));
+    assert_eq!(outputs, [Output::Close(CloseReason::OtherLogin)]);
+}
+
+#[test]
+fn silent_application_is_closed_instead_of_moved() {
+    let mut connection = open(notice::REGISTERED);
+    connection.step(Millis(5_400), notice());
+    assert_eq!(connection.pop_output(), Some(Output::Close(CloseReason::ApplicationSilent)));
+}
+
+#[test]
+fn watch_that_only_the_next_member_fires_ends_the_move() {
+    let (mut connection, _) = after_notice(101, &mut set_watches(1));
+    let mut attempt = || {
+        step(&mut connection, Input::Opened(GRANTED));
+        step(&mut connection, own_reply(Link::Next, notice::REGISTERED));
+        step(&mut connection, changed(Link::Next, "/0"));
+        step(&mut connection, reply(Link::Next, frames::OWN_XID, 0))
+    };
+    for _ in 0..2 {
+        assert!(matches!(attempt()[..], [Output::Dial(_)]));
+    }
+    assert_eq!(attempt(), [Output::Close(CloseReason::UnknownWatches)]);
+}
+
+#[test]
+fn masked_membership_has_no_events() {
+    let mut connection = open(ErrorCode::NoNode);
+    assert_eq!(step(&mut connection, changed(Link::Current, frames::CONFIG_PATH)).len(), 1);
+
+    let read = Writer::new().i32(1).i32(Op::GetData.as_wire()).string(frames::CONFIG_PATH).bool(true).take();
+    step(&mut connection, Input::Request(read));
+    assert_eq!(step(&mut connection, changed(Link::Current, frames::CONFIG_PATH)), []);
+    assert_eq!(step(&mut connection, changed(Link::Current, "/shop")).len(), 1);
+}
+
+#[test]
+fn application_is_read_during_a_move_up_to_a_limit() {
+    let mut connection = moving();
+    step(&mut connection, Input::Request(vec![0; 1_000].into()));
+    assert!(connection.can_read());
+    step(&mut connection, Input::Request(vec![0; 1 << 20].into()));
+    assert!(!connection.can_read());
+}
+
+#[test]
 fn other_servers_get_only_the_requests_of_the_application() {
     let ping = Writer::new().i32(-2).i32(Op::Ping.as_wire()).take();
     let outputs = step(&mut open(ErrorCode::NoNode), Input::Request(ping.clone()));
@@ -180,4 +246,15 @@ fn bundle_without_a_known_address_is_of_another_ensemble() {
         members.on_membership("server.1=a:1:2;2181\nserver.2=b:1:2;2181");
         assert_eq!((members.renew(renewed), &*candidates(&members)), (is_same, expected));
     }
+}
+
+#[test]
+fn new_connection_prefers_the_bundle_and_a_move_the_membership() {
+    let mut members = Members::new(bundle("shop", "alias:2181,a:2181"));
+    members.on_membership("server.1=a:1:2;2181\nserver.2=b:1:2;2181\nserver.3=c:1:2;2181");
+    let hosts = |leaving: Option<Address>| -> Vec<String> {
+        members.candidates(&mut Rng::new(1), leaving.as_ref()).into_iter().map(|it| it.host).collect()
+    };
+    assert_eq!(hosts(None)[..2], ["a", "alias"]);
+    assert_eq!(hosts(Address::parse("c:2181").ok()), ["a", "b", "alias", "c"]);
 }

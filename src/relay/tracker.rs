@@ -26,6 +26,8 @@ pub enum ReplyUse {
     Forward,
     /// The application tracks the members, and must not find them.
     Mask,
+    /// The application begins a SASL login. A server without SASL replies with an empty token.
+    Challenge,
     /// The relay has read the membership.
     Membership,
 }
@@ -54,8 +56,14 @@ pub struct Tracker {
     pub watches: Watches,
     /// The application's `auth` requests.
     pub credentials: Vec<Bytes>,
-    /// Why that state cannot be set up on another member.
-    pub obstacle: Option<CloseReason>,
+    /// Whether the application has read the masked membership.
+    pub has_masked: bool,
+    /// Whether it has sent `closeSession`.
+    pub is_closing: bool,
+    /// Whether it has begun a SASL login of its own, which only the same member can complete.
+    pub is_logging_in: bool,
+    /// Why the state can never be set up on another member.
+    obstacle: Option<CloseReason>,
     /// The highest zxid in a reply.
     pub zxid: Zxid,
     /// The requests without a reply, oldest first.
@@ -65,6 +73,11 @@ pub struct Tracker {
 impl Tracker {
     pub fn is_idle(&self) -> bool {
         self.pending.is_empty()
+    }
+
+    /// Returns why the connection cannot move now.
+    pub fn obstacle(&self) -> Option<CloseReason> {
+        self.obstacle.or(self.is_logging_in.then_some(CloseReason::OtherLogin))
     }
 
     pub fn on_membership_read(&mut self) {
@@ -90,7 +103,9 @@ impl Tracker {
             Some(Ok(Request::Ping)) => pending.xid = ReplyHeader::PING_XID,
             Some(Ok(Request::GetData(read))) => {
                 match read.path.as_deref() {
-                    Some(CONFIG_PATH) if read.watch => pending.reply_use = ReplyUse::Mask,
+                    Some(CONFIG_PATH) if read.watch => {
+                        (pending.reply_use, self.has_masked) = (ReplyUse::Mask, true)
+                    }
                     Some(KEEPER_FLAGS_PATH) => self.block(CloseReason::KeeperDialect),
                     Some(_) | None => {}
                 }
@@ -114,12 +129,15 @@ impl Tracker {
                 self.on_set_watches(*set);
                 pending.change = Some(WatchChange::Restore);
             }
+            Some(Ok(Request::CloseSession)) => self.is_closing = true,
             Some(Ok(Request::Auth { .. })) => self.on_auth(frame),
+            // The first token of DIGEST-MD5 is empty, and the second names the user.
+            Some(Ok(Request::Sasl { token })) if token.is_empty() => pending.reply_use = ReplyUse::Challenge,
             Some(Ok(Request::Sasl { token })) => {
-                // The first token of DIGEST-MD5 is empty, and the second names the user.
                 let is_own =
                     String::from_utf8_lossy(&token).split(',').any(|it| it == format!("username=\"{user}\""));
-                if !token.is_empty() && !is_own {
+                self.is_logging_in = false;
+                if !is_own {
                     self.block(CloseReason::OtherLogin);
                 }
             }

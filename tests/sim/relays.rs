@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * loopback takes no time, and loses nothing;
-//! * as in a real relay, a connection that holds requests does not notice that its client has left.
+//! * as in a real relay that holds many requests, a connection does not notice during a move that its client has left.
 //!
 //! See also: the links (`traffic`), what the clients check (`client`, `oracle`).
 
@@ -226,7 +226,7 @@ impl World {
             }
         }
 
-        if self.connections[client].serial != serial && self.connection(conn).core.can_read() {
+        if self.connections[client].serial != serial && !self.connection(conn).core.is_moving() {
             self.close_relayed(conn);
         }
     }

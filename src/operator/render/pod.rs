@@ -26,7 +26,7 @@ use crate::object::{self, typed};
 
 /// Group of the image's user.
 const IMAGE_GROUP: i64 = 65532;
-/// Default grace period. A server exits within 2 s after SIGTERM, but a node under load may report it later.
+/// Default grace period. A server exits within 7 s after SIGTERM, but a node under load may report it later.
 const GRACE_SECONDS: i32 = 30;
 /// Default requests of a server: a share of a busy node, and memory for some hundred thousand small znodes.
 pub(super) const REQUESTS: [(&str, &str); 2] = [("cpu", "100m"), ("memory", "256Mi")];

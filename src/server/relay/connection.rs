@@ -114,7 +114,7 @@ impl ConnectionTask {
         if was_moving {
             self.relay.stats.failed_moves.add(1);
             warn!(conn = %self.id, member, %reason, "cannot move to another member; closing client connection");
-        } else {
+        } else if ![CloseReason::SessionClosed, CloseReason::NoMember].contains(&reason) {
             info!(conn = %self.id, member, %reason, "closing client connection");
         }
         let _ = timeout(CLOSE_LIMIT, self.application.send()).await; // the application may not be reading
@@ -153,7 +153,7 @@ impl ConnectionTask {
             (Arc::clone(&self.relay), self.current.as_ref().map(|link| link.address.clone()));
         Box::pin(async move {
             if let Some(avoided) = avoided {
-                return Some(dialer::open_another(relay, request, avoided).await);
+                return dialer::open_another(relay, request, avoided).await;
             }
             if relay.state().sessions.is_barred(clock::mono(), request.session) {
                 return None;
@@ -164,7 +164,7 @@ impl ConnectionTask {
         })
     }
 
-    /// Waits for an input; `None` if the application has left, or reaches no member.
+    /// Waits for an input; `None` if the application has left.
     async fn next_input(&mut self) -> Option<Input> {
         let deadline = self.core.deadline();
         let tick = async {
@@ -217,17 +217,17 @@ impl ConnectionTask {
                 }
             }
             if !has_received {
-                return self.poll_dial(context);
+                return self.poll_dial(context).map(Some);
             }
         }
     }
 
-    fn poll_dial(&mut self, context: &mut Context<'_>) -> Poll<Option<Input>> {
+    fn poll_dial(&mut self, context: &mut Context<'_>) -> Poll<Input> {
         let Some(Poll::Ready(opened)) = self.dial.as_mut().map(|dial| dial.as_mut().poll(context)) else {
             return Poll::Pending;
         };
         self.dial = None;
-        Poll::Ready(opened.map(|(link, response)| {
+        Poll::Ready(opened.map_or(Input::NoMember, |(link, response)| {
             self.relay.state().assign_session(self.id, response.session, &response.password);
             self.next = Some(link);
             Input::Opened(response)

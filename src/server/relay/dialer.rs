@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::framed::Framed;
 use super::state::Relay;
@@ -17,7 +17,7 @@ use crate::clock;
 use crate::net::dial::{self, human_duration};
 use quorate_api::http::AnyStream;
 use quorate_base::wire::{Reader, Writer};
-use quorate_base::{Address, Millis, SessionId};
+use quorate_base::{Address, Millis, SessionId, Zxid};
 use quorate_client::transport::Transport;
 use quorate_core::proto::{ConnectRequest, ConnectResponse, Op};
 
@@ -29,8 +29,12 @@ const HANDSHAKE_LIMIT_MIN: Duration = Duration::from_secs(1);
 const HANDSHAKE_LIMIT_MAX: Duration = Duration::from_secs(10);
 /// Pause between two rounds of a move.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A move gives up after this time without a member, so that members that all stop at once do not wait for each other.
+const SEARCH_LIMIT: Duration = Duration::from_secs(2);
+/// Pause between two probes.
+const PROBE_PAUSE: Duration = Duration::from_secs(2);
 /// Any number would do, since no other request is pending.
-const SASL_XID: i32 = -33;
+const OWN_XID: i32 = -33;
 
 /// A connection to a member, on which the relay has logged in.
 pub struct MemberLink {
@@ -115,18 +119,45 @@ impl MemberSearch {
     }
 }
 
-/// Opens a link for a move away from `avoided`. It tries again until the caller gives up.
+/// Opens a link for a move away from `avoided`; `None` if no member accepts it for [`SEARCH_LIMIT`].
 pub async fn open_another(
     relay: Arc<Relay>,
     request: ConnectRequest,
     avoided: Address,
-) -> (MemberLink, ConnectResponse) {
-    loop {
+) -> Option<(MemberLink, ConnectResponse)> {
+    let deadline = Instant::now() + SEARCH_LIMIT;
+    while Instant::now() < deadline {
         match MemberSearch::new(&relay, Some(&avoided)).open(&request).await {
-            Ok(opened) => return opened,
+            Ok(opened) => return Some(opened),
             Err(error) => relay.on_dial_failure(&error),
         }
         sleep(RETRY_PAUSE).await;
+    }
+    None
+}
+
+/// Logs in with a session of its own, at the start and after each failure, until that works. This keeps `/readyz` current
+/// while no application connects, and lifts the bars on sessions once the members accept the login again.
+pub async fn probe(relay: Arc<Relay>) {
+    let request = ConnectRequest {
+        protocol_version: 0,
+        last_zxid_seen: Zxid::ZERO,
+        timeout_ms: 4_000,
+        session: SessionId::NONE,
+        password: vec![0; 16].into(),
+        read_only: Some(false),
+    };
+    loop {
+        if relay.state().dial_failure.is_some() {
+            match MemberSearch::new(&relay, None).open(&request).await {
+                Ok((MemberLink { mut frames, .. }, _)) => {
+                    frames.push(&Writer::new().i32(OWN_XID).i32(Op::CloseSession.as_wire()).take());
+                    drop(timeout(CONNECT_LIMIT, frames.exchange()).await); // otherwise the session expires
+                }
+                Err(error) => relay.on_dial_failure(&error),
+            }
+        }
+        sleep(PROBE_PAUSE).await;
     }
 }
 
@@ -162,9 +193,10 @@ async fn handshake(
 
     let mut token = Vec::new();
     loop {
-        frames.push(&Writer::new().i32(SASL_XID).i32(Op::Sasl.as_wire()).buffer(Some(&token)).take());
+        frames.push(&Writer::new().i32(OWN_XID).i32(Op::Sasl.as_wire()).buffer(Some(&token)).take());
         let challenge = sasl_token(&frames.exchange().await?);
-        let challenge = challenge.ok_or("the server refuses the bundle's user or password; renew the bundle");
+        let challenge = challenge
+            .ok_or("the server refuses the user or password; renew the bundle, or the server's logins");
         match challenge.and_then(|challenge| sasl.step(&challenge)) {
             Ok(Some(next)) => token = next,
             outcome => return Ok((response, outcome.map(drop))),

@@ -71,6 +71,7 @@ fn start(settings: &RelaySettings) -> Result<(), Failure> {
             tasks.spawn(http::serve(Arc::clone(&relay), bind_all(port, kind).await?, stop.clone()));
         }
         tasks.spawn(bundle::follow(Arc::clone(&relay), settings.bundle.clone(), files));
+        tasks.spawn(dialer::probe(Arc::clone(&relay)));
 
         info!(user = bundle.user, "connect the application to {listen}{}", bundle.chroot);
         accept(&relay, &clients, &stop).await;

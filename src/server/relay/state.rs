@@ -43,7 +43,7 @@ impl Relay {
         let state = RelayState {
             members: Members::new(bundle),
             transport,
-            dial_failure: None,
+            dial_failure: Some("the first attempt has not ended".to_owned()),
             sessions: Sessions::default(),
             connections: BTreeMap::new(),
             last_conn: 0,

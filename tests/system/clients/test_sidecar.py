@@ -6,6 +6,7 @@ import shutil
 import signal
 import statistics
 import time
+import urllib.error
 import urllib.request
 from pathlib import Path
 from types import SimpleNamespace
@@ -25,6 +26,7 @@ from system.kit.site import Site
 from system.manual.production import CURL, systemctl
 
 APP = "shop"
+NOTICE, NODE_EXISTS = "/zookeeper/notice/.", -110
 LIBRARIES = {"curator": examples.java, "kazoo": examples.python, "go": examples.go}
 
 
@@ -48,6 +50,11 @@ class Relay:
     def metric(self, name: str) -> int:
         text = urllib.request.urlopen("http://127.0.0.1:2180/metrics").read().decode()
         return int(re.search(rf"^{name} (\d+)", text, re.MULTILINE)[1])
+
+    def is_ready(self) -> bool:
+        with contextlib.suppress(urllib.error.HTTPError):
+            return urllib.request.urlopen("http://127.0.0.1:2180/readyz").status == 200
+        return False
 
     def moves(self) -> int:
         return self.metric("quorate_move_time_count")
@@ -116,8 +123,8 @@ def test_drain_of_each_member(members, relay):
         members.desk.run(f"{CURL} --fail {order} https://{member}:8080/v1/drain")
         members.desk.run_until(f"{CURL} https://{member}:8080/readyz", "ok")
 
-    # A member closes what is left after 10 s.
-    time.sleep(11)
+    # A member closes what is left after 5 s.
+    time.sleep(6)
     for application in applications:
         application.check_unaffected()
     assert relay.moves() >= 4
@@ -195,23 +202,61 @@ def test_connection_that_cannot_move_is_closed_alone(members, relay):
     assert "ClickHouse Keeper" in relay.output()
 
 
-def test_impostor_delays_a_stop_by_ten_seconds(members):
+def test_impostor_delays_a_stop_by_five_seconds(members):
     follower = next(member for member in members.members if member is not members.leader())
     impostor, other = (Client(_member(members, follower.name)) for _ in range(2))
-    impostor.call("getData", ustr("/zookeeper/notice/.") + boolean(True))
+    impostor.call("getData", ustr(NOTICE) + boolean(True))
 
     stop, began = follower.spawn("sudo systemctl stop quorate"), time.monotonic()
     until("the notice arrives", lambda: impostor.ping() or impostor.event_count)
     assert other.create(f"/{APP}/meanwhile") == OK
     assert stop.wait(LIMIT_SECONDS) == 0
-    assert 10 <= time.monotonic() - began < 15
+    assert 5 <= time.monotonic() - began < 10
 
     # Without a relay, nothing waits.
     systemctl("start", follower)
     members.wait_for_members()
     other, began = Client(_member(members, follower.name)), time.monotonic()
     systemctl("stop", follower)
-    assert time.monotonic() - began < 5
+    assert time.monotonic() - began < 4
+
+
+def test_members_that_stop_together_do_not_wait_for_each_other(members, relay):
+    client = Client(relay, timeout_ms=40_000)
+    stops = [member.spawn("sudo systemctl stop quorate") for member in members.members]
+    assert [stop.wait(LIMIT_SECONDS) for stop in stops] == [0, 0, 0]
+    assert _is_closed(client)
+    assert "no member accepts the connection" in relay.output()
+
+    # No application has to connect for the probe to notice the members' return.
+    assert not relay.is_ready()
+    for member in members.members:
+        members.start(member)
+    until("the sidecar is ready", relay.is_ready)
+
+
+def test_session_outlives_a_password_that_the_sidecar_gets_first(members, relay):
+    client = Client(relay)
+    client.disconnect()
+    members.quorate(f"setup new-password prod/admin {APP}")
+    relay.give(members.bundle(APP))
+    until("the bundle is read", lambda: "bundle renewed" in relay.output())
+    assert not _connect(relay, client)
+
+    for member in members.members:
+        members.install_folder(member)
+    assert until("the session is resumed", lambda: _connect(relay, client), 20).timeout_ms > 0
+
+
+def test_removed_member_gives_a_new_connection_no_notice(members):
+    members.quorate("member remove 3")
+    removed = _member(members, "zk3")
+
+    def registers():
+        with Client(removed) as client:
+            return client.call("getData", ustr(NOTICE) + boolean(True))[0] == NODE_EXISTS
+
+    until("the removed member refuses the registration", lambda: not registers())
 
 
 @pytest.mark.parametrize("product", ["zookeeper", "last-release"])

@@ -16,8 +16,8 @@ use tokio::time::{Instant, timeout};
 use super::Member;
 use crate::terminal::output::print_line;
 
-/// Time after which a member that does not stop is killed. A server stops within 2 s.
-const STOP_WAIT: Duration = Duration::from_secs(5);
+/// Time after which a member that does not stop is killed. A server stops within 2 s, after at most 5 s for sidecars.
+const STOP_WAIT: Duration = Duration::from_secs(10);
 /// How much of a member's log is printed when it fails, in lines and in bytes.
 const LAST_LINES: usize = 3;
 const LAST_BYTES: u64 = 4096;

@@ -16,8 +16,8 @@ use crate::replica::event::ConnectionMessage;
 use crate::replica::machine::Replica;
 use quorate_base::{ConnId, Millis};
 
-/// How long a member waits for relays to leave. With the rest of a stop, it fits into the 30 s of Kubernetes.
-pub const RELAY_WAIT: Millis = Millis(10_000);
+/// How long a member waits for relays to leave. With the rest of a stop, it fits into the 10 s of Docker, and the 30 s of Kubernetes.
+pub const RELAY_WAIT: Millis = Millis(5_000);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NoticeState {
@@ -30,19 +30,21 @@ enum NoticeState {
 #[derive(Debug, Default)]
 pub struct Relays {
     states: Mutex<BTreeMap<ConnId, NoticeState>>,
-    /// Whether this server gives notices. A guest or a standby does not: its clients must not go to the servers in its
-    /// membership.
-    is_offered: AtomicBool,
+    /// Whether this server records registrations. A guest never gives notice. Neither does a server that has been removed:
+    /// relays would move between such servers without end.
+    is_open: AtomicBool,
+    /// Whether it may give notice only after a promotion, since relays must not go to the members of its source.
+    is_standby: AtomicBool,
 }
 
 impl Relays {
-    /// Returns whether the connection will get a notice.
+    /// Returns whether the connection is sure to get a notice.
     pub(crate) fn register(&self, conn: ConnId) -> bool {
-        let is_offered = self.is_offered.load(Relaxed);
-        if is_offered {
+        let is_open = self.is_open.load(Relaxed);
+        if is_open {
             self.lock().entry(conn).or_insert(NoticeState::Unneeded);
         }
-        is_offered
+        is_open && !self.is_standby.load(Relaxed)
     }
 
     pub(crate) fn remove(&self, conn: ConnId) {
@@ -94,19 +96,21 @@ impl NoticeState {
 impl Replica {
     /// Gives the notices that are due. A server that is no longer a member dismisses all its relays.
     pub(crate) fn give_notices(&mut self) {
-        let is_offered = !self.service.is_guest && self.zab.standby_status().is_none();
-        self.service.relays.is_offered.store(is_offered, Relaxed);
+        let (members, own) = (&self.zab.ensemble().members, self.settings.zab.id);
+        let is_standby = self.zab.standby_status().is_some();
+        let is_removed = !is_standby && !members.is_empty() && !members.contains_key(&own);
+        self.service.relays.is_open.store(!self.service.is_guest && !is_removed, Relaxed);
+        self.service.relays.is_standby.store(is_standby, Relaxed);
         if self.is_paused() || self.zab.transferring().is_some() || self.service.relays.count() == 0 {
             return;
         }
 
-        let (members, own) = (&self.zab.ensemble().members, self.settings.zab.id);
-        if !members.is_empty() && !members.contains_key(&own) {
+        if is_removed {
             self.service.relays.dismiss_all();
         }
 
         let due = self.service.relays.take_due();
-        if members.keys().all(|id| *id == own) {
+        if is_standby || members.keys().all(|id| *id == own) {
             // There is nowhere to go, so they are ordinary clients.
             return due.into_iter().for_each(|conn| self.service.relays.remove(conn));
         }
