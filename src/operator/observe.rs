@@ -94,7 +94,7 @@ pub async fn observe(
 
     let sidecars = reader.pods(namespace, INJECT, name).await?;
     let backup_runs = collector.backup_runs().await?;
-    let listed_pods = endpoint_slices::listed_pods(client, desired, &sets, &pods).await;
+    let listed_pods = endpoint_slices::listed_pods(client, resource, desired).await;
 
     // The members are read after the objects: that needs the addresses of the pods, and the certificates.
     let identity = SecretContent::read(identity, Identity::parse);

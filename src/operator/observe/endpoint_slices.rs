@@ -2,7 +2,7 @@
 //!
 //! See also: the rollout's wait (`plan::restarts::listing`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
@@ -10,27 +10,27 @@ use kube::Client;
 use kube::api::{Api, ListParams};
 use tokio::time::timeout;
 
-use crate::desired_state::{DesiredState, Pool};
-use crate::observe::observed_state::{PodSummary, StatefulSetSummary};
-use crate::render::{self, TEMPLATE_HASH};
+use crate::crd::{ConditionType, CoordinationEnsemble};
+use crate::desired_state::DesiredState;
+use crate::render;
 
 /// Time limit for the list. It is a part of every observation in a rollout, which repairs need, too.
 const LIST_LIMIT: Duration = Duration::from_secs(2);
 
 /// Returns the UIDs of the pods that are listed as ready; `None` without the right to read that, or without a Service.
 ///
-/// Only rollouts need the result, so it is also `None` while all pods have their StatefulSet's template. That saves a request.
+/// Only rollouts need the result, so it is also `None` while the status reports the current spec as rolled out. That saves a
+/// request in each reconcile of an idle ensemble.
 pub async fn listed_pods(
     client: &Client,
+    resource: &CoordinationEnsemble,
     desired: &DesiredState,
-    sets: &BTreeMap<Pool, StatefulSetSummary>,
-    pods: &[PodSummary],
 ) -> Option<BTreeSet<String>> {
-    let current_hash =
-        |pool| sets.get(&pool)?.template.metadata.as_ref()?.annotations.as_ref()?.get(TEMPLATE_HASH);
-    let is_outdated =
-        |pod: &PodSummary| current_hash(pod.pool).is_some_and(|hash| *hash != pod.template_hash);
-    if desired.workload.application().is_some() || !pods.iter().any(is_outdated) {
+    let complete =
+        resource.status.as_ref().and_then(|status| status.condition(ConditionType::RolloutComplete));
+    let is_rolled_out = complete
+        .is_some_and(|it| it.status == "True" && it.observed_generation == resource.metadata.generation);
+    if is_rolled_out || desired.workload.application().is_some() {
         return None;
     }
 
