@@ -98,8 +98,9 @@ impl Connection {
 
     /// Returns whether more may be read from the application. Requests that are read anyway are held without a limit.
     pub fn can_read(&self) -> bool {
-        // Only a read shows that the application has left, and may have taken its session elsewhere.
-        self.held_bytes < HELD_BYTES_MAX
+        // Only a read shows that the application has left, and may have taken its session elsewhere. But a client
+        // that closes its session may not wait for the reply, and its locks must still be released.
+        self.held_bytes < HELD_BYTES_MAX && !self.held.last().is_some_and(frames::is_close_session)
     }
 
     /// Returns whether the member has given notice, and the session is not on another one yet.

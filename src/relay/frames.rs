@@ -5,6 +5,7 @@ use bytes::Bytes;
 use quorate_base::Zxid;
 use quorate_base::wire::{Reader, Writer};
 use quorate_proto::membership_mask::MembershipMask;
+use quorate_proto::request::RequestHeader;
 use quorate_proto::{ErrorCode, EventKind, Op, ReplyHeader, WatchedEvent, notice};
 
 /// The xid of the relay's own requests. Replies keep their order, so it would do no harm if the application used it, too.
@@ -70,6 +71,10 @@ pub fn is_registered(reply: ReplyHeader) -> bool {
 /// Returns a read of the membership. It sets no watch, so no server masks the reply.
 pub fn read_membership() -> Bytes {
     request(Op::GetData).string(CONFIG_PATH).bool(false).take()
+}
+
+pub fn is_close_session(request: &Bytes) -> bool {
+    RequestHeader::decode(&mut request.clone()).is_ok_and(|header| header.op == Op::CloseSession.as_wire())
 }
 
 /// Returns the data in the reply to a `getData`; `None` if it has none.

@@ -193,7 +193,8 @@ pub fn forward(
     tracker.watches.on_event(&event);
 
     // The masked text has no use, and Java clients before 3.8 drop their connection at an event outside of their chroot.
-    if !(tracker.has_masked && event.path == frames::CONFIG_PATH) {
+    let is_masked = event.path == frames::CONFIG_PATH && std::mem::take(&mut tracker.has_masked);
+    if !is_masked || tracker.watches.covers(&event.path) {
         outputs.push_back(Output::Reply(frame));
     }
 }

@@ -169,9 +169,15 @@ fn masked_membership_has_no_events() {
     assert_eq!(step(&mut connection, changed(Link::Current, frames::CONFIG_PATH)).len(), 1);
 
     let read = Writer::new().i32(1).i32(Op::GetData.as_wire()).string(frames::CONFIG_PATH).bool(true).take();
-    step(&mut connection, Input::Request(read));
+    step(&mut connection, Input::Request(read.clone()));
     assert_eq!(step(&mut connection, changed(Link::Current, frames::CONFIG_PATH)), []);
     assert_eq!(step(&mut connection, changed(Link::Current, "/shop")).len(), 1);
+
+    step(&mut connection, Input::Request(read));
+    step(&mut connection, Input::Request(Writer::new().i32(2).i32(106).string("/").i32(1).take()));
+    step(&mut connection, reply(Link::Current, 2, 0));
+    let events = step(&mut connection, changed(Link::Current, frames::CONFIG_PATH));
+    assert_eq!(events.len(), 1, "a recursive watch gets the event");
 }
 
 #[test]
@@ -181,6 +187,10 @@ fn application_is_read_during_a_move_up_to_a_limit() {
     assert!(connection.can_read());
     step(&mut connection, Input::Request(vec![0; 1 << 20].into()));
     assert!(!connection.can_read());
+
+    let mut connection = moving();
+    step(&mut connection, Input::Request(Writer::new().i32(2).i32(Op::CloseSession.as_wire()).take()));
+    assert!(!connection.can_read(), "the end of the connection must not drop a closeSession");
 }
 
 #[test]

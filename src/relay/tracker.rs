@@ -56,7 +56,7 @@ pub struct Tracker {
     pub watches: Watches,
     /// The application's `auth` requests.
     pub credentials: Vec<Bytes>,
-    /// Whether the application has read the masked membership.
+    /// Whether the application watches the masked membership.
     pub has_masked: bool,
     /// Whether it has sent `closeSession`.
     pub is_closing: bool,

@@ -1,6 +1,7 @@
 //! The watches that a connection has on its member.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use bytes::Bytes;
 
@@ -60,6 +61,13 @@ impl Watches {
             WatcherKind::PersistentRecursive => &[WatchKind::Recursive],
         };
         kinds.iter().for_each(|kind| _ = self.0[*kind as usize].remove(path));
+    }
+
+    /// Returns whether a persistent or recursive watch reports the changes of a node.
+    pub fn covers(&self, path: &str) -> bool {
+        let is_ancestor = |above: &String| Path::new(path).starts_with(above);
+        self.0[WatchKind::Persistent as usize].contains(path)
+            || self.0[WatchKind::Recursive as usize].iter().any(is_ancestor)
     }
 
     pub fn on_event(&mut self, event: &WatchedEvent) {

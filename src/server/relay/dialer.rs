@@ -24,6 +24,8 @@ use quorate_core::proto::{ConnectRequest, ConnectResponse, Op};
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Time limit for TCP, and again for TLS.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// Time limit for TCP in a move, so that a dead address leaves time for another round.
+const MOVE_TCP_LIMIT: Duration = Duration::from_secs(1);
 /// Limits of the time for a member's session and login, which is a third of the requested session timeout.
 const HANDSHAKE_LIMIT_MIN: Duration = Duration::from_secs(1);
 const HANDSHAKE_LIMIT_MAX: Duration = Duration::from_secs(10);
@@ -46,6 +48,7 @@ pub struct MemberLink {
 pub struct MemberSearch {
     relay: Arc<Relay>,
     transport: Transport,
+    tcp_limit: Duration,
     addresses: std::vec::IntoIter<Address>,
     attempts: JoinSet<Result<(Address, AnyStream), String>>,
     failures: Vec<String>,
@@ -57,6 +60,7 @@ impl MemberSearch {
         MemberSearch {
             relay: Arc::clone(relay),
             transport: state.transport.clone(),
+            tcp_limit: if avoided.is_some() { MOVE_TCP_LIMIT } else { CONNECT_LIMIT },
             addresses: state.candidates(avoided).into_iter(),
             attempts: JoinSet::new(),
             failures: Vec::new(),
@@ -67,7 +71,12 @@ impl MemberSearch {
     pub async fn next(&mut self) -> Option<(Address, AnyStream)> {
         loop {
             if let Some(address) = self.addresses.next() {
-                self.attempts.spawn(connect(Arc::clone(&self.relay), self.transport.clone(), address));
+                self.attempts.spawn(connect(
+                    Arc::clone(&self.relay),
+                    self.transport.clone(),
+                    address,
+                    self.tcp_limit,
+                ));
             } else if self.attempts.is_empty() {
                 return None;
             }
@@ -165,8 +174,9 @@ async fn connect(
     relay: Arc<Relay>,
     transport: Transport,
     address: Address,
+    tcp_limit: Duration,
 ) -> Result<(Address, AnyStream), String> {
-    let stream = dial::connect(&relay.resolver, std::slice::from_ref(&address), &[], CONNECT_LIMIT).await?;
+    let stream = dial::connect(&relay.resolver, std::slice::from_ref(&address), &[], tcp_limit).await?;
     if stream.peer_addr().is_ok_and(|peer| peer == relay.listen) {
         return Err(format!("{address}: that is this sidecar"));
     }
