@@ -102,7 +102,7 @@ def change_logins_and_settings(prod, guide):
     desk = prod.desk
     desk.run("cp -a prod/admin old-admin")
     Guide("members", desk).run("--memory 2G")
-    guide.run("prod/admin mail")
+    guide.run("remove-app prod/admin solr", own={"solr": "mail"})
     guide.run("new-password prod/admin billing")
     guide.run("prod/admin super")
     prod.install_folders()
