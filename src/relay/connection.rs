@@ -15,6 +15,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use crate::frames::{self, MemberFrame};
+use crate::members::Bundle;
 use crate::messages::{CloseReason, Input, Link, Output};
 use crate::moving::{self, Move};
 use crate::tracker::{ReplyUse, Tracker};
@@ -63,14 +64,14 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Handles the first frame of an application. `user` is the relay's login.
-    pub fn new(connect: ConnectRequest, user: &str) -> Connection {
+    /// Handles the first frame of an application.
+    pub fn new(connect: ConnectRequest, bundle: &Bundle) -> Connection {
         Connection {
-            user: user.to_owned(),
+            user: bundle.user.clone(),
             outputs: VecDeque::from([Output::Dial(connect.clone())]),
             connect,
             phase: Phase::Dialing,
-            tracker: Tracker::default(),
+            tracker: Tracker::new(!bundle.chroot.is_empty()),
             held: Vec::new(),
             held_bytes: 0,
             last_request: Millis(0),

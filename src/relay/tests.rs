@@ -42,7 +42,7 @@ fn notice() -> Input {
 /// Returns a connection of the user `shop`, whose member has replied to the registration with this code.
 fn open(registration: ErrorCode) -> Connection {
     let request = ConnectRequest::decode(Bytes::from_static(&[0; 28])).expect("a request for a new session");
-    let mut connection = Connection::new(request, "shop");
+    let mut connection = Connection::new(request, &bundle("shop", "a:2181"));
     step(&mut connection, Input::Opened(GRANTED));
     step(&mut connection, own_reply(Link::Current, registration));
     connection
@@ -164,7 +164,7 @@ fn watch_that_only_the_next_member_fires_ends_the_move() {
 }
 
 #[test]
-fn masked_membership_has_no_events() {
+fn masked_membership_has_no_event_below_a_chroot() {
     let mut connection = open(ErrorCode::NoNode);
     assert_eq!(step(&mut connection, changed(Link::Current, frames::CONFIG_PATH)).len(), 1);
 

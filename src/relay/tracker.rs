@@ -56,7 +56,8 @@ pub struct Tracker {
     pub watches: Watches,
     /// The application's `auth` requests.
     pub credentials: Vec<Bytes>,
-    /// Whether the application watches the masked membership.
+    has_chroot: bool,
+    /// Whether the application watches the masked membership, which is outside of its chroot.
     pub has_masked: bool,
     /// Whether it has sent `closeSession`.
     pub is_closing: bool,
@@ -71,6 +72,10 @@ pub struct Tracker {
 }
 
 impl Tracker {
+    pub fn new(has_chroot: bool) -> Tracker {
+        Tracker { has_chroot, ..Tracker::default() }
+    }
+
     pub fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }
@@ -104,7 +109,7 @@ impl Tracker {
             Some(Ok(Request::GetData(read))) => {
                 match read.path.as_deref() {
                     Some(CONFIG_PATH) if read.watch => {
-                        (pending.reply_use, self.has_masked) = (ReplyUse::Mask, true)
+                        (pending.reply_use, self.has_masked) = (ReplyUse::Mask, self.has_chroot)
                     }
                     Some(KEEPER_FLAGS_PATH) => self.block(CloseReason::KeeperDialect),
                     Some(_) | None => {}

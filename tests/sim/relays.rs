@@ -173,7 +173,7 @@ impl World {
         let conn = ConnId(relay.last_conn);
         let older = relay.sessions.assign(conn, request.session, &request.password);
 
-        let core = Connection::new(request.clone(), "");
+        let core = Connection::new(request.clone(), relay.members.bundle());
         let relayed =
             RelayedConnection { client, core, request, current: None, next: None, candidates: None };
         relay.connections.insert(conn, relayed);

@@ -57,7 +57,7 @@ pub async fn serve(relay: Arc<Relay>, mut stream: TcpStream) {
         let mut state = relay.state();
         let (id, abort) = state.add_connection();
         state.assign_session(id, request.session, &request.password);
-        (id, abort, Connection::new(request, &state.members.bundle().user))
+        (id, abort, Connection::new(request, state.members.bundle()))
     };
     let application = Framed::new(Box::new(stream));
     let mut task = ConnectionTask { relay, id, core, application, current: None, next: None, dial: None };

@@ -117,9 +117,9 @@ fn moves_between_lagging_members_lose_and_repeat_nothing() {
 fn node_that_comes_and_goes_during_a_move_fires_its_watch_once() {
     for variant in variants(10) {
         run_with_relay(setup_of(3, variant), "short-lived node", variant, |world| {
-            let (lost, path) = (world.lost_connections(), "/k0/short".to_owned());
+            let (lost, path) = (world.lost_connections(), "/short".to_owned());
             world.clients.iter_mut().for_each(|client| client.workload.stop());
-            for _ in 0..200 {
+            for round in 0..200 {
                 if world.relay().retries > 0 {
                     break;
                 }
@@ -128,7 +128,11 @@ fn node_that_comes_and_goes_during_a_move_fires_its_watch_once() {
                 world.run_for_ms(20);
                 let Some(member) = world.member_of(0) else { continue };
                 world.dismiss_relay(member);
-                world.wait_until("the move begins", |world| world.is_moving(0));
+
+                // The txn must be committed within the move. On slow links, it has to start earlier for that.
+                if round % 2 == 0 {
+                    world.wait_until("the move begins", |world| world.is_moving(0));
+                }
                 world.come_and_go(&path);
             }
 
