@@ -117,13 +117,13 @@ fn monitors_depend_on_cluster() -> anyhow::Result<()> {
     let group = "monitoring.coreos.com/v1";
     for (kinds, expected) in [
         (vec!["ServiceMonitor"], vec![]),
-        (vec!["PodMonitor"], vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor"]),
+        (vec!["PodMonitor"], vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor", "PodMonitor"]),
         (
             vec!["PodMonitor", "PrometheusRule"],
-            vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor", "PrometheusRule"],
+            vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor", "PodMonitor", "PrometheusRule"],
         ),
         // Some tools pass only the group to `--api-versions`.
-        (vec![], vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor", "PrometheusRule"]),
+        (vec![], vec!["ConfigMap", "PodMonitor", "PodMonitor", "PodMonitor", "PodMonitor", "PrometheusRule"]),
     ] {
         let kinds = kinds.iter().map(|kind| format!(",{group}/{kind}")).collect::<String>();
         let versions = format!("{group}{kinds}");
