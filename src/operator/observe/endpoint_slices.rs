@@ -28,9 +28,9 @@ pub async fn listed_pods(
 ) -> Option<BTreeSet<String>> {
     let complete =
         resource.status.as_ref().and_then(|status| status.condition(ConditionType::RolloutComplete));
-    let is_rolled_out = complete
-        .is_some_and(|it| it.status == "True" && it.observed_generation == resource.metadata.generation);
-    if is_rolled_out || desired.workload.application().is_some() {
+    let is_idle = complete
+        .is_none_or(|it| it.status == "True" && it.observed_generation == resource.metadata.generation);
+    if is_idle || desired.workload.application().is_some() {
         return None;
     }
 
