@@ -71,7 +71,7 @@ impl Connection {
             outputs: VecDeque::from([Output::Dial(connect.clone())]),
             connect,
             phase: Phase::Dialing,
-            tracker: Tracker::new(!bundle.chroot.is_empty()),
+            tracker: Tracker::new(&bundle.chroot),
             held: Vec::new(),
             held_bytes: 0,
             last_request: Millis(0),

@@ -72,8 +72,8 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    pub fn new(has_chroot: bool) -> Tracker {
-        Tracker { has_chroot, ..Tracker::default() }
+    pub fn new(chroot: &str) -> Tracker {
+        Tracker { has_chroot: !chroot.is_empty(), ..Tracker::default() }
     }
 
     pub fn is_idle(&self) -> bool {
