@@ -24,6 +24,7 @@ pub mod tenants;
 #[cfg(test)]
 mod tests;
 mod version;
+mod volumes;
 
 use std::collections::BTreeSet;
 

@@ -10,20 +10,15 @@ use std::collections::BTreeSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::{
-    FOLLOWING, backup, certificates, degraded, disks, messages, now, ready, restarts, restore, source, spec,
-    version,
+    FOLLOWING, backup, certificates, degraded, disks, now, ready, restarts, restore, source, spec, version,
+    volumes,
 };
 use crate::base::ServerId;
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType, EnsemblePhase, QuorumHealth};
 use crate::observe::observed_state::{ObservedState, PodState, PodSummary};
-use crate::plan::{
-    EnsembleView, Plan, Reason, RolloutProgress, RolloutStage, identity, volume_expansion, volume_migration,
-};
-use crate::render;
+use crate::plan::{EnsembleView, Plan, Reason, RolloutProgress, RolloutStage, identity};
 use crate::runtime::installation;
 
-/// Exit code of a server whose disk belongs to another ensemble.
-const FOREIGN_DISK: i32 = 78;
 /// Time for which a pod may still be shown as ready after its server has stopped.
 const READINESS_LAG_MS: i64 = 30_000;
 /// Reason while members may serve, but the operator cannot read their reports.
@@ -233,7 +228,7 @@ pub(super) fn all(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> 
         ),
         rollout_complete(view, plan),
         version::condition(view),
-        storage_healthy(view, plan),
+        volumes::storage_healthy(view, plan),
         disks::condition(view),
         certificates::condition(view),
         split_brain(view),
@@ -418,54 +413,6 @@ fn rollout_complete(view: &EnsembleView<'_>, plan: &Plan) -> NewCondition {
         );
     }
     NewCondition::no(ConditionType::RolloutComplete, reason, message.clone())
-}
-
-/// Returns a problem with the volumes.
-pub(super) fn storage_problem(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
-    let has_foreign_disk = |pod: &&PodSummary| {
-        let code = pod.last_termination.as_ref().map(|(code, _)| *code);
-        pod.ready_since_ms.is_none() && code == Some(FOREIGN_DISK)
-    };
-    let foreign = view.observed.pods.iter().find(has_foreign_disk);
-    if let Some(pod) = foreign {
-        // A new ensemble may find disks that were restored without their Secret. An annotation is enough to use those.
-        if let Some(text) = view.observed.pods.iter().find_map(|pod| restore::adoption(view, pod)) {
-            return Some(Reason::new(ConditionReason::StorageForeign.name(), text));
-        }
-        let text = format!(
-            "the disk of pod {} does not belong to the ensemble {}. Keep its PVC, which may have the only copy of the data, and \
-             restore the disk's own Secret {}, or set ensembleId in the Secret to the id in the server's log",
-            pod.name,
-            view.identity.ensemble_id,
-            render::identity_name(view.desired)
-        );
-        return Some(Reason::new(
-            ConditionReason::StorageForeign.name(),
-            messages::with_last_lines(text, pod),
-        ));
-    }
-
-    if let Some(error) = volume_expansion::error(view.desired, view.observed) {
-        return Some(Reason::new("ExpansionInfeasible", error));
-    }
-    let problem = &plan.progress.storage;
-    (!problem.is_empty()).then(|| Reason::new("NotExpandable", problem.clone()))
-}
-
-/// Returns the volumes that are being expanded or migrated; `None` if there are none.
-pub(super) fn changing(view: &EnsembleView<'_>) -> Option<Reason> {
-    let changes = [
-        Reason::new("Expanding", volume_expansion::progress(view.desired, view.observed)),
-        Reason::new("MovingVolumes", volume_migration::progress(view.observed)),
-    ];
-    changes.into_iter().find(|change| !change.text.is_empty())
-}
-
-fn storage_healthy(view: &EnsembleView<'_>, plan: &Plan) -> NewCondition {
-    let settled = || Reason::new("AsRequested", "the volumes match the spec");
-    let state = changing(view).unwrap_or_else(settled);
-    let problem = storage_problem(view, plan).or_else(|| disks::full(view));
-    NewCondition::unless(ConditionType::StorageHealthy, problem, state.code, state.text)
 }
 
 /// Returns a reason if two servers lead in the same epoch.

@@ -42,7 +42,7 @@
 //! See also: the other conditions (`conditions`), invalid specs (`super::invalid_status`).
 
 use super::conditions::{self, NewCondition, QuorumState, stage_reasons};
-use super::{certificates, degraded, disks, dns, nodes, restore, spec};
+use super::{certificates, degraded, disks, dns, nodes, restore, spec, volumes};
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
 use crate::plan::{EnsembleView, Plan, PlanAction, Reason, RolloutProgress, RolloutStage};
 
@@ -89,7 +89,7 @@ fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Opt
         .or_else(|| members(view, plan))
         .or_else(|| rollout(view, plan))
         .or_else(|| certificates::problem(view))
-        .or_else(|| conditions::changing(view))
+        .or_else(|| volumes::changing(view))
         .or_else(|| objects(view, plan));
 
     let missing = missing.map(|missing| match view.observed.orders.pause {
@@ -132,7 +132,7 @@ fn stalled(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<
 
     spec::blocker(view)
         .filter(|blocker| is_refused_for_good || !may_pass(blocker.code))
-        .or_else(|| conditions::storage_problem(view, plan))
+        .or_else(|| volumes::storage_problem(view, plan))
         .or_else(|| restore::failure(view))
         .or_else(|| nodes::replaceable_volume(view))
         .or_else(|| is_stalled.then(|| Reason::new(reason, message.clone())))
