@@ -261,11 +261,8 @@ fn check_peers(peers: &Peers, epoch: Epoch, history: LineageId) -> anyhow::Resul
 
 /// Returns whether a restore has failed for lack of free space, for a temporary copy or for the data itself.
 pub fn is_disk_full(error: &anyhow::Error) -> bool {
-    let cause = match error.downcast_ref() {
-        Some(Error::Io { source, .. }) => Some(&**source),
-        Some(_) | None => error.downcast_ref::<io::Error>(),
-    };
-    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::StorageFull)
+    error.downcast_ref().is_some_and(Error::is_full)
+        || error.downcast_ref::<io::Error>().is_some_and(|cause| cause.kind() == io::ErrorKind::StorageFull)
 }
 
 #[cfg(test)]
@@ -283,6 +280,8 @@ mod tests {
             assert!(is_disk_full(&error(io::ErrorKind::StorageFull)));
             assert!(!is_disk_full(&error(io::ErrorKind::PermissionDenied)));
         }
+        let no_room = Error::NoRoom { dir: PathBuf::new(), snapshot_bytes: 2, missing_bytes: 1 };
+        assert!(is_disk_full(&no_room.into()));
         assert!(!is_disk_full(&anyhow::anyhow!("the store replied 507: No space left on device")));
     }
 }

@@ -83,19 +83,7 @@ pub async fn members(namespace: &str, report: &Report) -> anyhow::Result<()> {
     wait(namespace, "pdb/main", "jsonpath={.status.disruptionsAllowed}=1", CHANGE_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
 
-    // While a member hangs, no other pod may be replaced, although the StatefulSet controller alone would do it.
-    let leader = json(namespace, &["ens/main"]).await?["status"]["quorum"]["leaderPod"].clone();
-    let hanging = if leader == "shop-0" { "shop-1" } else { "shop-0" };
-    freeze(namespace, hanging, Frozen::Yes).await?;
-    wait(namespace, &format!("pod/{hanging}"), "condition=Ready=false", CHANGE_TIMEOUT).await?;
-    kubectl(namespace, &["rollout", "restart", "statefulset/shop"]).await?;
-    never(Duration::from_secs(20), || async {
-        let pods = pods(namespace).await?;
-        Ok(pods.into_iter().find(|pod| !pod["metadata"]["deletionTimestamp"].is_null()))
-    })
-    .await
-    .context("a pod was replaced while another member hung")?;
-    freeze(namespace, hanging, Frozen::No).await?;
+    restart_beside_a_hanging_member(namespace).await?;
     kubectl(namespace, &["rollout", "status", "statefulset/shop", "--timeout=300s"]).await?;
     settled(namespace, READY_TIMEOUT).await.context("after the rollout")?;
 
@@ -163,6 +151,40 @@ pub async fn node_lost(namespace: &str, report: &Report) -> anyhow::Result<()> {
     wait(namespace, "deployment/reader", "jsonpath={.status.readyReplicas}=6", CHANGE_TIMEOUT).await?;
     report.check_clients(Disruption::Silence, &power_off_leader(namespace).await?)?;
     wait(namespace, "deployment/reader", "jsonpath={.status.readyReplicas}=6", CHANGE_TIMEOUT).await.map(drop)
+}
+
+/// Starts a rollout, in which no other pod may be replaced while a member is down.
+async fn restart_beside_a_hanging_member(namespace: &str) -> anyhow::Result<()> {
+    let leader = json(namespace, &["ens/main"]).await?["status"]["quorum"]["leaderPod"].clone();
+    let hanging = if leader == "shop-0" { "shop-1" } else { "shop-0" };
+    let uid =
+        async || anyhow::Ok(json(namespace, &[&format!("pod/{hanging}")]).await?["metadata"]["uid"].take());
+    let frozen = uid().await?;
+    freeze(namespace, hanging, Frozen::Yes).await?;
+    wait(namespace, &format!("pod/{hanging}"), "condition=Ready=false", CHANGE_TIMEOUT).await?;
+
+    // Before Kubernetes 1.37 the controller begins with this request. Later versions begin with the pod that is not ready.
+    let controller = "--as=system:serviceaccount:kube-system:statefulset-controller";
+    let deleted = kubectl(namespace, &["delete", "pod/shop-2", controller, "--dry-run=server"]).await;
+    let refusal =
+        deleted.err().context("the controller may replace a pod that the quorum needs")?.to_string();
+    ensure!(refusal.contains("must be healthy before the next pod is replaced"), "{refusal}");
+
+    kubectl(namespace, &["rollout", "restart", "statefulset/shop"]).await?;
+    never(Duration::from_secs(20), || async {
+        let (hanging, others): (Vec<_>, Vec<_>) =
+            pods(namespace).await?.into_iter().partition(|pod| pod["metadata"]["name"] == hanging);
+        let is_back = hanging.iter().any(|pod| pod["status"]["initContainerStatuses"][0]["ready"] == true);
+        let deleted = others.iter().find(|pod| !pod["metadata"]["deletionTimestamp"].is_null());
+        Ok(deleted.filter(|_| !is_back).map(|pod| pod["metadata"]["name"].clone()))
+    })
+    .await
+    .context("a pod was replaced while another member was down")?;
+
+    if uid().await.is_ok_and(|uid| uid == frozen) {
+        freeze(namespace, hanging, Frozen::No).await?;
+    }
+    Ok(())
 }
 
 /// The rollout of a broken image of the application stops after its first pod, whose member still serves.

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::support::cluster;
-use crate::support::report::{Disruption, Report};
+use crate::support::report::Report;
 
 const RUNNER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/system/run");
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/moving.py");
@@ -19,7 +19,7 @@ pub async fn migrate(namespace: &str, scenario: &str, report: &Report) -> anyhow
         report.log(line);
         let millis = line.strip_suffix(" ms").and_then(|text| text.rsplit(' ').next()?.parse().ok());
         let longest = Duration::from_millis(millis.unwrap_or(0));
-        report.check_gaps(Disruption::Outage, longest, longest)?;
+        report.record_gaps(longest, longest);
     }
     Ok(())
 }

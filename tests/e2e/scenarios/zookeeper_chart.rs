@@ -7,7 +7,7 @@
 //! See also: the values of the chart (`tests/charts`), failures (`zookeeper_failures`), the same changes by the operator (`sizes`, `rollouts`).
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;

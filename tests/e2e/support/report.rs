@@ -80,13 +80,16 @@ impl Report {
         judged
     }
 
-    /// Records the longest write gaps of all clients and of one client, and fails if one is too long for `disruption`.
+    /// Records the longest write gaps of all clients and of one client.
+    pub fn record_gaps(&self, all: Duration, one: Duration) {
+        let mut gaps = self.gaps.lock().unwrap_or_else(PoisonError::into_inner);
+        let (longest, longest_of_one) = gaps.unwrap_or_default();
+        *gaps = Some((longest.max(all), longest_of_one.max(one)));
+    }
+
+    /// Records these gaps, and fails if one is too long for `disruption`.
     pub fn check_gaps(&self, disruption: Disruption, all: Duration, one: Duration) -> anyhow::Result<()> {
-        {
-            let mut gaps = self.gaps.lock().unwrap_or_else(PoisonError::into_inner);
-            let (longest, longest_of_one) = gaps.unwrap_or_default();
-            *gaps = Some((longest.max(all), longest_of_one.max(one)));
-        }
+        self.record_gaps(all, one);
         let (limit, limit_of_one) = disruption.limits();
         ensure!(all <= limit, "no write was acknowledged for {all:?}; the limit is {limit:?}");
         ensure!(
