@@ -162,9 +162,9 @@ pub struct Load {
 }
 
 impl Load {
-    /// Creates nodes, connects without TLS, and begins to send requests.
-    pub async fn start(args: &LoadArgs, servers: &str) -> anyhow::Result<Load> {
-        let nodes = Load::nodes(args, Targets::plain(servers)?).await?;
+    /// Creates nodes, connects, and begins to send requests.
+    pub async fn start(args: &LoadArgs, servers: Targets) -> anyhow::Result<Load> {
+        let nodes = Load::nodes(args, servers).await?;
         Load::begin(args, nodes).await
     }
 

@@ -2,9 +2,10 @@
 
 use anyhow::bail;
 use quorate_client::connect_string::ConnectString;
-use quorate_client::connection::{SessionState, SocketBuffers, name_of};
+use quorate_client::connection::{SESSION_TIMEOUT, SessionState, SocketBuffers, name_of};
 use quorate_client::transport::Transport;
 
+use crate::compare::Login;
 use crate::connection::Connection;
 
 /// Servers, and how to connect to them.
@@ -29,9 +30,16 @@ impl Targets {
         Targets { hosts: servers.hosts(), chroot: servers.chroot, transport, auths }
     }
 
-    /// Returns the servers of a connect string, without TLS and credentials.
-    pub(crate) fn plain(servers: &str) -> anyhow::Result<Targets> {
-        Ok(Targets::new(servers.parse()?, Transport::default(), Vec::new()))
+    /// Returns the members of a comparison. Without a login, clients use neither TLS nor SASL.
+    pub(crate) fn of_members(hosts: Vec<String>, login: Option<&Login>) -> anyhow::Result<Targets> {
+        let transport = login.map(Login::transport).transpose()?.unwrap_or_default();
+        let chroot = login.map_or("", |_| Login::CHROOT).to_owned();
+        Ok(Targets { hosts, chroot, transport, auths: Vec::new() })
+    }
+
+    /// Opens a session with the default timeout on one of the servers.
+    pub(crate) async fn connect(&self, server: &str) -> anyhow::Result<Connection> {
+        self.open(server, SessionState::new(SESSION_TIMEOUT), SocketBuffers::Default).await
     }
 
     /// Opens or resumes `session` on one of the servers, and adds the credentials.

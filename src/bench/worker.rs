@@ -20,7 +20,7 @@ use super::mix::{Mix, Operation};
 use super::request::Template;
 use crate::Targets;
 use quorate_base::rng::Rng;
-use quorate_client::connection::{SESSION_TIMEOUT, SentRequest, ServerFrame, SessionState, SocketBuffers};
+use quorate_client::connection::{SentRequest, ServerFrame, SessionState, SocketBuffers};
 
 /// Silence, with requests in flight, after which the client disconnects: a third of the session timeout.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -59,7 +59,7 @@ impl HostProvider {
     }
 
     async fn open_current(&self) -> anyhow::Result<Connection> {
-        self.open_with(SessionState::new(SESSION_TIMEOUT), SocketBuffers::Default).await
+        self.servers.connect(self.server()).await
     }
 
     /// Moves on to the next server.

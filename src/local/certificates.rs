@@ -52,6 +52,11 @@ impl LocalCertificates {
         &self.dir
     }
 
+    /// Returns the file with the certificate of the authority.
+    pub fn authority(&self) -> PathBuf {
+        self.file("ca.pem")
+    }
+
     fn file(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }

@@ -7,6 +7,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
@@ -58,6 +59,46 @@ fn baseline_runs_its_own_servers_and_lock_client() {
     }
     assert_eq!(std::fs::read_to_string(calls).unwrap(), "--version\nserver\nserver\nbench\n");
     assert_eq!(dir.names("bench"), [""; 0], "its data is gone");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
+fn secure_comparison_loads_a_tenant_over_tls() {
+    let dir = Dir::new();
+    let mut command = isolated(PROGRAM);
+    command
+        .args("bench compare --secure --loads lock --rounds 1 --slices 10 --baseline".split(' '))
+        .arg(PROGRAM);
+    let running = command.arg("--data").arg(dir.path("bench")).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut running = running.spawn().unwrap();
+
+    // The second ensemble starts when the first is under load.
+    while !dir.path("bench/round-1.1").exists() {
+        assert_eq!(running.try_wait().unwrap(), None, "the comparison has ended");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let first = dir.path("bench/round-1.0");
+    let config = std::fs::read_to_string(first.join("zoo-1.cfg")).unwrap();
+    let port = config.lines().find_map(|line| line.strip_prefix("clientPort=")).unwrap();
+    let shell = |user: &[&str], line: &str| {
+        let mut command = isolated(PROGRAM);
+        command.current_dir(&first).args([
+            "shell",
+            "--tls-ca",
+            "tls/ca.pem",
+            "--server",
+            &format!("127.0.0.1:{port}"),
+        ]);
+        ProgramOutput::new(command.args(user).args(line.split(' ')).output().unwrap())
+    };
+    let login = |user| ["--sasl-user", user, "--sasl-password-file", "password"];
+    assert!(shell(&login("app"), "ls /app").expect_success().contains("quorate-bench-lock-"));
+    assert!(shell(&login("super"), "get /zookeeper/tenants/app").expect_success().contains("sasl:app"));
+    shell(&login("app"), "get /zookeeper/tenants/app").expect_failure(1);
+    shell(&[], "ls /").expect_failure(1);
+
+    let table = ProgramOutput::new(running.wait_with_output().unwrap()).expect_success();
+    assert!(table.contains("| lock with one waiter, hand-overs |"), "{table}");
 }
 
 #[test]

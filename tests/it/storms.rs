@@ -105,6 +105,21 @@ fn failover_restores_the_watches_of_every_session() {
 }
 
 #[test]
+fn secure_sessions_of_a_killed_follower_resume_without_an_election() {
+    let rows = Rows::measure("--storm reconnect --members 3 --secure --sessions 100");
+    let counts = ["resumed sessions", "lost sessions", "elections"];
+    assert_eq!(counts.map(|name| rows.number(&format!("reconnect: {name}"))), [100.0, 0.0, 0.0], "{rows:?}");
+}
+
+#[test]
+fn storms_that_kill_log_in_to_a_secure_ensemble() {
+    let rows =
+        Rows::measure("--storm failover,restart --members 3 --secure --sessions 9 --watches 5 --nodes 5");
+    assert!(rows.number("failover: resumed sessions") >= 3.0, "{rows:?}");
+    assert_eq!(rows.number("restart: nodes"), 1_000.0);
+}
+
+#[test]
 fn watch_takes_at_most_80_bytes() {
     // Many watches for each session, since the buffers of its requests count, too.
     let rows = Rows::measure("--storm watches --sessions 50 --watches 10000 --nodes 10000");
@@ -247,12 +262,14 @@ fn bad_arguments_are_refused_before_any_connection() {
     for (command, arguments, message) in [
         (&*storm, "failover", "kills a server; use quorate bench compare --storm failover"),
         (&storm, "restart", "kills a server; use quorate bench compare --storm restart"),
+        (&storm, "reconnect", "kills a server; use quorate bench compare --storm reconnect"),
         (&storm, "expiry", "20000 sessions needs 20150 open files, but the limit is 256"),
         (&storm, "watches --nodes 10", "cannot watch 400 of 10 nodes"),
         (&storm, "close --size 10", "--size applies only to the storms: large-node"),
         (&storm, "close --sessions 1 --pids 0", "--pids: 0 is not a process"),
         (compare, "--storm failover", "add --members 3"),
         (compare, "--storm failover --members 3 --sessions 300", "needs 300 open files"),
+        (compare, "--storm reconnect", "add --members 3"),
         (compare, "--storm close", "but the limit is 256"),
         (compare, "--only writer --sessions 5", "--sessions applies only to the storms"),
     ] {

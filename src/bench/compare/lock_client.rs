@@ -13,12 +13,11 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 
-use super::product::Product;
+use super::product::{Product, Running};
 use crate::connection::Connection;
 use crate::nodes::children;
 use quorate_base::wire::Reader;
 use quorate_client::connection::name_of;
-use quorate_client::transport::Transport;
 use quorate_proto::{Op, Stat};
 
 /// Timeout for the first request for the lock, and the interval between checks for it.
@@ -33,13 +32,27 @@ pub struct LockClient {
 }
 
 impl LockClient {
-    /// Starts the client of `product` on the member at `host`, and waits until it has created its lock.
-    pub async fn start(product: &Product, host: &str) -> anyhow::Result<LockClient> {
+    /// Starts the client of `product` on the first member of `running`, and waits until it has created its lock.
+    pub async fn start(product: &Product, running: &Running) -> anyhow::Result<LockClient> {
         let mut command = match product {
             Product::Quorate { program } | Product::Baseline { program, .. } => Command::new(program),
             Product::ZooKeeper { .. } => bail!("ZooKeeper has no command that measures a lock"),
         };
-        command.args(["bench", "lock", "--waiters", "1", "--duration", "3600", "--server", host]);
+        let targets = running.targets().await?;
+        let (host, chroot) = (&targets.hosts[0], targets.chroot.as_str());
+        command.args([
+            "bench",
+            "lock",
+            "--waiters",
+            "1",
+            "--duration",
+            "3600",
+            "--server",
+            &format!("{host}{chroot}"),
+        ]);
+        if let Some(login) = &running.login {
+            command.args(login.flags()?);
+        }
 
         // The user's context and credentials are for other servers.
         let inherited =
@@ -47,14 +60,14 @@ impl LockClient {
         command.env_clear().envs(inherited).env("QUORATE_CONTEXTS_FILE", "/dev/null");
         command.stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
 
-        let control = Connection::open(host, &Transport::default()).await?;
+        let control = targets.connect(host).await?;
         let process = command.spawn().context("cannot start bench lock")?;
         let (mut client, begun) = (LockClient { process, control, path: String::new() }, Instant::now());
         loop {
             client.run_for(POLL_INTERVAL).await?;
-            let names = children(&mut client.control, "/").await?;
+            let names = children(&mut client.control, if chroot.is_empty() { "/" } else { chroot }).await?;
             if let Some(name) = names.iter().find(|name| name.starts_with("quorate-bench-lock-")) {
-                return Ok(LockClient { path: format!("/{name}"), ..client });
+                return Ok(LockClient { path: format!("{chroot}/{name}"), ..client });
             }
             ensure!(begun.elapsed() < START_WAIT, "bench lock created no lock within {START_WAIT:?}");
         }

@@ -18,16 +18,14 @@ use tokio::task::JoinSet;
 use super::cpu_time;
 use super::product::{EnsembleSetup, Product, Running};
 use super::rows::{Group, Row, Value};
+use super::warm_up::warm_up;
 use crate::connection::{Connection, bulk, keep};
 use crate::load::{Load, LoadArgs, LoadPhase, LoadState};
 use crate::measured::LoadResult;
 use crate::memory::{Memory, to_mib};
 use crate::nodes::make;
 use crate::request::{Template, digits};
-use quorate_client::transport::Transport;
 
-/// Duration of the load before the first measurement, which lets a JVM compile the hot code.
-const JVM_WARM_UP: Duration = Duration::from_secs(10);
 /// Duration of the load before a measurement.
 const WARM_UP: Duration = Duration::from_secs(1);
 /// Measuring time in a full comparison.
@@ -68,6 +66,7 @@ pub async fn measure(
 ) -> anyhow::Result<Vec<(Row, Value)>> {
     match group {
         Group::Load => loads(product, place).await,
+        Group::Reads => reads(product, place).await,
         Group::Sets => sets(product, place).await,
         Group::Writer => writer(product, place).await,
         Group::Sessions => sessions(product, place).await,
@@ -134,6 +133,7 @@ async fn cell(running: &Running, args: LoadArgs) -> anyhow::Result<Cell> {
 }
 
 async fn paced_cell(running: &Running, args: LoadArgs, pace: MeasureLimits) -> anyhow::Result<Cell> {
+    warm_up(running, &args).await?;
     let mut calmest = once(running, args.clone(), pace.measured).await?;
     for _ in 1..pace.tries_max {
         if calmest.stolen <= STOLEN_MAX {
@@ -148,7 +148,7 @@ async fn paced_cell(running: &Running, args: LoadArgs, pace: MeasureLimits) -> a
 }
 
 async fn once(running: &Running, args: LoadArgs, time: Duration) -> anyhow::Result<Cell> {
-    let mut load = Load::start(&args, &running.hosts_with_leader_last().await?.join(",")).await?;
+    let mut load = Load::start(&args, running.targets().await?).await?;
     load.pass(WARM_UP).await?;
     let (cpu, before, begun) = (running.cpu()?, running.snapshots()?, cpu_time::CpuTime::now()?);
     load.measure();
@@ -163,17 +163,7 @@ async fn once(running: &Running, args: LoadArgs, time: Duration) -> anyhow::Resu
 
 async fn loads(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
     let running = Running::start(product, place).await?;
-    // Warm up with all kinds of operations, so that a JVM has compiled its hot code.
-    let mixed = load("read=4,set=2,create=1,delete=1", 64, 16);
-    let mut mixed = Load::start(&mixed, &running.hosts()).await?;
-    mixed.pass(if let Product::ZooKeeper { .. } = product { JVM_WARM_UP } else { WARM_UP }).await?;
-    mixed.stop().await?;
-
-    let mut found = Vec::new();
-    let reads = cell(&running, load("read", 64, 16)).await?;
-    found.push((Row::Reads, reads.rate()));
-    found.push((Row::CpuPerRead, reads.cpu_us()));
-
+    let mut found = Vec::from(many_readers(&running, THOROUGH).await?);
     found.extend(many_writers(&running, THOROUGH).await?);
     found.push((Row::Creates, cell(&running, load("create", 64, 16)).await?.rate()));
     let mostly_reads = cell(&running, load("read=9,set=1", 64, 16)).await?;
@@ -190,16 +180,25 @@ async fn loads(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(
     Ok(found)
 }
 
+async fn reads(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
+    let running = Running::start(product, place).await?;
+    let found = many_readers(&running, QUICK).await?;
+    running.stop().await?;
+    Ok(found.into())
+}
+
 async fn sets(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
     let running = Running::start(product, place).await?;
-    if let Product::ZooKeeper { .. } = product {
-        once(&running, load("set", 64, 16), JVM_WARM_UP).await?;
-    }
-
     let mut found = Vec::from(many_writers(&running, QUICK).await?);
     found.extend(lone_writer(&running, QUICK).await?);
     running.stop().await?;
     Ok(found)
+}
+
+/// Measures 64 clients with 16 reads in flight each.
+async fn many_readers(running: &Running, pace: MeasureLimits) -> anyhow::Result<[(Row, Value); 2]> {
+    let reads = paced_cell(running, load("read", 64, 16), pace).await?;
+    Ok([(Row::Reads, reads.rate()), (Row::CpuPerRead, reads.cpu_us())])
 }
 
 /// Measures 64 clients with 16 writes in flight each.
@@ -244,17 +243,16 @@ async fn join<T: 'static>(
 }
 
 /// Opens sessions in parallel.
-async fn open(hosts: &str, count: u64) -> anyhow::Result<Vec<Connection>> {
-    let hosts: Arc<[String]> = hosts.split(',').map(str::to_owned).collect();
-    let transport = Transport::default();
+async fn open(running: &Running, count: u64) -> anyhow::Result<Vec<Connection>> {
+    let targets = Arc::new(running.targets().await?);
     let mut hands = JoinSet::new();
     for hand in 0..PARALLEL_CONNECTIONS {
-        let (hosts, transport) = (Arc::clone(&hosts), transport.clone());
+        let targets = Arc::clone(&targets);
         hands.spawn(async move {
             let mut open = Vec::new();
             for number in share(hand, count) {
-                let at = usize::try_from(number).expect("an index fits") % hosts.len();
-                open.push(Connection::open(&hosts[at], &transport).await?);
+                let at = usize::try_from(number).expect("an index fits") % targets.hosts.len();
+                open.push(targets.connect(&targets.hosts[at]).await?);
             }
             anyhow::Ok(open)
         });
@@ -266,13 +264,13 @@ async fn sessions(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Ve
     let running = Running::start(product, place).await?;
 
     // The first sessions cost a server additional memory, which is not part of the result.
-    for connection in open(&running.hosts(), PARALLEL_CONNECTIONS).await? {
+    for connection in open(&running, PARALLEL_CONNECTIONS).await? {
         connection.close().await?;
     }
     let (rss, before) = (running.rss_bytes()?, running.snapshots()?);
     let state = LoadState::new();
     let mut kept = JoinSet::new();
-    for connection in open(&running.hosts(), SESSIONS).await? {
+    for connection in open(&running, SESSIONS).await? {
         kept.spawn(keep(connection, Arc::clone(&state)));
     }
     let grown = running.rss_bytes()?.saturating_sub(rss);
@@ -284,25 +282,26 @@ async fn sessions(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Ve
     Ok(vec![(Row::Session, Value { number, has_snapshot, is_disturbed: false })])
 }
 
-/// Creates parents of 1,000 children each below `/bench`.
-pub async fn fill(hosts: &str, parents: u64) -> anyhow::Result<()> {
-    let mut open = open(hosts, PARALLEL_CONNECTIONS).await?;
+/// Creates a node with this number of parents below it, each with 1,000 children. Returns its path.
+pub async fn fill(running: &Running, parents: u64) -> anyhow::Result<String> {
+    let mut open = open(running, PARALLEL_CONNECTIONS).await?;
     let control = &mut open[0];
-    make(control, "/bench", 0).await?;
-    bulk(control, &Template::create("/bench", &[]), 0..parents, &[]).await?;
+    let root = make(control, &format!("{}/bench", running.targets().await?.chroot), 0).await?;
+    bulk(control, &Template::create(&root, &[]), 0..parents, &[]).await?;
     let data: Arc<[u8]> = vec![b'x'; NODE_BYTES].into();
     let mut hands = JoinSet::new();
     for (hand, mut connection) in (0..PARALLEL_CONNECTIONS).zip(open) {
-        let data = Arc::clone(&data);
+        let (data, root) = (Arc::clone(&data), root.clone());
         hands.spawn(async move {
             for parent in share(hand, parents) {
-                let template = Template::create(&format!("/bench/{}", digits(parent)), &data);
+                let template = Template::create(&format!("{root}/{}", digits(parent)), &data);
                 bulk(&mut connection, &template, 0..CHILDREN, &[]).await?;
             }
             connection.close().await
         });
     }
-    join(hands, "a task that creates nodes failed").await.map(drop)
+    join(hands, "a task that creates nodes failed").await?;
+    Ok(root)
 }
 
 /// Waits until no snapshot is being written.
@@ -321,7 +320,7 @@ pub async fn settle(running: &Running) -> anyhow::Result<()> {
 /// Measures the private memory of the largest member, with 200,000 nodes.
 async fn memory(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
     let running = Running::start(product, place).await?;
-    fill(&running.hosts(), 200).await?;
+    fill(&running, 200).await?;
     settle(&running).await?;
     tokio::time::sleep(REST).await;
 
@@ -338,7 +337,7 @@ async fn memory(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<
 
 async fn tree(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
     let mut running = Running::start(product, place).await?;
-    fill(&running.hosts(), 1_000).await?;
+    fill(&running, 1_000).await?;
     settle(&running).await?;
 
     let without = |number: f64| Value { number, has_snapshot: false, is_disturbed: false };
@@ -369,7 +368,7 @@ async fn during_snapshot(running: &Running) -> anyhow::Result<(f64, u64)> {
     let before = names(&running.snapshots()?);
     let is_new = |files: &BTreeSet<(PathBuf, u64)>| names(files).iter().any(|path| !before.contains(path));
 
-    let mut load = Load::start(&load("set", 16, 4), &running.hosts()).await?;
+    let mut load = Load::start(&load("set", 16, 4), running.targets().await?).await?;
     let (begun, mut peak) = (Instant::now(), 0);
     let mut is_taken = false;
     let mut last = (running.snapshot_files()?, Instant::now());
@@ -405,15 +404,15 @@ async fn scale(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(
     // A million children below one parent: the keys.
     let mut found = beside.loss(&running, 1_000_000, [Row::WideReads, Row::WideCreates]).await?;
 
-    fill(&running.hosts(), 4_000).await?;
+    let root = fill(&running, 4_000).await?;
     settle(&running).await?;
     found.extend(beside.loss(&running, KEYS, [Row::LargeReads, Row::LargeCreates]).await?);
 
     // Set the watches, and keep their sessions alive during the measurement.
     let state = LoadState::new();
     let mut kept = JoinSet::new();
-    for (number, mut connection) in (0..).zip(open(&running.hosts(), WATCHING).await?) {
-        let watch = Template::watch(&format!("/bench/{}", digits(number)));
+    for (number, mut connection) in (0..).zip(open(&running, WATCHING).await?) {
+        let watch = Template::watch(&format!("{root}/{}", digits(number)));
         bulk(&mut connection, &watch, 0..WATCHES / WATCHING, &[]).await.context("cannot set a watch")?;
         kept.spawn(keep(connection, Arc::clone(&state)));
     }

@@ -7,12 +7,16 @@ mod lock_client;
 pub mod measurements;
 mod product;
 mod rows;
+mod security;
 pub mod slices;
 pub mod storms;
+mod warm_up;
 
 pub use delays::DelayArgs;
 pub use product::{EnsembleSetup, Product};
 pub use rows::{Group, LEGEND, Rounds, Row, Value};
+pub(crate) use security::Login;
+pub use security::Security;
 
 /// The message without `--zookeeper`: the source of the jars.
 pub const JARS: &str = "--zookeeper DIR: the directory with Apache ZooKeeper's jars is missing. Use the folder lib of \

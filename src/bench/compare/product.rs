@@ -22,9 +22,11 @@ use tokio::process::{Child, Command};
 use tokio::time::{interval, timeout};
 
 use super::delays::{DelayArgs, Delays};
+use super::security::{JAAS_FILE, Login, Security};
+use crate::Targets;
 use crate::memory::Memory;
 use quorate_client::words;
-use quorate_local::{LocalCertificates, LocalEnsemble, escape, serves, write_member};
+use quorate_local::{LocalEnsemble, escape, serves, write_member};
 
 /// Interval between checks whether a server is ready.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -64,8 +66,7 @@ pub struct EnsembleSetup {
     /// Data directory, which is created and removed.
     pub dir: PathBuf,
     pub members: u16,
-    /// Whether members use TLS between each other.
-    pub has_tls: bool,
+    pub security: Security,
     pub delays: DelayArgs,
 }
 
@@ -120,6 +121,11 @@ impl Product {
         match self {
             Product::ZooKeeper { java, jars, logback, .. } => {
                 let mut command = Command::new(java);
+                let users = config.with_file_name(JAAS_FILE);
+                if users.exists() {
+                    // ZooKeeper does not take this property from `zoo.cfg`.
+                    command.arg(format!("-Djava.security.auth.login.config={}", users.display()));
+                }
                 command
                     .arg("-cp")
                     .arg(jars.join("*"))
@@ -151,6 +157,8 @@ pub struct Running {
     dir: PathBuf,
     members: Vec<Member>,
     delays: Delays,
+    /// `None` if clients connect without TLS and SASL.
+    pub login: Option<Login>,
 }
 
 impl Running {
@@ -167,21 +175,19 @@ impl Running {
             LocalEnsemble::on_free_ports(place.members.into()).context("cannot find a free port")?;
         let quorum_ports = Vec::from_iter(ensemble.members.iter().map(|ports| ports.quorum));
         let delays = Delays::start(place.delays, &place.dir, &quorum_ports).await?;
-        let tls = match place.has_tls {
-            true => LocalCertificates::in_dir(&place.dir)?.quorum_settings().join("\n"),
-            false => String::new(),
-        };
+        let security = place.security.prepare(&place.dir)?;
 
-        let mut running =
-            Running { product: product.clone(), dir: place.dir.clone(), members: Vec::new(), delays };
+        let (product, dir) = (product.clone(), place.dir.clone());
+        let login = (place.security == Security::Full).then(|| Login { dir: dir.clone() });
+        let mut running = Running { product, dir, members: Vec::new(), delays, login };
         for (id, ports) in (1..).zip(&ensemble.members) {
             let data = place.dir.join(format!("member-{id}"));
             let config = place.dir.join(format!("zoo-{id}.cfg"));
-            let settings = format!("{SETTINGS}dataDir={}\n{}{tls}", escape(&data), ensemble.settings());
+            let settings = format!("{SETTINGS}dataDir={}\n{}{security}", escape(&data), ensemble.settings());
             write_member(id, &data, &config, &settings)?;
             let log = place.dir.join(format!("log-{id}"));
             let environment = running.delays.environment.clone();
-            let process = spawn(product, &config, &log, &environment)?;
+            let process = spawn(&running.product, &config, &log, &environment)?;
             running.members.push(Member {
                 config,
                 data,
@@ -194,6 +200,9 @@ impl Running {
 
         running.serve().await?;
         running.pids().into_iter().try_for_each(|pid| running.delays.check(pid))?;
+        if let Some(login) = &running.login {
+            login.add_tenant(&running.product, &running.members[0].host()).await?;
+        }
         Ok(running)
     }
 
@@ -229,20 +238,18 @@ impl Running {
         Ok(())
     }
 
-    /// Returns the members' addresses, for clients.
-    pub fn hosts(&self) -> String {
-        let hosts = self.members.iter().map(Member::host);
-        hosts.collect::<Vec<_>>().join(",")
-    }
-
-    /// Returns the members' addresses in an order that puts a lone client on a follower, whoever won the election.
-    pub async fn hosts_with_leader_last(&self) -> anyhow::Result<Vec<String>> {
+    /// Returns the members, for clients. The leader is last, which puts a lone client on a follower, whoever won the election.
+    pub async fn targets(&self) -> anyhow::Result<Targets> {
         let mut hosts = Vec::new();
         for member in &self.members {
             hosts.push((words::mode_in(&member.query("srvr").await?) == Some("leader"), member.host()));
         }
         hosts.sort_by_key(|(is_leader, _)| *is_leader);
-        Ok(hosts.into_iter().map(|(_, host)| host).collect())
+        Targets::of_members(hosts.into_iter().map(|(_, host)| host).collect(), self.login.as_ref())
+    }
+
+    pub fn is_jvm(&self) -> bool {
+        matches!(self.product, Product::ZooKeeper { .. })
     }
 
     /// Returns the CPU time of all members so far.
@@ -274,6 +281,12 @@ impl Running {
     /// Returns the process ids of the members that run.
     pub fn pids(&self) -> Vec<u32> {
         self.members.iter().filter_map(|member| member.process.id()).collect()
+    }
+
+    /// Kills the member with this address for clients.
+    pub async fn kill(&mut self, host: &str) -> anyhow::Result<()> {
+        let member = self.members.iter_mut().find(|member| member.host() == host);
+        member.with_context(|| format!("{host} is not a member"))?.kill().await
     }
 
     /// Returns the first member with one of these modes, such as `leader`.

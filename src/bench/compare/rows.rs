@@ -30,6 +30,8 @@ relative: Quorate's figure divided by that of --baseline, as the median of the r
 pub enum Group {
     /// Throughput, latency, CPU.
     Load,
+    /// Reads of many clients: rate, CPU.
+    Reads,
     /// Sets of many clients, and of one: rate, latency, CPU.
     Sets,
     /// One client with one write at a time: rate, latency, CPU. Takes half a minute.

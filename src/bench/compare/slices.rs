@@ -135,15 +135,14 @@ impl Side {
         requests: Option<&LoadArgs>,
     ) -> anyhow::Result<Side> {
         let running = Running::start(product, place).await?;
-        let hosts = running.hosts_with_leader_last().await?;
         let clients = match requests {
             Some(args) => {
-                let mut load = Load::start(args, &hosts.join(",")).await?;
+                let mut load = Load::start(args, running.targets().await?).await?;
                 load.measure();
                 load.pause().await;
                 Clients::Requests(load)
             }
-            None => Clients::Lock(Box::new(LockClient::start(product, &hosts[0]).await?)),
+            None => Clients::Lock(Box::new(LockClient::start(product, &running).await?)),
         };
         Ok(Side { clients, running, loaded: Duration::ZERO })
     }

@@ -14,12 +14,11 @@ use tokio::time::sleep;
 use super::measurements::{CHILDREN, fill, settle};
 use super::product::{EnsembleSetup, Member, Product, Running};
 use super::rows::{Row, Value};
-use crate::connection::Connection;
+use crate::Targets;
 use crate::memory::{Memory, to_mib};
-use crate::storm::{Figure, Figures, Recovery, Storm, StormPlan, StormRun, failover};
+use crate::storm::{Figure, Figures, Recovery, Storm, StormPlan, StormRun, failover, reconnect};
 use quorate_base::wire::Reader;
 use quorate_client::connection::name_of;
-use quorate_client::transport::Transport;
 use quorate_proto::Op;
 
 /// Pause between two attempts to open a session on a member that starts.
@@ -38,15 +37,19 @@ pub async fn measure(
         if plan.storm == Storm::Restart {
             return restart(plan, product, &mut running).await;
         }
-        let run = StormRun::new(*plan, crate::Targets::plain(&running.hosts())?, running.pids()).await?;
-        if plan.storm == Storm::Failover {
-            let kill_leader = async {
-                let leader = running.member_in(&["leader"]).await?;
-                leader.kill().await.map(|()| leader.host())
-            };
-            return failover(&run, kill_leader).await;
+        let run = StormRun::new(*plan, running.targets().await?, running.pids()).await?;
+        match plan.storm {
+            Storm::Failover => {
+                let login = running.login.clone();
+                let kill_leader = async {
+                    let leader = running.member_in(&["leader"]).await?;
+                    leader.kill().await.map(|()| leader.host())
+                };
+                failover(&run, login.as_ref(), kill_leader).await
+            }
+            Storm::Reconnect => reconnect(&run, async |host: &str| running.kill(host).await).await,
+            _ => run.measure().await,
         }
-        run.measure().await
     };
     let figures = plan.within_time_limit(storm).await?;
     running.stop().await?;
@@ -58,36 +61,43 @@ pub async fn measure(
 /// Kills and starts a member with a large tree: with its data, and then, if it has a leader, without.
 async fn restart(plan: &StormPlan, product: &Product, running: &mut Running) -> anyhow::Result<Figures> {
     let parents = plan.nodes.div_ceil(CHILDREN);
-    fill(&running.hosts(), parents).await?;
+    let tree = FilledTree { root: fill(running, parents).await?, parents, targets: running.targets().await? };
     settle(running).await?;
 
     let has_leader = running.pids().len() > 1;
     let member = running.member_in(&["follower", "standalone"]).await?;
-    let mut tree = member.memory()?.resident;
+    let mut tree_bytes = member.memory()?.resident;
 
     member.kill().await?;
-    let mut starts = vec![(Figure::Start as fn(Recovery) -> Figure, start(member, product, parents).await?)];
+    let mut starts = vec![(Figure::Start as fn(Recovery) -> Figure, start(member, product, &tree).await?)];
     if has_leader {
         member.kill().await?;
         member.remove_data()?;
-        starts.push((Figure::Refill, start(member, product, parents).await?));
+        starts.push((Figure::Refill, start(member, product, &tree).await?));
     }
 
     // Each reading includes some garbage, so the least is the closest to the size of the tree.
-    tree = starts.iter().map(|(_, start)| start.memory.resident).fold(tree, u64::min);
+    tree_bytes = starts.iter().map(|(_, start)| start.memory.resident).fold(tree_bytes, u64::min);
 
     let mut figures = Figures::default();
     figures.add_count(Figure::Nodes, parents * CHILDREN);
-    figures.add(Figure::TreeMemory, to_mib(tree));
+    figures.add(Figure::TreeMemory, to_mib(tree_bytes));
     for (figure, start) in starts {
         figures.add(figure(Recovery::Seconds), start.time.as_secs_f64());
         figures.add(figure(Recovery::PeakMemory), to_mib(start.memory.peak));
-        figures.add(figure(Recovery::PeakRatio), start.memory.peak as f64 / tree as f64);
+        figures.add(figure(Recovery::PeakRatio), start.memory.peak as f64 / tree_bytes as f64);
         if has_leader {
             figures.add_count(figure(Recovery::Drops), start.drops);
         }
     }
     Ok(figures)
+}
+
+/// The nodes that a started member must have.
+struct FilledTree {
+    root: String,
+    parents: u64,
+    targets: Targets,
 }
 
 /// The measurement of one start of a member.
@@ -99,13 +109,13 @@ struct MemberStart {
     drops: u64,
 }
 
-/// Starts a killed member, and checks that it has the tree with this number of parents.
-async fn start(member: &mut Member, product: &Product, parents: u64) -> anyhow::Result<MemberStart> {
+/// Starts a killed member, and checks that it has the tree.
+async fn start(member: &mut Member, product: &Product, tree: &FilledTree) -> anyhow::Result<MemberStart> {
     // A member may report that it follows while it still applies its log. A new session is a write, and waits for that.
     let begun = Instant::now();
     member.respawn(product)?;
     let mut connection = loop {
-        if let Ok(connection) = Connection::open(&member.host(), &Transport::default()).await {
+        if let Ok(connection) = tree.targets.connect(&member.host()).await {
             break connection;
         }
         if let Some(exit) = member.describe_exit()? {
@@ -126,9 +136,9 @@ async fn start(member: &mut Member, product: &Product, parents: u64) -> anyhow::
     let drops = searches.context("the reply to mntr has no zk_looking_count")?.saturating_sub(1);
 
     // A fast start counts only if the member has the whole tree: the parents and their children.
-    let counted = connection.request(Op::GetAllChildrenNumber, |body| body.string("/bench")).await?;
+    let counted = connection.request(Op::GetAllChildrenNumber, |body| body.string(&tree.root)).await?;
     let counted = counted.map_err(|error| anyhow!("cannot count the nodes: {}", name_of(error)))?;
-    let (found, expected) = (Reader::new(counted).i32("totalNumber")?, parents * (CHILDREN + 1));
+    let (found, expected) = (Reader::new(counted).i32("totalNumber")?, tree.parents * (CHILDREN + 1));
     ensure!(u64::try_from(found) == Ok(expected), "the started member has {found} of {expected} nodes");
     connection.close().await?;
     Ok(MemberStart { time, memory, drops })

@@ -7,6 +7,7 @@
 //! * the child ends when its input closes, so it does not outlive a killed parent.
 
 use std::io::Write as _;
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 
@@ -18,19 +19,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::crowd::Crowd;
 use super::failover::{STEPS, run_client};
-use super::session::{OnExpiry, SessionOptions};
+use super::session::{SessionCounts, SessionOptions};
 use super::{SizeArgs, Storm, StormRun};
 use crate::Targets;
+use crate::compare::Login;
 use crate::nodes::Nodes;
 
 /// The error for a child that has failed. It prints the reason itself.
 const ENDED: &str = "a process with sessions of the storm has ended";
-
-/// The sessions that have moved to a new connection, and those that have expired.
-pub(super) struct SessionCounts {
-    pub resumed: u64,
-    pub lost: u64,
-}
 
 /// The parent's handle of a child. Dropping it kills the child.
 pub(super) struct CrowdProcess {
@@ -41,10 +37,11 @@ pub(super) struct CrowdProcess {
 
 impl CrowdProcess {
     /// Starts the process for the sessions that begin on the member with this index.
-    pub fn spawn(run: &StormRun, member: usize) -> anyhow::Result<CrowdProcess> {
+    pub fn spawn(run: &StormRun, member: usize, login: Option<&Login>) -> anyhow::Result<CrowdProcess> {
         let StormRun { plan, nodes, .. } = run;
         let mut child = Command::new(std::env::current_exe().context("cannot locate this executable")?)
             .args(["bench", "crowd", &nodes.servers.hosts.join(","), &member.to_string(), nodes.root()])
+            .args(login.map(|login| &login.dir))
             .arg(format!("--sessions={}", plan.sessions))
             .arg(format!("--nodes={}", plan.nodes))
             .arg(format!("--watches={}", plan.watches))
@@ -88,6 +85,8 @@ pub struct CrowdArgs {
     member: u64,
     /// The root node of the storm.
     root: String,
+    /// The directory of a secure ensemble.
+    secure_dir: Option<PathBuf>,
     #[command(flatten)]
     sizes: SizeArgs,
 }
@@ -108,14 +107,12 @@ impl CrowdArgs {
 
     async fn take_steps(&self, steps: &Notify) -> anyhow::Result<()> {
         let plan = self.sizes.plan(&[Storm::Failover])?[0];
-        let nodes = Nodes::existing(Targets::plain(&self.hosts)?, &self.root);
+        let hosts = self.hosts.split(',').map(str::to_owned).collect();
+        let login = self.secure_dir.clone().map(|dir| Login { dir });
+        let nodes = Nodes::existing(Targets::of_members(hosts, login.as_ref())?, &self.root);
         let numbers = (self.member..plan.sessions).step_by(nodes.servers.hosts.len());
         let run = StormRun { plan, nodes: nodes.clone(), pids: Vec::new() };
-        let options = SessionOptions {
-            timeout: plan.session_timeout,
-            on_expiry: OnExpiry::Replace,
-            ..SessionOptions::default()
-        };
+        let options = SessionOptions::replaced_after(plan.session_timeout);
         let script = move |client| run_client(client, plan, nodes.clone());
         let mut crowd = Crowd::open_part(&run, numbers, options, script).await?;
 
@@ -130,9 +127,7 @@ impl CrowdArgs {
         }
         wait_for_parent().await?;
 
-        let counts = crowd.finish().await?;
-        let resumed: u64 = counts.iter().map(|counts| counts.resumed).sum();
-        let lost: u64 = counts.iter().map(|counts| counts.lost).sum();
+        let SessionCounts { resumed, lost } = SessionCounts::sum(&crowd.finish().await?);
         Ok(writeln!(std::io::stdout(), "[{resumed}, {lost}]")?)
     }
 }

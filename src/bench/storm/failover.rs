@@ -12,9 +12,11 @@ use tokio::time::sleep;
 
 use super::bystander::Bystander;
 use super::crowd::Client;
-use super::crowd_process::{CrowdProcess, SessionCounts};
+use super::crowd_process::CrowdProcess;
+use super::session::SessionCounts;
 use super::watches::{check_watch, set_watches};
 use super::{Figure, Figures, StormPlan, StormRun};
+use crate::compare::Login;
 use crate::nodes::Nodes;
 
 /// Number of steps of [`run_client`] before its last one.
@@ -25,14 +27,15 @@ const SAMPLE_INTERVAL: u64 = 100;
 
 /// Measures the time from `kill_leader` until the sessions of the other members are served, and until every session has
 /// its watches again. `kill_leader` returns the address of the killed member.
-pub async fn failover(
+pub(crate) async fn failover(
     run: &StormRun,
+    login: Option<&Login>,
     kill_leader: impl Future<Output = anyhow::Result<String>>,
 ) -> anyhow::Result<Figures> {
     run.nodes.fill(&[]).await?;
     let (hosts, mut crowds) = (&run.nodes.servers.hosts, Vec::new());
     for member in 0..hosts.len() {
-        crowds.push(CrowdProcess::spawn(run, member)?);
+        crowds.push(CrowdProcess::spawn(run, member, login)?);
     }
     gather(&mut crowds).await?;
     step(&mut crowds).await?;
@@ -59,12 +62,11 @@ pub async fn failover(
     sleep(run.plan.duration).await;
     let mut figures = bystander.stop().await?;
     begin_step(&mut crowds).await?;
-    let (mut resumed, mut lost) = (0, 0);
+    let mut counts = Vec::new();
     for crowd in crowds {
-        let counts = crowd.finish().await?;
-        resumed += counts.resumed;
-        lost += counts.lost;
+        counts.push(crowd.finish().await?);
     }
+    let SessionCounts { resumed, lost } = SessionCounts::sum(&counts);
 
     figures.add_count(Figure::Sessions, run.plan.sessions);
     figures.add_count(Figure::Watches, run.plan.sessions * run.plan.watches);
@@ -99,10 +101,7 @@ pub(super) async fn run_client(
     client.next_step().await?;
     client.wait_for_turn().await?;
     check_watch(&mut client, &last).await?;
-    let lost = client.session.expirations;
-    let resumed = u64::from(client.session.reconnections > 0 && lost == 0);
-    client.session.close().await?;
-    Ok(SessionCounts { resumed, lost })
+    SessionCounts::at_close(client.session).await
 }
 
 async fn step(crowds: &mut [CrowdProcess]) -> anyhow::Result<()> {

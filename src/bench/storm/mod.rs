@@ -14,6 +14,7 @@ mod figures;
 mod flood;
 mod herd;
 mod plan;
+mod reconnect;
 mod session;
 mod session_end;
 mod watches;
@@ -21,9 +22,10 @@ mod watches;
 use std::sync::Arc;
 
 pub use crowd_process::CrowdArgs;
-pub use failover::failover;
+pub(crate) use failover::failover;
 pub use figures::{Better, Figure, Figures, Recovery};
 pub use plan::{SizeArgs, Storm, StormPlan};
+pub(crate) use reconnect::reconnect;
 
 use super::memory::{Memory, to_mib};
 use super::nodes::Nodes;
@@ -45,7 +47,7 @@ impl StormRun {
         // Each session of ClickHouse's mix writes below a node of its own. The bystander needs one node.
         let (keys, clients) = match plan.storm {
             Storm::Clickhouse => (0, plan.sessions),
-            Storm::Expiry | Storm::Close | Storm::Restart => (0, 1),
+            Storm::Expiry | Storm::Close | Storm::Reconnect | Storm::Restart => (0, 1),
             Storm::Watches | Storm::Failover | Storm::LargeNode | Storm::LargeList | Storm::Flood => {
                 (plan.nodes, 1)
             }
@@ -62,7 +64,9 @@ impl StormRun {
             Storm::LargeNode | Storm::LargeList => herd::measure(self).await?,
             Storm::Clickhouse => clickhouse::measure(self).await?,
             Storm::Flood => flood::measure(self).await?,
-            Storm::Failover | Storm::Restart => unreachable!("only `compare` runs the storms that kill"),
+            Storm::Failover | Storm::Reconnect | Storm::Restart => {
+                unreachable!("only `compare` runs the storms that kill")
+            }
         };
         if let Some(peak) = self.memory()?.iter().map(|memory| memory.peak).max() {
             figures.add(Figure::PeakMemory, to_mib(peak));

@@ -38,6 +38,15 @@ pub enum Storm {
     Restart,
     /// One connection sends writes as fast as it can.
     Flood,
+    /// A follower is killed, and its sessions reconnect at once; only in `bench compare`.
+    Reconnect,
+}
+
+impl Storm {
+    /// Returns whether the storm kills a server, which only its owner may do.
+    pub fn kills(self) -> bool {
+        matches!(self, Storm::Failover | Storm::Reconnect | Storm::Restart)
+    }
 }
 
 impl fmt::Display for Storm {
@@ -50,7 +59,7 @@ impl fmt::Display for Storm {
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Sizes of storms")]
 pub struct SizeArgs {
-    /// Sessions [default: expiry, close 20000; watches, failover 5000; large-node 2000; large-list 10; clickhouse 60].
+    /// Sessions [default: expiry, close 20000; watches, failover, reconnect 5000; large-node 2000; large-list 10; clickhouse 60].
     #[arg(long, value_parser = value_parser!(u64).range(1..=1_000_000))]
     sessions: Option<u64>,
     /// Nodes that are watched, listed or loaded [default: watches, failover 100000; large-list 1000000; clickhouse 1000
@@ -60,7 +69,7 @@ pub struct SizeArgs {
     /// Ephemeral nodes of each session in expiry and close [default: 10].
     #[arg(long, value_parser = value_parser!(u64).range(1..=1_000))]
     ephemerals: Option<u64>,
-    /// Timeout of the sessions in expiry and failover [default: 30].
+    /// Timeout of the sessions in expiry, failover and reconnect [default: 30].
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(1..=600))]
     session_timeout: Option<u64>,
     /// Watches of each session in watches and failover [default: 400].
@@ -75,7 +84,7 @@ pub struct SizeArgs {
     /// Duration of clickhouse before the measurement [default: 30].
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(0..=86_400))]
     warm_up: Option<u64>,
-    /// Duration of the measurement in clickhouse, and of each of the three in flood [default: 10]. In failover, how long
+    /// Duration of the measurement in clickhouse, and of each of the three in flood [default: 10]. In failover and reconnect, how long
     /// the sessions must stay alive afterwards [default: 0].
     #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(1..=86_400))]
     duration: Option<u64>,
@@ -103,21 +112,23 @@ pub struct StormPlan {
 impl SizeArgs {
     /// Returns the plan of each storm.
     pub fn plan(&self, storms: &[Storm]) -> anyhow::Result<Vec<StormPlan>> {
-        use Storm::{Clickhouse, Close, Expiry, Failover, Flood, LargeList, LargeNode, Restart, Watches};
+        use Storm::{
+            Clickhouse, Close, Expiry, Failover, Flood, LargeList, LargeNode, Reconnect, Restart, Watches,
+        };
         let flags: [(&str, Option<u64>, &[Storm]); 10] = [
             (
                 "sessions",
                 self.sessions,
-                &[Expiry, Close, Watches, Failover, LargeNode, LargeList, Clickhouse],
+                &[Expiry, Close, Watches, Failover, LargeNode, LargeList, Clickhouse, Reconnect],
             ),
             ("nodes", self.nodes, &[Watches, Failover, LargeList, Clickhouse, Restart]),
             ("ephemerals", self.ephemerals, &[Expiry, Close]),
-            ("session-timeout", self.session_timeout, &[Expiry, Failover]),
+            ("session-timeout", self.session_timeout, &[Expiry, Failover, Reconnect]),
             ("watches", self.watches, &[Watches, Failover]),
             ("size", self.size, &[LargeNode, Flood]),
             ("slow", self.slow, &[LargeNode, LargeList]),
             ("warm-up", self.warm_up, &[Clickhouse]),
-            ("duration", self.duration, &[Clickhouse, Flood, Failover]),
+            ("duration", self.duration, &[Clickhouse, Flood, Failover, Reconnect]),
             ("time-limit", self.time_limit, Storm::value_variants()),
         ];
 
@@ -143,6 +154,7 @@ impl SizeArgs {
             Storm::Clickhouse => (sessions.unwrap_or(60), nodes.unwrap_or(1_000)),
             Storm::Restart => (0, nodes.unwrap_or(10_000_000)),
             Storm::Flood => (1, 1),
+            Storm::Reconnect => (sessions.unwrap_or(5_000), 0),
         };
 
         let seconds = |given: Option<u64>, default| Duration::from_secs(given.unwrap_or(default));
@@ -156,7 +168,7 @@ impl SizeArgs {
             size: self.size.unwrap_or(if storm == Storm::Flood { 100 } else { 1_000_000 }) as usize,
             slow_percent: self.slow.unwrap_or(if storm == Storm::LargeNode { 10 } else { 0 }),
             warm_up: seconds(self.warm_up, 30),
-            duration: seconds(self.duration, if storm == Storm::Failover { 0 } else { 10 }),
+            duration: seconds(self.duration, if storm.kills() { 0 } else { 10 }),
             time_limit: seconds(self.time_limit, 1_200),
         }
     }

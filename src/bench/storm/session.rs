@@ -54,6 +54,36 @@ impl Default for SessionOptions {
     }
 }
 
+impl SessionOptions {
+    /// Requests this timeout, and replaces a session that expires.
+    pub fn replaced_after(timeout: Duration) -> SessionOptions {
+        SessionOptions { timeout, on_expiry: OnExpiry::Replace, ..SessionOptions::default() }
+    }
+}
+
+/// The sessions that have moved to a new connection, and those that have expired.
+pub struct SessionCounts {
+    pub resumed: u64,
+    pub lost: u64,
+}
+
+impl SessionCounts {
+    /// Closes a session, and counts it.
+    pub async fn at_close(session: Session) -> anyhow::Result<SessionCounts> {
+        let lost = session.expirations;
+        let resumed = u64::from(session.reconnections > 0 && lost == 0);
+        session.close().await?;
+        Ok(SessionCounts { resumed, lost })
+    }
+
+    pub fn sum(parts: &[SessionCounts]) -> SessionCounts {
+        SessionCounts {
+            resumed: parts.iter().map(|part| part.resumed).sum(),
+            lost: parts.iter().map(|part| part.lost).sum(),
+        }
+    }
+}
+
 /// A session, and its current connection.
 pub struct Session {
     pub connection: Connection,

@@ -19,7 +19,8 @@ use crate::stop_signals::StopSignals;
 use crate::terminal::output::say;
 use quorate_bench::compare::slices::{self, SlicedLoad};
 use quorate_bench::compare::{
-    DelayArgs, EnsembleSetup, Group, JARS, LEGEND, Product, Rounds, Row, Value, chart, measurements, storms,
+    DelayArgs, EnsembleSetup, Group, JARS, LEGEND, Product, Rounds, Row, Security, Value, chart,
+    measurements, storms,
 };
 use quorate_bench::storm::{SizeArgs, Storm};
 
@@ -30,6 +31,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate bench compare --zookeeper apache-zookeeper-3.10.0-bin/lib
   quorate bench compare --zookeeper lib --members 3 --svg chart.svg
+  quorate bench compare --zookeeper lib --members 3 --secure
   quorate bench compare --zookeeper lib --members 3 --only sets --tls --sync-ms 2 --round-trip-ms 1
   quorate bench compare --baseline old/quorate --members 3 --loads writer,lock
   quorate bench compare --only writer --members 3    Quorate alone: one client, one write at a time
@@ -68,6 +70,9 @@ pub struct CompareArgs {
     /// Use mutual TLS between members, as the operator does by default. Clients connect without TLS.
     #[arg(long)]
     tls: bool,
+    /// Use TLS for members and clients, and require a login with SASL. Quorate's clients are a tenant with a quota.
+    #[arg(long)]
+    secure: bool,
     #[command(flatten)]
     delays: DelayArgs,
     /// Rounds per product; the table shows medians.
@@ -90,6 +95,16 @@ pub struct CompareArgs {
     svg: Option<PathBuf>,
     #[command(flatten)]
     sizes: SizeArgs,
+}
+
+impl CompareArgs {
+    fn security(&self) -> Security {
+        match (self.secure, self.tls) {
+            (true, _) => Security::Full,
+            (false, true) => Security::Members,
+            (false, false) => Security::None,
+        }
+    }
 }
 
 /// Runs `quorate bench compare`.
@@ -140,7 +155,8 @@ async fn compare(args: &CompareArgs) -> anyhow::Result<ExitCode> {
     for round in 1..=args.rounds {
         eprintln!("round {round} of {}", args.rounds);
         let dir = dir.join(format!("round-{round}"));
-        let place = EnsembleSetup { dir, members: args.members, has_tls: args.tls, delays: args.delays };
+        let place =
+            EnsembleSetup { dir, members: args.members, security: args.security(), delays: args.delays };
         for load in loads {
             // Each program is the first in every other round.
             let pair = [round + 1, round].map(|turn| &products[usize::from(turn % 2)]);
@@ -188,10 +204,13 @@ fn check(args: &CompareArgs) -> anyhow::Result<()> {
     if args.members == 1 && args.storm.contains(&Storm::Failover) {
         bail!("the storm failover kills a leader; add --members 3");
     }
+    if args.members == 1 && args.storm.contains(&Storm::Reconnect) {
+        bail!("the storm reconnect kills a follower; add --members 3");
+    }
     if args.members == 1 && (args.tls || args.delays.round_trip_ms > 0) {
         bail!("--tls and --round-trip-ms apply between members; add --members 3");
     }
-    let is_unsliced_load = |group| [Group::Load, Group::Sets, Group::Writer].contains(group);
+    let is_unsliced_load = |group| [Group::Load, Group::Reads, Group::Sets, Group::Writer].contains(group);
     if args.baseline.is_some() && args.only.iter().any(is_unsliced_load) {
         bail!("with --baseline, choose loads by --loads instead of --only, such as --loads sets,writer");
     }

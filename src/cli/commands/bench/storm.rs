@@ -43,7 +43,7 @@ pub struct StormArgs {
 /// Runs `quorate bench storm`.
 pub async fn run(args: &StormArgs) -> anyhow::Result<ExitCode> {
     let storm = args.storm;
-    if matches!(storm, Storm::Failover | Storm::Restart) {
+    if storm.kills() {
         bail!("the storm {storm} kills a server; use quorate bench compare --storm {storm} --members 3");
     }
     let plan = args.sizes.plan(&[storm])?[0];
