@@ -3,7 +3,7 @@
 //! Invariants:
 //! * on a physical machine the share is 0.
 //!
-//! See also: repeating disturbed measurements (`measurements`).
+//! See also: repeating disturbed measurements (`loads`).
 
 use anyhow::{Context as _, ensure};
 

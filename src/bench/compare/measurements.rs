@@ -1,11 +1,9 @@
-//! The measurements of one round.
+//! The measurements of one round: memory, snapshots, restarts and large trees.
 //!
 //! Invariants:
-//! * each group starts a fresh ensemble, and stops it at its end;
-//! * a load of one connection uses a follower, if there is one;
-//! * a value records whether a snapshot was taken during the measurement, and whether the host disturbed it.
+//! * each group starts a fresh ensemble, and stops it at its end.
 //!
-//! See also: the table (`rows`).
+//! See also: steady loads (`loads`), the table (`rows`).
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -15,30 +13,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use tokio::task::JoinSet;
 
-use super::cpu_time;
+use super::loads::{KEYS, THOROUGH, in_succession, load};
 use super::product::{EnsembleSetup, Product, Running};
 use super::rows::{Group, Row, Value};
-use super::warm_up::warm_up;
 use crate::connection::{Connection, bulk, keep};
 use crate::load::{Load, LoadArgs, LoadPhase, LoadState};
-use crate::measured::LoadResult;
 use crate::memory::{Memory, to_mib};
 use crate::nodes::make;
 use crate::request::{Template, digits};
 
-/// Duration of the load before a measurement.
-const WARM_UP: Duration = Duration::from_secs(1);
-/// Measuring time in a full comparison.
-const THOROUGH: MeasureLimits = MeasureLimits { measured: Duration::from_secs(5), tries_max: 3 };
-/// Measuring time for the short groups: three rounds of the single writer take half a minute.
-const QUICK: MeasureLimits = MeasureLimits { measured: Duration::from_secs(4), tries_max: 1 };
-/// A measurement counts as disturbed if the host took more than this share of CPU time. At a share of 0.1 the p99
-/// latency doubles.
-pub(super) const STOLEN_MAX: f64 = 0.01;
-/// Bytes of data in the nodes of a load.
-const SIZE_BYTES: u32 = 256;
-/// Nodes that a load reads and sets.
-const KEYS: u32 = 1_000;
 /// Sessions whose memory is measured.
 const SESSIONS: u64 = 10_000;
 /// Connections that open sessions, or fill a tree, in parallel.
@@ -58,171 +41,22 @@ const REST: Duration = Duration::from_secs(10);
 const WATCHES: u64 = 200_000;
 const WATCHING: u64 = 200;
 
-/// Measures a group of rows.
+/// Measures a group of rows, other than those of steady loads.
 pub async fn measure(
     group: Group,
     product: &Product,
     place: &EnsembleSetup,
 ) -> anyhow::Result<Vec<(Row, Value)>> {
     match group {
-        Group::Load => loads(product, place).await,
-        Group::Reads => reads(product, place).await,
-        Group::Sets => sets(product, place).await,
-        Group::Writer => writer(product, place).await,
         Group::Sessions => sessions(product, place).await,
         Group::Memory => memory(product, place).await,
         Group::Tree => tree(product, place).await,
+        Group::Scale if matches!(product, Product::ZooKeeper { .. }) => Ok(Vec::new()),
         Group::Scale => scale(product, place).await,
-    }
-}
-
-/// Returns a load with 256 bytes of data per node.
-pub(super) fn load(mix: &str, connections: u32, pipeline: u32) -> LoadArgs {
-    LoadArgs {
-        mix: mix.parse().expect("the built-in mixes are valid"),
-        connections,
-        pipeline,
-        size: SIZE_BYTES,
-        keys: KEYS,
-        watchers: 0,
-    }
-}
-
-/// Duration of a measurement, and how often a disturbed one is repeated.
-#[derive(Clone, Copy, Debug)]
-struct MeasureLimits {
-    /// The measured time.
-    measured: Duration,
-    /// Maximum number of attempts if the host disturbs the measurements.
-    tries_max: u32,
-}
-
-/// The measurement of one load.
-struct Cell {
-    measured: LoadResult,
-    /// CPU time of the servers.
-    cpu: Duration,
-    has_snapshot: bool,
-    /// Share of CPU time that the host took, from 0 to 1.
-    stolen: f64,
-}
-
-impl Cell {
-    fn value(&self, number: f64) -> Value {
-        Value { number, has_snapshot: self.has_snapshot, is_disturbed: self.stolen > STOLEN_MAX }
-    }
-
-    fn rate(&self) -> Value {
-        self.value(self.measured.rate())
-    }
-
-    /// Returns the CPU time of the servers per reply, in µs.
-    fn cpu_us(&self) -> Value {
-        self.value(self.cpu.as_secs_f64() * 1e6 / self.measured.answers() as f64)
-    }
-
-    /// Returns the latency in ms at this quantile, from 0 to 1.
-    fn latency_ms(&self, share: f64) -> Value {
-        self.value(self.measured.latency_ms(share))
-    }
-}
-
-/// Measures a load. Of several attempts the least disturbed one counts.
-async fn cell(running: &Running, args: LoadArgs) -> anyhow::Result<Cell> {
-    paced_cell(running, args, THOROUGH).await
-}
-
-async fn paced_cell(running: &Running, args: LoadArgs, pace: MeasureLimits) -> anyhow::Result<Cell> {
-    warm_up(running, &args).await?;
-    let mut calmest = once(running, args.clone(), pace.measured).await?;
-    for _ in 1..pace.tries_max {
-        if calmest.stolen <= STOLEN_MAX {
-            break;
-        }
-        let next = once(running, args.clone(), pace.measured).await?;
-        if next.stolen < calmest.stolen {
-            calmest = next;
+        Group::Load | Group::Reads | Group::Sets | Group::Writer => {
+            unreachable!("`loads` measures {group:?}")
         }
     }
-    Ok(calmest)
-}
-
-async fn once(running: &Running, args: LoadArgs, time: Duration) -> anyhow::Result<Cell> {
-    let mut load = Load::start(&args, running.targets().await?).await?;
-    load.pass(WARM_UP).await?;
-    let (cpu, before, begun) = (running.cpu()?, running.snapshots()?, cpu_time::CpuTime::now()?);
-    load.measure();
-    load.pass(time).await?;
-    let stolen = cpu_time::CpuTime::now()?.stolen_since(begun);
-    let cpu = running.cpu()? - cpu;
-    let has_snapshot = running.snapshots()? != before;
-    let measured = load.stop().await?;
-    ensure!(measured.counts.errors.is_empty(), "replies with errors: {:?}", measured.counts.errors);
-    Ok(Cell { measured, cpu, has_snapshot, stolen })
-}
-
-async fn loads(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
-    let running = Running::start(product, place).await?;
-    let mut found = Vec::from(many_readers(&running, THOROUGH).await?);
-    found.extend(many_writers(&running, THOROUGH).await?);
-    found.push((Row::Creates, cell(&running, load("create", 64, 16)).await?.rate()));
-    let mostly_reads = cell(&running, load("read=9,set=1", 64, 16)).await?;
-    found.push((Row::MostlyReads, mostly_reads.rate()));
-    found.push((Row::MostlyReadsP99, mostly_reads.latency_ms(0.99)));
-
-    found.extend(lone_writer(&running, THOROUGH).await?);
-    found.push((Row::SetsPipelined, cell(&running, load("set", 1, 16)).await?.rate()));
-    let watched = LoadArgs { keys: 1, watchers: 1_000, ..load("set", 1, 16) };
-    let watched = cell(&running, watched).await?;
-    found.push((Row::Events, watched.value(watched.measured.event_rate())));
-
-    running.stop().await?;
-    Ok(found)
-}
-
-async fn reads(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
-    let running = Running::start(product, place).await?;
-    let found = many_readers(&running, QUICK).await?;
-    running.stop().await?;
-    Ok(found.into())
-}
-
-async fn sets(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
-    let running = Running::start(product, place).await?;
-    let mut found = Vec::from(many_writers(&running, QUICK).await?);
-    found.extend(lone_writer(&running, QUICK).await?);
-    running.stop().await?;
-    Ok(found)
-}
-
-/// Measures 64 clients with 16 reads in flight each.
-async fn many_readers(running: &Running, pace: MeasureLimits) -> anyhow::Result<[(Row, Value); 2]> {
-    let reads = paced_cell(running, load("read", 64, 16), pace).await?;
-    Ok([(Row::Reads, reads.rate()), (Row::CpuPerRead, reads.cpu_us())])
-}
-
-/// Measures 64 clients with 16 writes in flight each.
-async fn many_writers(running: &Running, pace: MeasureLimits) -> anyhow::Result<[(Row, Value); 2]> {
-    let sets = paced_cell(running, load("set", 64, 16), pace).await?;
-    Ok([(Row::Sets, sets.rate()), (Row::CpuPerSet, sets.cpu_us())])
-}
-
-/// Measures one client with one write in flight.
-async fn lone_writer(running: &Running, pace: MeasureLimits) -> anyhow::Result<[(Row, Value); 4]> {
-    let sets = paced_cell(running, load("set", 1, 1), pace).await?;
-    Ok([
-        (Row::SetsAlone, sets.rate()),
-        (Row::SetsAloneP50, sets.latency_ms(0.5)),
-        (Row::SetsAloneP99, sets.latency_ms(0.99)),
-        (Row::CpuPerSetAlone, sets.cpu_us()),
-    ])
-}
-
-async fn writer(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(Row, Value)>> {
-    let running = Running::start(product, place).await?;
-    let found = lone_writer(&running, QUICK).await?;
-    running.stop().await?;
-    Ok(found.into())
 }
 
 /// Returns the numbers below `count` that one of the [`PARALLEL_CONNECTIONS`] handles.
@@ -424,8 +258,7 @@ async fn scale(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Vec<(
     Ok(found)
 }
 
-/// An ensemble with a small tree, for comparison with a large one. Each load runs on both in direct succession, since
-/// over minutes other work on the machine changes the rates by more than the tree does.
+/// An ensemble with a small tree, for comparison with a large one.
 struct Baseline<'a> {
     product: &'a Product,
     place: EnsembleSetup,
@@ -443,10 +276,11 @@ impl Baseline<'_> {
         let small = Running::start(self.product, &self.place).await?;
         let mut found = Vec::new();
         for (row, mix) in [(reads, "read"), (creates, "create")] {
-            let fresh = cell(&small, load(mix, 64, 16)).await?;
-            let mut grown = cell(large, LoadArgs { keys, ..load(mix, 64, 16) }).await?;
-            grown.stolen = grown.stolen.max(fresh.stolen); // either disturbs the ratio
-            found.push((row, grown.value(fresh.measured.rate() / grown.measured.rate())));
+            let turns = [(&small, load(mix, 64, 16)), (large, LoadArgs { keys, ..load(mix, 64, 16) })];
+            let cells = in_succession(&turns, THOROUGH).await?;
+            let (fresh, grown) = (cells[0].rate(), cells[1].rate());
+            let is_disturbed = fresh.is_disturbed || grown.is_disturbed;
+            found.push((row, Value { number: fresh.number / grown.number, is_disturbed, ..grown }));
         }
         small.stop().await?;
         Ok(found)

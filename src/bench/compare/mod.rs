@@ -3,6 +3,7 @@
 pub mod chart;
 mod cpu_time;
 mod delays;
+pub mod loads;
 mod lock_client;
 pub mod measurements;
 mod product;

@@ -20,7 +20,7 @@ const DISTURBED_MARK: &str = "‡";
 pub const LEGEND: &str = "\
 64×16: 64 connections, each with 16 requests in flight
 1×1, 1×16, lock: with several members, the client is on a follower
-better by: how many times better Quorate is, by its rate, time or memory
+better by: how many times better Quorate is, by its rate, time or memory, as the median of the rounds
 relative: Quorate's figure divided by that of --baseline, as the median of the rounds
 †: a snapshot was taken during the measurement
 ‡: the host took CPU time away in every attempt";
@@ -34,7 +34,7 @@ pub enum Group {
     Reads,
     /// Sets of many clients, and of one: rate, latency, CPU.
     Sets,
-    /// One client with one write at a time: rate, latency, CPU. Takes half a minute.
+    /// One client with one write at a time: rate, latency, CPU.
     Writer,
     /// Memory of idle sessions.
     Sessions,
@@ -44,6 +44,13 @@ pub enum Group {
     Tree,
     /// Growth of the cost of an operation with the tree; Quorate only.
     Scale,
+}
+
+impl Group {
+    /// Returns whether this is a group of steady loads.
+    pub fn is_load(self) -> bool {
+        matches!(self, Group::Load | Group::Reads | Group::Sets | Group::Writer)
+    }
 }
 
 /// A row of the comparison, in the order of the table.
@@ -236,13 +243,9 @@ impl Rounds {
 
     /// Returns Quorate's figure divided by that of the other product.
     fn relative(&self, row: Row) -> Option<f64> {
-        let relative = if self.has_baseline() {
-            // The two values of a round had the same disturbances, which two medians need not have had.
-            let pairs = self.quorate.get(&row)?.iter().zip(self.other.get(&row)?);
-            middle(pairs.map(|(quorate, other)| quorate.number / other.number).collect())?
-        } else {
-            median(&self.quorate, row)?.number / median(&self.other, row)?.number
-        };
+        // The two values of a round had the same disturbances, which two medians need not have had.
+        let pairs = self.quorate.get(&row)?.iter().zip(self.other.get(&row)?);
+        let relative = middle(pairs.map(|(quorate, other)| quorate.number / other.number).collect())?;
         relative.is_finite().then_some(relative)
     }
 

@@ -1,21 +1,21 @@
 //! Compares two Quorate programs whose ensembles take turns under one load.
 //!
-//! On a shared machine, whole runs of one program differ by a third. Slices of under a second give both programs the
+//! On a shared machine, whole runs of one program differ by half. Slices of under a second give both programs the
 //! same disturbances.
 //!
 //! Invariants:
 //! * each load has fresh ensembles, and only one of them has requests in flight;
 //! * CPU time includes the pauses, so that work which a server defers, such as a snapshot, counts against that server.
 //!
-//! See also: whole runs (`measurements`), the client of the lock (`lock_client`).
+//! See also: whole runs (`loads`), the client of the lock (`lock_client`).
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 
 use super::cpu_time::CpuTime;
+use super::loads::{STOLEN_MAX, load};
 use super::lock_client::LockClient;
-use super::measurements::{STOLEN_MAX, load};
 use super::product::{EnsembleSetup, Product, Running};
 use super::rows::{Row, Value};
 use crate::load::{Load, LoadArgs};

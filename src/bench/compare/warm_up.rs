@@ -1,7 +1,9 @@
 //! Warms up a JVM, which compiles its hot code under load.
 //!
-//! On two cores, three members of ZooKeeper need up to a minute until their rate stops rising.
+//! On two cores, three members of ZooKeeper need minutes for that, and their rate triples meanwhile. It rises so slowly that
+//! the noise of a shared machine hides it, so the compilers must also have gone quiet.
 
+use std::fs;
 use std::io::Write as _;
 use std::time::Duration;
 
@@ -10,44 +12,87 @@ use anyhow::ensure;
 use super::product::Running;
 use crate::load::{Load, LoadArgs};
 
-/// The time for which replies are counted together.
 const WINDOW: Duration = Duration::from_secs(2);
-/// The rate has stopped rising once this many windows in a row have set no record.
+/// The number of latest windows that show whether the JVMs are warm.
 const STEADY_WINDOWS: usize = 5;
-/// The factor by which a record exceeds all earlier windows.
+/// The rate is rising while one of those exceeds all earlier windows by this factor.
 const RECORD: f64 = 1.03;
-const WINDOWS_MAX: usize = 150;
+/// The share of one core that the compilers of all members may use in those.
+const COMPILING_MAX: f64 = 0.05;
+const WINDOWS_MAX: usize = 450;
 
-/// Puts ZooKeeper under a load until its rate has stopped rising, and prints the rates. Does nothing for Quorate.
+#[derive(Clone, Copy)]
+struct Window {
+    /// Replies per second.
+    rate: f64,
+    /// The share of one core that the compilers have used.
+    compiling: f64,
+}
+
+/// Puts ZooKeeper under a load until its rate has stopped rising. Does nothing for Quorate.
 pub(super) async fn warm_up(running: &Running, args: &LoadArgs) -> anyhow::Result<()> {
     if !running.is_jvm() {
         return Ok(());
     }
-    let (mut load, mut rates) = (Load::start(args, running.targets().await?).await?, Vec::new());
-    while is_rising(&rates) {
-        ensure!(rates.len() < WINDOWS_MAX, "ZooKeeper's rate is still rising: {rates:.0?}");
-        let before = load.answers();
+    let (mut load, mut windows) = (Load::start(args, running.targets().await?).await?, Vec::new());
+    while !is_warm(&windows) {
+        ensure!(windows.len() < WINDOWS_MAX, "ZooKeeper is not warm after {:?}", WINDOW * WINDOWS_MAX as u32);
+        let (answers, compiled) = (load.answers(), compile_time(&running.pids()));
         load.pass(WINDOW).await?;
-        rates.push((load.answers() - before) as f64 / WINDOW.as_secs_f64());
+        windows.push(Window {
+            rate: (load.answers() - answers) as f64 / WINDOW.as_secs_f64(),
+            compiling: compile_time(&running.pids()).saturating_sub(compiled).div_duration_f64(WINDOW),
+        });
     }
-    let _ = writeln!(std::io::stderr(), "    warm-up, replies/s: {rates:.0?}");
+
+    let rates = Vec::from_iter(windows.chunks_exact(STEADY_WINDOWS).map(|chunk| mean(chunk, |one| one.rate)));
+    let interval = WINDOW * STEADY_WINDOWS as u32;
+    let _ = writeln!(std::io::stderr(), "    ZooKeeper's rate in each {interval:?} of warm-up: {rates:.0?}");
     load.stop().await.map(drop)
 }
 
-fn is_rising(rates: &[f64]) -> bool {
-    let best = |rates: &[f64]| rates.iter().copied().fold(0.0, f64::max);
-    let (earlier, last) = rates.split_at(rates.len().saturating_sub(STEADY_WINDOWS));
-    earlier.is_empty() || best(last) > best(earlier) * RECORD
+fn is_warm(windows: &[Window]) -> bool {
+    let best = |windows: &[Window]| windows.iter().map(|one| one.rate).fold(0.0, f64::max);
+    let (earlier, latest) = windows.split_at(windows.len().saturating_sub(STEADY_WINDOWS));
+    !earlier.is_empty()
+        && best(latest) <= best(earlier) * RECORD
+        && mean(latest, |one| one.compiling) <= COMPILING_MAX
+}
+
+fn mean(windows: &[Window], figure: fn(&Window) -> f64) -> f64 {
+    windows.iter().map(figure).sum::<f64>() / windows.len() as f64
+}
+
+/// Returns the CPU time of the compilers' threads, which have names such as `C2 CompilerThread0`. One that has ended is left out.
+fn compile_time(pids: &[u32]) -> Duration {
+    let threads = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task"))).flatten().flatten();
+    let times = threads.filter_map(|thread| {
+        let read = |name| fs::read_to_string(thread.path().join(name)).ok();
+        read("comm").filter(|name| name.contains("Compil"))?;
+        read("schedstat")?.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+    });
+    times.sum()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Returns after how many of these windows the JVMs count as warm.
+    fn warm_after(windows: &[(f64, f64)]) -> Option<usize> {
+        let windows = Vec::from_iter(windows.iter().map(|&(rate, compiling)| Window { rate, compiling }));
+        (0..=windows.len()).find(|count| is_warm(&windows[..*count]))
+    }
+
     #[test]
-    fn rate_rises_until_five_windows_have_set_no_record() {
+    fn jvm_is_warm_once_five_windows_have_set_no_record() {
         let rates = [10.0, 20.0, 15.0, 15.0, 19.0, 18.0, 30.0, 28.0, 30.5, 12.0, 29.0, 30.0, 50.0];
-        let first_steady = (0..=rates.len()).find(|count| !is_rising(&rates[..*count]));
-        assert_eq!(first_steady, Some(12));
+        assert_eq!(warm_after(&rates.map(|rate| (rate, 0.0))), Some(12));
+    }
+
+    #[test]
+    fn jvm_is_not_warm_while_it_compiles() {
+        let shares = [0.7, 0.7, 0.6, 0.6, 0.6, 0.4, 0.2, 0.1, 0.06, 0.03, 0.05, 0.03, 0.01, 0.01];
+        assert_eq!(warm_after(&shares.map(|share| (10.0, share))), Some(13));
     }
 }

@@ -1,14 +1,14 @@
 //! `quorate bench compare`: measures this program and Apache ZooKeeper, or another Quorate, in turn on one machine.
 //!
 //! Invariants:
-//! * both get the same `zoo.cfg`, the same disk, the same client and a fresh directory for each round;
+//! * both get the same `zoo.cfg`, the same disk, the same client and a fresh directory;
 //! * ZooKeeper runs with the JVM's own defaults, its logging and its admin server off; both sync every write;
 //! * only one of the two is under load at a time;
 //! * an unsliced load that the host of a virtual machine disturbed is measured again, whichever of the two runs.
 //!
 //! See also: the measurements (`quorate_bench::compare`).
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
@@ -19,7 +19,7 @@ use crate::stop_signals::StopSignals;
 use crate::terminal::output::say;
 use quorate_bench::compare::slices::{self, SlicedLoad};
 use quorate_bench::compare::{
-    DelayArgs, EnsembleSetup, Group, JARS, LEGEND, Product, Rounds, Row, Security, Value, chart,
+    DelayArgs, EnsembleSetup, Group, JARS, LEGEND, Product, Rounds, Row, Security, Value, chart, loads,
     measurements, storms,
 };
 use quorate_bench::storm::{SizeArgs, Storm};
@@ -125,22 +125,15 @@ async fn compare(args: &CompareArgs) -> anyhow::Result<ExitCode> {
 
     let dir = given_or_default(args.data.as_deref(), "bench")?;
     let is_default = args.only.is_empty() && args.loads.is_empty() && storms.is_empty();
-    let (groups, loads): (&[Group], &[SlicedLoad]) = match args.baseline {
+    let (groups, sliced): (&[Group], &[SlicedLoad]) = match args.baseline {
         _ if !is_default => (&args.only, &args.loads),
         Some(_) => (&[Group::Memory], SlicedLoad::value_variants()),
         None => (&GROUPS, &[]),
     };
-    let quorate = match &args.quorate {
-        Some(program) => program.clone(),
-        None => std::env::current_exe().context("cannot locate this executable")?,
-    };
-    let mut products = vec![Product::Quorate { program: quorate }];
-    match (&args.zookeeper, &args.baseline) {
-        (Some(jars), _) => products.insert(0, Product::zookeeper(&args.java, jars, &dir).await?),
-        (None, Some(program)) => products.insert(0, Product::baseline(program).await?),
-        (None, None) if is_default => bail!("{JARS}"),
-        (None, None) => {}
+    if is_default && args.zookeeper.is_none() && args.baseline.is_none() {
+        bail!("{JARS}");
     }
+    let products = products(args, &dir).await?;
 
     let mut rounds = Rounds::default();
     let mut record = |product: &Product, found: Vec<(Row, Value)>| {
@@ -151,13 +144,25 @@ async fn compare(args: &CompareArgs) -> anyhow::Result<ExitCode> {
         }
     };
 
+    let place = |name: String| EnsembleSetup {
+        dir: dir.join(name),
+        members: args.members,
+        security: args.security(),
+        delays: args.delays,
+    };
+    let (steady, groups): (Vec<Group>, Vec<Group>) = groups.iter().partition(|group| group.is_load());
+    if !steady.is_empty() {
+        let measured =
+            loads::measure(&steady, &products, &place("loads".to_owned()), args.rounds, &mut record).await;
+        measured.context("cannot measure the loads")?;
+    }
+
     // The products alternate within each round, so that a drift of the machine affects both.
-    for round in 1..=args.rounds {
+    let has_more = !(sliced.is_empty() && groups.is_empty() && storms.is_empty());
+    for round in (1..=args.rounds).filter(|_| has_more) {
         eprintln!("round {round} of {}", args.rounds);
-        let dir = dir.join(format!("round-{round}"));
-        let place =
-            EnsembleSetup { dir, members: args.members, security: args.security(), delays: args.delays };
-        for load in loads {
+        let place = place(format!("round-{round}"));
+        for load in sliced {
             // Each program is the first in every other round.
             let pair = [round + 1, round].map(|turn| &products[usize::from(turn % 2)]);
             let found = slices::measure(*load, pair, &place, args.slices).await;
@@ -167,11 +172,9 @@ async fn compare(args: &CompareArgs) -> anyhow::Result<ExitCode> {
 
         for product in &products {
             let name = product.name();
-            for group in groups {
-                if *group != Group::Scale || !matches!(product, Product::ZooKeeper { .. }) {
-                    let found = measurements::measure(*group, product, &place).await;
-                    record(product, found.with_context(|| format!("cannot measure {group:?} of {name}"))?);
-                }
+            for group in &groups {
+                let found = measurements::measure(*group, product, &place).await;
+                record(product, found.with_context(|| format!("cannot measure {group:?} of {name}"))?);
             }
             for plan in &storms {
                 let found = storms::measure(plan, product, &place).await;
@@ -193,6 +196,20 @@ async fn compare(args: &CompareArgs) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Returns the product with which Quorate is compared, if there is one, and then Quorate.
+async fn products(args: &CompareArgs, dir: &Path) -> anyhow::Result<Vec<Product>> {
+    let program = match &args.quorate {
+        Some(program) => program.clone(),
+        None => std::env::current_exe().context("cannot locate this executable")?,
+    };
+    let other = match (&args.zookeeper, &args.baseline) {
+        (Some(jars), _) => Some(Product::zookeeper(&args.java, jars, dir).await?),
+        (None, Some(program)) => Some(Product::baseline(program).await?),
+        (None, None) => None,
+    };
+    Ok(other.into_iter().chain([Product::Quorate { program }]).collect())
+}
+
 /// Refuses a comparison that cannot be made.
 fn check(args: &CompareArgs) -> anyhow::Result<()> {
     if !cfg!(target_os = "linux") {
@@ -210,8 +227,7 @@ fn check(args: &CompareArgs) -> anyhow::Result<()> {
     if args.members == 1 && (args.tls || args.delays.round_trip_ms > 0) {
         bail!("--tls and --round-trip-ms apply between members; add --members 3");
     }
-    let is_unsliced_load = |group| [Group::Load, Group::Reads, Group::Sets, Group::Writer].contains(group);
-    if args.baseline.is_some() && args.only.iter().any(is_unsliced_load) {
+    if args.baseline.is_some() && args.only.iter().any(|group| group.is_load()) {
         bail!("with --baseline, choose loads by --loads instead of --only, such as --loads sets,writer");
     }
     Ok(())
