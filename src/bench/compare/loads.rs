@@ -4,7 +4,7 @@
 //! and get each load in direct succession.
 //!
 //! Invariants:
-//! * only one ensemble has requests in flight;
+//! * only one ensemble has requests in flight, and its turn begins when all are quiet;
 //! * a load of one connection uses a follower, if there is one;
 //! * a value records whether a snapshot was taken during the measurement, and whether the host disturbed it.
 //!
@@ -30,6 +30,10 @@ const QUICK: MeasureLimits = MeasureLimits { measured: Duration::from_secs(4), t
 /// A measurement counts as disturbed if the host took more than this share of CPU time. At a share of 0.1 the p99
 /// latency doubles.
 pub(super) const STOLEN_MAX: f64 = 0.01;
+/// Servers are quiet if they use no more than this CPU time in this interval. A measurement waits 10 s for that.
+const QUIET_CPU_MAX: Duration = Duration::from_millis(20);
+const QUIET_INTERVAL: Duration = Duration::from_millis(200);
+const QUIET_CHECKS_MAX: u32 = 50;
 /// Bytes of data in the nodes of a load.
 const SIZE_BYTES: u32 = 256;
 /// Nodes that a load reads and sets.
@@ -169,6 +173,7 @@ pub(super) async fn in_succession(
     {
         let mut cells = Vec::new();
         for (running, args) in turns {
+            wait_until_quiet(turns).await?;
             cells.push(once(running, args, limits.measured).await?);
         }
         attempts.push(cells);
@@ -177,6 +182,19 @@ pub(super) async fn in_succession(
         .into_iter()
         .min_by(|one, other| stolen(one).total_cmp(&stolen(other)))
         .context("no attempt was made")
+}
+
+/// Waits until no ensemble works off its last load, such as by compiling or collecting garbage.
+async fn wait_until_quiet(turns: &[(&Running, LoadArgs)]) -> anyhow::Result<()> {
+    let cpu = || turns.iter().map(|(running, _)| running.cpu()).sum::<anyhow::Result<Duration>>();
+    for _ in 0..QUIET_CHECKS_MAX {
+        let before = cpu()?;
+        tokio::time::sleep(QUIET_INTERVAL).await;
+        if cpu()? - before <= QUIET_CPU_MAX {
+            break;
+        }
+    }
+    Ok(())
 }
 
 async fn once(running: &Running, args: &LoadArgs, time: Duration) -> anyhow::Result<Cell> {

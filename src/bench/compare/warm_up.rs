@@ -34,21 +34,27 @@ pub(super) async fn warm_up(running: &Running, args: &LoadArgs) -> anyhow::Resul
     if !running.is_jvm() {
         return Ok(());
     }
-    let (mut load, mut windows) = (Load::start(args, running.targets().await?).await?, Vec::new());
+    let mut windows = Vec::new();
     while !is_warm(&windows) {
         ensure!(windows.len() < WINDOWS_MAX, "ZooKeeper is not warm after {:?}", WINDOW * WINDOWS_MAX as u32);
-        let (answers, compiled) = (load.answers(), compile_time(&running.pids()));
-        load.pass(WINDOW).await?;
-        windows.push(Window {
-            rate: (load.answers() - answers) as f64 / WINDOW.as_secs_f64(),
-            compiling: compile_time(&running.pids()).saturating_sub(compiled).div_duration_f64(WINDOW),
-        });
+
+        // New connections make a JVM compile again, and each measurement has its own.
+        let mut load = Load::start(args, running.targets().await?).await?;
+        for _ in 0..STEADY_WINDOWS {
+            let (answers, compiled) = (load.answers(), compile_time(&running.pids()));
+            load.pass(WINDOW).await?;
+            windows.push(Window {
+                rate: (load.answers() - answers) as f64 / WINDOW.as_secs_f64(),
+                compiling: compile_time(&running.pids()).saturating_sub(compiled).div_duration_f64(WINDOW),
+            });
+        }
+        load.stop().await?;
     }
 
     let rates = Vec::from_iter(windows.chunks_exact(STEADY_WINDOWS).map(|chunk| mean(chunk, |one| one.rate)));
     let interval = WINDOW * STEADY_WINDOWS as u32;
     let _ = writeln!(std::io::stderr(), "    ZooKeeper's rate in each {interval:?} of warm-up: {rates:.0?}");
-    load.stop().await.map(drop)
+    Ok(())
 }
 
 fn is_warm(windows: &[Window]) -> bool {

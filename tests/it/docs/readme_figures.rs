@@ -4,13 +4,15 @@ use super::{assert_generated, source};
 
 const MARKER: &str =
     "<!-- `UPDATE_GOLDENFILES=1 cargo test` writes this list and the chart from docs/benchmarks.md. -->\n\n";
-/// The rows of the table `ensemble` that the chart shows, with their labels.
-const LOADS: [(&str, &str); 5] = [
-    ("reads, 64×16", "Reads, 64 clients"),
-    ("sets, 64×16", "Updates, 64 clients"),
-    ("creates, 64×16", "Creates, 64 clients"),
-    ("sets, 1×16", "Updates, one client, 16 at a time"),
-    ("sets, 1×1", "Updates, one client, one at a time"),
+/// The tables and rows that the chart shows, with their labels.
+const LOADS: [(&str, &str, &str); 7] = [
+    ("ensemble", "reads, 64×16", "Reads, 64 clients"),
+    ("secure", "reads, 64×16", "Reads, 64 clients, secure"),
+    ("ensemble", "sets, 64×16", "Updates, 64 clients"),
+    ("secure", "sets, 64×16", "Updates, 64 clients, secure"),
+    ("ensemble", "creates, 64×16", "Creates, 64 clients"),
+    ("ensemble", "sets, 1×16", "Updates, one client, 16 at a time"),
+    ("ensemble", "sets, 1×1", "Updates, one client, one at a time"),
 ];
 const BAR_WIDTH_MAX: f64 = 360.0;
 const LOAD_HEIGHT: usize = 52;
@@ -41,14 +43,15 @@ impl Comparison {
 
 #[test]
 fn gains_are_the_measured_ones() {
-    let [reads, sets] = ["reads, 64×16", "sets, 64×16"].map(|row| Comparison::read("ensemble", row).factor);
+    let factors = |table| ["reads, 64×16", "sets, 64×16"].map(|row| Comparison::read(table, row).factor);
+    let ([reads, sets], [secure_reads, secure_sets]) = (factors("ensemble"), factors("secure"));
     let [memory, restart] = ["RSS after that restart", "restart with 1 M znodes"]
         .map(|row| Comparison::read("standalone", row).link("compared-with-apache-zookeeper"));
     let [failover, stall] = ["failover: duration", "large-list: bystander's worst write"]
         .map(|row| Comparison::read("storms", row).link("storms"));
     let gains = format!(
         "\
-* **More throughput.** With many clients, three members serve [{reads} the reads and {sets} the updates](#figures).
+* **More throughput.** With many clients, three members serve [{reads} the reads and {sets} the updates](#figures), or [{secure_reads} and {secure_sets}](docs/benchmarks.md#the-secure-ensemble) with TLS and logins.
 * **Less memory.** A server holds a million nodes in {memory}.
 * **Shorter failovers.** When the leader is killed, 5,000 sessions have their watches back in {failover}.
 * **Faster restarts.** A server with a million nodes is back in {restart}.
@@ -65,8 +68,8 @@ fn gains_are_the_measured_ones() {
 fn chart_shows_the_measured_rates() {
     let reference = Comparison::read("ensemble", "What").zookeeper;
     let height = (LOADS.len() + 1) * LOAD_HEIGHT;
-    let loads = String::from_iter(LOADS.iter().zip(1..).map(|((row, label), position)| {
-        draw_load(label, &Comparison::read("ensemble", row), position * LOAD_HEIGHT)
+    let loads = String::from_iter(LOADS.iter().zip(1..).map(|((table, row, label), position)| {
+        draw_load(label, &Comparison::read(table, row), position * LOAD_HEIGHT)
     }));
     let chart = format!(
         r#"<svg xmlns="http://www.w3.org/2000/svg" width="800" height="{height}" font-family="sans-serif" font-size="14">
