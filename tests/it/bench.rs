@@ -67,7 +67,7 @@ fn secure_comparison_loads_a_tenant_over_tls() {
     let dir = Dir::new();
     let mut command = isolated(PROGRAM);
     command
-        .args("bench compare --secure --loads lock --rounds 1 --slices 10 --baseline".split(' '))
+        .args("bench compare --secure --loads lock --rounds 1 --slices 30 --baseline".split(' '))
         .arg(PROGRAM);
     let running = command.arg("--data").arg(dir.path("bench")).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut running = running.spawn().unwrap();

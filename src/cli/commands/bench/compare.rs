@@ -144,16 +144,15 @@ async fn compare(args: &CompareArgs) -> anyhow::Result<ExitCode> {
         }
     };
 
-    let place = |name: String| EnsembleSetup {
-        dir: dir.join(name),
+    let place = |round: u16| EnsembleSetup {
+        dir: dir.join(format!("round-{round}")),
         members: args.members,
         security: args.security(),
         delays: args.delays,
     };
     let (steady, groups): (Vec<Group>, Vec<Group>) = groups.iter().partition(|group| group.is_load());
     if !steady.is_empty() {
-        let measured =
-            loads::measure(&steady, &products, &place("loads".to_owned()), args.rounds, &mut record).await;
+        let measured = loads::measure(&steady, &products, &place(1), args.rounds, &mut record).await;
         measured.context("cannot measure the loads")?;
     }
 
@@ -161,7 +160,7 @@ async fn compare(args: &CompareArgs) -> anyhow::Result<ExitCode> {
     let has_more = !(sliced.is_empty() && groups.is_empty() && storms.is_empty());
     for round in (1..=args.rounds).filter(|_| has_more) {
         eprintln!("round {round} of {}", args.rounds);
-        let place = place(format!("round-{round}"));
+        let place = place(round);
         for load in sliced {
             // Each program is the first in every other round.
             let pair = [round + 1, round].map(|turn| &products[usize::from(turn % 2)]);
