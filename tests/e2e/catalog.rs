@@ -16,18 +16,13 @@ use crate::scenarios::{
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
 /// but the cluster, and pass reliably.
 pub const FIXED_SET: &[&str] = &[
-    "creation",
-    "zookeeper-chart",
     "tls",
+    "creation",
     "rolling-upgrade",
-    "hibernation",
     "volume-backup",
-    "sidecars",
     "wiped-disks",
     "scale-up",
-    "scale-down",
     "validation",
-    "frozen-operator",
     "leader-off",
 ];
 

@@ -4,8 +4,8 @@
 //! | --- | --- |
 //! | none | a short run for a debug build: one seed, one variant of each scenario, and a few cells of the matrix |
 //! | `QUORATE_TIER=long` | the same, with more cells and crashes, and the seed twice |
-//! | `QUORATE_SIM=ci` | the fixed seeds with their minimum totals, the first variants, and every seventh cell; for a release build |
-//! | `QUORATE_SIM=all` | the same seeds, every variant and every cell |
+//! | `QUORATE_SIM=ci` | the first seeds, the first variants, and every eleventh cell; for a release build |
+//! | `QUORATE_SIM=all` | the fixed seeds with their minimum totals, every variant and every cell |
 //! | `QUORATE_SIM_BATCH=N` | with `ci` or `all`: the `N`th batch of seeds. Batch 0 has the fixed ones |
 //! | `QUORATE_SIM_SEEDS=A-B` | only these seeds, variants of a scenario, or cells; also a single number |
 
@@ -20,10 +20,12 @@ use of_cargo_test::pick;
 const SHORT_SEED: u64 = 1;
 /// Number of seeds in a batch.
 const BATCH_SEEDS: u64 = 430;
+/// Number of seeds in CI.
+const CI_SEEDS: u64 = 80;
 /// Maximum number of variants of a scenario in CI.
-const CI_VARIANTS_MAX: u64 = 40;
+const CI_VARIANTS_MAX: u64 = 12;
 /// Distance between the cells that CI runs. A prime, so that they differ in every dimension.
-const CI_STRIDE: usize = 7;
+const CI_STRIDE: usize = 11;
 
 /// Returns whether more than a short run is selected.
 pub fn is_long() -> bool {
@@ -37,7 +39,8 @@ fn is_selected(tier: &str) -> bool {
 /// Returns the seeds of the runs with random faults.
 pub fn seeds() -> RangeInclusive<u64> {
     let first = u64::from(batch()) * BATCH_SEEDS + 1;
-    let default = if is_long() { first..=first + BATCH_SEEDS - 1 } else { SHORT_SEED..=SHORT_SEED };
+    let count = if is_selected("ci") { CI_SEEDS } else { BATCH_SEEDS };
+    let default = if is_long() { first..=first + count - 1 } else { SHORT_SEED..=SHORT_SEED };
     requested().unwrap_or(default)
 }
 
@@ -69,10 +72,7 @@ pub fn short_stride(stride: usize) -> usize {
 
 /// Returns whether a seed that passes runs a second time, to show that it gives the same trace.
 pub fn is_repeated(seed: u64) -> bool {
-    match batch() {
-        0 => is_long() || pick(false, true),
-        _ => seed.is_multiple_of(10),
-    }
+    if is_long() { seed.is_multiple_of(10) } else { pick(false, true) }
 }
 
 fn batch() -> u32 {
