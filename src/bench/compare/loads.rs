@@ -25,7 +25,7 @@ use crate::measured::LoadResult;
 const WARM_UP: Duration = Duration::from_secs(1);
 /// Measuring time in a full comparison.
 pub(super) const THOROUGH: MeasureLimits = MeasureLimits { measured: Duration::from_secs(5), tries_max: 3 };
-/// Measuring time for the short groups: three rounds of the single writer take half a minute.
+/// Measuring time for the short groups.
 const QUICK: MeasureLimits = MeasureLimits { measured: Duration::from_secs(4), tries_max: 1 };
 /// A measurement counts as disturbed if the host took more than this share of CPU time. At a share of 0.1 the p99
 /// latency doubles.

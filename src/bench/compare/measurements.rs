@@ -24,6 +24,8 @@ use crate::request::{Template, digits};
 
 /// Sessions whose memory is measured.
 const SESSIONS: u64 = 10_000;
+/// Sessions that are opened before their pings begin. With TLS, opening all takes longer than their timeout.
+const SESSIONS_AT_ONCE: u64 = 100;
 /// Connections that open sessions, or fill a tree, in parallel.
 const PARALLEL_CONNECTIONS: u64 = 64;
 /// Children of each parent of a large tree, and bytes of each.
@@ -104,8 +106,10 @@ async fn sessions(product: &Product, place: &EnsembleSetup) -> anyhow::Result<Ve
     let (rss, before) = (running.rss_bytes()?, running.snapshots()?);
     let state = LoadState::new();
     let mut kept = JoinSet::new();
-    for connection in open(&running, SESSIONS).await? {
-        kept.spawn(keep(connection, Arc::clone(&state)));
+    for _ in 0..SESSIONS / SESSIONS_AT_ONCE {
+        for connection in open(&running, SESSIONS_AT_ONCE).await? {
+            kept.spawn(keep(connection, Arc::clone(&state)));
+        }
     }
     let grown = running.rss_bytes()?.saturating_sub(rss);
     let has_snapshot = running.snapshots()? != before;

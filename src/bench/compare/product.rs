@@ -1,7 +1,7 @@
 //! The two products: starting, stopping and observing their servers.
 //!
 //! Invariants:
-//! * every process is ended when the ensemble is dropped, and its data is removed;
+//! * every process is ended when the ensemble is dropped, and its data is removed. After an error, the logs stay;
 //! * nothing but loopback addresses is bound.
 //!
 //! See also: the measurements (`measurements`).
@@ -159,6 +159,16 @@ pub struct Running {
     delays: Delays,
     /// `None` if clients connect without TLS and SASL.
     pub login: Option<Login>,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // Both fail after `stop`, which has done the same.
+        for member in &mut self.members {
+            let _ = member.process.start_kill();
+            let _ = fs::remove_dir_all(&member.data);
+        }
+    }
 }
 
 impl Running {

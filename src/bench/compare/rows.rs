@@ -22,6 +22,7 @@ pub const LEGEND: &str = "\
 1×1, 1×16, lock: with several members, the client is on a follower
 better by: how many times better Quorate is, by its rate, time or memory, as the median of the rounds
 relative: Quorate's figure divided by that of --baseline, as the median of the rounds
+lost sessions, elections, times dropped: the worst round, not the median
 †: a snapshot was taken during the measurement
 ‡: the host took CPU time away in every attempt";
 
@@ -256,9 +257,9 @@ impl Rounds {
             vec![format!("| What | {other} | Quorate | {last} |"), "| --- | --- | --- | --- |".to_owned()];
 
         for row in self.quorate.keys() {
-            let Some(quorate) = median(&self.quorate, *row) else { continue };
+            let Some(quorate) = summary(&self.quorate, *row) else { continue };
             let info = row.info();
-            let other = median(&self.other, *row).map_or("–".to_owned(), |value| info.format(value));
+            let other = summary(&self.other, *row).map_or("–".to_owned(), |value| info.format(value));
             let (ratio, digits) =
                 if self.has_baseline() { (self.relative(*row), 2) } else { (self.ratio(*row), 1) };
             let ratio = ratio.map_or("–".to_owned(), |ratio| format!("{ratio:.digits$}×"));
@@ -290,11 +291,15 @@ impl Rounds {
     }
 }
 
-/// Returns the median of a row. It is marked if any of the values is.
-fn median(values: &Values, row: Row) -> Option<Value> {
+/// Returns the median of a row, or the maximum if it counts failures. It is marked if any of the values is.
+fn summary(values: &Values, row: Row) -> Option<Value> {
     let values = values.get(&row)?;
+    let numbers = values.iter().map(|value| value.number);
     Some(Value {
-        number: middle(values.iter().map(|value| value.number).collect())?,
+        number: match row {
+            Row::Storm(_, figure) if figure.is_failure_count() => numbers.reduce(f64::max)?,
+            _ => middle(numbers.collect())?,
+        },
         has_snapshot: values.iter().any(|value| value.has_snapshot),
         is_disturbed: values.iter().any(|value| value.is_disturbed),
     })
@@ -334,6 +339,18 @@ mod tests {
         assert!(table.starts_with("| What | baseline 0.3.0 | Quorate | relative |"), "{table}");
         assert!(table.contains("| 30.0 µs | 33.0 µs | 0.80× |"), "{table}");
         assert_eq!(rounds.to_json()["rows"][0]["betterBy"], 1.25);
+    }
+
+    #[test]
+    fn sessions_lost_in_one_round_are_shown() {
+        let mut rounds = Rounds::default();
+        let quorate = Product::Quorate { program: Default::default() };
+        for number in [0.0, 7.0, 0.0] {
+            let value = Value { number, has_snapshot: false, is_disturbed: false };
+            rounds.add(&quorate, Row::Storm(Storm::Reconnect, Figure::LostSessions), value);
+        }
+        let table = rounds.to_table();
+        assert!(table.contains("| reconnect: lost sessions | – | 7 | – |"), "{table}");
     }
 
     #[test]

@@ -12,14 +12,14 @@ use anyhow::ensure;
 use super::product::Running;
 use crate::load::{Load, LoadArgs};
 
-const WINDOW: Duration = Duration::from_secs(2);
+const WINDOW: Duration = Duration::from_secs(10);
 /// The number of latest windows that show whether the JVMs are warm.
-const STEADY_WINDOWS: usize = 5;
+const STEADY_WINDOWS: usize = 2;
 /// The rate is rising while one of those exceeds all earlier windows by this factor.
 const RECORD: f64 = 1.03;
-/// The share of one core that the compilers of all members may use in those.
+/// The share of one core that the compilers of all members may use in the last window.
 const COMPILING_MAX: f64 = 0.05;
-const WINDOWS_MAX: usize = 450;
+const WINDOWS_MAX: usize = 90;
 
 #[derive(Clone, Copy)]
 struct Window {
@@ -40,33 +40,24 @@ pub(super) async fn warm_up(running: &Running, args: &LoadArgs) -> anyhow::Resul
 
         // New connections make a JVM compile again, and each measurement has its own.
         let mut load = Load::start(args, running.targets().await?).await?;
-        for _ in 0..STEADY_WINDOWS {
-            let (answers, compiled) = (load.answers(), compile_time(&running.pids()));
-            load.pass(WINDOW).await?;
-            windows.push(Window {
-                rate: (load.answers() - answers) as f64 / WINDOW.as_secs_f64(),
-                compiling: compile_time(&running.pids()).saturating_sub(compiled).div_duration_f64(WINDOW),
-            });
-        }
+        let (answers, compiled) = (load.answers(), compile_time(&running.pids()));
+        load.pass(WINDOW).await?;
+        windows.push(Window {
+            rate: (load.answers() - answers) as f64 / WINDOW.as_secs_f64(),
+            compiling: compile_time(&running.pids()).saturating_sub(compiled).div_duration_f64(WINDOW),
+        });
         load.stop().await?;
     }
 
-    let rates = Vec::from_iter(windows.chunks_exact(STEADY_WINDOWS).map(|chunk| mean(chunk, |one| one.rate)));
-    let interval = WINDOW * STEADY_WINDOWS as u32;
-    let _ = writeln!(std::io::stderr(), "    ZooKeeper's rate in each {interval:?} of warm-up: {rates:.0?}");
+    let rates = Vec::from_iter(windows.iter().map(|one| one.rate));
+    let _ = writeln!(std::io::stderr(), "    ZooKeeper's rate in each {WINDOW:?} of warm-up: {rates:.0?}");
     Ok(())
 }
 
 fn is_warm(windows: &[Window]) -> bool {
     let best = |windows: &[Window]| windows.iter().map(|one| one.rate).fold(0.0, f64::max);
     let (earlier, latest) = windows.split_at(windows.len().saturating_sub(STEADY_WINDOWS));
-    !earlier.is_empty()
-        && best(latest) <= best(earlier) * RECORD
-        && mean(latest, |one| one.compiling) <= COMPILING_MAX
-}
-
-fn mean(windows: &[Window], figure: fn(&Window) -> f64) -> f64 {
-    windows.iter().map(figure).sum::<f64>() / windows.len() as f64
+    best(latest) <= best(earlier) * RECORD && latest.last().is_some_and(|one| one.compiling <= COMPILING_MAX)
 }
 
 /// Returns the CPU time of the compilers' threads, which have names such as `C2 CompilerThread0`. One that has ended is left out.
@@ -91,14 +82,14 @@ mod tests {
     }
 
     #[test]
-    fn jvm_is_warm_once_five_windows_have_set_no_record() {
-        let rates = [10.0, 20.0, 15.0, 15.0, 19.0, 18.0, 30.0, 28.0, 30.5, 12.0, 29.0, 30.0, 50.0];
-        assert_eq!(warm_after(&rates.map(|rate| (rate, 0.0))), Some(12));
+    fn jvm_is_warm_once_two_windows_have_set_no_record() {
+        let rates = [10.0, 20.0, 15.0, 30.0, 28.0, 30.5, 50.0];
+        assert_eq!(warm_after(&rates.map(|rate| (rate, 0.0))), Some(6));
     }
 
     #[test]
     fn jvm_is_not_warm_while_it_compiles() {
-        let shares = [0.7, 0.7, 0.6, 0.6, 0.6, 0.4, 0.2, 0.1, 0.06, 0.03, 0.05, 0.03, 0.01, 0.01];
-        assert_eq!(warm_after(&shares.map(|share| (10.0, share))), Some(13));
+        let shares = [0.7, 0.6, 0.4, 0.2, 0.06, 0.03, 0.01];
+        assert_eq!(warm_after(&shares.map(|share| (10.0, share))), Some(6));
     }
 }

@@ -65,6 +65,12 @@ pub struct FigureInfo {
 }
 
 impl Figure {
+    /// Returns whether this counts something that must not happen in any round.
+    pub fn is_failure_count(self) -> bool {
+        use Figure::{Elections, LostSessions, Refill, Start};
+        matches!(self, LostSessions | Elections | Start(Recovery::Drops) | Refill(Recovery::Drops))
+    }
+
     pub fn info(self) -> FigureInfo {
         let count = |key, name| FigureInfo { key, name, unit: "", better: Better::Neither };
         let less = |key, name, unit| FigureInfo { key, name, unit, better: Better::Less };

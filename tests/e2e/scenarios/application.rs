@@ -174,7 +174,8 @@ async fn restart_beside_a_hanging_member(namespace: &str) -> anyhow::Result<()> 
     never(Duration::from_secs(20), || async {
         let (hanging, others): (Vec<_>, Vec<_>) =
             pods(namespace).await?.into_iter().partition(|pod| pod["metadata"]["name"] == hanging);
-        let is_back = hanging.iter().any(|pod| pod["status"]["initContainerStatuses"][0]["ready"] == true);
+        let mut statuses = hanging.iter().filter_map(|pod| pod["status"]["initContainerStatuses"].as_array());
+        let is_back = statuses.any(|containers| containers.iter().all(|it| it["ready"] == true));
         let deleted = others.iter().find(|pod| !pod["metadata"]["deletionTimestamp"].is_null());
         Ok(deleted.filter(|_| !is_back).map(|pod| pod["metadata"]["name"].clone()))
     })

@@ -232,7 +232,10 @@ def test_figures(new_site):
 
     with new_site("zookeeper") as site:
         java = curator(site, start_on_disk(site, Product.ZOOKEEPER))
-        java("measure 10 15")  # until the JVMs have compiled their code
+        # The JVMs are warm once half a minute has set no record.
+        rates = []
+        while len(rates) < 6 or max(rates[-3:]) > 1.03 * max(rates[:-3]):
+            rates.append(int(java("measure 10 10")))
         theirs = {count: int(java(f"measure {count} {seconds}")) for count in waiters}
     with new_site("quorate") as site:
         hosts, ours = start_on_disk(site, Product.QUORATE), {}
