@@ -22,7 +22,14 @@ def test_usage_refusals_and_holes(site, ensemble, browser, tmp_path):
     browser.expect("#verdict", "Tenants: 2, isolated")
     browser.expect("#tenant-table", "2 of 2\t4 B\t0\t1", "0 B of 256 MiB\t1\t0")
 
-    servers.members[0].kill()
+    # A stopped member exposes nothing.
+    member = servers.members[0]
+    member.kill()
     browser.resize(1280, 900)
-    browser.expect("#verdict", "2 of 3 voters up", "not isolated", "Hole: member 1")
+    browser.expect("#verdict", "2 of 3 voters up", "Tenants: 2, isolated")
     browser.expect("#tenant-table", "Incomplete", "/solr")
+
+    member.settings["quorate.tenants"] = "false"
+    member.write_config()
+    member.start()
+    browser.expect("#verdict", "3 of 3 voters up", "not isolated", "Hole: member 1")
