@@ -290,7 +290,7 @@ fn line(logged: &LoggedTxn, txn: &Txn) -> String {
         "{error}{} session 0x{:x} cxid 0x{:x} zxid {} {} {}",
         date(header.time),
         header.session.0,
-        header.cxid,
+        i64::from(header.cxid),
         header.zxid,
         name(&txn.body),
         details(&txn.body)
@@ -442,6 +442,9 @@ fn fields(body: &TxnBody) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::SessionId;
+    use quorate_core::tree::TxnHeader;
+
     use super::*;
 
     #[test]
@@ -449,6 +452,16 @@ mod tests {
         assert_eq!(zxid("0x10000001f"), Ok(Zxid(0x1_0000_001f)));
         assert_eq!(zxid("31"), Ok(Zxid(31)));
         assert!(zxid("1f").is_err());
+    }
+
+    #[test]
+    fn negative_cxid_has_64_bits_as_in_zookeeper() {
+        let zxid = Zxid(1);
+        let header = TxnHeader { session: SessionId(7), cxid: -11, zxid, time: 0 };
+        let txn = Txn { header, body: TxnBody::CloseSession { paths: Default::default() }, digest: None };
+        let logged = LoggedTxn { zxid, offset: 0, txn: Default::default(), mismatch: None };
+        let line = line(&logged, &txn);
+        assert!(line.contains(" session 0x7 cxid 0xfffffffffffffff5 zxid "), "{line}");
     }
 
     #[test]
