@@ -261,8 +261,9 @@ fn check_peers(peers: &Peers, epoch: Epoch, history: LineageId) -> anyhow::Resul
 
 /// Returns whether a restore has failed for lack of free space, for a temporary copy or for the data itself.
 pub fn is_disk_full(error: &anyhow::Error) -> bool {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
     error.downcast_ref().is_some_and(Error::is_full)
-        || error.downcast_ref::<io::Error>().is_some_and(|cause| cause.kind() == io::ErrorKind::StorageFull)
+        || matches!(error.downcast_ref().map(io::Error::kind), Some(StorageFull | QuotaExceeded))
 }
 
 #[cfg(test)]
@@ -278,6 +279,7 @@ mod tests {
         };
         for error in [of_download, of_data] {
             assert!(is_disk_full(&error(io::ErrorKind::StorageFull)));
+            assert!(is_disk_full(&error(io::ErrorKind::QuotaExceeded)));
             assert!(!is_disk_full(&error(io::ErrorKind::PermissionDenied)));
         }
         let no_room = Error::NoRoom { dir: PathBuf::new(), snapshot_bytes: 2, missing_bytes: 1 };
