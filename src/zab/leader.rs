@@ -148,8 +148,9 @@ impl Leader {
         if let Some(learner) = self.learners.get(&link).filter(|learner| learner.is_identified()) {
             info!(server = %learner.id, reason = "the connection closed", "lost a learner");
         }
+        let was_silent = self.is_silent(ctx, link);
         self.forget(ctx, link);
-        None
+        if was_silent { self.check_quorum(ctx) } else { None }
     }
 
     pub(super) fn on_progress(&mut self, now: Millis, link: LinkId) {
@@ -287,8 +288,8 @@ impl Leader {
         // A closed link may be reopened within a tick, but after a silence no further time is given.
         if has_lost || self.timers.is_quorum_check_due(now, ctx.settings.tick) {
             self.timers.on_quorum_checked(now);
-            if let Some(reason) = self.step_down_reason(ctx) {
-                return Some(self.step_down(ctx, reason));
+            if let Some(role) = self.check_quorum(ctx) {
+                return Some(role);
             }
         }
 
@@ -312,18 +313,18 @@ impl Leader {
         last_received.map(|learner| learner.id).chain([ctx.id()]).collect()
     }
 
-    /// Why leadership must be given up; `None` if it need not.
-    fn step_down_reason(&self, ctx: &ZabContext) -> Option<&'static str> {
+    /// Gives up an established leadership if no quorum is connected, or none acknowledges.
+    fn check_quorum(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
         if self.phase != LeaderPhase::Broadcast {
             return None;
         }
         if !ctx.membership.is_quorum(&self.connected(ctx)) {
-            return Some("no quorum is connected");
+            return Some(self.step_down(ctx, "no quorum is connected"));
         }
         // Links can be alive while disks are stuck: a connected quorum must also acknowledge.
         let since = self.uncommitted.since()?.max(self.last_disk_progress(ctx)).max(self.timers.committed_at);
         let is_stuck = ctx.idle_time(since) > ctx.sync_limit();
-        is_stuck.then_some("a proposal could not be committed in time")
+        is_stuck.then(|| self.step_down(ctx, "a proposal could not be committed in time"))
     }
 
     /// Gives up leadership without a successor.
@@ -356,25 +357,15 @@ impl Leader {
             self.quorum.on_own_vote(from, summary);
         }
 
-        // After a partition, TCP may take seconds to report that this voter has closed its link. The clients of a replaced
-        // leader would wait for as long.
-        let has_later_leader = notification.has_leader()
-            && notification.disk().is_some_and(|disk| disk.epoch > self.epoch)
-            && !ctx.peers.is_from_stranger(ctx, notification);
-        if self.phase == LeaderPhase::Broadcast && has_later_leader {
-            let is_silent =
-                |link: &LinkId| ctx.now().since(self.learners[link].last_received) >= ctx.settings.tick;
-            if let Some(link) = self.link_of(from).filter(is_silent) {
-                self.drop_learner(ctx, link, "it has a leader of a later epoch");
-            }
-            return self.step_down_reason(ctx).map(|reason| self.step_down(ctx, reason));
+        if self.phase == LeaderPhase::Broadcast {
+            return self.on_vote_in_broadcast(ctx, from, notification);
         }
 
         // Before the epoch is established, waiting for a voter that has moved on to another election would take all of
         // `initLimit`.
         let is_here = self.learners.values().any(|learner| learner.id == from);
         let has_left = !self.is_early(ctx) && !is_here && notification.state == PeerState::Looking;
-        if self.phase == LeaderPhase::Broadcast || !has_left || self.may_find_quorum(ctx) {
+        if !has_left || self.may_find_quorum(ctx) {
             return None;
         }
         Some(self.step_down(ctx, "no quorum is connected, and a voter started another election"))

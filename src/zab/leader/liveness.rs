@@ -1,11 +1,13 @@
-//! Tells slow learners and disks from those that hang.
+//! Tells slow learners and disks from those that hang or have left.
 //!
 //! See also: the limits (`docs/internals/replication.md`), a leader whose own disk hangs (`fitness`).
 
 use super::learner::LearnerHandler;
 use super::{Leader, LeaderPhase};
 use crate::context::ZabContext;
-use quorate_base::{LinkId, Millis, Zxid};
+use crate::election::vote::{Notification, PeerState};
+use crate::machine::ZabRole;
+use quorate_base::{LinkId, Millis, ServerId, Zxid};
 
 impl Leader {
     /// The last progress on the disks that the epoch or the next commit waits for. An epoch and a new log file take
@@ -44,5 +46,35 @@ impl Leader {
             self.drop_learner(ctx, *link, reason);
         }
         !unresponsive.is_empty()
+    }
+
+    /// Drops a silent learner that reports having left this leader, and steps down without a quorum. After a partition,
+    /// TCP may take seconds to report the closed link, and the clients of this server would wait for as long.
+    pub(super) fn on_vote_in_broadcast(
+        &mut self,
+        ctx: &mut ZabContext,
+        from: ServerId,
+        notification: &Notification,
+    ) -> Option<ZabRole> {
+        let disk = notification.disk().filter(|_| !ctx.peers.is_from_stranger(ctx, notification))?;
+        let has_later_leader = notification.has_leader() && disk.epoch > self.epoch;
+        // A vote with an earlier epoch is from before the learner joined, or from another process with its id.
+        let is_looking = notification.state == PeerState::Looking && disk.epoch >= self.epoch;
+        if !has_later_leader && !is_looking {
+            return None;
+        }
+
+        if let Some(link) = self.link_of(from).filter(|link| self.is_silent(ctx, *link)) {
+            self.drop_learner(ctx, link, "it has left this leader");
+        } else if is_looking {
+            // A follower that has left to synchronize again may return within a tick.
+            return None;
+        }
+        self.check_quorum(ctx)
+    }
+
+    /// Whether a learner has sent nothing for a tick.
+    pub(super) fn is_silent(&self, ctx: &ZabContext, link: LinkId) -> bool {
+        self.learners.get(&link).is_some_and(|it| ctx.now().since(it.last_received) >= ctx.settings.tick)
     }
 }

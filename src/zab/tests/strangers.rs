@@ -227,13 +227,33 @@ fn empty_learner_takes_the_link_of_a_voter_only_after_its_silence() {
 }
 
 #[test]
-fn leader_steps_down_when_its_silent_follower_reports_a_later_epoch() {
-    for (epoch, silence_ms, steps_down) in [(3, TICK, true), (3, STEP, false), (2, TICK, false)] {
+fn leader_steps_down_when_its_silent_follower_reports_that_it_has_left() {
+    // Apache ZooKeeper reports no epoch.
+    for (state, epoch, silence_ms, steps_down) in [
+        (Following, Some(3), TICK, true),
+        (Following, Some(3), STEP, false),
+        (Following, Some(2), TICK, false),
+        (Looking, Some(2), TICK, true),
+        (Looking, Some(2), STEP, false),
+        (Looking, Some(1), TICK, false),
+        (Looking, None, TICK, false),
+    ] {
         let mut solo = leading_two();
         solo.now += silence_ms;
-        let report = report(DiskCondition::Complete, Epoch(epoch), None);
-        solo.tell(Input::Vote(id(2), Notification { config: None, ..notification(Following, Some(report)) }));
-        assert_eq!(solo.zab.status() == ServerState::Looking, steps_down, "{epoch}, {silence_ms} ms");
+        let report = epoch.map(|epoch| report(DiskCondition::Complete, Epoch(epoch), None));
+        solo.tell(Input::Vote(id(2), Notification { config: None, ..notification(state, report) }));
+        let case = format!("{state:?}, {epoch:?}, {silence_ms} ms");
+        assert_eq!(solo.zab.status() == ServerState::Looking, steps_down, "{case}");
+    }
+}
+
+#[test]
+fn leader_steps_down_at_once_only_if_the_closed_link_of_its_follower_was_silent() {
+    for (silence_ms, steps_down) in [(TICK, true), (STEP, false)] {
+        let mut solo = leading_two();
+        solo.now += silence_ms;
+        solo.tell(Input::LinkDown(LinkId(2)));
+        assert_eq!(solo.zab.status() == ServerState::Looking, steps_down, "{silence_ms} ms");
     }
 }
 
