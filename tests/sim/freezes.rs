@@ -14,6 +14,7 @@ use crate::client::Client;
 use crate::invariants::sessions::Heartbeat;
 use crate::network::{Item, Process, Side, Slot};
 use crate::queue::Micros;
+use crate::wire;
 use crate::world::{Repair, SimEvent, World};
 
 /// The thread on which a sync hangs.
@@ -154,7 +155,10 @@ impl World {
         let now = self.queue.now();
         let mono = self.servers[slot.0].clock.now(now).mono;
         match event {
-            SimEvent::ToServer(client, ..) if self.clients.get(*client).is_some_and(Client::is_live) => {
+            SimEvent::ToServer(client, .., frame)
+                if self.clients.get(*client).is_some_and(Client::is_live)
+                    && !wire::is_authentication(frame) =>
+            {
                 let session = self.clients[*client].session.as_ref().map(|session| session.id);
                 let sessions = &mut self.invariants.sessions;
                 session

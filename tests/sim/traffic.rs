@@ -21,6 +21,7 @@ use crate::invariants::sessions::Heartbeat;
 use crate::network::{Process, Slot};
 use crate::queue::Micros;
 use crate::stops::StopPhase;
+use crate::wire;
 use crate::world::{SimEvent, World};
 
 /// The state of a client's connection.
@@ -175,8 +176,8 @@ impl World {
             self.invariants.sessions.on_heartbeat(process.slot, mono, session, Heartbeat::Possible);
         } else if let Some(session) = session {
             // The server may still refuse a session that reconnects, and reads no frame after the end of its lease.
-            let is_certain =
-                self.clients[client].is_live() && !is_abandoned && !is_loop_blocked && !has_lapsed;
+            let is_read = self.clients[client].is_live() && !is_abandoned && !is_loop_blocked && !has_lapsed;
+            let is_certain = is_read && !wire::is_authentication(bytes);
             let heartbeat = if is_certain { Heartbeat::Received } else { Heartbeat::Possible };
             self.invariants.sessions.on_heartbeat(process.slot, mono, session, heartbeat);
         }

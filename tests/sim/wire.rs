@@ -150,6 +150,11 @@ pub fn header(xid: i32, op: i32) -> Writer {
     body
 }
 
+/// Returns whether a frame with its length is an auth or SASL request. As in ZooKeeper, those keep no session alive.
+pub fn is_authentication(frame: &[u8]) -> bool {
+    [op::AUTH, op::SASL].iter().any(|op| frame.get(8..12) == Some(&op.to_be_bytes()))
+}
+
 /// Appends an ACL.
 pub fn put_acl(body: &mut Writer, acl: &[AclEntry]) {
     body.count(acl.len());
