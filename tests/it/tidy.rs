@@ -505,7 +505,7 @@ fn missing_tool_skips_a_test_visibly_and_fails_it_in_ci() {
     run("true").expect_failure(101);
 }
 
-/// Only `tests/run --all` plants the bugs, so a patch that no longer applies would be noticed late.
+/// Only `tests/run --all` plants the bugs, so a patch that no longer applies, or names no test, would be noticed late.
 #[test]
 fn every_mutant_can_be_planted() {
     if lacks_tools(&["git"]) {
@@ -523,5 +523,12 @@ fn every_mutant_can_be_planted() {
         let said = git(root).args(["apply", "--check"]).arg(&patch).output();
         let said = said.expect("git runs");
         assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stderr));
+
+        let text = std::fs::read_to_string(&patch).expect("a mutant is text");
+        let Some(test) = text.lines().find_map(|line| line.strip_prefix("Scenario: ")) else { continue };
+        assert!(!test.starts_with("scenarios::"), "{patch:?}: tests/mutants/run adds `scenarios::`");
+        let name = test.rsplit_once("::").map_or(test, |(_, name)| name);
+        let found = git(root).args(["grep", "--quiet", "--word-regexp", name, "--", "*.rs"]).status();
+        assert!(found.expect("git runs").success(), "{patch:?} names no test: {test}");
     }
 }
