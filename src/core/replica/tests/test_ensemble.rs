@@ -34,7 +34,7 @@ pub(super) struct TestEnsemble {
     pub(super) closed: BTreeMap<ClientConn, CloseMode>,
     /// Why the event loop has closed a connection.
     pub(super) close_reasons: BTreeMap<ClientConn, CloseReason>,
-    /// Senders and receivers between which packets and votes are lost.
+    /// Senders and receivers between which packets, votes and the closes of links are lost.
     pub(super) cuts: BTreeSet<(i64, i64)>,
     conn_count: u64,
     pub(super) transferred: Option<Result<ServerId, String>>,
@@ -245,7 +245,9 @@ impl TestEnsemble {
             Effect::Dial(to) => self.dial(id, to, |link, dialed| Event::Zab(Input::LinkUp { link, dialed })),
             Effect::DialMaster(to) => self.dial(id, to, |link, _| Event::Zab(Input::ObserverUp(link))),
             Effect::DropLink(link) => {
-                if let Some(far) = self.links.remove(&(id, link)) {
+                if let Some(far) =
+                    self.links.remove(&(id, link)).filter(|far| !self.cuts.contains(&(id, far.0)))
+                {
                     self.links.remove(&far);
                     self.queue.push_back((far.0, Event::Zab(Input::LinkDown(far.1))));
                 }
