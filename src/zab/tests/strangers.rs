@@ -247,6 +247,44 @@ fn leader_steps_down_when_its_silent_follower_reports_that_it_has_left() {
     }
 }
 
+/// Server 1 as the leader of history 1 in epoch 2, with both other voters in sync.
+fn leading_three() -> Solo {
+    let mut solo = member_of(&[1, 2, 3], &[]);
+    solo.be_elected(&[2, 3]);
+    for voter in [2, 3] {
+        solo.greeted_by(voter);
+        solo.accepted_by(voter, zxid(2));
+        solo.tell(Input::Packet(LinkId(voter as u64), Packet::Ack(Zxid::new(Epoch(2), 0))));
+    }
+    assert_eq!(solo.zab.status(), ServerState::Leading(Epoch(2)));
+    solo
+}
+
+#[test]
+fn leader_drops_each_silent_follower_that_has_left_and_leads_while_a_quorum_remains() {
+    let mut solo = leading_three();
+    solo.now += TICK;
+    let report = report(DiskCondition::Complete, Epoch(2), Some(lineage(1, Origin::Empty)));
+    let looking = Notification { config: None, ..notification(Looking, Some(report)) };
+
+    solo.tell(Input::Vote(id(2), looking.clone()));
+    assert_eq!(solo.dropped, [LinkId(2)]);
+    assert_eq!(solo.zab.status(), ServerState::Leading(Epoch(2)));
+
+    solo.tell(Input::Vote(id(3), looking));
+    assert_eq!(solo.zab.status(), ServerState::Looking);
+}
+
+#[test]
+fn stranger_with_the_id_of_a_silent_follower_does_not_end_its_link() {
+    for state in [Looking, Following] {
+        let mut solo = leading_three();
+        solo.now += TICK;
+        solo.hear_report(2, state, &later(Origin::Empty));
+        assert_eq!(solo.dropped, [], "{state:?}");
+    }
+}
+
 #[test]
 fn leader_steps_down_at_once_only_if_the_closed_link_of_its_follower_was_silent() {
     for (silence_ms, steps_down) in [(TICK, true), (STEP, false)] {
