@@ -281,13 +281,11 @@ impl World {
         let nodes = (1..=self.nodes).map(|number| format!("node-{number}")).filter(is_free);
         let node = nodes.min_by_key(|node| neighbours(node).len());
 
-        let classes = self.sets[&pod.pool].claims.iter().map(|(.., class)| class.as_deref());
-        let is_stranded = classes.into_iter().any(|class| class == Some(NO_CLASS));
         let claims: Vec<String> =
             self.claims.keys().filter(|claim| claim.ends_with(&pod.name)).cloned().collect();
-        let is_bound = claims.iter().all(|claim| self.claims[claim].binding == PvcPhase::Bound);
+        let is_stranded = claims.iter().any(|claim| self.claims[claim].class.as_deref() == Some(NO_CLASS));
         let refusal = match &node {
-            _ if is_stranded && !is_bound => "unbound claims",
+            _ if is_stranded => "unbound claims",
             _ if !self.placements[&pod.uid].fits => "Insufficient memory",
             _ if self.drained.contains(&pod.name) => "volume node affinity conflict",
             None => REPELLED,
