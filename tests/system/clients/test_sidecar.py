@@ -222,11 +222,15 @@ def test_impostor_delays_a_stop_by_five_seconds(members):
 
 
 def test_members_that_stop_together_do_not_wait_for_each_other(members, relay):
-    client = Client(relay, timeout_ms=40_000)
+    client, began = Client(relay, timeout_ms=40_000), time.monotonic()
     stops = [member.spawn("sudo systemctl stop quorate") for member in members.members]
     assert [stop.wait(LIMIT_SECONDS) for stop in stops] == [0, 0, 0]
+    assert time.monotonic() - began < 5
     assert _is_closed(client)
-    assert "no member accepts the connection" in relay.output()
+
+    # A member that is left without a leader closes its connections before the sidecar gives up its search.
+    reasons = ["no member accepts the connection", "the member has closed the connection"]
+    assert any(reason in relay.output() for reason in reasons)
 
     # No application has to connect for the probe to notice the members' return.
     assert not relay.is_ready()
