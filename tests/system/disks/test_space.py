@@ -236,9 +236,11 @@ def test_truncated_newest_snapshot_does_not_stop_writes(site):
     server.settings["snapCount"] = None
     with filled(server.data_dir, free_mib=7):
         start([server])
-        # A tree of over a tenth of the space may see refusals, but only until a purge.
+        # Only a tree of up to a tenth of the space can be rewritten at any rate. This one takes a third:
+        # its next snapshot no longer fits if the log grows by 2 MiB before the server begins it.
         for _ in range(VOLUME_MIB // 2):
             until("writes continue", lambda: not tree.is_refused(server), 20)
+            time.sleep(1)
         server.kill()
         start([server])
         tree.verify(server)
