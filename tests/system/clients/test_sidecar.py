@@ -228,9 +228,10 @@ def test_members_that_stop_together_do_not_wait_for_each_other(members, relay):
     assert time.monotonic() - began < 5
     assert _is_closed(client)
 
-    # A member that is left without a leader closes its connections before the sidecar gives up its search.
-    reasons = ["no member accepts the connection", "the member has closed the connection"]
-    assert any(reason in relay.output() for reason in reasons)
+    # A member that loses its leader gives no notice. The sidecar then dials only when the application does.
+    with pytest.raises(ConnectionError):
+        Client(relay, resume=client)
+    assert "cannot reach the ensemble" in relay.output()
 
     # No application has to connect for the probe to notice the members' return.
     assert not relay.is_ready()
