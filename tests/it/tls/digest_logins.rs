@@ -79,6 +79,14 @@ fn resume_as_shop(port: u16, client: &Client) -> Option<Result<Vec<u8>, i32>> {
     Some(resumed.data("/of-sasl"))
 }
 
+/// Waits until the server has noticed that the login is gone, and checks that it refuses the next one. Resuming earlier would
+/// race with the close.
+#[track_caller]
+fn wait_for_refusal(port: u16, client: &mut Client) {
+    assert!(client.is_closed());
+    assert_eq!(resume_as_shop(port, client), Some(Err(LOGIN_REQUIRED)));
+}
+
 /// Resumes until the result is the expected one.
 #[track_caller]
 fn resume_until(port: u16, client: &Client, expected: Option<Result<Vec<u8>, i32>>) {
@@ -164,7 +172,7 @@ fn session_of_a_removed_login_expires_although_its_client_reconnects() {
     assert_eq!(shop.create_ephemeral("/lock"), 0);
     site.dir.remove("apps");
 
-    resume_until(site.tls.port, &shop, Some(Err(LOGIN_REQUIRED)));
+    wait_for_refusal(site.tls.port, &mut shop);
     resume_until(site.tls.port, &shop, Some(Err(SESSION_EXPIRED)));
     assert_eq!(connect_as(site.tls.port, &["root:r"]).data("/lock"), Err(NO_NODE));
 }
@@ -172,9 +180,9 @@ fn session_of_a_removed_login_expires_although_its_client_reconnects() {
 #[test]
 fn refused_session_resumes_once_its_login_is_back() {
     let site = Site::start(ENFORCED);
-    let shop = connect_as(site.tls.port, &[SHOP]);
+    let mut shop = connect_as(site.tls.port, &[SHOP]);
     std::fs::rename(site.dir.path("apps"), site.dir.path("away")).unwrap();
-    resume_until(site.tls.port, &shop, Some(Err(LOGIN_REQUIRED)));
+    wait_for_refusal(site.tls.port, &mut shop);
     resume_until(site.tls.port, &shop, None);
 
     std::fs::rename(site.dir.path("away"), site.dir.path("apps")).unwrap();
