@@ -144,15 +144,20 @@ impl Client {
 
     /// Returns the data of a node, or the error code.
     pub fn data(&mut self, path: &str) -> Result<Vec<u8>, i32> {
+        self.try_data(path).unwrap()
+    }
+
+    /// Like `data`; returns an error if the connection ends without a reply.
+    pub fn try_data(&mut self, path: &str) -> std::io::Result<Result<Vec<u8>, i32>> {
         let mut body = buffer(path.as_bytes());
         body.push(0);
-        match self.request(4, &body) {
+        Ok(match self.try_request(4, &body)? {
             (0, reply) => {
                 let size = i32::from_be_bytes(reply[..4].try_into().unwrap());
                 Ok(reply[4..4 + usize::try_from(size).unwrap()].to_vec())
             }
             (err, _) => Err(err),
-        }
+        })
     }
 
     /// Reads a node with a watch. Returns its data, and checks that its stat is the one that `exists` returns.

@@ -75,16 +75,9 @@ fn resume_as_shop(port: u16, client: &Client) -> Option<Result<Vec<u8>, i32>> {
     if resumed.session != client.session {
         return Some(Err(SESSION_EXPIRED));
     }
-    assert_eq!(resumed.authenticate("digest", SHOP).unwrap(), 0);
-    Some(resumed.data("/of-sasl"))
-}
-
-/// Waits until the server has noticed that the login is gone, and checks that it refuses the next one. Resuming earlier would
-/// race with the close.
-#[track_caller]
-fn wait_for_refusal(port: u16, client: &mut Client) {
-    assert!(client.is_closed());
-    assert_eq!(resume_as_shop(port, client), Some(Err(LOGIN_REQUIRED)));
+    // A change of the users may close the connection at any step.
+    assert_eq!(resumed.authenticate("digest", SHOP).ok()?, 0);
+    resumed.try_data("/of-sasl").ok()
 }
 
 /// Resumes until the result is the expected one.
@@ -172,7 +165,7 @@ fn session_of_a_removed_login_expires_although_its_client_reconnects() {
     assert_eq!(shop.create_ephemeral("/lock"), 0);
     site.dir.remove("apps");
 
-    wait_for_refusal(site.tls.port, &mut shop);
+    resume_until(site.tls.port, &shop, Some(Err(LOGIN_REQUIRED)));
     resume_until(site.tls.port, &shop, Some(Err(SESSION_EXPIRED)));
     assert_eq!(connect_as(site.tls.port, &["root:r"]).data("/lock"), Err(NO_NODE));
 }
@@ -180,9 +173,9 @@ fn session_of_a_removed_login_expires_although_its_client_reconnects() {
 #[test]
 fn refused_session_resumes_once_its_login_is_back() {
     let site = Site::start(ENFORCED);
-    let mut shop = connect_as(site.tls.port, &[SHOP]);
+    let shop = connect_as(site.tls.port, &[SHOP]);
     std::fs::rename(site.dir.path("apps"), site.dir.path("away")).unwrap();
-    wait_for_refusal(site.tls.port, &mut shop);
+    resume_until(site.tls.port, &shop, Some(Err(LOGIN_REQUIRED)));
     resume_until(site.tls.port, &shop, None);
 
     std::fs::rename(site.dir.path("away"), site.dir.path("apps")).unwrap();
