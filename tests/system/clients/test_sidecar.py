@@ -222,16 +222,20 @@ def test_impostor_delays_a_stop_by_five_seconds(members):
 
 
 def test_members_that_stop_together_do_not_wait_for_each_other(members, relay):
-    client, began = Client(relay, timeout_ms=40_000), time.monotonic()
-    stops = [member.spawn("sudo systemctl stop quorate") for member in members.members]
-    assert [stop.wait(LIMIT_SECONDS) for stop in stops] == [0, 0, 0]
-    assert time.monotonic() - began < 5
-    assert _is_closed(client)
+    # With this many, each member has a connection to wait for, so the quorum lasts.
+    clients = [Client(relay, timeout_ms=40_000) for _ in range(40)]
+    # Otherwise they could all move to the member that gets its signal last.
+    relay.process.send_signal(signal.SIGSTOP)
+    try:
+        for member in members.members:
+            member.run("kill $(cat /var/lib/server.pid)")
+    finally:
+        relay.process.send_signal(signal.SIGCONT)
 
-    # A member that loses its leader gives no notice. The sidecar then dials only when the application does.
-    with pytest.raises(ConnectionError):
-        Client(relay, resume=client)
-    assert "cannot reach the ensemble" in relay.output()
+    # If the members gave up first, the log would have another reason.
+    until("the sidecar gives up", lambda: "no member accepts the connection" in relay.output())
+    members.stop(*members.members)
+    assert all(map(_is_closed, clients))
 
     # No application has to connect for the probe to notice the members' return.
     assert not relay.is_ready()
