@@ -237,7 +237,7 @@ def test_truncated_newest_snapshot_does_not_stop_writes(site):
     with filled(server.data_dir, free_mib=7):
         start([server])
         # Only a tree of up to a tenth of the space can be rewritten at any rate. This one takes a third:
-        # its next snapshot no longer fits if the log grows by 2 MiB before the server begins it.
+        # its next snapshot no longer fits if the log grows by 2 MiB before the server has written it.
         for _ in range(VOLUME_MIB // 2):
             until("writes continue", lambda: not tree.is_refused(server), 20)
             time.sleep(1)
