@@ -1,5 +1,5 @@
-# One static program, no shell, no root:  docker build -t quorate:0.5.0 .
-# The same with busybox, for sh and nc:   docker build -t quorate:0.5.0-shell --build-arg BASE=busybox:musl .
+# One static program, no shell, no root:  docker build -t quorate:0.6.0 .
+# The same with busybox, for sh and nc:   docker build -t quorate:0.6.0-shell --build-arg BASE=busybox:musl .
 ARG BASE=scratch
 
 FROM rust:1.95-alpine AS build
