@@ -12,12 +12,14 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::ServerArgs;
+use crate::config::ServerMode;
 use crate::exit::Failure;
 use crate::net::workers;
 use crate::probe::block_on;
-use crate::startup::load;
+use crate::startup::load::{self, LoadedConfig};
 use crate::startup::start::{self, Host};
 use quorate_base::SessionId;
+use quorate_base::settings::keys;
 use quorate_client::handshake::{SessionState, framed};
 use quorate_client::words;
 use quorate_core::proto::Op;
@@ -69,6 +71,8 @@ impl Ensemble {
     }
 
     /// Like [`start`](Ensemble::start), with further settings of `zoo.cfg`, such as `extendedTypesEnabled=true`.
+    ///
+    /// Followers wait `syncLimit` ticks for a silent leader, 10 s by default, unless you set `quorate.leaderSilenceInMs`.
     pub fn start_with(members: usize, settings: &[&str]) -> io::Result<Ensemble> {
         if !(1..=255).contains(&members) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "an ensemble has 1 to 255 members"));
@@ -83,12 +87,13 @@ impl Ensemble {
 
             let own = [format!("dataDir={}", data.display())];
             let settings = own.into_iter().chain(settings.iter().map(ToString::to_string)).collect();
-            let args = ServerArgs {
+            let mut args = ServerArgs {
                 config: Some(data.join("zoo.cfg")),
                 settings,
                 strict: true,
                 ..ServerArgs::default()
             };
+            args.settings.extend(leader_silence(&load_config(&args)?));
             Ok(Member { args, address: ports.client_address(), running: None })
         };
         let members = (1..).zip(&local.members).map(member).collect::<io::Result<_>>()?;
@@ -167,7 +172,7 @@ impl Ensemble {
 
 impl Member {
     fn spawn(&mut self) -> io::Result<()> {
-        let loaded = load::load(&self.args).map_err(|failure| io::Error::other(failure.to_string()))?;
+        let loaded = load_config(&self.args)?;
         let (args, stop) = (self.args.clone(), CancellationToken::new());
         let server_stop = stop.clone();
 
@@ -209,6 +214,19 @@ impl Drop for Running {
     }
 }
 
+fn load_config(args: &ServerArgs) -> io::Result<LoadedConfig> {
+    load::load(args).map_err(|failure| io::Error::other(failure.to_string()))
+}
+
+/// Returns the setting with which followers wait all of `syncLimit` for a silent leader, unless the user has chosen a time. With
+/// the default of 2 s at most, a busy machine would cause elections in the user's tests.
+fn leader_silence(loaded: &LoadedConfig) -> Option<String> {
+    let ServerMode::Ensemble(member) = &loaded.config.mode else { return None };
+    let (key, millis) =
+        (keys::LEADER_SILENCE_IN_MS, loaded.config.tick.0 * u64::from(member.sync_limit_ticks));
+    loaded.raw.setting(key).is_none().then(|| format!("{key}={millis}"))
+}
+
 enum SessionFound {
     Yes,
     No,
@@ -230,4 +248,29 @@ fn close_session(address: SocketAddr, session: SessionId) -> io::Result<SessionF
     let response = reply.get(4..).unwrap_or_default().to_vec();
     let resumed = state.after_response(response.into()).map_err(io::Error::other)?;
     Ok(if resumed.is_some() { SessionFound::Yes } else { SessionFound::No })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn followers_wait_all_of_sync_limit_for_a_silent_leader() {
+        let cases: [(&[&str], u64); 5] = [
+            (&[], 10_000),
+            (&["tickTime=2000", "syncLimit=5"], 10_000),
+            (&["tickTime=100"], 5_000),
+            (&["syncLimit=300"], 60_000),
+            (&["quorate.leaderSilenceInMs=7000"], 7_000),
+        ];
+        for (settings, expected_ms) in cases {
+            let ensemble = Ensemble::start_with(3, settings).unwrap();
+            for member in &ensemble.members {
+                let ServerMode::Ensemble(member) = load_config(&member.args).unwrap().config.mode else {
+                    panic!("three members are no standalone server");
+                };
+                assert_eq!(member.short_silence_max.0, expected_ms, "{settings:?}");
+            }
+        }
+    }
 }
