@@ -11,6 +11,7 @@
 mod acl;
 mod administrator;
 mod client;
+mod close_reasons;
 mod crashes;
 mod damage;
 mod disks;

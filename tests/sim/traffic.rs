@@ -260,6 +260,9 @@ impl World {
         let mono = server.clock.now(self.queue.now()).mono;
         let running = server.running.as_mut().expect("a stepping process runs");
         let Some(served) = running.clients.get_mut(&conn) else { return };
+        if let ConnectionMessage::Disconnect(reason) = message {
+            self.close_reasons.insert(served.client, reason);
+        }
         served.conn.on_message(mono, message);
         self.pump(process, conn, events);
     }

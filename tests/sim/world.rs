@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_base::rng::Rng;
 use quorate_base::{ConnId, Epoch, ServerId};
-use quorate_core::replica::{Effect, Event, Replica};
+use quorate_core::replica::{CloseReason, Effect, Event, Replica};
 use quorate_zab::packet::Packet;
 use quorate_zab::vote::Notification;
 
@@ -161,6 +161,8 @@ pub struct World {
     pub relay: Option<Relay>,
     /// The connections of the clients, and then of the writers or of the relay.
     pub connections: Vec<Connection>,
+    /// Why an event loop has closed a connection, by the client and the number of its connection.
+    pub close_reasons: BTreeMap<(usize, u64), CloseReason>,
     /// Observations of the servers.
     pub observed: Observations,
     pub invariants: Invariants,
@@ -229,6 +231,7 @@ impl World {
             liars: Vec::new(),
             links: Vec::new(),
             connections: (0..setup.clients).map(|_| Connection::default()).collect(),
+            close_reasons: BTreeMap::new(),
             observed: Observations::new(&ids, setup.ensemble()),
             invariants: Invariants::new(&setup),
             oracle: Oracle::new(setup.rules()),

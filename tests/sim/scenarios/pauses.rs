@@ -9,8 +9,8 @@ mod limits;
 mod races;
 
 use bytes::Bytes;
-use quorate_core::replica::Event;
 use quorate_core::replica::prepare::Switch;
+use quorate_core::replica::{CloseReason, Event};
 use quorate_core::session::SessionMode;
 
 use super::{run_with_setup, setup_of};
@@ -134,7 +134,7 @@ fn local_sessions_of_members_survive_a_pause() {
             world.run_for_ms(2_000);
 
             // The ids of a guest's local sessions belong to its old link.
-            world.assert_closed(&before, &[reader(GUEST)]);
+            world.assert_closed(&before, &[reader(GUEST)], CloseReason::SessionUnknown);
             world.assert_kept(&before, &[holder(GUEST)]);
             for slot in SERVERS.into_iter().filter(|slot| *slot != GUEST && Some(*slot) != ended) {
                 world.complete(writer(slot), set(10));
@@ -325,11 +325,17 @@ impl World {
         }
     }
 
-    fn assert_closed(&self, before: &[u64], clients: &[usize]) {
+    /// Checks that the clients have lost the connections of `before`, and that their servers had this reason.
+    fn assert_closed(&self, before: &[u64], clients: &[usize], reason: CloseReason) {
         for &client in clients {
             assert!(
                 self.connections[client].serial != before[client],
                 "pause: client {client} still has its connection"
+            );
+            let found = self.close_reasons.get(&(client, before[client]));
+            assert!(
+                found == Some(&reason),
+                "pause: client {client} was closed for {found:?}, not {reason:?}"
             );
         }
     }

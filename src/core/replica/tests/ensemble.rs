@@ -302,6 +302,28 @@ fn writes_continue_after_leadership_transfer() {
     ensemble.assert_in_sync();
 }
 
+/// The next leader may be Apache ZooKeeper, whose pipeline such a multi would stop.
+#[test]
+fn malformed_multi_behind_a_sync_closes_the_connection_during_a_transfer() {
+    let mut ensemble = TestEnsemble::new();
+    let (leader, successor) = (ensemble.leader(), ensemble.learners()[0]);
+    let at = ensemble.client(leader);
+
+    // The successor does not acknowledge this write, so the transfer will stay pending.
+    ensemble.stall_disk(successor);
+    assert_eq!(ensemble.err(at, create(1, "/n", 0)), 0);
+
+    // The leader accepts the multi while it can propose, and stops proposing before a quorum confirms the sync.
+    ensemble.delay_packets_to(leader);
+    ensemble.frames(at, [sync(2), empty_request(3, Op::Multi)]);
+    ensemble.queue.push_back((leader, Event::TransferLeadership(Some(ServerId(successor)))));
+    ensemble.deliver_delayed();
+
+    let replies: Vec<_> = ensemble.replies(at).iter().map(|frame| (frame.xid, frame.err)).collect();
+    assert_eq!(replies, [(2, 0)], "only the sync has a reply");
+    ensemble.assert_closed(at, CloseReason::MalformedMulti);
+}
+
 /// Apache ZooKeeper matches commits and the replies to syncs with one queue of its requests.
 #[test]
 fn learner_gets_the_reply_to_a_sync_between_the_commits_of_its_writes() {

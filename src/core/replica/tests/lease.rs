@@ -105,6 +105,7 @@ fn client_is_admitted_only_under_a_recent_lease() {
         (ensemble.take(refused).len(), ensemble.closed.get(&refused)),
         (0, Some(&CloseMode::Immediate))
     );
+    ensemble.assert_closed(refused, CloseReason::LeaseLapsed);
 
     ensemble.deliver_delayed();
     assert_eq!(ensemble.take(admitted).len(), 41, "without a further tick");
@@ -185,5 +186,8 @@ fn lagging_member_grants_no_resume_with_a_longer_timeout() {
         let conn = ensemble.connect(lagging, connect(requested, session, &crate::session::password(session)));
         ensemble.deliver_delayed();
         assert_eq!(ensemble.take(conn).len(), reply_bytes);
+        if reply_bytes == 0 {
+            ensemble.assert_closed(conn, CloseReason::TimeoutTooLong);
+        }
     }
 }

@@ -37,8 +37,8 @@ use self::frames::*;
 use super::event::{AfterReply, Replies, ReplyRun};
 use super::prepare::Switch;
 use super::{
-    ClientSettings, CloseMode, ConnectionCore, ConnectionMessage, Effect, Event, Reaping, Replica, Settings,
-    SnapshotPolicy,
+    ClientSettings, CloseMode, CloseReason, ConnectionCore, ConnectionMessage, Effect, Event, Reaping,
+    Replica, Settings, SnapshotPolicy,
 };
 use crate::proto::{Acl, Id, Op, Stat};
 use crate::session::{self, SessionMode, TimeoutLimits};
@@ -65,6 +65,8 @@ pub(super) struct TestServer {
     conns: BTreeMap<ConnId, ConnectionCore>,
     received: BTreeMap<ConnId, BytesMut>,
     closed: BTreeMap<ConnId, CloseMode>,
+    /// Why the event loop has closed a connection.
+    close_reasons: BTreeMap<ConnId, CloseReason>,
     unsynced: VecDeque<WriteSeq>,
     pub txns: Vec<(Zxid, Bytes)>,
     /// Exceeded quota limits that the server has reported.
@@ -155,6 +157,7 @@ impl TestServer {
             conns: BTreeMap::new(),
             received: BTreeMap::new(),
             closed: BTreeMap::new(),
+            close_reasons: BTreeMap::new(),
             unsynced: VecDeque::new(),
             txns: Vec::new(),
             exceeded_limits: Vec::new(),
@@ -237,6 +240,13 @@ impl TestServer {
     /// Returns how the server has closed a connection; `None` if it is open.
     pub fn closed(&self, id: ConnId) -> Option<CloseMode> {
         self.closed.get(&id).copied()
+    }
+
+    /// Checks that the event loop has closed a connection for this reason.
+    #[track_caller]
+    pub fn assert_closed(&self, id: ConnId, reason: CloseReason) {
+        assert_eq!(self.close_reasons.get(&id), Some(&reason));
+        assert!(self.closed.contains_key(&id), "the connection is still open");
     }
 
     /// Disconnects a client.
@@ -325,6 +335,9 @@ impl TestServer {
 
     fn send_to_client(&mut self, id: ConnId, message: ConnectionMessage) -> Vec<Event> {
         let now = self.now.mono;
+        if let ConnectionMessage::Disconnect(reason) = message {
+            self.close_reasons.entry(id).or_insert(reason);
+        }
         let Some(conn) = self.conns.get_mut(&id) else { return Vec::new() };
         conn.on_message(now, message);
         self.collect(id)

@@ -21,6 +21,7 @@ fn session_moves_to_the_server_where_it_is_resumed() {
         assert_eq!(ensemble.err(old, sync(4)), 0);
         assert_eq!(ensemble.request(old, set_data(5, "/e", b"", -1)), []);
         assert_eq!(ensemble.closed.get(&old), Some(&CloseMode::Graceful));
+        ensemble.assert_closed(old, CloseReason::SessionMoved);
         assert_eq!(ensemble.closed.get(&new), None);
         assert_eq!(ensemble.err(new, set_data(2, "/e", b"", -1)), 0);
         ensemble.assert_in_sync();

@@ -119,6 +119,7 @@ fn read_only_mode_ends_when_a_leader_is_elected() {
     ensemble.start(leader, Recovered { txns, ..Recovered::default() });
     ensemble.wait_for_service();
     assert_eq!(ensemble.closed[&conn], CloseMode::Immediate);
+    ensemble.assert_closed(conn, CloseReason::RoleEnded);
     assert!(!ensemble.replicas[&left].inspect().is_read_only);
     assert!(!ensemble.resume_session(left, local).1, "the session ended with the read-only role");
     let (back, is_granted) = ensemble.resume_session(left, session);

@@ -1,7 +1,6 @@
 //! Sessions: the handshake, resuming, expiry and closing.
 
 use super::*;
-use crate::replica::CloseReason;
 use crate::replica::{RestoreError, RuntimeSettings};
 use quorate_zab::{Input, Standing};
 
@@ -65,6 +64,7 @@ fn session_create_and_close_take_a_zxid_and_resume_takes_none() {
     server.frames(second, [reconnect(session)]);
     assert_eq!((session_of(&server.take(second)), server.zxid()), (session, Zxid(1)));
     assert_eq!(server.closed(id), Some(CloseMode::Immediate), "a session has one connection");
+    server.assert_closed(id, CloseReason::Replaced);
     assert_eq!(server.request_one(second, empty_request(1, Op::CloseSession)).zxid, 2);
 }
 
@@ -101,6 +101,7 @@ fn client_with_a_later_zxid_is_closed_without_a_response() {
         let other = server.accept();
         server.frames(other, [connect_after(seen, 10_000, session, &session::password(session))]);
         assert_eq!((server.take(other).len(), server.closed(other)), (0, Some(CloseMode::Immediate)));
+        server.assert_closed(other, CloseReason::ClientAhead);
     }
     assert_eq!(server.closed(id), None);
 }
@@ -156,6 +157,7 @@ fn idle_session_expires_within_a_tick_and_deletes_its_ephemerals() {
     let silent = server.now.mono.since(start);
     assert!((4_000..=6_050).contains(&silent.0), "{silent}");
     assert_eq!((server.closed(id), server.take(id).len()), (Some(CloseMode::Immediate), 0));
+    server.assert_closed(id, CloseReason::SessionEnded);
     let frames = server.replies(other);
     assert_eq!(events(&frames), [(2, "/a".to_owned()), (2, "/b".to_owned())]);
     assert_eq!(frames[0].zxid, frames[1].zxid, "one txn deletes all nodes");
@@ -345,10 +347,7 @@ fn restored_snapshot_is_served_once_durable_and_zxids_continue() {
     assert_eq!(server.zxid(), seen, "an invalid snapshot changes nothing");
     let effects = server.replica.restore(now, last, body.clone()).expect("it is a snapshot");
     assert!(matches!(server.replica.restore(now, last, body), Err(RestoreError::Busy)));
-    let drops = |effect: &Effect| {
-        *effect == Effect::SendToClient(id, ConnectionMessage::Disconnect(CloseReason::Restore))
-    };
-    assert!(effects.iter().any(drops));
+    assert!(effects.contains(&Effect::SendToClient(id, ConnectionMessage::Disconnect(CloseReason::Restore))));
     let replaces = |effect: &&Effect| matches!(effect, Effect::Write(_, Write::Replace { .. }));
     let Some(Effect::Write(written, Write::Replace { zxid, .. })) = effects.iter().find(replaces) else {
         panic!("no write of the snapshot: {effects:?}")
@@ -357,6 +356,7 @@ fn restored_snapshot_is_served_once_durable_and_zxids_continue() {
     let early = server.accept();
     server.frames(early, [reconnect(session)]);
     assert_eq!(server.closed.get(&early), Some(&CloseMode::Immediate));
+    server.assert_closed(early, CloseReason::NotServing);
     assert!(server.replica.snapshot_now().is_none(), "the disk still has the old history");
     server.step(Event::Zab(Input::Synced(*written)));
     assert_eq!(server.replica.snapshot_now().map(|image| image.zxid()), Some(*zxid));

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use super::*;
 use crate::proto::ConnectResponse;
-use crate::replica::CloseReason;
 use quorate_base::{LinkId, LogPosition, Recovered, TxnBatch};
 use quorate_zab::Input;
 use quorate_zab::{Packet, ServerState};
@@ -410,6 +409,13 @@ impl TestEnsemble {
 
     pub(super) fn err(&mut self, at: ClientConn, request: Bytes) -> i32 {
         self.request(at, request).last().expect("a reply").err
+    }
+
+    /// Checks that the event loop has closed a connection for this reason.
+    #[track_caller]
+    pub(super) fn assert_closed(&self, at: ClientConn, reason: CloseReason) {
+        assert_eq!(self.close_reasons.get(&at), Some(&reason));
+        assert!(self.closed.contains_key(&at), "the connection is still open");
     }
 
     /// Checks that every server has the same tree.

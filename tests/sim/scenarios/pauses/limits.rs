@@ -1,9 +1,10 @@
 //! The limits of a pause: connections that a server must close.
 
-use quorate_core::replica::Settings;
+use quorate_base::Millis;
 use quorate_core::replica::prepare::Switch;
+use quorate_core::replica::{CloseReason, RuntimeSettings, Settings};
 
-use super::{SERVERS, clients_of, holder, run_with_clients, set, setup, writer};
+use super::{GUEST, SERVERS, clients_of, holder, run_with_clients, set, setup, writer};
 use crate::nemesis::Crash;
 use crate::network::{Side, Slot};
 use crate::queue::Micros;
@@ -18,7 +19,9 @@ const SLACK: Micros = Micros::of_ms(100);
 #[test]
 fn isolated_member_closes_after_a_second_or_half_a_timeout() {
     for variant in variants(2) {
-        let session_timeout = Micros::of_ms([15_000, 2_400][variant as usize % 2]);
+        let (timeout_ms, reason) =
+            [(15_000, CloseReason::NoLeaderInTime), (2_400, CloseReason::HalfTimeout)][variant as usize % 2];
+        let session_timeout = Micros::of_ms(timeout_ms);
         run_with_clients(Setup { session_timeout, ..setup(variant) }, "isolation", variant, |world| {
             let ([leader, isolated, _], before) = (world.voters(), world.serials());
             let half_timeout = world.queue.now() + Micros(session_timeout.0 / 2);
@@ -31,7 +34,7 @@ fn isolated_member_closes_after_a_second_or_half_a_timeout() {
             let paused = world.queue.now();
             world
                 .run_until(half_timeout.clamp(paused + Micros::of_ms(300), paused + Micros::of_s(1)) + SLACK);
-            world.assert_closed(&before, &clients_of(isolated));
+            world.assert_closed(&before, &clients_of(isolated), reason);
 
             world.run_for_ms(3_000);
             world.release_lock(isolated);
@@ -43,7 +46,7 @@ fn isolated_member_closes_after_a_second_or_half_a_timeout() {
 fn snapshot_closes_connections() {
     run_with_clients(Setup { commit_log_count: 5, ..setup(0) }, "snapshot in a pause", 0, |world| {
         let snapshots = world.syncs.snapshots;
-        world.assert_closes_after_missing(|world, leader, successor| {
+        world.assert_closes_after_missing(CloseReason::SnapshotNeeded, |world, leader, successor| {
             world.begin_burst(writer(leader), 2_000);
             world.complete(writer(leader), set(10));
             world.hand_over(successor);
@@ -55,7 +58,7 @@ fn snapshot_closes_connections() {
 #[test]
 fn missed_epoch_closes_connections() {
     run_with_clients(setup(0), "missed epoch", 0, |world| {
-        world.assert_closes_after_missing(|world, leader, successor| {
+        world.assert_closes_after_missing(CloseReason::EpochMissed, |world, leader, successor| {
             world.hand_over(successor);
             world.run_for_ms(20);
             world.hand_over(leader);
@@ -63,6 +66,7 @@ fn missed_epoch_closes_connections() {
     });
 }
 
+/// A server that knows of its removal when its role ends begins no pause.
 #[test]
 fn removal_closes_connections() {
     for variant in variants(2) {
@@ -77,12 +81,25 @@ fn removal_closes_connections() {
                 world.hand_over(remaining);
             }
             world.run_for_ms(500);
-            world.assert_closed(&before, &clients_of(removed));
+            let reason =
+                if removed == voters[0] { CloseReason::LeadershipEnded } else { CloseReason::RoleEnded };
+            world.assert_closed(&before, &clients_of(removed), reason);
 
             world.run_for_ms(2_000);
             world.assert_kept(&before, &clients_of(remaining));
         });
     }
+}
+
+#[test]
+fn removal_during_a_pause_closes_connections() {
+    run_with_clients(setup(0), "missed removal", 0, |world| {
+        world.assert_closes_after_missing(CloseReason::NotMember, |world, leader, _| {
+            let [.., absent] = world.voters();
+            let leaving = world.servers[absent.0].id.to_string();
+            world.complete(writer(leader), Request::Reconfig { joining: String::new(), leaving });
+        });
+    });
 }
 
 /// To its learners, a leader with `quorate.keepConnections=false` looks like one of an earlier release.
@@ -91,13 +108,24 @@ fn old_or_new_leader_without_claims_closes_connections() {
     run_with_clients(setup(0), "leader without claims", 0, |world| {
         let [leader, successor, follower] = world.voters();
         world.restart_with(successor, |settings| settings.keeps_connections = Switch::Off);
-        for to in [successor, leader] {
-            let before = world.serials();
-            world.hand_over(to);
-            world.run_for_ms(500);
-            world.assert_closed(&before, &SERVERS.map(holder));
-            world.await_clients();
-        }
+        let others: Vec<usize> = SERVERS.into_iter().filter(|slot| *slot != successor).map(holder).collect();
+
+        // The others pause, and then find that the new leader accepts no claims.
+        let before = world.serials();
+        world.hand_over(successor);
+        world.run_for_ms(500);
+        world.assert_closed(&before, &[holder(successor)], CloseReason::RoleEnded);
+        world.assert_closed(&before, &others, CloseReason::ClaimsNotAccepted);
+        world.await_clients();
+
+        // After such a leader, no server begins a pause.
+        let before = world.serials();
+        world.hand_over(leader);
+        world.run_for_ms(500);
+        world.assert_closed(&before, &[holder(successor)], CloseReason::LeadershipEnded);
+        world.assert_closed(&before, &others, CloseReason::RoleEnded);
+        world.await_clients();
+
         world.release_lock(follower);
     });
 }
@@ -113,15 +141,35 @@ fn leader_without_keeper_flags_closes_connections() {
         let before = world.serials();
         world.hand_over(successor);
         world.run_for_ms(500);
-        world.assert_closed(&before, &clients);
+        world.assert_closed(&before, &clients, CloseReason::KeeperFlagsMissing);
         world.assert_kept(&before, &clients_of(successor));
+    });
+}
+
+#[test]
+fn changed_client_policy_closes_the_connections_of_a_guest() {
+    run_with_clients(setup(0), "changed policy", 0, |world| {
+        // The members reload `maxSessionTimeout`. The guest learns of that when it joins again.
+        for slot in SERVERS.into_iter().filter(|slot| *slot != GUEST) {
+            let server = &mut world.servers[slot.0];
+            let Settings { mut timeouts, snapshots, .. } = world.setup.settings(server.id);
+            timeouts.max = timeouts.max + Millis(1_000);
+            let running = server.running.as_mut().expect("the member runs");
+            running.replica.set(RuntimeSettings { timeouts, snapshots });
+        }
+
+        let before = world.serials();
+        world.break_link(world.source_of(GUEST).0);
+        world.run_for_ms(1_000);
+        world.assert_closed(&before, &clients_of(GUEST), CloseReason::PolicyChanged);
+        world.assert_kept(&before, &world.voters().map(holder));
     });
 }
 
 impl World {
     /// Cuts off one follower during `missed`, which gets the leader and the other follower. Only the first follower may
-    /// close its connections.
-    fn assert_closes_after_missing(&mut self, missed: fn(&mut World, Slot, Slot)) {
+    /// close its connections, and must do so for `reason`.
+    fn assert_closes_after_missing(&mut self, reason: CloseReason, missed: fn(&mut World, Slot, Slot)) {
         let ([leader, successor, absent], before) = (self.voters(), self.serials());
         self.separate(&[absent], &SERVERS);
         missed(self, leader, successor);
@@ -131,7 +179,7 @@ impl World {
         self.end_link(self.source_of(absent).0, Side::Dialer);
         self.open_all();
         self.run_for_ms(500);
-        self.assert_closed(&before, &clients_of(absent));
+        self.assert_closed(&before, &clients_of(absent), reason);
         self.assert_kept(&before, &[leader, successor].map(holder));
     }
 

@@ -1,5 +1,7 @@
 //! Writes and claims that arrive late. The oracle checks that each write takes effect at most once, and in order.
 
+use quorate_core::replica::CloseReason;
+
 use super::{GUEST, SERVERS, holder, run_with_clients, set, setup, writer};
 use crate::nemesis::Crash;
 use crate::network::Slot;
@@ -21,7 +23,7 @@ fn write_in_doubt_is_not_sent_again() {
         world.break_link(link);
 
         world.run_for_ms(2_000);
-        world.assert_closed(&before, &[writer(GUEST)]);
+        world.assert_closed(&before, &[writer(GUEST)], CloseReason::WriteInDoubt);
         world.assert_kept(&before, &[holder(GUEST)]);
     });
 }
@@ -40,7 +42,7 @@ fn write_in_doubt_is_not_sent_again_after_a_voter_has_restarted() {
         world.open_all();
         world.start(restarted);
         world.run_for_ms(2_000);
-        world.assert_closed(&before, &[writer(follower)]);
+        world.assert_closed(&before, &[writer(follower)], CloseReason::WriteInDoubt);
         world.assert_kept(&before, &[holder(follower)]);
     });
 }
@@ -77,6 +79,7 @@ fn late_claim_does_not_displace_a_resume() {
             // In the last case, the claim passes through the follower that has the new connection.
             let (old, new) =
                 [(follower, leader), (follower, successor), (GUEST, leader)][variant as usize % 3];
+            let before_move = world.serials();
             world.separate(&[old], &SERVERS);
             world.hand_over(successor);
             world.move_unnoticed(writer(old), new);
@@ -90,6 +93,7 @@ fn late_claim_does_not_displace_a_resume() {
             world.complete(writer(old), set(10));
             assert!(world.successful_writes(writer(old)) == 1, "pause: a claim has displaced a resume");
             world.assert_kept(&before, &[writer(old), holder(old)]);
+            world.assert_closed(&before_move, &[writer(old)], CloseReason::ClaimRefused);
         });
     }
 }

@@ -43,6 +43,7 @@ fn scarce_disk_space_blocks_session_create_and_close() {
     let new = server.accept();
     server.frames(new, [connect(10_000, SessionId::NONE, &[])]);
     assert_eq!((server.take(new).len(), server.closed(new)), (0, Some(CloseMode::Immediate)));
+    server.assert_closed(new, CloseReason::DisksFull);
     for _ in 0..30 {
         server.wait(1_000);
         assert_eq!(server.err(id, read(1, Op::Exists, "/", Watch::No)), 0);
@@ -148,7 +149,8 @@ fn only_full_follower_forwards_writes_and_then_sends_its_clients_away() {
     assert_eq!(ensemble.err(conn, create(2, "/b", 0)), 0, "the other disks may be full in a moment, too");
     ensemble.wait(1_500);
     let returning = ensemble.connect(full, reconnect(session));
-    assert!(ensemble.closed.contains_key(&conn) && ensemble.closed.contains_key(&returning));
+    ensemble.assert_closed(conn, CloseReason::OwnDiskFull);
+    ensemble.assert_closed(returning, CloseReason::NotServing);
     assert!(ensemble.replicas[&full].inspect().is_sending_clients_away);
     assert!(ensemble.resume_session(other, session).1);
 
