@@ -5,7 +5,8 @@
 //! each); `quorate-8b9ffc1`, the same members after that release had run them, with identities and separate volumes for
 //! the logs; `quorate-f70b9b6f`, the same once more, and the disks of a standby, a promotion, a restore and a recovery;
 //! `quorate-4e78c043`, the members in format 2, a backup and an export; `quorate-e90fbcd6`, the same with a tenant, and
-//! contexts; `quorate-c343ccc7`, the same with an archive on member 3; and a snapshot of a busy ZooKeeper 3.9.5.
+//! contexts; `quorate-c343ccc7`, the same with an archive on member 3; `quorate-60b5cee3`, the same with a second archive;
+//! and a snapshot of a busy ZooKeeper 3.9.5.
 //! Out: the log of a start, and the tree.
 //!
 //! Invariants:
@@ -40,7 +41,7 @@ struct Sample {
     stored: &'static str,
 }
 
-const SAMPLES: [Sample; 6] = [
+const SAMPLES: [Sample; 7] = [
     Sample {
         folder: "quorate-e0d202a",
         last: "0x100000044",
@@ -87,6 +88,14 @@ const SAMPLES: [Sample; 6] = [
         nodes: 46,
         digest: "0x16529555de",
         epoch: 8,
+        stored: "data/quorate.dynamic.10000002a",
+    },
+    Sample {
+        folder: "quorate-60b5cee3",
+        last: "0xa00000005",
+        nodes: 47,
+        digest: "0x16a56795b1",
+        epoch: 10,
         stored: "data/quorate.dynamic.10000002a",
     },
 ];
@@ -221,7 +230,7 @@ fn assert_opens_and_serves(sample: &Sample) {
 
 #[test]
 fn released_backup_and_export_open_whole() {
-    for release in ["quorate-4e78c043", "quorate-e90fbcd6", "quorate-c343ccc7"] {
+    for release in ["quorate-4e78c043", "quorate-e90fbcd6", "quorate-c343ccc7", "quorate-60b5cee3"] {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release);
         let expected = fs::read_to_string(folder.join("export.jsonl")).unwrap();
         for file in ["file:backup.gz", "file:export.jsonl"] {
@@ -234,7 +243,7 @@ fn released_backup_and_export_open_whole() {
 
 #[test]
 fn released_contexts_are_listed() {
-    for release in ["quorate-e90fbcd6", "quorate-c343ccc7"] {
+    for release in ["quorate-e90fbcd6", "quorate-c343ccc7", "quorate-60b5cee3"] {
         let file = format!("{}/tests/data/{release}/contexts.json", env!("CARGO_MANIFEST_DIR"));
         let output =
             isolated(PROGRAM).args(["context", "list"]).env("QUORATE_CONTEXTS_FILE", file).output().unwrap();
@@ -246,11 +255,16 @@ fn released_contexts_are_listed() {
 
 #[test]
 fn released_archive_is_read_by_history() {
-    let (dir, _) = copy_of("quorate-c343ccc7/3");
-    let mut history = isolated(PROGRAM);
-    history.args(["history", "/by-0.3", "--data-dir", "data", "--data-log-dir", "log"]);
-    let output = history.current_dir(dir.path("")).output().unwrap();
-    assert!(String::from_utf8_lossy(&output.stdout).contains("0x500000008  create"), "{output:?}");
+    // The history has a gap after each archive, which begins at its last txn.
+    for (member, last) in [("quorate-c343ccc7/3", "0x500000009"), ("quorate-60b5cee3/3", "0x800000006")] {
+        let (dir, _) = copy_of(member);
+        let mut history = isolated(PROGRAM);
+        history.args(["history", "/by-0.3", "--data-dir", "data", "--data-log-dir", "log"]);
+        let output = history.current_dir(dir.path("")).output().unwrap();
+        let table = String::from_utf8_lossy(&output.stdout);
+        assert!(table.contains("0x500000008  create"), "{member}: {output:?}");
+        assert!(table.contains(&format!("(zxid {last}) and ")), "{member}: {output:?}");
+    }
 }
 
 #[test]
