@@ -2,6 +2,7 @@
 //!
 //! In: `tests/data/setup-c343ccc7`, which 0.4.0 wrote by `setup new prod 127.0.0.1 127.0.0.2 127.0.0.3 --app shop` and
 //! `setup install prod/127.0.0.1 --root m1`. Its clock showed 2020, so the members' certificates have always been expired.
+//! 0.5.0 wrote `tests/data/setup-60b5cee3` in the same way.
 //!
 //! See also: machines with users and a service (`tests/system/manual`).
 
@@ -23,6 +24,10 @@ const PACKAGED_UNIT: &str = include_str!("../../manifests/artifacts/deb/quorate.
 const INSTALL: &str = "setup install prod/zk1 --root m";
 const CONFIG: &str = "m/etc/quorate/zoo.cfg";
 const UNIT: &str = "m/etc/systemd/system/quorate.service";
+/// The folders of each release, in `tests/data`.
+const RELEASE_0_4: &str = "setup-c343ccc7";
+const RELEASE_0_5: &str = "setup-60b5cee3";
+const RELEASES: [&str; 2] = [RELEASE_0_4, RELEASE_0_5];
 
 /// A working directory with its own contexts.
 struct Workspace(Dir);
@@ -34,10 +39,10 @@ impl Workspace {
         work
     }
 
-    /// Returns a workspace with a copy of the folders that 0.4.0 wrote.
-    fn with_released_ensemble() -> Workspace {
+    /// Returns a workspace with a copy of the folders that a release wrote.
+    fn with_released_ensemble(release: &str) -> Workspace {
         let work = Workspace(Dir::new());
-        copy_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/setup-c343ccc7"), &work.0.path(""));
+        copy_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release), &work.0.path(""));
         work
     }
 
@@ -85,6 +90,18 @@ impl Workspace {
             }
         }
         files
+    }
+
+    /// Asserts that each `zoo.cfg` in these folders turns the audit log on, or that none does.
+    fn assert_audit_log(&self, folders: &[&str], is_on: bool, after: &str) {
+        for folder in folders {
+            let mut configs = self.files(folder);
+            configs.retain(|path, _| path.ends_with("zoo.cfg"));
+            assert!(!configs.is_empty(), "{folder} has no zoo.cfg");
+            for (path, text) in configs {
+                assert_eq!(text.contains("\naudit.enable=true\n"), is_on, "{path:?} after {after}");
+            }
+        }
     }
 }
 
@@ -225,18 +242,20 @@ fn setting_reaches_new_members_and_recreated_folders() {
     let work = Workspace::with_ensemble();
     work.run(INSTALL);
     work.write(CONFIG, &(work.read(CONFIG) + "jute.maxbuffer=1\n"));
-    work.run("setup set prod/admin jute.maxbuffer=4000000 --unset audit.enable --memory 2GiB");
+    work.run("setup set prod/admin jute.maxbuffer=4000000 --unset 4lw.commands.whitelist --memory 2GiB");
     fs::remove_dir_all(work.0.path("prod/zk1")).unwrap();
     work.run("setup add-member prod/admin zk4");
     assert!(work.read("prod/zk4/zoo.cfg").contains("\njute.maxbuffer=4000000\n"));
 
     let output = work.run(INSTALL);
-    for part in
-        ["replace your jute.maxbuffer", "removes audit.enable", "daemon-reload && sudo systemctl restart"]
-    {
+    for part in [
+        "replace your jute.maxbuffer",
+        "removes 4lw.commands.whitelist",
+        "daemon-reload && sudo systemctl restart",
+    ] {
         assert!(output.contains(part), "{output}");
     }
-    assert!(work.read(CONFIG).contains("=4000000\n") && !work.read(CONFIG).contains("audit"));
+    assert!(work.read(CONFIG).contains("=4000000\n") && !work.read(CONFIG).contains("4lw"));
     assert_eq!(work.read(&format!("{UNIT}.d/quorate-memory.conf")), "[Service]\nMemoryMax=2G\n");
 
     fs::set_permissions(work.0.path(CONFIG), fs::Permissions::from_mode(0o640)).unwrap();
@@ -246,8 +265,67 @@ fn setting_reaches_new_members_and_recreated_folders() {
 }
 
 #[test]
+fn new_ensemble_has_no_audit_log() {
+    for arguments in ["zk1 zk2 zk3", "zk1 --insecure"] {
+        let work = Workspace(Dir::new());
+        let new = format!("setup new prod {arguments}");
+        for line in [&new, INSTALL, "setup renew prod/admin", "setup rebuild new m/etc/quorate"] {
+            let output = work.run(line);
+            assert!(!output.contains("audit"), "{line}: {output}");
+            work.assert_audit_log(&[""], false, line);
+        }
+    }
+}
+
+#[test]
+fn released_ensemble_keeps_its_audit_log() {
+    // The first command decides, since folders of 0.4 have no record of their settings until then.
+    let first_commands = [
+        ("setup renew prod/admin", None),
+        ("setup renew prod/admin", Some("prod/127.0.0.2")),
+        ("setup add-member prod/admin 127.0.0.4", None),
+        ("setup set prod/admin maxClientCnxns=9", None),
+        ("setup rebuild prod m1/etc/quorate", Some("prod")),
+        ("setup rebuild prod prod/127.0.0.2", Some("prod/admin")),
+    ];
+    for release in RELEASES {
+        for (first, lost_folder) in first_commands {
+            let work = Workspace::with_released_ensemble(release);
+            if let Some(folder) = lost_folder {
+                fs::remove_dir_all(work.0.path(folder)).unwrap();
+            }
+            for line in [first, "setup install prod/127.0.0.1 --root m1"] {
+                let output = work.run(line);
+                assert!(!output.contains("audit"), "{release}: {line}: {output}");
+                work.assert_audit_log(&[""], true, &format!("{first} on {release}"));
+            }
+        }
+    }
+}
+
+#[test]
+fn audit_log_of_a_released_ensemble_is_turned_off_and_stays_off() {
+    for release in RELEASES {
+        let work = Workspace::with_released_ensemble(release);
+        work.run("setup set prod/admin --unset audit.enable");
+        let output = work.run("setup install prod/127.0.0.1 --root m1");
+        assert!(output.contains("systemctl reload quorate"), "{release}: {output}");
+
+        work.run("setup renew prod/admin");
+        work.run("setup rebuild new m1/etc/quorate");
+        work.assert_audit_log(&["prod", "new", "m1/etc/quorate/zoo.cfg"], false, release);
+    }
+}
+
+#[test]
 fn edits_in_released_folders_are_taken_over_or_named() {
-    let work = Workspace::with_released_ensemble();
+    // From 0.5 on, the administrator's folder has the settings for all members.
+    assert_edits_stay(RELEASE_0_4, true);
+    assert_edits_stay(RELEASE_0_5, false);
+}
+
+fn assert_edits_stay(release: &str, takes_over_common_edits: bool) {
+    let work = Workspace::with_released_ensemble(release);
     for id in 1..=3 {
         let name = format!("prod/127.0.0.{id}/zoo.cfg");
         work.write(
@@ -259,11 +337,13 @@ fn edits_in_released_folders_are_taken_over_or_named() {
     work.write("prod/admin/apps/shop/jaas.conf", &login);
 
     let output = work.run("setup add-member prod/admin 127.0.0.4");
-    assert!(output.contains("only prod/127.0.0.2/zoo.cfg has your snapCount"), "{output}");
+    let named = if takes_over_common_edits { "snapCount" } else { "jute.maxbuffer, snapCount" };
+    assert!(output.contains(&format!("only prod/127.0.0.2/zoo.cfg has your {named}")), "{output}");
     assert!(output.contains("jaas.conf.old-1"), "{output}");
     assert_eq!(work.read("prod/admin/apps/shop/jaas.conf.old-1"), login);
     let new = work.read("prod/127.0.0.4/zoo.cfg");
-    assert!(new.contains("# For Solr.\njute.maxbuffer=9000000\n") && !new.contains("snapCount"), "{new}");
+    assert_eq!(new.contains("# For Solr.\njute.maxbuffer=9000000\n"), takes_over_common_edits, "{new}");
+    assert!(!new.contains("snapCount"), "{new}");
 
     work.run("setup renew prod/admin");
     assert!(work.read("prod/127.0.0.2/zoo.cfg").contains("snapCount=2000"));
@@ -341,7 +421,11 @@ fn files_of_other_editors_are_read_and_auth_follows_the_token() {
 
 #[test]
 fn released_folders_are_installed_and_extended() {
-    let work = Workspace::with_released_ensemble();
+    RELEASES.into_iter().for_each(install_and_extend);
+}
+
+fn install_and_extend(release: &str) {
+    let work = Workspace::with_released_ensemble(release);
     let before = work.files("prod/admin");
     for line in [
         "install prod/admin",
@@ -356,10 +440,10 @@ fn released_folders_are_installed_and_extended() {
         "install prod/127.0.0.1 --root m1",
     ] {
         let output = work.run(&format!("setup {line}"));
-        assert!(!output.contains("warning"), "{line}: {output}");
+        assert!(!output.contains("warning"), "{release}: {line}: {output}");
     }
 
-    // The machine that 0.4.0 installed has all changes, and the running applications need none.
+    // The machine that the release installed has all changes, and the running applications need none.
     for name in ["zoo.cfg", "member.pem", "server.pem", "apps/billing"] {
         assert_eq!(
             work.read(&format!("m1/etc/quorate/{name}")),
@@ -398,7 +482,11 @@ fn start_member(work: &Workspace, id: u8, ports: [u16; 3], expected_warnings: &[
 
 #[test]
 fn released_folders_start_an_ensemble_that_accepts_the_released_bundle() {
-    let work = Workspace::with_released_ensemble();
+    RELEASES.into_iter().for_each(start_and_log_in);
+}
+
+fn start_and_log_in(release: &str) {
+    let work = Workspace::with_released_ensemble(release);
     copy_all(&work.0.path("prod/admin/apps/shop"), &work.0.path("bundle"));
     let ports: [u16; 3] = std::array::from_fn(|_| free_port());
     let client = ports[2];
@@ -464,6 +552,7 @@ fn local_secure_confines_the_application_and_survives_a_restart() {
     let tenants = work.run("tenant list --context local");
     assert!(tenants.contains("tenants: 1, isolated") && !tenants.contains("warning"), "{tenants}");
     drop(local);
+    work.assert_audit_log(&["l"], false, "local --secure");
 
     work.assert_refused("local --json --data l", "was created with --secure");
     let _local = start();

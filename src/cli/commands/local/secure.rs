@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{LOOK_EVERY, Member, Ports, ensemble_of, local_settings};
 use crate::commands::setup::{
-    CONTEXTS, Credentials, add_production_settings, add_security_settings, read_context, shell_word,
+    AuditLog, CONTEXTS, Credentials, add_production_settings, add_security_settings, read_context, shell_word,
 };
 use crate::connection::Endpoint;
 use crate::terminal::output::say;
@@ -118,7 +118,7 @@ impl SecureEnsemble {
 fn zoo_cfg(member: &Member, members: &[Member], folder: &Path) -> String {
     let (mut file, folder) = (local_settings(member, &member.data_dir()), escape(folder));
     file.add(keys::METRICS_HTTPS_PORT, member.ports.metrics);
-    add_production_settings(&mut file, &folder);
+    add_production_settings(&mut file, &folder, AuditLog::Off);
     add_security_settings(&mut file, &folder).comment("");
     for Member { id, ports: Ports { client, quorum, election, .. }, .. } in members {
         let line = format!("127.0.0.1:{quorum}:{election}:participant;;127.0.0.1:{client}");

@@ -14,7 +14,7 @@ use super::install::{OlderFolder, START, install_member};
 use super::merge::listed;
 use super::next_steps::{print_app_steps, print_copies, print_membership_steps, report, shell_word};
 use super::roster::{Machine, Roster};
-use super::settings::initial_settings;
+use super::settings::{initial_settings, initial_settings_of_0_4};
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;
 
@@ -134,7 +134,11 @@ fn rebuild(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<(
         form,
         "wrote {admin} with the passwords and settings of that member; keep it private, and back it up"
     )?;
-    let changed = folders.settings.differences(&initial_settings(&folders.roster));
+
+    // A setting that some release began with is no edit of that member.
+    let differences = |initial| folders.settings.differences(&initial);
+    let changed = &differences(initial_settings(&folders.roster))
+        & &differences(initial_settings_of_0_4(&folders.roster));
     if !changed.is_empty() {
         explain!(
             form,

@@ -17,7 +17,7 @@ use super::credentials::{Credentials, KEY_STORES, logins_in, random_text};
 use super::files;
 use super::merge::{Merge, listed, without_members};
 use super::roster::{LABEL, Machine, MemberLabel, ROSTER, Roster};
-use super::settings::{admin_ports, initial_settings};
+use super::settings::{admin_ports, initial_settings, initial_settings_of_0_4};
 
 /// The name of the administrator's folder.
 pub const ADMIN: &str = "admin";
@@ -106,7 +106,7 @@ impl EnsembleFolders {
     fn common_settings(&self) -> anyhow::Result<ZooCfg> {
         let voters = self.roster.members.iter().filter(|member| member.joined);
         let configs = voters.map(|member| files::read_config(&self.folder(member).join(CONFIG)));
-        let initial = initial_settings(&self.roster);
+        let initial = initial_settings_of_0_4(&self.roster);
         let Some(configs) = configs.collect::<anyhow::Result<Option<Vec<ZooCfg>>>>()? else {
             return Ok(initial);
         };
@@ -203,7 +203,9 @@ impl EnsembleFolders {
         let original =
             match (files::read_config(&unedited)?, files::read_json::<MemberLabel>(&folder.join(LABEL))) {
                 (Some(original), _) => original,
-                (None, Ok(old)) => old.ensemble.config_of(&old.member, &initial_settings(&self.roster)),
+                (None, Ok(old)) => {
+                    old.ensemble.config_of(&old.member, &initial_settings_of_0_4(&self.roster))
+                }
                 (None, Err(_)) => update.clone(),
             };
         let merge = Merge::new(&original, &found, &update);

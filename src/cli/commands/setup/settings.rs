@@ -9,15 +9,31 @@ use super::roster::Roster;
 pub const CONFIG_DIR: &str = "/etc/quorate";
 pub const DATA_DIR: &str = "/var/lib/quorate";
 
-/// Returns the first settings of an ensemble. Edits in folders of 0.4 are found by comparing them with these.
+/// Whether the members log every write. That costs a quarter of their rate, and exceeds the journal's rate limit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum AuditLog {
+    Off,
+    On,
+}
+
+/// Returns the first settings of a new ensemble.
 pub fn initial_settings(roster: &Roster) -> ZooCfg {
+    settings_with(roster, AuditLog::Off)
+}
+
+/// Returns the first settings of an ensemble of 0.4 or 0.5. Edits in folders of 0.4 are found by comparing them with these.
+pub fn initial_settings_of_0_4(roster: &Roster) -> ZooCfg {
+    settings_with(roster, AuditLog::On)
+}
+
+fn settings_with(roster: &Roster, audit: AuditLog) -> ZooCfg {
     let mut file = ZooCfg::default();
     file.comment("Written by quorate setup. A later `quorate setup install` keeps your edits.")
         .add(keys::DATA_DIR, DATA_DIR)
         .add(keys::RECONFIG_ENABLED, true)
         .comment("The machine's own name may resolve to a loopback address.")
         .add(keys::QUORUM_LISTEN_ON_ALL_IPS, true);
-    add_production_settings(&mut file, CONFIG_DIR);
+    add_production_settings(&mut file, CONFIG_DIR, audit);
     if roster.secure {
         add_security_settings(file.add(keys::METRICS_HTTPS_PORT, 7000), CONFIG_DIR);
     } else {
@@ -37,11 +53,12 @@ pub fn add_basic_settings(file: &mut ZooCfg) -> &mut ZooCfg {
 }
 
 /// Adds the settings of every such ensemble, for a member whose credentials are in `dir`.
-pub fn add_production_settings<'a>(file: &'a mut ZooCfg, dir: &str) -> &'a mut ZooCfg {
-    add_basic_settings(file)
-        .add(keys::REFUSE_GROWTH, true)
-        .add(keys::AUDIT_ENABLE, true)
-        .add(keys::FOUR_LETTER_WORDS, "srvr,mntr,ruok")
+pub fn add_production_settings<'a>(file: &'a mut ZooCfg, dir: &str, audit: AuditLog) -> &'a mut ZooCfg {
+    add_basic_settings(file).add(keys::REFUSE_GROWTH, true);
+    if audit == AuditLog::On {
+        file.add(keys::AUDIT_ENABLE, true);
+    }
+    file.add(keys::FOUR_LETTER_WORDS, "srvr,mntr,ruok")
         .add(keys::ADMIN_TOKEN_FILE, format!("{dir}/token"))
         .add(keys::SUPER_PASSWORD_FILE, format!("{dir}/users/super"))
         .add(keys::METRICS_CLASS_NAME, keys::PROMETHEUS_PROVIDER)
@@ -90,19 +107,19 @@ mod tests {
     #[test]
     fn production_settings_match_the_operator() {
         let rendered = include_str!("../../../../tests/golden/render/defaults.yaml");
-        let settings = add_production_settings(&mut ZooCfg::default(), CONFIG_DIR).to_string();
+        let settings = add_production_settings(&mut ZooCfg::default(), CONFIG_DIR, AuditLog::Off).to_string();
         let own = settings.lines().filter(|line| !line.contains(CONFIG_DIR) && !rendered.contains(line));
-        assert_eq!(Vec::from_iter(own), ["audit.enable=true"]);
+        assert_eq!(Vec::from_iter(own), Vec::<&str>::new());
     }
 
     #[test]
-    fn initial_settings_are_those_of_the_released_folders() {
+    fn initial_settings_of_0_4_are_those_of_its_folders() {
         let released = include_str!("../../../../tests/data/setup-c343ccc7/prod/127.0.0.1/zoo.cfg");
         let roster = serde_json::from_str(include_str!(
             "../../../../tests/data/setup-c343ccc7/prod/admin/ensemble.json"
         ));
         assert_eq!(
-            initial_settings(&roster.unwrap()).to_string(),
+            initial_settings_of_0_4(&roster.unwrap()).to_string(),
             released.split("server.1=").next().unwrap()
         );
     }
