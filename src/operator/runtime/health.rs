@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Request, Response, StatusCode};
 use kube::core::DeserializeGuard;
 use kube::runtime::reflector::Store;
@@ -34,6 +35,9 @@ const CONNECTIONS_MAX: usize = 16;
 /// Maximum duration of a reconcile. A longer one is stuck and fails `/livez`: each of its calls has a timeout of seconds, and the
 /// first timeout ends the reconcile.
 const PASS_MAX: Duration = Duration::from_secs(300);
+
+/// The format of `/metrics`, as the members name it. Prometheus 3 discards a reply that names none.
+const METRICS_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The metrics and the state of the probes.
 #[derive(Clone)]
@@ -184,6 +188,9 @@ impl Health {
         };
         let mut response = Response::new(Full::new(Bytes::from(body)));
         *response.status_mut() = status;
+        if path == "/metrics" {
+            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(METRICS_FORMAT));
+        }
         response
     }
 
@@ -253,6 +260,13 @@ mod tests {
         drop(pass);
         assert!(health.stuck_reconciles(start + PASS_MAX * 2).is_empty());
         assert_eq!(health.passes.get_sample_count(), 1);
+    }
+
+    #[test]
+    fn metrics_have_the_content_type_of_the_members() {
+        let response = Health::new().answer("/metrics");
+        assert_eq!(response.status(), StatusCode::OK);
+        assert_eq!(response.headers()[CONTENT_TYPE], "text/plain; version=0.0.4; charset=utf-8");
     }
 
     #[test]

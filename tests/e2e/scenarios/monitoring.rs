@@ -84,6 +84,7 @@ async fn monitored(namespace: &str, report: &Report) -> anyhow::Result<()> {
         let series = query(&format!("{metric}{{namespace=\"{namespace}\", ensemble=\"main\"}}")).await?;
         ensure!(series.len() == count, "expected {count} series of {metric}: {series:?}");
     }
+    check_content_types().await?;
     panels(namespace).await?;
     ensure!(alerts().await?.is_empty(), "alerts of a healthy ensemble: {:?}", alerts().await?);
     for pod in ["main-0", "main-1"] {
@@ -99,6 +100,19 @@ async fn monitored(namespace: &str, report: &Report) -> anyhow::Result<()> {
     }
     report.log(format!("alerts after the loss of the quorum: {}", alerted?.join(", ")));
     std::fs::remove_dir_all(&folder)?;
+    Ok(())
+}
+
+/// Checks that every scraped port names the format of its metrics. Prometheus 3 requires that, but this one does not.
+async fn check_content_types() -> anyhow::Result<()> {
+    for target in query("up == 1").await? {
+        let instance = target["metric"]["instance"].as_str().context("a target has no address")?;
+        let url = format!("http://{instance}/metrics");
+        let options =
+            ["-sS", "--noproxy", "*", "--max-time", "20", "-o", "/dev/null", "-w", "%{content_type}", &url];
+        let found = run("curl", &options, "").await?;
+        ensure!(found.trim() == "text/plain; version=0.0.4; charset=utf-8", "{target} sends {found:?}");
+    }
     Ok(())
 }
 
