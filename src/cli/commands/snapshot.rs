@@ -99,7 +99,7 @@ Examples:
   quorate snapshot restore tree.gz
   quorate snapshot restore s3://backups/zookeeper
   quorate snapshot restore tree.gz --admin zk1:8080,zk2:8080,zk3:8080
-  quorate snapshot restore tree.gz --config /etc/zookeeper/zoo.cfg --epoch 1000
+  quorate snapshot restore tree.gz --config /etc/zookeeper/zoo.cfg --end-sessions --epoch 1000
   quorate snapshot restore --undo --config /etc/zookeeper/zoo.cfg")]
     Restore(Box<RestoreArgs>),
     /// List the backups in a directory or bucket, oldest first.

@@ -151,8 +151,10 @@ impl Backup {
         }
         console.print(&format!("lineage: {}, which must be the same on every member", restored.history))?;
         if options.epoch.is_none() {
+            let sessions = if options.end_sessions { "--end-sessions " } else { "" };
             console.print(&format!(
-                "if this server is a member of an ensemble, restore every other member with --epoch {} before starting any",
+                "if this server is a member of an ensemble, restore every other member with {sessions}--epoch {} before \
+                 starting any",
                 restored.zxid.epoch()
             ))?;
         }

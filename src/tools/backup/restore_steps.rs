@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! * every member gets the same epoch, above every earlier one: the backup wins each election against an old tree;
+//! * every member ends the backup's sessions: a client that kept its own would not notice which locks it has lost;
 //! * a command contains a data directory only if the member itself reported it.
 //!
 //! See also: performing the steps (`restore`).
@@ -166,7 +167,7 @@ impl RestoreSteps {
                 None => "--config zoo.cfg".to_owned(),
             };
             // Writing to a string cannot fail.
-            let _ = writeln!(text, "     {command}{epoch} {place}  # {id} on {}", member.host);
+            let _ = writeln!(text, "     {command} --end-sessions{epoch} {place}  # {id} on {}", member.host);
         }
 
         if self.members.values().any(|member| member.directories.is_none()) {
@@ -175,6 +176,7 @@ impl RestoreSteps {
         }
         text += "\n   Every host must print the same line `lineage:`. On a new disk, first create the directories for the\n   \
                  server's user, and write the member's id into the file myid of the data directory.\n   \
+                 All sessions end, so that no client relies on a lock that the backup lacks.\n   \
                  The old data is kept, and `quorate snapshot restore --undo` brings it back.\n\n\
                  4. Start every member. Observers need no restore: they sync from the leader.\n\n     \
                  sudo systemctl start quorate\n";
@@ -248,9 +250,9 @@ mod tests {
         let steps = ensemble.steps(Path::new("/copy"), Epoch(3));
         for part in [
             "Stop every member, including observers: 1 on a, 2 on b, 3 on [::1].\n",
-            "\n     sudo quorate snapshot restore restore-1000/copy --epoch 1000 --data-dir /data  # 1 on a\n",
-            "\n     sudo quorate snapshot restore restore-1000/copy --epoch 1000 --data-dir '/it'\\''s' --data-log-dir /log  # 2 on b\n",
-            "\n     sudo quorate snapshot restore restore-1000/copy --epoch 1000 --config zoo.cfg  # 3 on [::1]\n",
+            "\n     sudo quorate snapshot restore restore-1000/copy --end-sessions --epoch 1000 --data-dir /data  # 1 on a\n",
+            "\n     sudo quorate snapshot restore restore-1000/copy --end-sessions --epoch 1000 --data-dir '/it'\\''s' --data-log-dir /log  # 2 on b\n",
+            "\n     sudo quorate snapshot restore restore-1000/copy --end-sessions --epoch 1000 --config zoo.cfg  # 3 on [::1]\n",
             "\n     ssh ::1 mkdir -p -m 700 restore-1000 && scp -r /copy '[::1]:restore-1000/'\n",
             "\n   zoo.cfg: the configuration file of that member.",
             "\n     quorate shell --server a:2181,b:2181,[::1]:2181 ls /\n",

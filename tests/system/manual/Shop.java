@@ -10,8 +10,8 @@ import org.apache.curator.retry.RetryForever;
 
 /**
  * An application that holds a lock and keeps writing. For each line of input, it writes once more, and prints its session,
- * the session that holds the lock, and the number of acknowledged writes that have vanished since the previous line.
- * A line may have a new connect string.
+ * the session that holds the lock or 0, and the number of acknowledged writes that have vanished since the previous line.
+ * A line may have a new connect string, or `lock` to take the lock again after the loss of a session.
  */
 class Shop {
     private static final Set<String> acknowledged = ConcurrentHashMap.newKeySet();
@@ -28,7 +28,12 @@ class Shop {
 
         var input = new BufferedReader(new InputStreamReader(System.in));
         for (String line; (line = input.readLine()) != null; ) {
-            if (!line.isEmpty()) client.getZookeeperClient().getZooKeeper().updateServerList(line);
+            if (line.equals("lock")) {
+                mutex = new InterProcessMutex(client, "/locks/job");
+                mutex.acquire();
+            } else if (!line.isEmpty()) {
+                client.getZookeeperClient().getZooKeeper().updateServerList(line);
+            }
 
             // The reply to a write shows that the member has all earlier ones.
             var missing = new HashSet<>(acknowledged);
@@ -36,7 +41,8 @@ class Shop {
             client.getChildren().forPath("/orders").forEach(missing::remove);
             acknowledged.removeAll(missing);
 
-            long holder = client.checkExists().forPath(mutex.getParticipantNodes().iterator().next()).getEphemeralOwner();
+            var nodes = mutex.getParticipantNodes().iterator();
+            long holder = nodes.hasNext() ? client.checkExists().forPath(nodes.next()).getEphemeralOwner() : 0;
             long session = client.getZookeeperClient().getZooKeeper().getSessionId();
             System.out.printf("0x%x 0x%x %d%n", session, holder, missing.size());
         }

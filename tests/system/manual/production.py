@@ -16,6 +16,8 @@ from system.manual.reader import SUDO, SYSTEMCTL, assert_shown
 CONFIG = "/etc/quorate/zoo.cfg"
 DATA = "/var/lib/quorate"
 CURL = "curl --silent --show-error --cacert prod/admin/ca.crt"
+# Prometheus 3 discards metrics without it.
+METRICS_FORMAT = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class Guide:
@@ -114,6 +116,17 @@ class Production:
         assert session == holder == self.session
         return int(lost)
 
+    def expect_new_session(self, holder):
+        """Checks that the application has lost its session and writes, and that `holder` has its lock."""
+        session, found, lost = self._query_application()
+        assert session != self.session, "the application has kept its session"
+        assert found == holder
+        assert int(lost) > 0, "the later writes are still there"
+        self.session = session
+
+    def lock_again(self):
+        assert self._query_application("lock") == [self.session, self.session, "0"]
+
     def _start_application(self, bundle):
         properties = {
             "log.level": "WARN",
@@ -130,8 +143,8 @@ class Production:
             f"exec {command} $(cat {bundle}/connectString)", "shop", stdin=PIPE, stdout=PIPE
         )
 
-    def _query_application(self, servers=""):
-        print(servers, file=self._application.stdin, flush=True)
+    def _query_application(self, line=""):
+        print(line, file=self._application.stdin, flush=True)
         is_ready = select.select([self._application.stdout], [], [], LIMIT_SECONDS)[0]
         reply = is_ready and self._application.stdout.readline()
         assert reply, "the application does not work; see shop.log"

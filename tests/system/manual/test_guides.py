@@ -14,7 +14,7 @@ from system.kit.programs import TESTS
 from system.manual import pages
 from system.manual.hosts import serve
 from system.manual.procedures import BASICS, printed
-from system.manual.production import CONFIG, CURL, DATA, Guide, Production, systemctl
+from system.manual.production import CONFIG, CURL, DATA, METRICS_FORMAT, Guide, Production, systemctl
 
 pytestmark = pytest.mark.ci
 
@@ -59,6 +59,7 @@ def check_installation(prod, guide):
     prod.desk.run_until(guide.command("get /shop/hello"), "world")
     bench = pages.command("benchmarks", "read=9,set=1")
     prod.desk.run(bench + " --connections 3 --keys 10 --warm-up 0 --duration 1")
+    assert not any("operation=create" in host.output() for host in prod.members), "the audit log is on"
 
 
 def change_applications(prod, guide):
@@ -105,6 +106,7 @@ def change_logins_and_settings(prod, guide):
     guide.run("remove-app prod/admin solr", own={"solr": "mail"})
     guide.run("new-password prod/admin billing")
     guide.run("prod/admin super")
+    desk.run("quorate setup set prod/admin audit.enable=true")
     prod.install_folders()
 
     for host in prod.members:
@@ -139,6 +141,8 @@ def monitor(prod, guide):
     guide.run(
         "/metrics", "memory_tree_bytes", "quorate_certificate_days_left", "quorate_peer_unreachable_seconds"
     )
+    head = prod.desk.run(f"{CURL} --dump-header - --output /dev/null https://zk1:7000/metrics")
+    assert f"content-type: {METRICS_FORMAT}" in head.lower().splitlines(), head
     for path in "livez", "startupz", "commands/monitor":
         prod.desk.run(f"{CURL} --fail https://zk1:8080/{path}")
     assert any(re.search("audit.*shop.*create", host.output()) for host in prod.members)
@@ -292,7 +296,8 @@ def back_up(prod, guide):
 
 
 def restore(prod, guide):
-    places = [f"--epoch 1000 --data-dir {DATA}  # {host.name[-1]} on {host}" for host in prod.members]
+    options = f"--end-sessions --epoch 1000 --data-dir {DATA}"
+    places = [f"{options}  # {host.name[-1]} on {host}" for host in prod.members]
     guide.run("restore tree.gz", "Stop every member", *places, status=2)
     for host in prod.members:
         host.run(f"install -m 600 {prod.desk.directory}/tree.gz .")
@@ -303,10 +308,11 @@ def restore(prod, guide):
     guide.run("--epoch 1000", "Stop every member first", on=first, status=1)
 
     systemctl("stop", *prod.members)
-    for host in prod.members:
-        guide.run("--epoch 1000", "lineage: ", on=host)
+    outputs = [guide.run("--epoch 1000", "lineage: ", on=host) for host in prod.members]
+    assert len({re.search("lineage: .*", output)[0] for output in outputs}) == 1, outputs
     systemctl("start", *prod.members)
-    assert prod.lost_writes() > 0, "the writes after the backup are still there"
+    old_session = prod.session
+    prod.expect_new_session(holder="0x0")
     prod.desk.run("quorate get /shop/hello", "world")
 
     prod.desk.run("quorate set /shop/hello restored")
@@ -314,8 +320,12 @@ def restore(prod, guide):
     for host in prod.members:
         guide.run("--undo", "got back", on=host)
     systemctl("start", *prod.members)
-    assert prod.lost_writes() > 0, "the writes after the restore are still there"
-    prod.desk.run("quorate get /shop/hello", "world")
+    prod.desk.run_until("quorate get /shop/hello", "world")
+
+    # The old data has the old session, which keeps its lock until it expires.
+    prod.expect_new_session(holder=old_session)
+    prod.desk.run(f"quorate sessions close {old_session} --yes")
+    prod.lock_again()
 
 
 def recover(prod, guide):

@@ -1,9 +1,11 @@
 """The printed steps of a restore, and undoing it, by an administrator with sudo."""
 
 import json
+import re
 
 import pytest
 
+from system.kit.client import OK, Client
 from system.kit.programs import QUORATE, TESTS
 from system.kit.writer import assert_served, root_paths, write
 from system.manual.hosts import serve
@@ -51,7 +53,14 @@ def test_printed_steps_restore_an_ensemble_and_undo_brings_back_every_write(netw
     desk, hosts = network.desk, install(network, "reconfigEnabled=true")
     emptied, complete, lagging = hosts
     kept = write(complete, "kept")
+
+    # One lock is only in the backup, and the other one only after it.
+    holder = Client(complete, timeout_ms=40_000)
+    assert holder.create("/released", is_ephemeral=True) == OK
+    assert_served(hosts, ["/released"])
     desk.run(save())
+    assert holder.delete("/released") == holder.create("/held", is_ephemeral=True) == OK
+
     steps = desk.run(command("operate/backup", "restore tree.gz") + " --admin zk1:8080", "tenants", status=2)
     stop, start = printed(steps, "sudo systemctl")
 
@@ -61,12 +70,15 @@ def test_printed_steps_restore_an_ensemble_and_undo_brings_back_every_write(netw
     later = write(complete, "later")
     on_each(hosts, stop)
     emptied.run(f"find {DATA} -mindepth 1 ! -name myid -delete")
-    for host, line in zip(hosts, printed(steps, "sudo quorate"), strict=True):
-        run_keeping_owner(host, line, "lineage: ")
+    lines = zip(hosts, printed(steps, "sudo quorate"), strict=True)
+    outputs = [run_keeping_owner(host, line, "lineage: ") for host, line in lines]
+    assert len({re.search("lineage: .*", output)[0] for output in outputs}) == 1, outputs
     on_each(hosts, start)
     desk.run_until(*printed(steps, "quorate shell"), "kept-0")
     assert_served(hosts, kept)
-    assert not root_paths(complete) & set(later)
+    for host in hosts:
+        assert not root_paths(host) & {*later, "/released", "/held"}
+        assert Client(host, resume=holder).timeout_ms == 0, f"{host} lets the holder keep its session"
 
     # The member with the shorter old log reaches the end of the restored history, and the other one does not.
     undo = command("operate/backup", "--undo")

@@ -39,7 +39,7 @@ const RESTORED_BYTES_MAX: usize = 4 << 30;
 /// The refusal of `restore` on a member of an ensemble.
 const ON_A_MEMBER: &str = "a single member cannot be restored, since the ensemble would lose acknowledged writes; to \
                            restore the whole ensemble, stop every member, run `quorate snapshot restore FILE --config zoo.cfg \
-                           --epoch N` (in a container, --container instead of --config) \
+                           --end-sessions --epoch N` (in a container, --container instead of --config) \
                            on each of them with one N for all, and start them again; `quorate snapshot restore \
                            FILE --admin HOST:PORT` prints these steps with the members' directories and N";
 
