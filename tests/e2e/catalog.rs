@@ -4,7 +4,7 @@
 //! list, so the longest of a slice should come first.
 
 use crate::scenarios::losses::OperatorNode;
-use crate::scenarios::versions::{LAST_RELEASE, OLDER_RELEASE};
+use crate::scenarios::versions::{LAST_RELEASE, RELEASE_0_3, RELEASE_0_4};
 use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, curator, drift, edits,
@@ -55,13 +55,17 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "creation", Unlimited => sizes::create(namespace, coverage, report);
         /// The README's ensemble loses no write and no session through scaling, a typo in its resources, the correction, a
         /// rollback to the last release and an upgrade.
-        "readme-path", Limited, needs [LastRelease] => versions::readme_path(namespace, report);
+        "readme-path", Limited, needs [LastRelease] => versions::readme_path(namespace, LAST_RELEASE, report);
+        /// The same with a rollback to 0.4.0, one release at a time.
+        "readme-path-04", Limited, needs [LastRelease, Release04] => versions::readme_path(namespace, RELEASE_0_4, report);
         /// A rollout that needs an outage stalls until an administrator runs the command in the status.
         "accepted-outage", Unlimited => versions::accepted_outage(namespace);
         /// An ensemble of the last release that requires TLS and SASL is upgraded and rolled back.
-        "secured-rollback", Limited, needs [LastRelease] => versions::secured_rollback(namespace);
-        /// Such an ensemble of 0.3.0 is upgraded to this version, one release at a time, and rolled back in the same way.
-        "older-rollback", Limited, needs [LastRelease, OlderRelease] => versions::older_rollback(namespace);
+        "secured-rollback", Limited, needs [LastRelease] => versions::secured_rollback(namespace, LAST_RELEASE);
+        /// Such an ensemble of 0.4.0 is upgraded to this version, one release at a time, and rolled back in the same way.
+        "rollback-04", Limited, needs [LastRelease, Release04] => versions::secured_rollback(namespace, RELEASE_0_4);
+        /// The same for an ensemble of 0.3.0.
+        "rollback-03", Limited, needs [LastRelease, Release04, Release03] => versions::secured_rollback(namespace, RELEASE_0_3);
         /// A pod that a quota refuses stalls the rollout, and a corrected spec reaches it.
         "refused-pods", Limited => versions::refused_pods(namespace, report);
         /// Growth beyond the memory limit is refused. Without that, members are OOM-killed; correcting `resources` is enough.
@@ -181,7 +185,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// An ensemble that requires TLS and a Deployment with sidecars start from one manifest, in either order.
         "applied-together", Limited => injection::applied_together(namespace, report);
         /// A refused version reaches neither sidecars nor backups.
-        "refused-version", Limited, needs [LastRelease] => injection::refused_version(namespace);
+        "refused-version", Limited, needs [LastRelease] => injection::refused_version(namespace, LAST_RELEASE);
+        /// The same for members of 0.4.0.
+        "refused-04", Limited, needs [Release04] => injection::refused_version(namespace, RELEASE_0_4);
         /// A killed sidecar restarts without its application; pods that start while the ensemble is hibernated are served later.
         "sidecar-faults", Limited => sidecars::faults(namespace, report);
         /// Behind a sidecar, an application with Curator's defaults holds a latch and writes through a rolling upgrade, scaling
@@ -260,8 +266,10 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "newer-definition", Exclusive => operator_faults::newer_crd(namespace);
         /// An upgrade of the operator from the last release restarts no member.
         "operator-upgrade", Exclusive, needs [LastRelease] => operator_faults::operator_upgrade(namespace, LAST_RELEASE);
+        /// An upgrade of the operator from 0.4.0 restarts no member.
+        "operator-04", Exclusive, needs [Release04] => operator_faults::operator_upgrade(namespace, RELEASE_0_4);
         /// An upgrade of the operator from 0.3.0 restarts no member.
-        "older-operator", Exclusive, needs [OlderRelease] => operator_faults::operator_upgrade(namespace, OLDER_RELEASE);
+        "operator-03", Exclusive, needs [Release03] => operator_faults::operator_upgrade(namespace, RELEASE_0_3);
         /// An ensemble and a namespace are deleted while no operator runs; PVCs are kept or deleted as specified.
         "deletion", Exclusive => faults::deletion(namespace);
     }

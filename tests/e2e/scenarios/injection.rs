@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 
 use crate::scenarios::application::{IN_SHOP, shop};
 use crate::scenarios::sidecars::shell_pod_template;
-use crate::scenarios::versions::LAST_RELEASE;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 use crate::support::checker::Checker;
 use crate::support::cluster::{
@@ -43,14 +42,13 @@ pub async fn applied_together(namespace: &str, report: &Report) -> anyhow::Resul
     Ok(())
 }
 
-/// Sidecars and backups keep the members' image, that of the last release, while the spec is refused, invalid or stalled.
-pub async fn refused_version(namespace: &str) -> anyhow::Result<()> {
+/// Sidecars and backups keep the members' image, that of `release`, while the spec is refused, invalid or stalled.
+pub async fn refused_version(namespace: &str, release: &str) -> anyhow::Result<()> {
     let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: backups}, \
                  spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}";
     apply(namespace, claim).await?;
     let backup = "backup: {schedule: '@every 24h', to: {volume: {claimName: backups}}}";
-    ensemble(namespace, &format!("{{replicas: 3, version: {LAST_RELEASE}, {DEFAULT_STORAGE}, {backup}}}"))
-        .await?;
+    ensemble(namespace, &format!("{{replicas: 3, version: {release}, {DEFAULT_STORAGE}, {backup}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
     wait(namespace, "ens/main", "condition=BackupHealthy", CHANGE_TIMEOUT).await?;
 
@@ -59,7 +57,7 @@ pub async fn refused_version(namespace: &str) -> anyhow::Result<()> {
         ("invalid", json!({"pod": {"env": [{"name": "POD_NAME", "value": "reserved"}]}})),
         (
             "stalled",
-            json!({"version": LAST_RELEASE, "pod": null, "image": {"tag": "typo", "pullPolicy": "Never"}}),
+            json!({"version": release, "pod": null, "image": {"tag": "typo", "pullPolicy": "Never"}}),
         ),
     ] {
         patch(namespace, &spec.to_string()).await?;
@@ -70,7 +68,7 @@ pub async fn refused_version(namespace: &str) -> anyhow::Result<()> {
 
         let sidecar = start_pod(namespace, name).await.with_context(|| format!("the spec is {name}"))?;
         ensure!(
-            sidecar["image"] == format!("quorate:{LAST_RELEASE}"),
+            sidecar["image"] == format!("quorate:{release}"),
             "the spec is {name}, and the sidecar is {sidecar}"
         );
 

@@ -14,14 +14,17 @@ use crate::support::cluster::{
 };
 use crate::support::report::{Disruption, Report};
 
-pub const OLDER_RELEASE: &str = "0.3.0";
-pub const LAST_RELEASE: &str = "0.4.0";
+pub const RELEASE_0_3: &str = "0.3.0";
+pub const RELEASE_0_4: &str = "0.4.0";
+pub const LAST_RELEASE: &str = "0.5.0";
 const THIS_RELEASE: &str = env!("CARGO_PKG_VERSION");
+/// Every minor version, oldest first. The operator allows only steps between neighbours.
+const RELEASES: [&str; 4] = [RELEASE_0_3, RELEASE_0_4, LAST_RELEASE, THIS_RELEASE];
 /// How long a stalled rollout is watched. The operator of 0.2 gave up the next member after a minute.
 const STALL: Duration = Duration::from_secs(80);
 
-/// The README's ensemble is scaled, gets a typo and its correction, and goes to the last release and back, while clients write.
-pub async fn readme_path(namespace: &str, report: &Report) -> anyhow::Result<()> {
+/// The README's ensemble is scaled, gets a typo and its correction, and goes to `release` and back, while clients write.
+pub async fn readme_path(namespace: &str, release: &str, report: &Report) -> anyhow::Result<()> {
     cluster::apply(namespace, include_str!("../../../manifests/ensemble.yaml")).await?;
     settled(namespace, READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
@@ -35,29 +38,21 @@ pub async fn readme_path(namespace: &str, report: &Report) -> anyhow::Result<()>
     patch(namespace, r#"{"resources": {"requests": {"memory": "512Mi"}}}"#).await?;
     settled(namespace, ROLLOUT_TIMEOUT).await?;
 
-    for version in [LAST_RELEASE, THIS_RELEASE] {
+    let (up, down) = steps_from(release);
+    for version in down.into_iter().chain(up) {
         roll_to(namespace, version).await?;
     }
     report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
-/// An ensemble of the last release that requires TLS and SASL keeps its data through an upgrade and a rollback.
-pub async fn secured_rollback(namespace: &str) -> anyhow::Result<()> {
-    roll_secured(namespace, LAST_RELEASE, &[THIS_RELEASE, LAST_RELEASE]).await
-}
-
-/// The same from the release before the last one. The operator allows only one minor version for each step.
-pub async fn older_rollback(namespace: &str) -> anyhow::Result<()> {
-    roll_secured(namespace, OLDER_RELEASE, &[LAST_RELEASE, THIS_RELEASE, LAST_RELEASE, OLDER_RELEASE]).await
-}
-
-/// Creates a secured ensemble of the version `first`, and rolls out each of `steps` in turn.
-async fn roll_secured(namespace: &str, first: &str, steps: &[&str]) -> anyhow::Result<()> {
+/// An ensemble of `release` that requires TLS and SASL keeps its data through the upgrades to this version, and the rollbacks.
+pub async fn secured_rollback(namespace: &str, release: &str) -> anyhow::Result<()> {
     let secured = "tls: {client: Required}, auth: {clientSasl: Required}";
-    ensemble(namespace, &format!("{{version: {first}, {secured}}}")).await?;
+    ensemble(namespace, &format!("{{version: {release}, {secured}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
 
-    for (step, version) in steps.iter().enumerate() {
+    let (up, down) = steps_from(release);
+    for (step, version) in up.into_iter().chain(down).enumerate() {
         plugin(namespace, &format!("shell main create /before-{step} kept")).await?;
         roll_to(namespace, version).await?;
         let data = plugin(namespace, &format!("shell main get /before-{step}")).await?;
@@ -97,6 +92,13 @@ pub async fn accepted_outage(namespace: &str) -> anyhow::Result<()> {
     let (_, command) = advice.rsplit_once(": kubectl ").with_context(|| format!("no command: {advice}"))?;
     cluster::run("kubectl", &Vec::from_iter(command.split(' ')), "").await?;
     settled(namespace, ROLLOUT_TIMEOUT).await.map(drop)
+}
+
+/// Returns the versions that lead from `release` up to this one, and those that lead back down.
+fn steps_from(release: &str) -> (Vec<&'static str>, Vec<&'static str>) {
+    let first = RELEASES.iter().position(|known| *known == release).expect("the release is listed");
+    let path = &RELEASES[first..];
+    (path[1..].to_vec(), path.iter().rev().skip(1).copied().collect())
 }
 
 /// Rolls out a version, and checks that the servers report it.

@@ -17,7 +17,7 @@ from system.kit.client import NO_AUTH, OK, OPEN_ACL, Client
 from system.kit.clock import until
 from system.kit.ensemble import Ensemble, kill, serve
 from system.kit.jute import OP, acl, boolean, buf, i32, i64, ustr, vec
-from system.kit.programs import LAST_RELEASE, QUORATE, RELEASE_0_3, released
+from system.kit.programs import LAST_RELEASE, QUORATE, RELEASE_0_3, RELEASE_0_4, released
 
 SETTINGS = SHORT_TICKS | {"preAllocSize": 512, "maxSessionTimeout": 120_000, "extendedTypesEnabled": "true"}
 ADMIN = {"admin.enableServer": "true", "admin.rateLimiterIntervalInMS": 0}
@@ -26,7 +26,12 @@ PARENTS = [f"/app/{number}" for number in range(10)]
 CI = pytest.mark.ci
 # 0.3 does not close lost ACLs when it starts, so it shows whether the restore has closed them on the disk.
 WITH_EARLIER_RELEASES = pytest.mark.parametrize(
-    "release", [pytest.param(LAST_RELEASE, id="last_release", marks=CI), pytest.param(RELEASE_0_3, id="0.3")]
+    "release",
+    [
+        pytest.param(LAST_RELEASE, id="last_release", marks=CI),
+        pytest.param(RELEASE_0_4, id="0.4"),
+        pytest.param(RELEASE_0_3, id="0.3"),
+    ],
 )
 
 

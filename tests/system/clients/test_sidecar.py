@@ -20,10 +20,10 @@ from system.kit.client import OK, Client, listens, word
 from system.kit.clock import LIMIT_SECONDS, until
 from system.kit.ensemble import Ensemble
 from system.kit.jute import boolean, i32, ustr
-from system.kit.programs import QUORATE, Product, released
+from system.kit.programs import QUORATE, RELEASE_0_4, Product, released
 from system.kit.setup_ensemble import SetupEnsemble
 from system.kit.site import Site
-from system.manual.production import CURL, systemctl
+from system.manual.production import CURL, METRICS_FORMAT, systemctl
 
 APP = "shop"
 NOTICE, NODE_EXISTS = "/zookeeper/notice/.", -110
@@ -35,10 +35,10 @@ class Relay:
 
     endpoint = "127.0.0.1:2181"
 
-    def __init__(self, site: Site, bundle: Path):
+    def __init__(self, site: Site, bundle: Path, *options: str):
         self.site, self.bundle = site, site.directory / "bundle"
         self.give(bundle)
-        self.process = site.spawn("sidecar", [QUORATE, "sidecar", "--bundle", self.bundle])
+        self.process = site.spawn("sidecar", [QUORATE, "sidecar", "--bundle", self.bundle, *options])
         until("the sidecar listens", lambda: listens(self))
 
     def give(self, bundle: Path) -> None:
@@ -113,6 +113,19 @@ def test_nine_restarts(members, relay):
     assert relay.moves() >= 15
     print(f"{relay.moves()} moves in {relay.metric('quorate_move_time_sum')} ms")
     assert " WARN " not in relay.output()
+
+
+@pytest.mark.ci
+def test_both_metrics_ports_name_their_format(site):
+    (bundle := site.directory / "by-hand").mkdir()
+    for name, text in {"connectString": "127.0.0.1:12181", "username": APP, "password": "secret"}.items():
+        (bundle / name).write_text(text)
+    Relay(site, bundle, "--metrics-port=2179")
+
+    for port in 2179, 2180:
+        until(f"port {port} is open", lambda port=port: listens(f"127.0.0.1:{port}"))
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as reply:
+            assert reply.headers["Content-Type"] == METRICS_FORMAT
 
 
 def test_drain_of_each_member(members, relay):
@@ -268,12 +281,13 @@ def test_removed_member_gives_a_new_connection_no_notice(members):
     until("the removed member refuses the registration", lambda: not registers())
 
 
-@pytest.mark.parametrize("product", ["zookeeper", "last-release"])
+@pytest.mark.parametrize("product", ["zookeeper", "0.4"])
 def test_plain_proxy_for_other_servers(site, product):
     kind = Product.ZOOKEEPER if product == "zookeeper" else Product.QUORATE
     servers = Ensemble(site, kind, secured=True, settings={"ssl.clientAuth": "want"})
-    for server in servers:
-        server.program = released()
+    if kind is Product.QUORATE:
+        for server in servers:
+            server.program = released(RELEASE_0_4)
     servers.start()
 
     bundle = site.directory / "by-hand"
