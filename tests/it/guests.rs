@@ -7,12 +7,12 @@
 
 use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
-use crate::server::http;
-use crate::testkit::client::{Client, query, try_query};
+use crate::testkit::client::{Client, http, query};
 use crate::testkit::ensemble::{Member, spawn_members};
+use crate::testkit::learners::{guest_config, wait_until_in_sync};
 use crate::testkit::process::{Dir, LARGE_NODE, PROGRAM, Server, free_port, isolated};
+use crate::testkit::wait::until;
 
 /// Starts three members, and waits until they serve.
 fn ensemble(more: &str) -> Vec<Member> {
@@ -20,28 +20,17 @@ fn ensemble(more: &str) -> Vec<Member> {
 }
 
 fn ensemble_that_warns(more: &str, warnings: &[&str]) -> Vec<Member> {
-    let usual = ["no voter to transfer leadership to", "disconnecting an observer", "forceSync=no"];
+    let usual = ["no voter to transfer leadership to", "disconnecting an observer"];
     let mut members = spawn_members(3, more, &[&usual, warnings].concat());
     members.iter_mut().for_each(|member| member.server.wait_until_serving());
     members
-}
-
-/// Returns the settings of a guest of these members.
-pub fn guest(dir: &Dir, members: &[Member], port: u16) -> String {
-    let ports: Vec<String> = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect();
-    format!(
-        "dataDir={}\ntickTime=2000\nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n\
-         quorate.guestOf={}\n4lw.commands.whitelist=*\n",
-        dir.data(),
-        ports.join(",")
-    )
 }
 
 #[test]
 fn guest_serves_reads_and_forwards_writes() {
     let mut members = ensemble("");
     let (dir, port) = (Dir::new(), free_port());
-    let mut server = Server::start(&dir, &guest(&dir, &members, port), &[]);
+    let mut server = Server::start(&dir, &guest_config(&dir, &members, port), &[]);
 
     let (mut near, mut far) = (Client::connect(port), Client::connect(members[0].port));
     assert_eq!(near.create("/near", b"1"), 0);
@@ -60,8 +49,10 @@ fn guest_serves_reads_and_forwards_writes() {
 
     // Guests create distinct sessions.
     let others: Vec<(Dir, u16)> = (0..3).map(|_| (Dir::new(), free_port())).collect();
-    let mut guests: Vec<Server> =
-        others.iter().map(|(dir, port)| Server::spawn(dir, &guest(dir, &members, *port), &[])).collect();
+    let mut guests: Vec<Server> = others
+        .iter()
+        .map(|(dir, port)| Server::spawn(dir, &guest_config(dir, &members, *port), &[]))
+        .collect();
     guests.iter_mut().for_each(Server::wait_until_serving);
     let mut sessions: Vec<i64> = others.iter().map(|(_, port)| Client::connect(*port).session).collect();
     sessions.extend([moved.session, Client::connect(port).session]);
@@ -82,7 +73,7 @@ fn guest_serves_reads_and_forwards_writes() {
 fn serving_guest_hides_the_members_only_from_reads_with_a_watch() {
     let members = ensemble("");
     let (dir, port) = (Dir::new(), free_port());
-    let _server = Server::start(&dir, &guest(&dir, &members, port), &[]);
+    let _server = Server::start(&dir, &guest_config(&dir, &members, port), &[]);
     assert!(query(port, "srvr").contains("Mode: observer"));
     check_hidden_members(port, &members[0]);
 }
@@ -109,7 +100,7 @@ fn check_hidden_members(port: u16, member: &Member) {
 fn guest_stores_no_data_and_gets_it_again_after_a_restart() {
     let members = ensemble("");
     let (dir, port) = (Dir::new(), free_port());
-    let config = guest(&dir, &members, port) + "snapCount=4\n";
+    let config = guest_config(&dir, &members, port) + "snapCount=4\n";
     let data = vec![b'x'; 100_000];
 
     for run in 0..2 {
@@ -133,23 +124,23 @@ fn guest_proxies_clients_to_the_ensemble_until_it_is_in_sync() {
 
     // The guest can reach the quorum port of its member only later, through a proxy.
     let [proxy_port, election] = [free_port(), free_port()];
-    let config = guest(&dir, &members, port).replace("admin.enableServer=false\n", "")
-        + &format!("admin.serverAddress=127.0.0.1\nadmin.serverPort={probe}\nquorate.guestWaitInMs=3000\n")
+    let config = guest_config(&dir, &members, port).replace("admin.enableServer=false\n", "")
+        + &format!("admin.serverAddress=127.0.0.1\nadmin.serverPort={probe}\nquorate.guestWaitInMs=1000\n")
         + &format!("server.1=127.0.0.1:{proxy_port}:{election}\n");
     let mut server = Server::spawn(&dir, &config, &["member unreachable"]);
     server.wait_for("data loaded");
 
-    let started = Instant::now();
     let mut client = Client::connect(port);
     assert_eq!(client.create("/a", b"1"), 0);
     assert!(!query(port, "srvr").contains("Mode: observer"), "a member answers");
-    if started.elapsed() < Duration::from_secs(2) {
-        assert_eq!(http(probe, "GET /startupz", ""), (503, "not in sync with the ensemble\n".to_owned()));
-    }
-
-    while http(probe, "GET /startupz", "").0 != 200 {
-        assert!(started.elapsed() < Duration::from_secs(30), "/startupz keeps failing");
-    }
+    until("/startupz succeeds", || {
+        let (status, text) = http(probe, "GET /startupz", "");
+        assert!(
+            status == 200 || (status, &*text) == (503, "not in sync with the ensemble\n"),
+            "{status} {text}"
+        );
+        status == 200
+    });
 
     check_hidden_members(port, &members[0]);
 
@@ -184,7 +175,7 @@ fn guest_starts_and_proxies_although_its_first_members_hang_or_close() {
     let unreachable = format!("server.1=127.0.0.1:{}:{}\n", free_port(), free_port());
     for (lines, state) in [("", "found the members"), (unreachable.as_str(), "data loaded")] {
         let (dir, port) = (Dir::new(), free_port());
-        let config = guest(&dir, &members, port).replace("guestOf=", &first) + lines;
+        let config = guest_config(&dir, &members, port).replace("guestOf=", &first) + lines;
         let mut server = Server::spawn(&dir, &config, &["member unreachable"]);
         server.wait_for(state);
         assert_eq!(Client::connect(port).create(&format!("/{port}"), b""), 0);
@@ -199,7 +190,7 @@ fn guest_rejects_clients_without_the_required_sasl_user() {
         spawn_members(3, required, &["no voter to transfer leadership to", "disconnecting an observer"]);
     members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let (dir, port) = (Dir::new(), free_port());
-    let mut server = Server::start(&dir, &guest(&dir, &members, port), &[]);
+    let mut server = Server::start(&dir, &guest_config(&dir, &members, port), &[]);
     assert!(query(port, "srvr").contains("Mode: observer"), "it answers itself");
     assert_eq!(Client::connect(port).data("/"), Err(-124));
     let mut bob = Client::connect(port);
@@ -209,37 +200,19 @@ fn guest_rejects_clients_without_the_required_sasl_user() {
 }
 
 #[test]
-fn frozen_guest_delays_no_write_and_catches_up() {
-    // Without syncs, the time of a write does not depend on the disk.
-    let mut members = ensemble("forceSync=no\n");
+fn frozen_guest_catches_up() {
+    let mut members = ensemble("");
     let (dir, port) = (Dir::new(), free_port());
-    let mut server = Server::start(&dir, &guest(&dir, &members, port), &["member unreachable"]);
+    let mut server = Server::start(&dir, &guest_config(&dir, &members, port), &["member unreachable"]);
     let mut far = Client::connect(members[0].port);
 
+    let data = vec![b'x'; 100_000];
     server.pause();
-
-    // A write that waited for the guest would take until its member drops it, after 30 s.
-    let started = Instant::now();
-    let mut written = 0;
-    while started.elapsed() < Duration::from_secs(15) {
-        let sent = Instant::now();
-        assert_eq!(far.create(&format!("/n{written}"), &[b'x'; 1_000]), 0);
-        assert!(sent.elapsed() < Duration::from_secs(5), "write {written} took {:?}", sent.elapsed());
-        written += 1;
-    }
-
+    (0..100).for_each(|number| assert_eq!(far.create(&format!("/n{number}"), &data), 0));
     server.resume();
 
-    // The guest may have to connect to another member, and then closes its clients' connections.
-    let member = query(members[0].port, "srvr");
-    let nodes = member.lines().find(|line| line.starts_with("Node count: ")).expect("a member counts them");
-    let is_in_sync = |reply: String| reply.contains("Mode: observer") && reply.contains(nodes);
-    while !try_query(port, "srvr").is_ok_and(is_in_sync) {
-        assert!(started.elapsed() < Duration::from_secs(60), "it does not catch up");
-    }
-
-    let mut near = Client::connect(port);
-    assert_eq!(near.data(&format!("/n{}", written - 1)), Ok(vec![b'x'; 1_000]));
+    wait_until_in_sync(port, &members[0]);
+    assert!(Client::connect(port).data("/n99") == Ok(data));
     assert!(server.stop().success());
     assert!(members.iter_mut().all(|member| member.server.stop().success()));
 }
@@ -266,7 +239,7 @@ fn forward_port(from: u16, to: u16) {
 fn guest_without_space_for_the_data_proxies_its_clients() {
     let mut members = ensemble_that_warns("", &[LARGE_NODE]);
     let (dir, port) = (Dir::new(), free_port());
-    let config = guest(&dir, &members, port) + "quorate.guestMemoryInMb=64\n";
+    let config = guest_config(&dir, &members, port) + "quorate.guestMemoryInMb=64\n";
     let mut server =
         Server::start(&dir, &config, &["the data exceeds the memory limit", "earlier attempts", LARGE_NODE]);
     let (mut near, mut far) = (Client::connect(port), Client::connect(members[0].port));

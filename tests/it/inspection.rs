@@ -11,8 +11,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::server::http;
-use crate::testkit::client::{Client, query};
+use crate::testkit::client::{Client, http, query};
 use crate::testkit::ensemble::spawn_members_with_admin_ports;
 use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated};
 

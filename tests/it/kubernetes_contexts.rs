@@ -16,7 +16,7 @@ const KUBECTL: &str = r#"#!/bin/sh
 exec 9>>forwards && flock -s 9
 echo "$$ $*" >>calls
 cat "$8"
-exec sleep 120
+exec sleep 300
 "#;
 
 /// Scripts with their output, as in `secured_commands`.
@@ -49,7 +49,7 @@ const TABLE: &[(&str, &str)] = &[
         "…--context east pod/main-…",
     ),
     // No kubectl outlives its command, not even a killed one.
-    ("exec 3< <(exec quorate config watch /app); read -r <&3; kill -KILL $!; flock -w 30 forwards true", ""),
+    ("exec 3< <(exec quorate config watch /app); read -r <&3; kill -KILL $!; flock forwards true", ""),
     // The plugin's `--context` is that of kubectl. It ignores the variables, but the user's program gets them.
     (
         "export QUORATE_CONTEXT=gone QUORATE_TLS_CERT=gone QUORATE_SERVER=127.0.0.1:1

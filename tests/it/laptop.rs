@@ -2,8 +2,9 @@
 
 use nix::sys::signal::Signal;
 
-use crate::recipes::script::{HOLD, Script, output_of};
 use crate::testkit::process::signal;
+use crate::testkit::script::{HOLD, Script, output_of};
+use crate::testkit::wait::until;
 
 #[tokio::test]
 async fn local_ensemble_serves_the_shell_and_a_lock() {
@@ -26,9 +27,10 @@ async fn local_ensemble_serves_the_shell_and_a_lock() {
 
 #[tokio::test]
 async fn local_refuses_a_port_that_is_open_on_all_addresses() {
-    let other = std::iter::repeat_with(|| std::net::TcpListener::bind("0.0.0.0:0").unwrap())
-        .find(|listener| listener.local_addr().unwrap().port() < 65_000)
-        .unwrap();
+    let other = until("the port leaves room for those of the members", || {
+        let listener = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
+        (listener.local_addr().unwrap().port() < 65_000).then_some(listener)
+    });
     let script = format!("exec quorate local --json --base-port {}", other.local_addr().unwrap().port());
     assert_eq!(Script::start("", &script).end().await.1, Some(20));
 }

@@ -13,6 +13,7 @@ use nix::sys::signal::Signal;
 
 use crate::testkit::client::Client;
 use crate::testkit::process::{Dir, PROGRAM, isolated, signal};
+use crate::testkit::wait::until;
 
 /// Returns a first port whose followers no other test uses: they are above those of `free_port`, and below the system's range
 /// for outgoing connections.
@@ -35,7 +36,7 @@ impl Local {
     }
 
     fn start_with(dir: &Dir, members: u16, more: &[&str]) -> Local {
-        loop {
+        until("the ports are free", || {
             let base_port = next_base_port();
             let mut command = command(dir, members, base_port);
             let mut child = command.args(more).stdout(Stdio::piped()).spawn().unwrap();
@@ -43,11 +44,12 @@ impl Local {
             let mut local = Local { child, base_port, lines };
             let output = local.wait_for("Ctrl-C");
             if output.last().is_some_and(|line| line.contains("Ctrl-C")) {
-                return local;
+                return Some(local);
             }
             // Its output has ended, so the process is about to exit.
             assert_eq!(local.child.wait().unwrap().code(), Some(20), "{output:?}");
-        }
+            None
+        })
     }
 
     /// Returns the output up to a line that contains `part`, or up to its end.
@@ -71,9 +73,9 @@ impl Local {
             line.contains(&format!("/member-{member}/"))
         };
         // A process that was just started may not have its arguments yet.
-        let id = std::iter::repeat_with(children)
-            .find_map(|children| children.split_whitespace().find(is_member).map(str::to_owned));
-        signal(id.unwrap().parse().unwrap(), Signal::SIGKILL);
+        let id =
+            until("the member runs", || children().split_whitespace().find(is_member).map(str::to_owned));
+        signal(id.parse().unwrap(), Signal::SIGKILL);
     }
 
     fn client(&self, member: u16) -> Client {
@@ -151,7 +153,7 @@ fn printed_command_restarts_an_exited_member() {
     assert_eq!(local.wait_for("restarted").last().unwrap(), "member 2 restarted");
 
     // Waits for the log instead of the port: a connection to a port on which nobody listens yet may occupy that port.
-    while log_of(&dir, 2).matches("to=Following").count() < starts + 1 {}
+    until("the member follows", || log_of(&dir, 2).matches("to=Following").count() > starts);
     let mut client = local.client(2);
     client.sync("/");
     assert_eq!(client.data("/before"), Ok(b"x".to_vec()));

@@ -39,7 +39,6 @@ mod shell;
 mod standbys;
 mod start;
 mod status;
-mod storms;
 mod tenant_admin;
 mod tenants;
 mod testing;

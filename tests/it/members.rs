@@ -5,6 +5,7 @@
 use crate::testkit::client::Client;
 use crate::testkit::files::{EnsembleFiles, Peer};
 use crate::testkit::process::{ProgramOutput, Server, program, run_with};
+use crate::testkit::wait::{REPLY_LIMIT, retry_if_slow};
 
 /// Warnings of members that do not start or stop at the same moment.
 pub const COMING_AND_GOING: [&str; 4] =
@@ -70,8 +71,10 @@ fn run_standalone(files: &EnsembleFiles, writes: usize) -> [bool; 3] {
     let mut writer = client(files, 0);
     (0..writes).for_each(|number| assert_eq!(writer.create(&format!("/alone-{number}"), b""), 0));
     let address = format!("127.0.0.1:{}", files.peers[0].client);
-    let status = program().args(["status", &address, "--admin", "0"]).output().unwrap();
-    let status = ProgramOutput::new(status).expect_success();
+    let status = retry_if_slow(REPLY_LIMIT, || {
+        let output = program().args(["status", &address, "--admin", "0"]).output().unwrap();
+        ProgramOutput::new(output).expect_success()
+    });
     assert!(server.stop().success());
     [server.has_logged(LEFT_ENSEMBLE), check.contains(LEFT_ENSEMBLE), status.contains(LEFT_ENSEMBLE)]
 }

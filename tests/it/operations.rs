@@ -11,6 +11,7 @@ use std::net::TcpStream;
 use crate::testkit::client::{Client, query};
 use crate::testkit::files::{EnsembleFiles, Peer};
 use crate::testkit::process::{Dir, Server, free_port};
+use crate::testkit::wait::until;
 
 /// The digest of `super:test`.
 const SUPER: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
@@ -145,12 +146,8 @@ fn admin_commands_match_four_letter_words() {
     assert_eq!(connections["connections"][0]["session_id"], session);
     // A connection that has sent nothing is listed without a session.
     let _silent = TcpStream::connect(("127.0.0.1", fixture.port)).unwrap();
-    let silent = loop {
-        let connections = fixture.command(200, "connections", "");
-        if let Some(silent) = connections["connections"].get(1) {
-            break silent.clone();
-        }
-    };
+    let silent =
+        until("it is listed", || fixture.command(200, "connections", "")["connections"].get(1).cloned());
     assert_eq!((&silent["session_id"], &silent["last_cxid"]), (&0.into(), &0.into()), "{silent}");
     assert!(silent.as_object().unwrap()["last_operation"].is_null(), "{silent}");
 
@@ -288,7 +285,7 @@ fn metrics_use_zookeeper_names_in_every_format() {
     assert_eq!(fixture.client.set("/node", b"y"), 0, "the watch fires");
 
     let (head, body) = fixture.http(fixture.metrics, "GET", "/metrics", "");
-    assert!(head.contains("text/plain; version=0.0.4"), "{head}");
+    assert!(head.contains("text/plain; version=0.0.4; charset=utf-8"), "{head}");
     let text = String::from_utf8(body).unwrap();
     for line in [
         "# TYPE node_changed_watch_count summary",

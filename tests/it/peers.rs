@@ -9,8 +9,7 @@ use std::net::TcpListener;
 
 use serde_json::{Value, json};
 
-use crate::server::http;
-use crate::testkit::client::{Client, query};
+use crate::testkit::client::{Client, http, query};
 use crate::testkit::files::{EnsembleFiles, Peer};
 use crate::testkit::process::Server;
 

@@ -10,7 +10,9 @@ use std::process::{Command, Stdio};
 
 use crate::testkit::client::Client;
 use crate::testkit::files::{EnsembleFiles, Peer};
-use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated};
+use crate::testkit::process::{
+    Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, with_leader_silence,
+};
 
 const DYNAMIC: &str = "reconfigEnabled=true\nstandaloneEnabled=false\nskipACL=yes\n";
 
@@ -22,7 +24,9 @@ impl Disks {
     fn new(count: usize, more: &str) -> Disks {
         let settings = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nadmin.serverAddress=127.0.0.1\n";
         let files = EnsembleFiles::new((1..=count).map(Peer::new), settings).with_admin_ports();
-        (0..count).for_each(|at| files.dirs[at].write("member.cfg", &(files.config(at) + more)));
+        (0..count).for_each(|at| {
+            files.dirs[at].write("member.cfg", &with_leader_silence(&(files.config(at) + more)))
+        });
         Disks(files)
     }
 

@@ -9,7 +9,6 @@
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
-use std::time::Instant;
 
 use crate::command_list::{commands, has_subcommands, is_alias};
 use crate::testkit::client::Client;
@@ -18,6 +17,7 @@ use crate::testkit::files::{ClientAddress, EnsembleFiles, Peer};
 use crate::testkit::keys::TestCertificates;
 use crate::testkit::needs::lacks_tools;
 use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server};
+use crate::testkit::wait::{REPLY_LIMIT, TIMEOUT, retry_if_slow, until};
 
 pub const ADMIN_TOKEN: &str = "token-of-the-administrator";
 pub const SUPER_PASSWORD: &str = "password-of-super";
@@ -108,6 +108,18 @@ const WITHOUT_CONTEXT: &[&[&str]] = &[
     &["crds", "completions", "man", "digest"],
 ];
 
+/// The beginnings of scripts that change nothing, and whose output needs a reply from every member.
+const SURVEYS: &[&str] = &[
+    "quorate status",
+    "quorate top",
+    "quorate member list",
+    "quorate tenant list",
+    "quorate history",
+    "call members",
+    "call sessions",
+    "call tenants",
+];
+
 /// `call NAME BODY COMMAND…` starts a console, and calls it as its page does.
 const FUNCTIONS: &str = r#"
 call() {
@@ -185,24 +197,35 @@ impl Site {
         (server, files)
     }
 
-    /// Runs the rows of a table like [`TABLE`], and then reports all that have failed.
+    /// Runs the rows of a table like [`TABLE`].
     pub fn check(&self, table: &[(&str, &str)]) {
-        let failures = table.iter().filter_map(|(script, expected)| {
-            let start = Instant::now();
+        for (script, expected) in table {
+            let check = || {
+                let ProgramOutput { status, stdout, stderr } = self.run(script);
+                let is_right = status == 0 && matches(stdout.trim(), expected);
+                assert!(is_right, "$ {script}\n{stdout}{stderr}status {status}; expected {expected:?}");
+            };
+            if SURVEYS.iter().any(|start| script.starts_with(start)) {
+                retry_if_slow(REPLY_LIMIT, check);
+            } else {
+                check();
+            }
+        }
+    }
+
+    /// Repeats a script until it succeeds.
+    pub fn wait_for(&self, script: &str) {
+        until(&format!("`{script}` succeeds"), || {
             let ProgramOutput { status, stdout, stderr } = self.run(script);
-            println!("{:.2} s: {script}", start.elapsed().as_secs_f64());
-            let is_right = status == 0 && matches(stdout.trim(), expected);
-            (!is_right)
-                .then(|| format!("$ {script}\n{stdout}{stderr}status {status}; expected {expected:?}\n\n"))
+            if status == 0 { Ok(()) } else { Err(stdout + &stderr) }
         });
-        let failures: String = failures.collect();
-        assert!(failures.is_empty(), "{failures}");
     }
 
     fn run(&self, script: &str) -> ProgramOutput {
         let path = format!("{}:{}", self.home.path("bin").display(), std::env::var("PATH").unwrap());
         let mut bash = Command::new("timeout");
-        bash.args(["60", "bash", "-eo", "pipefail", "-c", &format!("{FUNCTIONS}{script}")]);
+        bash.arg(TIMEOUT.as_secs().to_string());
+        bash.args(["bash", "-eo", "pipefail", "-c", &format!("{FUNCTIONS}{script}")]);
         bash.env_clear()
             .env("PATH", path)
             .env("HOME", self.home.path(""))

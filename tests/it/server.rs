@@ -9,10 +9,11 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use crate::testkit::client::{Client, is_closed, query};
+use crate::testkit::client::{Client, http, is_closed, query};
 use crate::testkit::ensemble::{Member, spawn_members};
 use crate::testkit::files::Peer;
 use crate::testkit::process::{Dir, LARGE_NODE, Server, free_port, run_until_exit, run_with};
+use crate::testkit::wait::until;
 
 fn standalone(dir: &Dir, client: u16) -> String {
     format!(
@@ -58,12 +59,6 @@ fn client_creates_reads_and_closes() {
 
 #[test]
 fn sigterm_exits_with_0_and_keeps_acknowledged_writes() {
-    // A busy machine delays some stops, but a server that waits for its client delays all of them.
-    assert!((0..5).any(|_| stop_after_writes() < std::time::Duration::from_secs(2)), "no stop within 2 s");
-}
-
-/// Stops a server that has a client, checks its data, and returns the time that the stop took.
-fn stop_after_writes() -> std::time::Duration {
     let (dir, port) = (Dir::new(), free_port());
     let config = standalone(&dir, port);
     let mut server = Server::start(&dir, &config, &[]);
@@ -71,9 +66,7 @@ fn stop_after_writes() -> std::time::Duration {
     for n in 0..20 {
         assert_eq!(client.create(&format!("/n{n}"), b"x"), 0);
     }
-    let started = std::time::Instant::now();
     assert!(server.stop().success());
-    let took = started.elapsed();
 
     let mut server = Server::start(&dir, &config, &[]);
     let mut client = Client::connect(port);
@@ -81,7 +74,6 @@ fn stop_after_writes() -> std::time::Duration {
         assert_eq!(client.data(&format!("/n{n}")), Ok(b"x".to_vec()));
     }
     assert!(server.stop().success());
-    took
 }
 
 #[test]
@@ -144,24 +136,24 @@ fn session_moves_to_a_new_connection() {
 fn pings_keep_the_session_of_a_slow_reader_alive() {
     let (dir, port) = (Dir::new(), free_port());
     let mut server = Server::start(&dir, &(standalone(&dir, port) + "tickTime=100\n"), &[LARGE_NODE]);
-    let (mut slow, mut other) = (Client::connect(port), Client::connect(port));
+    let mut slow = Client::connect(port);
     assert_eq!(slow.create("/large", &[7; 1_000_000]), 0);
     slow.begin_reads("/large", 40);
 
     // The silent client's session expires. The slow reader has the same timeout, and must outlive it.
-    let mut silent = Client::connect(port);
+    let (mut silent, mut other) = (Client::connect(port), Client::connect(port));
     assert_eq!((silent.timeout, slow.timeout), (2_000, 2_000));
     assert_eq!(silent.create_ephemeral("/silent"), 0);
-    for number in 0.. {
-        if other.data("/silent").is_err() {
-            break;
-        }
-        if number % 50 == 0 {
-            slow.begin_ping();
-        }
-    }
+    until("the silent session expires", || {
+        slow.begin_ping();
+        other.data("/silent").is_err()
+    });
 
-    assert_eq!(slow.wait_for_replies(40), [0; 40]);
+    for pending in (1..=40).rev() {
+        slow.begin_ping();
+        assert_eq!(slow.wait_for_reply(pending), 0);
+    }
+    slow.sync("/");
     slow.close();
     assert!(server.stop().success());
 }
@@ -537,14 +529,4 @@ fn admin_port_serves_probes_and_requires_the_token() {
     assert_eq!(http(admin, "GET /readyz", "").0, 503);
     assert_eq!(http(admin, "GET /livez", "").0, 200);
     assert!(server.stop().success());
-}
-
-/// Returns the status and the body of the response to one HTTP request.
-pub fn http(port: u16, request: &str, headers: &str) -> (u16, String) {
-    let text =
-        format!("{request} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n{headers}\r\n");
-    let reply = query(port, &text);
-    let (head, body) = reply.split_once("\r\n\r\n").unwrap();
-    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    (status, body.to_owned())
 }

@@ -12,6 +12,7 @@ use std::net::TcpStream;
 use crate::testkit::client::{Client, is_closed, query};
 use crate::testkit::ensemble::spawn_members;
 use crate::testkit::process::{Dir, LARGE_NODE, Server, free_port, run_with};
+use crate::testkit::wait::until;
 
 #[test]
 fn check_flag_reports_errors_without_starting() {
@@ -317,7 +318,7 @@ fn large_request_uses_the_budget_until_its_reply() {
     let (mut first, mut second) = (Client::connect(port), Client::connect(port));
     members[0].server.pause();
     first.begin_creates(&format!("/{}", "a".repeat(2000)), 1);
-    while mntr(port, "zk_outstanding_requests") != "1" {}
+    until("the request is pending", || mntr(port, "zk_outstanding_requests") == "1");
     assert!(second.try_create("/large", &[0; 2000]).is_err(), "the first request is still pending");
     members[0].server.resume();
     assert_eq!(first.wait_for_replies(1), [0]);

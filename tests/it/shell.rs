@@ -17,11 +17,11 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::sync::mpsc::channel;
-use std::time::Duration;
 
 use crate::testkit::ensemble::spawn_member_without_quorum;
 use crate::testkit::files::{EnsembleFiles, Peer};
 use crate::testkit::process::{self, Dir, ProgramOutput, Server, free_port};
+use crate::testkit::wait::{REPLY_LIMIT, TIMEOUT, retry_if_slow};
 use terminal::Terminal;
 
 /// A server, and its port.
@@ -246,9 +246,7 @@ fn proxy(server: u16, requests: usize) -> u16 {
             xids.extend(listings.try_iter());
             if xids.get(1).is_some_and(|xid| frame[4..8] == **xid) {
                 while xids.len() < requests {
-                    xids.push(
-                        listings.recv_timeout(Duration::from_secs(60)).expect("the client waits for a reply"),
-                    );
+                    xids.push(listings.recv_timeout(TIMEOUT).expect("the client waits for a reply"));
                 }
             }
             to_client.write_all(&frame).unwrap();
@@ -373,7 +371,7 @@ fn connect_string_is_normalized_like_the_java_client() {
 
     for servers in [format!("{host},"), format!(" {host} , ,{host}"), format!("{host}/")] {
         assert_eq!(tool(&["shell", "-server", &servers, "ls", "/"]), "[app, zookeeper]\n", "{servers:?}");
-        let text = tool(&["status", "--server", &servers, "--admin", "0"]);
+        let text = retry_if_slow(REPLY_LIMIT, || tool(&["status", "--server", &servers, "--admin", "0"]));
         assert_eq!(text.matches(&format!("-   {host} ")).count(), 1, "one row: {text}");
     }
 

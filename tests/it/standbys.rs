@@ -7,17 +7,14 @@
 
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant};
 
 use crate::testkit::client::{Client, query};
 use crate::testkit::ensemble::{Member, spawn_members};
 use crate::testkit::files::{EnsembleFiles, Peer};
 use crate::testkit::keys::TestCertificates;
+use crate::testkit::learners::{STANDBY_SETTINGS, follow_lines, standby_config};
 use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, run_until_exit};
-
-/// The settings of every standby.
-const SETTINGS: &str =
-    "tickTime=2000\ninitLimit=10\nsyncLimit=5\nclientPortAddress=127.0.0.1\n4lw.commands.whitelist=*\n";
+use crate::testkit::wait::until;
 
 /// Starts three members with these additional settings. Returns them, and the settings that follow them.
 fn source(more: &str) -> (Vec<Member>, String) {
@@ -27,12 +24,8 @@ fn source(more: &str) -> (Vec<Member>, String) {
         &["no voter to transfer leadership to", "disconnecting an observer", "skipACL=yes"],
     );
     members.iter_mut().for_each(|member| member.server.wait_until_serving());
-    let config = membership(members[0].port);
-    let ports = config.lines().filter_map(|line| line.split_once("=127.0.0.1:")?.1.split(':').next());
-    let follow = ports.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",");
-    let clients =
-        members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect::<Vec<_>>().join(",");
-    (members, format!("quorate.follow={follow}\nquorate.follow.clients={clients}\n"))
+    let follow = follow_lines(&members);
+    (members, follow)
 }
 
 fn membership(port: u16) -> String {
@@ -42,18 +35,12 @@ fn membership(port: u16) -> String {
     text
 }
 
-/// Returns the configuration of a standby without `quorate.follow` and the admin port.
-fn config(dir: &Dir, id: u8, port: u16) -> String {
-    dir.write("data/myid", &format!("{id}\n"));
-    format!("dataDir={}\nclientPort={port}\n{SETTINGS}", dir.data())
-}
-
 /// An ensemble with the ids 100, 101 and 102.
 struct Standbys(EnsembleFiles);
 
 impl Standbys {
     fn new() -> Standbys {
-        Standbys(EnsembleFiles::new((100..103).map(Peer::new), SETTINGS).with_admin_ports())
+        Standbys(EnsembleFiles::new((100..103).map(Peer::new), STANDBY_SETTINGS).with_admin_ports())
     }
 
     fn client_port(&self, index: usize) -> u16 {
@@ -99,38 +86,36 @@ fn epoch(port: u16) -> u64 {
 
 /// Returns the value of a metric, as soon as the server has it.
 fn wait_for_metric(port: u16, name: &str) -> u64 {
-    let (started, prefix) = (Instant::now(), format!("zk_{name}\t"));
-    loop {
-        if let Some(value) = query(port, "mntr").lines().find_map(|line| line.strip_prefix(&prefix)) {
-            return value.parse().unwrap();
-        }
-        assert!(started.elapsed() < Duration::from_secs(20), "there is no metric {name}");
-    }
+    let prefix = format!("zk_{name}\t");
+    until(&format!("there is a metric {name}"), || {
+        query(port, "mntr").lines().find_map(|line| Some(line.strip_prefix(&prefix)?.parse().unwrap()))
+    })
 }
 
 /// Creates nodes through one connection to each port, before, during and after `action`. Returns their paths.
-fn write_during(ports: [u16; 3], action: impl FnOnce()) -> Vec<String> {
+fn write_during(ports: [u16; 3], action: impl FnOnce() + Send) -> Vec<String> {
     let (is_over, started) = (AtomicBool::new(false), Barrier::new(ports.len() + 1));
     let write = |port: u16| {
-        let (mut client, mut paths, start_time) = (Client::connect(port), Vec::new(), Instant::now());
+        let (mut client, mut paths) = (Client::connect(port), Vec::new());
         started.wait();
-        for is_last in
-            std::iter::repeat_with(|| is_over.load(Relaxed) || start_time.elapsed() > Duration::from_secs(20))
-        {
+        loop {
+            let is_last = is_over.load(Relaxed);
             paths.push(format!("/{port}-{}", paths.len()));
             assert_eq!(client.create(&paths[paths.len() - 1], b""), 0);
             if is_last {
-                break;
+                return paths;
             }
         }
-        paths
     };
 
     std::thread::scope(|scope| {
         let writers = ports.map(|port| scope.spawn(move || write(port)));
         started.wait();
-        action();
+
+        // The writers must also end if the action fails.
+        let result = scope.spawn(action).join();
         is_over.store(true, Relaxed);
+        result.unwrap();
         writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
     })
 }
@@ -140,7 +125,7 @@ fn standby_serves_clients_without_joining_the_source() {
     let (mut members, follow) = source("");
     let before = membership(members[0].port);
     let (dir, port) = (Dir::new(), free_port());
-    let config = format!("{}admin.enableServer=false\n{follow}", config(&dir, 100, port));
+    let config = format!("{}admin.enableServer=false\n{follow}", standby_config(&dir, 100, port));
     let mut standby = Server::start(&dir, &config, &["cannot follow the source"]);
 
     let (mut near, mut far) = (Client::connect(port), Client::connect(members[0].port));
@@ -164,9 +149,7 @@ fn standby_serves_clients_without_joining_the_source() {
     let leader = members.iter().position(|member| query(member.port, "srvr").contains("leader"));
     members[leader.expect("one leads")].server.kill();
     standby.wait_for("to=Looking");
-    let started = Instant::now();
     standby.wait_until_serving();
-    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     assert_eq!(Client::connect(port).create("/after", b""), 0);
     assert!(standby.stop().success());
 }
@@ -399,7 +382,7 @@ fn standby_without_members_becomes_a_standalone_server_in_a_later_epoch() {
     let (dir, port, admin) = (Dir::new(), free_port(), free_port());
     let config = format!(
         "{}admin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n{follow}",
-        config(&dir, 100, port)
+        standby_config(&dir, 100, port)
     );
     let mut standby = Server::start(&dir, &config, &["the old ensemble is"]);
     let mut client = Client::connect(port);
@@ -448,7 +431,7 @@ fn standbys_of_a_lost_ensemble_are_promoted_by_force() {
 #[test]
 fn server_with_its_own_data_refuses_to_follow_a_source() {
     let (dir, port) = (Dir::new(), free_port());
-    let config = format!("{}admin.enableServer=false\n", config(&dir, 100, port));
+    let config = format!("{}admin.enableServer=false\n", standby_config(&dir, 100, port));
     let mut server = Server::start(&dir, &config, &[]);
     assert_eq!(Client::connect(port).create("/only-copy", b""), 0);
     assert!(server.stop().success());

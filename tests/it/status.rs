@@ -11,6 +11,7 @@ use crate::testkit::client::{Client, query};
 use crate::testkit::ensemble::{spawn_member_without_quorum, spawn_members};
 use crate::testkit::files::{ClientAddress, EnsembleFiles, Peer};
 use crate::testkit::process::{Dir, PROGRAM, Server, free_port, isolated};
+use crate::testkit::wait::{ADMIN_REPLY_LIMIT, REPLY_LIMIT, retry_if_slow};
 
 /// Runs `quorate status`. Returns its output and exit status.
 fn status(arguments: &[&str]) -> (String, i32) {
@@ -43,8 +44,10 @@ fn node_near_jute_maxbuffer_is_in_the_log_the_metrics_and_the_status() {
 
     server.wait_for(warning);
     assert!(query(port, "mntr").contains("/large_quorate_node_data_percent\t85"));
-    let (text, code) = status(&[&format!("127.0.0.1:{port}"), "--admin", "0"]);
-    assert!(code == 0 && text.contains(warning), "{text}");
+    retry_if_slow(REPLY_LIMIT, || {
+        let (text, code) = status(&[&format!("127.0.0.1:{port}"), "--admin", "0"]);
+        assert!(code == 0 && text.contains(warning), "{text}");
+    });
 }
 
 #[test]
@@ -59,11 +62,16 @@ fn unknown_tls_key_is_in_the_status_without_its_value() {
     assert_eq!(Client::connect(port).create("/a", b""), 0);
 
     let address = format!("127.0.0.1:{port}");
-    let (text, code) = status(&[&address, "--admin", "0"]);
-    assert!(code == 0 && text.contains("unknown key ssl.peer.trustStore.password has no effect"), "{text}");
-    let json: serde_json::Value =
-        serde_json::from_str(&status(&[&address, "--admin", "0", "--json"]).0).unwrap();
-    assert_eq!(json["members"][0]["unknownTlsKeys"], serde_json::json!(["ssl.peer.trustStore.password"]));
+    retry_if_slow(REPLY_LIMIT, || {
+        let (text, code) = status(&[&address, "--admin", "0"]);
+        assert!(
+            code == 0 && text.contains("unknown key ssl.peer.trustStore.password has no effect"),
+            "{text}"
+        );
+        let json: serde_json::Value =
+            serde_json::from_str(&status(&[&address, "--admin", "0", "--json"]).0).unwrap();
+        assert_eq!(json["members"][0]["unknownTlsKeys"], serde_json::json!(["ssl.peer.trustStore.password"]));
+    });
 }
 
 #[test]
@@ -73,26 +81,35 @@ fn status_discovers_all_members_and_shows_a_dead_one() {
     let addresses: Vec<String> = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect();
     let one = ["--server", &addresses[0], "--admin", "0"];
 
-    let (table, code) = status(&one);
-    assert_eq!(code, 0, "{table}");
-    let found = rows(&table);
-    for (at, row) in found.iter().enumerate() {
-        assert_eq!(row[..2], [(at + 1).to_string().as_str(), addresses[at].as_str()], "{table}");
-        assert_eq!(row[3..6], ["quorate", env!("CARGO_PKG_VERSION"), "1"], "{table}");
-        assert_eq!((row[7], row[8], *row.last().unwrap()), ("0", "0", "serves"), "{table}");
-        assert!(row.contains(&"free"), "{table}");
-    }
-    let leader = found.iter().position(|row| row[2] == "leader").unwrap();
-    assert!(table.ends_with(&format!("\nquorum: 3 of 3 voters up, {} leads\n", leader + 1)), "{table}");
+    let leader = retry_if_slow(REPLY_LIMIT, || {
+        let (table, code) = status(&one);
+        assert_eq!(code, 0, "{table}");
+        let found = rows(&table);
+        for (at, row) in found.iter().enumerate() {
+            assert_eq!(row[..2], [(at + 1).to_string().as_str(), addresses[at].as_str()], "{table}");
+            assert_eq!(row[3..6], ["quorate", env!("CARGO_PKG_VERSION"), "1"], "{table}");
+            assert_eq!((row[7], row[8], *row.last().unwrap()), ("0", "0", "serves"), "{table}");
+            assert!(row.contains(&"free"), "{table}");
+        }
+        let leader = found.iter().position(|row| row[2] == "leader").unwrap();
+        assert!(table.ends_with(&format!("\nquorum: 3 of 3 voters up, {} leads\n", leader + 1)), "{table}");
+        leader
+    });
 
     let followers: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
     members[followers[0]].server.kill();
-    let (table, code) = status(&["--server", &addresses[leader], "--admin", "0", "--json"]);
-    assert_eq!(code, 0, "{table}");
-    let json: serde_json::Value = serde_json::from_str(&table).unwrap();
-    assert_eq!((&json["quorum"], &json["leader"]), (&true.into(), &(leader + 1).into()));
-    let dead = &json["members"][followers[0]];
-    assert_eq!((&dead["serves"], &dead["error"]), (&false.into(), &"connection refused".into()), "{table}");
+    retry_if_slow(REPLY_LIMIT, || {
+        let (table, code) = status(&["--server", &addresses[leader], "--admin", "0", "--json"]);
+        assert_eq!(code, 0, "{table}");
+        let json: serde_json::Value = serde_json::from_str(&table).unwrap();
+        assert_eq!((&json["quorum"], &json["leader"]), (&true.into(), &(leader + 1).into()));
+        let dead = &json["members"][followers[0]];
+        assert_eq!(
+            (&dead["serves"], &dead["error"]),
+            (&false.into(), &"connection refused".into()),
+            "{table}"
+        );
+    });
 
     // The remaining leader may not have noticed yet that it has no followers.
     members[followers[1]].server.kill();
@@ -105,14 +122,16 @@ fn status_discovers_all_members_and_shows_a_dead_one() {
 fn status_finds_the_members_with_the_default_words_and_causes_no_write() {
     let mut members = spawn_members(2, "", &[]);
     members.iter_mut().for_each(|member| member.server.wait_until_serving());
-    let (table, code) = status(&["--server", &format!("localhost:{}", members[1].port), "--admin", "0"]);
-    assert_eq!((code, rows(&table).len()), (0, 2), "{table}");
-    assert!(rows(&table)[1][1].starts_with("localhost:"), "the server is identified by its id: {table}");
-    assert!(rows(&table).iter().all(|row| row[6] == "0x100000000" || row[6] == "0x0"), "{table}");
+    retry_if_slow(REPLY_LIMIT, || {
+        let (table, code) = status(&["--server", &format!("localhost:{}", members[1].port), "--admin", "0"]);
+        assert_eq!((code, rows(&table).len()), (0, 2), "{table}");
+        assert!(rows(&table)[1][1].starts_with("localhost:"), "the server is identified by its id: {table}");
+        assert!(rows(&table).iter().all(|row| row[6] == "0x100000000" || row[6] == "0x0"), "{table}");
 
-    let again = status(&[&format!("localhost:{}", members[1].port), "--admin", "0"]).0;
-    let zxids = |table| rows(table).iter().map(|row| (row[6], row[7])).collect::<Vec<_>>();
-    assert_eq!(zxids(&again), zxids(&table));
+        let again = status(&[&format!("localhost:{}", members[1].port), "--admin", "0"]).0;
+        let zxids = |table| rows(table).iter().map(|row| (row[6], row[7])).collect::<Vec<_>>();
+        assert_eq!(zxids(&again), zxids(&table));
+    });
 }
 
 #[test]
@@ -128,13 +147,18 @@ fn status_reads_members_from_the_admin_port_without_quorum() {
     let (table, code) = status(&["--server", &address, "--admin", "0"]);
     assert_eq!((code, rows(&table)[0][..2].to_vec()), (1, vec!["-", &address]), "{table}");
     for admin in [admin.to_string(), format!("127.0.0.1:{admin}")] {
-        let (table, code) = status(&["--server", &address, "--admin", &admin]);
-        assert_eq!((code, rows(&table).len()), (1, 2), "{table}");
-        assert_eq!(rows(&table)[0][..3], ["1", &address, "looking"], "{table}");
-        assert!(table.contains("so it has no vote\n") && table.contains("  connection refused\n"), "{table}");
-        assert!(table.contains("\n\nno quorum: 1 of 2 voters running\n"), "{table}");
-        assert!(table.contains("waiting for server 2, which may have the data"), "{table}");
-        assert!(table.contains("\nnext step: start the missing voters: server 2."), "{table}");
+        retry_if_slow(ADMIN_REPLY_LIMIT, || {
+            let (table, code) = status(&["--server", &address, "--admin", &admin]);
+            assert_eq!((code, rows(&table).len()), (1, 2), "{table}");
+            assert_eq!(rows(&table)[0][..3], ["1", &address, "looking"], "{table}");
+            assert!(
+                table.contains("so it has no vote\n") && table.contains("  connection refused\n"),
+                "{table}"
+            );
+            assert!(table.contains("\n\nno quorum: 1 of 2 voters running\n"), "{table}");
+            assert!(table.contains("waiting for server 2, which may have the data"), "{table}");
+            assert!(table.contains("\nnext step: start the missing voters: server 2."), "{table}");
+        });
     }
     server.kill();
 }
@@ -152,16 +176,19 @@ fn status_lists_members_of_a_single_host_zoo_cfg_and_an_extra_server() {
     let mut outsider = Server::start(&other_dir, &config, &[]);
 
     let addresses = [ports[0], ports[1], ports[2], port].map(|port| format!("127.0.0.1:{port}"));
-    let (table, code) = status(&["--server", &addresses.join(","), "--admin", &format!("127.0.0.1:{admin}")]);
-    let found = rows(&table);
-    assert_eq!((code, found.len()), (1, 4), "{table}");
-    let mut shown: Vec<&str> = found.iter().map(|row| row[1]).collect();
-    shown.sort_unstable();
-    let mut named = addresses.each_ref().map(String::as_str);
-    named.sort_unstable();
-    assert_eq!(shown, named, "{table}");
-    assert_eq!((found[0][..2].to_vec(), found[3][0]), (vec!["1", &addresses[0]], "-"), "{table}");
-    assert!(table.contains("serves, but is not a member\n"), "{table}");
+    retry_if_slow(ADMIN_REPLY_LIMIT, || {
+        let (table, code) =
+            status(&["--server", &addresses.join(","), "--admin", &format!("127.0.0.1:{admin}")]);
+        let found = rows(&table);
+        assert_eq!((code, found.len()), (1, 4), "{table}");
+        let mut shown: Vec<&str> = found.iter().map(|row| row[1]).collect();
+        shown.sort_unstable();
+        let mut named = addresses.each_ref().map(String::as_str);
+        named.sort_unstable();
+        assert_eq!(shown, named, "{table}");
+        assert_eq!((found[0][..2].to_vec(), found[3][0]), (vec!["1", &addresses[0]], "-"), "{table}");
+        assert!(table.contains("serves, but is not a member\n"), "{table}");
+    });
 
     member.kill();
     assert!(outsider.stop().success());
@@ -172,14 +199,18 @@ fn status_shows_a_standalone_server_and_times_out_on_a_silent_one() {
     let (dir, port) = (Dir::new(), free_port());
     let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n", dir.data());
     let mut server = Server::start(&dir, &config, &[]);
-    let (table, code) = status(&["--server", &format!("127.0.0.1:{port}"), "--admin", "0"]);
-    assert_eq!((code, rows(&table).len(), rows(&table)[0][2]), (0, 1, "standalone"), "{table}");
+    retry_if_slow(REPLY_LIMIT, || {
+        let (table, code) = status(&["--server", &format!("127.0.0.1:{port}"), "--admin", "0"]);
+        assert_eq!((code, rows(&table).len(), rows(&table)[0][2]), (0, 1, "standalone"), "{table}");
+    });
 
     // This server accepts connections and never replies.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let both = format!("{},127.0.0.1:{port}", silent.local_addr().unwrap());
-    let (table, code) = status(&["--server", &both, "--admin", "0"]);
-    assert_eq!((code, rows(&table).len()), (0, 2), "{table}");
-    assert!(table.contains("  no answer within 2 s\n"), "{table}");
+    retry_if_slow(REPLY_LIMIT, || {
+        let (table, code) = status(&["--server", &both, "--admin", "0"]);
+        assert_eq!((code, rows(&table).len()), (0, 2), "{table}");
+        assert!(table.contains("  no answer within 2 s\n"), "{table}");
+    });
     assert!(server.stop().success());
 }

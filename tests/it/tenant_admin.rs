@@ -2,15 +2,13 @@
 //!
 //! See also: the routes through the commands (`tenants`).
 
-use std::time::{Duration, Instant};
-
 use serde_json::{Value, json};
 
-use crate::server::http;
-use crate::testkit::client::{Client, query};
+use crate::testkit::client::{Client, http, query};
 use crate::testkit::ensemble::authenticate;
 use crate::testkit::keys::TestCertificates;
 use crate::testkit::process::{Dir, Server, free_port, run_until_exit};
+use crate::testkit::wait::until;
 
 const ON: &str = "quorate.tenants=true\n";
 const TOKEN: &str = "Bearer secret";
@@ -56,7 +54,7 @@ impl Site {
     fn start(&self, more: &str) -> Server {
         let mut server = self.spawn(more);
         server.wait_until_serving();
-        until(|| self.get("/readyz", "ip").0 == 200);
+        until("the server is ready", || self.get("/readyz", "ip").0 == 200);
         server
     }
 
@@ -86,15 +84,6 @@ impl Site {
         let mut client = Client::connect(self.port);
         assert_eq!(authenticate(&mut client, user, password), 0, "{user}");
         client
-    }
-}
-
-#[track_caller]
-fn until(mut is_done: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !is_done() {
-        assert!(started.elapsed() < Duration::from_secs(30), "timeout");
-        std::thread::sleep(Duration::from_millis(50));
     }
 }
 
@@ -150,7 +139,7 @@ fn only_administrators_see_behind_a_fence() {
     let backup = "Bearer f1fe1c60cce2a19d9fa136f0c441efd8e50a13719d2e1f0840c64ce140d307d2";
     assert_eq!((site.get(&paths[0], backup).0, site.get("/v1/tenants", backup).0), (200, 401));
 
-    until(|| site.get("/v1/member", TOKEN).1.contains("hidden-large"));
+    until("the large node is reported", || site.get("/v1/member", TOKEN).1.contains("hidden-large"));
     let metrics = query(site.port, "mntr");
     for text in [&site.get("/v1/member", "ip").1, &query(site.port, "memb"), &metrics] {
         assert!(text.contains("tenant:a") && !text.contains("hidden"), "{text}");
@@ -264,7 +253,7 @@ fn removed_tenant_user_is_disconnected_and_no_other() {
     }
     std::fs::rename(site.dir.path("new"), &logins).unwrap();
     let fingerprint = "fb62f97ed10f0f8973d1d24026f953a381c3352863661d4c56a096a8cf016d7f";
-    until(|| site.report()["logins"] == json!({"solr": fingerprint}));
+    until("the login is loaded", || site.report()["logins"] == json!({"solr": fingerprint}));
     let is_refused = |user| authenticate(&mut Client::connect(site.port), user, "t") != 0;
     assert!(["alice", "super", "root"].into_iter().all(is_refused));
 
@@ -274,7 +263,7 @@ fn removed_tenant_user_is_disconnected_and_no_other() {
     site.dir.remove("logins");
 
     // Requests keep the sessions from expiring, which would close the connections, too.
-    until(|| {
+    until("solr is disconnected", || {
         alice.sync("/");
         solr.try_create("/a", b"").is_err()
     });

@@ -202,8 +202,6 @@ fn every_command_names_the_holes() {
         let text = format!("…tenants: 1, not isolated\n…hole: {hole}…");
         let console = format!("…\"warnings\":[…\"hole: {hole}…");
         let table: &[(&str, &str)] = &[
-            // The member that was stopped may have led.
-            ("until quorate status && quorate tenant set solr --nodes 30; do sleep 0.1; done", "…"),
             ("quorate status", &text),
             ("quorate tenant list", &text),
             ("quorate tenant set solr --nodes 40", &text),
@@ -211,18 +209,20 @@ fn every_command_names_the_holes() {
             ("quorate tenant add b --writer sasl:b --dry-run --json", "…\"isolated\":false…"),
             ("call members {} quorate console", &console),
         ];
+        // The member that was stopped may have led.
+        site.wait_for("quorate status && quorate tenant set solr --nodes 30");
         site.check(&table[..rows]);
     };
 
     let standby = site.start_standby();
-    check(&site, "…holds all data", 3);
+    check(&site, "…holds all data", 2);
     drop(standby);
 
     site.servers[0].kill();
-    site.check(&[("until quorate status | grep 'tenants: 1, isolated'; do sleep 0.1; done", "…")]);
+    site.wait_for("quorate status | grep 'tenants: 1, isolated'");
 
     let dir = &site.files.dirs[0];
     let config = std::fs::read_to_string(dir.path("zoo.cfg")).unwrap().replace(SETTING, "");
     site.servers[0] = Server::start(dir, &config, &[]);
-    check(&site, "member 1 at … does not enforce: it lacks quorate.tenants=true", 7);
+    check(&site, "member 1 at … does not enforce: it lacks quorate.tenants=true", 6);
 }

@@ -2,22 +2,29 @@
 
 use std::net::TcpStream;
 use std::process::Command;
-use std::time::Instant;
+use std::time::Duration;
 
 use quorate::testing::Ensemble;
 use zookeeper_client::{Acls, Client, CreateMode, SessionState};
 
+use crate::testkit::slots::take_slot;
+use crate::testkit::wait::soon;
+
 #[tokio::test]
 async fn restarted_server_has_its_data_and_an_expired_session_has_lost_its_nodes() {
+    take_slot();
+    // The sessions must outlast the restart of all members.
+    let connector = || Client::connector().with_session_timeout(Duration::from_secs(40));
+
     for members in [1, 3] {
         let mut ensemble = Ensemble::start(members).unwrap();
-        let client = Client::connect(&ensemble.connect_string()).await.unwrap();
+        let client = connector().connect(&ensemble.connect_string()).await.unwrap();
         client.create("/owned", b"", &CreateMode::Ephemeral.with_acls(Acls::anyone_all())).await.unwrap();
 
         (0..members).for_each(|member| ensemble.stop(member));
         assert!(TcpStream::connect(ensemble.address(0)).is_err() && ensemble.leader().is_none());
         (0..members).for_each(|member| ensemble.restart(member).unwrap());
-        let other = Client::connect(&ensemble.connect_string()).await.unwrap();
+        let other = connector().connect(&ensemble.connect_string()).await.unwrap();
         assert!(other.check_stat("/owned").await.unwrap().is_some());
 
         let mut states = client.state_watcher();
@@ -25,7 +32,7 @@ async fn restarted_server_has_its_data_and_an_expired_session_has_lost_its_nodes
         other.sync("/").await.unwrap();
         assert!(other.check_stat("/owned").await.unwrap().is_none());
         while states.state() != SessionState::Expired {
-            states.changed().await;
+            soon(states.changed()).await;
         }
     }
 }
@@ -54,9 +61,8 @@ fn servers_run_side_by_side_and_leave_the_process_as_it_was() {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
         status.lines().find(|line| line.starts_with("SigCgt:")).unwrap().to_owned()
     };
-    let (before, began) = (handlers(), Instant::now());
+    let before = handlers();
     let ensembles = [(); 20].map(|()| Ensemble::start(1).unwrap());
-    println!("a start takes {:?}", began.elapsed() / 20);
 
     assert!(ensembles.iter().all(|ensemble| ensemble.leader() == Some(0)));
     assert_eq!(handlers(), before);

@@ -7,7 +7,6 @@
 //! See also: handshakes by themselves (`security`).
 
 mod digest_logins;
-mod flood;
 mod membership;
 mod tools;
 
@@ -15,14 +14,13 @@ use std::io::{Read as _, Write as _};
 
 use quorate::security::certificate::GUEST;
 
-use crate::guests;
-use crate::server::http;
-use crate::testkit::client::{Client, query};
+use crate::testkit::client::{Client, http, query};
 use crate::testkit::ensemble::{
     Ensemble, OTHER_USER, OWNER, PASSWORD, Security, authenticate, spawn_members,
 };
 use crate::testkit::files::Peer;
 use crate::testkit::keys::{TestCertificates, within};
+use crate::testkit::learners::guest_config;
 use crate::testkit::process::{Dir, Server, free_port, run_until_exit};
 
 /// Returns whether the server replies to `srvr`. Errors are ignored, since a rejected connection may be reset.
@@ -291,7 +289,7 @@ fn guest_certificate_is_valid_only_for_guests() {
 
     let tls = tls("guest");
     keys.issue_for("guest", &[GUEST], within(86_400));
-    let mut guest = Server::start(&place, &(guests::guest(&place, &members, port) + &tls), &[]);
+    let mut guest = Server::start(&place, &(guest_config(&place, &members, port) + &tls), &[]);
     let mut client = Client::connect(port);
     assert_eq!(client.create("/a", b""), 0);
 

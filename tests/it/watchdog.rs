@@ -7,11 +7,11 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use crate::server::http;
-use crate::testkit::client::Client;
+use crate::testkit::client::{Client, http};
 use crate::testkit::ensemble::spawn_members;
 use crate::testkit::files::{Peer, server_lines};
 use crate::testkit::process::{Dir, Server, command, free_port};
+use crate::testkit::wait::TIMEOUT;
 
 /// Starts a member without a quorum under a watchdog of 400 ms, with these further variables.
 fn spawn_watched(dir: &Dir, variables: &[(&str, &str)]) -> Server {
@@ -49,7 +49,7 @@ fn systemd_watchdog_is_fed_during_an_election() {
         let (dir, socket) = (Dir::new(), UnixDatagram::bind_addr(&address.unwrap()).unwrap());
         let mut server = spawn_watched(&dir, &[("NOTIFY_SOCKET", &variable)]);
         for _ in 0..5 {
-            assert_eq!(receive(&socket, Duration::from_secs(30)).as_deref(), Some(&b"WATCHDOG=1"[..]));
+            assert_eq!(receive(&socket, TIMEOUT).as_deref(), Some(&b"WATCHDOG=1"[..]));
         }
         server.kill();
     }

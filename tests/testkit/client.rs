@@ -9,14 +9,16 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Timeout for each reply of the server.
-const TIMEOUT: Duration = Duration::from_secs(30);
+use super::wait::TIMEOUT;
+
+/// Timeout for the close of a connection. It is below the session timeout, since an expiry closes any connection.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most that a server grants with the usual `tickTime`. A client sends no pings while its test waits for something else.
 const SESSION_TIMEOUT_MS: i32 = 40_000;
 
 /// Returns whether the server closes the connection in time, and without another byte.
 pub fn is_closed(stream: &mut TcpStream) -> bool {
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(CLOSE_TIMEOUT)).unwrap();
     // Unlike `read`, this continues after a signal, such as that of another test's child process.
     let read = stream.read_exact(&mut [0; 1]);
     read.is_err_and(|error| matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset))
@@ -34,6 +36,16 @@ pub fn try_query(port: u16, text: impl AsRef<[u8]>) -> std::io::Result<String> {
     let mut reply = String::new();
     stream.read_to_string(&mut reply)?;
     Ok(reply)
+}
+
+/// Returns the status and the body of the response to one HTTP request.
+pub fn http(port: u16, request: &str, headers: &str) -> (u16, String) {
+    let text =
+        format!("{request} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n{headers}\r\n");
+    let reply = query(port, &text);
+    let (head, body) = reply.split_once("\r\n\r\n").unwrap();
+    let status = head.split(' ').nth(1).unwrap().parse().unwrap();
+    (status, body.to_owned())
 }
 
 pub struct Client {
@@ -125,16 +137,19 @@ impl Client {
     /// Waits for the replies to the last `count` requests, which must arrive in order. Returns their error
     /// codes.
     pub fn wait_for_replies(&mut self, count: usize) -> Vec<i32> {
-        let last = self.xid;
-        let first = last + 1 - i32::try_from(count).unwrap();
-        let reply = |xid: i32| loop {
+        (1..=count).rev().map(|pending| self.wait_for_reply(pending)).collect()
+    }
+
+    /// Waits for the reply to the first of the last `pending` requests. Returns its error code.
+    pub fn wait_for_reply(&mut self, pending: usize) -> i32 {
+        let xid = self.xid + 1 - i32::try_from(pending).unwrap();
+        loop {
             let reply = self.receive().unwrap();
             if reply[..4] != (-2i32).to_be_bytes() {
                 assert_eq!(reply[..4], xid.to_be_bytes());
                 return i32::from_be_bytes(reply[12..16].try_into().unwrap());
             }
-        };
-        (first..=last).map(reply).collect()
+        }
     }
 
     /// Returns the number of replies that arrive before the connection ends.

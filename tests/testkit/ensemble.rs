@@ -88,6 +88,7 @@ impl Ensemble {
 /// A member of an ensemble, in a directory of its own.
 pub struct Member {
     pub port: u16,
+    pub quorum_port: u16,
     pub server: Server,
     dir: Dir,
     /// The configuration without the lines that `more` adds for all members.
@@ -153,7 +154,7 @@ fn spawn(
     let members = files.peers.iter().zip(files.dirs).zip(configs).map(|((peer, dir), config)| {
         let config = config + &own(peer.client);
         let server = Server::spawn(&dir, &format!("{config}{more}"), expected_warnings);
-        Member { port: peer.client, server, dir, config }
+        Member { port: peer.client, quorum_port: peer.quorum, server, dir, config }
     });
     members.collect()
 }

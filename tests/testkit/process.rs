@@ -14,18 +14,16 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
+use std::time::Instant;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::slots::take_slot;
+use super::wait::{TIMEOUT, until};
 
 /// The program under test.
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
-
-/// The time limit for each step of a server.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 static DIRS: AtomicU32 = AtomicU32::new(0);
 
@@ -175,11 +173,10 @@ impl Server {
     }
 
     fn wait_for_any(&mut self, parts: &[&str]) {
-        // Other lines prolong the wait, but not for ever.
-        let deadline = std::time::Instant::now() + 3 * TIMEOUT;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
-            let left = deadline.saturating_duration_since(std::time::Instant::now());
-            let Ok(line) = self.log.recv_timeout(TIMEOUT.min(left)) else {
+            let left = deadline.checked_duration_since(Instant::now());
+            let Some(line) = left.and_then(|left| self.log.recv_timeout(left).ok()) else {
                 panic!("the server never logged {parts:?}, but\n{}", self.seen.join("\n"));
             };
             self.seen.push(line);
@@ -210,19 +207,20 @@ impl Server {
 
     /// Replaces the configuration, and makes the server reload it.
     pub fn reload(&mut self, dir: &Dir, config: &str) {
-        dir.write("zoo.cfg", config);
+        dir.write("zoo.cfg", &with_leader_silence(config));
         signal(self.child.id(), Signal::SIGHUP);
         self.wait_for("configuration reload");
     }
 
     /// Repeats `attempt` until a log line contains `part`, since some lines are logged at most once a second.
     pub fn retry_until_logged(&mut self, part: &str, mut attempt: impl FnMut()) {
-        let started = std::time::Instant::now();
-        while !self.seen.iter().any(|line| line.contains(part)) {
-            assert!(started.elapsed() < TIMEOUT, "never logged {part:?}, but\n{}", self.seen.join("\n"));
-            attempt();
-            self.seen.extend(self.log.try_iter());
-        }
+        until(&format!("the server logs {part:?}"), || {
+            if !self.has_logged(part) {
+                attempt();
+                self.seen.extend(self.log.try_iter());
+            }
+            if self.has_logged(part) { Ok(()) } else { Err(self.seen.join("\n")) }
+        });
     }
 
     /// Returns whether a log line contains `part`, among those up to the last one that was waited for.
@@ -251,7 +249,9 @@ impl Server {
             let status = std::fs::read_to_string(thread.join("status")).unwrap_or_default();
             status.contains("State:") && !status.contains("State:\tT")
         };
-        while std::fs::read_dir(&threads).unwrap().any(|thread| runs(thread.unwrap().path())) {}
+        until("all threads have stopped", || {
+            !std::fs::read_dir(&threads).unwrap().any(|thread| runs(thread.unwrap().path()))
+        });
     }
 
     /// Resumes the process.
@@ -261,7 +261,7 @@ impl Server {
 
     /// Waits until the server has ended by itself.
     pub fn wait_for_exit(&mut self) -> ExitStatus {
-        self.child.wait().unwrap()
+        until("the server exits", || self.child.try_wait().unwrap())
     }
 
     /// Ends the server with SIGKILL.
@@ -333,13 +333,33 @@ pub fn server_command(dir: &Dir) -> Command {
 
 /// Writes this configuration, and returns the command for [`Server::run`].
 pub fn command(dir: &Dir, config: &str) -> Command {
-    dir.write("zoo.cfg", config);
+    dir.write("zoo.cfg", &with_leader_silence(config));
     let mut command = server_command(dir);
     command.arg("--stop-with-stdin");
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     // The tests themselves may run in a pod.
     command.env_remove(IN_POD);
     command
+}
+
+/// Returns `config` with a line that makes a learner wait all of `syncLimit` for a silent leader, if the machine may be busy.
+/// By default, a leader that gets no processor for 2 s causes an election.
+pub fn with_leader_silence(config: &str) -> String {
+    const KEY: &str = "quorate.leaderSilenceInMs";
+    const DEFAULT_TICK_MS: u64 = 3_000;
+    let value = |key: &str| config.lines().rev().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+    let number = |key: &str| value(key)?.parse::<u64>().ok();
+
+    match number("syncLimit").filter(|_| super::MAY_BE_BUSY && value(KEY).is_none()) {
+        Some(ticks) => format!("{config}\n{KEY}={}\n", ticks * number("tickTime").unwrap_or(DEFAULT_TICK_MS)),
+        None => config.to_owned(),
+    }
+}
+
+/// Fails unless the shell lists nothing but `/zookeeper` below the root of these servers.
+pub fn assert_no_nodes(hosts: &str) {
+    let output = program().args(["shell", "--server", hosts, "ls", "/"]).output().unwrap();
+    assert_eq!(ProgramOutput::new(output).expect_success(), "[zookeeper]\n");
 }
 
 pub fn signal(process: u32, signal: Signal) {

@@ -5,8 +5,8 @@
 use std::sync::{Condvar, Mutex};
 use std::thread;
 
-/// Tests wait for about half of their time.
-const SLOTS_PER_CORE: usize = 2;
+/// Tests wait for about half of their time. But a limit on time means little unless its test has a core.
+const SLOTS_PER_CORE: usize = if super::MAY_BE_BUSY { 2 } else { 1 };
 
 static TAKEN: Mutex<usize> = Mutex::new(0);
 static RELEASED: Condvar = Condvar::new();

@@ -7,6 +7,7 @@ use super::Fixture;
 use crate::testkit::client::Client;
 use crate::testkit::keys::TestCertificates;
 use crate::testkit::process::{Dir, ProgramOutput, Server, free_port};
+use crate::testkit::wait::{ADMIN_REPLY_LIMIT, retry_if_slow, until};
 
 impl Fixture {
     /// Runs the program on a terminal, and types a reply. Returns the exit status, and what the terminal has shown.
@@ -66,8 +67,9 @@ fn plain_admin_port_beside_tls_needs_the_http_scheme() {
     assert!(refusal.contains(&format!("--admin {url}")), "{refusal}");
     for admin in [url, "http://".to_owned(), format!("http://:{}", fixture.admin)] {
         // Finding the port takes several handshakes within one short timeout, which a loaded machine may miss.
-        let run = || fixture.run(&format!("{history} --admin {admin}"));
-        (0..5).map(|_| run()).find(|output| output.status == 0).unwrap_or_else(run).expect_success();
+        retry_if_slow(ADMIN_REPLY_LIMIT, || {
+            fixture.run(&format!("{history} --admin {admin}")).expect_success()
+        });
     }
 }
 
@@ -105,9 +107,10 @@ fn destructive_commands_change_files_only_after_yes() {
     let snapshots =
         || fixture.dir.names("data/version-2").iter().filter(|name| name.starts_with("snap")).count();
     assert_eq!(client.create("/a", b""), 0);
-    while snapshots() < 5 {
+    until("there are five snapshots", || {
         assert_eq!(client.set("/a", b""), 0);
-    }
+        snapshots() >= 5
+    });
     assert!(fixture.server.stop().success());
     fixture.dir.write("tree", "old");
     (0..2).for_each(|_| drop(fixture.run("snapshot save backups/ {data}").expect_success()));

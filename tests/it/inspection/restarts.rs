@@ -6,6 +6,7 @@ use super::column;
 use crate::testkit::client::{Client, query};
 use crate::testkit::ensemble::{Member, spawn_members_with_admin_ports_and};
 use crate::testkit::process::{ProgramOutput, program};
+use crate::testkit::wait::until;
 
 fn run(arguments: &str) -> ProgramOutput {
     ProgramOutput::new(program().args(arguments.split(' ')).output().unwrap())
@@ -22,7 +23,7 @@ fn restart_under_load(members: &mut [Member], at: usize) {
     // If the leader has stopped, the others close their connections until they have a new one.
     let other = members[(at + 1) % 3].port;
     let has_leader = || members.iter().any(Member::is_leading) && query(other, "srvr").contains("Mode: ");
-    wait_until(has_leader);
+    until("there is a leader", has_leader);
 
     let mut client = Client::connect(other);
     assert_eq!(client.create(&format!("/missed-{at}"), b""), 0);
@@ -32,14 +33,6 @@ fn restart_under_load(members: &mut [Member], at: usize) {
 
     members[at].start_again();
     assert!(members[at].server.has_logged("received a snapshot"));
-}
-
-fn wait_until(is_done: impl Fn() -> bool) {
-    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(60);
-    while !is_done() {
-        assert!(std::time::Instant::now() < deadline, "no leader");
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
 }
 
 #[test]

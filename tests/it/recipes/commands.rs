@@ -7,11 +7,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate::recipes::{Lock, Session};
 
-use super::proxy::Proxy;
-use super::script::{HOLD, Script, output_of, start};
-use super::{assert_pending, soon, until};
+use super::assert_pending;
 use crate::testkit::needs::lacks_tools;
 use crate::testkit::process::signal;
+use crate::testkit::proxy::Proxy;
+use crate::testkit::script::{HOLD, Script, output_of, start};
+use crate::testkit::wait::{soon, until_async};
 
 #[tokio::test]
 async fn lock_passes_the_status_on_and_has_statuses_of_its_own() {
@@ -33,7 +34,7 @@ async fn show_prints_holder_and_waiters_and_a_signal_withdraws_a_waiter() {
     let waiter =
         Script::start(&servers, "exec quorate lock /a --name \"$(printf 'two\\033')\" -- echo never");
     let show = async || output_of(&servers, "quorate lock /a --show | cut -d ' ' -f 1,2").await;
-    until("the second one waits", async || show().await == "holder one\nwaiter two\\u{1b}\n").await;
+    until_async("the second one waits", async || show().await == "holder one\nwaiter two\\u{1b}\n").await;
 
     signal(waiter.child.id().unwrap(), Signal::SIGTERM);
     assert_eq!(waiter.end().await, (String::new(), Some(143)));
@@ -77,7 +78,7 @@ async fn command_without_contact_is_killed_before_the_next_holder_begins() {
     proxy.state.is_silent.store(true, SeqCst);
     let command = Pid::from_raw(holder.line().await.strip_prefix("terminated ").unwrap().parse().unwrap());
     assert!(started.elapsed() > Duration::from_secs(3), "{:?}", started.elapsed());
-    until("the command is killed", async || kill(command, None).is_err()).await;
+    until_async("the command is killed", async || kill(command, None).is_err()).await;
     assert!(
         lock.try_acquire().await.unwrap().is_none(),
         "the session has expired before the command was killed"
@@ -115,21 +116,6 @@ async fn child_of_a_shell_may_clean_up_after_a_signal() {
 }
 
 #[tokio::test]
-async fn silent_server_does_not_disturb_the_commands() {
-    let (_ensemble, servers) = start(1);
-    let (first, second) = (Proxy::start(&servers, None).await, Proxy::start(&servers, None).await);
-    let (both, mut holders) = (format!("{},{}", first.address, second.address), Vec::new());
-    for number in 0..12 {
-        holders.push(Script::hold(&both, &format!("lock /{number} {HOLD}")).await);
-    }
-
-    first.state.is_silent.store(true, SeqCst);
-    let outputs =
-        futures_util::future::select_all(holders.iter_mut().map(|holder| Box::pin(holder.lines.next_line())));
-    assert!(tokio::time::timeout(Duration::from_secs(9), outputs).await.is_err(), "a holder has given up");
-}
-
-#[tokio::test]
 async fn standby_takes_over_and_observers_follow() {
     let (_ensemble, servers) = start(1);
     let mut observer = Script::hold(&servers, "elect /e --watch").await;
@@ -137,8 +123,10 @@ async fn standby_takes_over_and_observers_follow() {
     assert!(observer.line().await.starts_with("leader one "));
 
     let mut second = Script::start(&servers, &format!("exec quorate elect /e --name two {HOLD}"));
-    until("it waits", async || output_of(&servers, "quorate elect /e --show").await.contains("waiter two"))
-        .await;
+    until_async("it waits", async || {
+        output_of(&servers, "quorate elect /e --show").await.contains("waiter two")
+    })
+    .await;
     first.finish().await;
     second.line().await;
     assert!(observer.line().await.starts_with("leader two "));
@@ -279,7 +267,7 @@ async fn show_finds_the_holders_of_a_semaphore_without_its_permits() {
         scripts
             .push(Script::start(&servers, &format!("exec quorate lock /s --permits 2 --name {name} {HOLD}")));
         expected.push(format!("{role} {name}"));
-        until("it is listed", async || show().await.trim() == expected.join(" ")).await;
+        until_async("it is listed", async || show().await.trim() == expected.join(" ")).await;
     }
 }
 

@@ -4,9 +4,9 @@ use futures_util::future::join_all;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::script::{Script, output_of, start};
 use crate::testkit::needs::lacks_tools;
 use crate::testkit::process::{Dir, signal};
+use crate::testkit::script::{Script, output_of, start};
 
 /// Prints its id, and ignores SIGTERM. It keeps the output open, so `Script::end` waits for it.
 const STUBBORN: &str = r#"export JOB='trap "" TERM HUP; echo $$; exec sleep 300'"#;

@@ -11,10 +11,11 @@ use futures_util::{FutureExt as _, TryFutureExt as _};
 use quorate::recipes::*;
 use tokio::time::{sleep, timeout};
 
-use super::proxy::Lost;
 use super::workloads::{self, RECIPES, Recipe};
-use super::{OwnEnsemble, SETTINGS, SHORT, Servers, new_path, soon, until_no_node_is_left};
+use super::{OwnEnsemble, SETTINGS, Servers, new_path, until_no_node_is_left};
+use crate::testkit::proxy::Lost;
 use crate::testkit::tier;
+use crate::testkit::wait::{SHORT, soon};
 
 #[tokio::test]
 async fn connection_may_be_lost_at_each_request() {

@@ -8,8 +8,6 @@ mod descendants;
 mod faults;
 mod outages;
 mod promises;
-mod proxy;
-pub mod script;
 mod terminal;
 mod workloads;
 
@@ -20,17 +18,14 @@ use std::time::Duration;
 use quorate::recipes::{Session, SessionBuilder};
 use quorate::security::{StoreSettings, TlsContext, TlsSettings};
 use quorate::testing::Ensemble;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use zookeeper_client::{Client, Error, SaslOptions};
 
-use self::proxy::{Lost, Proxy};
 use crate::testkit::ensemble::{self, OWNER, PASSWORD, Security};
+use crate::testkit::proxy::{Lost, Proxy};
 use crate::testkit::slots::take_slot;
+use crate::testkit::wait::{SHORT, until_async};
 
-/// Time limit for anything that must happen.
-const LONG: Duration = Duration::from_secs(120);
-/// The time for which something is observed that must not happen.
-const SHORT: Duration = Duration::from_millis(200);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
 /// The additional settings of a secured ensemble.
 const SETTINGS: &str = "maxClientCnxns=0\n";
@@ -147,7 +142,7 @@ impl Servers {
         let proxy = self.proxy(None).await;
         let is_expired =
             async || connector.clone().connect(&proxy.address).await.err() == Some(Error::SessionExpired);
-        until("the session has expired", is_expired).await;
+        until_async("the session has expired", is_expired).await;
     }
 }
 
@@ -180,28 +175,28 @@ fn new_path() -> String {
     format!("/test-{}-{}/recipe", std::process::id(), COUNT.fetch_add(1, Relaxed))
 }
 
-async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let poll = async {
-        while !condition().await {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(LONG, poll).await.unwrap_or_else(|_| panic!("timeout while waiting until {what}"));
-}
-
 async fn until_no_node_is_left(session: &Session) {
     // The sync comes after a create that is still on its way.
     let is_clean = async || {
         session.client().sync("/").await.is_ok()
             && session.client().list_ephemerals("/").await == Ok(Vec::new())
     };
-    until("the session has no node", is_clean).await;
+    until_async("the session has no node", is_clean).await;
 }
 
 async fn assert_pending(future: impl Future) {
     assert!(timeout(SHORT, future).await.is_err(), "the future has resolved");
 }
 
-async fn soon<T>(future: impl Future<Output = T>) -> T {
-    timeout(LONG, future).await.expect("the future does not resolve")
+/// Polls `future`, which must stay pending, until `condition` holds and for a short time afterwards.
+async fn assert_pending_until(
+    mut future: impl Future + Unpin,
+    what: &str,
+    condition: impl AsyncFnMut() -> bool,
+) {
+    tokio::select! {
+        _ = &mut future => panic!("the future has resolved"),
+        () = until_async(what, condition) => {}
+    }
+    assert_pending(future).await;
 }

@@ -1,69 +1,23 @@
-//! Sessions through outages, hung servers and reconnects.
-
-use std::sync::atomic::Ordering::SeqCst;
-use std::time::Duration;
+//! Sessions through reconnects.
+//!
+//! See also: outages and hung servers, which a holder must overcome in time (`tests/timed/recipes.rs`).
 
 use futures_util::future::try_join_all;
-use quorate::recipes::{Lock, Session};
-use tokio::time::sleep;
+use quorate::recipes::Lock;
 use zookeeper_client::{Acls, AddWatchMode, CreateMode, EventType};
 
-use super::proxy::Proxy;
-use super::{OwnEnsemble, Servers, soon};
-use crate::testkit::ensemble::{Ensemble, Security};
-use crate::testkit::process::{ProgramOutput, program};
-
-/// Fails if a lock is lost before `fault` is over and the session has a server again.
-async fn hold_through(session: &Session, fault: impl Future) {
-    let guard = Lock::write(session, "/lock").acquire().await.unwrap();
-    let recovered = async {
-        fault.await;
-        Lock::write(session, "/lock").contenders().await.unwrap();
-    };
-    tokio::select! {
-        biased;
-        loss = guard.lost() => panic!("{loss:?}"),
-        () = soon(recovered) => {}
-    }
-}
-
-/// By itself, the client library tries three servers after 5.3 s, and then after 10.4 s.
-#[tokio::test]
-async fn holder_reconnects_as_soon_as_an_outage_ends() {
-    let servers = Servers::start(1);
-    let proxy = servers.proxy(None).await;
-    let builder = Session::builder(&[proxy.address.as_str(); 3].join(","));
-    let session = builder.with_timeout(Duration::from_secs(19)).connect().await.unwrap();
-
-    let outage = async {
-        proxy.state.is_down.send_replace(true);
-        let end = async {
-            sleep(Duration::from_secs(6)).await;
-            proxy.state.is_down.send_replace(false);
-        };
-        // A session that is opened meanwhile waits, too.
-        tokio::join!(session.renew(), end).0.unwrap();
-    };
-    hold_through(&session, outage).await;
-}
+use super::{OwnEnsemble, Servers};
+use crate::testkit::script::output_of;
+use crate::testkit::slots::take_slot;
+use crate::testkit::wait::soon;
 
 #[tokio::test]
-async fn holder_leaves_a_hung_server_within_the_granted_timeout() {
-    let ensemble = Ensemble::start(2, Security::Open, "maxSessionTimeout=9000\n", &[]);
-    let server = format!("127.0.0.1:{}", ensemble.members[0].port);
-    let proxies = [Proxy::start(&server, None).await, Proxy::start(&server, None).await];
-    let builder = Session::builder(&format!("{},{}", proxies[0].address, proxies[1].address));
-    let session = builder.with_timeout(Duration::from_secs(180)).connect().await.unwrap();
-
-    let hang = async {
-        let used = proxies.iter().max_by_key(|proxy| proxy.state.requests.load(SeqCst)).unwrap();
-        used.state.is_silent.store(true, SeqCst);
-    };
-    hold_through(&session, hang).await;
-
-    let words = format!("lock /other --server {server} --session-timeout 3m -- true");
-    let output = ProgramOutput::new(program().args(words.split(' ')).output().unwrap());
-    assert!(output.stderr.contains("the session timeout is 9s, not 180s"), "{}", output.stderr);
+async fn lock_names_a_session_timeout_that_the_server_has_lowered() {
+    take_slot();
+    let ensemble = quorate::testing::Ensemble::start_with(1, &["maxSessionTimeout=9000"]).unwrap();
+    let script = "quorate lock /a --session-timeout 3m -- true 2>&1 >/dev/null";
+    let stderr = output_of(&ensemble.connect_string(), script).await;
+    assert!(stderr.contains("the session timeout is 9s, not 180s"), "{stderr}");
 }
 
 #[tokio::test]

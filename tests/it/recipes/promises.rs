@@ -8,8 +8,10 @@ use futures_util::future::join_all;
 use quorate::recipes::*;
 use zookeeper_client::{Acl, AuthId, Permission};
 
-use super::proxy::{Lost, Proxy};
-use super::{Servers, assert_pending, connect_all, new_path, soon, until};
+use super::{Servers, assert_pending, assert_pending_until, connect_all, new_path};
+use crate::testkit::proxy::{Lost, Proxy};
+use crate::testkit::slots::take_slot;
+use crate::testkit::wait::{soon, until_async};
 
 const TWO: NonZeroUsize = NonZeroUsize::new(2).unwrap();
 
@@ -29,9 +31,8 @@ async fn reader_does_not_overtake_a_waiting_writer() {
     let readers = [read.acquire().await.unwrap(), read.acquire().await.unwrap()];
 
     let (mut writer, mut reader) = (pin!(write.acquire()), pin!(read.acquire()));
-    assert_pending(&mut writer).await;
-    assert_pending(&mut reader).await;
-    until("all wait", async || roles(&read).await == "RRwr").await;
+    assert_pending_until(&mut writer, "the writer waits", async || roles(&read).await == "RRw").await;
+    assert_pending_until(&mut reader, "all wait", async || roles(&read).await == "RRwr").await;
     assert!(read.try_acquire().await.unwrap().is_none());
 
     drop(readers);
@@ -48,8 +49,7 @@ async fn waiter_whose_node_was_deleted_does_not_get_the_lock() {
     let lock = Lock::new(&session, &path).with_name("c");
     let holder = lock.acquire().await.unwrap();
     let mut waiter = pin!(lock.acquire());
-    assert_pending(&mut waiter).await;
-    until("one waits", async || roles(&lock).await == "Cc").await;
+    assert_pending_until(&mut waiter, "one waits", async || roles(&lock).await == "Cc").await;
 
     let names = session.client().list_children(&path).await.unwrap();
     let name = names.iter().find(|name| !holder.path().ends_with(*name)).unwrap();
@@ -70,9 +70,10 @@ async fn lock_pipelines_its_delete_create_and_list() {
     proxy.state.is_silent.store(true, SeqCst);
     let before = proxy.state.requests.load(SeqCst);
     drop(guard);
-    until("the delete is sent", async || proxy.state.requests.load(SeqCst) == before + 1).await;
+    until_async("the delete is sent", async || proxy.state.requests.load(SeqCst) == before + 1).await;
     assert_pending(lock.acquire()).await;
-    until("the create and the list are sent", async || proxy.state.requests.load(SeqCst) == before + 3).await;
+    until_async("the create and the list are sent", async || proxy.state.requests.load(SeqCst) == before + 3)
+        .await;
 }
 
 #[tokio::test]
@@ -83,9 +84,8 @@ async fn semaphore_serves_waiters_in_order() {
     let (_first, second) = (a.acquire().await.unwrap(), b.try_acquire().await.unwrap().unwrap());
 
     let (mut third, mut fourth) = (pin!(c.acquire()), pin!(d.acquire()));
-    assert_pending(&mut third).await;
-    assert_pending(&mut fourth).await;
-    until("all wait", async || roles(&a).await == "ABcd").await;
+    assert_pending_until(&mut third, "the third waits", async || roles(&a).await == "ABc").await;
+    assert_pending_until(&mut fourth, "all wait", async || roles(&a).await == "ABcd").await;
 
     drop(second);
     let _third = soon(third).await.unwrap();
@@ -137,11 +137,15 @@ async fn next_candidate_leads_when_the_session_of_the_leader_expires() {
 #[tokio::test]
 async fn waiter_passes_a_barrier_that_was_open_for_a_moment() {
     let (servers, path) = (Servers::start(1), new_path());
-    let [session] = servers.sessions().await;
+    let proxy = servers.proxy(None).await;
+    let session = servers.sessions_behind(&proxy, 1).await.remove(0);
     let barrier = Barrier::new(&session, &path);
     barrier.close().await.unwrap();
-    let mut waiter = pin!(barrier.wait());
-    assert_pending(&mut waiter).await;
+
+    // The waiter sends a sync, a read, and a read with a watch.
+    let (mut waiter, before) = (pin!(barrier.wait()), proxy.state.requests.load(SeqCst));
+    assert_pending_until(&mut waiter, "it watches", async || proxy.state.requests.load(SeqCst) >= before + 3)
+        .await;
 
     barrier.open().await.unwrap();
     barrier.close().await.unwrap();
@@ -252,6 +256,7 @@ async fn recipes_do_not_destroy_each_others_nodes() {
 
 #[tokio::test]
 async fn value_above_a_lock_outlives_the_lock() {
+    take_slot();
     let ensemble =
         quorate::testing::Ensemble::start_with(1, &["znode.container.checkIntervalMs=10"]).unwrap();
     let session = Session::connect(&ensemble.connect_string()).await.unwrap();
@@ -260,7 +265,8 @@ async fn value_above_a_lock_outlives_the_lock() {
     config.set(&1).await.unwrap();
 
     guard.release().await.unwrap();
-    until("the lock is deleted", async || session.client().check_stat("/app/lock").await == Ok(None)).await;
+    until_async("the lock is deleted", async || session.client().check_stat("/app/lock").await == Ok(None))
+        .await;
     assert_pending(config.changes().skip(1).next()).await;
     assert_eq!(config.get().await.unwrap().unwrap().value, 1);
 }

@@ -5,9 +5,10 @@
 use nix::sys::signal::Signal;
 use tokio::io::AsyncWriteExt as _;
 
-use super::script::{HOLD, Script, output_of, start};
 use crate::testkit::needs::lacks_tools;
 use crate::testkit::process::signal;
+use crate::testkit::script::{HOLD, Script, output_of, start};
+use crate::testkit::wait::until;
 
 const TOOLS: &[&str] = &["bash", "perl", "script"];
 
@@ -116,15 +117,9 @@ async fn closed_terminal_sends_the_command_one_sighup() {
     terminal.text_after("ready").await;
     terminal.0.child.kill().await.unwrap();
 
-    let count = async {
-        loop {
-            match std::fs::read_to_string(&file) {
-                Ok(text) if !text.is_empty() => return text,
-                Ok(_) | Err(_) => tokio::time::sleep(std::time::Duration::from_millis(100)).await,
-            }
-        }
-    };
-    assert_eq!(tokio::time::timeout(std::time::Duration::from_secs(60), count).await.unwrap(), "1\n");
+    let count =
+        until("the count is written", || std::fs::read_to_string(&file).ok().filter(|text| !text.is_empty()));
+    assert_eq!(count, "1\n");
 }
 
 #[tokio::test]
@@ -173,11 +168,11 @@ async fn only_descendants_are_killed_in_a_shared_group() {
         return;
     }
     let (_ensemble, servers) = start(1);
-    let script = "sleep 60 & job; echo status=$?; read; kill $!; wait $!; echo bystander=$?";
+    let script = "sleep 300 & job; echo status=$?; read; kill $!; wait $!; echo bystander=$?";
     for (end, status) in
         [("exit", "0"), ("kill -9 $PPID; wait", "137"), ("quorate deleteall /a; wait", "123")]
     {
-        let mut terminal = Terminal::open(&servers, script, &format!("sleep 60 & echo child=$!; {end}"));
+        let mut terminal = Terminal::open(&servers, script, &format!("sleep 300 & echo child=$!; {end}"));
         let child = terminal.text_after("child=").await;
         assert_eq!(terminal.text_after("status=").await, status);
         assert!(!is_running(&child), "{end}");

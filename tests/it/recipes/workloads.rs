@@ -9,7 +9,8 @@ use futures_util::future::join_all;
 use quorate::recipes::*;
 use tokio::task::JoinSet;
 
-use super::{new_path, soon, until_no_node_is_left};
+use super::{new_path, until_no_node_is_left};
+use crate::testkit::wait::soon;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Recipe {

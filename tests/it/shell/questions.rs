@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::site::{Site, assert_has};
 use super::terminal::Terminal;
+use crate::testkit::wait::until;
 
 fn terminal(site: &Site, words: &[&str]) -> Terminal {
     Terminal::open(&[&["shell", "--server", &format!("127.0.0.1:{}", site.port)], words].concat())
@@ -47,7 +48,7 @@ fn ctrl_c_in_import_names_the_temporary_acl_and_keeps_an_interactive_shell() {
     );
     let file = site.dir.path("slow").display().to_string();
     let interrupt = |shell: &mut Terminal, path: &str| {
-        assert!((0..2_000).any(|_| site.shell(&format!("stat {path}")).status == 0));
+        until("the import has begun", || site.shell(&format!("stat {path}")).status == 0);
         shell.interrupt();
         shell.wait_for("interrupted: stopped with the changes applied in part");
         shell.wait_for(&format!("the ACL of {path} may allow"));

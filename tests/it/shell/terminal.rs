@@ -9,16 +9,13 @@ use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::process::Child;
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
 
 use nix::pty::{Winsize, openpty};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::testkit::process::{Dir, program};
-
-/// The time limit for each step of the program.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::testkit::wait::TIMEOUT;
 
 pub struct Terminal {
     child: Child,

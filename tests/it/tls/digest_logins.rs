@@ -2,14 +2,13 @@
 //!
 //! See also: real clients (`tests/system/clients`).
 
-use std::time::{Duration, Instant};
-
 use quorate::tree::acl::digest_id;
 
 use crate::testkit::client::Client;
 use crate::testkit::ensemble::authenticate;
 use crate::testkit::keys::{TestCertificates, Tunnel};
 use crate::testkit::process::{Dir, Server, free_port};
+use crate::testkit::wait::until;
 
 const ENFORCED: &str = "enforce.auth.enabled=true\nenforce.auth.schemes=sasl\n";
 const FAILURE: &str = "client failed to authenticate by digest";
@@ -83,11 +82,7 @@ fn resume_as_shop(port: u16, client: &Client) -> Option<Result<Vec<u8>, i32>> {
 /// Resumes until the result is the expected one.
 #[track_caller]
 fn resume_until(port: u16, client: &Client, expected: Option<Result<Vec<u8>, i32>>) {
-    let started = Instant::now();
-    while resume_as_shop(port, client) != expected {
-        assert!(started.elapsed() < Duration::from_secs(30), "never {expected:?}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    until(&format!("a resume gives {expected:?}"), || resume_as_shop(port, client) == expected);
 }
 
 #[test]

@@ -7,10 +7,11 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 use crate::testkit::keys::{TestCertificates, within};
+use crate::testkit::mistakes::check_connection_mistakes;
 use crate::testkit::process::{Dir, ProgramOutput, Server, free_port, program};
+use crate::testkit::wait::{REPLY_LIMIT, retry_if_slow};
 
 /// Runs a tool in the directory of the keys.
 fn tool(dir: &Dir, line: &str) -> ProgramOutput {
@@ -36,31 +37,36 @@ fn tools_connect_with_a_certificate_or_report_the_reason() {
     std::fs::copy(other.path("ca.pem"), dir.path("other.pem")).unwrap();
 
     let on = |host: &str, flags: &str, command: &str| {
-        tool(&dir, &format!("shell --server {host}:{port} --timeout 4000 {flags} {command}"))
+        tool(&dir, &format!("shell --server {host}:{port} {flags} {command}"))
     };
     let alice = "--tls-ca ca.pem --tls-cert alice.pem";
     assert_eq!(on("localhost", alice, "create /a one x509:CN=alice:cdrwa").stderr, "Created /a\n");
     assert_eq!(on("127.0.0.1", alice, "get /a").expect_success(), "one\n");
 
     let (host, status) = (format!("localhost:{port}"), "--tls-ca ca.pem --tls-cert alice.pem --admin 0");
-    assert!(tool(&dir, &format!("status --server {host} {status}")).expect_success().contains("standalone"));
-    let output = tool(&dir, &format!("status --server {host} --admin 0"));
-    assert!(output.stdout.contains("accepts only TLS"), "{}", output.stdout);
+    retry_if_slow(REPLY_LIMIT, || {
+        assert!(
+            tool(&dir, &format!("status --server {host} {status}")).expect_success().contains("standalone")
+        );
+        let output = tool(&dir, &format!("status --server {host} --admin 0"));
+        assert!(output.stdout.contains("accepts only TLS"), "{}", output.stdout);
+    });
 
-    for (host, flags, reason) in [
+    let mistakes = [
         ("localhost", "--tls-ca ca.pem", "requires a certificate"),
         ("localhost", "--tls-ca ca.pem --tls-cert stranger.pem", "does not trust the local certificate"),
         ("localhost", "--tls-ca other.pem --tls-cert alice.pem", "is not in the trust store"),
         ("127.0.0.2", alice, "does not name 127.0.0.2"),
-    ] {
-        let output = on(host, flags, "get /a");
-        assert_eq!(output.status, 1, "{flags}: {}", output.stderr);
-        assert!(
-            output.stderr.contains("ConnectionLoss") && output.stderr.contains(reason),
-            "{flags}: {}",
-            output.stderr
-        );
-    }
+    ];
+    let check = |(host, flags, reason): (&str, &str, &str)| {
+        let stderr = on(host, &format!("--timeout 4000 {flags}"), "get /a").expect_failure(1);
+        assert!(stderr.contains("ConnectionLoss") && stderr.contains(reason), "{flags}: {stderr}");
+    };
+    std::thread::scope(|scope| {
+        for mistake in mistakes {
+            scope.spawn(move || retry_if_slow(REPLY_LIMIT, || check(mistake)));
+        }
+    });
     assert!(server.stop().success());
 }
 
@@ -112,7 +118,7 @@ fn tools_authenticate_with_a_password_file() {
 
     let bob = |password: &str, command: &str| {
         let user = format!("--sasl-user bob --sasl-password-file {password}");
-        tool(&dir, &format!("shell --server 127.0.0.1:{port} --timeout 4000 {user} {command}"))
+        tool(&dir, &format!("shell --server 127.0.0.1:{port} {user} {command}"))
     };
     assert_eq!(bob("right", "create /b two sasl:bob:cdrwa").stderr, "Created /b\n");
     assert_eq!(bob("right", "get /b").expect_success(), "two\n");
@@ -128,56 +134,19 @@ fn tools_authenticate_with_a_password_file() {
 }
 
 #[test]
-fn diagnosis_tells_mistakes_apart_at_once() {
-    let (dir, other, [tls, plain, admin, closed]) = (Dir::new(), Dir::new(), [(); 4].map(|()| free_port()));
-    let keys = TestCertificates::new(&dir);
-    TestCertificates::new(&other);
-    std::fs::copy(other.path("ca.pem"), dir.path("other.pem")).unwrap();
-    keys.issue("bob", within(86_400));
-    let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
-    dir.write("jaas.conf", &format!("Server {{ {module} required user_bob=\"one\"; }};\n"));
-    dir.write("wrong", "two\n");
+fn diagnosis_tells_mistakes_apart() {
+    check_connection_mistakes(|check| retry_if_slow(REPLY_LIMIT, check));
+}
 
-    let config = format!(
-        "dataDir={}\nsecureClientPort={tls}\nclientPort={plain}\nadmin.serverPort={admin}\n\
-         java.security.auth.login.config={}\nsessionRequireClientSASLAuth=true\n{}",
-        dir.data(),
-        dir.path("jaas.conf").display(),
-        keys.lines("ssl", "server")
-    );
-    let _server = Server::start(&dir, &config, &[]);
-
-    let bob = "--tls-ca ca.pem --tls-cert bob.pem";
-    let cases = [
-        (format!("localhost:{tls} --tls-ca other.pem --tls-cert bob.pem"), "is not in the trust store"),
-        (format!("127.0.0.2:{tls} {bob}"), "does not name 127.0.0.2"),
-        (format!("localhost:{tls} --tls-ca ca.pem"), "requires a certificate"),
-        (
-            format!("localhost:{tls} {bob} --sasl-user bob --sasl-password-file wrong"),
-            "wrong user or password",
-        ),
-        (format!("localhost:{tls} {bob}"), "requires a user"),
-        (format!("localhost:{tls}"), "accepts only TLS"),
-        (format!("localhost:{plain} {bob}"), "does not speak TLS"),
-        (format!("localhost:{admin}"), "not a client port"),
-    ];
-    let check = |(flags, reason): &(String, &str)| {
-        let began = Instant::now();
-        let stderr =
-            tool(&dir, &format!("config get /a --session-timeout 40s --server {flags}")).expect_failure(125);
-        assert!(stderr.contains(reason) && began.elapsed() < Duration::from_secs(20), "{flags}: {stderr}");
-    };
-    std::thread::scope(|scope| {
-        for case in &cases {
-            scope.spawn(|| check(case));
-        }
-    });
-
-    // A closed port may be a restart, so the command says it and waits.
-    let words = format!("config set /a b --session-timeout 40s --server localhost:{closed}");
+/// A closed port may be a restart.
+#[test]
+fn command_names_a_closed_port_and_waits() {
+    let (dir, port) = (Dir::new(), free_port());
+    let words = format!("config set /a b --session-timeout 40s --server localhost:{port}");
     let mut waiting = program().args(words.split(' ')).stderr(Stdio::piped()).spawn().unwrap();
     let line = BufReader::new(waiting.stderr.as_mut().unwrap()).lines().next().unwrap().unwrap();
-    let config = format!("dataDir={}\nclientPort={closed}\nadmin.enableServer=false\n", other.data());
-    let _late = Server::start(&other, &config, &[]);
+
+    let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n", dir.data());
+    let _late = Server::start(&dir, &config, &[]);
     assert!(waiting.wait().unwrap().success() && line.contains("no server listens"), "{line}");
 }

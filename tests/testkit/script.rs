@@ -6,9 +6,9 @@ use quorate::testing::Ensemble;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
-use super::soon;
-use crate::testkit::process::{PROGRAM, isolated};
-use crate::testkit::slots::take_slot;
+use super::process::{PROGRAM, isolated};
+use super::slots::take_slot;
+use super::wait::soon;
 
 /// A command that prints a line, and ends with its input. Its child keeps the output open until it is killed.
 pub const HOLD: &str = "-- sh -c 'tail -f /dev/null & echo holding $QUORATE_TOKEN; cat; kill $!'";
@@ -53,7 +53,7 @@ impl Script {
         while let Some(line) = soon(self.lines.next_line()).await.unwrap() {
             output += &(line + "\n");
         }
-        (output, self.child.wait().await.unwrap().code())
+        (output, soon(self.child.wait()).await.unwrap().code())
     }
 
     pub async fn finish(mut self) -> (String, Option<i32>) {

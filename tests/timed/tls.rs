@@ -1,9 +1,6 @@
-//! Thousands of clients that begin a TLS handshake and never finish it.
+//! TLS under a flood of handshakes, and the time that a command needs to explain a failed one.
 //!
-//! Invariants:
-//! * the server's memory stays bounded, and existing and new sessions get replies meanwhile.
-//!
-//! See also: handshakes that fail (`tls`).
+//! See also: handshakes that fail (`tests/it/tls.rs`).
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -13,6 +10,7 @@ use nix::sys::resource::{Resource, getrlimit};
 
 use crate::testkit::client::Client;
 use crate::testkit::keys::TestCertificates;
+use crate::testkit::mistakes::check_connection_mistakes;
 use crate::testkit::needs::skip;
 use crate::testkit::process::{Dir, Server, free_port};
 
@@ -20,7 +18,7 @@ const SOCKETS: usize = 6_000;
 /// The sockets, and the usual limit for the other tests of this process.
 const OPEN_FILES: u64 = SOCKETS as u64 + 1_024;
 const MEMORY_MIB_MAX: u64 = 128;
-/// Timeout for a request, on a machine that may run other tests, too.
+/// Timeout for a request during the flood.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the ClientHello of a client.
@@ -34,6 +32,7 @@ fn client_hello(keys: &TestCertificates) -> Vec<u8> {
     hello
 }
 
+/// The server's memory stays bounded, and existing and new sessions get replies meanwhile.
 #[test]
 fn unfinished_tls_handshakes_do_not_affect_other_clients() {
     quorate::server::raise_open_files();
@@ -75,4 +74,13 @@ fn unfinished_tls_handshakes_do_not_affect_other_clients() {
     assert!(memory < MEMORY_MIB_MAX, "{memory} MiB");
     drop(sockets);
     assert!(server.stop().success());
+}
+
+#[test]
+fn diagnosis_does_not_wait_for_the_session_timeout() {
+    check_connection_mistakes(|check| {
+        let began = Instant::now();
+        check();
+        assert!(began.elapsed() < Duration::from_secs(20), "it took {:?}", began.elapsed());
+    });
 }

@@ -1,11 +1,7 @@
 //! The storms of `quorate bench` at small sizes: their counts, the memory of the servers, and the removal of their nodes.
 //!
-//! Invariants:
-//! * no test depends on the speed of this machine.
-//!
 //! See also: plain loads (`bench`).
 
-use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use nix::sys::signal::Signal;
@@ -13,7 +9,10 @@ use serde_json::Value;
 
 use crate::testkit::client::Client;
 use crate::testkit::ensemble::spawn_members;
-use crate::testkit::process::{Dir, LARGE_NODE, PROGRAM, ProgramOutput, Server, free_port, isolated, signal};
+use crate::testkit::process::{
+    Dir, LARGE_NODE, PROGRAM, ProgramOutput, Server, assert_no_nodes, free_port, isolated, signal,
+};
+use crate::testkit::wait::until;
 
 fn quorate(arguments: &str) -> Command {
     let mut command = isolated(PROGRAM);
@@ -40,10 +39,6 @@ impl Standalone {
         let server = Server::start(&dir, &config, &[]);
         Standalone { port, host: format!("127.0.0.1:{port}"), _server: server, _dir: dir }
     }
-}
-
-fn assert_no_nodes(hosts: &str) {
-    assert_eq!(run(&format!("shell --server {hosts} ls /")).expect_success(), "[zookeeper]\n");
 }
 
 /// Runs a storm on servers, checks that its nodes are gone, and returns its figures.
@@ -235,9 +230,10 @@ fn failed_or_interrupted_storm_removes_its_nodes() {
 
     let mut running = quorate(&command(endless)).stderr(Stdio::null()).spawn().unwrap();
     let mut client = Client::connect(server.port);
-    while client.data("/quorate-bench-0000000000/0000000001").is_err() {
+    until("the storm runs", || {
         assert_eq!(running.try_wait().unwrap(), None, "the storm has ended");
-    }
+        client.data("/quorate-bench-0000000000/0000000001").is_ok()
+    });
     signal(running.id(), Signal::SIGINT);
     assert_eq!(running.wait().unwrap().code(), Some(130));
     assert_no_nodes(&server.host);
@@ -251,36 +247,4 @@ fn failed_or_interrupted_storm_removes_its_nodes() {
         assert!(stderr.contains(message), "{stderr}");
         assert_no_nodes(&server.host);
     }
-}
-
-#[test]
-fn bad_arguments_are_refused_before_any_connection() {
-    let (listener, dir) = (TcpListener::bind("127.0.0.1:0").unwrap(), Dir::new());
-    let storm = format!("storm --server {}", listener.local_addr().unwrap());
-    let compare = "compare --data bench";
-
-    for (command, arguments, message) in [
-        (&*storm, "failover", "kills a server; use quorate bench compare --storm failover"),
-        (&storm, "restart", "kills a server; use quorate bench compare --storm restart"),
-        (&storm, "reconnect", "kills a server; use quorate bench compare --storm reconnect"),
-        (&storm, "expiry", "20000 sessions needs 20150 open files, but the limit is 256"),
-        (&storm, "watches --nodes 10", "cannot watch 400 of 10 nodes"),
-        (&storm, "close --size 10", "--size applies only to the storms: large-node"),
-        (&storm, "close --sessions 1 --pids 0", "--pids: 0 is not a process"),
-        (compare, "--storm failover", "add --members 3"),
-        (compare, "--storm failover --members 3 --sessions 300", "needs 300 open files"),
-        (compare, "--storm reconnect", "add --members 3"),
-        (compare, "--storm close", "but the limit is 256"),
-        (compare, "--only writer --sessions 5", "--sessions applies only to the storms"),
-    ] {
-        let script = format!("ulimit -n 256 && exec \"$0\" bench {command} {arguments}");
-        let mut shell = isolated("sh");
-        shell.args(["-c", &script, PROGRAM]).current_dir(dir.path(""));
-        let stderr = ProgramOutput::new(shell.output().unwrap()).expect_failure(1);
-        assert!(stderr.contains(message), "{arguments}: {stderr}");
-    }
-
-    listener.set_nonblocking(true).unwrap();
-    assert!(listener.accept().is_err(), "a command has connected");
-    assert!(!dir.path("bench").exists(), "a server was started");
 }

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::SHORT;
+use super::wait::SHORT;
 
 const EVENT_XID: [u8; 4] = (-1_i32).to_be_bytes();
 
