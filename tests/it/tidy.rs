@@ -1,4 +1,4 @@
-//! The rules of form that a machine can check: sizes, docs, purity, words, top-level files.
+//! The rules of form that a machine can check: sizes, docs, purity, words, timing, top-level files.
 //!
 //! Invariants:
 //! * each rule finds the violation in its own sample, so that a broken rule is noticed;
@@ -7,6 +7,7 @@
 //! See also: what `cargo fmt`, `cargo clippy` and `cargo doc` check.
 
 mod source;
+mod timing;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -140,6 +141,16 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
     ("words", "tests/it/tidy.rs", "", "contains the words that it searches for"),
     ("words", "tests/it/full_disk.rs", "#[ignore", "needs root, and has its own part of `tests/run`"),
     ("machine", "tests/it/tidy.rs", "", "contains the paths that it searches for"),
+    ("timing", "tests/it/tidy", "", "contains the calls that it searches for"),
+    (
+        "timing",
+        "tests/it/recipes/commands.rs",
+        "started.elapsed() >",
+        "a lower limit, which no load can break",
+    ),
+    ("timing", "tests/it/recipes/faults.rs", "began.elapsed() <", "paces the faults; no assertion uses it"),
+    ("timing", "tests/it/recipes/faults.rs", "sleep(SHORT", "lets the clients go on between two faults"),
+    ("timing", "tests/it/watchdog.rs", "from_millis(3_100)", "a lease lapses while all servers are frozen"),
 ];
 
 /// One rule, with a file that breaks it exactly once.
@@ -168,6 +179,11 @@ const RULES: &[Rule] = &[
         sample: ("src/server/net/a.rs", "a.unwrap();\n#[cfg(test)]\nmod tests {\nb.unwrap();\n"),
     },
     Rule { name: "machine", check: machine, sample: ("README.md", "see /work/a\n") },
+    Rule {
+        name: "timing",
+        check: timing::check,
+        sample: ("tests/it/a.rs", "while !a() {}\nwhile !b().await {}\n"),
+    },
     Rule {
         name: "dependencies",
         check: dependencies,
@@ -519,6 +535,8 @@ fn every_mutant_can_be_planted() {
         .collect();
     patches.sort();
     assert!(patches.len() >= 10, "expected at least ten: {patches:?}");
+
+    let mut scenarios = Vec::new();
     for patch in patches {
         let said = git(root).args(["apply", "--check"]).arg(&patch).output();
         let said = said.expect("git runs");
@@ -528,7 +546,14 @@ fn every_mutant_can_be_planted() {
         let Some(test) = text.lines().find_map(|line| line.strip_prefix("Scenario: ")) else { continue };
         assert!(!test.starts_with("scenarios::"), "{patch:?}: tests/mutants/run adds `scenarios::`");
         let name = test.rsplit_once("::").map_or(test, |(_, name)| name);
-        let found = git(root).args(["grep", "--quiet", "--word-regexp", name, "--", "*.rs"]).status();
-        assert!(found.expect("git runs").success(), "{patch:?} names no test: {test}");
+        scenarios.push((name.to_owned(), patch));
+    }
+
+    let mut grep = git(root);
+    grep.args(["grep", "-h", "--only-matching", "--word-regexp", "--fixed-strings"]);
+    grep.args(scenarios.iter().flat_map(|(name, _)| ["-e", name])).args(["--", "*.rs"]);
+    let found = ProgramOutput::new(grep.output().expect("git runs")).expect_success();
+    for (name, patch) in &scenarios {
+        assert!(found.lines().any(|line| line == name), "{patch:?} names no test: {name}");
     }
 }
