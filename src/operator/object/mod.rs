@@ -9,6 +9,7 @@
 //! See also: the content of objects (`render`), writing them (`apply`).
 
 mod custom_metadata;
+mod difference;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,9 +25,10 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use sha1::{Digest, Sha1};
 
-use super::quantity;
 use crate::security::hex;
 pub use custom_metadata::CustomMetadata;
+pub use difference::difference;
+use difference::is_empty;
 
 /// Annotation: hash of the object as it was applied.
 pub const APPLIED_HASH: &str = "quorate.dev/applied-hash";
@@ -116,7 +118,8 @@ impl ManagedObject {
     /// Creates an object from fields of the type `K`, without those that are null. Adds the annotation [`APPLIED_HASH`], except
     /// to Secrets and PVCs: the data of a Secret is compared as a whole, and only a few fields of a PVC are managed.
     pub fn new<K: DeserializeOwned + Serialize>(kind: ObjectKind, fields: Value) -> ManagedObject {
-        let mut json = json!(typed::<K>(fields));
+        let mut json = json!(parse::<K>(&fields));
+        debug_assert_eq!(difference(&json, &fields), None, "the API has no such field");
         if !matches!(kind, ObjectKind::Secret | ObjectKind::PersistentVolumeClaim) {
             let hash = hash(&json);
             json["metadata"]["annotations"][APPLIED_HASH] = Value::String(hash);
@@ -155,10 +158,14 @@ impl ManagedObject {
 
 /// Converts fields that this operator has built to their type.
 pub fn typed<K: DeserializeOwned + Serialize>(fields: Value) -> K {
-    // Reading from `&Value` would compile the large deserializers of Kubernetes' types once more.
-    let object: K = serde_json::from_value(fields.clone()).expect("the fields have the types of the API");
+    let object = parse(&fields);
     debug_assert_eq!(difference(&json!(object), &fields), None, "the API has no such field");
     object
+}
+
+fn parse<K: DeserializeOwned>(fields: &Value) -> K {
+    // Reading from `&Value` would compile the large deserializers of Kubernetes' types once more.
+    serde_json::from_value(fields.clone()).expect("the fields have the types of the API")
 }
 
 /// Reports whether an object has the label [`INSTANCE`].
@@ -170,49 +177,6 @@ pub fn has_instance(object: &Value) -> bool {
 pub fn hash(value: &Value) -> String {
     let digest = Sha1::digest(value.to_string().as_bytes());
     hex(&digest[..5])
-}
-
-/// Returns the fields of `wanted` that are missing in `existing` or have another value, as pairs of both values. `None` if
-/// there is no difference.
-pub fn difference(existing: &Value, wanted: &Value) -> Option<Value> {
-    let is_same = match (existing, wanted) {
-        (Value::Object(existing), Value::Object(wanted)) => {
-            let fields = wanted.iter().filter_map(|(field, wanted)| {
-                let difference = match existing.get(field) {
-                    Some(existing) => difference(existing, wanted)?,
-                    // The API server omits empty fields.
-                    None if is_empty(wanted) => return None,
-                    None => json!([wanted]),
-                };
-                Some((field.clone(), difference))
-            });
-            let fields: serde_json::Map<String, Value> = fields.collect();
-            return (!fields.is_empty()).then_some(Value::Object(fields));
-        }
-        (Value::Array(existing), Value::Array(wanted)) => {
-            existing.len() == wanted.len()
-                && existing.iter().zip(wanted).all(|(a, b)| difference(a, b).is_none())
-        }
-        // The API server may store an amount in another form, such as 1Gi for 1024Mi.
-        (Value::String(a), Value::String(b)) => {
-            a == b || quantity::parse(a).is_some_and(|amount| Some(amount) == quantity::parse(b))
-        }
-        // The API server stores 1.0 as 1.
-        (Value::Number(a), Value::Number(b)) => a.as_f64() == b.as_f64(),
-        (a, b) => a == b,
-    };
-    (!is_same).then(|| json!([wanted, existing]))
-}
-
-fn is_empty(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::Bool(value) => !value,
-        Value::Number(_) => false,
-        Value::String(text) => text.is_empty(),
-        Value::Array(values) => values.is_empty(),
-        Value::Object(fields) => fields.values().all(is_empty),
-    }
 }
 
 #[cfg(test)]

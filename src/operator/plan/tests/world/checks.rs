@@ -99,17 +99,23 @@ impl World {
             return Some(format!("pod {} has no volume for the log", pod.name));
         }
 
-        let is_well = |pod: &PodSummary| {
-            pod.ready_since_ms.is_some() && pod.template_hash == self.wanted_hash(pod.pool)
-        };
-        let pod = self.pods.iter().find(|pod| !is_well(pod))?;
-        Some(format!("pod {} is not ready or outdated", pod.name))
+        if let Some(pod) = self.pods.iter().find(|pod| pod.ready_since_ms.is_none()) {
+            return Some(format!("pod {} is not ready", pod.name));
+        }
+        // Last, because the view renders the templates, which takes most of the model's time.
+        let pod = self.with_view(|view| {
+            self.pods.iter().find(|pod| pod.template_hash != view.templates(pod.pool).target_hash)
+        })?;
+        Some(format!("pod {} is outdated", pod.name))
     }
 
     pub(super) fn wanted_hash(&self, pool: Pool) -> String {
+        self.with_view(|view| view.templates(pool).target_hash.clone())
+    }
+
+    fn with_view<T>(&self, read: impl FnOnce(&EnsembleView<'_>) -> T) -> T {
         let observed = self.observe();
         let (desired, _) = effective_state(&self.desired, &observed);
-        let view = EnsembleView::new(&desired, &observed, self.now_ms).expect("the identity is well formed");
-        view.templates(pool).target_hash.clone()
+        read(&EnsembleView::new(&desired, &observed, self.now_ms).expect("the identity is well formed"))
     }
 }
