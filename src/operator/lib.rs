@@ -55,3 +55,7 @@ mod tests;
 #[cfg(test)]
 #[path = "../../tests/testkit/tier.rs"]
 mod tier;
+#[cfg(test)]
+#[allow(dead_code)] // each crate uses a part
+#[path = "../../tests/testkit/wait.rs"]
+mod wait;

@@ -124,3 +124,8 @@ pub fn run(args: &ServerArgs) -> ExitCode {
     });
     exit::report("quorate server", outcome)
 }
+
+#[cfg(test)]
+#[allow(dead_code)] // each crate uses a part
+#[path = "../../tests/testkit/wait.rs"]
+mod wait;

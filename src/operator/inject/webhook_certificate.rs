@@ -227,10 +227,11 @@ mod tests {
         let path = "/api/v1/namespaces/quorate-system/secrets/quorate-webhook";
         let (client, known) = (mock.client(), first.clone());
         let waiting = tokio::spawn(async move { replaced(&client, "quorate-system", &known).await });
-        while mock.take_requests().iter().all(|request| request.verb != "watch") {
+        crate::wait::until_async("the Secret is watched", async || {
             assert!(!waiting.is_finished(), "the Secret holds the certificate");
-            tokio::task::yield_now().await;
-        }
+            mock.take_requests().iter().any(|request| request.verb == "watch")
+        })
+        .await;
         mock.remove(path);
         waiting.await.expect("it ends without a panic");
         let second = load_or_issue(&mock.client(), "quorate-system").await.expect("it is made");

@@ -442,29 +442,20 @@ mod tests {
             observed.expect("the API server replies")
         };
 
-        let idle = async {
-            loop {
-                mock.take_requests();
-                let observed = look(&resource).await;
-                if mock.take_requests().is_empty() {
-                    return observed;
-                }
-                tokio::task::yield_now().await;
-            }
-        };
-        let cached = tokio::time::timeout(Duration::from_secs(20), idle).await.expect("the stores fill");
+        let mut cached = None;
+        crate::wait::until_async("the stores fill", async || {
+            mock.take_requests();
+            cached = Some(look(&resource).await);
+            mock.take_requests().is_empty()
+        })
+        .await;
         let live =
             observe(&operator.client, &resource, &desired, PlanState::default(), GeneratedSecrets::default())
                 .await;
-        assert_eq!(cached, live.expect("the API server replies"));
+        assert_eq!(cached, Some(live.expect("the API server replies")));
 
         // A watch reports a change.
         mock.remove("/api/v1/namespaces/shop/pods/zk-0");
-        let gone = async {
-            while !look(&resource).await.pods.is_empty() {
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(20), gone).await.expect("the watch lives");
+        crate::wait::until_async("the pod is gone", async || look(&resource).await.pods.is_empty()).await;
     }
 }

@@ -475,6 +475,7 @@ mod tests {
     use super::*;
     use crate::tests::mock::{ApiStatus, Fault, Mock};
     use crate::tests::{ensemble, operator, operator_within};
+    use crate::wait::{TIMEOUT, until_async};
 
     #[tokio::test]
     async fn lost_lease_stops_the_operator_mid_reconcile() {
@@ -486,14 +487,14 @@ mod tests {
         ensemble(&mock, json!({}));
         mock.plant("*", "/namespaces/shop/", Fault::Hang);
         let thief = async {
-            while !mock.take_requests().iter().any(|seen| seen.path.contains("/shop/")) {
-                tokio::task::yield_now().await;
-            }
+            let is_reconciling =
+                async || mock.take_requests().iter().any(|seen| seen.path.contains("/shop/"));
+            until_async("a reconcile hangs", is_reconciling).await;
             let lease = "/apis/coordination.k8s.io/v1/namespaces/quorate-system/leases/quorate-operator";
             mock.put(lease, json!({"spec": {"holderIdentity": "operator-2"}}));
         };
         let act = run_with_lease(Arc::new(context), CancellationToken::new());
-        let (end, ()) = tokio::join!(tokio::time::timeout(Duration::from_secs(30), act), thief);
+        let (end, ()) = tokio::join!(tokio::time::timeout(TIMEOUT, act), thief);
         assert_eq!(end, Ok(ExitReason::LeaseLost(Loss::Taken("operator-2".to_owned()))));
     }
 
@@ -514,14 +515,12 @@ mod tests {
             mock.plant("*", kind, Fault::Refuse(ApiStatus::new(403, "Forbidden", "there is no ClusterRole")));
         }
 
-        let made = async {
-            while mock.object("/apis/apps/v1/namespaces/shop/statefulsets/zk").is_none() {
-                tokio::task::yield_now().await;
-            }
-        };
+        let made = until_async("shop is served", async || {
+            mock.object("/apis/apps/v1/namespaces/shop/statefulsets/zk").is_some()
+        });
         tokio::select! {
             end = run_with_lease(context.clone(), CancellationToken::new()) => panic!("the operator ends: {end:?}"),
-            made = tokio::time::timeout(Duration::from_secs(30), made) => made.expect("shop is served"),
+            () = made => {}
         }
 
         assert_eq!(context.health.ensembles().len(), 1, "the metrics have it");

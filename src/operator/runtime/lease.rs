@@ -283,9 +283,9 @@ mod tests {
 
     use super::*;
     use crate::tests::mock::{Fault, Mock};
+    use crate::wait::{TIMEOUT, until_async};
 
     const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/n/leases/quorate-operator";
-    const LIMIT: Duration = Duration::from_secs(30);
     const QUICK: Times = Times {
         duration: Duration::from_millis(800),
         renew: Duration::from_millis(20),
@@ -302,11 +302,12 @@ mod tests {
     #[tokio::test]
     async fn operator_stops_once_another_has_its_lease() {
         let mock = Mock::start().await;
-        let lease = holder(&mock, Times { deadline: LIMIT, call: LIMIT, ..QUICK }).await;
+        let lease = holder(&mock, Times { deadline: TIMEOUT, call: TIMEOUT, ..QUICK }).await;
         assert!(lease.holds());
         mock.put(LEASE, json!({"spec": {"holderIdentity": "two"}}));
-        let loss =
-            timeout(LIMIT, lease.renew_until_lost(&mock.client())).await.expect("the next renewal finds it");
+        let loss = timeout(TIMEOUT, lease.renew_until_lost(&mock.client()))
+            .await
+            .expect("the next renewal finds it");
         assert_eq!(loss, Loss::Taken("two".to_owned()));
         assert!(!lease.holds());
     }
@@ -317,27 +318,29 @@ mod tests {
         let lease = holder(&mock, QUICK).await;
         mock.plant("*", "leases", Fault::Hang);
         let client = mock.client();
-        let loss = timeout(LIMIT, lease.renew_until_lost(&client)).await.expect("the calls have deadlines");
+        let loss = timeout(TIMEOUT, lease.renew_until_lost(&client)).await.expect("the calls have deadlines");
         assert_eq!(loss, Loss::Expired(QUICK.deadline));
         assert!(lease.verify(&client).await.is_err());
         mock.heal();
         let standby = OperatorLease::new("n".to_owned(), "two".to_owned(), QUICK);
-        timeout(LIMIT, standby.acquire(&client)).await.expect("the lease is over");
+        timeout(TIMEOUT, standby.acquire(&client)).await.expect("the lease is over");
     }
 
     #[tokio::test]
     async fn standby_takes_over_although_its_first_call_hangs() {
         let mock = Mock::start().await;
         mock.plant("*", "leases", Fault::Hang);
-        let lease = OperatorLease::new("n".to_owned(), "one".to_owned(), Times { deadline: LIMIT, ..QUICK });
+        let lease =
+            OperatorLease::new("n".to_owned(), "one".to_owned(), Times { deadline: TIMEOUT, ..QUICK });
         let client = mock.client();
         assert!(timeout(QUICK.call * 2, lease.acquire(&client)).await.is_err());
         let healed = async {
             let mut calls = 0;
-            while calls < 2 {
+            until_async("the call is repeated", async || {
                 calls += mock.take_requests().len();
-                tokio::task::yield_now().await;
-            }
+                calls >= 2
+            })
+            .await;
             mock.heal();
             std::future::pending::<()>().await
         };

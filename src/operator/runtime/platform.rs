@@ -66,9 +66,7 @@ mod tests {
         let defaults = Defaults::of_image("quorate:dev").expect("it has a tag");
         let found = detect_platform(defaults, &client, &health, Duration::from_millis(1));
         let up = async {
-            while health.problems().is_empty() {
-                tokio::task::yield_now().await;
-            }
+            crate::wait::until_async("the failure is reported", async || !health.problems().is_empty()).await;
             mock.heal();
         };
         let found = tokio::join!(found, up).0;

@@ -187,11 +187,7 @@ mod tests {
             writes
         });
         let writes = runtime.block_on(within).unwrap();
-        let end = Instant::now() + Duration::from_secs(60);
-        while writes.should_wait() {
-            assert!(Instant::now() < end, "the worker has nothing to do");
-            std::thread::yield_now();
-        }
+        crate::wait::until("the worker has nothing to do", || !writes.should_wait());
         assert!(writes.can_write_inline());
     }
 }

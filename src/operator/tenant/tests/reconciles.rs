@@ -1,7 +1,6 @@
 //! Whole reconciles of tenants, with mocks of the API server and of a member.
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
@@ -17,6 +16,7 @@ use crate::runtime::{http_server, reconcile};
 use crate::tenant::controller::{self, Outcome};
 use crate::tests::mock::{ApiStatus, Fault, Mock};
 use crate::tests::{ENSEMBLE, ensemble, operator};
+use crate::wait::until_async;
 
 const TENANT: &str = "/apis/quorate.dev/v1alpha1/namespaces/shop/coordinationtenants/app";
 const SECRET: &str = "/api/v1/namespaces/shop/secrets/app-zookeeper";
@@ -103,9 +103,10 @@ impl Cluster {
                 "{{apiVersion: v1, kind: Pod, metadata: {{labels: {labels}}}, status: {{podIP: 127.0.0.1}}}}"
             )),
         );
-        while context.cache.reader().pods("shop", crate::render::ENSEMBLE, "zk").await.unwrap().is_empty() {
-            tokio::task::yield_now().await;
-        }
+        until_async("the cache has the pod", async || {
+            !context.cache.reader().pods("shop", crate::render::ENSEMBLE, "zk").await.unwrap().is_empty()
+        })
+        .await;
 
         let (member, mut server) = (Arc::new(Mutex::default()), JoinSet::new());
         let shared = member.clone();
@@ -203,16 +204,12 @@ async fn controller_starts_once_it_has_its_rights() {
 
     let mut tasks = JoinSet::new();
     tasks.spawn(controller::run(context, clients));
-    let served = async {
-        while !mock.take_requests().iter().any(|request| request.path.contains("coordinationtenants")) {
-            tokio::task::yield_now().await;
-        }
-        mock.heal();
-        while reason(&mock, TENANT) != "EnsembleNotFound" {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), served).await.unwrap();
+    until_async("the tenants are requested", async || {
+        mock.take_requests().iter().any(|request| request.path.contains("coordinationtenants"))
+    })
+    .await;
+    mock.heal();
+    until_async("the tenant is served", async || reason(&mock, TENANT) == "EnsembleNotFound").await;
     assert_eq!(reason(&mock, &unwatched), Value::Null);
 }
 

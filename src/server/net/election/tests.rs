@@ -18,12 +18,11 @@ use crate::net::peer_monitor::PeerMonitor;
 use crate::net::resolver::Resolver;
 use crate::net::resolver::tests::{FakeDns, Reply};
 use crate::net::tls::{PortTls, TransportSecurity};
+use crate::wait::{TIMEOUT, until_async};
 use quorate_base::{Address, EnsembleConfig, Millis, ServerId, Zxid};
 use quorate_core::replica::event::Event;
 use quorate_zab::Input;
 use quorate_zab::vote::{InitialMessage, Notification, PeerState, Vote, take_frame};
-
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Server {
     id: ServerId,
@@ -86,12 +85,7 @@ impl Server {
                 (_, _) => false,
             }
         };
-        let known = async {
-            while !is_known() {
-                tokio::task::yield_now().await;
-            }
-        };
-        timeout(TIMEOUT, known).await.expect("in time");
+        until_async("the peer's presence is known", async || is_known()).await;
     }
 
     async fn connect(&self) -> TcpStream {
@@ -348,14 +342,11 @@ async fn observer_does_not_monitor_other_observers() {
     let lines = "server.1=127.0.0.1:1:9\nserver.2=a:1:2:observer\nserver.3=127.0.0.1:1:9:observer\nversion=5";
     let old = "server.4=127.0.0.1:1:9";
     two.election.set_members([lines, old].map(|text| EnsembleConfig::parse(text).unwrap()).to_vec());
-    let watched = async {
-        loop {
-            let peers: Vec<i64> = two.presence.peers().iter().map(|peer| peer.id.0).collect();
-            if !peers.is_empty() {
-                return peers;
-            }
-            tokio::task::yield_now().await;
-        }
-    };
-    assert_eq!(timeout(TIMEOUT, watched).await.expect("in time"), [1]);
+    let mut peers: Vec<i64> = Vec::new();
+    until_async("a peer is watched", async || {
+        peers = two.presence.peers().iter().map(|peer| peer.id.0).collect();
+        !peers.is_empty()
+    })
+    .await;
+    assert_eq!(peers, [1]);
 }

@@ -107,11 +107,15 @@ async fn hanging_resolver_costs_one_wait_and_one_thread() {
     resolver.lookup(&at("zk1", 3888)).await;
     dns.set(Reply::Hang);
 
-    let started = Instant::now();
-    for _ in 0..100 {
-        assert_eq!(resolver.resolve(&at("zk1", 2888)).await.unwrap().preferred, [socket(1, 2888)]);
+    let (started, address) = (Instant::now(), at("zk1", 2888));
+    assert_eq!(resolver.resolve(&address).await.unwrap().preferred, [socket(1, 2888)]);
+    for _ in 0..10 {
+        tokio::select! {
+            biased;
+            resolved = resolver.resolve(&address) => assert_eq!(resolved.unwrap().preferred, [socket(1, 2888)]),
+            () = std::future::ready(()) => panic!("a later call waits for the same lookup again"),
+        }
     }
-    assert!(started.elapsed() < 50 * LOOKUP_WAIT);
     assert!(dns.lookups.load(Relaxed) <= 2);
 
     tokio::time::sleep_until((started + HANG_MIN + LOOKUP_WAIT).into()).await;

@@ -8,6 +8,7 @@ use super::*;
 use crate::net::quorum::Outbox;
 use crate::net::stream::tests::{Scrambled, pair};
 use crate::net::tls::TransportSecurity;
+use crate::wait::until_async;
 use quorate_base::{Epoch, MemberRole, Millis, SessionId, Zxid};
 use quorate_zab::Input;
 use quorate_zab::codec::Decoder;
@@ -156,16 +157,12 @@ async fn link_counts_from_the_end_of_its_handshake() {
     let (peer, _) = port.connect().await;
     assert_eq!(state.accepted.available_permits(), ACCEPTED_MAX - 1);
     drop(peer);
-    while state.accepted.available_permits() != ACCEPTED_MAX {
-        tokio::task::yield_now().await;
-    }
+    until_async("the link is gone", async || state.accepted.available_permits() == ACCEPTED_MAX).await;
     let accepts = crate::config::AcceptedTls::Both;
     let first_byte = Duration::from_secs(3600);
     state.settings.tls.set(TransportSecurity { accepts, first_byte, ..TransportSecurity::plain() });
     let _idle = TcpStream::connect(port.address).await.expect("the port is open");
-    while state.handshakes.count() != 1 {
-        tokio::task::yield_now().await;
-    }
+    until_async("the handshake begins", async || state.handshakes.count() == 1).await;
     assert_eq!(state.accepted.available_permits(), ACCEPTED_MAX);
 }
 
