@@ -16,7 +16,8 @@ jobs:
   # The only job that runs code of libraries. It has no secret, and no right to write.
   build:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    # Each of the two architectures has taken up to 52 minutes on two slow cores.
+    timeout-minutes: 240
     permissions:
       contents: read
     steps:
