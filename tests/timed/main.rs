@@ -16,3 +16,4 @@ mod storms;
 #[path = "../testkit/mod.rs"]
 mod testkit;
 mod tls;
+mod tools;
