@@ -42,3 +42,7 @@ pub use id::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};
 pub use lineage::{Ancestors, Branch, Continuity, Fingerprint, Lineage, LineageId, Origin};
 pub use log_state::{LogState, PurgeScope};
 pub use time::{LogThrottle, Millis, Now};
+
+// Cargo tells checkouts apart only by the times of their files, so two that share a target directory would get each other's
+// builds. This variable has the path of the checkout, and every crate of the workspace depends on this one.
+const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
