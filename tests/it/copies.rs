@@ -11,8 +11,7 @@ use std::process::{Command, Stdio};
 
 use quorate::security::backup_token;
 
-use crate::server::http;
-use crate::testkit::client::{Client, query};
+use crate::testkit::client::{Client, http, query};
 use crate::testkit::files::{Peer, server_lines};
 use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, run_until_exit};
 
@@ -263,6 +262,7 @@ fn printed_restore_steps_restore_an_ensemble() {
     let mut servers = start(&ensemble);
     let mut client = Client::connect(ensemble[0].port);
     assert_eq!((client.create("/kept", b"old"), client.create("/kept/child", b"x")), (0, 0));
+    assert_eq!(client.create_ephemeral("/lock"), 0);
 
     let file = ensemble[0].dir.path("copy").display().to_string();
     ensemble[0]
@@ -298,21 +298,23 @@ fn printed_restore_steps_restore_an_ensemble() {
     let mut servers = start(&ensemble);
     for files in &ensemble {
         assert!(accepts_client(files.port, seen), "a client that has seen {seen:#x}");
+        let resumed = Client::reconnect(files.port, client.session, &client.password);
+        assert_eq!(resumed.session, 0, "the session of the backup continues");
+
         let mut client = Client::connect(files.port);
         client.sync("/");
         assert_eq!((client.data("/kept"), client.data("/kept/child")), (Ok(b"old".into()), Ok(b"x".into())));
-        assert_eq!(client.data("/later"), Err(-101));
+        assert_eq!((client.data("/later"), client.data("/lock")), (Err(-101), Err(-101)));
     }
 
-    // The restored tree differs from the backup only by what a start adds.
+    // The restored tree differs from the backup only by the end of its session, and by what a start adds.
     let again = ensemble[1].dir.path("again").display().to_string();
     ensemble[1]
         .run(&format!("snapshot save {again} --admin 127.0.0.1:{}", ensemble[1].admin))
         .expect_success();
     let differs = ensemble[0].run(&format!("snapshot diff {file} {again}")).stdout;
-    let is_added_by_startup =
-        |line: &str| line.starts_with("! /zookeeper/config: mtime") || line.starts_with("+ session ");
-    assert!(differs.lines().all(is_added_by_startup), "{differs}");
+    let expected = ["- session ", "- /lock", "! /: ", "! /zookeeper/config: mtime", "+ session "];
+    assert!(differs.lines().all(|line| expected.iter().any(|start| line.starts_with(start))), "{differs}");
 
     // A member that missed the restore does not bring its old tree back. With only one restored member, it waits.
     assert_eq!(Client::connect(ensemble[1].port).create("/later", b""), 0);
