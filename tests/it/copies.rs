@@ -313,7 +313,7 @@ fn printed_restore_steps_restore_an_ensemble() {
         .run(&format!("snapshot save {again} --admin 127.0.0.1:{}", ensemble[1].admin))
         .expect_success();
     let differs = ensemble[0].run(&format!("snapshot diff {file} {again}")).stdout;
-    let expected = ["- session ", "- /lock", "! /: ", "! /zookeeper/config: mtime", "+ session "];
+    let expected = ["- session ", "- /lock", "! /: pzxid ", "! /zookeeper/config: mtime", "+ session "];
     assert!(differs.lines().all(|line| expected.iter().any(|start| line.starts_with(start))), "{differs}");
 
     // A member that missed the restore does not bring its old tree back. With only one restored member, it waits.

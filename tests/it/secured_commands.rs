@@ -205,7 +205,8 @@ impl Site {
                 let is_right = status == 0 && matches(stdout.trim(), expected);
                 assert!(is_right, "$ {script}\n{stdout}{stderr}status {status}; expected {expected:?}");
             };
-            if SURVEYS.iter().any(|start| script.starts_with(start)) {
+            // A further command may check something that must hold at the first attempt, such as a fence.
+            if SURVEYS.iter().any(|start| script.starts_with(start)) && !script.contains(';') {
                 retry_if_slow(REPLY_LIMIT, check);
             } else {
                 check();

@@ -207,7 +207,8 @@ fn status_shows_a_standalone_server_and_times_out_on_a_silent_one() {
     // This server accepts connections and never replies.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let both = format!("{},127.0.0.1:{port}", silent.local_addr().unwrap());
-    retry_if_slow(REPLY_LIMIT, || {
+    // Even an idle machine needs the whole limit for this one.
+    retry_if_slow(REPLY_LIMIT * 5 / 4, || {
         let (table, code) = status(&["--server", &both, "--admin", "0"]);
         assert_eq!((code, rows(&table).len()), (0, 2), "{table}");
         assert!(table.contains("  no answer within 2 s\n"), "{table}");

@@ -126,10 +126,10 @@ pub const CHANGES: &[(&str, &str)] = &[
 ];
 
 /// Shows that the tenant of [`SETUP`] has its data, its usage and its fence.
-const IS_FENCED: (&str, &str) = (
-    "quorate tenant list; quorate get /a --context solr; ! quorate get /apps/solr/a 2>&1",
-    "…2 of 20  6 B of 1.0 KiB…tenants: 1, isolated…\nsecret\nInsufficient permission…",
-);
+const IS_FENCED: [(&str, &str); 2] = [
+    ("quorate get /a --context solr; ! quorate get /apps/solr/a 2>&1", "secret\nInsufficient permission…"),
+    ("quorate tenant list", "…2 of 20  6 B of 1.0 KiB…tenants: 1, isolated…"),
+];
 
 fn start() -> Site {
     let site = Site::start(SETTING);
@@ -176,7 +176,7 @@ fn fence_survives_a_restart_and_the_restore_of_both_kinds_of_backup() {
     ]);
     site.servers.clear();
     start_members(&mut site);
-    site.check(&[IS_FENCED]);
+    site.check(&IS_FENCED);
 
     for (backup, epoch) in [("tree.gz", 1000), ("copy.gz", 2000)] {
         site.check(&[("quorate tenant remove solr --delete-data --yes", "…tenants: none…")]);
@@ -188,7 +188,7 @@ fn fence_survives_a_restart_and_the_restore_of_both_kinds_of_backup() {
             site.check(&[(&restore, "…")]);
         }
         start_members(&mut site);
-        site.check(&[IS_FENCED]);
+        site.check(&IS_FENCED);
     }
 }
 

@@ -19,6 +19,8 @@ pub const REPLY_LIMIT: Duration = Duration::from_secs(2);
 pub const ADMIN_REPLY_LIMIT: Duration = Duration::from_millis(500);
 
 const PAUSE: Duration = Duration::from_millis(10);
+/// With more, a tool that often loses a reply would pass.
+const SLOW_ATTEMPTS_MAX: usize = 5;
 
 /// The result of one attempt of [`until`].
 pub trait Attempt {
@@ -82,14 +84,15 @@ pub async fn soon<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Runs `check`, which calls a tool that changes nothing, and asserts its output. A failure is retried only if the check has
-/// lasted so long that the tool may have given up on a server after its `limit`.
-#[track_caller]
+/// lasted so long that the tool may have given up on a server after its `limit`, and only a few times.
 pub fn retry_if_slow<T>(limit: Duration, mut check: impl FnMut() -> T) -> T {
-    until("a check passes whose failures are printed above", || {
+    for _ in 1..SLOW_ATTEMPTS_MAX {
         let began = Instant::now();
         match catch_unwind(AssertUnwindSafe(&mut check)) {
+            Ok(value) => return value,
             Err(failure) if began.elapsed() < limit => resume_unwind(failure),
-            result => result.ok(),
+            Err(_) => {}
         }
-    })
+    }
+    check()
 }

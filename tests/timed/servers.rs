@@ -33,7 +33,7 @@ fn startupz_of_a_guest_that_cannot_sync_fails_only_for_its_waiting_time() {
     let members = Ensemble::start(3, Security::Open, "", &[]).members;
     let (dir, [port, probe, quorum, election]) = (Dir::new(), [(); 4].map(|()| free_port()));
     let config = guest_config(&dir, &members, port).replace("admin.enableServer=false\n", "")
-        + &format!("admin.serverAddress=127.0.0.1\nadmin.serverPort={probe}\nquorate.guestWaitInMs=3000\n")
+        + &format!("admin.serverAddress=127.0.0.1\nadmin.serverPort={probe}\nquorate.guestWaitInMs=8000\n")
         + &format!("server.1=127.0.0.1:{quorum}:{election}\n");
     let mut server = Server::spawn(&dir, &config, &[]);
     server.wait_for("data loaded");

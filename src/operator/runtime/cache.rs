@@ -456,6 +456,8 @@ mod tests {
 
         // A watch reports a change.
         mock.remove("/api/v1/namespaces/shop/pods/zk-0");
-        crate::wait::until_async("the pod is gone", async || look(&resource).await.pods.is_empty()).await;
+        let gone =
+            crate::wait::until_async("the pod is gone", async || look(&resource).await.pods.is_empty());
+        tokio::time::timeout(Duration::from_secs(50), gone).await.expect("the first watch reports it");
     }
 }

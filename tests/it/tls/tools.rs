@@ -64,7 +64,8 @@ fn tools_connect_with_a_certificate_or_report_the_reason() {
     };
     std::thread::scope(|scope| {
         for mistake in mistakes {
-            scope.spawn(move || retry_if_slow(REPLY_LIMIT, || check(mistake)));
+            // Even an idle machine needs the whole `--timeout` for these.
+            scope.spawn(move || retry_if_slow(REPLY_LIMIT * 5 / 2, || check(mistake)));
         }
     });
     assert!(server.stop().success());

@@ -1,6 +1,7 @@
 //! Whole reconciles of tenants, with mocks of the API server and of a member.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
@@ -209,7 +210,8 @@ async fn controller_starts_once_it_has_its_rights() {
     })
     .await;
     mock.heal();
-    until_async("the tenant is served", async || reason(&mock, TENANT) == "EnsembleNotFound").await;
+    let served = until_async("the tenant is served", async || reason(&mock, TENANT) == "EnsembleNotFound");
+    tokio::time::timeout(Duration::from_secs(25), served).await.expect("it is served before the next resync");
     assert_eq!(reason(&mock, &unwatched), Value::Null);
 }
 

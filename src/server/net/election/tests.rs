@@ -48,7 +48,7 @@ impl Server {
             id: ServerId(id),
             is_guest: false,
             connect_timeout: TIMEOUT,
-            handshake_timeout: TIMEOUT,
+            handshake_timeout: 10 * TIMEOUT, // or it could be what closes a connection
             tls: PortTls::new(TransportSecurity::plain()),
             resolver: Resolver::default(),
             presence: Arc::clone(&presence),

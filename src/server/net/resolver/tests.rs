@@ -108,7 +108,8 @@ async fn hanging_resolver_costs_one_wait_and_one_thread() {
     dns.set(Reply::Hang);
 
     let (started, address) = (Instant::now(), at("zk1", 2888));
-    assert_eq!(resolver.resolve(&address).await.unwrap().preferred, [socket(1, 2888)]);
+    let first = tokio::time::timeout(50 * LOOKUP_WAIT, resolver.resolve(&address)).await;
+    assert_eq!(first.expect("the shorter timer fires first").unwrap().preferred, [socket(1, 2888)]);
     for _ in 0..10 {
         tokio::select! {
             biased;
