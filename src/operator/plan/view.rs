@@ -12,12 +12,16 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use super::identity;
 use super::target::{self, HoldReason, Target};
+#[cfg(test)]
+use super::tests::template_cache::template as render_template;
 use super::workload_steps::{self, WorkloadSteps};
 use crate::base::{EnsembleConfig, Millis, ServerId};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::Identity;
 use crate::observe::member_report::{DiskState, MemberReport, Role};
 use crate::observe::observed_state::{ObservedState, PodState, PodSummary};
+#[cfg(not(test))]
+use crate::render::template as render_template;
 use crate::render::{self, TEMPLATE_HASH};
 
 /// The observed state with everything that decisions have in common.
@@ -252,7 +256,7 @@ fn templates(desired: &DesiredState, observed: &ObservedState, pool: Pool) -> Po
 
     // Another version of the operator may render a different template. While the spec is the same, the stable template remains
     // the target, so that an upgrade of the operator restarts no member.
-    let wanted = render::template(desired, pool);
+    let wanted = render_template(desired, pool);
     let is_answer = |stable: &PodTemplateSpec| {
         template_hash(stable) == template_hash(&wanted) || render::matches_spec(stable, desired, pool)
     };

@@ -23,6 +23,7 @@ mod manifests;
 mod memory_limits;
 mod recoveries;
 mod rollouts;
+pub(super) mod template_cache;
 mod tenants;
 mod versions;
 mod volumes;

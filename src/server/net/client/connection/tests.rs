@@ -194,7 +194,7 @@ async fn session_works_over_every_transport() {
 async fn listeners_share_the_connection_limit() {
     // The clock is read between the check of the limits and the end of the admission, so a slow one shows the race.
     let slow_clock = || {
-        (0..1_000).for_each(|_| std::thread::yield_now());
+        std::thread::sleep(Duration::from_millis(2));
         Now::default()
     };
     let (clients, _events) = port_with(slow_clock);
