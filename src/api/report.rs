@@ -6,6 +6,7 @@
 //!   roles as strings, so that each decides whether it can do without one that it does not know.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use quorate_base::{EnsembleConfig, ServerId, Zxid};
 use serde::{Deserialize, Serialize, Serializer};
@@ -100,6 +101,16 @@ pub struct MemberDocument {
     /// `None` if it has no such port, and from a server before 0.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secure_client_port: Option<u16>,
+    /// `None` from a server before 0.6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub listeners: Option<ListenersReport>,
+    /// `None` from a server before 0.6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plain_connections: Option<PlainConnections>,
+    /// Why it has rejected the last change of its configuration; `None` after a later reload succeeds, and from a server before
+    /// 0.6. It has no values of settings, since the report needs no token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rejected_reload: Option<String>,
     /// A sentence for each node that approaches the end of its sequence counter, or `jute.maxbuffer`.
     pub near_limits: Vec<String>,
     /// Keys below `ssl.` that the server does not know, without their values.
@@ -124,6 +135,26 @@ pub struct MemberDocument {
     pub connections: u64,
     pub version: String,
     pub uptime_seconds: u64,
+}
+
+/// The addresses on which a server listens now, which may differ from the configured ones. Of several addresses of a port, it
+/// has the one that most machines reach. A port on every address has `[::]`, or `0.0.0.0` without IPv6.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ListenersReport {
+    pub client: Option<SocketAddr>,
+    pub secure_client: Option<SocketAddr>,
+    pub quorum: Option<SocketAddr>,
+    pub election: Option<SocketAddr>,
+}
+
+/// The numbers of open connections without TLS.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PlainConnections {
+    pub clients: u64,
+    /// Those on the quorum and election ports, in both directions. A standby does not count the one to its source.
+    pub peers: u64,
 }
 
 /// The SASL users of a server, as far as everybody may know them.
@@ -503,6 +534,8 @@ mod tests {
             "trusted": ["cd"], "daysLeft": -3, "refusedFiles": null}],
         "source": {"isConnected": true, "lag": 2, "ageSeconds": null, "differences": [], "errors": ["no route"]},
         "waiting": null, "reason": null, "history": null, "adminPort": 8080,
+        "listeners": {"client": "127.0.0.1:2181", "secureClient": "[::]:2281", "quorum": "[::]:2888", "election": null},
+        "plainConnections": {"clients": 2, "peers": 4}, "rejectedReload": "zoo.cfg:3: tickTime: expected a number",
         "standby": {"content": "server.100=b:2888:3888", "sourceClients": ["a:2181"]},
         "memory": {"treeBytes": 4096, "treeLimitBytes": 84934656, "growthRefused": false},
         "nearLimits": [], "pendingSyncs": 0, "connections": 118, "version": "0.2.0", "uptimeSeconds": 77}"#;

@@ -7,12 +7,17 @@
 //! See also: timeouts and log lines (`net`).
 
 use std::io::{self, Write as _};
+use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
 
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::client::danger::ServerCertVerifier as _;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier as _;
 use rustls::{AlertDescription, CertificateError};
 use tokio::net::TcpStream;
 
@@ -223,6 +228,26 @@ impl TlsContext {
     /// Returns the fingerprints of the trusted certificates.
     pub fn trusted(&self) -> Vec<String> {
         self.contexts().trusted.clone()
+    }
+
+    /// Checks, without a connection, what a mutual handshake at this time (ms since 1970) would: that this side accepts
+    /// `peer_chain_pem` (PEM, leaf first, may have intermediates) both as a server and as a client certificate. It
+    /// checks no host names.
+    pub fn verify_peer(&self, peer_chain_pem: &str, now_ms: i64) -> Result<(), String> {
+        let chain = CertificateDer::pem_slice_iter(peer_chain_pem.trim_start_matches('\u{feff}').as_bytes());
+        let chain = chain.collect::<Result<Vec<_>, _>>();
+        let chain = chain.map_err(|error| format!("cannot read the certificate of the peer: {error}"))?;
+        let (leaf, issuers) = chain.split_first().ok_or("the peer has no certificate")?;
+
+        let contexts = self.contexts();
+        let verifiers = contexts.server_verifier.as_ref().zip(contexts.client_verifier.as_ref());
+        let (servers, clients) = verifiers.ok_or("there is no trust store")?;
+        let now = UnixTime::since_unix_epoch(Duration::from_millis(u64::try_from(now_ms).unwrap_or(0)));
+
+        // The verifier ignores the name.
+        let name = ServerName::from(Ipv4Addr::LOCALHOST);
+        servers.verify_server_cert(leaf, issuers, &name, &[], now).map_err(|error| reason(&error))?;
+        clients.verify_client_cert(leaf, issuers, now).map(drop).map_err(|error| reason(&error))
     }
 
     /// Accepts an encrypted connection. If clients' names are checked, the certificate must name the client's address,

@@ -32,6 +32,10 @@ pub(crate) struct TlsConfigs {
     pub(crate) acceptor: Option<TlsAcceptor>,
     /// For dialed connections; `None` without a trust store.
     pub(crate) connector: Option<TlsConnector>,
+    /// The verifier of `acceptor`; `None` without a trust store.
+    pub(crate) client_verifier: Option<Arc<TrustVerifier>>,
+    /// The verifier of `connector`.
+    pub(crate) server_verifier: Option<Arc<TrustVerifier>>,
     /// The own certificate that expires first; `None` without one.
     pub(crate) own: Option<OwnCertificate>,
     /// Fingerprints of the certificates that are trusted for incoming connections.
@@ -63,6 +67,8 @@ impl TlsConfigs {
         Ok(TlsConfigs {
             acceptor: incoming.acceptor,
             connector: outgoing.connector,
+            client_verifier: incoming.client_verifier,
+            server_verifier: outgoing.server_verifier,
             own: incoming.own.into_iter().chain(outgoing.own).min_by_key(|own| own.expires),
             trusted: incoming.trusted,
             revocation: lists.min_by_key(|validity| *validity.end()),
@@ -121,7 +127,7 @@ impl TlsConfigs {
             }
         };
 
-        let connector = match trust {
+        let connector = match trust.clone() {
             None => None,
             Some(trust) => {
                 let builder = ClientConfig::builder_with_provider(provider);
@@ -137,7 +143,16 @@ impl TlsConfigs {
             }
         };
 
-        Ok(TlsConfigs { acceptor, connector, own, trusted: fingerprints, revocation })
+        let (client_verifier, server_verifier) = (trust.clone(), trust);
+        Ok(TlsConfigs {
+            acceptor,
+            connector,
+            client_verifier,
+            server_verifier,
+            own,
+            trusted: fingerprints,
+            revocation,
+        })
     }
 }
 

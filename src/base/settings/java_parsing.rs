@@ -18,7 +18,29 @@ pub enum JavaParser {
     SecurityFlag,
 }
 
+/// Values that mean no, besides `false`.
+const NO: [&str; 4] = ["", "no", "off", "0"];
+
 impl JavaParser {
+    /// Parses a switch; `None` if the value is refused.
+    pub fn flag(self, text: &str) -> Option<bool> {
+        // Java reads any other text as false. That is refused for a key that enables a protection, unless the text
+        // clearly means no.
+        let text = text.to_ascii_lowercase();
+        text.parse().ok().or(match self {
+            JavaParser::Flag => Some(false),
+            JavaParser::SecurityFlag => NO.contains(&text.as_str()).then_some(false),
+            JavaParser::Strict | JavaParser::Int | JavaParser::Long | JavaParser::Decimal => None,
+        })
+    }
+
+    /// Parses a number as `Double.parseDouble` does; `None` also for infinity and NaN.
+    pub fn real(text: &str) -> Option<f64> {
+        let number = text.trim_end_matches(['d', 'D', 'f', 'F']);
+        let has_one_suffix = text.len() - number.len() <= 1;
+        number.parse().ok().filter(|number: &f64| has_one_suffix && number.is_finite())
+    }
+
     /// Parses a decimal number; `None` if Java would read it as octal.
     pub fn decimal(self, text: &str) -> Option<i128> {
         let digits = text.trim_start_matches(['+', '-']);

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::JavaParser;
+use super::{Domain, JavaParser};
 
 /// The definition of a setting that takes effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub struct Key {
     /// The description in the manual, in Markdown. Empty for the keys that ZooKeeper's guide describes.
     pub meaning: &'static str,
     pub parser: JavaParser,
+    /// The accepted values, if the spec of an ensemble can give the key a refused one. Otherwise its reader has them.
+    pub domain: Option<Domain>,
     /// The unit that messages name. Quorate's own keys have it in their names.
     pub unit: Option<&'static str>,
     /// The value of a key that is not set, as a file would have it. Empty if there is none, or the reader computes it.
@@ -76,6 +78,11 @@ impl Key {
         self.default.parse().unwrap_or_else(|_| panic!("the row of {self} lacks the default of its reader"))
     }
 
+    /// Adds the unit to the description of an expected value.
+    pub fn with_unit(&self, expected: &str) -> String {
+        self.unit.map_or_else(|| expected.to_owned(), |unit| format!("{expected}, in {unit}"))
+    }
+
     /// Returns whether the admin port can change the setting.
     pub fn is_live(&self) -> bool {
         matches!(self.reload, Reload::Live | Reload::LiveInPods)
@@ -87,6 +94,7 @@ impl Key {
             guide_name: None,
             meaning: meaning.trim_ascii(),
             parser: JavaParser::Strict,
+            domain: None,
             unit: None,
             default: "",
             default_note: None,
@@ -105,6 +113,10 @@ impl Key {
 
     pub(super) const fn parser(self, parser: JavaParser) -> Key {
         Key { parser, ..self }
+    }
+
+    pub(super) const fn accepts(self, domain: Domain) -> Key {
+        Key { domain: Some(domain), ..self }
     }
 
     pub(super) const fn unit(self, unit: &'static str) -> Key {

@@ -3,6 +3,7 @@
 //! A row names only the columns of [`Key`] in which it differs from a plain key: one that is parsed strictly, has no
 //! default and no variable, and needs a restart. The comment of a row is its meaning in the manual.
 
+use super::Domain::{self, Count, Number, Share};
 use super::JavaParser::{Decimal, Flag, Int, Long, SecurityFlag};
 use super::Key;
 use super::Reload::{Live, LiveInPods, NewConnections};
@@ -13,6 +14,8 @@ use super::tls_keys::CLIENT_SWITCH;
 pub const METRICS_SWITCH: &str = "ZOO_ENABLE_PROMETHEUS_METRICS";
 /// The value of `metricsProvider.className` that opens the metrics port.
 pub const PROMETHEUS_PROVIDER: &str = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
+/// One day in ms.
+const DAY: i32 = 86_400_000;
 
 /// Defines a constant for each row, and the list of them.
 macro_rules! table {
@@ -50,7 +53,8 @@ table! {
     ADMIN_SERVER_PORT = "admin.serverPort".parser(Int).default("8080")
         .variables(&[Value("ZOO_ADMIN_SERVER_PORT_NUMBER")]).in_confluent();
     ADMIN_SNAPSHOT_ENABLED = "admin.snapshot.enabled".parser(Flag).default("true");
-    ALLOW_SASL_FAILED_CLIENTS = "allowSaslFailedClients".default("false").loosens(&["true"]);
+    ALLOW_SASL_FAILED_CLIENTS = "allowSaslFailedClients".default("false").loosens(&["true"])
+        .accepts(Domain::Switch);
     AUDIT_ENABLE = "audit.enable".parser(Flag).default("false").reload(Live);
     AUTOPURGE_PURGE_INTERVAL = "autopurge.purgeInterval".default("0").reload(LiveInPods)
         .variables(&[Value("ZOO_AUTOPURGE_INTERVAL"), Value("ZOO_AUTOPURGE_PURGEINTERVAL")]).in_chart()
@@ -58,21 +62,21 @@ table! {
     AUTOPURGE_SNAP_RETAIN_COUNT = "autopurge.snapRetainCount".default("3").reload(LiveInPods)
         .variables(&[Value("ZOO_AUTOPURGE_RETAIN_COUNT"), Value("ZOO_AUTOPURGE_SNAPRETAINCOUNT")]).in_chart()
         .in_confluent();
-    CLIENT_CERT_RELOAD = "client.certReload".default("true").reload(NewConnections);
+    CLIENT_CERT_RELOAD = "client.certReload".default("true").reload(NewConnections).accepts(Domain::Switch);
     CLIENT_PORT_UNIFICATION = "client.portUnification".default("false").reload(NewConnections)
-        .loosens(&["true"]).in_confluent();
+        .loosens(&["true"]).in_confluent().accepts(Domain::Switch);
     CLIENT_PORT = "clientPort".variables(&[Value("ZOO_PORT"), Value("ZOO_PORT_NUMBER")]).in_confluent();
     CLIENT_PORT_ADDRESS = "clientPortAddress".default_note("every address").in_confluent();
-    CLIENT_PORT_LISTEN_BACKLOG = "clientPortListenBacklog".default("-1");
+    CLIENT_PORT_LISTEN_BACKLOG = "clientPortListenBacklog".default("-1").accepts(Number(i32::MIN, i32::MAX));
     CLIENT_TCP_KEEP_ALIVE = "clientTcpKeepAlive".parser(Flag).default("false");
-    CNX_TIMEOUT = "cnxTimeout".default("5000").unit("ms").in_confluent();
+    CNX_TIMEOUT = "cnxTimeout".default("5000").unit("ms").in_confluent().accepts(Number(1, DAY));
     COMMIT_LOG_COUNT = "commitLogCount".parser(Decimal).default("500");
     CONNECTION_THROTTLE_DECREASE_RATIO = "connection_throttle_decrease_ratio"
-        .guide_name("connectionDecreaseRatio").default("0").reload(Live);
+        .guide_name("connectionDecreaseRatio").default("0").reload(Live).accepts(Share);
     CONNECTION_THROTTLE_DROP_DECREASE = "connection_throttle_drop_decrease"
-        .guide_name("connectionDropDecrease").default("0.002").reload(Live);
+        .guide_name("connectionDropDecrease").default("0.002").reload(Live).accepts(Share);
     CONNECTION_THROTTLE_DROP_INCREASE = "connection_throttle_drop_increase"
-        .guide_name("connectionDropIncrease").default("0.02").reload(Live);
+        .guide_name("connectionDropIncrease").default("0.02").reload(Live).accepts(Share);
     CONNECTION_THROTTLE_FILL_COUNT = "connection_throttle_fill_count".guide_name("connectionTokenFillCount")
         .parser(Int).default("1").reload(Live);
     CONNECTION_THROTTLE_FILL_TIME = "connection_throttle_fill_time".guide_name("connectionTokenFillTime")
@@ -89,7 +93,7 @@ table! {
         .default("0").reload(Live);
     CONNECTION_THROTTLE_WEIGHT_ENABLED = "connection_throttle_weight_enabled".parser(Flag).default("false");
     CONNECT_TO_LEARNER_MASTER_LIMIT = "connectToLearnerMasterLimit".default("0").unit("ticks")
-        .default_note("`initLimit`");
+        .default_note("`initLimit`").accepts(Number(0, 1_000_000));
     DATA_DIR = "dataDir";
     DATADIR_AUTOCREATE = "datadir.autocreate".parser(Flag).default("true");
     DATA_LOG_DIR = "dataLogDir".default_note("`dataDir`");
@@ -101,7 +105,8 @@ table! {
     DYNAMIC_CONFIG_FILE = "dynamicConfigFile";
     ELECTION_ALG = "electionAlg".default("3").in_confluent();
     ELECTION_PORT_BIND_RETRY = "electionPortBindRetry".parser(Int).default("3");
-    ENFORCE_AUTH_ENABLED = "enforce.auth.enabled".parser(SecurityFlag).default("false").loosens(&["false"]);
+    ENFORCE_AUTH_ENABLED = "enforce.auth.enabled".parser(SecurityFlag).default("false").loosens(&["false"])
+        .accepts(Domain::Switch);
     ENFORCE_AUTH_SCHEMES = "enforce.auth.schemes";
     ENFORCE_QUOTA = "enforceQuota".parser(Flag).default("false");
     ENSEMBLE_AUTH_NAME = "ensembleAuthName";
@@ -120,21 +125,25 @@ table! {
         .unprefixed();
     JUTE_MAXBUFFER_EXTRASIZE = "jute.maxbuffer.extrasize".parser(Int).unit("bytes")
         .default_note("`jute.maxbuffer`").unprefixed();
-    KERBEROS_REMOVE_HOST_FROM_PRINCIPAL = "kerberos.removeHostFromPrincipal".default("false");
-    KERBEROS_REMOVE_REALM_FROM_PRINCIPAL = "kerberos.removeRealmFromPrincipal".default("false");
+    KERBEROS_REMOVE_HOST_FROM_PRINCIPAL = "kerberos.removeHostFromPrincipal".default("false")
+        .accepts(Domain::Switch);
+    KERBEROS_REMOVE_REALM_FROM_PRINCIPAL = "kerberos.removeRealmFromPrincipal".default("false")
+        .accepts(Domain::Switch);
     LARGE_REQUEST_MAX_BYTES = "largeRequestMaxBytes".parser(Int).default("104857600").unit("bytes")
         .reload(Live);
     LARGE_REQUEST_THRESHOLD = "largeRequestThreshold".parser(Int).default("-1").unit("bytes")
         .default_note("no request is large").reload(Live);
     LEADER_SERVES = "leaderServes".default("yes").in_confluent();
     LOCAL_SESSIONS_ENABLED = "localSessionsEnabled".default("false");
-    LOCAL_SESSIONS_UPGRADING_ENABLED = "localSessionsUpgradingEnabled".default("false");
+    LOCAL_SESSIONS_UPGRADING_ENABLED = "localSessionsUpgradingEnabled".default("false")
+        .accepts(Domain::Switch);
     MAX_CLIENT_CNXNS = "maxClientCnxns".default("60").reload(LiveInPods)
         .variables(&[Value("ZOO_MAX_CLIENT_CNXNS")]).in_chart().in_confluent();
     MAX_CNXNS = "maxCnxns".parser(Int).default("0").reload(LiveInPods).variables(&[Value("ZOO_MAX_CNXNS")])
         .in_chart();
     MAX_SESSION_TIMEOUT = "maxSessionTimeout".default("-1").unit("ms").default_note("20 ticks")
-        .reload(LiveInPods).variables(&[Value("ZOO_MAX_SESSION_TIMEOUT")]).in_chart().in_confluent();
+        .reload(LiveInPods).variables(&[Value("ZOO_MAX_SESSION_TIMEOUT")]).in_chart().in_confluent()
+        .accepts(Number(-1, i32::MAX));
     METRICS_CLASS_NAME = "metricsProvider.className";
     METRICS_HTTP_HOST = "metricsProvider.httpHost".default_note("every address");
     METRICS_HTTP_PORT = "metricsProvider.httpPort".default("7000")
@@ -142,23 +151,27 @@ table! {
     METRICS_HTTPS_PORT = "metricsProvider.httpsPort";
     METRICS_SSL_WANT_CLIENT_AUTH = "metricsProvider.ssl.want.client.auth".default("true");
     MIN_SESSION_TIMEOUT = "minSessionTimeout".default("-1").unit("ms").default_note("2 ticks")
-        .reload(LiveInPods).in_confluent();
-    MULTI_ADDRESS_ENABLED = "multiAddress.enabled".default_note("several addresses are accepted");
+        .reload(LiveInPods).in_confluent().accepts(Number(-1, i32::MAX));
+    MULTI_ADDRESS_ENABLED = "multiAddress.enabled".default_note("several addresses are accepted")
+        .accepts(Domain::Switch);
     MULTI_READ_MAX_OPS = "multiRead.maxOps".parser(Int).default("0").default_note("no limit");
     MULTI_READ_MAX_RESPONSE_BYTES = "multiRead.maxResponseBytes".parser(Long).default("0").unit("bytes")
         .default_note("no limit");
     NIO_SESSIONLESS_CNXN_TIMEOUT = "nio.sessionlessCnxnTimeout".parser(Int).default("10000").unit("ms");
     OBSERVER_MASTER_SIZE_LIMIT = "observerMaster.sizeLimit".parser(Int).default("33554432").unit("bytes");
-    OBSERVER_MASTER_PORT = "observerMasterPort".default("0").default_note("none");
+    OBSERVER_MASTER_PORT = "observerMasterPort".default("0").default_note("none").accepts(Count(65_535));
     PEER_TYPE = "peerType".default_note("the role in `server.N`").variables(&[Value("ZOO_PEER_TYPE")]);
     PORT_UNIFICATION = "portUnification".default("false").reload(NewConnections).loosens(&["true"]);
     PRE_ALLOC_SIZE = "preAllocSize".parser(Decimal).default("65536").unit("KiB")
         .variables(&[Value("ZOO_PRE_ALLOC_SIZE")]).in_chart().in_confluent();
-    QUORUM_AUTH_ENABLE_SASL = "quorum.auth.enableSasl".default("false").loosens(&["false"]);
+    QUORUM_AUTH_ENABLE_SASL = "quorum.auth.enableSasl".default("false").loosens(&["false"])
+        .accepts(Domain::Switch);
     QUORUM_AUTH_LEARNER_SASL_LOGIN_CONTEXT = "quorum.auth.learner.saslLoginContext".default("QuorumLearner");
-    QUORUM_AUTH_LEARNER_REQUIRE_SASL = "quorum.auth.learnerRequireSasl".default("false").loosens(&["false"]);
+    QUORUM_AUTH_LEARNER_REQUIRE_SASL = "quorum.auth.learnerRequireSasl".default("false").loosens(&["false"])
+        .accepts(Domain::Switch);
     QUORUM_AUTH_SERVER_SASL_LOGIN_CONTEXT = "quorum.auth.server.saslLoginContext".default("QuorumServer");
-    QUORUM_AUTH_SERVER_REQUIRE_SASL = "quorum.auth.serverRequireSasl".default("false").loosens(&["false"]);
+    QUORUM_AUTH_SERVER_REQUIRE_SASL = "quorum.auth.serverRequireSasl".default("false").loosens(&["false"])
+        .accepts(Domain::Switch);
     QUORUM_CNXN_TIMEOUT_MS = "quorumCnxnTimeoutMs".parser(Int).default("-1").unit("ms")
         .default_note("`syncLimit` ticks");
     QUORUM_LISTEN_ON_ALL_IPS = "quorumListenOnAllIPs".default("false")
@@ -184,7 +197,7 @@ table! {
     SECURITY_AUTH_TO_LOCAL = "security.auth_to_local".default("DEFAULT");
     SERVER = "server.";
     SESSION_REQUIRE_SASL = "sessionRequireClientSASLAuth".parser(SecurityFlag).default("false")
-        .loosens(&["false"]);
+        .loosens(&["false"]).accepts(Domain::Switch);
     SKIP_ACL = "skipACL".default("no").loosens(&["yes"]).in_confluent();
     SNAP_COUNT = "snapCount".parser(Int).default("100000").reload(LiveInPods)
         .variables(&[Value("ZOO_SNAPCOUNT")]).in_chart().in_confluent();
@@ -199,7 +212,8 @@ table! {
     CERT_ID_SAN_MATCH_TYPE = "ssl.x509.clientCertIdSanMatchType".default("6");
     CERT_ID_TYPE = "ssl.x509.clientCertIdType".default_note("the subject");
     SSL_QUORUM = "sslQuorum".default("false").reload(NewConnections).loosens(&["false"]).in_confluent();
-    SSL_QUORUM_RELOAD_CERT_FILES = "sslQuorumReloadCertFiles".default("true").reload(NewConnections);
+    SSL_QUORUM_RELOAD_CERT_FILES = "sslQuorumReloadCertFiles".default("true").reload(NewConnections)
+        .accepts(Domain::Switch);
     STANDALONE_ENABLED = "standaloneEnabled".default("true").variables(&[Switch("ZOO_STANDALONE_ENABLED")]);
     SUPER_USER = "superUser".loosens(&["*"]);
     SUPER_USERS = "superUser.".loosens(&["*"]);
@@ -209,7 +223,7 @@ table! {
     THROTTLED_OP_WAIT_TIME = "throttled_op_wait_time".guide_name("throttledOpWaitTime").parser(Int)
         .default("0").unit("ms").reload(Live);
     TICK_TIME = "tickTime".default("3000").unit("ms").variables(&[Value("ZOO_TICK_TIME")]).in_chart()
-        .in_confluent();
+        .in_confluent().accepts(Number(1, DAY));
     TXN_LOG_SIZE_LIMIT_IN_KB = "txnLogSizeLimitInKb".parser(Long).default("-1").unit("KiB")
         .default_note("no limit");
     VERSION = "version";

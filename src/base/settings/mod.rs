@@ -7,15 +7,22 @@
 //! * every key of Apache ZooKeeper 3.8 to 3.10 is known, so that only a mistake is reported as unknown;
 //! * a name that ends in a dot stands for all keys that begin with it.
 
+mod domain;
 pub mod ignored;
 mod java_parsing;
 mod key;
 pub mod keys;
+mod refusal;
+pub mod rules;
 pub mod tls_keys;
+mod values;
 mod zoo_cfg;
 
+pub use domain::Domain;
 pub use java_parsing::JavaParser;
 pub use key::{Key, Reload, Variable};
+pub use refusal::{MOUNTED_USERS, Refusal, refusals};
+pub use values::{SASL_PROVIDER, SourcePort, Values};
 pub use zoo_cfg::{ZooCfg, canonical_key, escape};
 
 /// The treatment of a key.
@@ -71,6 +78,13 @@ pub fn plain_name(name: &str) -> &str {
 pub fn loosens_security(name: &str, value: &str) -> bool {
     let loosens = |loose: &&str| *loose == "*" || loose.eq_ignore_ascii_case(value);
     find(name).is_some_and(|key| key.loosening.iter().any(loosens))
+}
+
+/// Returns whether a file's line has no effect if its key has the prefix `zookeeper.` before `name`. ZooKeeper ignores
+/// such lines, so they must not loosen security. `is_set` tells the keys of the earlier lines.
+pub fn is_ignored_with_prefix(name: &str, value: &str, is_set: impl FnOnce(&str) -> bool) -> bool {
+    // A later list of schemes may add a weaker one.
+    loosens_security(name, value) || name == keys::ENFORCE_AUTH_SCHEMES.name && is_set(name)
 }
 
 /// Returns whether a key changes the encryption of new connections on open ports.
