@@ -12,14 +12,12 @@ use super::security::{MemberSasl, Sasl};
 use super::settings::{AuthSettings, Config};
 use super::validate::ConfigValidator;
 use quorate_base::DigestAlgorithm;
-use quorate_base::settings::keys;
+use quorate_base::settings::{SASL_PROVIDER, keys, rules};
 use quorate_security::Secret;
 use quorate_security::sasl::PrincipalMapping;
 
 /// ZooKeeper's class for the scheme `ensemble`.
 const ENSEMBLE_PROVIDER: &str = "org.apache.zookeeper.server.auth.EnsembleAuthenticationProvider";
-/// ZooKeeper's class for the scheme `sasl`.
-const SASL_PROVIDER: &str = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
 /// ZooKeeper's classes for schemes that are enabled by their own settings.
 const BUILT_IN_PROVIDERS: &[&str] = &[
     "org.apache.zookeeper.server.auth.DigestAuthenticationProvider",
@@ -112,53 +110,17 @@ impl ConfigValidator<'_> {
     }
 
     fn digest_algorithm(&mut self) -> DigestAlgorithm {
-        let setting = self.setting_or_default(keys::DIGEST_ALG);
-        let algorithm = DigestAlgorithm::parse(&setting.value);
-        if algorithm.is_none() {
-            self.problems.push(setting.problem("a hash algorithm of Java, such as SHA-256"));
-        }
-        algorithm.unwrap_or_default()
+        self.refuse(rules::digest_algorithm(&self.values));
+        DigestAlgorithm::parse(self.text(keys::DIGEST_ALG)).unwrap_or_default()
     }
 
-    /// Reads `enforce.auth.schemes`. ZooKeeper ignores the list unless authentication is enforced, and then does not
-    /// start with a scheme that is not enabled.
     fn required_schemes(&mut self) -> Vec<String> {
-        // This older switch means the same as enforcing the scheme `sasl`.
-        if self.is_on(keys::SESSION_REQUIRE_SASL) {
-            return vec!["sasl".to_owned()];
+        // Reading the switches reports invalid values. The older one takes precedence.
+        if !self.is_on(keys::SESSION_REQUIRE_SASL) {
+            self.flag(keys::ENFORCE_AUTH_ENABLED);
         }
-
-        let is_enforced = self.is_on(keys::ENFORCE_AUTH_ENABLED);
-        let Some(setting) = self.raw.setting(keys::ENFORCE_AUTH_SCHEMES) else {
-            if is_enforced {
-                self.missing(
-                    keys::ENFORCE_AUTH_SCHEMES,
-                    "a list of schemes, since enforce.auth.enabled is true",
-                );
-            }
-            return Vec::new();
-        };
-        if !is_enforced {
-            return Vec::new();
-        }
-
-        // `ip` is always enabled; the other schemes depend on further settings.
-        let has_digest = self.setting_or_default(keys::DIGEST_ENABLED).value.eq_ignore_ascii_case("true");
-        let has_tls =
-            self.raw.setting(keys::SECURE_CLIENT_PORT).is_some() || self.is_on(keys::CLIENT_PORT_UNIFICATION);
-        let schemes: Vec<&str> = setting.value.trim_end_matches(',').split(',').map(str::trim).collect();
-        for scheme in &schemes {
-            match *scheme {
-                "ip" => {}
-                "digest" if has_digest => {}
-                "sasl"
-                    if self.raw.value(keys::JAAS_FILE).is_some()
-                        || self.provider(SASL_PROVIDER).is_some() => {}
-                "x509" if has_tls => {}
-                _ => self.problems.push(setting.problem("enabled schemes, such as digest")),
-            }
-        }
-        schemes.into_iter().map(str::to_owned).collect()
+        self.refuse(rules::required_schemes(&self.values));
+        self.values.required_schemes().into_iter().map(str::to_owned).collect()
     }
 
     pub(super) fn sasl(&mut self) -> Option<Sasl> {
@@ -173,11 +135,7 @@ impl ConfigValidator<'_> {
             return None;
         };
 
-        if let Some(setting) =
-            self.raw.setting(keys::SECURITY_AUTH_TO_LOCAL).filter(|it| it.value != "DEFAULT")
-        {
-            self.problems.push(setting.problem("DEFAULT, the only supported rule"));
-        }
+        self.refuse(rules::principal_mapping(&self.values));
 
         let is_super = |setting: &&Setting| {
             keys::SUPER_USER.matches(&setting.key) || keys::SUPER_USERS.matches(&setting.key)
@@ -205,31 +163,8 @@ impl ConfigValidator<'_> {
         ]
         .map(|key| self.is_on(key));
 
-        // Requiring SASL without enabling it would leave the ports unprotected, so it is an error.
-        if !is_enabled {
-            for key in [keys::QUORUM_AUTH_SERVER_REQUIRE_SASL, keys::QUORUM_AUTH_LEARNER_REQUIRE_SASL] {
-                if let Some(setting) = self.raw.setting(key).filter(|_| requires || authenticates)
-                    && setting.value.eq_ignore_ascii_case("true")
-                {
-                    self.problems.push(setting.problem("quorum.auth.enableSasl to be true too"));
-                }
-            }
-            return None;
-        }
-
-        // A server that demands SASL but never authenticates itself would be rejected by peers with the same settings.
-        if requires
-            && !authenticates
-            && let Some(setting) = self.raw.setting(keys::QUORUM_AUTH_SERVER_REQUIRE_SASL)
-        {
-            self.problems.push(setting.problem("quorum.auth.learnerRequireSasl to be true too"));
-        }
-
-        let Some(file) = self.raw.value(keys::JAAS_FILE).map(PathBuf::from) else {
-            self.missing(keys::JAAS_FILE, "a JAAS file, since quorum.auth.enableSasl is true");
-            return None;
-        };
-
+        self.refuse(rules::member_sasl(&self.values));
+        let file = self.raw.value(keys::JAAS_FILE).filter(|_| is_enabled).map(PathBuf::from)?;
         Some(MemberSasl {
             file,
             server_section: self.text(keys::QUORUM_AUTH_SERVER_SASL_LOGIN_CONTEXT).to_owned(),

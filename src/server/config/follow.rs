@@ -7,19 +7,17 @@
 
 use super::settings::{MemberSettings, ServerMode};
 use super::validate::ConfigValidator;
-use quorate_base::settings::{Key, keys};
+use quorate_base::settings::{SourcePort, keys, rules};
 use quorate_base::{Address, EnsembleConfig, Member, MemberRole, Millis, PeerAddress, ServerId};
 
-/// ZooKeeper's usual ports.
-const QUORUM_PORT: u16 = 2888;
-const CLIENT_PORT: u16 = 2181;
 /// The id of the source's first member; -1 has a meaning in ZooKeeper's protocol.
 const FIRST_ID: i64 = -2;
 
 impl ConfigValidator<'_> {
     /// Returns the members of the ensemble that this server follows, or `None` if it follows none.
     pub(super) fn source(&mut self) -> Option<EnsembleConfig> {
-        let addresses = self.addresses(keys::FOLLOW, "quorum", QUORUM_PORT)?;
+        self.refuse(rules::source(&self.values));
+        let addresses = self.addresses(SourcePort::Quorum)?;
         if let Some(guest) = self.raw.non_empty(keys::GUEST_OF) {
             self.problems.push(guest.problem("no value, since quorate.follow is set"));
         }
@@ -39,24 +37,14 @@ impl ConfigValidator<'_> {
     }
 
     /// Returns the client ports of the source: by default the usual one on each of its hosts.
-    pub(super) fn source_clients(&mut self, source: Option<&EnsembleConfig>) -> Vec<Address> {
-        let clients = self.addresses(keys::FOLLOW_CLIENTS, "client", CLIENT_PORT).unwrap_or_else(|| {
+    pub(super) fn source_clients(&self, source: Option<&EnsembleConfig>) -> Vec<Address> {
+        self.addresses(SourcePort::Client).unwrap_or_else(|| {
             let members = source.into_iter().flat_map(|source| source.members.values().rev());
-            let mut addresses: Vec<Address> =
-                members.flat_map(|member| member.at_port(CLIENT_PORT)).collect();
+            let port = SourcePort::Client.default_port();
+            let mut addresses: Vec<Address> = members.flat_map(|member| member.at_port(port)).collect();
             addresses.dedup();
             addresses
-        });
-
-        // A client port in `quorate.follow` is an easy mistake, and could never be followed.
-        let mut quorum =
-            source.into_iter().flat_map(|source| source.members.values()).flat_map(Member::quorum);
-        let mistaken = quorum.find(|address| address.port == CLIENT_PORT || clients.contains(address));
-        if let Some((setting, address)) = self.raw.non_empty(keys::FOLLOW).zip(mistaken) {
-            let expected = format!("quorum ports, as HOST:{QUORUM_PORT},…, but {address} is a client port");
-            self.problems.push(setting.problem(&expected));
-        }
-        clients
+        })
     }
 
     /// Returns the mode of a standby, or `None` after a problem. One that will be standalone needs the limits of a
@@ -83,24 +71,8 @@ impl ConfigValidator<'_> {
         }
     }
 
-    /// Parses a list of addresses. Returns `None` if the key is not set, or after a problem.
-    fn addresses(&mut self, key: &Key, kind: &str, default_port: u16) -> Option<Vec<Address>> {
-        let setting = self.raw.non_empty(key)?;
-
-        // `Address::parse` may supply a port of its own, so the text shows whether one was given.
-        let parse = |text: &str| {
-            let address = Address::parse(text)?;
-            let has_port = text.ends_with(&format!(":{}", address.port));
-            Ok(if has_port { address } else { Address { port: default_port, ..address } })
-        };
-
-        let parts = setting.value.split(',').map(str::trim).filter(|part| !part.is_empty());
-        let expected = format!("{kind} ports of an ensemble, as HOST:{default_port},…");
-        match parts.map(parse).collect::<Result<Vec<Address>, String>>() {
-            Ok(addresses) if !addresses.is_empty() => return Some(addresses),
-            Ok(_) => self.problems.push(setting.problem(&expected)),
-            Err(reason) => self.problems.push(setting.problem(&format!("{expected}, but {reason}"))),
-        }
-        None
+    /// Returns a list of addresses, or `None` if its key is not set, or refused.
+    fn addresses(&self, ports: SourcePort) -> Option<Vec<Address>> {
+        self.values.source_addresses(ports).ok().filter(|addresses| !addresses.is_empty())
     }
 }

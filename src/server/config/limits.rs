@@ -5,7 +5,7 @@
 use super::settings::{ConnectionThrottle, Ratio, RequestLimits, SessionWeights};
 use super::validate::{ConfigValidator, DAY};
 use quorate_base::Millis;
-use quorate_base::settings::{Key, keys};
+use quorate_base::settings::{Domain, JavaParser, Key, keys};
 use quorate_core::replica::MultiReadLimits;
 
 impl ConfigValidator<'_> {
@@ -59,16 +59,16 @@ impl ConfigValidator<'_> {
 
     /// Returns a share from 0 to 1. Text that is not a number is refused, since ZooKeeper exits with it.
     fn share(&mut self, key: &Key) -> Ratio {
-        const EXPECTED: &str = "a number from 0 to 1";
+        let expected = Domain::Share.expected();
         let mut share: f64 = key.default_value();
         for setting in key.names().filter_map(|name| self.raw.setting(name)) {
-            match real(&setting.value) {
+            match JavaParser::real(&setting.value) {
                 Some(number) if (0.0..=1.0).contains(&number) => share = number,
                 Some(number) => {
                     share = number.clamp(0.0, 1.0);
-                    self.warn_unless_strict(setting, EXPECTED, &format!("using {share}"));
+                    self.warn_unless_strict(setting, &expected, &format!("using {share}"));
                 }
-                None => self.problems.push(setting.problem(EXPECTED)),
+                None => self.problems.push(setting.problem(&expected)),
             }
         }
         in_millionths(share)
@@ -80,19 +80,12 @@ impl ConfigValidator<'_> {
         let Some(setting) = self.raw.setting(keys::SNAPSHOT_SIZE_FACTOR) else {
             return in_millionths(default);
         };
-        let factor = real(&setting.value).unwrap_or_else(|| {
+        let factor = JavaParser::real(&setting.value).unwrap_or_else(|| {
             self.warn_unless_strict(setting, "a number up to 1", &format!("using the default, {default}"));
             default
         });
         in_millionths(if factor > 1.0 { default } else { factor.max(0.0) })
     }
-}
-
-/// Parses a number as `Double.parseDouble` does; `None` also for infinity and NaN.
-fn real(text: &str) -> Option<f64> {
-    let number = text.trim_end_matches(['d', 'D', 'f', 'F']);
-    let has_one_suffix = text.len() - number.len() <= 1;
-    number.parse().ok().filter(|number: &f64| has_one_suffix && number.is_finite())
 }
 
 fn in_millionths(share: f64) -> Ratio {

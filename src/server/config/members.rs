@@ -290,8 +290,8 @@ impl ConfigValidator<'_> {
         // The limits default to 0 here. `mode` demands them only of a member of an ensemble.
         let ticks = 0..=1_000_000;
         let init_limit_ticks = self.number(keys::INIT_LIMIT, ticks.clone());
-        let sync_limit_ticks = self.number(keys::SYNC_LIMIT, ticks.clone());
-        let connect = self.number(keys::CONNECT_TO_LEARNER_MASTER_LIMIT, ticks);
+        let sync_limit_ticks = self.number(keys::SYNC_LIMIT, ticks);
+        let connect = self.bounded(keys::CONNECT_TO_LEARNER_MASTER_LIMIT);
 
         let (leader_silence_max, short_silence_max) = self.leader_silence(tick, sync_limit_ticks);
         MemberSettings {
@@ -327,7 +327,7 @@ impl ConfigValidator<'_> {
     }
 
     fn observer_master(&mut self) -> Option<ObserverMaster> {
-        let port = self.count(keys::OBSERVER_MASTER_PORT, u32::from(u16::MAX));
+        let port = self.bounded::<i64>(keys::OBSERVER_MASTER_PORT);
         let bytes_max = self.count(keys::OBSERVER_MASTER_SIZE_LIMIT, i32::MAX.unsigned_abs());
         let port = u16::try_from(port).ok().filter(|port| *port > 0)?;
         Some(ObserverMaster { port, bytes_max })
@@ -367,7 +367,7 @@ impl ConfigValidator<'_> {
         };
         ElectionPort {
             bind_tries: self.number(keys::ELECTION_PORT_BIND_RETRY, 0..=1_000_000),
-            connect_timeout: Millis(self.number(keys::CNX_TIMEOUT, 1..=u64::from(DAY))),
+            connect_timeout: Millis(self.bounded(keys::CNX_TIMEOUT)),
             handshake_timeout: Millis(handshake),
             keep_alive: self.is_on(keys::TCP_KEEP_ALIVE),
         }

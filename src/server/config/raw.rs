@@ -13,7 +13,7 @@ use std::fmt;
 
 use super::spelling;
 use quorate_base::properties::{self, Property};
-use quorate_base::settings::{is_known, keys, loosens_security};
+use quorate_base::settings::{is_ignored_with_prefix, is_known};
 
 /// One setting as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +50,17 @@ impl ConfigError {
     ) -> ConfigError {
         let (key, found) = (key.to_owned(), found.map(str::to_owned));
         ConfigError { location: location.into(), key, found, expected: expected.into() }
+    }
+
+    /// Returns the message for readers without a credential. It lacks the value, and an unknown key, which may be a
+    /// stray password.
+    pub fn without_value(&self) -> String {
+        let ConfigError { location, key, found, expected } = self;
+        match found {
+            None => self.to_string(),
+            Some(_) if is_known(key) => one_line(&format!("{location}: {key}: expected {expected}")),
+            Some(_) => one_line(&format!("{location}: the line is invalid; see the log")),
+        }
     }
 }
 
@@ -203,10 +214,8 @@ impl RawConfig {
         {
             let problem = setting.problem(&format!("the key {plain}"));
 
-            // A later list of schemes may add a weaker one.
-            let replaces_schemes =
-                plain == keys::ENFORCE_AUTH_SCHEMES.name && self.settings.contains_key(plain);
-            if setting.line > 0 && (replaces_schemes || loosens_security(plain, &setting.value)) {
+            let is_set = |key: &str| self.settings.contains_key(key);
+            if setting.line > 0 && is_ignored_with_prefix(plain, &setting.value, is_set) {
                 let outcome = "the line has no effect, as in ZooKeeper, since it would loosen security";
                 return self.doubts.push((problem, outcome));
             }

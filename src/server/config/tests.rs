@@ -2,6 +2,7 @@
 
 mod keys;
 mod members;
+mod operator;
 mod ports;
 mod security;
 mod values;

@@ -19,7 +19,7 @@ use quorate_base::Member;
 use quorate_base::settings::tls_keys::{
     CLIENT_AUTH, CLIENTS, MEMBER_AUTH, MEMBERS, METRICS, METRICS_AUTH, SOURCE, TlsKeys,
 };
-use quorate_base::settings::{Key, is_unknown_tls_key, keys};
+use quorate_base::settings::{Key, is_unknown_tls_key, keys, rules};
 use quorate_security::client_id::{ClientIdSource, SanRule};
 use quorate_security::{
     ClientAuth, HostnameVerification, Protocol, Revocation, Secret, StoreFormat, StoreSettings, TlsSettings,
@@ -96,7 +96,7 @@ impl ConfigValidator<'_> {
         // Off by default, since few client certificates contain the client's host name.
         tls.client_names = self.names(CLIENTS.client_hostname_verification, HostnameVerification::Off);
 
-        self.require_key_store(CLIENTS, &tls);
+        self.refuse(rules::key_store(&self.values, CLIENTS));
         if tls.incoming_trust_store().is_none() && tls.client_auth != ClientAuth::None {
             let outcome = if tls.client_auth == ClientAuth::Need {
                 "rejecting all TLS connections"
@@ -301,15 +301,9 @@ impl ConfigValidator<'_> {
     }
 
     fn require_stores(&mut self, keys: &TlsKeys, client_auth: &Key, tls: &TlsSettings) {
-        self.require_key_store(keys, tls);
+        self.refuse(rules::key_store(&self.values, keys));
         if tls.incoming_trust_store().is_none() && tls.client_auth != ClientAuth::None {
             self.problems.push(self.missing_trust_store(keys, client_auth));
-        }
-    }
-
-    fn require_key_store(&mut self, keys: &TlsKeys, tls: &TlsSettings) {
-        if tls.key_store.is_none() {
-            self.missing(keys.key_store, "a key store, since TLS is switched on");
         }
     }
 

@@ -19,7 +19,8 @@ use super::settings::{
 };
 use super::{access, ports};
 use quorate_base::Millis;
-use quorate_base::settings::{self, JavaParser, Key, KeySupport, keys};
+use quorate_base::settings::rules::{self, Violation};
+use quorate_base::settings::{self, Domain, JavaParser, Key, KeySupport, Values, keys};
 
 /// The longest duration that fits ZooKeeper's `int`, in ms.
 const JAVA_INT_MAX: u64 = i32::MAX.unsigned_abs() as u64;
@@ -32,8 +33,6 @@ const WORDS: &[&str] = &[
     "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "isro", "memb", "mntr", "ruok", "srst",
     "srvr", "stat", "stmk", "wchc", "wchp", "wchs",
 ];
-/// Values that mean no, besides `false`.
-const NO: [&str; 4] = ["", "no", "off", "0"];
 
 /// The inputs besides the static file and the command line: other files, and the host name.
 #[derive(Clone, Debug, Default)]
@@ -50,12 +49,13 @@ pub struct HostInputs {
 pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>), Vec<ConfigError>> {
     // The keys come first: those that are unknown, have no effect, or are refused.
     let (problems, warnings) = (raw.problems.clone(), raw.warnings.clone());
-    let mut checker = ConfigValidator { raw, problems, warnings };
+    let values = raw.settings().map(|setting| (&*setting.key, &*setting.value)).collect();
+    let mut checker = ConfigValidator { raw, values, problems, warnings };
     raw.doubts.iter().cloned().for_each(|(problem, outcome)| checker.doubt(problem, outcome));
     checker.check_kinds();
 
-    let tick = Millis(checker.number(keys::TICK_TIME, 1..=86_400_000));
-    let (session_timeout_min, session_timeout_max) = checker.session_timeouts(tick);
+    let tick = Millis(checker.bounded(keys::TICK_TIME));
+    let (session_timeout_min, session_timeout_max) = checker.session_timeouts();
 
     // The membership and this server's id come first: its `server.N` line may supply the client ports.
     let mut members = checker.members(found);
@@ -122,6 +122,8 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
 pub(super) struct ConfigValidator<'a> {
     /// The settings as written.
     pub(super) raw: &'a RawConfig,
+    /// The same, for the rules that the operator shares.
+    pub(super) values: Values<'a>,
     /// Errors: with any of them the configuration is refused.
     pub(super) problems: Vec<ConfigError>,
     pub(super) warnings: Vec<String>,
@@ -175,6 +177,23 @@ impl ConfigValidator<'_> {
         }
     }
 
+    /// Reports the broken ones of the rules that the operator shares.
+    pub(super) fn refuse(&mut self, violations: impl IntoIterator<Item = Violation>) {
+        for Violation { key, expected, .. } in violations {
+            match self.raw.setting(key) {
+                Some(setting) => self.problems.push(setting.problem(&expected)),
+                None => self.missing(key, &expected),
+            }
+        }
+    }
+
+    /// Returns an integer within the range that the key's row has.
+    pub(super) fn bounded<T: TryFrom<i128>>(&mut self, key: &Key) -> T {
+        let domain = key.domain.expect("the row has a domain");
+        let number = self.integer(key, &domain.range().expect("it is one of integers"), &domain.expected());
+        T::try_from(number).unwrap_or_else(|_| panic!("the range of {key} exceeds the type of its reader"))
+    }
+
     /// Returns an integer within a range, as ZooKeeper reads this key.
     pub(super) fn number<T>(&mut self, key: &Key, range: RangeInclusive<T>) -> T
     where
@@ -223,7 +242,7 @@ impl ConfigValidator<'_> {
         range: &RangeInclusive<i128>,
         expected: &str,
     ) -> i128 {
-        let with_unit = key.unit.map_or_else(|| expected.to_owned(), |unit| format!("{expected}, in {unit}"));
+        let with_unit = key.with_unit(expected);
 
         // A decimal number that overflows Java's type but fits Quorate's is accepted.
         if let Some(number) = key.parser.decimal(&setting.value).filter(|number| range.contains(number)) {
@@ -265,29 +284,15 @@ impl ConfigValidator<'_> {
     }
 
     fn parse_flag(&mut self, key: &Key, setting: &Setting) -> Option<bool> {
-        let value = setting.value.to_ascii_lowercase();
-        if let Ok(value) = value.parse() {
-            return Some(value);
-        }
-
-        // Java reads any other text as false. That is refused for a key that enables a protection, unless the text
-        // clearly means no.
-        const EXPECTED: &str = "true or false";
-        match key.parser {
-            JavaParser::Flag => {}
-            JavaParser::SecurityFlag if NO.contains(&value.as_str()) => {}
-            JavaParser::Strict
-            | JavaParser::SecurityFlag
-            | JavaParser::Int
-            | JavaParser::Long
-            | JavaParser::Decimal => {
-                self.problems.push(setting.problem(EXPECTED));
-                return None;
+        let (value, expected) = (key.parser.flag(&setting.value), Domain::Switch.expected());
+        match value {
+            None => self.problems.push(setting.problem(&expected)),
+            Some(false) if !setting.value.eq_ignore_ascii_case("false") => {
+                self.warn_unless_strict(setting, &expected, "using false");
             }
+            Some(_) => {}
         }
-
-        self.warn_unless_strict(setting, EXPECTED, "using false");
-        Some(false)
+        value
     }
 
     /// Returns whether the value is the one word that ZooKeeper compares with, such as `yes`; any other value means
@@ -332,30 +337,19 @@ impl ConfigValidator<'_> {
         directory
     }
 
-    fn session_timeouts(&mut self, tick: Millis) -> (Millis, Millis) {
-        // -1 selects ZooKeeper's default, which is a number of ticks.
-        let read = |this: &mut Self, key, ticks| match this.number(key, -1..=i64::from(i32::MAX)) {
-            -1 => Millis(tick.0 * ticks),
-            timeout => Millis(timeout.unsigned_abs()),
-        };
-        let min = read(self, keys::MIN_SESSION_TIMEOUT, 2);
-        let max = read(self, keys::MAX_SESSION_TIMEOUT, 20);
-
-        if min > max
-            && let Some(setting) =
-                self.raw.setting(keys::MIN_SESSION_TIMEOUT).or(self.raw.setting(keys::MAX_SESSION_TIMEOUT))
-        {
-            let expected = format!("minSessionTimeout <= maxSessionTimeout, but they are {min} and {max}");
-            self.problems.push(setting.problem(&expected));
+    fn session_timeouts(&mut self) -> (Millis, Millis) {
+        for key in [keys::MIN_SESSION_TIMEOUT, keys::MAX_SESSION_TIMEOUT] {
+            self.bounded::<i32>(key);
         }
-        (min, max)
+        self.refuse(rules::session_timeouts(&self.values));
+        self.values.session_timeouts()
     }
 
     fn connections(&mut self, frame_bytes_max: u32) -> ConnectionSettings {
         ConnectionSettings {
             per_address_max: self.count(keys::MAX_CLIENT_CNXNS, u32::MAX),
             total_max: self.count(keys::MAX_CNXNS, u32::MAX),
-            backlog: Some(self.number(keys::CLIENT_PORT_LISTEN_BACKLOG, i32::MIN..=i32::MAX))
+            backlog: Some(self.bounded::<i32>(keys::CLIENT_PORT_LISTEN_BACKLOG))
                 .filter(|backlog| *backlog > 0)
                 .unwrap_or(-1),
             frame_bytes_max,
