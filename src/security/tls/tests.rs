@@ -1,10 +1,8 @@
 //! Handshakes over loopback, with certificates made for each test.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::UnixTime;
-use rustls::server::danger::ClientCertVerifier as _;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -405,4 +403,31 @@ async fn separate_stores_replace_the_common_ones_in_their_direction() {
     files.write("clients.pem", &servers.certificate().repeat(2));
     assert_eq!(separate.reload_if_changed(), ReloadResult::Reloaded);
     assert_eq!(meet(&common, &separate).await.0, Ok(()));
+}
+
+#[test]
+fn verify_peer_checks_the_issuer_and_the_time_but_no_name() {
+    let [own, other] =
+        ["own", "other"].map(|name| CertificateAuthority::new(name, within(9 * DAY)).expect("an authority"));
+    let issue = |authority: &CertificateAuthority, hosts| {
+        authority.issue(&CertificateRequest { hosts, ..request("peer") }).expect("a certificate")
+    };
+    let context = TlsContext::of_pem(&issue(&own, &["localhost"]), &own.certificate()).expect("a context");
+    let verify = |chain: &str, seconds| {
+        let since = within(seconds).duration_since(SystemTime::UNIX_EPOCH).expect("it is after 1970");
+        context.verify_peer(chain, since.as_millis().try_into().expect("it fits"))
+    };
+
+    let (trusted, foreign) =
+        (issue(&own, &["elsewhere"]).certificate, issue(&other, &["localhost"]).certificate);
+    assert_eq!(verify(&trusted, 0), Ok(()));
+    assert_eq!(verify(&(trusted.clone() + &own.certificate()), 0), Ok(()));
+    for (chain, seconds, reason) in [
+        (&*trusted, 2 * DAY, "has expired"),
+        (&*(foreign + &other.certificate()), 0, "is not in the trust store"),
+        ("", 0, "has no certificate"),
+    ] {
+        let error = verify(chain, seconds).expect_err(reason);
+        assert!(error.contains(reason), "{error}");
+    }
 }
