@@ -2,6 +2,7 @@
 //!
 //! See also: its connections (`net::client::port`), the tasks that fill the findings (`monitors`, `source`).
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,6 +17,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::exit::PortKind;
+use crate::net::active::ActiveList;
 use crate::net::client::four_letter::config::FourLetterConfig;
 use crate::net::resolver::Resolver;
 use crate::net::tls::ServerTls;
@@ -55,6 +58,9 @@ pub struct ServerHandle {
     pub stop: CancellationToken,
 }
 
+/// The addresses on which the ports for clients and peers listen.
+pub type ListenAddresses = ActiveList<(PortKind, SocketAddr)>;
+
 /// The last results of the monitors.
 #[derive(Default)]
 pub struct Findings {
@@ -66,6 +72,9 @@ pub struct Findings {
     pub lost_acls: watch::Sender<Option<LostAclWarning>>,
     /// The oldest moment whose tree can be built; `None` if it is unknown.
     pub history_reach: Mutex<Option<Reach>>,
+    pub listeners: Arc<ListenAddresses>,
+    /// Why the last reload of the configuration was rejected, without the values of settings.
+    pub rejected_reload: Mutex<Option<String>>,
 }
 
 impl ServerHandle {

@@ -22,6 +22,7 @@ mod laptop;
 mod local;
 #[cfg(feature = "operator")]
 mod manifests;
+mod member_report;
 mod members;
 #[cfg(feature = "operator")]
 mod objects;

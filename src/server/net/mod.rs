@@ -9,6 +9,7 @@
 //!
 //! See also: handling events (`replica`), performing effects (`server`).
 
+pub mod active;
 pub mod incoming;
 pub mod stream;
 

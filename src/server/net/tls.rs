@@ -14,8 +14,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
+use super::active::ActiveList;
 use super::incoming::Handshakes;
 use super::lock;
 use super::quorum_auth::QuorumAuth;
@@ -110,6 +112,8 @@ pub struct PortTls {
     /// The hosts of `quorate.follow`, which certificates may name, too.
     source_hosts: Mutex<Vec<Host>>,
     handshakes: Handshakes,
+    /// The open links between servers that have no TLS.
+    plain_links: ActiveList<()>,
     created: Instant,
     /// Limits the log lines that any client of the port can cause.
     rejections: LogThrottle,
@@ -135,6 +139,7 @@ impl PortTls {
             hosts: Mutex::default(),
             source_hosts: Mutex::default(),
             handshakes: Handshakes::new(HANDSHAKES_MAX),
+            plain_links: ActiveList::default(),
             created: Instant::now(),
             rejections: LogThrottle::default(),
         })
@@ -259,6 +264,17 @@ impl PortTls {
     /// Returns why the changed stores on disk cannot be loaded, or `None` if the loaded ones are current.
     pub fn problem(&self) -> Option<String> {
         self.security().tls?.problem().map(|problem| problem.to_string())
+    }
+
+    /// Counts a link between servers until `closed` is cancelled, if it has no TLS.
+    pub fn record_link(&self, stream: &mut AnyStream, closed: &CancellationToken) {
+        if stream.as_tls().is_none() {
+            self.plain_links.push((), closed);
+        }
+    }
+
+    pub fn plain_link_count(&self) -> usize {
+        self.plain_links.count()
     }
 
     /// Returns the number of handshakes in progress.

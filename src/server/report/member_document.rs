@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use quorate_api::reason::ReasonCode;
 use quorate_api::report::{
-    ConfigReport, DiskReport, LineageReport, LoginsReport, MemberDocument, MemoryReport, PeerReport,
-    PortCertificate, ReachReport, RefusedServer, RefusingLeader, SourceReport, StandbyMembership,
-    SyncedServer, UNLIMITED_GROWTH,
+    ConfigReport, DiskReport, LineageReport, ListenersReport, LoginsReport, MemberDocument, MemoryReport,
+    PeerReport, PlainConnections, PortCertificate, ReachReport, RefusedServer, RefusingLeader, SourceReport,
+    StandbyMembership, SyncedServer, UNLIMITED_GROWTH,
 };
 
 use super::exposure::{machine_capacity_bytes, quorum_port_warning, root_warning};
 use super::fence;
 use super::status_report::{OldEnsemble, StatusReport};
+use crate::exit::PortKind;
 use crate::handle::ServerHandle;
 use crate::net::admin::AdminContext;
 use crate::net::client::port::ClientPort;
@@ -92,11 +93,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         refused: zab.refused.iter().map(refused).collect(),
         peers: peer_reports(report, &clients.server.resolver),
         disk: disk_report(report, &clients.server),
-        memory: MemoryReport {
-            tree_bytes: replica.memory.tree_bytes,
-            tree_limit_bytes: replica.memory.tree_limit_bytes,
-            growth_refused: replica.memory.is_growth_refused,
-        },
+        memory: memory_report(report),
         growth_warning: replica.memory.lacks_limit.then(|| UNLIMITED_GROWTH.to_owned()),
         logins: logins_report(&clients.server),
         source: source_report(report),
@@ -108,6 +105,9 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         fence: fence::is_enabled(&clients.server.service).then(|| fence_report(report, &clients.server)),
         admin_port: config.admin_port(),
         secure_client_port: config.secure_client_port(),
+        listeners: Some(listeners_report(&clients.server)),
+        plain_connections: Some(plain_connections(clients)),
+        rejected_reload: lock(&clients.server.findings.rejected_reload).clone(),
         unknown_tls_keys: config.unknown_tls_keys(),
         pending_syncs: zab.pending_syncs,
         connections: clients.count() as u64,
@@ -123,6 +123,27 @@ fn role_name(status: ServerState) -> &'static str {
         ServerState::Observing(..) => "Observer",
         ServerState::Looking | ServerState::Discovering | ServerState::Joining(_) => "Looking",
     }
+}
+
+fn listeners_report(server: &ServerHandle) -> ListenersReport {
+    let open = server.findings.listeners.values();
+
+    // A port that shows a loopback address has no other.
+    let widest = |wanted: PortKind| {
+        let addresses = open.iter().filter(|(kind, _)| *kind == wanted).map(|(_, address)| *address);
+        addresses.min_by_key(|address| (!address.ip().is_unspecified(), address.ip().is_loopback()))
+    };
+    ListenersReport {
+        client: widest(PortKind::Client),
+        secure_client: widest(PortKind::SecureClient),
+        quorum: widest(PortKind::Quorum),
+        election: widest(PortKind::Election),
+    }
+}
+
+fn plain_connections(clients: &ClientPort) -> PlainConnections {
+    let peers = clients.server.tls.members.plain_link_count() as u64;
+    PlainConnections { clients: clients.plain_count() as u64, peers }
 }
 
 fn logins_report(server: &ServerHandle) -> Option<LoginsReport> {
@@ -161,6 +182,15 @@ fn fence_report(report: &StatusReport, server: &ServerHandle) -> FenceReport {
         quota_bytes: TenantQuota::total_bytes(tree.tenants().specs().map(|(_, spec)| spec.quota)),
         capacity_bytes,
     })
+}
+
+fn memory_report(report: &StatusReport) -> MemoryReport {
+    let memory = &report.replica.memory;
+    MemoryReport {
+        tree_bytes: memory.tree_bytes,
+        tree_limit_bytes: memory.tree_limit_bytes,
+        growth_refused: memory.is_growth_refused,
+    }
 }
 
 fn disk_report(report: &StatusReport, server: &ServerHandle) -> DiskReport {

@@ -24,6 +24,7 @@ use tracing::{info, warn};
 
 use crate::config::{Config, ListenAddress, MemberSettings, ServerMode};
 use crate::exit::{Failure, PortKind};
+use crate::handle::ListenAddresses;
 use crate::net::client::accept::ClientListener;
 use crate::net::client::port::ClientPort;
 use crate::runtime::peer_transports::PeerTransports;
@@ -296,6 +297,7 @@ fn options(config: &Config, kind: PortKind) -> ListenOptions {
 impl Acceptors {
     /// Accepts the connections of a port's listeners until `stop`.
     fn accept(&self, kind: PortKind, listeners: Vec<TcpListener>, stop: &CancellationToken) {
+        record(&self.clients.server.findings.listeners, kind, &listeners, stop);
         for listener in listeners {
             let stop = stop.clone();
             match (kind, &self.peers) {
@@ -315,6 +317,18 @@ impl Acceptors {
                 }
             }
         }
+    }
+}
+
+/// Adds the addresses of listeners to the server's report, until `stop` closes them.
+pub fn record(
+    addresses: &ListenAddresses,
+    kind: PortKind,
+    listeners: &[TcpListener],
+    stop: &CancellationToken,
+) {
+    for address in listeners.iter().filter_map(|listener| listener.local_addr().ok()) {
+        addresses.push((kind, address), stop);
     }
 }
 

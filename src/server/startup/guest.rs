@@ -16,6 +16,7 @@ use tracing::{info, warn};
 
 use crate::config::{Config, ServerMode};
 use crate::exit::{Failure, PortKind};
+use crate::handle::ListenAddresses;
 use crate::net::client::ensemble_proxy::EnsembleProxy;
 use crate::net::client::member_rotation::Handshake;
 use crate::net::resolver::Resolver;
@@ -39,13 +40,16 @@ const REPLY_BYTES_MAX: u32 = 1 << 20;
 pub async fn open(
     config: &Config,
     dialing: (&Arc<PortTls>, &Resolver),
+    addresses: &ListenAddresses,
     tasks: &TaskTracker,
     (stop, end): (&CancellationToken, &CancellationToken),
 ) -> Result<Option<Arc<EnsembleProxy>>, Failure> {
     let Some(guest) = &config.guest else { return Ok(None) };
     let proxy = EnsembleProxy::new(guest, dialing, tasks, end);
     if let Some(listen) = &config.client {
-        for listener in listeners::open(PortKind::Client, listen).await? {
+        let opened = listeners::open(PortKind::Client, listen).await?;
+        listeners::record(addresses, PortKind::Client, &opened, stop);
+        for listener in opened {
             proxy.listen(listener, stop.clone());
         }
     }

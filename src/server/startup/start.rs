@@ -20,7 +20,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{EmptyDiskVote, ListenAddress, ServerMode};
 use crate::exit::{Failure, PortKind};
-use crate::handle::{Findings, ServerHandle, TRACE_MASK};
+use crate::handle::{Findings, ListenAddresses, ServerHandle, TRACE_MASK};
 use crate::limits::backpressure::Backpressure;
 use crate::limits::token_bucket::SessionRequest;
 use crate::monitors::room_monitor;
@@ -100,6 +100,7 @@ pub fn serve(args: &ServerArgs, loaded: LoadedConfig, host: Host) -> Result<(), 
         overflow,
         tls,
         resolver: Resolver::default(),
+        addresses: Arc::default(),
         authenticator,
         proxy: None,
         attempts: None,
@@ -131,6 +132,7 @@ struct Startup {
     overflow: Handle,
     tls: ServerTls,
     resolver: Resolver,
+    addresses: Arc<ListenAddresses>,
     /// SASL for clients; `None` if it is not configured.
     authenticator: Option<Authenticator>,
     /// The proxy on the client port of a guest; `None` for other servers.
@@ -212,9 +214,8 @@ impl Startup {
         // Bound before any file changes: if another server runs with the same files, it has these ports, and the start
         // fails.
         let tokens = (&self.stop, &self.shutdown);
-        let proxy =
-            guest::open(&self.loaded.config, (&self.tls.members, &self.resolver), &self.tasks, tokens)
-                .await?;
+        let dialing = (&self.tls.members, &self.resolver);
+        let proxy = guest::open(&self.loaded.config, dialing, &self.addresses, &self.tasks, tokens).await?;
         let settings = settings::of_replica(&self.loaded, None, self.authenticator.as_ref());
         let ensemble = disk_of(&self.layout()).membership(&settings).effective.ensemble;
         let ports = BoundPorts::bind(&self.loaded.config, &ensemble).await?;
@@ -395,7 +396,7 @@ impl Startup {
             loop_handle,
             resolver: self.resolver.clone(),
             stats,
-            findings: Findings::default(),
+            findings: Findings { listeners: Arc::clone(&self.addresses), ..Findings::default() },
             tls: self.tls.clone(),
             four_letter: FourLetterConfig::new(config),
             slow_sync,

@@ -223,6 +223,9 @@ pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
                 "unknown key {key} has no effect, so the wrong authority may be trusted; correct or remove it"
             )
         });
+        let rejected = rejected_reload(info).map(|reason| {
+            format!("configuration reload rejected: {reason}; correct the file before this server restarts")
+        });
         let near_limits = info.report.iter().flat_map(|report| report.near_limits.clone());
         let memory = info.report.as_ref().and_then(|report| report.memory.warning());
         let memory = memory.map(|text| format!("{text}; raise the limit, or delete unused nodes"));
@@ -232,6 +235,7 @@ pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
             .chain(info.listen_warning().map(str::to_owned))
             .chain(dns_warning(info))
             .chain(acl_warning(info).cloned())
+            .chain(rejected)
             .chain(kept)
             .chain(memory)
             .chain(growth_warning(info).cloned())
@@ -273,6 +277,10 @@ fn login_warning(survey: &EnsembleOverview, row: &Row) -> Option<String> {
             own.count
         )
     })
+}
+
+fn rejected_reload(info: &ServerInfo) -> Option<&String> {
+    info.report.as_ref()?.rejected_reload.as_ref()
 }
 
 fn growth_warning(info: &ServerInfo) -> Option<&String> {
@@ -331,6 +339,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "growthWarning": growth_warning(info),
             "loginWarning": login_warning(survey, row),
             "listenWarning": info.listen_warning(),
+            "rejectedReload": rejected_reload(info),
             "history": info.lineage(),
             "role": info.role.map(Role::name),
             "version": info.version,

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde_json::{Map, Value, json};
 use tracing::info;
 
-use crate::config::{self, Config, FourLetterWords, HostInputs, Ratio, RawConfig};
+use crate::config::{self, Config, ConfigError, FourLetterWords, HostInputs, Ratio, RawConfig};
 use crate::net::client::port::ClientPort;
 use crate::net::lock;
 use crate::report::status_report::SettingsUpdate;
@@ -37,6 +37,15 @@ pub struct RuntimeConfig {
     current: Mutex<RawConfig>,
     /// Files found next to the configuration at the start.
     found: HostInputs,
+}
+
+/// Why none of the changed settings is applied.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ChangeError {
+    #[error("{}", .0.iter().map(ConfigError::to_string).collect::<Vec<_>>().join("; "))]
+    Invalid(Vec<ConfigError>),
+    #[error("event loop is not responding")]
+    Busy,
 }
 
 /// Returns the value of a setting in a configuration.
@@ -137,7 +146,7 @@ impl RuntimeConfig {
     /// Returns the current value of each key that can change at runtime.
     pub fn values(&self) -> Result<Map<String, Value>, String> {
         let written = lock(&self.current).clone();
-        Ok(values(&self.check(&written)?))
+        Ok(values(&self.check(&written).map_err(|error| error.to_string())?))
     }
 
     /// Applies all of these values, or none. The error says why none is applied.
@@ -152,12 +161,12 @@ impl RuntimeConfig {
                 written.set_from_request(REQUEST, config::plain_name(key), &value);
             }
         };
-        self.change(clients, change).await
+        self.change(clients, change).await.map_err(|error| error.to_string())
     }
 
     /// Applies all changes of a reloaded configuration that are possible at runtime. The error says why none is
     /// applied.
-    pub async fn reload(&self, clients: &ClientPort, read: &RawConfig) -> Result<(), String> {
+    pub async fn reload(&self, clients: &ClientPort, read: &RawConfig) -> Result<(), ChangeError> {
         self.change(clients, |written| written.take_from(read, is_reloaded)).await
     }
 
@@ -174,7 +183,11 @@ impl RuntimeConfig {
     }
 
     /// Applies a change to a copy of the settings, and keeps the copy once the server uses it.
-    async fn change(&self, clients: &ClientPort, change: impl FnOnce(&mut RawConfig)) -> Result<(), String> {
+    async fn change(
+        &self,
+        clients: &ClientPort,
+        change: impl FnOnce(&mut RawConfig),
+    ) -> Result<(), ChangeError> {
         let applied = {
             // Validate the whole configuration, as a start does, since settings depend on each other.
             let mut written = lock(&self.current);
@@ -189,7 +202,7 @@ impl RuntimeConfig {
                 snapshots_kept: new.storage.snapshots_kept,
                 history: new.storage.history,
             });
-            let applied = applied.ok_or("event loop is not responding")?;
+            let applied = applied.ok_or(ChangeError::Busy)?;
             self.apply_to_components(clients, &new);
             *written = changed;
 
@@ -213,11 +226,8 @@ impl RuntimeConfig {
         clients.server.slow_sync.store(new.storage.sync_warning.0, Relaxed);
     }
 
-    fn check(&self, written: &RawConfig) -> Result<Config, String> {
-        let in_a_line = |problems: Vec<config::ConfigError>| {
-            problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")
-        };
-        config::check(written, &self.found).map(|(config, _)| config).map_err(in_a_line)
+    fn check(&self, written: &RawConfig) -> Result<Config, ChangeError> {
+        config::check(written, &self.found).map(|(config, _)| config).map_err(ChangeError::Invalid)
     }
 }
 

@@ -85,6 +85,8 @@ impl ClientPort {
             ClientListener::Standard => server.tls.clients.security().accepts,
             ClientListener::Secure => AcceptedTls::Tls,
         };
+        admitted.entry.is_plain.store(accepts == AcceptedTls::Plain, Relaxed);
+        admitted.entry.is_on_secure_port.store(port == ClientListener::Secure, Relaxed);
 
         // The first connections share the workers of the event loop, which saves two wake-ups per request.
         if let Some(place) = context.workers.take_place() {
@@ -148,7 +150,10 @@ async fn encrypt(stream: TcpStream, accepts: AcceptedTls, admitted: ConnectionGu
     let accepted =
         accepted.unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()));
     match accepted.and_then(|accepted| identified(accepted, &admitted)) {
-        Ok((accepted, identities)) => connection::run(accepted.stream, identities, admitted).await,
+        Ok((mut accepted, identities)) => {
+            admitted.entry.is_plain.store(accepted.stream.as_tls().is_none(), Relaxed);
+            connection::run(accepted.stream, identities, admitted).await;
+        }
         Err(error) => {
             server.stats.handshakes_failed.add(1);
             server.tls.clients.log_rejection("client", address, &error);

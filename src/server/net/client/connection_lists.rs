@@ -38,6 +38,7 @@ pub enum Detail {
 #[derive(Clone, Copy, Debug)]
 pub struct ConnectionInfo {
     pub from: std::net::SocketAddr,
+    pub is_on_secure_port: bool,
     /// When the connection was accepted.
     pub since: Now,
     /// Requests in progress.
@@ -70,6 +71,7 @@ impl ConnectionInfo {
 pub fn connections(clients: &ClientPort) -> Vec<ConnectionInfo> {
     let connection = |entry: &super::entry::ConnectionEntry| ConnectionInfo {
         from: entry.from,
+        is_on_secure_port: entry.is_on_secure_port.load(Relaxed),
         since: entry.connection_stats.accepted_at,
         queued: entry.queued.load(Relaxed),
         received: entry.received.load(Relaxed),

@@ -28,6 +28,10 @@ pub struct ConnectionEntry {
     pub(super) abort: CancellationToken,
     /// Whether the client has shown a certificate.
     pub has_certificate: AtomicBool,
+    /// Whether a client port has accepted the connection without TLS. False during a handshake.
+    pub is_plain: AtomicBool,
+    /// Whether `secureClientPort` has accepted the connection.
+    pub is_on_secure_port: AtomicBool,
     /// Requests received.
     pub received: AtomicU64,
     /// Replies and events sent.
@@ -47,6 +51,8 @@ impl ConnectionEntry {
             mailbox: Mailbox::default(),
             abort: server.stop.child_token(),
             has_certificate: AtomicBool::new(false),
+            is_plain: AtomicBool::new(false),
+            is_on_secure_port: AtomicBool::new(false),
             received: AtomicU64::new(0),
             sent: AtomicU64::new(0),
             queued: AtomicU32::new(0),

@@ -365,6 +365,11 @@ impl ClientPort {
         lock(&self.connections).len()
     }
 
+    /// Returns the number of connections without TLS.
+    pub fn plain_count(&self) -> usize {
+        lock(&self.connections).values().filter(|entry| entry.is_plain.load(Relaxed)).count()
+    }
+
     /// Adds a connection, or returns the limit that is reached.
     pub(super) fn admit(self: &Arc<Self>, address: SocketAddr) -> Result<ConnectionGuard, LimitReached> {
         let mut per_address = lock(&self.per_address);

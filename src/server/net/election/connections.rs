@@ -436,7 +436,8 @@ impl PeerConnections {
             debug!(peer = %id, %error, "cannot enable keep-alive probes"); // a closed socket: the next read fails
         }
 
-        let Socket { stream, bytes } = socket;
+        let Socket { mut stream, bytes } = socket;
+        self.settings.tls.record_link(&mut stream, &stop);
         let (read, write) = stream.into_halves();
         let link = ConnectionTask {
             peer: id,

@@ -279,6 +279,11 @@ impl QuorumTransport {
 }
 
 impl PortState {
+    /// Returns whether a peer is a member of the followed ensemble.
+    fn is_of_source(&self, peer: ServerId) -> bool {
+        self.settings.source.as_ref().is_some_and(|source| source.members.members.contains_key(&peer))
+    }
+
     /// Records why a link has ended, if its peer is a member of the followed ensemble.
     pub(super) fn on_link_error(&self, link: &LinkStats, error: &dyn std::fmt::Display) {
         let source = self.settings.source.as_ref().zip(link.peer());
@@ -376,12 +381,7 @@ async fn dial_server(dial: Dial, state: &Arc<PortState>) {
                 Some(presence) => presence.on_unreachable(peer, PeerPort::Quorum, error),
                 None => {
                     debug!(peer = %peer, %error, "cannot connect to this port");
-                    if state
-                        .settings
-                        .source
-                        .as_ref()
-                        .is_some_and(|source| source.members.members.contains_key(&peer))
-                    {
+                    if state.is_of_source(peer) {
                         lock(&state.source_errors).insert(peer, error);
                     }
                 }
@@ -416,7 +416,7 @@ fn queue_bytes_max(origin: LinkOrigin, settings: &QuorumSettings) -> usize {
 /// once, and receives `LinkUp` before the first packet. `bytes` was already read from the link. The end of the link is
 /// reported only if the event loop has not closed it. An accepted link has a permit, which it returns at its end.
 async fn open(
-    stream: AnyStream,
+    mut stream: AnyStream,
     bytes: BytesMut,
     origin: LinkOrigin,
     permit: Option<OwnedSemaphorePermit>,
@@ -448,6 +448,9 @@ async fn open(
     }
     let address = stream.socket().peer_addr().ok();
     let (stop, closing) = (state.stop.child_token(), CancellationToken::new());
+    if !dialed.is_some_and(|peer| state.is_of_source(peer)) {
+        state.settings.tls.record_link(&mut stream, &stop);
+    }
     let link = Arc::new(LinkContext {
         id,
         stop: stop.clone(),

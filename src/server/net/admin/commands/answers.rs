@@ -91,9 +91,11 @@ fn connection(connection: &ConnectionInfo, detail: Detail) -> Value {
 }
 
 pub(super) fn connections(clients: &ClientPort, detail: Detail) -> Value {
-    let list: Vec<Value> =
-        connection_lists::connections(clients).iter().map(|info| connection(info, detail)).collect();
-    json!({"connections": list, "secure_connections": []})
+    // ZooKeeper divides them by port, so TLS on a unified `clientPort` is in the first list.
+    let (secure, standard): (Vec<_>, Vec<_>) =
+        connection_lists::connections(clients).into_iter().partition(|info| info.is_on_secure_port);
+    let list = |infos: Vec<ConnectionInfo>| Vec::from_iter(infos.iter().map(|info| connection(info, detail)));
+    json!({"connections": list(standard), "secure_connections": list(secure)})
 }
 
 pub(super) fn dirs(four_letter: &FourLetterConfig) -> Value {
