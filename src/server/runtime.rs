@@ -12,6 +12,7 @@ pub(crate) mod inbox;
 pub(crate) mod listeners;
 pub(crate) mod loan;
 mod logins;
+mod member_logins;
 pub(crate) mod memory;
 pub(crate) mod peer_transports;
 pub(crate) mod reload;

@@ -8,6 +8,7 @@
 
 mod digest_logins;
 mod membership;
+mod quorum_passwords;
 mod tools;
 
 use std::io::{Read as _, Write as _};

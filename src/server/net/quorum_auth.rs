@@ -14,6 +14,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
 use super::stream::{AnyStream, read_up_to};
+use crate::config::MemberSasl;
 use quorate_base::wire::Writer;
 use quorate_security::Secret;
 use quorate_security::sasl::{Client, DigestMd5, Mechanism as _, SaslService, SaslStep};
@@ -45,6 +46,8 @@ pub struct QuorumAuth {
     /// User and password with which this server authenticates when it connects; `None` if it does not.
     pub login: Option<(String, Secret)>,
     pub is_required: bool,
+    /// The JAAS file and its sections, for a reload; `None` if the passwords are from elsewhere.
+    pub settings: Option<MemberSasl>,
 }
 
 impl QuorumAuth {
@@ -159,7 +162,12 @@ mod tests {
         let mut users = Users::default();
         users.add("zk", Secret::new("secret"));
         let login = (!password.is_empty()).then(|| ("zk".to_owned(), Secret::new(password)));
-        QuorumAuth { users: DigestMd5::new(SaslService::Quorum, users), login, is_required: true }
+        QuorumAuth {
+            users: DigestMd5::new(SaslService::Quorum, users),
+            login,
+            is_required: true,
+            settings: None,
+        }
     }
 
     #[tokio::test]

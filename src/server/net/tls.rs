@@ -154,6 +154,14 @@ impl PortTls {
         *lock(&self.security) = security;
     }
 
+    /// Replaces SASL for new connections, unless a reload of the configuration has replaced `current` meanwhile. Returns
+    /// whether it did.
+    pub fn replace_sasl(&self, current: &Arc<QuorumAuth>, new: QuorumAuth) -> bool {
+        let mut security = lock(&self.security);
+        let sasl = security.sasl.as_mut().filter(|sasl| Arc::ptr_eq(sasl, current));
+        sasl.map(|sasl| *sasl = Arc::new(new)).is_some()
+    }
+
     /// Accepts client certificates that name a host of these memberships, since servers connect to each other.
     pub fn set_members(&self, memberships: &[EnsembleConfig]) {
         let members = memberships.iter().flat_map(|ensemble| ensemble.members.values());

@@ -1,5 +1,5 @@
-//! Credentials that are replaced while the server runs: TLS stores, SASL users, the password of `super` and the admin
-//! token.
+//! Credentials that are replaced while the server runs: TLS stores, SASL users of clients and peers, the password of
+//! `super` and the admin token.
 //!
 //! Invariants:
 //! * if new files are unusable, the server keeps the credentials that it has, and logs a warning unless it is the admin
@@ -22,6 +22,7 @@ use crate::net::admin::AdminToken;
 use crate::net::admin::health::Health;
 use crate::net::tls::{PortTls, ServerTls};
 use crate::runtime::logins::Logins;
+use crate::runtime::member_logins::MemberLogins;
 use crate::startup::credentials::Authenticator;
 use crate::startup::load::LoadedConfig;
 use crate::startup::super_user::SuperUser;
@@ -36,6 +37,7 @@ pub struct CredentialWatcher {
     ports: ServerTls,
     sasl: Option<(config::Sasl, Authenticator)>,
     logins: Logins,
+    member_logins: MemberLogins,
     health: Arc<Health>,
     admin_token: Option<Arc<AdminToken>>,
     super_user: Option<Arc<SuperUser>>,
@@ -54,6 +56,7 @@ impl CredentialWatcher {
             ports,
             sasl: loaded.config.security.sasl.clone().zip(authenticator),
             logins: Logins::default(),
+            member_logins: MemberLogins::default(),
             health,
             admin_token: loaded.admin_token.clone(),
             super_user: loaded.super_user.clone(),
@@ -113,6 +116,7 @@ impl CredentialWatcher {
         if let Some((sasl, Authenticator { users: Some(mechanism), .. })) = &self.sasl {
             self.logins.reload(sasl, mechanism, self.health.clients().as_deref());
         }
+        self.member_logins.reload(&self.ports.members);
     }
 }
 

@@ -126,7 +126,12 @@ fn source_security(source: &SourceSecurity, raw: &RawConfig) -> Result<Transport
         source.login.as_ref().map(|(user, file)| Ok::<_, Failure>((user.clone(), read_secret(file)?)));
     let sasl = login.transpose()?.map(|(user, password)| {
         let users = DigestMd5::new(SaslService::Quorum, Users::default());
-        Arc::new(QuorumAuth { users, login: Some((user, Secret::new(password))), is_required: false })
+        Arc::new(QuorumAuth {
+            users,
+            login: Some((user, Secret::new(password))),
+            is_required: false,
+            settings: None,
+        })
     });
     let (dials_tls, tls) = (tls.is_some(), tls.map(Arc::new));
     Ok(TransportSecurity { dials_tls, tls, reloads: true, sasl, ..TransportSecurity::plain() })
@@ -225,7 +230,7 @@ fn with_super(mut users: Users, sasl: &config::Sasl, is_fips: Option<bool>) -> R
 }
 
 /// Reads the users that may connect as members, and the login of this server.
-fn member_sasl(sasl: &config::MemberSasl, is_fips: Option<bool>) -> Result<QuorumAuth, String> {
+pub(crate) fn member_sasl(sasl: &config::MemberSasl, is_fips: Option<bool>) -> Result<QuorumAuth, String> {
     let (users, login) =
         (section(&sasl.file, &sasl.server_section)?, section(&sasl.file, &sasl.learner_section)?);
     if users.iter().chain(&login).any(|module| module.class == KERBEROS_MODULE) {
@@ -245,7 +250,8 @@ fn member_sasl(sasl: &config::MemberSasl, is_fips: Option<bool>) -> Result<Quoru
         login.ok_or_else(|| format!("section {} has no username and password", sasl.learner_section))?;
 
     let users = DigestMd5::new(SaslService::Quorum, users);
-    Ok(QuorumAuth { users, login: sasl.authenticates.then_some(login), is_required: sasl.requires })
+    let login = sasl.authenticates.then_some(login);
+    Ok(QuorumAuth { users, login, is_required: sasl.requires, settings: Some(sasl.clone()) })
 }
 
 fn section(file: &Path, name: &str) -> Result<Vec<jaas::LoginModule>, String> {
