@@ -10,6 +10,7 @@
 use std::time::{Duration, SystemTime};
 
 use crate::base::Millis;
+use crate::desired_state::{DesiredState, Pool};
 use crate::secret::{self, SecretContent, SecretData, required, text};
 use crate::security::authority::{CertificateAuthority, CertificateRequest, IssuedCertificate};
 use crate::security::certificate::{self, Certificate, GUEST};
@@ -71,6 +72,8 @@ pub struct TlsSecret {
     pub until_ms: i64,
     /// Alternative names, sorted.
     pub names: Vec<String>,
+    /// The lifetime that the operator issued it for; `None` from another issuer, and from an operator before 0.6.
+    pub lifetime: Option<Millis>,
 }
 
 /// Names and lifetime of a new certificate.
@@ -252,7 +255,8 @@ impl CaSecret {
             CertificateRequest { name: &order.name, hosts: &hosts, serial: now_ms.unsigned_abs(), until };
         let own =
             authority.issue(&request).map_err(|error| format!("cannot issue a certificate: {error}"))?;
-        TlsSecret::new(own, self.trusted(), self.current.fingerprint.clone())
+        let pair = TlsSecret::new(own, self.trusted(), self.current.fingerprint.clone())?;
+        Ok(TlsSecret { lifetime: Some(order.lifetime), ..pair })
     }
 }
 
@@ -274,7 +278,8 @@ impl TlsSecret {
         let own =
             IssuedCertificate { certificate: required(data, "tls.crt")?, key: required(data, "tls.key")? };
         let trusted = required(data, "ca.crt")?;
-        TlsSecret::new(own, trusted, text(data, "issuer")?.unwrap_or_default())
+        let lifetime = text(data, "lifetime")?.and_then(|text| text.parse().ok()).map(Millis);
+        Ok(TlsSecret { lifetime, ..TlsSecret::new(own, trusted, text(data, "issuer")?.unwrap_or_default())? })
     }
 
     fn new(own: IssuedCertificate, trusted: String, issuer: String) -> Result<TlsSecret, String> {
@@ -296,6 +301,7 @@ impl TlsSecret {
             trusted: String::new(),
             trusted_fingerprints: Vec::new(),
             issuer,
+            lifetime: None,
         };
         pair.with_trusted(trusted)
     }
@@ -305,6 +311,19 @@ impl TlsSecret {
         let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}"));
         let has = |wanted: &str| self.names.iter().any(|name| name.eq_ignore_ascii_case(wanted));
         has(host) || wildcard.is_some_and(|wildcard| has(&wildcard))
+    }
+
+    /// Returns the names of a pod's server for which the certificate is valid, in any domain; that in the desired one first.
+    pub fn hosts_of(&self, desired: &DesiredState, pool: Pool, ordinal: u32) -> Vec<String> {
+        let domains = self.names.iter().filter_map(|name| Some(name.split_once(".svc.")?.1));
+        let domains = std::iter::once(desired.cluster_domain.as_str()).chain(domains);
+        let hosts = domains.map(|domain| desired.host_in(pool, ordinal, domain));
+        hosts.filter(|host| self.is_valid_for(host)).collect()
+    }
+
+    /// Reports whether the certificate may have been issued for this lifetime.
+    pub fn has_lifetime(&self, lifetime: Millis, now_ms: i64) -> bool {
+        self.lifetime.map_or(self.until_ms - now_ms <= lifetime.0.cast_signed(), |own| own == lifetime)
     }
 
     /// Replaces the trusted certificates, which are PEM text.
@@ -319,12 +338,14 @@ impl TlsSecret {
 
     pub fn to_data(&self) -> SecretData {
         let IssuedCertificate { certificate, key } = self.own.clone();
-        secret::data([
+        let required = [
             ("tls.crt", certificate),
             ("tls.key", key),
             ("ca.crt", self.trusted.clone()),
             ("issuer", self.issuer.clone()),
-        ])
+        ];
+        let lifetime = self.lifetime.map(|lifetime| ("lifetime", lifetime.0.to_string()));
+        secret::data(required.into_iter().chain(lifetime))
     }
 }
 

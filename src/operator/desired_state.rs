@@ -5,7 +5,7 @@
 //!
 //! See also: the observed state (`observed_state`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::crd::{
     BootstrapSpec, ClientTls, EnsembleSpec, EvenReplicas, ExternalMode, PinnedStatus, PullPolicy, Retention,
@@ -18,6 +18,8 @@ use crate::base::{Address, Member, MemberRole, Millis, PeerAddress, ServerId};
 
 /// Maximum size of the voters' pool.
 pub const MEMBERS_MAX: u32 = 9;
+/// Address of the port without TLS if clients need TLS.
+pub const LOOPBACK: &str = "127.0.0.1";
 
 /// Desired state of an ensemble: its spec with all defaults.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,6 +80,34 @@ pub struct DesiredState {
     pub settings: ConfigReload,
     /// Whether the servers get `quorate.refuseGrowth`. `plan::restarts::version` derives it from the observed state.
     pub refuses_growth: bool,
+    /// Hashes of the fields that have not changed since an operator before 0.6, by their paths. `plan::changes` derives this
+    /// and the next two from the observed state.
+    pub inherited: BTreeMap<String, String>,
+    /// The parts of the spec in whose place the last accepted values are in force.
+    pub held_changes: Vec<UnappliedChange>,
+    /// Values of `zoo.cfg` that replace refused ones; `None` leaves the key out.
+    pub kept_settings: BTreeMap<String, Option<String>>,
+}
+
+/// A field of the spec whose change may not reach a running ensemble by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpecField {
+    ClientTls,
+    QuorumTls,
+    Issuer,
+    Config,
+    ClusterDomain,
+    Storage,
+}
+
+/// A difference between an ensemble and its spec.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnappliedChange {
+    pub field: SpecField,
+    /// The field, the cause and the remedy.
+    pub text: String,
+    /// Whether only a correction by the user ends it.
+    pub is_refused: bool,
 }
 
 /// Lifetime of certificates, and when they are replaced.
@@ -182,6 +212,39 @@ pub enum Pool {
     Voters,
     /// The StatefulSet `NAME-observers`.
     Observers,
+}
+
+impl SpecField {
+    pub const ALL: [SpecField; 6] = [
+        SpecField::ClientTls,
+        SpecField::QuorumTls,
+        SpecField::Issuer,
+        SpecField::Config,
+        SpecField::ClusterDomain,
+        SpecField::Storage,
+    ];
+
+    /// Returns the path in the spec, which the identity stores.
+    pub fn path(self) -> &'static str {
+        match self {
+            SpecField::ClientTls => "tls.client",
+            SpecField::QuorumTls => "tls.quorum",
+            SpecField::Issuer => "tls.issuer",
+            SpecField::Config => "config",
+            SpecField::ClusterDomain => "network.clusterDomain",
+            SpecField::Storage => "storage",
+        }
+    }
+}
+
+impl UnappliedChange {
+    pub fn refused(field: SpecField, text: String) -> UnappliedChange {
+        UnappliedChange { field, text, is_refused: true }
+    }
+
+    pub fn pending(field: SpecField, text: String) -> UnappliedChange {
+        UnappliedChange { field, text, is_refused: false }
+    }
 }
 
 impl PeerTlsMode {
@@ -308,7 +371,7 @@ impl DesiredState {
             }],
             role,
             client: Some(Address {
-                host: if takes_plain_clients { "0.0.0.0" } else { "127.0.0.1" }.to_owned(),
+                host: if takes_plain_clients { "0.0.0.0" } else { LOOPBACK }.to_owned(),
                 port: port(ports.client),
             }),
             secure_client: None,
@@ -317,11 +380,21 @@ impl DesiredState {
 
     /// Returns the DNS name of a pod's server.
     pub fn host(&self, pool: Pool, ordinal: u32) -> String {
+        self.host_in(pool, ordinal, &self.cluster_domain)
+    }
+
+    /// Returns the DNS name that a pod's server has in a cluster with this domain.
+    pub fn host_in(&self, pool: Pool, ordinal: u32, domain: &str) -> String {
         let service = match pool {
             Pool::Voters => self.workload.host(ordinal),
             Pool::Observers => format!("{}.{}-peers", self.pod_name(pool, ordinal), self.name),
         };
-        format!("{service}.{}.svc.{}", self.namespace, self.cluster_domain)
+        format!("{service}.{}.svc.{domain}", self.namespace)
+    }
+
+    /// Returns whether a field has not changed since an operator before 0.6 managed the ensemble.
+    pub fn is_inherited(&self, field: SpecField) -> bool {
+        self.inherited.contains_key(field.path())
     }
 
     /// Returns the type of the members' external Services; `None` if they have none.

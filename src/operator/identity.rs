@@ -6,7 +6,9 @@
 //!
 //! See also: the Secret as an object (`render::access`), when it changes (`plan::identity`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
 
 use crate::base::{EnsembleConfig, Epoch, ServerId, Zxid};
 use crate::crd::BootstrapSpec;
@@ -47,11 +49,50 @@ pub struct Identity {
     pub has_external_plaintext: bool,
     /// The default of `config.refuseGrowth`: false for ensembles that were created by an operator before 0.3.
     pub refuses_growth: bool,
-    /// Random text that changes whenever a lost Secret is rebuilt, so that members are restarted. Servers of earlier releases
-    /// read the new password of `super` only then.
+    /// Random text whose change restarts the members, as `rollout.restartAt` does. It changes when a lost Secret is rebuilt, and
+    /// for changes that servers read only at their start. Earlier operators know it, so they finish such a rollout.
     pub rebuilt: Option<String>,
     /// The folder that had nothing to restore, if the ensemble began without data for that reason.
     pub empty_folder: Option<String>,
+    /// `None` if an operator before 0.6 wrote the Secret last, or if the Secret was lost.
+    pub changes: Option<ChangeRecord>,
+}
+
+/// What the operator must remember about changes of the spec. Fields are named by their paths.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ChangeRecord {
+    /// Hashes of the fields that have not changed since an operator before 0.6.
+    pub inherited: BTreeMap<String, String>,
+    /// The fields with a [`FollowUp`].
+    pub follow_ups: BTreeSet<String>,
+}
+
+/// A step that ends a change of the spec.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FollowUp {
+    /// A rollout after the config has got other client addresses.
+    PlainPort,
+    /// A rollout after a change of TLS between members, whose connections outlast it.
+    PeerLinks,
+    /// A rollout once the spec has lost its pull policy.
+    PullPolicy,
+    /// The return of the Services to one IP family once the spec has lost its policy.
+    IpFamilyPolicy,
+}
+
+impl FollowUp {
+    pub const ALL: [FollowUp; 4] =
+        [FollowUp::PlainPort, FollowUp::PeerLinks, FollowUp::PullPolicy, FollowUp::IpFamilyPolicy];
+
+    pub fn field(self) -> &'static str {
+        match self {
+            FollowUp::PlainPort => "tls.client",
+            FollowUp::PeerLinks => "tls.quorum",
+            FollowUp::PullPolicy => "image.pullPolicy",
+            FollowUp::IpFamilyPolicy => "network.ipFamilyPolicy",
+        }
+    }
 }
 
 /// Permission for empty disks to take part in the first election.
@@ -129,6 +170,7 @@ impl Identity {
             refuses_growth: true,
             rebuilt: None,
             empty_folder: None,
+            changes: Some(ChangeRecord::default()),
         }
     }
 
@@ -160,6 +202,8 @@ impl Identity {
             refuses_growth: text("refuseGrowth")?.is_some(),
             rebuilt: text("rebuilt")?,
             empty_folder: text("emptyFolder")?,
+            // Without the record the operator only does less, so a damaged one need not stop it.
+            changes: text("changes")?.and_then(|json| serde_json::from_str(&json).ok()),
         })
     }
 
@@ -183,6 +227,7 @@ impl Identity {
             ("ensemble", self.ensemble.clone()),
             ("rebuilt", self.rebuilt.clone()),
             ("emptyFolder", self.empty_folder.clone()),
+            ("changes", self.changes.as_ref().map(|record| serde_json::json!(record).to_string())),
             ("retired", (!self.retired.is_empty()).then(|| self.retired.join("\n"))),
         ];
         let required = [
@@ -194,6 +239,15 @@ impl Identity {
 
         let optional = optional.into_iter().filter_map(|(key, text)| Some((key, text?)));
         secret::data(required.into_iter().chain(optional))
+    }
+
+    /// Makes the members restart, by a rollout.
+    pub fn restart_members(&mut self, generated: &GeneratedSecrets) {
+        self.rebuilt = Some(generated.ensemble_id.chars().take(8).collect());
+    }
+
+    pub fn has_follow_up(&self, follow_up: FollowUp) -> bool {
+        self.changes.as_ref().is_some_and(|record| record.follow_ups.contains(follow_up.field()))
     }
 
     /// Adds disks that must not be used again.

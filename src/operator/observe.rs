@@ -16,12 +16,13 @@ pub mod local_volume;
 pub mod member_report;
 pub mod observed_state;
 pub mod ownership;
+mod plain_port;
 pub mod pod_diagnostics;
 pub mod pod_summary;
+mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, PodTemplateSpec, Secret};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -38,14 +39,12 @@ use super::object::{ObjectKey, ObjectKind, Objects};
 use super::render::{self, DETACHED, ENSEMBLE, MOVING_VOLUMES, STABLE_TEMPLATE};
 use super::secret::SecretContent;
 use crate::api::recovery::RecoveryOrder;
-use crate::certificates::Certificates;
-use crate::observe::admin_client::AdminClient;
 use crate::observe::collector::ObjectCollector;
-use crate::observe::member_report::MemberReport;
 use crate::observe::observed_state::{
     ApplicationIssues, ControlAnnotations, NodeReadiness, ObservedState, PlanState, PodSummary, PvcPhase,
     PvcSummary, PvcUsage, StatefulSetSummary,
 };
+use crate::plan::changes::issuer;
 use crate::quantity;
 use crate::runtime::cache::ObjectReader;
 
@@ -98,8 +97,10 @@ pub async fn observe(
 
     // The members are read after the objects: that needs the addresses of the pods, and the certificates.
     let identity = SecretContent::read(identity, Identity::parse);
-    let certificates = collector.certificates().await?;
-    let (reports, unreachable) = reports(desired, &pods, &identity, &certificates).await;
+    let replaced = issuer::replaced_secret(desired, sets.get(&Pool::Voters), !pods.is_empty());
+    let (certificates, kept_issuer) = collector.certificates(replaced).await?;
+    let status = resource.status.clone().unwrap_or_default();
+    let (reports, unreachable) = reports::read(desired, &status, &pods, &identity, &certificates).await;
     let nodes = nodes(client, &pods, &unreachable).await?;
 
     Ok(ObservedState {
@@ -113,6 +114,7 @@ pub async fn observe(
         refusals: sets.values().filter_map(|set| set.refusal.clone()).collect(),
         identity,
         certificates,
+        kept_issuer,
         generated,
         sets,
         pods,
@@ -122,9 +124,10 @@ pub async fn observe(
         unreachable,
         default_limits: reader.default_limits(namespace).await?,
         sidecars: sidecars.iter().filter_map(|pod| inject::sidecar_version(pod)).collect(),
+        guests: sidecars.iter().filter_map(|pod| inject::guest_summary(pod)).collect(),
         application,
         backup_runs,
-        status: resource.status.clone().unwrap_or_default(),
+        status,
         orders: control_annotations(resource),
         memory,
     })
@@ -206,37 +209,6 @@ fn pvc_summary(desired: &DesiredState, claim: &PersistentVolumeClaim) -> Option<
         attachment: if labels.contains_key(DETACHED) { PvcUsage::Detached } else { PvcUsage::InUse },
         name,
     })
-}
-
-/// Reads the reports of all servers in parallel. Returns the reports, and the errors of unreachable servers, by pod name.
-async fn reports(
-    desired: &DesiredState,
-    pods: &[PodSummary],
-    identity: &SecretContent<Identity>,
-    certificates: &Certificates,
-) -> (BTreeMap<String, MemberReport>, BTreeMap<String, String>) {
-    let (mut reports, mut unreachable) = (BTreeMap::new(), BTreeMap::new());
-
-    // Reports need no token. A lost Secret is restored from them.
-    if let SecretContent::Invalid(_) = identity {
-        return (reports, unreachable);
-    }
-
-    let requests = pods.iter().filter(|pod| !pod.address.is_empty()).map(|pod| async {
-        let reply = match AdminClient::to_pod(desired, pod, "", certificates) {
-            Ok(access) => admin_client::report(access).await,
-            Err(error) => Err(error),
-        };
-        (pod.name.clone(), reply)
-    });
-
-    for (pod, reply) in join_all(requests).await {
-        match reply {
-            Ok(report) => drop(reports.insert(pod, report)),
-            Err(error) => drop(unreachable.insert(pod, error.to_string())),
-        }
-    }
-    (reports, unreachable)
 }
 
 /// Returns the readiness of the nodes whose members are not ready or unreachable. A member in an application's pod stays

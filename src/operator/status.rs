@@ -8,6 +8,7 @@
 
 mod backup;
 mod certificates;
+mod changes;
 mod conditions;
 mod degraded;
 mod disks;

@@ -9,6 +9,8 @@
 mod metadata;
 mod tenants;
 
+use std::collections::BTreeMap;
+
 use super::crd::{
     AuthScheme, ClientTls, CoordinationEnsemble, DurationString, EnsembleSpec, EvenReplicas, ExternalMode,
     MemberPodSpec, PinnedStatus, PullPolicy, Retention, RolloutMode, Spread, VolumeSpec, VolumeType,
@@ -138,7 +140,7 @@ pub fn validate(
             .zone_key
             .clone()
             .unwrap_or_else(|| "topology.kubernetes.io/zone".to_owned()),
-        cluster_domain: spec.network.cluster_domain.clone().unwrap_or_else(|| "cluster.local".to_owned()),
+        cluster_domain: spec.network.domain().to_owned(),
         traffic_distribution: spec
             .network
             .client_service
@@ -151,6 +153,9 @@ pub fn validate(
         tls: None,
         settings,
         refuses_growth: false,
+        inherited: BTreeMap::new(),
+        held_changes: Vec::new(),
+        kept_settings: BTreeMap::new(),
         spec,
     })
 }

@@ -104,6 +104,8 @@ fn render(spec: &str) -> String {
         reports: BTreeMap::new(),
         unreachable: BTreeMap::new(),
         default_limits: quorate::operator::render::DefaultLimits::default(),
+        guests: Vec::new(),
+        kept_issuer: None,
         sidecars: Vec::new(),
         application: ApplicationIssues::default(),
         backup_runs: None,

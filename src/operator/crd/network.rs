@@ -42,6 +42,13 @@ pub struct NetworkSpec {
     pub policy: PolicySpec,
 }
 
+impl NetworkSpec {
+    /// Returns `clusterDomain`, or its default.
+    pub fn domain(&self) -> &str {
+        self.cluster_domain.as_deref().unwrap_or("cluster.local")
+    }
+}
+
 /// IP families of the Services: SingleStack, PreferDualStack or RequireDualStack. Default: SingleStack.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 pub enum IpFamilyPolicy {

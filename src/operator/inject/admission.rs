@@ -19,7 +19,7 @@ use super::resources::SidecarResources;
 use super::sidecar::{Guest, MetricsPort, Sidecar, SidecarForm, has_sidecar, inject_sidecar};
 use crate::base::settings::keys;
 use crate::crd::{CoordinationEnsemble, CoordinationTenant, EnsembleSpec};
-use crate::desired_state::{DesiredState, PeerTlsMode};
+use crate::desired_state::DesiredState;
 use crate::plan::{annotation, supports_tls};
 use crate::render::{self, MEMBER_VERSION, ServerImage};
 use crate::runtime::cache::ObjectReader;
@@ -292,7 +292,8 @@ fn sidecar(desired: &DesiredState, setup: &MemberSetup) -> Result<Sidecar, Strin
     }
 
     let host = format!("{}.{}.svc", render::client_name(desired), desired.namespace);
-    let has_certificate = setup.peer_tls != PeerTlsMode::Disabled;
+    // A sidecar connects as the members do, so a change of `tls.quorum` can wait for its replacement in both directions.
+    let (has_certificate, _) = setup.peer_tls.ssl_flags();
     let guest = Guest {
         ensemble: setup.client_address(&host),
         // With the voters in its arguments, the sidecar need not ask the ensemble for them when it starts.

@@ -16,7 +16,7 @@ use crate::base::EnsembleConfig;
 use crate::base::properties::{self, Property};
 use crate::base::settings::keys;
 use crate::crd::{CoordinationEnsemble, PinnedStatus};
-use crate::desired_state::{DesiredState, PeerTlsMode, Pool};
+use crate::desired_state::{DesiredState, LOOPBACK, PeerTlsMode, Pool};
 use crate::identity::GeneratedSecrets;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::observed_state::PlanState;
@@ -91,7 +91,7 @@ impl MemberSetup {
         // No setting requires TLS. The Service lacks the plain port then, and new members bind it to loopback.
         let is_served = plain.parse().is_ok_and(|port| self.service_ports.contains(&port));
         let mut listeners = self.members.voters().flat_map(|member| &member.client);
-        let is_open = is_served && listeners.all(|address| address.host != "127.0.0.1");
+        let is_open = is_served && listeners.all(|address| address.host != LOOPBACK);
         if is_open || secure.is_empty() {
             format!("{host}:{plain}")
         } else {

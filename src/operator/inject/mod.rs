@@ -22,5 +22,5 @@ mod webhook_path;
 
 pub use admission::{INJECT, INJECT_TENANT, sidecar_version};
 pub use member_admission::INJECT_MEMBER;
-pub use sidecar::patch;
+pub use sidecar::{guest_summary, patch};
 pub use webhook::{Webhook, serve};

@@ -7,10 +7,12 @@
 //!
 //! See also: which ensemble or tenant (`admission`).
 
+use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::application_pod::{add_container, add_pull_secrets, add_volumes, spare_probe_port};
 use super::resources::SidecarResources;
+use crate::observe::observed_state::GuestSummary;
 use crate::render::{ServerImage, TENANTS};
 
 /// Name of the sidecar's container and data volume.
@@ -205,6 +207,20 @@ impl Sidecar {
 /// Reports whether a pod already has a sidecar.
 pub fn has_sidecar(pod: &Value) -> bool {
     containers(pod).any(|container| container["name"] == NAME)
+}
+
+/// Returns how the sidecar with a copy in a pod connects to the members; `None` without one, or if the pod has ended.
+pub fn guest_summary(pod: &Pod) -> Option<GuestSummary> {
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    let spec = pod.spec.as_ref().filter(|_| !matches!(phase, Some("Succeeded" | "Failed")))?;
+    let sidecar = spec.init_containers.iter().flatten().find(|container| container.name == NAME)?;
+
+    let ensemble = sidecar.args.iter().flatten().find_map(|arg| arg.strip_prefix("--ensemble="))?;
+    Some(GuestSummary {
+        pod: pod.metadata.name.clone()?,
+        has_certificate: sidecar.volume_mounts.iter().flatten().any(|mount| mount.name == CERTIFICATE),
+        client_port: ensemble.rsplit_once(':')?.1.parse().ok()?,
+    })
 }
 
 /// Adds a sidecar to a pod; the error names the remedy.

@@ -16,6 +16,7 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 
 use crate::api::http::{self, AnyStream};
+use crate::api::report::StandbyPhase;
 use crate::api::tenant::TenantsReport;
 use crate::certificates::Certificates;
 use crate::desired_state::DesiredState;
@@ -31,10 +32,11 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum size of a reply. A report has a line for each of at most 255 members.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// The same for the list of tenants, each of which takes about 400 bytes.
-const TENANTS_BYTES_MAX: usize = 16 << 20;
+/// The same for the list of tenants, each of which takes about 400 bytes, and for a standby's list of sessions.
+const LIST_BYTES_MAX: usize = 16 << 20;
 const REPORT_PATH: &str = "/v1/member";
 const TENANTS_PATH: &str = "/v1/tenants";
+const STANDBY_PATH: &str = "/commands/standby";
 
 /// The error of a call.
 #[derive(Debug, thiserror::Error)]
@@ -67,8 +69,8 @@ pub struct AdminClient {
 #[derive(Clone)]
 enum AdminCredentials {
     Token(String),
-    /// The members' certificate. The server must present it too, and it must be valid for this host.
-    Certificate(Arc<TlsContext>, Host),
+    /// The members' certificate. The server must present it too, and it must be valid for one of these hosts.
+    Certificate(Arc<TlsContext>, Vec<Host>),
 }
 
 impl AdminClient {
@@ -92,8 +94,10 @@ impl AdminClient {
         let unusable = |reason: &dyn std::fmt::Display| Error::Certificate(reason.to_string());
         let pair = certificates.pair().ok_or_else(|| unusable(&"the members' certificate is missing"))?;
         let tls = TlsContext::of_pem(&pair.own, &pair.trusted).map_err(|error| unusable(&error))?;
-        let host = Host::Name(desired.host(pod.pool, pod.ordinal));
-        Ok(AdminClient { address, proof: AdminCredentials::Certificate(Arc::new(tls), host) })
+        // The members may have another domain than the spec.
+        let hosts = pair.hosts_of(desired, pod.pool, pod.ordinal);
+        let hosts = std::iter::once(desired.host(pod.pool, pod.ordinal)).chain(hosts).map(Host::Name).collect();
+        Ok(AdminClient { address, proof: AdminCredentials::Certificate(Arc::new(tls), hosts) })
     }
 }
 
@@ -101,6 +105,17 @@ impl AdminClient {
 pub async fn report(access: AdminClient) -> Result<MemberReport, Error> {
     let answer = call(access, Method::GET, REPORT_PATH, Bytes::new(), REPORT_TIMEOUT).await?;
     MemberReport::parse(&answer).map_err(Error::Report)
+}
+
+/// Reads how far the promotion of a standby has got.
+pub async fn standby_phase(access: AdminClient) -> Result<StandbyPhase, Error> {
+    #[derive(serde::Deserialize)]
+    struct Reply {
+        phase: StandbyPhase,
+    }
+    let answer = call(access, Method::GET, STANDBY_PATH, Bytes::new(), REPORT_TIMEOUT).await?;
+    let reply: Reply = serde_json::from_slice(&answer).map_err(|error| Error::Report(error.to_string()))?;
+    Ok(reply.phase)
 }
 
 /// Sends a command to a server.
@@ -134,7 +149,7 @@ async fn call(
     limit: Duration,
 ) -> Result<Bytes, Error> {
     let needs_credential = path != REPORT_PATH;
-    let bytes_max = if path == TENANTS_PATH { TENANTS_BYTES_MAX } else { ANSWER_BYTES_MAX };
+    let bytes_max = if [TENANTS_PATH, STANDBY_PATH].contains(&path) { LIST_BYTES_MAX } else { ANSWER_BYTES_MAX };
     let mut request = Request::builder()
         .method(method)
         .uri(path)
@@ -161,8 +176,8 @@ async fn connect(access: &AdminClient) -> Result<AnyStream, Error> {
     let stream = TcpStream::connect(&access.address).await.map_err(connection_error)?;
     Ok(match &access.proof {
         AdminCredentials::Token(_) => Box::new(stream),
-        AdminCredentials::Certificate(tls, host) => {
-            Box::new(tls.connect(stream, std::slice::from_ref(host)).await.map_err(connection_error)?)
+        AdminCredentials::Certificate(tls, hosts) => {
+            Box::new(tls.connect(stream, hosts).await.map_err(connection_error)?)
         }
     })
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::{ApiResource, DynamicObject, TypeMeta};
 use serde::de::DeserializeOwned;
@@ -14,12 +15,16 @@ use super::backup_run::BackupRun;
 use super::observed_state::StatefulSetSummary;
 use super::{application_issues, if_allowed, ownership, typed};
 use crate::certificates::{CaSecret, Certificates, TlsSecret};
-use crate::crd::IssuerType;
+use crate::crd::{IssuerSpec, IssuerType};
 use crate::desired_state::DesiredState;
 use crate::object::{ObjectKey, ObjectKind, Objects};
+use crate::plan::changes::issuer::{self, KeptIssuer, MountedIssuer};
 use crate::render::{self, BACKUP_OF, EXTERNAL, MEMBER};
 use crate::runtime::cache::ObjectReader;
 use crate::secret::SecretContent;
+
+/// Annotation of the Secrets that cert-manager writes.
+const CERT_MANAGER: &str = "cert-manager.io/certificate-name";
 
 /// The objects with names of the ensemble, divided into managed and foreign ones.
 pub(super) struct ObjectCollector<'a> {
@@ -134,10 +139,47 @@ impl ObjectCollector<'_> {
         )
     }
 
-    /// Reads the CAs, and the members' certificate, whose Secret may be foreign.
-    pub async fn certificates(&mut self) -> Result<Certificates, kube::Error> {
-        let pair = render::tls_secret_name(self.desired);
-        if render::issuer(self.desired) == IssuerType::Operator {
+    /// Returns the certificates that are in force, and their issuer if the spec names another one. `replaced` is the Secret that
+    /// the members mount in place of the one in the spec.
+    pub async fn certificates(
+        &mut self,
+        replaced: Option<&String>,
+    ) -> Result<(Certificates, Option<KeptIssuer>), kube::Error> {
+        let desired = self.desired;
+        let requested = self.certificates_of(&desired.spec.tls.issuer).await?;
+        let Some(name) = replaced else { return Ok((requested, None)) };
+
+        // The user may be editing these Secrets, which no watch reports.
+        for name in [name.clone(), render::tls_secret_name(desired)] {
+            self.reader.forget(&desired.namespace, &ObjectKey { kind: ObjectKind::Secret, name });
+        }
+        let mounted = match self.issuer_of(name).await? {
+            Some(spec) => Some(MountedIssuer { certificates: self.certificates_of(&spec).await?, spec }),
+            None => None,
+        };
+        Ok(issuer::select(desired, requested, mounted, Timestamp::now().as_millisecond()))
+    }
+
+    /// Returns the issuer under which members have got this Secret; `None` for cert-manager.
+    async fn issuer_of(&self, name: &str) -> Result<Option<IssuerSpec>, kube::Error> {
+        let (desired, own) = (self.desired, IssuerSpec::default());
+        let of_user = IssuerSpec { kind: Some(IssuerType::Secret), secret_name: Some(name.to_owned()), ..own.clone() };
+        if name != render::secret_of(&desired.name, &own) {
+            return Ok(Some(of_user));
+        }
+
+        let key = ObjectKey { kind: ObjectKind::Secret, name: name.to_owned() };
+        Ok(match self.reader.get(&desired.namespace, &key).await? {
+            Some(secret) if secret.annotations().contains_key(CERT_MANAGER) => None,
+            Some(secret) if ownership::foreign_owner(desired, &secret.metadata).is_some() => Some(of_user),
+            Some(_) | None => Some(own),
+        })
+    }
+
+    /// Reads the CAs of an issuer, and the members' certificate, whose Secret may be foreign.
+    async fn certificates_of(&mut self, issuer: &IssuerSpec) -> Result<Certificates, kube::Error> {
+        let pair = render::secret_of(&self.desired.name, issuer);
+        if issuer.kind.is_none_or(|kind| kind == IssuerType::Operator) {
             let authorities = self.read(ObjectKind::Secret, render::ca_secret_name(self.desired)).await?;
             let pair = self.read(ObjectKind::Secret, pair).await?;
             let guests = self.read(ObjectKind::Secret, render::guests_name(self.desired)).await?;
@@ -148,7 +190,7 @@ impl ObjectCollector<'_> {
             });
         }
 
-        if self.desired.spec.tls.issuer.cert_manager.is_some() {
+        if issuer.cert_manager.is_some() {
             self.read::<DynamicObject>(ObjectKind::Certificate, pair.clone()).await?;
         }
         let key = ObjectKey { kind: ObjectKind::Secret, name: pair };

@@ -8,9 +8,10 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::api::dns::DnsFailure;
-use crate::api::report::{MemberDocument, MemoryReport, PortCertificate, SourceReport, parse_zxid};
+use crate::api::report::{MemberDocument, MemoryReport, PlainConnections, PortCertificate, SourceReport, StandbyPhase, parse_zxid};
 use crate::api::tenant::FenceReport;
 use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, LineageId, ServerId, Zxid};
+use crate::crd::ClientTls;
 use crate::desired_state::PeerTlsMode;
 
 /// Report of a member about itself.
@@ -71,6 +72,31 @@ pub struct MemberReport {
     pub recovered_history: Option<(String, Epoch)>,
     /// `None` unless the server enforces tenants.
     pub fence: Option<FenceReport>,
+    /// `None` while the server starts, and if the port of a server before 0.6 gives no clear answer.
+    pub plain_port: Option<PlainPort>,
+    /// `None` from a server before 0.6.
+    pub plain_connections: Option<PlainConnections>,
+    /// Why the server has rejected the last change of its settings.
+    pub rejected_reload: Option<String>,
+    /// `None` unless a standby was asked for it, since the document lacks it.
+    pub standby_phase: Option<StandbyPhase>,
+}
+
+/// Whether other pods can reach a server's port for clients without TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PlainPort {
+    Open,
+    /// It listens on loopback only.
+    Closed,
+}
+
+impl PlainPort {
+    pub fn of(clients: ClientTls) -> PlainPort {
+        match clients {
+            ClientTls::Disabled | ClientTls::Both => PlainPort::Open,
+            ClientTls::Required => PlainPort::Closed,
+        }
+    }
 }
 
 /// Whether the disk of a server has all transactions that the server has acknowledged.
@@ -172,6 +198,12 @@ impl MemberReport {
             certificates: document.certificates,
             source: document.source,
             fence: document.fence,
+            plain_port: document.listeners.and_then(|listeners| listeners.client).map(|address| {
+                if address.ip().is_loopback() { PlainPort::Closed } else { PlainPort::Open }
+            }),
+            plain_connections: document.plain_connections,
+            rejected_reload: document.rejected_reload,
+            standby_phase: None,
         })
     }
 

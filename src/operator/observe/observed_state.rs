@@ -15,12 +15,13 @@ use crate::api::recovery::RecoveryOrder;
 use crate::base::ServerId;
 use crate::certificates::Certificates;
 use crate::crd::EnsembleStatus;
-use crate::desired_state::Pool;
+use crate::desired_state::{PeerTlsMode, Pool};
 use crate::identity::{GeneratedSecrets, Identity};
 use crate::object::{ObjectKey, Objects};
 use crate::observe::backup_run::BackupRun;
 use crate::observe::local_volume::LocalVolume;
 use crate::observe::member_report::MemberReport;
+use crate::plan::changes::issuer::KeptIssuer;
 use crate::render::DefaultLimits;
 use crate::secret::SecretContent;
 
@@ -39,7 +40,10 @@ pub struct ObservedState {
     pub refusals: Vec<String>,
     /// Content of the Secret `NAME-identity`.
     pub identity: SecretContent<Identity>,
+    /// The certificates of the issuer that is in force.
     pub certificates: Certificates,
+    /// That issuer, if the spec names another one.
+    pub kept_issuer: Option<KeptIssuer>,
     /// Random values for a new identity.
     pub generated: GeneratedSecrets,
     /// The StatefulSets of the pools.
@@ -68,6 +72,8 @@ pub struct ObservedState {
     pub default_limits: DefaultLimits,
     /// Running application pods with a sidecar, each with the sidecar's version.
     pub sidecars: Vec<(String, String)>,
+    /// The sidecars with a copy that run or are about to.
+    pub guests: Vec<GuestSummary>,
     /// Problems of the application whose pods run the members.
     pub application: ApplicationIssues,
     /// The Jobs that take backups, oldest first; `None` without a CronJob, or without the right to list them.
@@ -78,6 +84,24 @@ pub struct ObservedState {
     pub orders: ControlAnnotations,
     /// State from the previous plan; empty after a start of the operator.
     pub memory: PlanState,
+}
+
+/// A sidecar with a copy of the data. It keeps the arguments that its pod was created with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GuestSummary {
+    pub pod: String,
+    /// Whether it connects to members with TLS.
+    pub has_certificate: bool,
+    /// The port of the client Service that it uses.
+    pub client_port: i32,
+}
+
+impl GuestSummary {
+    /// Returns whether members in this mode accept its connections.
+    pub fn can_connect(&self, mode: PeerTlsMode) -> bool {
+        let (is_tls, accepts_both) = mode.ssl_flags();
+        accepts_both || is_tls == self.has_certificate
+    }
 }
 
 /// Problems of the application whose pods run the members.

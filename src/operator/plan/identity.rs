@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::action::PlanAction;
+use super::changes::{domain, follow_ups};
 use super::objects::{apply_if_changed, settings_files};
 use super::view::EnsembleView;
 use super::{bootstrap, empty_start, membership, recovery};
@@ -37,6 +38,7 @@ pub fn current(desired: &DesiredState, observed: &ObservedState) -> Option<Ident
             None => recovery::ordered(observed, identity)
                 .or_else(|| bootstrap::restored(desired, observed, identity))
                 .or_else(|| with_restored_disks(observed, identity))
+                .or_else(|| domain::corrected(desired, observed, identity))
                 .unwrap_or_else(|| Identity::clone(identity)),
         }),
         SecretContent::Invalid(_) => None,
@@ -59,13 +61,14 @@ fn with_restored_disks(observed: &ObservedState, identity: &Identity) -> Option<
     let id = observed.orders.copy_of.clone().filter(|id| identity.bootstrap.is_some() && is_on_a_disk(id))?;
     // The disks may have other addresses, and their clients later zxids.
     let version = assigned_version(Zxid::new(observed.generated.epoch, 0));
-    Some(Identity {
+    let mut next = Identity {
         former_ids: vec![id],
         bootstrap: None,
         members: EnsembleConfig { version, ..identity.members.clone() },
-        rebuilt: Some(observed.generated.ensemble_id.chars().take(8).collect()),
         ..identity.clone()
-    })
+    };
+    next.restart_members(&observed.generated);
+    Some(next)
 }
 
 /// Returns whether there is no identity, and the status has no trace of an earlier one.
@@ -157,7 +160,13 @@ fn next(view: &EnsembleView<'_>) -> Identity {
     let has_ready_pod = view.observed.pods.iter().any(|pod| pod.ready_since_ms.is_some());
     let follows = view.follows() || view.reports.values().any(|report| report.is_standby);
 
-    next.bootstrap.iter_mut().for_each(|bootstrap| bootstrap.source.clone_from(&view.desired.bootstrap));
+    if let Some(bootstrap) = &mut next.bootstrap {
+        let old = std::mem::replace(&mut bootstrap.source, view.desired.bootstrap.clone());
+        // Standbys read where to follow only at their start, and that is not part of their template.
+        if old.follow != bootstrap.source.follow && view.leader.is_none() && !view.observed.pods.is_empty() {
+            next.restart_members(&view.observed.generated);
+        }
+    }
     if view.leader.is_some() || has_ready_pod && !follows {
         // A pod is ready only while its server follows a leader, so this works even if the operator cannot read the reports. But
         // that leader may be one of another ensemble.
@@ -183,10 +192,11 @@ fn next(view: &EnsembleView<'_>) -> Identity {
         view.members.members.keys().filter(|id| is_back(id)).map(|id| any_disk_of(*id)).collect();
     next.retired.retain(|entry| !back.contains(entry));
 
+    follow_ups::decide(view, &mut next);
     next
 }
 
-/// Restarts the members after their Secret was lost and rebuilt.
+/// Adds the restart that the identity asks for to that of the spec.
 pub fn with_restart(desired: &DesiredState, observed: &ObservedState) -> DesiredState {
     let mut desired = desired.clone();
     if let SecretContent::Valid(identity) = &observed.identity
@@ -204,6 +214,16 @@ pub(super) fn has_served(observed: &ObservedState) -> bool {
     identity.map_or_else(|| has_led(observed), |identity| identity.bootstrap.is_none())
         || observed.status.highest_epoch_seen > 0
         || observed.pods.iter().any(|pod| pod.ready_since_ms.is_some())
+}
+
+/// Returns whether nothing shows that the members have had a leader of their own, which the identity may not have recorded yet.
+pub(super) fn awaits_first_leader(observed: &ObservedState, identity: &Identity) -> bool {
+    let Some(bootstrap) = &identity.bootstrap else { return false };
+    let mut reports = observed.reports.values();
+    if bootstrap.source.follow.is_some() {
+        return reports.all(|report| report.is_standby);
+    }
+    reports.all(|report| report.leader.is_none()) && observed.pods.iter().all(|pod| pod.ready_since_ms.is_none())
 }
 
 /// Returns whether an ensemble without its Secret has had a leader of its own.
@@ -251,9 +271,8 @@ fn rebuilt(desired: &DesiredState, observed: &ObservedState) -> Option<Identity>
     let has_both_ports =
         observed.objects.get(&service).is_some_and(|service| service.pointer("/spec/ports/1").is_some());
 
-    // The passwords are lost for good. `rebuilt` marks the new ones, and makes the members restart with them.
     let token = observed.generated.token.clone();
-    Some(Identity {
+    let mut identity = Identity {
         ensemble_id,
         bootstrap: (!has_led).then(|| Bootstrap::new(token, &members)),
         retired: if has_led { left.into_iter().map(any_disk_of).collect() } else { Vec::new() },
@@ -262,9 +281,12 @@ fn rebuilt(desired: &DesiredState, observed: &ObservedState) -> Option<Identity>
             .any(|text| text.contains(render::REFUSE_GROWTH)),
         has_tls: has_certificates,
         has_external_plaintext: has_both_ports && desired.spec.network.external.plaintext.is_none(),
-        rebuilt: Some(observed.generated.ensemble_id.chars().take(8).collect()),
+        changes: None,
         ..Identity::first(observed.generated.clone(), members)
-    })
+    };
+    // The passwords are lost for good, and servers of earlier releases read that of `super` only at their start.
+    identity.restart_members(&observed.generated);
+    Some(identity)
 }
 
 /// Returns the ensemble id on the disks. The id in the status may be one that was never written to a disk, and a minority of

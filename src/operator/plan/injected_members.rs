@@ -7,13 +7,14 @@
 //! See also: adding a member to a pod (`inject::member`), rejected requests of the owner (`inject::member_admission`).
 
 use super::action::{PlanAction, RolloutStage};
+use super::changes::settings;
 use super::membership::MembershipPlan;
 use super::restarts::rollout::RolloutPlan;
-use super::restarts::{restart_gate, rollout, version};
+use super::restarts::{restart_gate, rollout, standbys, version};
 use super::target::{HoldReason, Target};
 use super::view::EnsembleView;
 use super::workload_steps::WorkloadSteps;
-use super::{membership, objects, tls};
+use super::{identity, membership, objects, tls};
 use crate::crd::{QuorumHealth, RolloutMode};
 use crate::desired_state::{DesiredState, MEMBERS_MAX, Pool, voters_of};
 use crate::observe::observed_state::ObservedState;
@@ -27,7 +28,7 @@ pub(super) struct InjectedMembers;
 
 impl WorkloadSteps for InjectedMembers {
     fn effective_state(&self, desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
-        (effective_state(desired, observed), String::new())
+        (settings::effective_settings(effective_state(desired, observed), observed), String::new())
     }
 
     fn new_target(&self, view: &EnsembleView<'_>, _: Pool) -> Target {
@@ -111,6 +112,15 @@ pub fn replace_blocker(
     let view = EnsembleView::new(&desired, observed, now_ms)?;
     let id = desired.id(Pool::Voters, ordinal);
 
+    if view.follows() && view.leader.is_none() {
+        // A standby that has lost its source may need the new pod to find it again.
+        let is_lost = view.reports.get(&id).is_none_or(|it| it.is_standby && !standbys::is_in_sync(&view, id));
+        return standbys::blocker(&view, id).filter(|_| !is_lost);
+    }
+    if identity::awaits_first_leader(observed, &view.identity) {
+        return None;
+    }
+
     let quorum = &observed.status.quorum;
     let since = quorum.since.as_ref().filter(|_| quorum.state == QuorumHealth::Lost);
     let is_lost = since.is_some_and(|since| now_ms - since.0.as_millisecond() > QUORUM_RETURNS_MS);
@@ -138,7 +148,7 @@ pub fn template<'a>(view: &'a EnsembleView<'_>) -> InjectedTemplates<'a> {
 /// Returns whether all members have been healthy on the target template for long enough, or the application has no pods.
 fn is_complete(view: &EnsembleView<'_>) -> bool {
     let mut ids = (0..view.desired.size).map(|ordinal| view.desired.id(Pool::Voters, ordinal));
-    view.outdated().next().is_none() && ids.all(|id| view.is_healthy_for(id, view.desired.rollout.settle))
+    view.outdated().next().is_none() && ids.all(|id| rollout::is_settled(view, id))
 }
 
 /// Returns the stage of the rollout and its message. Only the owner of the application restarts its pods.

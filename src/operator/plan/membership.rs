@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 
 use super::action::{PlanAction, Reason};
+use super::changes::plain_port;
 use super::restarts::stranded;
 use super::server_list::Servers;
 use super::view::EnsembleView;
@@ -104,7 +105,12 @@ pub fn decide(view: &EnsembleView<'_>) -> MembershipPlan {
     if change.is_nothing() {
         return match volume_migration::member(view) {
             Some(id) => migrating_storage(view, id),
-            None => MembershipPlan { difference: drift(view), ..MembershipPlan::default() },
+            None => MembershipPlan {
+                actions: Vec::from_iter(plain_port::reconfigure(view)),
+                difference: drift(view),
+                blocks_restarts: plain_port::is_rollout_near(view),
+                ..MembershipPlan::default()
+            },
         };
     }
 

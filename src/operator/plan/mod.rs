@@ -12,6 +12,7 @@ mod action;
 mod backup;
 pub mod bootstrap;
 pub mod ca_rotation;
+pub mod changes;
 pub mod empty_start;
 pub mod endpoints;
 pub mod identity;
@@ -42,6 +43,7 @@ pub use objects::{external, rests_on};
 pub use restarts::disruption::max_unavailable;
 pub use restarts::listing::overdue_pod;
 pub use restarts::repair::failure_reason;
+pub use restarts::standbys::AGE_SECONDS_MAX;
 pub use restarts::stranded::ACCEPT_OUTAGE;
 pub use restarts::upgrade_slot::{UpgradeSlot, UpgradeState, unpin_version};
 pub use restarts::version::{
@@ -54,6 +56,7 @@ use std::time::Duration;
 
 use super::desired_state::{DesiredState, Pool};
 use crate::observe::observed_state::{ObservedState, PlanState};
+use changes::{domain, follow_ups, inherited, issuer, settings};
 use restarts::{balance, listing, stranded, version};
 use target::Target;
 
@@ -64,7 +67,11 @@ const REQUEUE_IDLE: Duration = Duration::from_secs(10);
 
 /// Returns the desired state for the existing volumes and certificates, and the storage requests that cannot be met.
 pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
-    let desired = bootstrap::effective_bootstrap(identity::with_restart(desired, observed), observed);
+    let inherited = inherited::fields(desired, observed);
+    let desired = DesiredState { inherited, ..identity::with_restart(desired, observed) };
+    let desired = bootstrap::effective_bootstrap(desired, observed);
+    let desired = issuer::effective_issuer(domain::effective_domain(desired, observed), observed);
+    let desired = follow_ups::with_ip_family_policy(desired, observed);
     let desired = &version::with_growth_refusal(version::effective_version(desired, observed), observed);
     workload_steps::of(desired).effective_state(desired, observed)
 }
@@ -109,6 +116,10 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
     // comes before every step that starts a pod.
     if identity::original(desired, observed).is_some() {
         return Plan { actions: identity::stop_copy(desired, observed, now_ms), ..idle };
+    }
+
+    if settings::blocks_start(desired, observed) {
+        return idle;
     }
 
     // There is no view if the identity Secret is invalid. Only the user can restore or delete it.

@@ -203,7 +203,7 @@ fn write_stateful_set(
     if let Some(old) = outdated {
         // The StatefulSet stores the progress of other changes, which a crash right after its deletion would lose.
         let is_calm = *view.target(pool) == Target::Stable
-            && inputs.moving.is_empty()
+            && (pool == Pool::Observers || volume_migration::progress(view.observed).is_empty())
             && view.observed.sets.get(&pool).is_some_and(|set| set.replicas == inputs.replicas);
         if is_calm {
             let object = render::stateful_set(view.desired, pool, inputs);

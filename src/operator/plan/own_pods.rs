@@ -3,6 +3,7 @@
 //! See also: members in the pods of an application (`injected_members`).
 
 use super::action::PlanAction;
+use super::changes::settings;
 use super::membership::{self, MembershipPlan};
 use super::restarts::repair;
 use super::restarts::rollout::{self, RolloutPlan};
@@ -23,7 +24,8 @@ impl WorkloadSteps for OwnPods {
         // template that all the other steps produce.
         let (desired, storage) = volumes::effective_volumes(desired, observed);
         let tls = tls::effective_tls(&desired, observed, observed.sets.get(&Pool::Voters));
-        (log_volume::defer_log_volume(DesiredState { tls, ..desired }, observed), storage)
+        let desired = settings::effective_settings(DesiredState { tls, ..desired }, observed);
+        (log_volume::defer_log_volume(desired, observed), storage)
     }
 
     fn new_target(&self, view: &EnsembleView<'_>, pool: Pool) -> Target {

@@ -1,7 +1,8 @@
 //! Plans TLS of an ensemble: its certificates, and the TLS mode between running members.
 //!
 //! Invariants:
-//! * the TLS mode advances only after every member has reached the previous one, so that any two can connect;
+//! * the TLS mode advances only after every member has reached the previous one, so that any two can connect. The last step
+//!   also waits for the sidecars that could not connect after it;
 //! * a CA issues certificates only after every member trusts it; an unreachable member delays this, and nothing else;
 //! * while clients get time to load a new CA, the current one still renews certificates;
 //! * a valid certificate is replaced, never deleted.
@@ -10,6 +11,7 @@
 
 use super::action::{PlanAction, Reason};
 use super::ca_rotation::{CaSwitch, SwitchStage, pending_switch};
+use super::changes::plain_port;
 use super::identity;
 use super::objects::{apply_if_changed, settings_files};
 use super::restarts::version::supports_tls;
@@ -26,17 +28,30 @@ use crate::secret::SecretContent;
 
 /// Remaining validity at which a CA is rotated, of the ten years of a new one.
 const AUTHORITY_LEFT_MS: i64 = 365 * 86_400_000;
+/// Maximum number of sidecars in a message.
+const GUESTS_NAMED_MAX: usize = 10;
 
-/// Returns TLS as the spec sets it, with the defaults of this ensemble; `None` if no port needs a certificate.
-fn desired_tls(desired: &DesiredState, observed: &ObservedState) -> Option<TlsModes> {
+/// Returns TLS as the spec sets it, with the defaults of this ensemble and the client ports that are needed on the way there;
+/// `None` if no port needs a certificate.
+pub(super) fn desired_tls(desired: &DesiredState, observed: &ObservedState) -> Option<TlsModes> {
     let is_on = supports_tls(&desired.version)
         && identity::current(desired, observed).is_some_and(|identity| identity.has_tls);
-    let spec = &desired.spec.tls;
-    let is_required = spec.quorum.map_or(is_on, |quorum| quorum == QuorumTls::Required);
-    let members = if is_required { PeerTlsMode::Required } else { PeerTlsMode::Disabled };
-    let clients = spec.client.unwrap_or(if is_on { ClientTls::Both } else { ClientTls::Disabled });
-    let is_any = is_required || clients != ClientTls::Disabled;
+    let members = peer_mode(desired, is_on);
+    let clients = desired.spec.tls.client.unwrap_or(if is_on { ClientTls::Both } else { ClientTls::Disabled });
+    let clients = plain_port::effective_ports(desired, observed, clients);
+    let is_any = members != PeerTlsMode::Disabled || clients != ClientTls::Disabled;
     is_any.then_some(TlsModes { members, clients })
+}
+
+/// Returns the mode between members that the spec asks for.
+pub fn requested_peer_mode(view: &EnsembleView<'_>) -> PeerTlsMode {
+    let by_default = view.identity.has_tls && supports_tls(&view.desired.version);
+    peer_mode(view.desired, by_default)
+}
+
+fn peer_mode(desired: &DesiredState, by_default: bool) -> PeerTlsMode {
+    let is_required = desired.spec.tls.quorum.map_or(by_default, |quorum| quorum == QuorumTls::Required);
+    if is_required { PeerTlsMode::Required } else { PeerTlsMode::Disabled }
 }
 
 /// Returns whether the existing pods have certificates, and the name of their settings file; `None` if there are no pods.
@@ -84,7 +99,9 @@ pub fn effective_tls(
 
     let goal = wanted.map_or(PeerTlsMode::Disabled, |wanted| wanted.members);
     let is_everywhere = |link: PeerTlsMode| every_report(observed, |report| report.peer_tls_mode() == link);
-    let members = next(current.members, goal, is_everywhere);
+    let members = Some(next(current.members, goal, is_everywhere))
+        .filter(|mode| locked_out_guests(observed, *mode).next().is_none())
+        .unwrap_or(current.members);
 
     // Certificates are removed only after no member uses them.
     let modes = wanted.or_else(|| (members != PeerTlsMode::Disabled).then_some(current));
@@ -111,8 +128,13 @@ fn next(current: PeerTlsMode, goal: PeerTlsMode, is_everywhere: impl Fn(PeerTlsM
     }
 }
 
+/// Returns the pods whose sidecars could not connect to members in this mode.
+fn locked_out_guests(observed: &ObservedState, mode: PeerTlsMode) -> impl Iterator<Item = &str> {
+    observed.guests.iter().filter(move |guest| !guest.can_connect(mode)).map(|guest| guest.pod.as_str())
+}
+
 /// Returns whether every expected pod exists and its server's report fulfils `is_so`.
-fn every_report(observed: &ObservedState, is_so: impl Fn(&MemberReport) -> bool) -> bool {
+pub(super) fn every_report(observed: &ObservedState, is_so: impl Fn(&MemberReport) -> bool) -> bool {
     let replicas: u32 = observed.sets.values().map(|set| set.replicas).sum();
     observed.pods.len() == replicas as usize
         && observed.pods.iter().all(|pod| observed.reports.get(&pod.name).is_some_and(&is_so))
@@ -125,7 +147,7 @@ pub fn transition(view: &EnsembleView<'_>) -> Option<String> {
         return None;
     }
 
-    let goal = desired_tls(desired, observed).map_or(PeerTlsMode::Disabled, |wanted| wanted.members);
+    let goal = requested_peer_mode(view);
     let link = desired.tls.map_or(PeerTlsMode::Disabled, |tls| tls.members);
     let has_other = |pod: &&PodSummary| {
         observed.reports.get(&pod.name).is_some_and(|report| report.peer_tls_mode() != link)
@@ -135,9 +157,17 @@ pub fn transition(view: &EnsembleView<'_>) -> Option<String> {
     if link == goal && others.is_empty() {
         return None;
     }
-    let waiting =
-        if others.is_empty() { String::new() } else { format!("; waiting for {}", others.join(", ")) };
-    Some(format!("changing TLS between members to {goal:?}, now {link:?}{waiting}"))
+
+    // Only pods that are created in the last step but one get the right sidecar.
+    let guests: Vec<&str> = locked_out_guests(observed, goal).take(GUESTS_NAMED_MAX).collect();
+    let waiting = if !others.is_empty() {
+        format!("; waiting for {}", others.join(", "))
+    } else if !guests.is_empty() && next(link, goal, |_| true) == goal {
+        format!("; replace the pods whose sidecars could not connect then: {}", guests.join(", "))
+    } else {
+        String::new()
+    };
+    Some(format!("changing TLS between members (tls.quorum) to {goal:?}, now {link:?}{waiting}"))
 }
 
 /// Plans the Certificate of cert-manager, or a step of the operator's own certificates.
@@ -192,6 +222,8 @@ fn next_ca_step(view: &EnsembleView<'_>) -> Option<(CertificateStep, &'static st
         (true, CertificateStep::RenewCertificate, "issuing the members' certificate for other names")
     } else if is_renewal_due(view, pair, &authorities.current) {
         (true, CertificateStep::RenewCertificate, "renewing the members' certificate before it expires")
+    } else if !pair.has_lifetime(order.lifetime, view.now_ms) {
+        (true, CertificateStep::RenewCertificate, "issuing the members' certificate with another lifetime")
     } else if authorities.next.is_some() && is_asked {
         // The next CA has issued nothing yet, and its key may have leaked with the current one.
         (
@@ -249,7 +281,8 @@ fn guest_certificate_step(view: &EnsembleView<'_>) -> Option<(CertificateStep, &
     let is_good = certificates.guests.present().is_some_and(|pair| {
         let is_trusted =
             pair.issuer == authorities.current.fingerprint && pair.trusted == authorities.trusted();
-        is_trusted && !is_renewal_due(view, pair, &authorities.current)
+        let has_lifetime = pair.has_lifetime(desired.certificates.lifetime, view.now_ms);
+        is_trusted && has_lifetime && !is_renewal_due(view, pair, &authorities.current)
     });
     (!is_good).then_some((CertificateStep::RenewGuestCertificate, "issuing a certificate for sidecars"))
 }

@@ -41,12 +41,16 @@ pub fn migration_blocker(
     Some(format!("volumes {volume} keep their storage class, {present}: {why}"))
 }
 
-/// Returns the PVCs whose volumes still have the class from before a change of the spec.
-fn pvcs_to_migrate<'a>(observed: &'a ObservedState) -> impl Iterator<Item = &'a PvcSummary> {
+/// Returns the members' PVCs that still have the class from before a change of the spec.
+fn pvcs_to_migrate(observed: &ObservedState) -> impl Iterator<Item = &PvcSummary> {
+    pvcs_of_old_class(observed).filter(|claim| claim.attachment == PvcUsage::InUse)
+}
+
+/// Returns the same with the retained PVCs of removed members, which are migrated if their members return.
+fn pvcs_of_old_class<'a>(observed: &'a ObservedState) -> impl Iterator<Item = &'a PvcSummary> {
     let is_left = |set: &'a StatefulSetSummary, claim: &PvcSummary| {
         let class = set.claims.iter().find(|(name, ..)| name == claim.volume()).and_then(|it| it.2.as_ref());
-        claim.attachment == PvcUsage::InUse
-            && set.migrating.contains(claim.volume())
+        set.migrating.contains(claim.volume())
             && class.is_some()
             && claim.class.as_ref() != class
     };
@@ -56,7 +60,7 @@ fn pvcs_to_migrate<'a>(observed: &'a ObservedState) -> impl Iterator<Item = &'a 
 
 /// Returns the volumes that the StatefulSet's annotation must keep as migrating.
 pub fn migrating_volumes(observed: &ObservedState) -> BTreeSet<String> {
-    pvcs_to_migrate(observed).map(|claim| claim.volume().to_owned()).collect()
+    pvcs_of_old_class(observed).map(|claim| claim.volume().to_owned()).collect()
 }
 
 /// Returns the member whose volumes are being replaced, or are next.

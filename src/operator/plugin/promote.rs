@@ -112,7 +112,7 @@ pub(super) async fn run(
 /// Returns the admin ports of the members, under the names in their certificate.
 fn admin_ports(ensemble: &CoordinationEnsemble, name: &str, namespace: &str) -> Vec<String> {
     let network = &ensemble.spec.network;
-    let (domain, port) = (network.cluster_domain.as_deref().unwrap_or("cluster.local"), network.ports.admin);
+    let (domain, port) = (network.domain(), network.ports.admin);
     let workload = Workload::new(name, ensemble.spec.deployment.as_ref().map(|it| &*it.stateful_set));
 
     // The last of an even number of replicas has no pod until the ensemble serves by itself.

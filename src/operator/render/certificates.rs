@@ -18,6 +18,7 @@ use crate::crd::{CertManagerIssuer, ClientTls, IssuerType};
 use crate::desired_state::{DesiredState, Pool};
 use crate::object::{CustomMetadata, ManagedObject, ObjectKind};
 use crate::observe::observed_state::ObservedState;
+use crate::plan::changes::domain;
 use crate::plan::unknown_features;
 use crate::secret::SecretData;
 
@@ -31,20 +32,16 @@ pub fn certificate_spec(desired: &DesiredState, observed: &ObservedState) -> Cer
     let (client, namespace) = (names::client_name(desired), &desired.namespace);
     let peers = format!("*.{}.{namespace}.svc", names::peers_name(desired));
     let service = format!("{client}.{namespace}.svc");
-    let domain = &desired.cluster_domain;
-    let mut names = vec![
-        format!("{peers}.{domain}"),
-        peers,
-        format!("{service}.{domain}"),
-        service,
-        format!("{client}.{namespace}"),
-        client,
-        // For ports forwarded by kubectl.
-        "localhost".to_owned(),
-    ];
+    let mut names = Vec::new();
+    for domain in domain::of_certificate(desired, observed) {
+        names.extend([format!("{peers}.{domain}"), format!("{service}.{domain}")]);
+        let outside_wildcard = 0..desired.workload.hosts_outside_wildcard;
+        names.extend(outside_wildcard.map(|ordinal| desired.host_in(Pool::Voters, ordinal, &domain)));
+    }
+    // The last one is for ports forwarded by kubectl.
+    names.extend([peers, service, format!("{client}.{namespace}"), client, "localhost".to_owned()]);
 
     names.extend(desired.spec.tls.extra_sans.iter().map(|name| canonical_host(name)));
-    names.extend((0..desired.workload.hosts_outside_wildcard).map(|at| desired.host(Pool::Voters, at)));
     if desired.client_tls() != ClientTls::Disabled || desired.spec.network.external.host_template.is_some() {
         names.extend((0..desired.size).flat_map(|ordinal| external_hosts(desired, observed, ordinal)));
     }

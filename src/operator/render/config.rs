@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::bootstrap;
 use super::names::{self, STABLE_TEMPLATE};
 use crate::base::EnsembleConfig;
-use crate::base::settings::{Key, Reload, ZooCfg, keys, tls_keys};
+use crate::base::settings::{Key, MOUNTED_USERS, Reload, ZooCfg, keys, tls_keys};
 use crate::crd::{
     AuthSpec, BootstrapSpec, ClientAuth, ClientSasl, ClientTls, LogFormat, LogLevel, VolumeType,
 };
@@ -34,7 +34,7 @@ pub(super) const CONFIG_PATH: &str = "/etc/quorate/config";
 /// Mount path of the identity.
 pub const IDENTITY_PATH: &str = "/etc/quorate/identity";
 /// Mount path of the SASL users.
-pub(super) const USERS_PATH: &str = "/etc/quorate/users";
+pub(super) const USERS_PATH: &str = MOUNTED_USERS;
 /// Mount path of the tenants' SASL users.
 pub(super) const TENANT_USERS_PATH: &str = "/etc/quorate/tenant-users";
 /// Mount path of the certificates.
@@ -76,6 +76,31 @@ pub struct InjectedTemplates<'a> {
 
 /// Returns the settings without the members.
 pub fn settings_text(desired: &DesiredState) -> String {
+    settings_file(desired).to_string()
+}
+
+/// Returns the lines of [`settings_text`].
+pub fn settings_file(desired: &DesiredState) -> ZooCfg {
+    let mut kept = desired.kept_settings.clone();
+    let mut additional = desired.spec.config.additional.clone();
+    additional.retain(|key, _| !kept.contains_key(key));
+
+    // A kept value takes the place that it had in the file, whose name depends on the order.
+    let mut file = ZooCfg::default();
+    for (key, value) in own_lines(desired) {
+        if let Some(value) = kept.remove(key.name).unwrap_or(Some(value)) {
+            file.add(key, value);
+        }
+    }
+    additional.extend(kept.into_iter().filter_map(|(key, value)| Some((key, value?))));
+    for (key, value) in additional {
+        file.add(key, value);
+    }
+    file
+}
+
+/// Returns the settings that the operator manages.
+fn own_lines(desired: &DesiredState) -> Vec<(&'static Key, String)> {
     let spec = &desired.spec.config;
     let ports = &desired.spec.network.ports;
     let words =
@@ -137,13 +162,7 @@ pub fn settings_text(desired: &DesiredState) -> String {
         lines.extend(tls_lines(desired, tls));
     }
     lines.extend(auth_lines(desired));
-    let additional = spec.additional.iter().map(|(key, value)| (key.as_str(), value));
-
-    let mut file = ZooCfg::default();
-    for (key, value) in lines.iter().map(|(key, value)| (key.name, value)).chain(additional) {
-        file.add(key, value);
-    }
-    file.to_string()
+    lines
 }
 
 /// Returns a line with the value in the spec, or else with the server's default.
@@ -213,7 +232,7 @@ fn tls_lines(desired: &DesiredState, tls: &TlsModes) -> Vec<(&'static Key, Strin
 }
 
 /// Returns the key of the settings in the ConfigMap, which is also the name of their file.
-pub(super) fn settings_key(desired: &DesiredState) -> String {
+pub fn settings_key(desired: &DesiredState) -> String {
     let text = settings_text(desired);
 
     let is_fixed = |line: &&str| {
@@ -277,8 +296,7 @@ pub fn config_map(
     injected: Option<InjectedTemplates<'_>>,
 ) -> ManagedObject {
     let link = desired.tls.map(|tls| tls.members);
-    let mut start = bootstrap::settings(bootstrap);
-    start.extend(bootstrap::source_clients(&desired.bootstrap));
+    let start = start_settings(bootstrap, &desired.bootstrap);
 
     // Files of older templates keep their settings, but get the current members and TLS mode, which all pods must share.
     let mut data = BTreeMap::new();
@@ -297,6 +315,11 @@ pub fn config_map(
         }
     }
     ManagedObject::new::<ConfigMap>(ObjectKind::ConfigMap, json!({"metadata": metadata, "data": data}))
+}
+
+/// Returns the settings with which members without data get it from `source`, and watch the ensemble that `followed` names.
+pub fn start_settings(source: &BootstrapSpec, followed: &BootstrapSpec) -> Vec<(&'static Key, String)> {
+    bootstrap::settings(source).into_iter().chain(bootstrap::source_clients(followed)).collect()
 }
 
 fn with_members(

@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::crd::Retention;
+use crate::crd::{IssuerSpec, Retention};
 use crate::desired_state::{DesiredState, Pool};
 use crate::object::{self, CustomMetadata, INSTANCE, ObjectKey, ObjectKind};
 
@@ -74,7 +74,12 @@ pub fn ca_secret_name(desired: &DesiredState) -> String {
 
 /// Returns the name of the TLS Secret of the members.
 pub fn tls_secret_name(desired: &DesiredState) -> String {
-    desired.spec.tls.issuer.secret_name.clone().unwrap_or_else(|| format!("{}-tls", desired.name))
+    secret_of(&desired.name, &desired.spec.tls.issuer)
+}
+
+/// Returns the name that this Secret has with another issuer.
+pub fn secret_of(ensemble: &str, issuer: &IssuerSpec) -> String {
+    issuer.secret_name.clone().unwrap_or_else(|| format!("{ensemble}-tls"))
 }
 
 /// Returns the name of the TLS Secret of the sidecars.

@@ -315,6 +315,13 @@ pub fn has_certificates(template: &PodTemplateSpec) -> bool {
     volumes.into_iter().any(|volume| volume.name == CERTIFICATES)
 }
 
+/// Reports whether the servers of a template have the port for clients with TLS.
+pub fn has_secure_port(template: &PodTemplateSpec) -> bool {
+    let containers = template.spec.iter().flat_map(|spec| &spec.containers);
+    let mut ports = containers.flat_map(|container| container.ports.iter().flatten());
+    ports.any(|port| port.name.as_deref() == Some(SECURE_CLIENT))
+}
+
 /// Reports whether the servers of a template enforce tenants.
 pub fn has_tenants(template: &PodTemplateSpec) -> bool {
     let containers = template.spec.iter().flat_map(|spec| &spec.containers);
@@ -328,7 +335,7 @@ pub fn has_users(template: &PodTemplateSpec) -> bool {
 }
 
 /// Returns the name of the Secret with the members' certificate in a template; `None` without certificates.
-pub(super) fn certificate_secret(template: &PodTemplateSpec) -> Option<&String> {
+pub fn certificate_secret(template: &PodTemplateSpec) -> Option<&String> {
     let volume =
         template.spec.as_ref()?.volumes.iter().flatten().find(|volume| volume.name == CERTIFICATES)?;
     Some(&volume.projected.as_ref()?.sources.as_ref()?.first()?.secret.as_ref()?.name)

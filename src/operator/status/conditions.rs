@@ -15,7 +15,9 @@ use super::{
 };
 use crate::base::ServerId;
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType, EnsemblePhase, QuorumHealth};
+use crate::desired_state::Pool;
 use crate::observe::observed_state::{ObservedState, PodState, PodSummary};
+use crate::plan::changes::issuer;
 use crate::plan::{EnsembleView, Plan, Reason, RolloutProgress, RolloutStage, identity};
 use crate::runtime::installation;
 
@@ -192,6 +194,14 @@ fn unreachable_message(view: &EnsembleView<'_>) -> String {
     let error = errors.first().copied().unwrap_or_default();
     let text =
         format!("pods {} are ready, but the operator cannot read their reports: {error}", pods.join(", "));
+
+    let voters = view.observed.sets.get(&Pool::Voters);
+    if let Some(mounted) = issuer::replaced_secret(view.desired, voters, true) {
+        return format!(
+            "{text}; they have the certificate of Secret {mounted}, which that of tls.issuer may not trust: revert that change, \
+             and see docs/kubernetes/access.md#move-to-another-ca"
+        );
+    }
 
     let quorum = &view.observed.status.quorum;
     let since = quorum.since.as_ref().filter(|_| quorum.state == QuorumHealth::Unknown);

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::conditions::{NewCondition, QuorumState, UNREACHABLE};
-use super::{certificates, disks, dns, messages, nodes, restarts};
+use super::{certificates, changes, disks, dns, messages, nodes, restarts};
 use crate::base::ServerId;
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
 use crate::observe::observed_state::{PodState, PodSummary};
@@ -33,6 +33,8 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
         .or_else(|| memory_limit(view))
         .or_else(|| missing_endpoint(view))
         .or_else(|| certificates::expiring(view).map(|text| Reason::new("CertificatesExpiring", text)))
+        .or_else(|| changes::tolerated(view))
+        .or_else(|| changes::outdated_sidecars(view))
         .or_else(|| majority_on_one_node(view));
     match problem {
         Some(Reason { code, text }) => NewCondition::yes(ConditionType::Degraded, code, text),

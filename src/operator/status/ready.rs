@@ -16,6 +16,8 @@
 //! | `quorate.dev/paused` postpones a change | False, Paused | False |
 //! | either pause, without pending changes | True, AllMembersSynced | False |
 //! | refused version | False, VersionSkipRefused or DowngradeRefused | the same |
+//! | refused setting, domain, issuer or storage class | False, ChangeRefused | the same |
+//! | a port, a link or a setting of a member differs from the spec | False, ChangePending | False |
 //! | a certificate is missing, or members change to TLS | False, the reason of `CertificatesReady` | False |
 //! | volumes are expanded or migrated | False, Expanding or MovingVolumes | False |
 //! | the disk of a member is full | False, DiskFull | False: rollouts and expansion go on |
@@ -42,7 +44,7 @@
 //! See also: the other conditions (`conditions`), invalid specs (`super::invalid_status`).
 
 use super::conditions::{self, NewCondition, QuorumState, stage_reasons};
-use super::{certificates, degraded, disks, dns, nodes, restore, spec, volumes};
+use super::{certificates, changes, degraded, disks, dns, nodes, restore, spec, volumes};
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
 use crate::plan::{EnsembleView, Plan, PlanAction, Reason, RolloutProgress, RolloutStage};
 
@@ -91,6 +93,12 @@ fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Opt
         .or_else(|| certificates::problem(view))
         .or_else(|| volumes::changing(view))
         .or_else(|| objects(view, plan));
+
+    // Whatever else is missing, the message names the fields that have not arrived.
+    let missing = match (missing, changes::pending(view)) {
+        (Some(missing), Some(text)) => Some(Reason::new(missing.code, format!("{}; {text}", missing.text))),
+        (missing, text) => missing.or(text.map(|text| Reason::new("ChangePending", text))),
+    };
 
     let missing = missing.map(|missing| match view.observed.orders.pause {
         Some(()) => Reason::new("Paused", format!("{}; pending: {}", conditions::PAUSED, missing.text)),

@@ -15,10 +15,7 @@ use crate::api::report::SourceReport;
 use crate::base::Zxid;
 use crate::crd::ConditionType;
 use crate::observe::member_report::{MemberReport, ServingState};
-use crate::plan::{EnsembleView, Servers};
-
-/// Age up to which a member's data counts as current. Members check once a second.
-const AGE_SECONDS_MAX: u64 = 5;
+use crate::plan::{AGE_SECONDS_MAX, EnsembleView, Servers};
 
 pub(super) fn conditions(view: &EnsembleView<'_>) -> Vec<NewCondition> {
     let sources: Vec<&SourceReport> =

@@ -1,7 +1,7 @@
 //! The condition `SpecAccepted`: what prevents the spec from being applied, and warnings about it.
 
 use super::conditions::NewCondition;
-use super::{messages, restore, tenants};
+use super::{changes, messages, restore, tenants};
 use crate::crd::{ConditionReason, ConditionType, RolloutMode};
 use crate::plan::{EnsembleView, Reason, unknown_features};
 
@@ -16,6 +16,7 @@ pub(super) fn blocker(view: &EnsembleView<'_>) -> Option<Reason> {
         ("UnknownFeatures", unknown_features::blocker(view.desired, observed)),
         ("ForeignObjects", messages::foreign_objects(view)),
         ("StorageClassMissing", class),
+        ("ChangeRefused", changes::refused(view)),
         ("TenantsUnsupported", tenants::unsupported(view.desired)),
         (
             ConditionReason::ApplicationNotFit.name(),

@@ -3,7 +3,7 @@
 //! See also: the data on them (`disks`).
 
 use super::conditions::NewCondition;
-use super::{disks, messages, restore};
+use super::{changes, disks, messages, restore};
 use crate::crd::{ConditionReason, ConditionType};
 use crate::observe::observed_state::PodSummary;
 use crate::plan::{EnsembleView, Plan, Reason, volume_expansion, volume_migration};
@@ -55,7 +55,8 @@ pub(super) fn changing(view: &EnsembleView<'_>) -> Option<Reason> {
 
 pub(super) fn storage_healthy(view: &EnsembleView<'_>, plan: &Plan) -> NewCondition {
     let settled = || Reason::new("AsRequested", "the volumes match the spec");
-    let state = changing(view).unwrap_or_else(settled);
+    let kept = || changes::other_classes(view).map(|text| Reason::new("OtherClass", text));
+    let state = changing(view).or_else(kept).unwrap_or_else(settled);
     let problem = storage_problem(view, plan).or_else(|| disks::full(view));
     NewCondition::unless(ConditionType::StorageHealthy, problem, state.code, state.text)
 }

@@ -108,7 +108,16 @@ pub fn users_write(state: &TenancyState, wanted: &Texts) -> Option<SecretWrite> 
         });
         // Users select the remains of a deleted ensemble by this label.
         metadata["labels"][ENSEMBLE] = json!(state.key.name);
-        metadata = CustomMetadata::for_secrets(&ensemble.spec).add_to(metadata);
+        let custom = CustomMetadata::for_secrets(&ensemble.spec);
+        metadata = custom.add_to(metadata);
+        if let Some(secret) = &state.users {
+            let existing = json!({"metadata": secret.metadata});
+            is_current &= custom.is_met_by(&existing);
+            let removals = CustomMetadata::removal_patch(&existing, &json!({"metadata": metadata}));
+            for (field, keys) in removals.iter().filter_map(Value::as_object).flatten() {
+                keys.as_object().into_iter().flatten().for_each(|(key, _)| metadata[field][key] = Value::Null);
+            }
+        }
         metadata["ownerReferences"] = if is_owned { owners(ensemble) } else { Value::Null };
     }
     if is_current {

@@ -90,6 +90,10 @@ pub fn restart(view: &EnsembleView<'_>, pod: &PodSummary, removal: PodRemoval, r
 /// An eviction waits until other disruptions are over. Some never are: a budget of 0, pods that are unready while their servers
 /// vote, and stranded members. In these cases only the restart gate decides, since no rollout would ever finish otherwise.
 pub fn removal(view: &EnsembleView<'_>, pod: &PodSummary) -> PodRemoval {
+    // Standbys may all wait for a correction of the spec, and none of them is ready until then.
+    if view.follows() && pod.ready_since_ms.is_none() {
+        return PodRemoval::Delete;
+    }
     let Some(max_unavailable) = max_unavailable(view).filter(|_| pod.pool == Pool::Voters) else {
         return PodRemoval::Evict;
     };

@@ -6,6 +6,7 @@ pub(crate) mod listing;
 pub(crate) mod repair;
 pub(crate) mod restart_gate;
 pub(crate) mod rollout;
+pub(crate) mod standbys;
 pub(crate) mod stranded;
 pub(crate) mod upgrade_slot;
 pub(crate) mod version;

@@ -17,7 +17,7 @@ use crate::observe::observed_state::{NodeReadiness, PodState, PodSummary};
 use crate::plan::action::{PlanAction, PodRemoval, Reason};
 use crate::plan::target::Target;
 use crate::plan::view::EnsembleView;
-use crate::plan::{log_volume, memory_limit, recovery};
+use crate::plan::{identity, log_volume, memory_limit, recovery};
 
 /// Age at which an unschedulable pod has failed; a younger one may still get a node.
 const UNSCHEDULABLE_MS: u64 = 10_000;
@@ -30,7 +30,7 @@ const STARTUP_MS: u64 = 1_200_000;
 ///
 /// Without a failed pod, one pod may be replaced to help an ensemble that has lost its quorum.
 pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
-    // Each kind of repair is tried only if those before it found no pod. The last two take down a running server, and so
+    // Each kind of repair is tried only if those before it found no pod. The last three take down a running server, and so
     // return one pod at most.
     let failed = |pod| Some((pod, failure_reason(view, pod).filter(|_| !may_serve(view, pod))?));
     let mut pods = recovery::outdated_pods(view);
@@ -50,7 +50,8 @@ pub fn decide(view: &EnsembleView<'_>) -> Vec<PlanAction> {
                 pods.extend(log_volume::pods_to_update(view).filter_map(failed).chain(unretried_pods(view)));
             }
             if pods.is_empty() {
-                pods.extend(failed_pod_without_quorum(view).or_else(|| pod_blocking_scheduling(view)));
+                let pod = failed_pod_without_quorum(view).or_else(|| pod_blocking_scheduling(view));
+                pods.extend(pod.or_else(|| pod_without_first_leader(view)));
             }
             "latest"
         }
@@ -177,6 +178,17 @@ fn pod_blocking_scheduling<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSummar
         view.desired.pod_name(pool, ordinal)
     );
     view.outdated().find(|pod| is_idle(view, pod)).map(|pod| (pod, why))
+}
+
+/// Returns a running pod with an old template, if the first election has had its time. The new template may be what it needs,
+/// and no client has written yet.
+fn pod_without_first_leader<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSummary, String)> {
+    if view.follows() || !identity::awaits_first_leader(view.observed, &view.identity) {
+        return None;
+    }
+    let is_late =
+        |pod: &&PodSummary| pod.condition == PodState::Running && pod.age_ms(view.now_ms) > ELECTION_MS as u64;
+    view.outdated().find(is_late).map(|pod| (pod, "the members have not had a leader yet".to_owned()))
 }
 
 /// Returns whether a pod's server runs, and is known to have no leader.

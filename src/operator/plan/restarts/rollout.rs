@@ -5,18 +5,18 @@
 //! * a member is restarted only after all members restarted before are back and have stayed healthy for a while;
 //! * the StatefulSet has the stable template, except while a pod is being replaced.
 //!
-//! See also: replacing failed pods (`repair`), the conditions for a restart (`restart_gate`).
+//! See also: replacing failed pods (`repair`), the conditions for a restart (`restart_gate`, `standbys`).
 
 use std::collections::BTreeSet;
 
 use super::repair::failure_reason;
-use super::{disruption, listing, restart_gate, stranded, version};
+use super::{disruption, listing, restart_gate, standbys, stranded, version};
 use crate::base::ServerId;
 use crate::crd::RolloutMode;
 use crate::desired_state::Pool;
 use crate::observe::member_report::MemberReport;
 use crate::observe::observed_state::{PodState, PodSummary};
-use crate::plan::action::{PlanAction, Reason, RolloutProgress, RolloutStage};
+use crate::plan::action::{PlanAction, PodRemoval, Reason, RolloutProgress, RolloutStage};
 use crate::plan::membership::{MembershipPlan, successor};
 use crate::plan::target::{HoldReason, Target};
 use crate::plan::view::EnsembleView;
@@ -65,6 +65,10 @@ pub fn decide(view: &EnsembleView<'_>, membership: &MembershipPlan) -> RolloutPl
     // This check comes after the soak, so that it holds back only restarts that are still to come.
     if view.desired.rollout.mode == RolloutMode::Paused {
         return no_action(RolloutStage::Paused, None, "rollout.mode is Paused");
+    }
+
+    if is_of_standbys(view) {
+        return restart_standby(view, &outdated);
     }
 
     // The gate alone would let a broken template spread through a large ensemble, as far as the quorum allows. Waiting for
@@ -159,8 +163,40 @@ fn restart_leader(view: &EnsembleView<'_>, leader: &MemberReport, pod: &PodSumma
     RolloutPlan { action: Some(action), ..no_action(RolloutStage::HandOver, Some(id), text) }
 }
 
+/// Returns whether the members follow another ensemble, and have not been seen with a leader of their own.
+fn is_of_standbys(view: &EnsembleView<'_>) -> bool {
+    view.follows() && view.leader.is_none()
+}
+
+/// Restarts the standby that has the least to lose: one without data, or else one that has lost its source.
+fn restart_standby(view: &EnsembleView<'_>, outdated: &[&PodSummary]) -> RolloutPlan {
+    let key = |pod: &&&PodSummary| {
+        let id = view.id_of(pod);
+        let is_empty = standbys::is_empty(view, id) && pod.condition != PodState::Terminating;
+        (!is_empty, standbys::is_in_sync(view, id), pod.ready_since_ms.is_some(), std::cmp::Reverse(pod.ordinal))
+    };
+    let pod = outdated.iter().min_by_key(key).expect("the caller has at least one");
+    let id = view.id_of(pod);
+
+    if standbys::is_empty(view, id) && pod.condition != PodState::Terminating {
+        let text = format!("restarting pod {} with the new template; it has no data yet", pod.name);
+        let action = disruption::restart(view, pod, PodRemoval::DeleteNow, Reason::new("ReplacingPod", text.clone()));
+        return RolloutPlan { action: Some(action), ..no_action(RolloutStage::Followers, Some(id), text) };
+    }
+
+    let mut restarted = view.observed.pods.iter().filter(|pod| !view.is_outdated(pod));
+    let failed = restarted.find_map(|pod| failed(view, pod));
+    let refused = || missing_pods(view).iter().find_map(|(id, name)| refused(view, *id, name));
+    failed.or_else(refused).unwrap_or_else(|| restart_if_safe(view, RolloutStage::Followers, pod))
+}
+
 /// Returns why the rollout must not stop a pod now; `None` if it may.
 fn blocker(view: &EnsembleView<'_>, pod: &PodSummary) -> Option<String> {
+    if is_of_standbys(view) {
+        let is_leaving = pod.condition == PodState::Terminating;
+        let leaving = is_leaving.then(|| format!("pod {} is terminating", pod.name));
+        return leaving.or_else(|| standbys::blocker(view, view.id_of(pod)));
+    }
     restart_gate::restart_blocker(view, view.id_of(pod)).or_else(|| listing::blocker(view, pod))
 }
 
@@ -182,7 +218,8 @@ fn restart_if_safe(view: &EnsembleView<'_>, stage: RolloutStage, pod: &PodSummar
         return RolloutPlan { gate: Some((id, since)), ..waiting };
     }
 
-    let rest = view.in_sync_voters().into_iter().filter(|other| *other != id).collect();
+    let is_up = |other: &ServerId| view.is_in_sync(*other) || standbys::is_in_sync(view, *other);
+    let rest = view.members.voters().map(|voter| voter.id).filter(|other| *other != id && is_up(other)).collect();
     let is_needed = view.members.is_voter(id) && !view.members.is_quorum(&rest);
     let meanwhile = if is_needed {
         "writes are unavailable until it is back"
@@ -211,7 +248,7 @@ fn restarting_member(view: &EnsembleView<'_>) -> Option<RolloutPlan> {
         return None;
     }
     let mut restarted = view.observed.pods.iter().filter(|pod| !view.is_outdated(pod));
-    let pod = restarted.find(|pod| !is_settled(view, pod) && is_awaited(view, view.id_of(pod)))?;
+    let pod = restarted.find(|pod| !is_settled(view, view.id_of(pod)) && is_awaited(view, view.id_of(pod)))?;
 
     // A member that fails or is late stalls the rollout. The remaining members keep the template that works.
     if let Some(failed) = failed(view, pod) {
@@ -240,7 +277,7 @@ fn is_awaited(view: &EnsembleView<'_>, id: ServerId) -> bool {
 /// Returns the progress until all pods have stayed healthy on the target template, which then becomes the stable one.
 fn soak(view: &EnsembleView<'_>) -> Option<RolloutPlan> {
     let pods = &view.observed.pods;
-    let unsettled = pods.iter().filter(|pod| !is_settled(view, pod)).map(|pod| pod.name.clone());
+    let unsettled = pods.iter().filter(|pod| !is_settled(view, view.id_of(pod))).map(|pod| pod.name.clone());
     let missing = missing_pods(view);
     let waiting: Vec<String> = missing.iter().map(|(_, name)| name.clone()).chain(unsettled).collect();
     if !waiting.is_empty() {
@@ -257,9 +294,9 @@ fn soak(view: &EnsembleView<'_>) -> Option<RolloutPlan> {
     Some(no_action(RolloutStage::WaitingForApproval, None, text))
 }
 
-/// Returns whether a pod's server has been healthy for long enough after its restart.
-fn is_settled(view: &EnsembleView<'_>, pod: &PodSummary) -> bool {
-    view.is_healthy_for(view.id_of(pod), view.desired.rollout.settle)
+/// Returns whether a server has been healthy for long enough after its restart.
+pub fn is_settled(view: &EnsembleView<'_>, id: ServerId) -> bool {
+    view.is_healthy_for(id, view.desired.rollout.settle) || standbys::is_settled(view, id)
 }
 
 /// Returns the progress if a pod has failed, which stops the rollout.

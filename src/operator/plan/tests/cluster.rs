@@ -40,8 +40,10 @@ const SCHEDULER_FLUSH_MS: i64 = 300_000;
 const CRASH_MS: i64 = 7_000;
 
 /// Where a pod may run, and how it starts.
+#[derive(Clone)]
 pub(super) struct Placement {
     pub(super) pool: Pool,
+    pub(super) template: PodTemplateSpec,
     /// Whether the pod must be the only one of its pool on its node.
     is_alone: bool,
     /// Whether the pod's requests fit on a node.
@@ -70,6 +72,7 @@ impl Placement {
         let memory = requests.and_then(|requests| quantity::parse(&requests.get("memory")?.0));
         Placement {
             pool,
+            template: template.clone(),
             is_alone: apart.is_some_and(|terms| !terms.is_empty()),
             fits: memory <= quantity::parse(NODE_MEMORY),
             has_image: !container.image.as_ref().is_some_and(|image| image.contains("broken")),
@@ -91,6 +94,7 @@ impl World {
     /// Simulates one second: pods are created and deleted, servers start, a leader is elected or lost.
     pub(super) fn second(&mut self) {
         self.now_ms += 1_000;
+        self.update_application();
         let sets = self.sets.clone();
         self.pods.retain(|pod| sets.get(&pod.pool).is_some_and(|set| pod.ordinal < set.replicas));
         self.end_claims();
@@ -122,15 +126,25 @@ impl World {
         self.read_files();
         self.check_old_disks();
         self.elect();
+        self.link_servers();
+        self.update_readiness();
+        self.update_endpoints();
+    }
 
+    /// Makes the pods ready whose servers serve, and gives those servers the data.
+    fn update_readiness(&mut self) {
+        let following: BTreeSet<ServerId> = self.up().into_iter().filter(|id| self.follows_source(*id)).collect();
+        let has_majority = self.members.is_quorum(&following.iter().copied().filter(|id| self.has_address(*id)).collect());
         for pod in &mut self.pods {
             let id = self.desired.id(pod.pool, pod.ordinal);
             let serves = pod.condition == PodState::Running
                 && self.leader.is_some()
                 && self.members.members.contains_key(&id);
-            let follows = pod.condition == PodState::Running
-                && self.disks.get(&id).is_some_and(|disk| disk.origin == DataOrigin::Source);
-            match (serves || follows, pod.ready_since_ms) {
+            if following.contains(&id) {
+                self.disks.get_mut(&id).expect("a running server has a disk").has_followed = true;
+                self.restarting.remove(&id);
+            }
+            match (serves || following.contains(&id) && has_majority, pod.ready_since_ms) {
                 (true, None) => pod.ready_since_ms = Some(self.now_ms),
                 (false, Some(_)) => pod.ready_since_ms = None,
                 (true, Some(_)) | (false, None) => {}
@@ -142,7 +156,6 @@ impl World {
                 self.restarting.remove(&id);
             }
         }
-        self.update_endpoints();
     }
 
     /// Returns why the API server refuses the pods of a template.
@@ -199,6 +212,23 @@ impl World {
         }
     }
 
+    pub(super) fn make_claim(&mut self, name: String, ordinal: u32, size: &str, class: &Option<String>) {
+        let claim = PvcSummary {
+            name: name.clone(),
+            uid: format!("u{}", self.made),
+            ordinal,
+            class: class.clone(),
+            binding: PvcPhase::Pending,
+            attachment: PvcUsage::InUse,
+            requested: size.to_owned(),
+            capacity: String::new(),
+            resize_error: String::new(),
+            is_recoverable: true,
+        };
+        self.claims.insert(name.clone(), claim);
+        self.own(&ObjectKey { kind: ObjectKind::PersistentVolumeClaim, name }, None);
+    }
+
     /// Creates a pod and its missing PVCs, as the StatefulSet controller does.
     fn make(&mut self, pool: Pool, ordinal: u32, set: &StatefulSetSummary) {
         self.made += 1;
@@ -209,20 +239,7 @@ impl World {
             if self.claims.contains_key(&name) {
                 continue;
             }
-            let claim = PvcSummary {
-                name: name.clone(),
-                uid: uid.clone(),
-                ordinal,
-                class: class.clone(),
-                binding: PvcPhase::Pending,
-                attachment: PvcUsage::InUse,
-                requested: size.clone(),
-                capacity: String::new(),
-                resize_error: String::new(),
-                is_recoverable: true,
-            };
-            self.claims.insert(name.clone(), claim);
-            self.own(&ObjectKey { kind: ObjectKind::PersistentVolumeClaim, name }, None);
+            self.make_claim(name, ordinal, size, class);
         }
 
         let start_ms =
@@ -248,7 +265,7 @@ impl World {
             has_tenants: crate::render::has_tenants(&set.template),
             has_certificates: crate::render::has_certificates(&set.template),
             has_log_claim: crate::render::has_log_claim(&set.template),
-            secure_client: None,
+            secure_client: crate::render::has_secure_port(&set.template).then_some(2281),
             restarts: 0,
             last_termination: None,
             oom_kill: None,
@@ -281,8 +298,9 @@ impl World {
         let nodes = (1..=self.nodes).map(|number| format!("node-{number}")).filter(is_free);
         let node = nodes.min_by_key(|node| neighbours(node).len());
 
+        let is_own = |claim: &&PvcSummary| pod.pool == Pool::Voters && claim.ordinal == pod.ordinal;
         let claims: Vec<String> =
-            self.claims.keys().filter(|claim| claim.ends_with(&pod.name)).cloned().collect();
+            self.claims.values().filter(is_own).map(|claim| claim.name.clone()).collect();
         let is_stranded = claims.iter().any(|claim| self.claims[claim].class.as_deref() == Some(NO_CLASS));
         let refusal = match &node {
             _ if is_stranded => "unbound claims",
@@ -316,19 +334,20 @@ impl World {
 
     /// Starts a server on its disk, or on an empty one.
     fn start(&mut self, index: usize) {
-        let origin = self.origin_in_settings(&self.pods[index]);
-        let oom_kill = self.oom_kill_at_start(&self.pods[index]);
-        let pod = &mut self.pods[index];
+        let pod = &self.pods[index];
         let placement = &self.placements[&pod.uid];
         let is_due = self.now_ms - placement.since_ms >= placement.start_ms;
-        if pod.condition != PodState::Starting || !is_due {
+        let lacks_secret = || pod.has_certificates && self.mounted_pair(pod).is_none();
+        if pod.condition != PodState::Starting || !is_due || lacks_secret() {
             return;
         }
 
         let id = self.desired.id(pod.pool, pod.ordinal);
-        let is_apart = self.disks.get(&id).is_some_and(|disk| disk.is_log_apart);
-        if is_apart && !pod.has_log_claim {
-            let why = "the log is on another volume".to_owned();
+        let lacks_log = self.disks.get(&id).is_some_and(|disk| disk.is_log_apart) && !pod.has_log_claim;
+        let error = self.start_error(pod).or(lacks_log.then(|| "the log is on another volume".to_owned()));
+        let (origin, oom_kill) = (self.origin_in_settings(pod), self.oom_kill_at_start(pod));
+        let pod = &mut self.pods[index];
+        if let Some(why) = error {
             pod.condition = PodState::Stuck("CrashLoopBackOff".to_owned(), why);
             return;
         }
@@ -375,6 +394,7 @@ impl World {
                     config: None,
                     is_log_apart: pod.has_log_claim,
                     origin: if may_bootstrap { origin } else { DataOrigin::Own },
+                    has_followed: false,
                 };
                 self.disks.insert(id, disk);
             }
@@ -388,7 +408,7 @@ impl World {
     }
 
     fn elect(&mut self) {
-        let up = self.up();
+        let up: BTreeSet<ServerId> = self.up().into_iter().filter(|id| self.has_address(*id)).collect();
         let votes = |disk: &Disk| disk.level && disk.origin != DataOrigin::Source;
         let level: BTreeSet<ServerId> =
             up.iter().copied().filter(|id| self.disks.get(id).is_some_and(votes)).collect();

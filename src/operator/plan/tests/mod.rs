@@ -12,6 +12,7 @@
 mod application;
 mod balance;
 mod ca_rotation;
+mod changes;
 mod cluster;
 mod copies;
 mod disruption;

@@ -10,6 +10,8 @@
 //! (`facts`).
 
 mod actions;
+mod administrator;
+mod application;
 mod checks;
 mod endpoints;
 mod facts;
@@ -17,6 +19,9 @@ mod foreign_edits;
 mod hostile;
 mod manifests;
 mod memory;
+mod rest;
+mod servers;
+mod snapshot;
 mod tls;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,19 +32,21 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize as _;
 
 use super::cluster::Placement;
+use crate::api::report::StandbyPhase;
 use crate::base::{EnsembleConfig, ServerId};
-use crate::certificates::Certificates;
+use crate::certificates::{Certificates, TlsSecret};
 use crate::crd::{CoordinationEnsemble, EnsembleSpec, EnsembleStatus, PullPolicy};
 use crate::desired_state::{DesiredState, Pool};
 use crate::identity::Identity;
 use crate::object::{ManagedObject, ObjectKey, ObjectKind, Objects};
 use crate::observe::member_report::StartMode;
 use crate::observe::observed_state::{
-    ControlAnnotations, ObservedState, PlanState, PodState, PodSummary, PvcSummary, StatefulSetSummary,
+    ControlAnnotations, GuestSummary, ObservedState, PlanState, PodSummary, PvcSummary, StatefulSetSummary,
 };
 use crate::plan::{Plan, PlanAction, effective_state, plan};
 use crate::status::status;
 use crate::validate::{Defaults, validate};
+pub(super) use snapshot::Snapshot;
 
 /// The disk of a server.
 #[derive(Clone)]
@@ -53,6 +60,8 @@ pub(super) struct Disk {
     /// Whether the transaction log has a separate volume.
     pub(super) is_log_apart: bool,
     pub(super) origin: DataOrigin,
+    /// Whether the server has ever got the data of a followed ensemble.
+    pub(super) has_followed: bool,
 }
 
 /// Where the data on a disk is from.
@@ -73,6 +82,7 @@ pub(super) enum Network {
 }
 
 /// A simulated cluster with its servers.
+#[derive(Clone)]
 pub(super) struct World {
     spec: serde_json::Value,
     defaults: Defaults,
@@ -85,10 +95,18 @@ pub(super) struct World {
     ensemble_id: String,
     /// UIDs of the pods whose servers have not read the password of a rebuilt Secret yet.
     with_old_password: BTreeSet<String>,
-    certificates: Certificates,
+    /// The Secrets of the operator's issuer.
+    pub(super) certificates: Certificates,
+    /// The Secrets with certificates that users provide, by name.
+    pub(super) secrets: BTreeMap<String, TlsSecret>,
     client_trust: tls::ClientTrust,
-    /// Files that the servers have read, by the UIDs of their pods.
-    files: BTreeMap<String, tls::Files>,
+    /// The running servers, by the UIDs of their pods.
+    servers: BTreeMap<String, servers::Server>,
+    pub(super) guests: Vec<GuestSummary>,
+    /// The standbys whose promotion has begun.
+    pub(super) standby_phases: BTreeMap<ServerId, StandbyPhase>,
+    /// The domain of the cluster; `None` while DNS is down.
+    pub(super) domain: Option<String>,
     pub(super) sets: BTreeMap<Pool, StatefulSetSummary>,
     pub(super) pods: Vec<PodSummary>,
     pub(super) placements: BTreeMap<String, Placement>,
@@ -151,7 +169,11 @@ impl World {
             with_old_password: BTreeSet::new(),
             certificates: Certificates::default(),
             client_trust: tls::ClientTrust::default(),
-            files: BTreeMap::new(),
+            secrets: BTreeMap::new(),
+            servers: BTreeMap::new(),
+            guests: Vec::new(),
+            standby_phases: BTreeMap::new(),
+            domain: Some("cluster.local".to_owned()),
             sets: BTreeMap::new(),
             pods: Vec::new(),
             placements: BTreeMap::new(),
@@ -212,67 +234,9 @@ impl World {
             self.write(&ManagedObject { kind, json });
         }
         self.spec(spec);
+        self.domain = Some(self.desired.cluster_domain.clone());
         self.status.effective.version.clone_from(&self.desired.version);
         self.status.effective.image.clone_from(&self.desired.image);
-    }
-
-    /// Sets the annotation for which the rollout is waiting.
-    pub(super) fn approve(&mut self) {
-        let message = self.plan().0.progress.rollout.message;
-        let (_, answer) = message.split_once("quorate.dev/approved=").expect("an annotation is asked for");
-        self.orders.approved = Some(answer.to_owned());
-    }
-
-    /// Runs the command that accepts an outage, if the status has one.
-    pub(super) fn accept_outage(&mut self) {
-        if let Some((_, rollout)) = self.status.rollout.message.split_once("quorate.dev/accept-outage=") {
-            self.orders.accepted_outage = Some(rollout.to_owned());
-        }
-    }
-
-    /// Drains the node with the local volume of a pod.
-    pub(super) fn drain(&mut self, name: &str) {
-        self.drained.insert(name.to_owned());
-        self.kill(name);
-    }
-
-    /// Sets or removes the annotation that pauses the operator.
-    pub(super) fn pause(&mut self, pause: Option<()>) {
-        self.orders.pause = pause;
-    }
-
-    /// Creates a foreign object with this kind and name.
-    pub(super) fn occupy(&mut self, name: &str) {
-        let kinds = [
-            ObjectKind::Secret,
-            ObjectKind::ConfigMap,
-            ObjectKind::Service,
-            ObjectKind::StatefulSet,
-            ObjectKind::PodDisruptionBudget,
-        ];
-        let (kind, name) = name.split_once(' ').expect("a kind and a name");
-        let kind = kinds.into_iter().find(|known| format!("{known:?}") == kind).expect("a kind");
-        self.foreign.insert(ObjectKey { kind, name: name.to_owned() }, "Deployment other".to_owned());
-    }
-
-    /// Deletes the Secret with the identity, as an administrator might.
-    pub(super) fn delete_identity(&mut self) {
-        self.identity = None;
-        let running = self.pods.iter().filter(|pod| pod.condition == PodState::Running);
-        self.with_old_password.extend(running.map(|pod| pod.uid.clone()));
-        self.objects.retain(|key, _| key.name != "main-identity");
-    }
-
-    /// Logs the objects that would remain if the resource was deleted now.
-    pub(super) fn list_retained(&mut self) {
-        let is_owned = |object: &serde_json::Value| {
-            object
-                .pointer("/metadata/ownerReferences/0")
-                .is_some_and(|owner| owner["kind"] == "CoordinationEnsemble")
-        };
-        let kept = self.objects.iter().filter(|(_, object)| !is_owned(object)).map(|(key, _)| &key.name[..]);
-        let kept = kept.collect::<Vec<_>>().join(", ");
-        self.say(format!("if it is deleted, there remain: {kept}"));
     }
 
     /// Sets the owners of a PVC.
@@ -456,7 +420,7 @@ impl DesiredState {
     /// Returns the server of a pod.
     fn place_of(&self, pod: &str) -> ServerId {
         let (name, ordinal) = pod.rsplit_once('-').expect("a pod has a number");
-        let pool = if name == self.name { Pool::Voters } else { Pool::Observers };
+        let pool = if name == self.workload.stateful_set { Pool::Voters } else { Pool::Observers };
         self.id(pool, ordinal.parse().expect("a number"))
     }
 }

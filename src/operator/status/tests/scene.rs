@@ -65,6 +65,8 @@ impl StatusFixture {
             reports: BTreeMap::new(),
             unreachable: BTreeMap::new(),
             default_limits: crate::render::DefaultLimits::default(),
+            guests: Vec::new(),
+            kept_issuer: None,
             sidecars: Vec::new(),
             application: ApplicationIssues::default(),
             backup_runs: None,
@@ -218,6 +220,10 @@ impl StatusFixture {
         };
 
         let report = MemberReport {
+            plain_port: None,
+            plain_connections: None,
+            rejected_reload: None,
+            standby_phase: None,
             space: DiskSpace::Enough,
             memory: crate::api::report::MemoryReport::default(),
             needs_recovery: false,

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Request, Response};
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
@@ -271,6 +272,16 @@ async fn existing_logins_get_the_label_of_the_ensemble() {
     edit(&cluster.mock, USERS, "metadata: {labels: null}");
     cluster.reconcile().await;
     assert_eq!(cluster.mock.object(USERS).unwrap()["metadata"]["labels"]["quorate.dev/ensemble"], "zk");
+}
+
+#[tokio::test]
+async fn secret_with_the_logins_follows_the_labels_of_the_spec() {
+    let cluster = Cluster::with_tenant().await;
+    for (labels, expected) in [("{team: a}", json!("a")), ("null", Value::Null)] {
+        edit(&cluster.mock, ENSEMBLE, &format!("spec: {{secrets: {{labels: {labels}}}}}"));
+        cluster.reconcile().await;
+        assert_eq!(cluster.mock.object(USERS).unwrap()["metadata"]["labels"]["team"], expected);
+    }
 }
 
 #[tokio::test]

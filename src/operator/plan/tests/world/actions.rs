@@ -17,6 +17,7 @@ use crate::apply::update_certificates;
 use crate::base::{Member, MemberRole, ServerId, Zxid};
 use crate::desired_state::{DesiredState, Pool};
 use crate::object::{ManagedObject, ObjectKey, ObjectKind, typed};
+use crate::observe::member_report::PlainPort;
 use crate::observe::observed_state::{
     ObservedState, PlanState, PodSummary, PvcPhase, PvcUsage, StatefulSetSummary,
 };
@@ -24,6 +25,7 @@ use crate::observe::{claim_size, volume_names};
 use crate::plan::view::template_hash;
 use crate::plan::{PlanAction, PodRemoval};
 use crate::render::{DETACHED, MOVING_VOLUMES, STABLE_TEMPLATE};
+use crate::secret::SecretContent;
 
 impl World {
     pub(super) fn perform(&mut self, action: &PlanAction, desired: &DesiredState, observed: &ObservedState) {
@@ -54,6 +56,10 @@ impl World {
                 if is_refused {
                     return self.say("the leader does not know the password for the reconfig yet".to_owned());
                 }
+                let is_closed = |pod: &PodSummary| {
+                    pod.secure_client.is_none() && self.servers[&pod.uid].plain_port() == PlainPort::Closed
+                };
+                assert!(!self.pods.iter().filter(leads).any(is_closed), "the leader has no port\n{}", self.trace);
                 self.reconfigure(join, leave, desired);
                 let voters: Vec<String> = self.members.voters().map(|member| member.id.to_string()).collect();
                 self.say(format!("{}: {}; voters {}", reason.code, reason.text, voters.join(",")));
@@ -167,7 +173,7 @@ impl World {
     }
 
     pub(super) fn write(&mut self, object: &ManagedObject) {
-        let json = object.json.clone();
+        let mut json = object.json.clone();
         self.edited.remove(&object.key());
         match object.kind {
             ObjectKind::Secret => {
@@ -195,20 +201,18 @@ impl World {
                 self.sets.insert(pool, summary);
             }
             ObjectKind::PersistentVolumeClaim => {
-                let claim: PersistentVolumeClaim = typed(json);
-                self.own(&object.key(), claim.metadata.owner_references.as_deref());
-                let is_detached = claim.metadata.labels.iter().flatten().any(|(key, _)| key == DETACHED);
-                let summary =
-                    self.claims.get_mut(&object.key().name).expect("only claims that exist are written");
-                summary.attachment = if is_detached { PvcUsage::Detached } else { PvcUsage::InUse };
-                let resources = claim.spec.as_ref().and_then(|spec| spec.resources.clone());
-                let size = resources.and_then(|resources| resources.requests?.remove("storage"));
-                let size = size.expect("a claim keeps its size").0;
-                if summary.requested != size {
-                    (summary.requested, summary.capacity) = (size.clone(), size.clone());
-                    self.say(format!("claim {} grows to {size}", object.key().name));
+                return self.write_claim(object);
+            }
+            // The API server keeps a policy that a write leaves out. Here the default is no field.
+            ObjectKind::Service if json["spec"]["ipFamilyPolicy"].is_null() => {
+                let old = self.objects.get(&object.key()).map(|old| old["spec"]["ipFamilyPolicy"].clone());
+                if let Some(old) = old.filter(|old| !old.is_null() && old != "SingleStack") {
+                    json["spec"]["ipFamilyPolicy"] = old;
                 }
-                return;
+            }
+            // cert-manager has one CA here.
+            ObjectKind::Certificate => {
+                self.secrets.insert("main-tls".to_owned(), self.secrets["company-a"].clone());
             }
             ObjectKind::PodDisruptionBudget => {
                 let budget: PodDisruptionBudget = typed(json.clone());
@@ -231,15 +235,40 @@ impl World {
             ObjectKind::ServiceAccount
             | ObjectKind::Service
             | ObjectKind::NetworkPolicy
-            | ObjectKind::CronJob
-            | ObjectKind::Certificate => {}
+            | ObjectKind::CronJob => {}
         }
 
         self.objects.insert(object.key(), json);
     }
 
+    fn write_claim(&mut self, object: &ManagedObject) {
+        let claim: PersistentVolumeClaim = typed(object.json.clone());
+        let (name, size, class) = claim_size(&claim);
+        if !self.claims.contains_key(&name) {
+            assert!(self.desired.workload.application().is_some(), "only claims that exist are written");
+            let ordinal = name.rsplit('-').next().and_then(|it| it.parse().ok()).expect("a claim has a number");
+            self.make_claim(name.clone(), ordinal, &size, &class);
+        }
+        self.objects.insert(object.key(), serde_json::json!({"metadata": claim.metadata}));
+
+        let is_detached = claim.metadata.labels.iter().flatten().any(|(key, _)| key == DETACHED);
+        let summary = self.claims.get_mut(&name).expect("it exists by now");
+        summary.attachment = if is_detached { PvcUsage::Detached } else { PvcUsage::InUse };
+        assert!(!size.is_empty(), "a claim keeps its size");
+        if summary.requested != size {
+            (summary.requested, summary.capacity) = (size.clone(), size.clone());
+            self.say(format!("claim {name} grows to {size}"));
+        }
+    }
+
     fn write_secret(&mut self, secret: &ManagedObject) {
-        let Some(identity) = crate::tests::tls::read(secret, &mut self.certificates) else { return };
+        let identity = crate::tests::tls::read(secret, &mut self.certificates);
+        // A certificate's start is by the real clock.
+        if let SecretContent::Valid(pair) = &mut self.certificates.pair {
+            pair.from_ms = pair.from_ms.max(pair.until_ms - pair.lifetime.map_or(0, |it| it.0.cast_signed()));
+        }
+
+        let Some(identity) = identity else { return };
         if self.ensemble_id.is_empty() {
             self.members = identity.members.clone();
             self.ensemble_id.clone_from(&identity.ensemble_id);
@@ -257,6 +286,9 @@ impl World {
         if has_token && identity.members.version > self.members.version {
             self.members = identity.members.clone();
             self.moving.clear();
+        }
+        if has_token && self.disks.values().all(|disk| disk.config.is_none()) {
+            self.members.members.clone_from(&identity.members.members);
         }
         if had_token && !has_token {
             self.say("the bootstrap token is gone".to_owned());

@@ -10,7 +10,7 @@
 
 use std::collections::BTreeSet;
 
-use super::World;
+use super::{DataOrigin, World};
 use crate::base::ServerId;
 use crate::desired_state::Pool;
 use crate::observe::observed_state::{PodSummary, PvcSummary, PvcUsage};
@@ -19,8 +19,15 @@ use crate::plan::{EnsembleView, effective_state};
 impl World {
     /// Checks the restart of a pod, whatever its reason, against the true state of the servers.
     pub(super) fn check_restart(&self, server: ServerId) {
+        if let Some(disk) = self.disks.get(&server).filter(|disk| disk.origin == DataOrigin::Source) {
+            let mut others = self.members.members.keys().filter(|id| **id != server);
+            let is_safe = others.all(|id| self.follows_source(*id)) && self.standby_phases.is_empty();
+            let has_data = disk.has_followed && self.up().contains(&server);
+            return assert!(is_safe || !has_data, "standby {server} is restarted too early\n{}", self.trace);
+        }
+
         let mut serving: BTreeSet<ServerId> =
-            self.up().into_iter().filter(|id| self.disks[id].level).collect();
+            self.up().into_iter().filter(|id| self.disks[id].level && self.has_address(*id)).collect();
         let is_serving_voter =
             self.members.is_quorum(&serving) && self.members.is_voter(server) && serving.remove(&server);
         let target = self.wanted_hash(Pool::Voters);

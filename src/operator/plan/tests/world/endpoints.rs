@@ -8,7 +8,7 @@ use crate::desired_state::Pool;
 use crate::observe::observed_state::PodSummary;
 
 /// The pods that the client Service sends connections to.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(in crate::plan::tests) struct EndpointSlices {
     /// UIDs of the listed pods.
     pub(super) listed: BTreeSet<String>,
@@ -41,7 +41,7 @@ impl World {
             let stable = self.sets.get(&pool).and_then(|set| set.stable.as_ref());
             stable.is_some_and(|stable| crate::plan::view::template_hash(stable) != self.wanted_hash(pool))
         };
-        if !is_new(next.pool) || self.endpoints.is_forbidden || self.orders.accepted_outage.is_some() {
+        if !is_new(next.pool) || self.leader.is_none() || self.endpoints.is_forbidden || self.orders.accepted_outage.is_some() {
             return;
         }
 

@@ -21,6 +21,7 @@ use crate::status::status;
 const PAST: usize = 6;
 
 /// Source of random faults.
+#[derive(Clone)]
 pub(in crate::plan::tests) struct FaultInjector {
     pub(in crate::plan::tests) dice: Rng,
     past: Vec<ObservedState>,

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::jiff::Timestamp;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{DataOrigin, World, desired};
 use crate::certificates::Certificates;
@@ -25,7 +25,7 @@ use crate::status::{ALL_DISKS_LOST, condition};
 const CREDENTIALS: [&str; 2] = ["main-ca", "main-users"];
 
 /// What has happened to the manifest and its namespace.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(in crate::plan::tests) struct ManifestHistory {
     /// Earlier specs, oldest first.
     specs: Vec<Value>,
@@ -54,6 +54,22 @@ impl World {
         }
         self.manifests.specs.push(std::mem::replace(&mut self.spec, spec));
         self.desired = desired(&self.spec, &self.status, &self.defaults);
+    }
+
+    /// Replaces the value at a path of the spec. Null removes it.
+    pub(in crate::plan::tests) fn set(&mut self, path: &str, value: &Value) {
+        let patch = |value: &Value| path.rsplit('.').fold(value.clone(), |value, name| json!({name: value}));
+        let mut spec = self.spec.clone();
+        super::merge(&mut spec, patch(&Value::Null));
+        super::merge(&mut spec, patch(value));
+        self.replace_spec(spec);
+    }
+
+    /// Removes what an operator before 0.6 does not know from the identity, as its first write does.
+    pub(in crate::plan::tests) fn forget_changes(&mut self) {
+        self.identity.as_mut().expect("it was created").changes = None;
+        let key = ObjectKey { kind: ObjectKind::Secret, name: "main-identity".to_owned() };
+        self.objects.get_mut(&key).and_then(|secret| secret["data"].as_object_mut()?.remove("changes"));
     }
 
     /// Applies the spec before the last change again.
@@ -142,9 +158,7 @@ impl World {
 
     /// Returns the source of data that the settings of a pod name.
     pub(in crate::plan::tests) fn origin_in_settings(&self, pod: &PodSummary) -> DataOrigin {
-        let key = ObjectKey { kind: ObjectKind::ConfigMap, name: "main-config".to_owned() };
-        let settings = self.objects.get(&key).and_then(|map| map["data"][&pod.settings].as_str());
-        match settings.unwrap_or_default() {
+        match self.file_of(pod) {
             text if text.contains("\nquorate.follow=") => DataOrigin::Source,
             text if text.contains("\nquorate.restore=") => DataOrigin::Backup,
             _ => DataOrigin::Own,

@@ -1,35 +1,26 @@
-//! Simulates servers that reload mounted files, each at its own time.
-//!
-//! In: a [`World`] and one second. Out: the files that each server has read.
+//! Simulates the Secrets with certificates, and who trusts whom.
 //!
 //! Invariants:
 //! * any two running servers can connect, whichever of them has newer files;
 //! * a client that loads the published CAs once in every `caOverlap` trusts the members.
 //!
-//! See also: the certificates in the reports (`tests::tls`).
+//! See also: when servers read them (`servers`), the certificates in the reports (`tests::tls`).
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use super::World;
-use crate::certificates::{Certificates, TlsSecret};
-use crate::desired_state::PeerTlsMode;
+use crate::base::Millis;
+use crate::certificates::{CertificateSpec, CertificateStep, Certificates, TlsSecret};
+use crate::crd::{IssuerSpec, IssuerType};
+use crate::desired_state::{MEMBERS_MAX, PeerTlsMode, Pool};
 use crate::object::{ObjectKey, ObjectKind};
-use crate::observe::observed_state::PodState;
+use crate::observe::observed_state::PodSummary;
+use crate::plan::changes::issuer::{self, KeptIssuer, MountedIssuer};
 use crate::render;
 use crate::secret::SecretContent;
 use crate::security::certificate;
-
-/// Interval at which the kubelet updates the files of a pod, in seconds.
-const SYNC: i64 = 7;
-
-/// The files that a server has read.
-#[derive(Clone, Default)]
-pub(in crate::plan::tests) struct Files {
-    pub(super) settings: String,
-    pub(super) pair: Option<TlsSecret>,
-}
 
 /// The fingerprints of the CAs that clients can read, and since when, in milliseconds since 1970.
 pub(super) type ClientTrust = BTreeMap<String, i64>;
@@ -75,24 +66,67 @@ impl World {
         assert!(had_time || is_forced, "clients had no time to load the new CA\n{}", self.trace);
     }
 
-    /// Lets starting servers read their files, and running ones after an update by the kubelet.
-    pub(in crate::plan::tests) fn read_files(&mut self) {
-        let key = ObjectKey { kind: ObjectKind::ConfigMap, name: "main-config".to_owned() };
-        for pod in &self.pods {
-            let is_due = (self.now_ms / 1000 + 3 * i64::from(pod.ordinal)) % SYNC == 0;
-            if pod.condition != PodState::Running {
-                self.files.remove(&pod.uid);
-            } else if is_due || !self.files.contains_key(&pod.uid) {
-                let files = self.objects.get(&key).and_then(|object| object["data"].get(&pod.settings));
-                let settings = files.and_then(|text| text.as_str()).unwrap_or_default().to_owned();
-                let files = Files { settings, pair: self.certificates.pair().cloned() };
-                self.files.insert(pod.uid.clone(), files);
-                if self.identity.is_some() {
-                    self.with_old_password.remove(&pod.uid);
-                }
+    /// Returns a world late enough for the real check of certificates, with the Secrets that `changes.yaml` describes.
+    pub(in crate::plan::tests) fn with_secrets() -> World {
+        let mut world = World::new();
+        (world.now_ms, world.pace) = (4_000_000_000_000, 4);
+        let members = (0..MEMBERS_MAX).map(|ordinal| format!("main-member-{ordinal}.coord.svc.cluster.local"));
+        let order = CertificateSpec {
+            name: "main".to_owned(),
+            names: members.chain(["*.main-peers.coord.svc.cluster.local".to_owned()]).collect(),
+            lifetime: world.desired.certificates.lifetime,
+            overlap: Millis(0),
+            made_for: String::new(),
+        };
+
+        for (names, age_ms) in [(&["company-a", "company-b"][..], 10_000), (&["stranger"], 20_000)] {
+            let created = Certificates::default().apply_step(CertificateStep::CreateCa, &order, world.now_ms - age_ms);
+            let authorities = SecretContent::Valid(Box::new(created.unwrap().authorities.unwrap()));
+            let issuer = Certificates { authorities, ..Certificates::default() };
+            for name in names {
+                let issued = issuer.apply_step(CertificateStep::RenewCertificate, &order, world.now_ms);
+                world.secrets.insert((*name).to_owned(), issued.unwrap().pair.unwrap());
             }
         }
-        self.check_links();
+        world
+    }
+
+    /// Returns the certificate in the Secret that a pod mounts.
+    pub(in crate::plan::tests) fn mounted_pair(&self, pod: &PodSummary) -> Option<&TlsSecret> {
+        self.pair_in(render::certificate_secret(&self.placements[&pod.uid].template)?)
+    }
+
+    fn pair_in(&self, secret: &str) -> Option<&TlsSecret> {
+        self.secrets.get(secret).or(self.certificates.pair().filter(|_| secret == "main-tls"))
+    }
+
+    /// Returns the certificates that are in force, as `observe` chooses them.
+    pub(super) fn observe_certificates(&self) -> (Certificates, Option<KeptIssuer>) {
+        let of = |issuer: &IssuerSpec| match issuer.kind {
+            None | Some(IssuerType::Operator) => self.certificates.clone(),
+            Some(IssuerType::Secret | IssuerType::CertManager) => {
+                let pair = self.pair_in(&render::secret_of("main", issuer)).cloned().map(Box::new);
+                Certificates { pair: pair.map_or(SecretContent::Missing, SecretContent::Valid), ..Certificates::default() }
+            }
+        };
+
+        let replaced = issuer::replaced_secret(&self.desired, self.sets.get(&Pool::Voters), !self.pods.is_empty());
+        let mounted = replaced.map(|name| {
+            let secret_name = Some(name.clone()).filter(|name| name != "main-tls");
+            let spec = IssuerSpec { kind: secret_name.as_ref().map(|_| IssuerType::Secret), secret_name, cert_manager: None };
+            MountedIssuer { certificates: of(&spec), spec }
+        });
+        issuer::select(&self.desired, of(&self.desired.spec.tls.issuer), mounted, self.now_ms)
+    }
+
+    /// Returns whether the operator, with these certificates, and the server of a pod accept each other.
+    pub(super) fn is_reachable(&self, pod: &PodSummary, certificates: &Certificates) -> bool {
+        let Some(theirs) = self.servers.get(&pod.uid).and_then(|server| server.pair.as_ref()) else { return true };
+        certificates.pair().is_some_and(|own| {
+            own.trusted_fingerprints.contains(&theirs.issuer)
+                && theirs.trusted_fingerprints.contains(&own.issuer)
+                && own.hosts_of(&self.desired, pod.pool, pod.ordinal).iter().any(|host| theirs.is_valid_for(host))
+        })
     }
 
     /// Logs a change of the TLS mode between members.
@@ -111,15 +145,15 @@ impl World {
     }
 
     /// Checks that all running servers can connect to each other.
-    fn check_links(&self) {
-        let link = |files: &Files| render::peer_tls_mode(&files.settings).unwrap_or(PeerTlsMode::Disabled);
-        let running = self.pods.iter().filter_map(|pod| self.files.get(&pod.uid));
-        let links: Vec<(PeerTlsMode, &Files)> = running.map(|files| (link(files), files)).collect();
-        for (from, files) in &links {
+    pub(super) fn check_links(&self) {
+        let links = Vec::from_iter(self.servers.values().map(|server| (server.peer_tls_mode(), server)));
+        for (from, server) in &links {
+            let locked_out = self.guests.iter().find(|guest| !guest.can_connect(*from));
+            assert_eq!(locked_out, None, "a sidecar does not reach {from:?}");
             for (to, others) in &links {
                 let ((connects, _), (is_tls, accepts_both)) = (from.ssl_flags(), to.ssl_flags());
                 assert!(accepts_both || connects == is_tls, "{from:?} does not reach {to:?}");
-                let Some((own, other)) = files.pair.as_ref().zip(others.pair.as_ref()) else { continue };
+                let Some((own, other)) = server.pair.as_ref().zip(others.pair.as_ref()) else { continue };
                 assert!(!connects || other.trusted_fingerprints.contains(&own.issuer), "an unknown issuer");
             }
         }

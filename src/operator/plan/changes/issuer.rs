@@ -1,0 +1,106 @@
+//! Holds back a `tls.issuer` with another Secret until members could restart into it one at a time.
+//!
+//! Invariants:
+//! * until then the mounted Secret stays in force: for the operator's connections, for renewals, and for the CAs of clients;
+//! * nothing is held back without pods, without a usable mounted certificate, or if cert-manager is one of the issuers.
+
+use crate::certificates::{Certificates, TlsSecret};
+use crate::crd::{IssuerSpec, IssuerType};
+use crate::desired_state::{DesiredState, Pool, SpecField, UnappliedChange};
+use crate::observe::observed_state::{ObservedState, StatefulSetSummary};
+use crate::render;
+use crate::secret::SecretContent;
+use crate::security::TlsContext;
+
+/// The issuer whose Secret the members mount, with its certificates.
+pub struct MountedIssuer {
+    pub spec: IssuerSpec,
+    pub certificates: Certificates,
+}
+
+/// An issuer that stays in force although the spec names another one.
+#[derive(Clone, Debug, PartialEq)]
+pub struct KeptIssuer {
+    pub spec: IssuerSpec,
+    pub change: UnappliedChange,
+}
+
+/// Returns the name of the Secret in the stable template, if pods rely on it and the spec replaces it.
+pub fn replaced_secret<'a>(
+    desired: &DesiredState,
+    voters: Option<&'a StatefulSetSummary>,
+    has_pods: bool,
+) -> Option<&'a String> {
+    let stable = voters.filter(|set| set.replicas > 0 || has_pods)?.stable.as_ref()?;
+    render::certificate_secret(stable).filter(|name| **name != render::tls_secret_name(desired))
+}
+
+/// Returns the certificates that are in force, and the kept issuer if they are not the `requested` ones.
+pub fn select(
+    desired: &DesiredState,
+    requested: Certificates,
+    mounted: Option<MountedIssuer>,
+    now_ms: i64,
+) -> (Certificates, Option<KeptIssuer>) {
+    // The operator replaces a certificate of its own that is lost or expired.
+    let is_usable = |mounted: &MountedIssuer| {
+        mounted.certificates.authorities.present().is_some()
+            || mounted.certificates.pair().is_some_and(|pair| pair.until_ms > now_ms)
+    };
+    let mounted = mounted.filter(is_usable).filter(|_| render::issuer(desired) != IssuerType::CertManager);
+    let Some(mounted) = mounted else { return (requested, None) };
+
+    match objection(desired, &requested, &mounted, now_ms) {
+        Some(change) => (mounted.certificates, Some(KeptIssuer { spec: mounted.spec, change })),
+        None => (requested, None),
+    }
+}
+
+/// Returns the desired state with the issuer that is in force.
+pub(in crate::plan) fn effective_issuer(mut desired: DesiredState, observed: &ObservedState) -> DesiredState {
+    if let Some(KeptIssuer { spec, change }) = observed.kept_issuer.clone() {
+        desired.spec.tls.issuer = spec;
+        desired.held_changes.push(change);
+    }
+    desired
+}
+
+fn objection(
+    desired: &DesiredState,
+    requested: &Certificates,
+    mounted: &MountedIssuer,
+    now_ms: i64,
+) -> Option<UnappliedChange> {
+    let (new_name, old_name) = (render::tls_secret_name(desired), render::secret_of(&desired.name, &mounted.spec));
+    let text = |why: String| format!("tls.issuer: the members keep Secret {old_name}, since {why}");
+    let refuse = |why: String| Some(UnappliedChange::refused(SpecField::Issuer, text(why)));
+    let wait = |why: String| Some(UnappliedChange::pending(SpecField::Issuer, text(why)));
+    const OUTAGE: &str = "revert the change, or accept an outage: scale to 0, and back once the pods are gone";
+
+    let new = match (&requested.pair, render::issuer(desired)) {
+        (SecretContent::Valid(pair), _) => &**pair,
+        (_, IssuerType::Operator) => return refuse(format!("they would not trust a new CA; {OUTAGE}")),
+        // It may be created after the resource.
+        (SecretContent::Missing, _) => return wait(format!("Secret {new_name} does not exist yet")),
+        (SecretContent::Invalid(problem), _) => return refuse(format!("Secret {new_name} is invalid: {problem}")),
+    };
+    let Some(old) = mounted.certificates.pair() else { return wait("it is being issued again".to_owned()) };
+
+    // The spec may have a domain that is refused, so the old certificate shows which names are needed.
+    let mut members = (0..desired.size).map(|ordinal| old.hosts_of(desired, Pool::Voters, ordinal));
+    let lacking = members.find(|hosts| !hosts.is_empty() && !hosts.iter().any(|host| new.is_valid_for(host)));
+    if let Some([host, ..]) = lacking.as_deref() {
+        return refuse(format!("the certificate in Secret {new_name} is not valid for {host}; issue it for that name, too"));
+    }
+
+    let distrust = |(name, own): (&String, &TlsSecret), (other_name, other): (&String, &TlsSecret)| {
+        let context = TlsContext::of_pem(&own.own, &own.trusted).map_err(|error| error.to_string());
+        let error = context.and_then(|context| context.verify_peer(&other.own.certificate, now_ms)).err()?;
+        Some(format!("Secret {name} does not accept the certificate in Secret {other_name} ({error})"))
+    };
+    let (old, new) = ((&old_name, old), (&new_name, new));
+    let why = distrust(old, new).or_else(|| distrust(new, old))?;
+    refuse(format!(
+        "{why}; give both Secrets both CAs in ca.crt, as in docs/kubernetes/access.md#move-to-another-ca. Or {OUTAGE}"
+    ))
+}
