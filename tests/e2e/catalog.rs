@@ -8,9 +8,10 @@ use crate::scenarios::versions::{LAST_RELEASE, RELEASE_0_3, RELEASE_0_4};
 use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, curator, drift, edits,
-    faults, injection, losses, manifests, monitoring, operator_faults, outages, plugin, quick_start,
-    recovery, restores, rollouts, rules, sidecars, sizes, standbys, tenant_curator, tenant_moves, tenants,
-    tls, velero, versions, volume_restores, volumes, zookeeper_chart, zookeeper_failures,
+    faults, hardening, injection, issuers, losses, manifests, monitoring, operator_faults, outages, plugin,
+    quick_start, recovery, refusals, restores, rollouts, rules, sidecars, sizes, standbys, tenant_curator,
+    tenant_moves, tenants, tls, velero, versions, volume_restores, volumes, zookeeper_chart,
+    zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -238,6 +239,27 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "plugin", Limited => plugin::every_command(namespace);
         /// The tools reach a secured ensemble by a context, and a lock outlasts a rollout.
         "contexts", Limited => contexts::commands_and_lock(namespace);
+    }
+
+    // Changes of TLS and of issuers, refused changes, and changes of standbys.
+    slice {
+        /// An ensemble without TLS and with a sidecar is hardened field by field, and goes back. Whenever it is Ready, its ports,
+        /// its links and the clients that get in are as the spec says, and every pod can restart.
+        "hardening", Limited, needs [Tcpdump] => hardening::there_and_back(namespace, report);
+        /// The manual's steps move an ensemble to cert-manager, to another of its issuers, and back to the operator's CA, while
+        /// clients write with TLS.
+        "cert-manager-moves", Limited, needs [CertManager] => cert_manager::moves(namespace, report);
+        /// The manual's steps move an ensemble to a Secret from another CA and back, while clients write with TLS. A hibernated
+        /// ensemble needs no steps.
+        "another-ca", Limited => issuers::another_ca(namespace, report);
+        /// A wrong cluster domain is corrected before the first leader. Later, another domain, an invalid setting and an
+        /// untrusted issuer are refused, and harm neither clients nor a pod that restarts.
+        "refused-changes", Limited => refusals::refused_changes(namespace, report);
+        /// A corrected source reaches standbys without data, and a new `tickTime` reaches those with data, one at a time.
+        "standby-changes", Limited => standbys::changes(namespace, report);
+        /// A plain port that the last release left open stays open after the operator's upgrade, until the command in the status
+        /// closes it. The operator of that release takes over in the middle of the next change.
+        "inherited-port", Exclusive, needs [LastRelease] => hardening::inherited_port(namespace, LAST_RELEASE, report);
     }
 
     // Installation of the operator, and faults of the operator and of the API server.

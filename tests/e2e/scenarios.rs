@@ -14,7 +14,9 @@ pub mod drift;
 pub mod edits;
 pub mod faults;
 pub mod figures;
+pub mod hardening;
 pub mod injection;
+pub mod issuers;
 pub mod losses;
 pub mod manifests;
 pub mod monitoring;
@@ -23,6 +25,7 @@ pub mod outages;
 pub mod plugin;
 pub mod quick_start;
 pub mod recovery;
+pub mod refusals;
 pub mod restores;
 pub mod rollouts;
 pub mod rules;
@@ -54,6 +57,8 @@ pub static SAMPLE_SEED: OnceLock<u32> = OnceLock::new();
 
 /// Timeout for a new ensemble to become Ready: three times the limit that `figures` checks.
 pub const READY_TIMEOUT: Duration = Duration::from_secs(90);
+/// Timeout for the status to report what needs no restart.
+pub const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout for a single change, such as a scaling step or the restart of a member.
 pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Timeout for a rollout to all members.
@@ -62,6 +67,8 @@ pub const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(400);
 pub const DEFAULT_STORAGE: &str = "storage: {data: {size: 1Gi}}";
 /// The same with a separate volume for the log.
 pub const STORAGE_WITH_LOG: &str = "storage: {data: {size: 1Gi}, dataLog: {size: 1Gi}}";
+/// Makes rollouts short, for scenarios with many of them.
+pub const FAST_ROLLOUT: &str = "rollout: {settleSeconds: 1}";
 
 /// Which scenarios may run at the same time.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -106,6 +113,8 @@ pub enum Requirement {
     Release04,
     /// The image `seaweedfs:e2e`, an S3 store.
     SeaweedFs,
+    /// The program `tcpdump` on this machine.
+    Tcpdump,
 }
 
 type ScenarioFuture<'a> = Pin<Box<dyn Future<Output = anyhow::Result<()>> + Send + 'a>>;

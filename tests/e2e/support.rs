@@ -6,3 +6,4 @@ pub mod guide;
 pub mod interposer;
 pub mod report;
 pub mod sessions;
+pub mod transport;

@@ -1,13 +1,15 @@
-//! The scenario of an ensemble whose certificate cert-manager issues.
+//! Scenarios of an ensemble whose certificate cert-manager issues.
 //!
 //! Invariants:
-//! * clients write all the time, and no pod is restarted for a certificate;
+//! * clients write all the time, and no pod is restarted for a renewal;
 //! * cert-manager serves this namespace only, and is deleted with it.
 //!
-//! See also: certificates of the operator's own CA (`tls`).
+//! See also: certificates of the operator's own CA (`tls`), the steps to another CA (`issuers`).
 
 use anyhow::ensure;
+use serde_json::json;
 
+use crate::scenarios::issuers::{self, TlsSecret};
 use crate::scenarios::tls;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
 use crate::support::checker::Checker;
@@ -28,13 +30,13 @@ const CERT_MANAGER: &str = r#"{apiVersion: v1, kind: List, items: [
                 imagePullPolicy: Never, args: [$(NAMESPACE)], env: [{name: NAMESPACE, valueFrom: {
                     fieldRef: {fieldPath: metadata.namespace}}}]}]}}}}]}"#;
 
-/// A self-signed CA, and the issuer that uses it.
+/// A self-signed CA, and the issuer `NAME` that uses it.
 const ISSUER: &str = r#"{apiVersion: v1, kind: List, items: [
     {apiVersion: cert-manager.io/v1, kind: Issuer, metadata: {name: self-signed}, spec: {selfSigned: {}}},
-    {apiVersion: cert-manager.io/v1, kind: Certificate, metadata: {name: authority}, spec: {
-        isCA: true, commonName: authority, secretName: authority, privateKey: {algorithm: ECDSA, size: 256},
+    {apiVersion: cert-manager.io/v1, kind: Certificate, metadata: {name: NAME-ca}, spec: {
+        isCA: true, commonName: NAME, secretName: NAME-ca, privateKey: {algorithm: ECDSA, size: 256},
         issuerRef: {name: self-signed}}},
-    {apiVersion: cert-manager.io/v1, kind: Issuer, metadata: {name: company}, spec: {ca: {secretName: authority}}}]}"#;
+    {apiVersion: cert-manager.io/v1, kind: Issuer, metadata: {name: NAME}, spec: {ca: {secretName: NAME-ca}}}]}"#;
 
 /// Renews the certificate after half a minute. One hour is the shortest lifetime that cert-manager's webhook accepts.
 const TLS: &str = "{certificateLifetime: 1h, renewBefore: 59m30s, \
@@ -43,8 +45,7 @@ const TLS: &str = "{certificateLifetime: 1h, renewBefore: 59m30s, \
 /// The certificate gets another host name, is renewed twice before it expires, and is issued again after its Secret is deleted.
 pub async fn renewals(namespace: &str, report: &Report) -> anyhow::Result<()> {
     apply(namespace, CERT_MANAGER).await?;
-    apply(namespace, ISSUER).await?;
-    wait(namespace, "issuer/company", "condition=Ready", CHANGE_TIMEOUT).await?;
+    create_issuer(namespace, "company").await?;
     ensemble(namespace, &format!("{{replicas: 3, tls: {TLS}, {DEFAULT_STORAGE}}}")).await?;
     let time = settled(namespace, READY_TIMEOUT).await?;
     report.log(format!("ready with a certificate after {:.0} s", time.as_secs_f64()));
@@ -71,4 +72,50 @@ pub async fn renewals(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensure!((&*status, &*reason) == ("True", "Valid"), "certificates are {status}, {reason}");
     ensure!(tls::restarts(namespace).await? == before, "a server was restarted");
     report.check_clients(Disruption::None, &checker.end().await?)
+}
+
+/// An ensemble moves from the operator's CA to cert-manager, to another issuer, and back, each time by the manual's steps.
+pub async fn moves(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    apply(namespace, CERT_MANAGER).await?;
+    issuers::create_ensemble(namespace).await?;
+
+    for issuer in ["company", "successor"] {
+        create_issuer(namespace, issuer).await?;
+        let next = request_certificate(namespace, issuer).await?;
+        let checker = issuers::bridge_to(namespace, issuer, &next, report).await?;
+
+        // What the previous issuer left under this name would be mounted before cert-manager replaces it.
+        kubectl(namespace, &["delete", "--ignore-not-found", "certificate/main-tls", "secret/main-tls"])
+            .await?;
+        let spec = json!({"type": "CertManager", "certManager": {"name": issuer}, "secretName": null});
+        issuers::set_issuer(namespace, spec).await?;
+        issuers::ensure_only_ca(namespace, &next.ca).await?;
+        report.check_clients(Disruption::Restarts, &checker.end().await?)?;
+        report.log(format!("moved to the issuer {issuer}"));
+    }
+
+    kubectl(namespace, &["delete", "secret/main-ca"]).await?;
+    kubectl(namespace, &["label", "secret/main-tls", issuers::ENSEMBLE_LABEL]).await?;
+    patch(namespace, r#"{"tls": {"issuer": null}}"#).await?;
+    kubectl(namespace, &["delete", "certificate/main-tls"]).await?;
+    issuers::finish_return(namespace, report).await
+}
+
+async fn create_issuer(namespace: &str, name: &str) -> anyhow::Result<()> {
+    apply(namespace, &ISSUER.replace("NAME", name)).await?;
+    wait(namespace, &format!("issuer/{name}"), "condition=Ready", CHANGE_TIMEOUT).await.map(drop)
+}
+
+/// Returns a certificate of `issuer` for the members.
+async fn request_certificate(namespace: &str, issuer: &str) -> anyhow::Result<TlsSecret> {
+    let name = format!("{issuer}-members");
+    let spec = json!({
+        "secretName": name, "issuerRef": {"name": issuer}, "commonName": "main",
+        "dnsNames": issuers::member_names(namespace), "ipAddresses": [service_ip(namespace, "main-client").await?],
+        "usages": ["digital signature", "server auth", "client auth"],
+    });
+    let certificate = json!({"apiVersion": "cert-manager.io/v1", "kind": "Certificate", "metadata": {"name": name}, "spec": spec});
+    apply(namespace, &certificate.to_string()).await?;
+    wait(namespace, &format!("certificate/{name}"), "condition=Ready", CHANGE_TIMEOUT).await?;
+    TlsSecret::read(namespace, &name).await
 }

@@ -63,6 +63,12 @@ async fn kill(processes: &[String]) -> anyhow::Result<()> {
     run("sh", &["-c", &format!("kill -KILL {}", processes.join(" "))], "").await.map(drop)
 }
 
+/// Runs a command of this machine in the network namespace of a pod, and returns its output.
+pub async fn run_in_network(pod: &Value, command: &[&str]) -> anyhow::Result<String> {
+    let processes = servers(std::slice::from_ref(pod))?;
+    run("nsenter", &[&["--target", &processes[0], "--net"], command].concat(), "").await
+}
+
 /// Returns the process ids of the pods' servers on this machine, which sees them because the nodes are process trees.
 fn servers(pods: &[Value]) -> anyhow::Result<Vec<String>> {
     let mut found = Vec::new();

@@ -141,7 +141,7 @@ pub async fn without_operator(steps: impl Future<Output = anyhow::Result<()>>) -
 }
 
 /// Writes through the sidecar of an application, and checks by its metrics that it has a copy of the data. Returns its container.
-async fn check_sidecar(namespace: &str, application: &str) -> anyhow::Result<Value> {
+pub async fn check_sidecar(namespace: &str, application: &str) -> anyhow::Result<Value> {
     let selector = format!("app={application}");
     let pod = until("the application runs", CHANGE_TIMEOUT, || async {
         let pod = json(namespace, &["pods", "-l", &selector]).await?["items"][0].clone();

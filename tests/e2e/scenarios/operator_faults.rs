@@ -152,7 +152,8 @@ pub async fn operator_upgrade(namespace: &str, release: &str) -> anyhow::Result<
     result
 }
 
-async fn install_operator(tag: &str) -> anyhow::Result<()> {
+/// Replaces the operator by that of the image with `tag`.
+pub async fn install_operator(tag: &str) -> anyhow::Result<()> {
     let image = format!("--set=image.tag={tag}");
     cluster::run(
         "helm",
@@ -161,7 +162,15 @@ async fn install_operator(tag: &str) -> anyhow::Result<()> {
     )
     .await?;
     let status = ["rollout", "status", "deployment/quorate-operator", "--timeout=120s"];
-    kubectl(OPERATOR_NAMESPACE, &status).await.map(drop)
+    kubectl(OPERATOR_NAMESPACE, &status).await?;
+
+    // A terminating pod may still hold the lease.
+    until("the previous operator is gone", CHANGE_TIMEOUT, || async {
+        let list = json(OPERATOR_NAMESPACE, &["pods"]).await?;
+        let mut pods = list["items"].as_array().into_iter().flatten();
+        Ok(pods.all(|pod| pod["metadata"]["deletionTimestamp"].is_null()).then_some(()))
+    })
+    .await
 }
 
 async fn with_next_operator(namespace: &str, release: &str) -> anyhow::Result<()> {

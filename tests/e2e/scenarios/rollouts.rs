@@ -166,7 +166,7 @@ pub async fn supervised(namespace: &str, report: &Report) -> anyhow::Result<()> 
 }
 
 /// Waits until the rollout needs another approval than `given`, and returns the annotation that approves it.
-async fn wait_for_approval_request(namespace: &str, given: Option<&str>) -> anyhow::Result<String> {
+pub async fn wait_for_approval_request(namespace: &str, given: Option<&str>) -> anyhow::Result<String> {
     until("the rollout waits for approval", ROLLOUT_TIMEOUT, || async {
         let rollout = json(namespace, &["ens/main"]).await?["status"]["rollout"].clone();
         let is_waiting = rollout["stage"] == "WaitingForApproval";

@@ -18,6 +18,7 @@ use crate::support::cluster::{
     condition, ensemble, json, kubectl, never, patch, pods, service_ip, settled, until, wait,
 };
 use crate::support::report::{Disruption, Report};
+use crate::support::transport::Transport;
 
 /// How long a CA rotation is observed to wait for a frozen member.
 const OBSERVATION_TIME: Duration = Duration::from_secs(15);
@@ -130,6 +131,17 @@ pub async fn ca_overlap(namespace: &str) -> anyhow::Result<()> {
     .await
 }
 
+/// Adds the IP address of the client Service to the certificate, because this machine does not use the cluster's DNS.
+pub async fn certify_service_ip(namespace: &str) -> anyhow::Result<()> {
+    let host = service_ip(namespace, "main-client").await?;
+    patch(namespace, &format!(r#"{{"tls": {{"extraSANs": [{host:?}]}}}}"#)).await
+}
+
+/// Returns the transport of a client without a certificate that trusts the CAs in the discovery ConfigMap.
+pub async fn published_transport(namespace: &str) -> anyhow::Result<Transport> {
+    Ok(Transport::Tls { ca: published_cas(namespace).await?, identity: None })
+}
+
 /// Reads a key of the checker with TLS, as a client that trusts the CA from the discovery ConfigMap.
 pub async fn read(namespace: &str, host: &str) -> anyhow::Result<()> {
     let client = connect(host, &published_cas(namespace).await?).await?;
@@ -160,7 +172,7 @@ async fn connect(host: &str, ca: &str) -> anyhow::Result<Client> {
 }
 
 /// Returns the CAs in the discovery ConfigMap, as PEM text.
-async fn published_cas(namespace: &str) -> anyhow::Result<String> {
+pub async fn published_cas(namespace: &str) -> anyhow::Result<String> {
     let map = json(namespace, &["configmap/main-discovery"]).await?;
     Ok(map["data"]["caCertificate"].as_str().context("the ConfigMap has no CA certificate")?.to_owned())
 }
@@ -171,7 +183,7 @@ async fn trusted_cas(namespace: &str) -> anyhow::Result<usize> {
     Ok(main["status"]["tls"]["caFingerprints"].as_array().map_or(0, Vec::len))
 }
 
-async fn ensure_phase(namespace: &str, expected: &str) -> anyhow::Result<()> {
+pub async fn ensure_phase(namespace: &str, expected: &str) -> anyhow::Result<()> {
     let main = json(namespace, &["ens/main"]).await?;
     let phase = &main["status"]["tls"]["phase"];
     ensure!(phase == expected, "the TLS phase is {phase} instead of {expected}");

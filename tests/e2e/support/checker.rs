@@ -18,7 +18,7 @@ use anyhow::{Context as _, ensure};
 use tokio::task::JoinSet;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
-use zookeeper_client::{Acls, Client, CreateMode, Error};
+use zookeeper_client::{Acls, Client, CreateMode, Error, TlsOptions};
 
 const WRITERS: usize = 8;
 const EPHEMERALS: usize = 2;
@@ -86,9 +86,42 @@ impl Observations {
     }
 }
 
+/// The address of an ensemble, and the options for TLS if its port needs them.
+pub struct Endpoint {
+    pub address: String,
+    pub tls: Option<TlsOptions>,
+}
+
+impl Endpoint {
+    fn plain(address: &str) -> Endpoint {
+        Endpoint { address: address.to_owned(), tls: None }
+    }
+
+    /// Connects with several attempts, because the Service may still route to a member that was just lost.
+    pub async fn connect(&self) -> anyhow::Result<Client> {
+        let mut attempts = 1;
+        loop {
+            let connector = Client::connector()
+                .with_session_timeout(SESSION_TIMEOUT)
+                .with_connection_timeout(CONNECT_TIMEOUT);
+            let connected = match &self.tls {
+                Some(tls) => connector.with_tls(tls.clone()).secure_connect(&self.address).await,
+                None => connector.connect(&self.address).await,
+            };
+            match connected {
+                Ok(client) => return Ok(client),
+                Err(error) if attempts == CONNECT_ATTEMPTS => {
+                    return Err(error).with_context(|| format!("cannot connect to {}", self.address));
+                }
+                Err(_) => attempts += 1,
+            }
+        }
+    }
+}
+
 /// The running clients.
 pub struct Checker {
-    address: String,
+    endpoint: Endpoint,
     observations: Arc<Mutex<Observations>>,
     stop: CancellationToken,
     tasks: JoinSet<anyhow::Result<()>>,
@@ -114,7 +147,10 @@ pub struct ClientStats {
 impl ClientStats {
     /// Reads every key again, and fails if an acknowledged write is missing.
     pub async fn verify(&self, address: &str) -> anyhow::Result<()> {
-        let client = connect(address).await?;
+        self.verify_with(&connect(address).await?).await
+    }
+
+    async fn verify_with(&self, client: &Client) -> anyhow::Result<()> {
         client.sync("/e2e/keys").await.context("cannot sync before reading")?;
         for (number, acknowledged) in self.acknowledged.iter().enumerate() {
             let path = format!("/e2e/keys/{number}");
@@ -136,9 +172,14 @@ impl fmt::Display for ClientStats {
 }
 
 impl Checker {
-    /// Connects and starts all clients.
+    /// Connects without TLS, and starts all clients.
     pub async fn start(address: &str) -> anyhow::Result<Checker> {
-        let first = connect(address).await?;
+        Checker::start_at(Endpoint::plain(address)).await
+    }
+
+    /// Connects and starts all clients.
+    pub async fn start_at(endpoint: Endpoint) -> anyhow::Result<Checker> {
+        let first = endpoint.connect().await?;
         let persistent = CreateMode::Persistent.with_acls(Acls::anyone_all());
         for path in ["/e2e", "/e2e/keys", "/e2e/ephemerals", "/e2e/queue"] {
             match first.create(path, b"", &persistent).await {
@@ -158,11 +199,11 @@ impl Checker {
         let observations = Arc::<Mutex<Observations>>::default();
         let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
         for number in 0..WRITERS {
-            let client = connect(address).await?;
+            let client = endpoint.connect().await?;
             tasks.spawn(write(client, number, observations.clone(), stop.clone()));
         }
         for number in 0..EPHEMERALS {
-            let client = connect(address).await?;
+            let client = endpoint.connect().await?;
             tasks.spawn(keep_ephemeral_node(
                 client,
                 format!("/e2e/ephemerals/{number}"),
@@ -171,14 +212,14 @@ impl Checker {
             ));
         }
         for _ in 0..WATCHERS {
-            let client = connect(address).await?;
+            let client = endpoint.connect().await?;
             // Its member may not have applied the reset yet, and a watcher would see the number of the previous checker.
             client.sync("/e2e/keys").await.context("cannot sync before watching")?;
             tasks.spawn(watch(client, observations.clone(), stop.clone()));
         }
-        tasks.spawn(queue(connect(address).await?, observations.clone(), stop.clone()));
-        tasks.spawn(configurations(connect(address).await?, observations.clone(), stop.clone()));
-        Ok(Checker { address: address.to_owned(), observations, stop, tasks })
+        tasks.spawn(queue(endpoint.connect().await?, observations.clone(), stop.clone()));
+        tasks.spawn(configurations(endpoint.connect().await?, observations.clone(), stop.clone()));
+        Ok(Checker { endpoint, observations, stop, tasks })
     }
 
     /// Reports whether every writer had a write acknowledged after `moment`.
@@ -199,7 +240,7 @@ impl Checker {
             ended.context("a client panicked")??;
         }
         let stats = lock(&self.observations).stats()?;
-        stats.verify(&self.address).await?;
+        stats.verify_with(&self.endpoint.connect().await?).await?;
         Ok(stats)
     }
 }
@@ -208,21 +249,9 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Connects to `address`, with several attempts, because the Service may still route to a member that was just lost.
+/// Connects to `address` without TLS.
 pub async fn connect(address: &str) -> anyhow::Result<Client> {
-    let mut attempts = 1;
-    loop {
-        let connector = Client::connector()
-            .with_session_timeout(SESSION_TIMEOUT)
-            .with_connection_timeout(CONNECT_TIMEOUT);
-        match connector.connect(address).await {
-            Ok(client) => return Ok(client),
-            Err(error) if attempts == CONNECT_ATTEMPTS => {
-                return Err(error).with_context(|| format!("cannot connect to {address}"));
-            }
-            Err(_) => attempts += 1,
-        }
-    }
+    Endpoint::plain(address).connect().await
 }
 
 fn write_ticks() -> Interval {

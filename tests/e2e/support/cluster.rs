@@ -117,12 +117,17 @@ pub async fn wait(
 
 /// Waits until the operator has processed the newest spec, and every member is in sync and ready.
 pub async fn settled(namespace: &str, limit: Duration) -> anyhow::Result<Duration> {
+    reaches(namespace, &["MembershipInSync", "RolloutComplete", "Ready"], limit).await
+}
+
+/// Waits until the operator has processed the newest spec, and then for each of `conditions`, such as `Ready` or `Stalled=False`.
+pub async fn reaches(namespace: &str, conditions: &[&str], limit: Duration) -> anyhow::Result<Duration> {
     let started = Instant::now();
     // The conditions below may still be those of the previous spec until the operator has observed the newest.
     let generation = json(namespace, &["ens/main"]).await?["metadata"]["generation"].to_string();
     wait(namespace, "ens/main", &format!("jsonpath={{.status.observedGeneration}}={generation}"), limit)
         .await?;
-    for condition in ["MembershipInSync", "RolloutComplete", "Ready"] {
+    for condition in conditions {
         wait(namespace, "ens/main", &format!("condition={condition}"), limit).await?;
     }
     Ok(started.elapsed())
@@ -194,6 +199,36 @@ pub async fn condition(namespace: &str, kind: &str) -> anyhow::Result<(String, S
         .with_context(|| format!("the status has no condition {kind}"))?;
     let text = |field: &str| found[field].as_str().unwrap_or_default().to_owned();
     Ok((text("status"), text("reason")))
+}
+
+/// Waits until a condition of the ensemble `main` has `status`, and its reason and message contain all of `parts`.
+pub async fn reports(
+    namespace: &str,
+    kind: &str,
+    status: &str,
+    parts: &[&str],
+    limit: Duration,
+) -> anyhow::Result<()> {
+    let start = format!("{kind:?} {status:?} ");
+    let is_match = |line: &str| line.starts_with(&start) && parts.iter().all(|part| line.contains(part));
+    let read = async || anyhow::Ok(conditions(&json(namespace, &["ens/main"]).await?));
+
+    let what = format!("{kind} is {status} with {parts:?}");
+    let waited =
+        until(&what, limit, || async { Ok(read().await?.lines().any(is_match).then_some(())) }).await;
+    if let Err(error) = waited {
+        bail!("{error:#}\n{}", read().await?);
+    }
+    Ok(())
+}
+
+/// Deletes a pod of a StatefulSet, and waits until its replacement is ready.
+pub async fn restart_pod(namespace: &str, name: &str, limit: Duration) -> anyhow::Result<()> {
+    let pod = format!("pod/{name}");
+    kubectl(namespace, &["delete", &pod]).await?;
+    wait(namespace, &pod, "create", limit).await?;
+    let ready = wait(namespace, &pod, "condition=Ready", limit).await;
+    ready.map(drop).with_context(|| format!("{name} cannot restart"))
 }
 
 fn conditions(main: &Value) -> String {
