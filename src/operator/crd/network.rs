@@ -17,7 +17,7 @@ use super::spec::is_default;
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NetworkSpec {
-    /// DNS domain of the Kubernetes cluster. Default: cluster.local.
+    /// DNS domain of the Kubernetes cluster. A change is refused once the ensemble has had a leader. Default: cluster.local.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$"))]
     pub cluster_domain: Option<String>,

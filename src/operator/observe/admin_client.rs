@@ -96,7 +96,8 @@ impl AdminClient {
         let tls = TlsContext::of_pem(&pair.own, &pair.trusted).map_err(|error| unusable(&error))?;
         // The members may have another domain than the spec.
         let hosts = pair.hosts_of(desired, pod.pool, pod.ordinal);
-        let hosts = std::iter::once(desired.host(pod.pool, pod.ordinal)).chain(hosts).map(Host::Name).collect();
+        let hosts =
+            std::iter::once(desired.host(pod.pool, pod.ordinal)).chain(hosts).map(Host::Name).collect();
         Ok(AdminClient { address, proof: AdminCredentials::Certificate(Arc::new(tls), hosts) })
     }
 }
@@ -149,7 +150,8 @@ async fn call(
     limit: Duration,
 ) -> Result<Bytes, Error> {
     let needs_credential = path != REPORT_PATH;
-    let bytes_max = if [TENANTS_PATH, STANDBY_PATH].contains(&path) { LIST_BYTES_MAX } else { ANSWER_BYTES_MAX };
+    let bytes_max =
+        if [TENANTS_PATH, STANDBY_PATH].contains(&path) { LIST_BYTES_MAX } else { ANSWER_BYTES_MAX };
     let mut request = Request::builder()
         .method(method)
         .uri(path)

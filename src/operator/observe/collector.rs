@@ -163,7 +163,8 @@ impl ObjectCollector<'_> {
     /// Returns the issuer under which members have got this Secret; `None` for cert-manager.
     async fn issuer_of(&self, name: &str) -> Result<Option<IssuerSpec>, kube::Error> {
         let (desired, own) = (self.desired, IssuerSpec::default());
-        let of_user = IssuerSpec { kind: Some(IssuerType::Secret), secret_name: Some(name.to_owned()), ..own.clone() };
+        let of_user =
+            IssuerSpec { kind: Some(IssuerType::Secret), secret_name: Some(name.to_owned()), ..own.clone() };
         if name != render::secret_of(&desired.name, &own) {
             return Ok(Some(of_user));
         }

@@ -8,7 +8,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::api::dns::DnsFailure;
-use crate::api::report::{MemberDocument, MemoryReport, PlainConnections, PortCertificate, SourceReport, StandbyPhase, parse_zxid};
+use crate::api::report::{
+    MemberDocument, MemoryReport, PlainConnections, PortCertificate, SourceReport, StandbyPhase, parse_zxid,
+};
 use crate::api::tenant::FenceReport;
 use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, LineageId, ServerId, Zxid};
 use crate::crd::ClientTls;
@@ -198,9 +200,10 @@ impl MemberReport {
             certificates: document.certificates,
             source: document.source,
             fence: document.fence,
-            plain_port: document.listeners.and_then(|listeners| listeners.client).map(|address| {
-                if address.ip().is_loopback() { PlainPort::Closed } else { PlainPort::Open }
-            }),
+            plain_port: document
+                .listeners
+                .and_then(|listeners| listeners.client)
+                .map(|address| if address.ip().is_loopback() { PlainPort::Closed } else { PlainPort::Open }),
             plain_connections: document.plain_connections,
             rejected_reload: document.rejected_reload,
             standby_phase: None,

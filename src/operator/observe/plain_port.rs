@@ -49,7 +49,9 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_reply_to_srvr_or_a_refusal_is_a_clear_answer() {
-        for reply in ["Zookeeper version: 3.9\n", "srvr is not executed because it is not in the whitelist.\n"] {
+        for reply in
+            ["Zookeeper version: 3.9\n", "srvr is not executed because it is not in the whitelist.\n"]
+        {
             assert_eq!(probe_reply(reply).await, Some(PlainPort::Open), "{reply}");
         }
         for reply_of_proxy in ["", "HTTP/1.1 400 Bad Request\r\n"] {

@@ -30,7 +30,8 @@ pub(super) async fn read(
     }
 
     // The reply with a standby's phase lists all sessions, so it is requested only if a restart may be due.
-    let may_restart = status.rollout.updated < status.rollout.total || desired.workload.application().is_some();
+    let may_restart =
+        status.rollout.updated < status.rollout.total || desired.workload.application().is_some();
     let read = async |pod: &PodSummary| {
         let mut report = admin_client::report(AdminClient::to_pod(desired, pod, "", certificates)?).await?;
 

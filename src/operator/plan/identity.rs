@@ -223,7 +223,8 @@ pub(super) fn awaits_first_leader(observed: &ObservedState, identity: &Identity)
     if bootstrap.source.follow.is_some() {
         return reports.all(|report| report.is_standby);
     }
-    reports.all(|report| report.leader.is_none()) && observed.pods.iter().all(|pod| pod.ready_since_ms.is_none())
+    reports.all(|report| report.leader.is_none())
+        && observed.pods.iter().all(|pod| pod.ready_since_ms.is_none())
 }
 
 /// Returns whether an ensemble without its Secret has had a leader of its own.

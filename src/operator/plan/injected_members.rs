@@ -114,7 +114,8 @@ pub fn replace_blocker(
 
     if view.follows() && view.leader.is_none() {
         // A standby that has lost its source may need the new pod to find it again.
-        let is_lost = view.reports.get(&id).is_none_or(|it| it.is_standby && !standbys::is_in_sync(&view, id));
+        let is_lost =
+            view.reports.get(&id).is_none_or(|it| it.is_standby && !standbys::is_in_sync(&view, id));
         return standbys::blocker(&view, id).filter(|_| !is_lost);
     }
     if identity::awaits_first_leader(observed, &view.identity) {

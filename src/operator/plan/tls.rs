@@ -37,7 +37,8 @@ pub(super) fn desired_tls(desired: &DesiredState, observed: &ObservedState) -> O
     let is_on = supports_tls(&desired.version)
         && identity::current(desired, observed).is_some_and(|identity| identity.has_tls);
     let members = peer_mode(desired, is_on);
-    let clients = desired.spec.tls.client.unwrap_or(if is_on { ClientTls::Both } else { ClientTls::Disabled });
+    let clients =
+        desired.spec.tls.client.unwrap_or(if is_on { ClientTls::Both } else { ClientTls::Disabled });
     let clients = plain_port::effective_ports(desired, observed, clients);
     let is_any = members != PeerTlsMode::Disabled || clients != ClientTls::Disabled;
     is_any.then_some(TlsModes { members, clients })

@@ -50,9 +50,7 @@ fn pvcs_to_migrate(observed: &ObservedState) -> impl Iterator<Item = &PvcSummary
 fn pvcs_of_old_class<'a>(observed: &'a ObservedState) -> impl Iterator<Item = &'a PvcSummary> {
     let is_left = |set: &'a StatefulSetSummary, claim: &PvcSummary| {
         let class = set.claims.iter().find(|(name, ..)| name == claim.volume()).and_then(|it| it.2.as_ref());
-        set.migrating.contains(claim.volume())
-            && class.is_some()
-            && claim.class.as_ref() != class
+        set.migrating.contains(claim.volume()) && class.is_some() && claim.class.as_ref() != class
     };
     let set = observed.sets.get(&Pool::Voters);
     observed.claims.iter().filter(move |claim| set.is_some_and(|set| is_left(set, claim)))

@@ -30,7 +30,8 @@ pub use bootstrap::{RESTORE_SETTING, has_restore_volume, has_source_volume, rest
 pub use certificates::{certificate, certificate_spec, issuer, tls_secret};
 pub use config::{
     IDENTITY_PATH, InjectedTemplates, LIVE_SETTINGS, REFUSE_GROWTH, TENANTS, TLS_PATH, config_map, has_sasl,
-    member_template, needs_users, next_member_template, peer_tls_mode, settings_file, settings_key, settings_of, settings_text, start_settings,
+    member_template, needs_users, next_member_template, peer_tls_mode, settings_file, settings_key,
+    settings_of, settings_text, start_settings,
 };
 pub use default_limits::DefaultLimits;
 pub use discovery::{discovery, discovery_with, endpoints, external_addresses};
@@ -43,8 +44,8 @@ pub use names::{
     secret_of, selector, selector_text, tenant_users, tenant_users_of, tls_secret_name, users_name,
 };
 pub use pod::{
-    CERTIFICATES, SECURE_CLIENT, TENANT_USERS, certificate_secret, has_certificates, has_log_claim, has_secure_port, has_tenants, has_users,
-    image_group, matches_spec, taken_name, template,
+    CERTIFICATES, SECURE_CLIENT, TENANT_USERS, certificate_secret, has_certificates, has_log_claim,
+    has_secure_port, has_tenants, has_users, image_group, matches_spec, taken_name, template,
 };
 pub use services::{EXTERNAL, client, external, member, peers};
 pub use statefulset::{StatefulSetParams, member_claims, stateful_set};

@@ -59,7 +59,9 @@ fn plain_ports(view: &EnsembleView<'_>) -> Option<String> {
     let port = view.desired.spec.network.ports.client;
     let (mut text, verb) = match plain_port::requested(view) {
         PlainPort::Closed => (format!("tls.client is Required, but port {port} is still open"), "close"),
-        PlainPort::Open => (format!("tls.client allows clients without TLS, but port {port} is still closed"), "open"),
+        PlainPort::Open => {
+            (format!("tls.client allows clients without TLS, but port {port} is still closed"), "open")
+        }
     };
     if !pods.is_empty() {
         text += &format!(" on {}", pods.join(", "));
@@ -85,7 +87,8 @@ fn plain_links(view: &EnsembleView<'_>) -> Option<String> {
         return None;
     }
 
-    let has_plain_link = |report: &&MemberReport| report.plain_connections.is_some_and(|plain| plain.peers > 0);
+    let has_plain_link =
+        |report: &&MemberReport| report.plain_connections.is_some_and(|plain| plain.peers > 0);
     let is_wrong = tls::requested_peer_mode(view) == PeerTlsMode::Required
         && view.reports.values().any(|report| has_plain_link(&report));
     let text = "tls.quorum: members keep their earlier connections to each other until they restart";
@@ -96,8 +99,12 @@ fn plain_links(view: &EnsembleView<'_>) -> Option<String> {
 }
 
 fn rejected_reload(view: &EnsembleView<'_>) -> Option<String> {
-    let (id, why) = view.reports.iter().find_map(|(id, report)| Some((id, report.rejected_reload.as_ref()?)))?;
-    Some(format!("server {id} has rejected its settings, and may not be able to restart; correct config: {}", messages::head(why)))
+    let (id, why) =
+        view.reports.iter().find_map(|(id, report)| Some((id, report.rejected_reload.as_ref()?)))?;
+    Some(format!(
+        "server {id} has rejected its settings, and may not be able to restart; correct config: {}",
+        messages::head(why)
+    ))
 }
 
 /// Returns a message about the PVCs that keep another storage class than the spec names.
@@ -135,9 +142,11 @@ pub(super) fn outdated_sidecars(view: &EnsembleView<'_>) -> Option<Reason> {
     let mode = desired.tls.map_or(PeerTlsMode::Disabled, |tls| tls.members);
 
     let is_outdated = |guest: &&GuestSummary| !open.contains(&guest.client_port) || !guest.can_connect(mode);
-    let pods: Vec<String> = view.observed.guests.iter().filter(is_outdated).map(|guest| guest.pod.clone()).collect();
+    let pods: Vec<String> =
+        view.observed.guests.iter().filter(is_outdated).map(|guest| guest.pod.clone()).collect();
     let pods = messages::list(pods.into_iter())?;
-    let text = format!("replace these pods, whose sidecars do not fit the members' present ports and TLS: {pods}");
+    let text =
+        format!("replace these pods, whose sidecars do not fit the members' present ports and TLS: {pods}");
     Some(Reason::new("SidecarsOutdated", text))
 }
 

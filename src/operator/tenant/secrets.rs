@@ -115,7 +115,10 @@ pub fn users_write(state: &TenancyState, wanted: &Texts) -> Option<SecretWrite> 
             is_current &= custom.is_met_by(&existing);
             let removals = CustomMetadata::removal_patch(&existing, &json!({"metadata": metadata}));
             for (field, keys) in removals.iter().filter_map(Value::as_object).flatten() {
-                keys.as_object().into_iter().flatten().for_each(|(key, _)| metadata[field][key] = Value::Null);
+                keys.as_object()
+                    .into_iter()
+                    .flatten()
+                    .for_each(|(key, _)| metadata[field][key] = Value::Null);
             }
         }
         metadata["ownerReferences"] = if is_owned { owners(ensemble) } else { Value::Null };

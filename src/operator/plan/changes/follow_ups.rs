@@ -43,7 +43,9 @@ pub(in crate::plan) fn decide(view: &EnsembleView<'_>, next: &mut Identity) {
 fn begins(view: &EnsembleView<'_>, follow_up: FollowUp) -> bool {
     let spec = &view.desired.spec;
     match follow_up {
-        FollowUp::PlainPort => plain_port::has_reconfig_ahead(view) && plain_port::reconfig_blocker(view).is_none(),
+        FollowUp::PlainPort => {
+            plain_port::has_reconfig_ahead(view) && plain_port::reconfig_blocker(view).is_none()
+        }
         FollowUp::PeerLinks => {
             let connects_with_tls = tls::requested_peer_mode(view) == PeerTlsMode::Required;
             view.reports.values().any(|report| report.peer_tls_mode().ssl_flags().0 != connects_with_tls)
@@ -71,7 +73,8 @@ fn step(view: &EnsembleView<'_>, follow_up: FollowUp) -> FollowUpStep {
         }
         // A template keeps a policy that the spec lacks, since that may be the default of an earlier operator.
         FollowUp::PullPolicy => {
-            let mut servers = view.templates(Pool::Voters).target.spec.iter().flat_map(|spec| &spec.containers);
+            let mut servers =
+                view.templates(Pool::Voters).target.spec.iter().flat_map(|spec| &spec.containers);
             let policy = servers.next().and_then(|server| server.image_pull_policy.as_ref());
             (desired.spec.image.pull_policy.is_none(), json!(policy) != json!(desired.pull_policy))
         }
@@ -90,7 +93,10 @@ fn step(view: &EnsembleView<'_>, follow_up: FollowUp) -> FollowUpStep {
 }
 
 /// Names the default of a removed `ipFamilyPolicy` until all Services have it. The API server keeps the old value otherwise.
-pub(in crate::plan) fn with_ip_family_policy(mut desired: DesiredState, observed: &ObservedState) -> DesiredState {
+pub(in crate::plan) fn with_ip_family_policy(
+    mut desired: DesiredState,
+    observed: &ObservedState,
+) -> DesiredState {
     let was_set = observed.identity.present().is_some_and(|it| it.has_follow_up(FollowUp::IpFamilyPolicy));
     let network = &mut desired.spec.network;
     if was_set && network.ip_families.len() < 2 {

@@ -54,7 +54,8 @@ fn was_accepted(desired: &DesiredState, observed: &ObservedState, field: SpecFie
     match field {
         // In doubt the port stays as it is.
         SpecField::ClientTls => {
-            let was_required = status.endpoints.client.is_empty() && !status.endpoints.secure_client.is_empty();
+            let was_required =
+                status.endpoints.client.is_empty() && !status.endpoints.secure_client.is_empty();
             !is_edited || was_required == (desired.spec.tls.client == Some(ClientTls::Required))
         }
         SpecField::QuorumTls

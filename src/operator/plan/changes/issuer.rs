@@ -71,18 +71,22 @@ fn objection(
     mounted: &MountedIssuer,
     now_ms: i64,
 ) -> Option<UnappliedChange> {
-    let (new_name, old_name) = (render::tls_secret_name(desired), render::secret_of(&desired.name, &mounted.spec));
+    let (new_name, old_name) =
+        (render::tls_secret_name(desired), render::secret_of(&desired.name, &mounted.spec));
     let text = |why: String| format!("tls.issuer: the members keep Secret {old_name}, since {why}");
     let refuse = |why: String| Some(UnappliedChange::refused(SpecField::Issuer, text(why)));
     let wait = |why: String| Some(UnappliedChange::pending(SpecField::Issuer, text(why)));
-    const OUTAGE: &str = "revert the change, or accept an outage: scale to 0, and back once the pods are gone";
+    const OUTAGE: &str =
+        "revert the change, or accept an outage: scale to 0, and back once the pods are gone";
 
     let new = match (&requested.pair, render::issuer(desired)) {
         (SecretContent::Valid(pair), _) => &**pair,
         (_, IssuerType::Operator) => return refuse(format!("they would not trust a new CA; {OUTAGE}")),
         // It may be created after the resource.
         (SecretContent::Missing, _) => return wait(format!("Secret {new_name} does not exist yet")),
-        (SecretContent::Invalid(problem), _) => return refuse(format!("Secret {new_name} is invalid: {problem}")),
+        (SecretContent::Invalid(problem), _) => {
+            return refuse(format!("Secret {new_name} is invalid: {problem}"));
+        }
     };
     let Some(old) = mounted.certificates.pair() else { return wait("it is being issued again".to_owned()) };
 
@@ -90,7 +94,9 @@ fn objection(
     let mut members = (0..desired.size).map(|ordinal| old.hosts_of(desired, Pool::Voters, ordinal));
     let lacking = members.find(|hosts| !hosts.is_empty() && !hosts.iter().any(|host| new.is_valid_for(host)));
     if let Some([host, ..]) = lacking.as_deref() {
-        return refuse(format!("the certificate in Secret {new_name} is not valid for {host}; issue it for that name, too"));
+        return refuse(format!(
+            "the certificate in Secret {new_name} is not valid for {host}; issue it for that name, too"
+        ));
     }
 
     let distrust = |(name, own): (&String, &TlsSecret), (other_name, other): (&String, &TlsSecret)| {

@@ -17,7 +17,10 @@ use crate::plan::{identity, tls};
 use crate::render::{self, LIVE_SETTINGS};
 
 /// Returns the desired state with the accepted values in place of refused ones, as far as there are any.
-pub(in crate::plan) fn effective_settings(mut desired: DesiredState, observed: &ObservedState) -> DesiredState {
+pub(in crate::plan) fn effective_settings(
+    mut desired: DesiredState,
+    observed: &ObservedState,
+) -> DesiredState {
     let refused = refusals(&desired, observed);
     if refused.is_empty() {
         return desired;
@@ -44,7 +47,8 @@ pub(in crate::plan) fn effective_settings(mut desired: DesiredState, observed: &
 
 /// Returns whether the settings are refused, and no accepted values can replace them.
 pub(in crate::plan) fn blocks_start(desired: &DesiredState, observed: &ObservedState) -> bool {
-    desired.held_changes.iter().any(|change| change.field == SpecField::Config) && is_unusable(desired, observed)
+    desired.held_changes.iter().any(|change| change.field == SpecField::Config)
+        && is_unusable(desired, observed)
 }
 
 fn is_unusable(desired: &DesiredState, observed: &ObservedState) -> bool {
@@ -67,18 +71,21 @@ fn is_of_source(refusal: &Refusal) -> bool {
 
 /// Returns the desired state with accepted values for the keys of `refusal`; `None` if there are none.
 fn without(desired: &DesiredState, observed: &ObservedState, refusal: &Refusal) -> Option<DesiredState> {
-    let is_solved = |kept: &DesiredState| refusals(kept, observed).iter().all(|other| other.keys != refusal.keys);
+    let is_solved =
+        |kept: &DesiredState| refusals(kept, observed).iter().all(|other| other.keys != refusal.keys);
     if is_of_source(refusal) {
         let bootstrap = observed.identity.present()?.bootstrap.as_ref()?.source.clone();
         return Some(DesiredState { bootstrap, ..desired.clone() }).filter(is_solved);
     }
 
-    let stable = observed.sets.get(&Pool::Voters).and_then(|set| set.stable.as_ref()).map(render::settings_of);
+    let stable =
+        observed.sets.get(&Pool::Voters).and_then(|set| set.stable.as_ref()).map(render::settings_of);
     let stable = stable.or_else(|| Some(observed.pods.first()?.settings.clone()))?;
 
     // During a rollout, the file of the new template has the latest live settings.
     let files = settings_files(desired, observed);
-    let accepted = [render::settings_key(desired), stable.clone()].into_iter().filter_map(|name| files.get(&name));
+    let accepted =
+        [render::settings_key(desired), stable.clone()].into_iter().filter_map(|name| files.get(&name));
     let kept = accepted.map(|file| with_values_of(desired, refusal, file)).find(is_solved);
 
     // An earlier operator has written the refused value into the file, or the file is lost.
@@ -107,7 +114,8 @@ fn with_values_of(desired: &DesiredState, refusal: &Refusal, file: &str) -> Desi
 fn describe(desired: &DesiredState, refusal: &Refusal) -> String {
     let (config, auth) = (&desired.spec.config, &desired.spec.auth);
     let has = |key: &Key| refusal.keys.iter().any(|refused| refused == key.name);
-    let is_additional = config.additional.keys().any(|key| refusal.keys.iter().any(|it| it == canonical_key(key)));
+    let is_additional =
+        config.additional.keys().any(|key| refusal.keys.iter().any(|it| it == canonical_key(key)));
     let fields = [
         ("config.minSessionTimeout", has(keys::MIN_SESSION_TIMEOUT) && config.min_session_timeout.is_some()),
         ("config.maxSessionTimeout", has(keys::MAX_SESSION_TIMEOUT) && config.max_session_timeout.is_some()),
@@ -116,7 +124,8 @@ fn describe(desired: &DesiredState, refusal: &Refusal) -> String {
         ("auth.enforceSchemes", has(keys::ENFORCE_AUTH_SCHEMES) && !auth.enforce_schemes.is_empty()),
         ("bootstrap.follow", is_of_source(refusal)),
     ];
-    let fields: Vec<&str> = fields.into_iter().filter_map(|(field, is_cause)| is_cause.then_some(field)).collect();
+    let fields: Vec<&str> =
+        fields.into_iter().filter_map(|(field, is_cause)| is_cause.then_some(field)).collect();
     let fields = if fields.is_empty() { "config".to_owned() } else { fields.join(" with ") };
     format!("the servers would refuse {fields} ({})", refusal.problem)
 }

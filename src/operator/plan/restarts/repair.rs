@@ -186,8 +186,9 @@ fn pod_without_first_leader<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSumma
     if view.follows() || !identity::awaits_first_leader(view.observed, &view.identity) {
         return None;
     }
-    let is_late =
-        |pod: &&PodSummary| pod.condition == PodState::Running && pod.age_ms(view.now_ms) > ELECTION_MS as u64;
+    let is_late = |pod: &&PodSummary| {
+        pod.condition == PodState::Running && pod.age_ms(view.now_ms) > ELECTION_MS as u64
+    };
     view.outdated().find(is_late).map(|pod| (pod, "the members have not had a leader yet".to_owned()))
 }
 

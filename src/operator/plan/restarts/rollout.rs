@@ -173,14 +173,20 @@ fn restart_standby(view: &EnsembleView<'_>, outdated: &[&PodSummary]) -> Rollout
     let key = |pod: &&&PodSummary| {
         let id = view.id_of(pod);
         let is_empty = standbys::is_empty(view, id) && pod.condition != PodState::Terminating;
-        (!is_empty, standbys::is_in_sync(view, id), pod.ready_since_ms.is_some(), std::cmp::Reverse(pod.ordinal))
+        (
+            !is_empty,
+            standbys::is_in_sync(view, id),
+            pod.ready_since_ms.is_some(),
+            std::cmp::Reverse(pod.ordinal),
+        )
     };
     let pod = outdated.iter().min_by_key(key).expect("the caller has at least one");
     let id = view.id_of(pod);
 
     if standbys::is_empty(view, id) && pod.condition != PodState::Terminating {
         let text = format!("restarting pod {} with the new template; it has no data yet", pod.name);
-        let action = disruption::restart(view, pod, PodRemoval::DeleteNow, Reason::new("ReplacingPod", text.clone()));
+        let action =
+            disruption::restart(view, pod, PodRemoval::DeleteNow, Reason::new("ReplacingPod", text.clone()));
         return RolloutPlan { action: Some(action), ..no_action(RolloutStage::Followers, Some(id), text) };
     }
 
@@ -219,7 +225,8 @@ fn restart_if_safe(view: &EnsembleView<'_>, stage: RolloutStage, pod: &PodSummar
     }
 
     let is_up = |other: &ServerId| view.is_in_sync(*other) || standbys::is_in_sync(view, *other);
-    let rest = view.members.voters().map(|voter| voter.id).filter(|other| *other != id && is_up(other)).collect();
+    let rest =
+        view.members.voters().map(|voter| voter.id).filter(|other| *other != id && is_up(other)).collect();
     let is_needed = view.members.is_voter(id) && !view.members.is_quorum(&rest);
     let meanwhile = if is_needed {
         "writes are unavailable until it is back"
@@ -248,7 +255,8 @@ fn restarting_member(view: &EnsembleView<'_>) -> Option<RolloutPlan> {
         return None;
     }
     let mut restarted = view.observed.pods.iter().filter(|pod| !view.is_outdated(pod));
-    let pod = restarted.find(|pod| !is_settled(view, view.id_of(pod)) && is_awaited(view, view.id_of(pod)))?;
+    let pod =
+        restarted.find(|pod| !is_settled(view, view.id_of(pod)) && is_awaited(view, view.id_of(pod)))?;
 
     // A member that fails or is late stalls the rollout. The remaining members keep the template that works.
     if let Some(failed) = failed(view, pod) {

@@ -59,7 +59,9 @@ pub fn blocker(view: &EnsembleView<'_>, id: ServerId) -> Option<String> {
     let lagging: Vec<ServerId> = needed.filter(|id| !is_in_sync(view, *id)).collect();
     if !lagging.is_empty() {
         let remedy = match stranded::can_survive_outage(view) {
-            true => "; if only the new spec can reconnect the members, delete their pods, and keep their PVCs",
+            true => {
+                "; if only the new spec can reconnect the members, delete their pods, and keep their PVCs"
+            }
             false => "",
         };
         return Some(format!("waiting for {} to follow the source in sync{remedy}", Servers(&lagging)));

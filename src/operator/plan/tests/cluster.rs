@@ -133,8 +133,10 @@ impl World {
 
     /// Makes the pods ready whose servers serve, and gives those servers the data.
     fn update_readiness(&mut self) {
-        let following: BTreeSet<ServerId> = self.up().into_iter().filter(|id| self.follows_source(*id)).collect();
-        let has_majority = self.members.is_quorum(&following.iter().copied().filter(|id| self.has_address(*id)).collect());
+        let following: BTreeSet<ServerId> =
+            self.up().into_iter().filter(|id| self.follows_source(*id)).collect();
+        let has_majority =
+            self.members.is_quorum(&following.iter().copied().filter(|id| self.has_address(*id)).collect());
         for pod in &mut self.pods {
             let id = self.desired.id(pod.pool, pod.ordinal);
             let serves = pod.condition == PodState::Running

@@ -55,7 +55,9 @@ impl Field {
             _ if is_below(&["bootstrap."]) => true,
             Situation::Application => is_below(&["pod.", "observers.", "network.policy."]),
             // The situation itself is a value of `replicas`.
-            Situation::Hibernation | Situation::OneVoter => is_below(&["replicas", "membership.evenReplicas"]),
+            Situation::Hibernation | Situation::OneVoter => {
+                is_below(&["replicas", "membership.evenReplicas"])
+            }
             Situation::ThreeVoters | Situation::BeforeFirstLeader => false,
         };
         !self.values.is_empty() && !is_excluded
@@ -71,9 +73,11 @@ impl Field {
     pub(super) fn restarts_by_manual(&self) -> Option<bool> {
         let table = MANUAL.split_once("| A change | Fields |").expect("the manual has the table").1;
         let rows = table.lines().skip(2).map_while(|row| row.strip_prefix("| ")?.split_once(" | "));
-        let entries = rows.flat_map(|(effect, fields)| fields.split('`').skip(1).step_by(2).map(move |it| (it, effect)));
+        let entries = rows
+            .flat_map(|(effect, fields)| fields.split('`').skip(1).step_by(2).map(move |it| (it, effect)));
         let covers = |(field, _): &(&str, &str)| format!("{}.", self.path).starts_with(&format!("{field}."));
-        let (_, effect) = entries.filter(covers).max_by_key(|(field, _)| field.len()).expect("it has every field");
+        let (_, effect) =
+            entries.filter(covers).max_by_key(|(field, _)| field.len()).expect("it has every field");
         (!effect.contains("](")).then(|| effect.starts_with("restarts"))
     }
 }
@@ -93,11 +97,19 @@ fn add_leaves(schema: &Value, path: &str, leaves: &mut BTreeSet<String>) {
 fn every_field_of_the_schema_has_values_or_an_exception() {
     let crd: Value = serde_yaml::from_str(&crate::crd::yaml()).unwrap();
     let mut leaves = BTreeSet::new();
-    add_leaves(&crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"], "", &mut leaves);
+    add_leaves(
+        &crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"],
+        "",
+        &mut leaves,
+    );
 
     let fields = read();
     let listed: BTreeSet<String> = fields.iter().map(|field| field.path.clone()).collect();
-    assert_eq!(json!(Vec::from_iter(leaves.symmetric_difference(&listed))), json!([]), "tests/golden/changes.yaml");
+    assert_eq!(
+        json!(Vec::from_iter(leaves.symmetric_difference(&listed))),
+        json!([]),
+        "tests/golden/changes.yaml"
+    );
     for field in fields {
         assert!(field.values.len() >= 2 || field.exception.is_some(), "{} needs two values", field.path);
     }

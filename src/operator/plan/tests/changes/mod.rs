@@ -75,7 +75,9 @@ impl Situation {
         match self {
             Situation::Hibernation => world.spec("{replicas: 3}"),
             Situation::BeforeFirstLeader => world.domain = World::new().domain,
-            Situation::ThreeVoters | Situation::OneVoter | Situation::Standbys | Situation::Application => return,
+            Situation::ThreeVoters | Situation::OneVoter | Situation::Standbys | Situation::Application => {
+                return;
+            }
         }
         world.rest();
     }
@@ -112,7 +114,9 @@ fn judge(field: &Field, situation: Situation) -> Vec<String> {
         problems.extend(problem.map(|problem| format!("{change}: {problem}")));
     }
 
-    if situation == Situation::ThreeVoters && field.restarts_by_manual().is_some_and(|said| said != has_restarted) {
+    if situation == Situation::ThreeVoters
+        && field.restarts_by_manual().is_some_and(|said| said != has_restarted)
+    {
         problems.push(format!("the manual's table of changes is wrong: restarts are {has_restarted}"));
     }
     problems
@@ -123,7 +127,8 @@ fn problem(field: &Field, situation: Situation, changed: &World, fresh: &World) 
     let ready = |world: &World| condition(&world.status, "Ready").expect("every status has it").clone();
     let (is_ready, message) = (ready(changed).status == "True", ready(changed).message);
     let Some(difference) = difference(&changed.snapshot(), &fresh.snapshot()) else {
-        return (ready(changed).status != ready(fresh).status).then(|| format!("equal, but Ready says {message:?}"));
+        return (ready(changed).status != ready(fresh).status)
+            .then(|| format!("equal, but Ready says {message:?}"));
     };
 
     let stalled = &condition(&changed.status, "Stalled").expect("every status has it").message;
@@ -163,8 +168,10 @@ fn changed_ensemble_equals_a_new_one() {
     let work = || {
         while let Some((field, situation)) = next() {
             let found = catch_unwind(AssertUnwindSafe(|| judge(field, situation)));
-            let found = found.unwrap_or_else(|_| vec!["a check of the model failed, as printed above".to_owned()]);
-            let found = found.into_iter().map(|problem| format!("{} in {situation:?}, {problem}", field.path));
+            let found =
+                found.unwrap_or_else(|_| vec!["a check of the model failed, as printed above".to_owned()]);
+            let found =
+                found.into_iter().map(|problem| format!("{} in {situation:?}, {problem}", field.path));
             problems.lock().unwrap().extend(found);
         }
     };

@@ -21,7 +21,12 @@ fn new_typo_stops_at_the_first_standby_and_its_correction_arrives() {
     let before = pods(&world);
     change(&mut world, "{bootstrap: {follow: {servers: ['typo:2888']}}}");
     assert_eq!(pods(&world).intersection(&before).count(), 2);
-    assert_condition(&world, "RolloutComplete", ("False", "InProgress"), "server 3 to follow the source in sync");
+    assert_condition(
+        &world,
+        "RolloutComplete",
+        ("False", "InProgress"),
+        "server 3 to follow the source in sync",
+    );
 
     change(&mut world, STANDBYS);
     assert!(world.is_whole());

@@ -67,7 +67,12 @@ fn inherited_open_port_stays_until_a_restart_is_asked_for() {
     change(&mut world, "{logging: {level: debug}}");
     assert_eq!((pods(&world), has_open_lines(&world.members)), (before, true));
     assert_ready(&world);
-    assert_condition(&world, "Degraded", ("True", "SpecNotApplied"), "`kubectl quorate rollout restart -n coord main`");
+    assert_condition(
+        &world,
+        "Degraded",
+        ("True", "SpecNotApplied"),
+        "`kubectl quorate rollout restart -n coord main`",
+    );
 
     change(&mut world, "{rollout: {restartAt: now}}");
     assert_eq!(ports(&world), [PlainPort::Closed; 3]);
@@ -110,7 +115,9 @@ fn inherited_domain_stays_in_the_certificate_beside_that_of_the_members() {
     assert_ready(&world);
     assert_condition(&world, "Degraded", ("True", "SpecNotApplied"), "set it to cluster.local");
     for domain in ["cluster.local", "other.example"] {
-        assert!(world.certificates.pair().unwrap().is_valid_for(&format!("main-0.main-peers.coord.svc.{domain}")));
+        assert!(
+            world.certificates.pair().unwrap().is_valid_for(&format!("main-0.main-peers.coord.svc.{domain}"))
+        );
     }
 }
 
@@ -173,7 +180,8 @@ fn unknown_port_of_an_older_member_holds_nothing_back_but_a_rejected_reload_does
         let report = observed.reports.get_mut("main-1").unwrap();
         (report.plain_port, report.rejected_reload) = (port, rejected.map(str::to_owned));
         let (desired, storage) = effective_state(&world.desired, &observed);
-        let status = status(&desired, &observed, &plan(&desired, &storage, &observed, world.now_ms), world.now_ms);
+        let status =
+            status(&desired, &observed, &plan(&desired, &storage, &observed, world.now_ms), world.now_ms);
         condition(&status, "Ready").filter(|ready| ready.status != "True").map(|ready| ready.message.clone())
     };
     assert_eq!(ready(None, None), None);
@@ -221,7 +229,9 @@ fn refused_changes_stop_no_other_change_renewal_or_backup() {
     assert!(world.is_whole() && world.members.voters().count() == 5);
     assert!(world.trace.contains("a backup is taken"));
     let files = Vec::from_iter(settings(&mut world).values().map(|text| text.as_str().unwrap().to_owned()));
-    assert!(matches!(&files[..], [file] if file.contains("maxSessionTimeout=60000\n") && file.contains("format=text")));
+    assert!(
+        matches!(&files[..], [file] if file.contains("maxSessionTimeout=60000\n") && file.contains("format=text"))
+    );
 
     world.now_ms += 70 * 86_400_000;
     world.rest();

@@ -59,7 +59,11 @@ impl World {
                 let is_closed = |pod: &PodSummary| {
                     pod.secure_client.is_none() && self.servers[&pod.uid].plain_port() == PlainPort::Closed
                 };
-                assert!(!self.pods.iter().filter(leads).any(is_closed), "the leader has no port\n{}", self.trace);
+                assert!(
+                    !self.pods.iter().filter(leads).any(is_closed),
+                    "the leader has no port\n{}",
+                    self.trace
+                );
                 self.reconfigure(join, leave, desired);
                 let voters: Vec<String> = self.members.voters().map(|member| member.id.to_string()).collect();
                 self.say(format!("{}: {}; voters {}", reason.code, reason.text, voters.join(",")));
@@ -246,7 +250,8 @@ impl World {
         let (name, size, class) = claim_size(&claim);
         if !self.claims.contains_key(&name) {
             assert!(self.desired.workload.application().is_some(), "only claims that exist are written");
-            let ordinal = name.rsplit('-').next().and_then(|it| it.parse().ok()).expect("a claim has a number");
+            let ordinal =
+                name.rsplit('-').next().and_then(|it| it.parse().ok()).expect("a claim has a number");
             self.make_claim(name.clone(), ordinal, &size, &class);
         }
         self.objects.insert(object.key(), serde_json::json!({"metadata": claim.metadata}));

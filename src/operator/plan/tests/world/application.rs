@@ -15,7 +15,9 @@ impl World {
     pub(in crate::plan::tests) fn update_application(&mut self) {
         let key = ObjectKey { kind: ObjectKind::ConfigMap, name: "main-config".to_owned() };
         let config = self.objects.get(&key).filter(|_| self.desired.workload.application().is_some());
-        let Some((config, template)) = config.zip(config.and_then(render::next_member_template)) else { return };
+        let Some((config, template)) = config.zip(config.and_then(render::next_member_template)) else {
+            return;
+        };
 
         // The owner scales down only after the operator has taken the votes.
         let voters = self.members.voters().count() as u32;
@@ -32,7 +34,9 @@ impl World {
 
     /// Replaces the next pod of the application if the status asks for that, and the webhook allows it.
     pub(in crate::plan::tests) fn restart_application(&mut self) {
-        let Some(set) = self.sets.get(&Pool::Voters).filter(|_| self.status.rollout.stage == "WaitingForRestart") else {
+        let Some(set) =
+            self.sets.get(&Pool::Voters).filter(|_| self.status.rollout.stage == "WaitingForRestart")
+        else {
             return;
         };
         let outdated = self.pods.iter().filter(|pod| pod.template_hash != template_hash(&set.template));

@@ -41,7 +41,11 @@ impl World {
             let stable = self.sets.get(&pool).and_then(|set| set.stable.as_ref());
             stable.is_some_and(|stable| crate::plan::view::template_hash(stable) != self.wanted_hash(pool))
         };
-        if !is_new(next.pool) || self.leader.is_none() || self.endpoints.is_forbidden || self.orders.accepted_outage.is_some() {
+        if !is_new(next.pool)
+            || self.leader.is_none()
+            || self.endpoints.is_forbidden
+            || self.orders.accepted_outage.is_some()
+        {
             return;
         }
 

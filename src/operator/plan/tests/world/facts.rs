@@ -74,9 +74,16 @@ impl World {
     }
 
     /// Returns the reports, and the errors of the servers whose certificates do not fit the operator's.
-    fn reports(&self, certificates: &Certificates) -> (BTreeMap<String, MemberReport>, BTreeMap<String, String>) {
-        let running = self.pods.iter().filter(|pod| pod.condition == PodState::Running && self.network == Network::Open);
-        let (reachable, others): (Vec<_>, Vec<_>) = running.partition(|pod| self.is_reachable(pod, certificates));
+    fn reports(
+        &self,
+        certificates: &Certificates,
+    ) -> (BTreeMap<String, MemberReport>, BTreeMap<String, String>) {
+        let running = self
+            .pods
+            .iter()
+            .filter(|pod| pod.condition == PodState::Running && self.network == Network::Open);
+        let (reachable, others): (Vec<_>, Vec<_>) =
+            running.partition(|pod| self.is_reachable(pod, certificates));
         (
             reachable.into_iter().map(|pod| (pod.name.clone(), self.report(pod))).collect(),
             others.into_iter().map(|pod| (pod.name.clone(), "handshake failed".to_owned())).collect(),
@@ -131,7 +138,10 @@ impl World {
             disk: if disk.level || !self.members.is_voter(id) {
                 DiskState::Complete
             } else {
-                DiskState::Incomplete { condition: crate::base::DiskCondition::Incomplete, missing_voters: Vec::new() }
+                DiskState::Incomplete {
+                    condition: crate::base::DiskCondition::Incomplete,
+                    missing_voters: Vec::new(),
+                }
             },
             plain_port: Some(server.plain_port()),
             plain_connections: Some(PlainConnections { clients: 0, peers }),

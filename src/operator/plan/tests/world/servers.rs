@@ -59,7 +59,8 @@ impl Server {
         }
 
         let mut settings = parse(&self.settings);
-        let is_reloaded = |key: &String| settings::find(key).is_some_and(Key::is_live) || settings::is_of_connections(key);
+        let is_reloaded =
+            |key: &String| settings::find(key).is_some_and(Key::is_live) || settings::is_of_connections(key);
         for key in settings.differences(&file).into_iter().filter(is_reloaded) {
             settings.copy_from(&file, &key);
         }

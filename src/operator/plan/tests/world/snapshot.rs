@@ -51,7 +51,8 @@ impl World {
                 })
             });
             let template = json!(self.placements[&pod.uid].template);
-            all["pods"][&pod.name] = json!({"template": template, "server": server, "isReady": pod.ready_since_ms.is_some()});
+            all["pods"][&pod.name] =
+                json!({"template": template, "server": server, "isReady": pod.ready_since_ms.is_some()});
         }
         for (_, has_tls) in self.servers.values().filter_map(|server| server.link) {
             all["links"][if has_tls { "tls" } else { "plain" }] = json!(true);
@@ -94,13 +95,19 @@ fn flatten(path: String, value: &Value, snapshot: &mut Snapshot) {
                     continue;
                 }
                 let text = value.as_str().filter(|_| name == STABLE_TEMPLATE);
-                let template: Option<Value> = text.map(|text| serde_json::from_str(text).expect("a template is JSON"));
+                let template: Option<Value> =
+                    text.map(|text| serde_json::from_str(text).expect("a template is JSON"));
                 flatten(format!("{path}/{name}"), template.as_ref().unwrap_or(value), snapshot);
             }
         }
         Value::Array(values) => {
-            values.iter().enumerate().for_each(|(at, value)| flatten(format!("{path}/{at}"), value, snapshot));
+            values
+                .iter()
+                .enumerate()
+                .for_each(|(at, value)| flatten(format!("{path}/{at}"), value, snapshot));
         }
-        Value::Bool(_) | Value::Number(_) | Value::String(_) => drop(snapshot.insert(path, value.to_string())),
+        Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+            drop(snapshot.insert(path, value.to_string()))
+        }
     }
 }

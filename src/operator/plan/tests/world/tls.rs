@@ -70,7 +70,8 @@ impl World {
     pub(in crate::plan::tests) fn with_secrets() -> World {
         let mut world = World::new();
         (world.now_ms, world.pace) = (4_000_000_000_000, 4);
-        let members = (0..MEMBERS_MAX).map(|ordinal| format!("main-member-{ordinal}.coord.svc.cluster.local"));
+        let members =
+            (0..MEMBERS_MAX).map(|ordinal| format!("main-member-{ordinal}.coord.svc.cluster.local"));
         let order = CertificateSpec {
             name: "main".to_owned(),
             names: members.chain(["*.main-peers.coord.svc.cluster.local".to_owned()]).collect(),
@@ -80,7 +81,8 @@ impl World {
         };
 
         for (names, age_ms) in [(&["company-a", "company-b"][..], 10_000), (&["stranger"], 20_000)] {
-            let created = Certificates::default().apply_step(CertificateStep::CreateCa, &order, world.now_ms - age_ms);
+            let created =
+                Certificates::default().apply_step(CertificateStep::CreateCa, &order, world.now_ms - age_ms);
             let authorities = SecretContent::Valid(Box::new(created.unwrap().authorities.unwrap()));
             let issuer = Certificates { authorities, ..Certificates::default() };
             for name in names {
@@ -106,14 +108,22 @@ impl World {
             None | Some(IssuerType::Operator) => self.certificates.clone(),
             Some(IssuerType::Secret | IssuerType::CertManager) => {
                 let pair = self.pair_in(&render::secret_of("main", issuer)).cloned().map(Box::new);
-                Certificates { pair: pair.map_or(SecretContent::Missing, SecretContent::Valid), ..Certificates::default() }
+                Certificates {
+                    pair: pair.map_or(SecretContent::Missing, SecretContent::Valid),
+                    ..Certificates::default()
+                }
             }
         };
 
-        let replaced = issuer::replaced_secret(&self.desired, self.sets.get(&Pool::Voters), !self.pods.is_empty());
+        let replaced =
+            issuer::replaced_secret(&self.desired, self.sets.get(&Pool::Voters), !self.pods.is_empty());
         let mounted = replaced.map(|name| {
             let secret_name = Some(name.clone()).filter(|name| name != "main-tls");
-            let spec = IssuerSpec { kind: secret_name.as_ref().map(|_| IssuerType::Secret), secret_name, cert_manager: None };
+            let spec = IssuerSpec {
+                kind: secret_name.as_ref().map(|_| IssuerType::Secret),
+                secret_name,
+                cert_manager: None,
+            };
             MountedIssuer { certificates: of(&spec), spec }
         });
         issuer::select(&self.desired, of(&self.desired.spec.tls.issuer), mounted, self.now_ms)
@@ -121,11 +131,16 @@ impl World {
 
     /// Returns whether the operator, with these certificates, and the server of a pod accept each other.
     pub(super) fn is_reachable(&self, pod: &PodSummary, certificates: &Certificates) -> bool {
-        let Some(theirs) = self.servers.get(&pod.uid).and_then(|server| server.pair.as_ref()) else { return true };
+        let Some(theirs) = self.servers.get(&pod.uid).and_then(|server| server.pair.as_ref()) else {
+            return true;
+        };
         certificates.pair().is_some_and(|own| {
             own.trusted_fingerprints.contains(&theirs.issuer)
                 && theirs.trusted_fingerprints.contains(&own.issuer)
-                && own.hosts_of(&self.desired, pod.pool, pod.ordinal).iter().any(|host| theirs.is_valid_for(host))
+                && own
+                    .hosts_of(&self.desired, pod.pool, pod.ordinal)
+                    .iter()
+                    .any(|host| theirs.is_valid_for(host))
         })
     }
 
