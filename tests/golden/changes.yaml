@@ -3,7 +3,7 @@
 #   values       null is an absent field
 #   with         the rest of the spec, as far as the field needs it
 #   at           the field that gets the values, if another one must change with this one
-#   onlyUpwards  the API server rejects a change to an earlier value of the list
+#   onlyUpwards  no change to an earlier value of the list, which the API server rejects unless there is an exception
 #   mayWait      the situations in which a change may be refused or postponed, if the status says so
 #   inCi         the situations that CI always tries, beside its sample
 #   exception    why the field has no values, or which ones it lacks
@@ -179,9 +179,14 @@ secrets.labels: {values: [null, {team: a}], with: {auth: {clientSasl: Optional}}
 storage.allowEphemeralVoters: {values: [null, true]}
 storage.annotations: {values: [null, {team: a}]}
 storage.data.size: {values: [null, 20Gi], onlyUpwards: true}
-storage.data.storageClassName: {values: [null, fast, slow], mayWait: *always, inCi: [Application]}
+storage.data.storageClassName:
+  values: [null, fast, slow]
+  onlyUpwards: true
+  mayWait: [OneVoter, Standbys, Application]
+  inCi: [Application]
+  exception: A removed class is refused (plan/storage_class.txt). Members in an application keep their PVCs, as any class will do.
 storage.data.type: *fixed
-storage.dataLog.size: {at: storage.dataLog, values: [null, {size: 10Gi}, {size: 20Gi}], onlyUpwards: true}
+storage.dataLog.size: {at: storage.dataLog, values: [null, {size: 10Gi}, {size: 20Gi}], onlyUpwards: true, inCi: [Hibernation, Standbys]}
 storage.dataLog.storageClassName: {values: [fast, slow], with: {storage: {dataLog: {}}}, mayWait: [OneVoter, Standbys, Application]}
 storage.dataLog.type: *fixed
 storage.labels: {values: [null, {team: a}]}
@@ -189,7 +194,7 @@ storage.retention.whenDeleted: {values: [null, Delete]}
 storage.retention.whenScaled: {values: [null, Delete]}
 
 tenants.enabled: {at: tenants, values: [null, {enabled: true}]}
-tenants.namespaces: {values: [null, [shop]], with: {tenants: {enabled: true}}}
+tenants.namespaces: {values: [null, [{name: shop}]], with: {tenants: {enabled: true}}}
 
 tls.caOverlap: {values: [null, 1h]}
 tls.certificateLifetime: {values: [null, 48h, 4320h], inCi: [OneVoter]}

@@ -71,7 +71,11 @@ impl WorkloadSteps for InjectedMembers {
         // One for each pod, and for each member that is still in the config.
         let pods = membership::in_configuration(view, Pool::Voters).max(view.desired.size);
         let services = (0..pods).map(|at| render::member(view.desired, at));
-        services.filter_map(|service| objects::apply_if_changed(view, service)).collect()
+        let writes = services.filter_map(|service| objects::apply_if_changed(view, service));
+
+        let existing = objects::labelled_services(view, render::MEMBER);
+        let stale = existing.filter(|(at, ..)| *at >= pods && view.observed.pod(Pool::Voters, *at).is_none());
+        writes.chain(stale.filter_map(|(_, key, _)| objects::delete_service(view, key))).collect()
     }
 
     fn member_claims(&self, view: &EnsembleView<'_>) -> Vec<PlanAction> {

@@ -62,10 +62,12 @@ fn is_settled(desired: &DesiredState, observed: &ObservedState, set: &StatefulSe
     let hash = template_hash(stable);
     let is_asked = hash == template_hash(&render::template(desired, Pool::Voters))
         || render::matches_spec(stable, desired, Pool::Voters);
-    let mut pods = observed.pods.iter().filter(|pod| pod.pool == Pool::Voters);
+    let pods = || observed.pods.iter().filter(|pod| pod.pool == Pool::Voters);
+    // Hibernated members resume without the volume, since they would all move their logs at once.
+    let is_running = set.replicas > 0 && pods().next().is_some() && template_hash(&set.template) == hash;
     // The StatefulSet already has the log volume if the first eviction was refused.
-    let is_in_force = template_hash(&set.template) == hash || render::has_log_claim(&set.template);
-    is_asked && is_in_force && pods.all(|pod| pod.template_hash == hash)
+    let is_in_force = is_running || set.replicas > 0 && render::has_log_claim(&set.template);
+    is_asked && is_in_force && pods().all(|pod| pod.template_hash == hash)
 }
 
 /// Returns the position of an outdated pod in the order of restarts; 0 if log volumes do not decide that order.

@@ -85,16 +85,28 @@ fn stale_external_services(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     let is_stale = |(ordinal, ..): &(u32, &ObjectKey, &Value)| {
         *ordinal >= view.desired.size || view.desired.external_mode().is_none()
     };
-    let stale = external(view).filter(is_stale).map(|(_, key, _)| key);
-    let text = |key: &ObjectKey| format!("deleting Service {}: no member needs it", key.name);
-    stale.filter_map(|key| delete(view, key, Reason::new("ServiceRemoved", text(key)))).collect()
+    external(view).filter(is_stale).filter_map(|(_, key, _)| delete_service(view, key)).collect()
+}
+
+/// Returns the action that deletes the Service of a single member.
+pub(super) fn delete_service(view: &EnsembleView<'_>, key: &ObjectKey) -> Option<PlanAction> {
+    let text = format!("deleting Service {}: no member needs it", key.name);
+    delete(view, key, Reason::new("ServiceRemoved", text))
 }
 
 /// Returns the external Services of single members, each with the ordinal of its pod.
 pub fn external<'a>(view: &'a EnsembleView<'_>) -> impl Iterator<Item = (u32, &'a ObjectKey, &'a Value)> {
-    view.observed.objects.iter().filter_map(|(key, object)| {
+    labelled_services(view, render::EXTERNAL)
+}
+
+/// Returns the Services that have the ordinal of a pod in this label, each with that ordinal.
+pub(super) fn labelled_services<'a>(
+    view: &'a EnsembleView<'_>,
+    label: &'a str,
+) -> impl Iterator<Item = (u32, &'a ObjectKey, &'a Value)> {
+    view.observed.objects.iter().filter_map(move |(key, object)| {
         let labels = object.pointer("/metadata/labels").filter(|_| key.kind == ObjectKind::Service)?;
-        Some((labels.get(render::EXTERNAL)?.as_str()?.parse().ok()?, key, object))
+        Some((labels.get(label)?.as_str()?.parse().ok()?, key, object))
     })
 }
 
@@ -155,6 +167,12 @@ pub fn stateful_sets(view: &EnsembleView<'_>, replaced: &[(Pool, u32)]) -> Vec<P
         if (set.is_none() && replicas == 0) || view.is_new_set_held(pool) {
             continue;
         }
+        if replicas == 0 && is_unused(view, pool) {
+            let key = ObjectKey { kind: ObjectKind::StatefulSet, name: view.desired.pool_name(pool) };
+            let text = format!("deleting StatefulSet {}: observers.replicas is 0", key.name);
+            actions.extend(delete(view, &key, Reason::new("ObserversRemoved", text)));
+            continue;
+        }
 
         let PoolTemplates { stable, target, .. } = view.templates(pool);
         let (stable, template) = match view.target(pool) {
@@ -183,6 +201,15 @@ pub fn stateful_sets(view: &EnsembleView<'_>, replaced: &[(Pool, u32)]) -> Vec<P
         actions.extend(write_stateful_set(view, pool, inputs));
     }
     actions
+}
+
+/// Returns whether the StatefulSet of a pool is that of observers which have all been removed.
+fn is_unused(view: &EnsembleView<'_>, pool: Pool) -> bool {
+    pool == Pool::Observers
+        && view.desired.observers == 0
+        && membership::in_configuration(view, pool) == 0
+        && view.observed.sets.get(&pool).is_some_and(|set| set.replicas == 0)
+        && view.observed.pods.iter().all(|pod| pod.pool != pool)
 }
 
 /// Plans the write of a StatefulSet. It is recreated for other metadata in its PVC templates, which are immutable: admission

@@ -28,7 +28,7 @@ pub fn migration_blocker(
 ) -> Option<String> {
     let present = class.map_or("the cluster's default".to_owned(), |class| format!("{class:?}"));
     let why = match desired.requested_class(volume) {
-        None => "set storageClassName to it, or to another one to migrate them".to_owned(),
+        None => "set the field to that class, or to another one to migrate them".to_owned(),
         Some(class) if observed.missing_classes.contains(class) => {
             format!("storage class {class:?} does not exist")
         }
@@ -38,7 +38,7 @@ pub fn migration_blocker(
         }
         Some(_) => return None,
     };
-    Some(format!("volumes {volume} keep their storage class, {present}: {why}"))
+    Some(format!("volumes {volume} keep their storageClassName, {present}: {why}"))
 }
 
 /// Returns the members' PVCs that still have the class from before a change of the spec.

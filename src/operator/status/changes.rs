@@ -25,6 +25,18 @@ pub(super) fn pending(view: &EnsembleView<'_>) -> Option<String> {
     texts(view, |change| !change.is_refused && !view.desired.is_inherited(change.field))
 }
 
+/// Returns the fields whose changes wait until the members have a leader of their own.
+pub(super) fn awaiting_first_leader(view: &EnsembleView<'_>) -> Option<String> {
+    let has_other_voters = !view.members.voters().map(|voter| voter.id).eq(view.desired.voter_ids());
+    let fields = [
+        ("replicas and membership.evenReplicas", has_other_voters),
+        ("storageClassName", !volume_migration::progress(view.observed).is_empty()),
+    ];
+    let fields: Vec<&str> = fields.into_iter().filter_map(|(field, waits)| waits.then_some(field)).collect();
+    let text = format!("changes of {} wait for the first leader", fields.join(", and of "));
+    (view.is_bootstrapping() && !fields.is_empty()).then_some(text)
+}
+
 /// Returns the differences that do not clear `Ready`.
 pub(super) fn tolerated(view: &EnsembleView<'_>) -> Option<Reason> {
     // A PVC of another class may have been created by hand, or by a tool for backups.

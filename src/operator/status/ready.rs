@@ -159,7 +159,9 @@ fn first_leader(view: &EnsembleView<'_>) -> Reason {
     };
     let cause = spec::blocker(view).or_else(|| dns::problem(view));
     let cause = cause.map_or_else(|| disks::missing_voters(view), |it| it.text);
-    Reason::new(code, if cause.is_empty() { text.to_owned() } else { format!("{text}: {cause}") })
+    let text = if cause.is_empty() { text.to_owned() } else { format!("{text}: {cause}") };
+    let parts: Vec<String> = [text].into_iter().chain(changes::awaiting_first_leader(view)).collect();
+    Reason::new(code, parts.join("; "))
 }
 
 /// Returns a message if members are missing, not wanted, or not healthy.

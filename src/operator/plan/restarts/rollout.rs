@@ -170,20 +170,18 @@ fn is_of_standbys(view: &EnsembleView<'_>) -> bool {
 
 /// Restarts the standby that has the least to lose: one without data, or else one that has lost its source.
 fn restart_standby(view: &EnsembleView<'_>, outdated: &[&PodSummary]) -> RolloutPlan {
+    let is_empty = |pod: &PodSummary| {
+        standbys::is_empty(view, view.id_of(pod)) && pod.condition != PodState::Terminating
+    };
     let key = |pod: &&&PodSummary| {
-        let id = view.id_of(pod);
-        let is_empty = standbys::is_empty(view, id) && pod.condition != PodState::Terminating;
-        (
-            !is_empty,
-            standbys::is_in_sync(view, id),
-            pod.ready_since_ms.is_some(),
-            std::cmp::Reverse(pod.ordinal),
-        )
+        let value =
+            (!is_empty(pod), standbys::is_in_sync(view, view.id_of(pod)), pod.ready_since_ms.is_some());
+        (log_volume::turn(view, pod), value, std::cmp::Reverse(pod.ordinal))
     };
     let pod = outdated.iter().min_by_key(key).expect("the caller has at least one");
     let id = view.id_of(pod);
 
-    if standbys::is_empty(view, id) && pod.condition != PodState::Terminating {
+    if is_empty(pod) {
         let text = format!("restarting pod {} with the new template; it has no data yet", pod.name);
         let action =
             disruption::restart(view, pod, PodRemoval::DeleteNow, Reason::new("ReplacingPod", text.clone()));

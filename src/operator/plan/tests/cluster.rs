@@ -303,7 +303,10 @@ impl World {
         let is_own = |claim: &&PvcSummary| pod.pool == Pool::Voters && claim.ordinal == pod.ordinal;
         let claims: Vec<String> =
             self.claims.values().filter(is_own).map(|claim| claim.name.clone()).collect();
-        let is_stranded = claims.iter().any(|claim| self.claims[claim].class.as_deref() == Some(NO_CLASS));
+        // The operator creates the PVCs of an application's pods.
+        let lacks_claim = claims.is_empty() && self.desired.workload.application().is_some();
+        let is_stranded =
+            lacks_claim || claims.iter().any(|claim| self.claims[claim].class.as_deref() == Some(NO_CLASS));
         let refusal = match &node {
             _ if is_stranded => "unbound claims",
             _ if !self.placements[&pod.uid].fits => "Insufficient memory",

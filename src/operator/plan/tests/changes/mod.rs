@@ -11,6 +11,7 @@
 //! See also: single stories (`stories`), what is compared (`world::snapshot`).
 
 mod fields;
+mod situation;
 mod standbys;
 mod stories;
 
@@ -18,70 +19,10 @@ use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 
-use serde::Deserialize;
-use serde_json::{Value, json};
-
 use super::world::{Snapshot, World};
 use crate::status::condition;
 use fields::Field;
-
-/// The state of the ensemble in which a field changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-enum Situation {
-    ThreeVoters,
-    OneVoter,
-    Standbys,
-    Application,
-    Hibernation,
-    BeforeFirstLeader,
-}
-
-impl Situation {
-    const ALL: [Situation; 6] = [
-        Situation::ThreeVoters,
-        Situation::OneVoter,
-        Situation::Standbys,
-        Situation::Application,
-        Situation::Hibernation,
-        Situation::BeforeFirstLeader,
-    ];
-
-    fn spec(self) -> &'static str {
-        match self {
-            Situation::ThreeVoters | Situation::Hibernation | Situation::BeforeFirstLeader => "{}",
-            Situation::OneVoter => "{replicas: 1}",
-            Situation::Standbys => "{bootstrap: {follow: {servers: ['zk:2888']}}}",
-            Situation::Application => "{deployment: {mode: Sidecar, statefulSet: app}}",
-        }
-    }
-
-    /// Returns an ensemble that was created with a value, and is in this situation.
-    fn begin(self, field: &Field, value: &Value) -> World {
-        let mut world = World::with_secrets();
-        world.domain.take_if(|_| self == Situation::BeforeFirstLeader);
-        world.spec(self.spec());
-        world.spec(&json!(field.with).to_string());
-        world.set(field.place(), value);
-        world.rest();
-        if self == Situation::Hibernation {
-            world.spec("{replicas: 0}");
-            world.rest();
-        }
-        world
-    }
-
-    /// Lets the ensemble serve again, if this situation kept it from that.
-    fn end(self, world: &mut World) {
-        match self {
-            Situation::Hibernation => world.spec("{replicas: 3}"),
-            Situation::BeforeFirstLeader => world.domain = World::new().domain,
-            Situation::ThreeVoters | Situation::OneVoter | Situation::Standbys | Situation::Application => {
-                return;
-            }
-        }
-        world.rest();
-    }
-}
+use situation::Situation;
 
 /// Returns the problems of all changes between the values of a field.
 fn judge(field: &Field, situation: Situation) -> Vec<String> {
@@ -99,7 +40,7 @@ fn judge(field: &Field, situation: Situation) -> Vec<String> {
         let pods: BTreeSet<String> = changed.pods.iter().map(|pod| pod.uid.clone()).collect();
         changed.set(field.place(), &field.values[b]);
         changed.rest();
-        has_restarted |= changed.pods.iter().all(|pod| !pods.contains(&pod.uid));
+        has_restarted |= !pods.is_empty() && changed.pods.iter().all(|pod| !pods.contains(&pod.uid));
         situation.end(&mut changed);
 
         let change = format!("from {} to {}", field.values[a], field.values[b]);

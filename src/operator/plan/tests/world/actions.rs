@@ -254,7 +254,19 @@ impl World {
                 name.rsplit('-').next().and_then(|it| it.parse().ok()).expect("a claim has a number");
             self.make_claim(name.clone(), ordinal, &size, &class);
         }
-        self.objects.insert(object.key(), serde_json::json!({"metadata": claim.metadata}));
+        self.own(&object.key(), claim.metadata.owner_references.as_deref());
+        let metadata = &mut self.objects.get_mut(&object.key()).expect("it has owners")["metadata"];
+
+        // The labels with which every PVC is created belong to another field manager, so no write changes them.
+        let labels = claim.metadata.labels.iter().flatten();
+        let is_own = |key: &str| {
+            key == DETACHED || !key.starts_with("app.kubernetes.io/") && !key.starts_with("quorate.dev/")
+        };
+        let labels = serde_json::Map::from_iter(
+            labels.filter(|(key, _)| is_own(key)).map(|(key, value)| (key.clone(), value.as_str().into())),
+        );
+        (metadata["labels"], metadata["annotations"]) =
+            (labels.into(), serde_json::json!(claim.metadata.annotations));
 
         let is_detached = claim.metadata.labels.iter().flatten().any(|(key, _)| key == DETACHED);
         let summary = self.claims.get_mut(&name).expect("it exists by now");

@@ -1,7 +1,7 @@
 //! Describes an ensemble as its users meet it, so that two worlds can be compared.
 //!
 //! The description lacks what depends on the past by design: ids, keys, versions and hashes, the mark of a restart, and the
-//! Secrets and retained PVCs that nothing uses any more.
+//! Secrets, ServiceAccount and retained PVCs that nothing uses any more.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +29,7 @@ impl World {
             let mut object = object.clone();
             match key.kind {
                 ObjectKind::Secret if !self.is_in_use(&key.name) => continue,
+                ObjectKind::ServiceAccount if !self.needs_account() => continue,
                 ObjectKind::PersistentVolumeClaim if claims().all(|claim| claim.name != key.name) => continue,
                 ObjectKind::Secret => object["data"] = Value::Null,
                 _ => {}
@@ -62,6 +63,11 @@ impl World {
         flatten(String::new(), &all, &mut snapshot);
         snapshot.values_mut().for_each(|value| *value = value.replace(&self.ensemble_id, "ID"));
         snapshot
+    }
+
+    /// Returns whether pods use the ServiceAccount, which the operator has no right to delete.
+    fn needs_account(&self) -> bool {
+        self.desired.workload.application().is_none() || self.desired.spec.backup.is_some()
     }
 
     /// Returns whether pods or the operator use a Secret, which the operator has no right to delete.
