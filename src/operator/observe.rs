@@ -97,7 +97,7 @@ pub async fn observe(
 
     // The members are read after the objects: that needs the addresses of the pods, and the certificates.
     let identity = SecretContent::read(identity, Identity::parse);
-    let replaced = issuer::replaced_secret(desired, sets.get(&Pool::Voters), !pods.is_empty());
+    let replaced = issuer::replaced_secret(desired, sets.get(&Pool::Voters), &pods);
     let (certificates, kept_issuer) = collector.certificates(replaced).await?;
     let status = resource.status.clone().unwrap_or_default();
     let (reports, unreachable) = reports::read(desired, &status, &pods, &identity, &certificates).await;

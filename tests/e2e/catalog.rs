@@ -249,8 +249,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// The manual's steps move an ensemble to cert-manager, to another of its issuers, and back to the operator's CA, while
         /// clients write with TLS.
         "cert-manager-moves", Limited, needs [CertManager] => cert_manager::moves(namespace, report);
-        /// The manual's steps move an ensemble to a Secret from another CA and back, while clients write with TLS. A hibernated
-        /// ensemble needs no steps.
+        /// The manual's steps move an ensemble to a Secret from another CA, while clients write with TLS. Hibernated, it returns
+        /// to the operator's CA without any step.
         "another-ca", Limited => issuers::another_ca(namespace, report);
         /// A wrong cluster domain is corrected before the first leader. Later, another domain, an invalid setting and an
         /// untrusted issuer are refused, and harm neither clients nor a pod that restarts.

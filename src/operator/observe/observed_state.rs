@@ -153,6 +153,8 @@ pub struct PodSummary {
     /// IP address of its node; empty until it is scheduled.
     pub node_address: String,
     pub has_certificates: bool,
+    /// Name of the Secret with its certificate.
+    pub certificate_secret: Option<String>,
     /// Whether clients can authenticate to its server by SASL.
     pub has_sasl: bool,
     /// Whether its server was started with tenants.

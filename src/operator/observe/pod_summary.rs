@@ -12,7 +12,8 @@ use crate::desired_state::{DesiredState, Pool};
 use crate::inject::member;
 use crate::observe::observed_state::{OomKill, PodState, PodSummary};
 use crate::render::{
-    POOL, SECURE_CLIENT, TEMPLATE_HASH, has_certificates, has_log_claim, has_tenants, has_users, settings_of,
+    POOL, SECURE_CLIENT, TEMPLATE_HASH, certificate_secret, has_certificates, has_log_claim, has_tenants,
+    has_users, settings_of,
 };
 
 /// Reasons of waiting containers that will not start by themselves, or not soon.
@@ -75,6 +76,7 @@ pub fn summary(desired: &DesiredState, pod: &Pod) -> Option<PodSummary> {
         address: status.pod_ip.clone().unwrap_or_default(),
         node_address: status.host_ip.clone().unwrap_or_default(),
         has_certificates: has_certificates(&template),
+        certificate_secret: certificate_secret(&template).cloned(),
         has_sasl: has_users(&template),
         has_tenants: has_tenants(&template),
         has_log_claim: has_log_claim(&template),

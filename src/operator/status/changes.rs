@@ -79,7 +79,7 @@ fn plain_ports(view: &EnsembleView<'_>) -> Option<String> {
         text += &format!(" on {}", pods.join(", "));
     }
     let is_used = |report: &&MemberReport| report.plain_connections.is_some_and(|plain| plain.clients > 0);
-    if verb == "close" && view.reports.values().any(|report| is_used(&report)) {
+    if verb == "close" && view.reports.values().any(is_used) {
         text += ", and clients use it";
     }
 
@@ -101,8 +101,8 @@ fn plain_links(view: &EnsembleView<'_>) -> Option<String> {
 
     let has_plain_link =
         |report: &&MemberReport| report.plain_connections.is_some_and(|plain| plain.peers > 0);
-    let is_wrong = tls::requested_peer_mode(view) == PeerTlsMode::Required
-        && view.reports.values().any(|report| has_plain_link(&report));
+    let is_wrong =
+        tls::requested_peer_mode(view) == PeerTlsMode::Required && view.reports.values().any(has_plain_link);
     let text = "tls.quorum: members keep their earlier connections to each other until they restart";
     if view.identity.has_follow_up(FollowUp::PeerLinks) || is_wrong && view.outdated().next().is_some() {
         return Some(text.to_owned());

@@ -196,7 +196,7 @@ fn unreachable_message(view: &EnsembleView<'_>) -> String {
         format!("pods {} are ready, but the operator cannot read their reports: {error}", pods.join(", "));
 
     let voters = view.observed.sets.get(&Pool::Voters);
-    if let Some(mounted) = issuer::replaced_secret(view.desired, voters, true) {
+    if let Some(mounted) = issuer::replaced_secret(view.desired, voters, &view.observed.pods) {
         return format!(
             "{text}; they have the certificate of Secret {mounted}, which that of tls.issuer may not trust: revert that change, \
              and see docs/kubernetes/access.md#move-to-another-ca"

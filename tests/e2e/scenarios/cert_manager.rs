@@ -11,9 +11,11 @@ use serde_json::json;
 
 use crate::scenarios::issuers::{self, TlsSecret};
 use crate::scenarios::tls;
-use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 use crate::support::checker::Checker;
-use crate::support::cluster::{apply, condition, ensemble, kubectl, patch, service_ip, settled, until, wait};
+use crate::support::cluster::{
+    apply, condition, ensemble, json, kubectl, patch, reaches, service_ip, settled, until, wait,
+};
 use crate::support::report::{Disruption, Report};
 
 /// The cert-manager Deployment, with all permissions in its namespace.
@@ -95,10 +97,26 @@ pub async fn moves(namespace: &str, report: &Report) -> anyhow::Result<()> {
     }
 
     kubectl(namespace, &["delete", "secret/main-ca"]).await?;
-    kubectl(namespace, &["label", "secret/main-tls", issuers::ENSEMBLE_LABEL]).await?;
+    kubectl(namespace, &["label", "secret/main-tls", "quorate.dev/ensemble=main"]).await?;
     patch(namespace, r#"{"tls": {"issuer": null}}"#).await?;
     kubectl(namespace, &["delete", "certificate/main-tls"]).await?;
-    issuers::finish_return(namespace, report).await
+    finish_return(namespace, report).await
+}
+
+/// Completes the return to the operator's CA, which runs like a rotation once the operator has adopted the Secret `main-tls`.
+async fn finish_return(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    until("the status has the time of the switch", CHANGE_TIMEOUT, || async {
+        Ok(json(namespace, &["ens/main"]).await?["status"]["tls"]["caSwitchAt"].is_string().then_some(()))
+    })
+    .await?;
+    let checker = issuers::start_clients(namespace).await?;
+    reaches(namespace, &["Ready"], ROLLOUT_TIMEOUT).await?;
+
+    patch(namespace, r#"{"tls": {"caOverlap": "0s"}}"#).await?;
+    let ca = issuers::secret_value(namespace, "main-ca", "tls.crt").await?;
+    issuers::ensure_only_ca(namespace, &ca).await?;
+    report.log("returned to the operator's CA");
+    report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
 async fn create_issuer(namespace: &str, name: &str) -> anyhow::Result<()> {

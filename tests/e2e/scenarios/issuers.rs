@@ -15,13 +15,10 @@ use crate::scenarios::tls::{certify_service_ip, new_certificate, published_cas, 
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, FAST_ROLLOUT, READY_TIMEOUT, ROLLOUT_TIMEOUT};
 use crate::support::checker::Checker;
 use crate::support::cluster::{
-    apply, ensemble, json, kubectl, patch, pods, reaches, restart_pod, service_ip, settled, until,
+    apply, ensemble, kubectl, patch, pods, reaches, restart_pod, service_ip, settled, until,
 };
 use crate::support::report::{Disruption, Report};
 use crate::support::transport::{Admission, Transport, issue_by_new_ca};
-
-/// The label with which the operator adopts a Secret.
-pub const ENSEMBLE_LABEL: &str = "quorate.dev/ensemble=main";
 
 /// The content of a Secret with the members' certificate.
 pub struct TlsSecret {
@@ -54,7 +51,8 @@ impl TlsSecret {
     }
 }
 
-async fn secret_value(namespace: &str, name: &str, key: &str) -> anyhow::Result<String> {
+/// Returns the text under a key of a Secret.
+pub async fn secret_value(namespace: &str, name: &str, key: &str) -> anyhow::Result<String> {
     let template = format!("go-template={{{{index .data {key:?} | base64decode}}}}");
     kubectl(namespace, &["get", "secret", name, "-o", &template]).await
 }
@@ -64,7 +62,7 @@ pub fn member_names(namespace: &str) -> [String; 2] {
     [format!("main-client.{namespace}.svc"), format!("*.main-peers.{namespace}.svc.cluster.local")]
 }
 
-/// An ensemble moves to a Secret from another CA, and back to the operator's CA. Hibernated, it moves without any step.
+/// An ensemble moves to a Secret from another CA. Hibernated, it returns to the operator's CA without any step.
 pub async fn another_ca(namespace: &str, report: &Report) -> anyhow::Result<()> {
     create_ensemble(namespace).await?;
     let company = TlsSecret::from_new_ca(namespace, "company").await?;
@@ -74,24 +72,16 @@ pub async fn another_ca(namespace: &str, report: &Report) -> anyhow::Result<()> 
     report.check_clients(Disruption::Restarts, &checker.end().await?)?;
     report.log("moved to another CA");
 
-    kubectl(namespace, &["delete", "secret/main-ca", "secret/main-tls"]).await?;
-    company.write(namespace, "main-tls").await?;
-    kubectl(namespace, &["label", "secret/main-tls", ENSEMBLE_LABEL]).await?;
-    patch(namespace, r#"{"tls": {"issuer": null}}"#).await?;
-    finish_return(namespace, report).await?;
-
-    let stranger = TlsSecret::from_new_ca(namespace, "stranger").await?;
-    stranger.write(namespace, "stranger").await?;
     patch(namespace, r#"{"replicas": 0}"#).await?;
     until("the pods are gone", CHANGE_TIMEOUT, || async {
         Ok(pods(namespace).await?.is_empty().then_some(()))
     })
     .await?;
-    patch(namespace, r#"{"tls": {"issuer": {"type": "Secret", "secretName": "stranger"}}}"#).await?;
+    patch(namespace, r#"{"tls": {"issuer": null}}"#).await?;
     reaches(namespace, &[], CHANGE_TIMEOUT).await?;
     patch(namespace, r#"{"replicas": 3}"#).await?;
     settled(namespace, READY_TIMEOUT).await?;
-    ensure_only_ca(namespace, &stranger.ca).await
+    ensure_only_ca(namespace, &secret_value(namespace, "main-ca", "tls.crt").await?).await
 }
 
 /// Creates an ensemble with the operator's CA, to which this machine can connect with TLS.
@@ -156,20 +146,4 @@ pub async fn ensure_only_ca(namespace: &str, ca: &str) -> anyhow::Result<()> {
     restart_pod(namespace, &leader(namespace).await?, READY_TIMEOUT).await?;
     reaches(namespace, &["Ready"], READY_TIMEOUT).await?;
     published_transport(namespace).await?.ensure(namespace, Admission::Admitted).await
-}
-
-/// Completes the return to the operator's CA, which runs like a rotation once the operator has adopted the Secret `main-tls`.
-pub async fn finish_return(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    until("the status has the time of the switch", CHANGE_TIMEOUT, || async {
-        Ok(json(namespace, &["ens/main"]).await?["status"]["tls"]["caSwitchAt"].is_string().then_some(()))
-    })
-    .await?;
-    let checker = start_clients(namespace).await?;
-    reaches(namespace, &["Ready"], ROLLOUT_TIMEOUT).await?;
-
-    patch(namespace, r#"{"tls": {"caOverlap": "0s"}}"#).await?;
-    let ca = secret_value(namespace, "main-ca", "tls.crt").await?;
-    ensure_only_ca(namespace, &ca).await?;
-    report.log("returned to the operator's CA");
-    report.check_clients(Disruption::Restarts, &checker.end().await?)
 }

@@ -7,7 +7,7 @@
 use crate::certificates::{Certificates, TlsSecret};
 use crate::crd::{IssuerSpec, IssuerType};
 use crate::desired_state::{DesiredState, Pool, SpecField, UnappliedChange};
-use crate::observe::observed_state::{ObservedState, StatefulSetSummary};
+use crate::observe::observed_state::{ObservedState, PodSummary, StatefulSetSummary};
 use crate::render;
 use crate::secret::SecretContent;
 use crate::security::TlsContext;
@@ -29,10 +29,14 @@ pub struct KeptIssuer {
 pub fn replaced_secret<'a>(
     desired: &DesiredState,
     voters: Option<&'a StatefulSetSummary>,
-    has_pods: bool,
+    pods: &[PodSummary],
 ) -> Option<&'a String> {
-    let stable = voters.filter(|set| set.replicas > 0 || has_pods)?.stable.as_ref()?;
-    render::certificate_secret(stable).filter(|name| **name != render::tls_secret_name(desired))
+    // Once most pods have the new Secret, the user may remove the old CA from it, and only that Secret reaches them.
+    let requested = render::tls_secret_name(desired);
+    let moved = pods.iter().filter(|pod| pod.certificate_secret.as_ref() == Some(&requested)).count();
+    let is_in_use =
+        |set: &&StatefulSetSummary| (set.replicas > 0 || !pods.is_empty()) && moved * 2 <= pods.len();
+    render::certificate_secret(voters.filter(is_in_use)?.stable.as_ref()?).filter(|name| **name != requested)
 }
 
 /// Returns the certificates that are in force, and the kept issuer if they are not the `requested` ones.

@@ -266,6 +266,7 @@ impl World {
             has_sasl: crate::render::has_users(&set.template),
             has_tenants: crate::render::has_tenants(&set.template),
             has_certificates: crate::render::has_certificates(&set.template),
+            certificate_secret: crate::render::certificate_secret(&set.template).cloned(),
             has_log_claim: crate::render::has_log_claim(&set.template),
             secure_client: crate::render::has_secure_port(&set.template).then_some(2281),
             restarts: 0,

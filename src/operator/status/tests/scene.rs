@@ -211,6 +211,7 @@ impl StatusFixture {
             has_sasl: render::has_users(&templates.target),
             has_tenants: render::has_tenants(&templates.target),
             has_certificates: render::has_certificates(&templates.target),
+            certificate_secret: render::certificate_secret(&templates.target).cloned(),
             has_log_claim: render::has_log_claim(&templates.target),
             secure_client: None,
             restarts: 0,

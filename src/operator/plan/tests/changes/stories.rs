@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::base::{EnsembleConfig, Zxid};
+use crate::certificates::TlsSecret;
 use crate::desired_state::{LOOPBACK, PeerTlsMode};
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::member_report::PlainPort;
@@ -52,6 +53,13 @@ fn inherited(old: &str, new: &str) -> World {
     world.spec(new);
     world.forget_changes();
     world
+}
+
+/// Returns a Secret with the certificate of `pair`, and the PEM text `cas`.
+fn trusting(pair: &TlsSecret, cas: &str) -> TlsSecret {
+    let mut data = pair.to_data();
+    data.extend(crate::secret::data([("ca.crt", cas.to_owned())]));
+    TlsSecret::parse(&data).unwrap()
 }
 
 fn settings(world: &mut World) -> &mut serde_json::Map<String, serde_json::Value> {
@@ -251,9 +259,7 @@ fn members_move_to_another_ca_by_a_secret_that_trusts_both() {
     let (own, stranger) = (world.certificates.pair().unwrap().clone(), world.secrets["stranger"].clone());
     let both = format!("{}{}", own.trusted, stranger.trusted);
     for (name, pair) in [("bridge", own), ("new", stranger)] {
-        let mut data = pair.to_data();
-        data.extend(crate::secret::data([("ca.crt", both.clone())]));
-        world.secrets.insert(name.to_owned(), crate::certificates::TlsSecret::parse(&data).unwrap());
+        world.secrets.insert(name.to_owned(), trusting(&pair, &both));
     }
 
     change(&mut world, "{tls: {issuer: {type: Secret, secretName: new}}}");
@@ -265,6 +271,26 @@ fn members_move_to_another_ca_by_a_secret_that_trusts_both() {
         assert_ready(&world);
         assert!(world.pods.iter().all(|pod| world.mounted_pair(pod) == Some(&world.secrets[name])));
     }
+}
+
+#[test]
+fn old_ca_may_leave_the_new_secret_once_the_members_have_it() {
+    let mut world = created("{tls: {issuer: {type: Secret, secretName: company-a}}}");
+    let (old, stranger) = (world.secrets["company-a"].clone(), world.secrets["stranger"].clone());
+    let both = format!("{}{}", old.trusted, stranger.trusted);
+    world.secrets.extend([
+        ("company-a".to_owned(), trusting(&old, &both)),
+        ("new".to_owned(), trusting(&stranger, &both)),
+    ]);
+    world.rest();
+
+    world.spec("{tls: {issuer: {secretName: new}}}");
+    while world.pods.iter().filter(|pod| pod.certificate_secret.as_deref() == Some("new")).count() < 3 {
+        world.pass_time(1);
+    }
+    world.secrets.insert("new".to_owned(), stranger);
+    world.rest();
+    assert_ready(&world);
 }
 
 #[test]

@@ -95,7 +95,7 @@ impl World {
 
     /// Returns the certificate in the Secret that a pod mounts.
     pub(in crate::plan::tests) fn mounted_pair(&self, pod: &PodSummary) -> Option<&TlsSecret> {
-        self.pair_in(render::certificate_secret(&self.placements[&pod.uid].template)?)
+        self.pair_in(pod.certificate_secret.as_ref()?)
     }
 
     fn pair_in(&self, secret: &str) -> Option<&TlsSecret> {
@@ -115,8 +115,7 @@ impl World {
             }
         };
 
-        let replaced =
-            issuer::replaced_secret(&self.desired, self.sets.get(&Pool::Voters), !self.pods.is_empty());
+        let replaced = issuer::replaced_secret(&self.desired, self.sets.get(&Pool::Voters), &self.pods);
         let mounted = replaced.map(|name| {
             let secret_name = Some(name.clone()).filter(|name| name != "main-tls");
             let spec = IssuerSpec {
