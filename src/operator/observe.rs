@@ -83,14 +83,7 @@ pub async fn observe(
     pod_diagnostics::attach_crash_logs(client, desired, &mut pods).await;
     pod_diagnostics::attach_refusals(client, desired, &mut sets, &pods).await;
 
-    let mut claims = Vec::new();
-    for claim in reader.labelled(ObjectKind::PersistentVolumeClaim, namespace, name).await? {
-        claims.extend(pvc_summary(desired, &typed::<PersistentVolumeClaim>(&claim)?));
-        let name = claim.name_any();
-        let json = serde_json::to_value(&*claim).expect("objects serialize to JSON");
-        collector.objects.insert(ObjectKey { kind: ObjectKind::PersistentVolumeClaim, name }, json);
-    }
-
+    let claims = read_claims(&mut collector).await?;
     let sidecars = reader.pods(namespace, INJECT, name).await?;
     let backup_runs = collector.backup_runs().await?;
     let listed_pods = endpoint_slices::listed_pods(client, resource, desired).await;
@@ -131,6 +124,18 @@ pub async fn observe(
         orders: control_annotations(resource),
         memory,
     })
+}
+
+/// Returns the members' PVCs, and adds them to the objects.
+async fn read_claims(collector: &mut ObjectCollector<'_>) -> Result<Vec<PvcSummary>, kube::Error> {
+    let (desired, kind) = (collector.desired, ObjectKind::PersistentVolumeClaim);
+    let mut claims = Vec::new();
+    for claim in collector.reader.labelled(kind, &desired.namespace, &desired.name).await? {
+        claims.extend(pvc_summary(desired, &typed::<PersistentVolumeClaim>(&claim)?));
+        let json = serde_json::to_value(&*claim).expect("objects serialize to JSON");
+        collector.objects.insert(ObjectKey { kind, name: claim.name_any() }, json);
+    }
+    Ok(claims)
 }
 
 /// Converts an object to its type.

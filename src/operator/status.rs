@@ -44,6 +44,7 @@ use super::secret::SecretContent;
 use crate::base::ServerId;
 use crate::observe::member_report::ServingState;
 use crate::observe::observed_state::{ControlAnnotations, ObservedState, PodState, PodSummary};
+use crate::plan::changes::plain_port;
 use conditions::{NewCondition, QuorumState};
 
 /// Reason of conditions while the members follow another ensemble.
@@ -155,7 +156,7 @@ fn sidecars(view: &EnsembleView<'_>) -> SidecarsStatus {
 fn endpoints(view: &EnsembleView<'_>) -> EndpointsStatus {
     EndpointsStatus {
         external: exposure::published_addresses(view),
-        ..render::endpoints(view.desired, &view.members)
+        ..render::endpoints(&plain_port::published(view), &view.members)
     }
 }
 

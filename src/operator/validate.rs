@@ -134,12 +134,7 @@ pub fn validate(
         disruption: disruption(resource)?,
         spread_host: spec.pod.spread.host.unwrap_or(Spread::Preferred),
         spread_zone: spec.pod.spread.zone.unwrap_or(Spread::Preferred),
-        zone_key: spec
-            .pod
-            .spread
-            .zone_key
-            .clone()
-            .unwrap_or_else(|| "topology.kubernetes.io/zone".to_owned()),
+        zone_key: spec.pod.spread.zone_key.as_deref().unwrap_or("topology.kubernetes.io/zone").to_owned(),
         cluster_domain: spec.network.domain().to_owned(),
         traffic_distribution: spec
             .network

@@ -255,7 +255,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// A wrong cluster domain is corrected before the first leader. Later, another domain, an invalid setting and an
         /// untrusted issuer are refused, and harm neither clients nor a pod that restarts.
         "refused-changes", Limited => refusals::refused_changes(namespace, report);
-        /// A corrected source reaches standbys without data, and a new `tickTime` reaches those with data, one at a time.
+        /// A corrected source reaches standbys without data, and a corrected domain and a new `tickTime` reach those with
+        /// data, one at a time.
         "standby-changes", Limited => standbys::changes(namespace, report);
         /// A plain port that the last release left open stays open after the operator's upgrade, until the command in the status
         /// closes it. The operator of that release takes over in the middle of the next change.

@@ -62,21 +62,15 @@ pub enum Error {
 pub struct AdminClient {
     /// Host and port.
     address: String,
-    proof: AdminCredentials,
-}
-
-/// The operator's credentials for an admin port.
-#[derive(Clone)]
-enum AdminCredentials {
-    Token(String),
+    token: String,
     /// The members' certificate. The server must present it too, and it must be valid for one of these hosts.
-    Certificate(Arc<TlsContext>, Vec<Host>),
+    tls: Option<(Arc<TlsContext>, Vec<Host>)>,
 }
 
 impl AdminClient {
     /// Creates a client without TLS.
     pub fn plain(address: &str, token: &str) -> AdminClient {
-        AdminClient { address: address.to_owned(), proof: AdminCredentials::Token(token.to_owned()) }
+        AdminClient { address: address.to_owned(), token: token.to_owned(), tls: None }
     }
 
     /// Creates a client of the server in a pod, with TLS if the pod has certificates.
@@ -98,7 +92,7 @@ impl AdminClient {
         let hosts = pair.hosts_of(desired, pod.pool, pod.ordinal);
         let hosts =
             std::iter::once(desired.host(pod.pool, pod.ordinal)).chain(hosts).map(Host::Name).collect();
-        Ok(AdminClient { address, proof: AdminCredentials::Certificate(Arc::new(tls), hosts) })
+        Ok(AdminClient { address, token: token.to_owned(), tls: Some((Arc::new(tls), hosts)) })
     }
 }
 
@@ -149,7 +143,8 @@ async fn call(
     body: Bytes,
     limit: Duration,
 ) -> Result<Bytes, Error> {
-    let needs_credential = path != REPORT_PATH;
+    // A standby with addresses in a wrong domain does not take the certificate for a member's.
+    let needs_token = path != REPORT_PATH && access.tls.is_none() || path == STANDBY_PATH;
     let bytes_max =
         if [TENANTS_PATH, STANDBY_PATH].contains(&path) { LIST_BYTES_MAX } else { ANSWER_BYTES_MAX };
     let mut request = Request::builder()
@@ -157,8 +152,8 @@ async fn call(
         .uri(path)
         .header("host", &access.address)
         .header("content-type", "application/json");
-    if let (AdminCredentials::Token(token), true) = (&access.proof, needs_credential) {
-        request = request.header("authorization", format!("Bearer {token}"));
+    if needs_token {
+        request = request.header("authorization", format!("Bearer {}", access.token));
     }
 
     let exchange = async {
@@ -176,11 +171,9 @@ async fn call(
 
 async fn connect(access: &AdminClient) -> Result<AnyStream, Error> {
     let stream = TcpStream::connect(&access.address).await.map_err(connection_error)?;
-    Ok(match &access.proof {
-        AdminCredentials::Token(_) => Box::new(stream),
-        AdminCredentials::Certificate(tls, hosts) => {
-            Box::new(tls.connect(stream, hosts).await.map_err(connection_error)?)
-        }
+    Ok(match &access.tls {
+        None => Box::new(stream),
+        Some((tls, hosts)) => Box::new(tls.connect(stream, hosts).await.map_err(connection_error)?),
     })
 }
 

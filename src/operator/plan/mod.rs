@@ -118,14 +118,10 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
         return Plan { actions: identity::stop_copy(desired, observed, now_ms), ..idle };
     }
 
-    if settings::blocks_start(desired, observed) {
-        return idle;
-    }
-
     // There is no view if the identity Secret is invalid. Only the user can restore or delete it.
     let Some(view) = EnsembleView::new(desired, observed, now_ms) else { return idle };
-    if view.split.is_some() {
-        // Two leaders in one epoch: whatever the cause, a change could make it worse.
+    // With two leaders in one epoch, whatever the cause, a change could make it worse.
+    if view.split.is_some() || settings::blocks_start(desired, observed) {
         return idle;
     }
     if unknown_features::blocker(desired, observed).is_some() {

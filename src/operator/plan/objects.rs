@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::action::{PlanAction, Reason};
+use super::changes::plain_port;
 use super::membership;
 use super::restarts::disruption;
 use super::restarts::rollout;
@@ -35,7 +36,7 @@ pub fn supporting_objects(view: &EnsembleView<'_>) -> Vec<PlanAction> {
         render::peers(desired),
         render::client(desired),
         config_map(view),
-        render::discovery(desired, &view.members, trusted),
+        render::discovery(&plain_port::published(view), &view.members, trusted),
     ];
     let external = (0..desired.size)
         .filter_map(|ordinal| render::external(desired, view.observed, &view.identity, ordinal));

@@ -20,6 +20,7 @@ use crate::api::report::PortCertificate;
 use crate::certificates::{CaCertificate, CertificateStep, TlsSecret};
 use crate::crd::{ClientTls, IssuerType, QuorumTls};
 use crate::desired_state::{DesiredState, PeerTlsMode, TlsModes};
+use crate::identity::Identity;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::member_report::MemberReport;
 use crate::observe::observed_state::{ObservedState, PodSummary, StatefulSetSummary};
@@ -34,9 +35,9 @@ const GUESTS_NAMED_MAX: usize = 10;
 /// Returns TLS as the spec sets it, with the defaults of this ensemble and the client ports that are needed on the way there;
 /// `None` if no port needs a certificate.
 pub(super) fn desired_tls(desired: &DesiredState, observed: &ObservedState) -> Option<TlsModes> {
-    let is_on = supports_tls(&desired.version)
-        && identity::current(desired, observed).is_some_and(|identity| identity.has_tls);
-    let members = peer_mode(desired, is_on);
+    let identity = identity::current(desired, observed);
+    let is_on = is_on_by_default(desired, identity.as_ref());
+    let members = peer_mode(desired, identity.as_ref());
     let clients =
         desired.spec.tls.client.unwrap_or(if is_on { ClientTls::Both } else { ClientTls::Disabled });
     let clients = plain_port::effective_ports(desired, observed, clients);
@@ -46,11 +47,15 @@ pub(super) fn desired_tls(desired: &DesiredState, observed: &ObservedState) -> O
 
 /// Returns the mode between members that the spec asks for.
 pub fn requested_peer_mode(view: &EnsembleView<'_>) -> PeerTlsMode {
-    let by_default = view.identity.has_tls && supports_tls(&view.desired.version);
-    peer_mode(view.desired, by_default)
+    peer_mode(view.desired, Some(&view.identity))
 }
 
-fn peer_mode(desired: &DesiredState, by_default: bool) -> PeerTlsMode {
+fn is_on_by_default(desired: &DesiredState, identity: Option<&Identity>) -> bool {
+    supports_tls(&desired.version) && identity.is_some_and(|identity| identity.has_tls)
+}
+
+fn peer_mode(desired: &DesiredState, identity: Option<&Identity>) -> PeerTlsMode {
+    let by_default = is_on_by_default(desired, identity);
     let is_required = desired.spec.tls.quorum.map_or(by_default, |quorum| quorum == QuorumTls::Required);
     if is_required { PeerTlsMode::Required } else { PeerTlsMode::Disabled }
 }

@@ -27,11 +27,14 @@ pub fn migration_blocker(
     class: Option<&str>,
 ) -> Option<String> {
     let present = class.map_or("the cluster's default".to_owned(), |class| format!("{class:?}"));
+    let claims = || observed.claims.iter().filter(|claim| claim.volume() == volume);
     let why = match desired.requested_class(volume) {
         None => "set the field to that class, or to another one to migrate them".to_owned(),
         Some(class) if observed.missing_classes.contains(class) => {
             format!("storage class {class:?} does not exist")
         }
+        // Only the StatefulSet has another class.
+        Some(class) if claims().all(|claim| claim.class.as_ref() == Some(class)) => return None,
         // While one member is migrated, at least two others must have the data.
         Some(_) if matches!(desired.voters, 1 | 2) => {
             "volume migration needs at least 3 voters; scale to 3, migrate, then scale back".to_owned()

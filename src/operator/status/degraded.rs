@@ -33,9 +33,15 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
         .or_else(|| memory_limit(view))
         .or_else(|| missing_endpoint(view))
         .or_else(|| certificates::expiring(view).map(|text| Reason::new("CertificatesExpiring", text)))
-        .or_else(|| changes::tolerated(view))
-        .or_else(|| changes::outdated_sidecars(view))
         .or_else(|| majority_on_one_node(view));
+
+    // Either may last for months, so neither hides the other.
+    let problem = match (problem, changes::tolerated(view).or_else(|| changes::outdated_sidecars(view))) {
+        (Some(first), Some(other)) => {
+            Some(Reason::new(first.code, format!("{}; {}", first.text, other.text)))
+        }
+        (first, other) => first.or(other),
+    };
     match problem {
         Some(Reason { code, text }) => NewCondition::yes(ConditionType::Degraded, code, text),
         None => NewCondition::no(ConditionType::Degraded, "AsExpected", "no member needs attention"),

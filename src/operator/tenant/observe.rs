@@ -23,6 +23,7 @@ use crate::identity::GeneratedSecrets;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::admin_client::{self, AdminClient};
 use crate::observe::observed_state::PlanState;
+use crate::plan::changes::plain_port;
 use crate::plan::unknown_features::{self, IGNORE_UNKNOWN, is_ignored};
 use crate::plan::{EnsembleView, effective_state};
 use crate::render;
@@ -167,7 +168,7 @@ async fn read_ensemble(
     let view = view.ok_or("the ensemble has no identity yet")?;
 
     // A certificate that is missing for a moment must not take the CA out of the tenants' Secrets.
-    let endpoints = render::endpoints(&desired, &view.members);
+    let endpoints = render::endpoints(&plain_port::published(&view), &view.members);
     let trusted = observed.certificates.pair().map(|pair| pair.trusted.clone());
     let has_tls = !endpoints.secure_client.is_empty() || observed.pods.iter().any(|pod| pod.has_certificates);
     if has_tls && trusted.is_none() {

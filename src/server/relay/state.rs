@@ -107,7 +107,7 @@ impl RelayState {
         let connections = self.connections.len();
         warn!(
             connections,
-            "the renewed bundle is for another ensemble, user or path; closing all connections"
+            "the renewed bundle has other addresses, another user or another path; closing all connections"
         );
         self.connections.values().for_each(CancellationToken::cancel);
     }

@@ -33,7 +33,7 @@ pub async fn migrate(namespace: &str, scenario: &str, report: &Report) -> anyhow
     Ok(())
 }
 
-/// Standbys start with a mistyped source. Its correction arrives, and so does a new `tickTime` while clients write.
+/// Standbys start with a mistyped source and a wrong domain. The corrections arrive, and so does a new `tickTime` while clients write.
 pub async fn changes(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let head = "apiVersion: quorate.dev/v1alpha1, kind: CoordinationEnsemble, metadata: {name: old}";
     apply(
@@ -42,14 +42,16 @@ pub async fn changes(namespace: &str, report: &Report) -> anyhow::Result<()> {
     )
     .await?;
     let spec = "bootstrap: {follow: {servers: ['old-0.old-pears:2888']}}, membership: {myidOffset: 100}, \
-                observers: {myidOffset: 110}, config: {fourLetterWords: [srvr, conf]}";
+                observers: {myidOffset: 110}, config: {fourLetterWords: [srvr, conf]}, \
+                network: {clusterDomain: wrong.cluster.local}";
     ensemble(namespace, &format!("{{{spec}, {FAST_ROLLOUT}, {DEFAULT_STORAGE}}}")).await?;
     wait(namespace, "ens/old", "condition=Ready", READY_TIMEOUT).await?;
     reports(namespace, "SourceConnected", "False", &["old-pears"], STATUS_TIMEOUT).await?;
 
     patch(namespace, r#"{"bootstrap": {"follow": {"servers": ["old-0.old-peers:2888"]}}}"#).await?;
-    wait(namespace, "ens/main", "condition=SourceConnected", READY_TIMEOUT).await?;
-    until("every standby serves", READY_TIMEOUT, || async {
+    reports(namespace, "SourceConnected", "False", &["TooFewMembers"], READY_TIMEOUT).await?;
+    patch(namespace, r#"{"network": {"clusterDomain": null}}"#).await?;
+    until("every standby serves", CHANGE_TIMEOUT, || async {
         Ok((ready_pods(namespace).await?.len() == 3).then_some(()))
     })
     .await?;

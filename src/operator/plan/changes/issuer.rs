@@ -110,7 +110,9 @@ fn objection(
     };
     let (old, new) = ((&old_name, old), (&new_name, new));
     let why = distrust(old, new).or_else(|| distrust(new, old))?;
+    // The operator would undo an edit of its own Secret.
     refuse(format!(
-        "{why}; give both Secrets both CAs in ca.crt, as in docs/kubernetes/access.md#move-to-another-ca. Or {OUTAGE}"
+        "{why}; first move to a copy of Secret {old_name} that trusts both CAs, as in \
+         docs/kubernetes/access.md#move-to-another-ca. Or {OUTAGE}"
     ))
 }

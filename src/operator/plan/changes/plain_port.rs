@@ -7,10 +7,12 @@
 //! * members always have a client port that is open: `Disabled` and `Required` are reached by way of `Both`;
 //! * the lines of an ensemble with an inherited `tls.client` stay as they are.
 
+use std::borrow::Cow;
+
 use crate::base::{EnsembleConfig, Member};
 use crate::crd::{ClientTls, RolloutMode};
 use crate::desired_state::{DesiredState, LOOPBACK, Pool, SpecField};
-use crate::identity::FollowUp;
+use crate::identity::{FollowUp, Identity};
 use crate::observe::member_report::PlainPort;
 use crate::observe::observed_state::{ObservedState, PodSummary};
 use crate::plan::action::{PlanAction, Reason};
@@ -29,20 +31,44 @@ pub(in crate::plan) fn effective_ports(
 
     let needs_both = match requested {
         ClientTls::Both => true,
-        ClientTls::Disabled => {
-            identity.has_follow_up(FollowUp::PlainPort)
-                || lines_without(desired, &identity.members, PlainPort::Open).next().is_some()
-                || observed.reports.values().any(|report| report.plain_port == Some(PlainPort::Closed))
-        }
-        // A pod that is lost returns with the stable template.
+        ClientTls::Disabled => has_closed_port(desired, observed, identity),
         ClientTls::Required => {
-            let stable = observed.sets.get(&Pool::Voters).and_then(|set| set.stable.as_ref());
-            let lacks_secure_port = stable.is_some_and(|stable| !render::has_secure_port(stable))
-                || observed.pods.iter().any(|pod| pod.secure_client.is_none());
-            lacks_secure_port && lines_without(desired, &identity.members, PlainPort::Closed).next().is_some()
+            lacks_secure_port(observed)
+                && lines_without(desired, &identity.members, PlainPort::Closed).next().is_some()
         }
     };
     if needs_both { ClientTls::Both } else { requested }
+}
+
+/// Returns the desired state with the client ports that may be published: a new one only once every member has it.
+pub fn published<'a>(view: &EnsembleView<'a>) -> Cow<'a, DesiredState> {
+    let (mut desired, observed) = (Cow::Borrowed(view.desired), view.observed);
+    if desired.client_tls() != ClientTls::Both || desired.is_inherited(SpecField::ClientTls) {
+        return desired;
+    }
+
+    let clients = match (lacks_secure_port(observed), has_closed_port(view.desired, observed, &view.identity))
+    {
+        (true, false) => ClientTls::Disabled,
+        (false, true) => ClientTls::Required,
+        (true, true) | (false, false) => return desired,
+    };
+    desired.to_mut().tls.iter_mut().for_each(|tls| tls.clients = clients);
+    desired
+}
+
+/// Returns whether a member lacks the port with TLS, or would after the loss of its pod.
+fn lacks_secure_port(observed: &ObservedState) -> bool {
+    let stable = observed.sets.get(&Pool::Voters).and_then(|set| set.stable.as_ref());
+    stable.is_some_and(|stable| !render::has_secure_port(stable))
+        || observed.pods.iter().any(|pod| pod.secure_client.is_none())
+}
+
+/// Returns whether the port without TLS may be closed on a member.
+fn has_closed_port(desired: &DesiredState, observed: &ObservedState, identity: &Identity) -> bool {
+    identity.has_follow_up(FollowUp::PlainPort)
+        || lines_without(desired, &identity.members, PlainPort::Open).next().is_some()
+        || observed.reports.values().any(|report| report.plain_port == Some(PlainPort::Closed))
 }
 
 /// Returns the state that the spec asks for.

@@ -10,7 +10,8 @@
 use std::collections::BTreeMap;
 
 use crate::base::settings::{self, Key, Refusal, canonical_key, keys};
-use crate::desired_state::{DesiredState, Pool, SpecField, UnappliedChange};
+use crate::crd::ClientTls;
+use crate::desired_state::{DesiredState, PeerTlsMode, Pool, SpecField, TlsModes, UnappliedChange};
 use crate::observe::observed_state::ObservedState;
 use crate::plan::objects::settings_files;
 use crate::plan::{identity, tls};
@@ -78,6 +79,14 @@ fn without(desired: &DesiredState, observed: &ObservedState, refusal: &Refusal) 
         return Some(DesiredState { bootstrap, ..desired.clone() }).filter(is_solved);
     }
 
+    // The scheme x509 needs the port with TLS, which is more than a line of the file.
+    let has_secure_port = observed.pods.iter().any(|pod| pod.secure_client.is_some());
+    if refusal.keys.iter().any(|key| key == keys::SECURE_CLIENT_PORT.name) && has_secure_port {
+        let members = desired.tls.map_or(PeerTlsMode::Disabled, |tls| tls.members);
+        let tls = Some(TlsModes { members, clients: ClientTls::Both });
+        return Some(DesiredState { tls, ..desired.clone() }).filter(is_solved);
+    }
+
     let stable =
         observed.sets.get(&Pool::Voters).and_then(|set| set.stable.as_ref()).map(render::settings_of);
     let stable = stable.or_else(|| Some(observed.pods.first()?.settings.clone()))?;
@@ -116,12 +125,15 @@ fn describe(desired: &DesiredState, refusal: &Refusal) -> String {
     let has = |key: &Key| refusal.keys.iter().any(|refused| refused == key.name);
     let is_additional =
         config.additional.keys().any(|key| refusal.keys.iter().any(|it| it == canonical_key(key)));
+    let has_derived_timeout = config.min_session_timeout.is_none() || config.max_session_timeout.is_none();
     let fields = [
         ("config.minSessionTimeout", has(keys::MIN_SESSION_TIMEOUT) && config.min_session_timeout.is_some()),
         ("config.maxSessionTimeout", has(keys::MAX_SESSION_TIMEOUT) && config.max_session_timeout.is_some()),
+        ("config.tickTime", has(keys::MIN_SESSION_TIMEOUT) && has_derived_timeout),
         ("config.history", has(keys::HISTORY_TIME) || has(keys::HISTORY_SIZE_IN_MB)),
         ("config.additional", is_additional),
         ("auth.enforceSchemes", has(keys::ENFORCE_AUTH_SCHEMES) && !auth.enforce_schemes.is_empty()),
+        ("tls.client", has(keys::SECURE_CLIENT_PORT)),
         ("bootstrap.follow", is_of_source(refusal)),
     ];
     let fields: Vec<&str> =

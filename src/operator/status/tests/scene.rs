@@ -193,10 +193,9 @@ impl StatusFixture {
         let view =
             EnsembleView::new(&desired, &self.observed, self.now_ms).expect("the identity can be used");
         let templates = view.templates(Pool::Voters);
-        let name = desired.pod_name(Pool::Voters, ordinal);
 
         let pod = PodSummary {
-            name: name.clone(),
+            name: desired.pod_name(Pool::Voters, ordinal),
             uid: format!("uid-{ordinal}"),
             pool: Pool::Voters,
             ordinal,
@@ -257,10 +256,14 @@ impl StatusFixture {
             fence: None,
         };
 
-        self.observed.pods.retain(|pod| pod.name != name);
+        self.add_pod(pod, report);
+    }
+
+    fn add_pod(&mut self, pod: PodSummary, report: MemberReport) {
+        self.make_claim(&pod.name, pod.ordinal);
+        self.observed.reports.insert(pod.name.clone(), report);
+        self.observed.pods.retain(|old| old.name != pod.name);
         self.observed.pods.push(pod);
-        self.make_claim(&name, ordinal);
-        self.observed.reports.insert(name, report);
     }
 
     fn make_claim(&mut self, pod: &str, ordinal: u32) {

@@ -99,10 +99,12 @@ impl Cluster {
         }
 
         let labels = "{quorate.dev/ensemble: zk, quorate.dev/pool: voters}";
+        let port = json!({"name": crate::render::SECURE_CLIENT, "containerPort": 2281});
+        let pod = json!({"containers": [{"name": "server", "ports": [port]}]});
         mock.put(
             POD,
             yaml(&format!(
-                "{{apiVersion: v1, kind: Pod, metadata: {{labels: {labels}}}, status: {{podIP: 127.0.0.1}}}}"
+                "{{apiVersion: v1, kind: Pod, metadata: {{labels: {labels}}}, spec: {pod}, status: {{podIP: 127.0.0.1}}}}"
             )),
         );
         until_async("the cache has the pod", async || {

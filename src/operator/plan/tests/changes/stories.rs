@@ -141,8 +141,46 @@ fn ready_is_false_from_the_change_until_every_port_is_closed() {
 }
 
 #[test]
+fn new_client_port_is_published_once_every_member_has_it() {
+    for old in ["Disabled", "Required"] {
+        let mut world = created(&format!("{{tls: {{client: {old}}}}}"));
+        let before = world.status.endpoints.clone();
+        world.spec("{tls: {client: Both}}");
+        while ports(&world).contains(&PlainPort::Closed)
+            || world.pods.iter().any(|pod| pod.secure_client.is_none())
+        {
+            assert_eq!(world.status.endpoints, before, "{}", world.trace);
+            world.pass_time(1);
+        }
+        world.rest();
+        assert!(
+            !world.status.endpoints.client.is_empty() && !world.status.endpoints.secure_client.is_empty()
+        );
+    }
+}
+
+#[test]
+fn port_with_tls_stays_while_a_scheme_needs_it() {
+    let mut world = created("{auth: {enforceSchemes: [x509, digest]}}");
+    let (before, endpoints) = (pods(&world), world.status.endpoints.clone());
+    change(&mut world, "{tls: {client: Disabled}}");
+    assert_condition(&world, "Stalled", ("True", "ChangeRefused"), "auth.enforceSchemes with tls.client");
+    assert_eq!((pods(&world), &world.status.endpoints), (before, &endpoints));
+}
+
+#[test]
+fn single_voter_may_name_the_class_that_its_volume_has() {
+    let mut world = created("{replicas: 1, storage: {data: {storageClassName: slow}}}");
+    world.claims.get_mut("data-main-0").unwrap().class = Some("fast".to_owned());
+    change(&mut world, "{storage: {data: {storageClassName: fast}}}");
+    assert_ready(&world);
+    assert_condition(&world, "StorageHealthy", ("True", "AsRequested"), "");
+}
+
+#[test]
 fn reconfig_waits_for_a_paused_rollout_a_leader_and_every_member() {
-    let holds: [(&str, fn(&mut World), fn(&mut World)); 3] = [
+    type Step = fn(&mut World);
+    let holds: [(&str, Step, Step); 3] = [
         ("Paused", |it| it.spec("{rollout: {mode: Paused}}"), |it| it.spec("{rollout: null}")),
         ("a leader", |it| change(it, "{replicas: 0}"), |it| it.spec("{replicas: 3}")),
         ("in sync", |it| it.drain("main-0"), |it| it.drained.clear()),
@@ -317,6 +355,7 @@ fn changes_of_tls_arrive_despite_faults() {
         world.spec("{tls: {client: Required, quorum: Required}}");
         world.pass_time(150);
         world.turn(None);
+        world.freeze_endpoints(0);
         world.rest();
 
         // A lost identity takes the record with it, and leaves the last step to the administrator.
