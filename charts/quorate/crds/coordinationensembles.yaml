@@ -886,7 +886,7 @@ spec:
                         type: string
                     type: object
                   clusterDomain:
-                    description: 'DNS domain of the Kubernetes cluster. Default: cluster.local.'
+                    description: 'DNS domain of the Kubernetes cluster. A change is refused once the ensemble has had a leader. Default: cluster.local.'
                     nullable: true
                     pattern: ^[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?$
                     type: string

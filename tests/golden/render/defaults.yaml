@@ -5,6 +5,7 @@ apiVersion: v1
 data:
   adminToken: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDE=
   bootstrapToken: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEgMSwyLDM=
+  changes: eyJmb2xsb3dVcHMiOltdLCJpbmhlcml0ZWQiOnt9fQ==
   ensemble: Y29vcmQvbWFpbg==
   ensembleId: MDEwMTAxMDEtMDEwMS00MTAxLTgxMDEtMDEwMTAxMDEwMTAx
   externalPlaintext: b2ZmIGJ5IGRlZmF1bHQ=

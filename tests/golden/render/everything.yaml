@@ -50,6 +50,7 @@ apiVersion: v1
 data:
   adminToken: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDE=
   bootstrapToken: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEgMTAsMTEsMTI=
+  changes: eyJmb2xsb3dVcHMiOlsiaW1hZ2UucHVsbFBvbGljeSJdLCJpbmhlcml0ZWQiOnt9fQ==
   ensemble: Y29vcmQvbWFpbg==
   ensembleId: MDEwMTAxMDEtMDEwMS00MTAxLTgxMDEtMDEwMTAxMDEwMTAx
   externalPlaintext: b2ZmIGJ5IGRlZmF1bHQ=

@@ -7,6 +7,7 @@ apiVersion: v1
 data:
   adminToken: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDE=
   bootstrapToken: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEgMQ==
+  changes: eyJmb2xsb3dVcHMiOltdLCJpbmhlcml0ZWQiOnt9fQ==
   ensemble: Y29vcmQvbWFpbg==
   ensembleId: MDEwMTAxMDEtMDEwMS00MTAxLTgxMDEtMDEwMTAxMDEwMTAx
   externalPlaintext: b2ZmIGJ5IGRlZmF1bHQ=
