@@ -47,8 +47,9 @@ pub fn pending_switch<'a>(view: &EnsembleView<'a>) -> Option<CaSwitch<'a>> {
     // The key of the certificate's issuer is gone, as after the loss of the CA's Secret. Nothing can renew that certificate, so
     // the wait lasts only while members can use it as it is.
     let ca = &authorities.current;
-    let is_usable = pair.trusted_fingerprints.contains(&pair.issuer)
-        && pair.names == render::certificate_spec(view.desired, view.observed).names;
+    // A certificate that is adopted from cert-manager does not name its issuer.
+    let is_trusted = pair.issuer.is_empty() || pair.trusted_fingerprints.contains(&pair.issuer);
+    let is_usable = is_trusted && pair.names == render::certificate_spec(view.desired, view.observed).names;
     let stage =
         if is_usable { stage(view, ca, authorities.published_ms, pair.until_ms) } else { SwitchStage::Due };
     Some(CaSwitch { ca, stage })
