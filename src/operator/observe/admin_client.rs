@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * every call has a timeout and a maximum size of the reply;
-//! * the token is never sent to a server with certificates: authentication is by mutual TLS;
+//! * a server with certificates authenticates the operator by mutual TLS, and gets the token only for a standby's phase;
 //! * a request for a report has no token, since any pod can have the name and the labels of a member.
 //!
 //! See also: decisions based on reports (`plan`).

@@ -15,10 +15,9 @@ use super::{
 };
 use crate::base::ServerId;
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType, EnsemblePhase, QuorumHealth};
-use crate::desired_state::Pool;
 use crate::observe::observed_state::{ObservedState, PodState, PodSummary};
-use crate::plan::changes::issuer;
 use crate::plan::{EnsembleView, Plan, Reason, RolloutProgress, RolloutStage, identity};
+use crate::render;
 use crate::runtime::installation;
 
 /// Time for which a pod may still be shown as ready after its server has stopped.
@@ -195,11 +194,12 @@ fn unreachable_message(view: &EnsembleView<'_>) -> String {
     let text =
         format!("pods {} are ready, but the operator cannot read their reports: {error}", pods.join(", "));
 
-    let voters = view.observed.sets.get(&Pool::Voters);
-    if let Some(mounted) = issuer::replaced_secret(view.desired, voters, &view.observed.pods) {
+    let own = render::tls_secret_name(view.desired);
+    let mut secrets = silent(view).filter_map(|(pod, _)| pod.certificate_secret.as_ref());
+    if let Some(mounted) = secrets.find(|name| **name != own) {
         return format!(
-            "{text}; they have the certificate of Secret {mounted}, which that of tls.issuer may not trust: revert that change, \
-             and see docs/kubernetes/access.md#move-to-another-ca"
+            "{text}; they mount Secret {mounted}, which must trust the CA of Secret {own} and the other way round: see \
+             docs/kubernetes/access.md#move-to-another-ca"
         );
     }
 

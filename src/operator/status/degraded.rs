@@ -35,7 +35,7 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
         .or_else(|| certificates::expiring(view).map(|text| Reason::new("CertificatesExpiring", text)))
         .or_else(|| majority_on_one_node(view));
 
-    // Either may last for months, so neither hides the other.
+    // A difference from the spec may last for months, so it neither hides those problems nor gives way to them.
     let problem = match (problem, changes::tolerated(view).or_else(|| changes::outdated_sidecars(view))) {
         (Some(first), Some(other)) => {
             Some(Reason::new(first.code, format!("{}; {}", first.text, other.text)))

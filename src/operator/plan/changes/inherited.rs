@@ -39,7 +39,8 @@ fn hash(desired: &DesiredState, field: SpecField) -> Option<String> {
     let value = match field {
         SpecField::ClientTls => json!([spec.tls.client, spec.rollout.restart_at]),
         SpecField::QuorumTls => json!(spec.tls.quorum),
-        SpecField::Config => json!(spec.config),
+        // The settings file depends on all of these.
+        SpecField::Config => json!([spec.config, spec.auth, spec.tls.client, spec.bootstrap.follow]),
         SpecField::ClusterDomain => json!(desired.cluster_domain),
         SpecField::Storage => json!(["data", "datalog"].map(|volume| desired.requested_class(volume))),
         SpecField::Issuer => return None,

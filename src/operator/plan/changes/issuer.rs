@@ -31,11 +31,12 @@ pub fn replaced_secret<'a>(
     voters: Option<&'a StatefulSetSummary>,
     pods: &[PodSummary],
 ) -> Option<&'a String> {
-    // Once most pods have the new Secret, the user may remove the old CA from it, and only that Secret reaches them.
+    // Once most voters have the new Secret, only that one is sure to reach a quorum, even if it loses the old CA too early.
     let requested = render::tls_secret_name(desired);
-    let moved = pods.iter().filter(|pod| pod.certificate_secret.as_ref() == Some(&requested)).count();
+    let members = || pods.iter().filter(|pod| pod.pool == Pool::Voters);
+    let moved = members().filter(|pod| pod.certificate_secret.as_ref() == Some(&requested)).count();
     let is_in_use =
-        |set: &&StatefulSetSummary| (set.replicas > 0 || !pods.is_empty()) && moved * 2 <= pods.len();
+        |set: &&StatefulSetSummary| (set.replicas > 0 || !pods.is_empty()) && moved * 2 <= members().count();
     render::certificate_secret(voters.filter(is_in_use)?.stable.as_ref()?).filter(|name| **name != requested)
 }
 

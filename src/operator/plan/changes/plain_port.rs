@@ -43,12 +43,15 @@ pub(in crate::plan) fn effective_ports(
 /// Returns the desired state with the client ports that may be published: a new one only once every member has it.
 pub fn published<'a>(view: &EnsembleView<'a>) -> Cow<'a, DesiredState> {
     let (mut desired, observed) = (Cow::Borrowed(view.desired), view.observed);
-    if desired.client_tls() != ClientTls::Both || desired.is_inherited(SpecField::ClientTls) {
+    if desired.client_tls() != ClientTls::Both {
         return desired;
     }
 
-    let clients = match (lacks_secure_port(observed), has_closed_port(view.desired, observed, &view.identity))
-    {
+    // A port that is published stays so, whatever a single member reports.
+    let known = &observed.status.endpoints;
+    let awaits_secure = known.secure_client.is_empty() && lacks_secure_port(observed);
+    let awaits_plain = known.client.is_empty() && has_closed_port(view.desired, observed, &view.identity);
+    let clients = match (awaits_secure, awaits_plain) {
         (true, false) => ClientTls::Disabled,
         (false, true) => ClientTls::Required,
         (true, true) | (false, false) => return desired,

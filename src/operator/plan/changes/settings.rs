@@ -80,16 +80,16 @@ fn without(desired: &DesiredState, observed: &ObservedState, refusal: &Refusal) 
     }
 
     // The scheme x509 needs the port with TLS, which is more than a line of the file.
-    let has_secure_port = observed.pods.iter().any(|pod| pod.secure_client.is_some());
-    if refusal.keys.iter().any(|key| key == keys::SECURE_CLIENT_PORT.name) && has_secure_port {
+    let template = observed.sets.get(&Pool::Voters).and_then(|set| set.stable.as_ref());
+    let needs_port = refusal.keys.iter().any(|key| key == keys::SECURE_CLIENT_PORT.name);
+    if needs_port && template.is_some_and(render::has_secure_port) {
         let members = desired.tls.map_or(PeerTlsMode::Disabled, |tls| tls.members);
         let tls = Some(TlsModes { members, clients: ClientTls::Both });
         return Some(DesiredState { tls, ..desired.clone() }).filter(is_solved);
     }
 
     let stable =
-        observed.sets.get(&Pool::Voters).and_then(|set| set.stable.as_ref()).map(render::settings_of);
-    let stable = stable.or_else(|| Some(observed.pods.first()?.settings.clone()))?;
+        template.map(render::settings_of).or_else(|| Some(observed.pods.first()?.settings.clone()))?;
 
     // During a rollout, the file of the new template has the latest live settings.
     let files = settings_files(desired, observed);

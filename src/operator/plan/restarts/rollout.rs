@@ -170,13 +170,14 @@ fn is_of_standbys(view: &EnsembleView<'_>) -> bool {
 
 /// Restarts the standby that has the least to lose: one without data, or else one that has lost its source.
 fn restart_standby(view: &EnsembleView<'_>, outdated: &[&PodSummary]) -> RolloutPlan {
+    // A pod that lacks only its log volume would return without it, unless it is its turn.
     let is_empty = |pod: &PodSummary| {
-        standbys::is_empty(view, view.id_of(pod)) && pod.condition != PodState::Terminating
+        let gains = log_volume::pods_to_update(view).any(|other| other.uid == pod.uid);
+        gains && standbys::is_empty(view, view.id_of(pod)) && pod.condition != PodState::Terminating
     };
     let key = |pod: &&&PodSummary| {
-        let value =
-            (!is_empty(pod), standbys::is_in_sync(view, view.id_of(pod)), pod.ready_since_ms.is_some());
-        (log_volume::turn(view, pod), value, std::cmp::Reverse(pod.ordinal))
+        let value = (standbys::is_in_sync(view, view.id_of(pod)), pod.ready_since_ms.is_some());
+        (!is_empty(pod), log_volume::turn(view, pod), value, std::cmp::Reverse(pod.ordinal))
     };
     let pod = outdated.iter().min_by_key(key).expect("the caller has at least one");
     let id = view.id_of(pod);

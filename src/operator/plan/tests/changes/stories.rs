@@ -160,12 +160,29 @@ fn new_client_port_is_published_once_every_member_has_it() {
 }
 
 #[test]
+fn published_port_stays_if_one_member_seems_to_lack_it() {
+    let world = created("{}");
+    let mut observed = world.observe();
+    observed.reports.get_mut("main-1").unwrap().plain_port = Some(PlainPort::Closed);
+    let (desired, storage) = effective_state(&world.desired, &observed);
+    let plan = plan(&desired, &storage, &observed, world.now_ms);
+    assert_eq!(status(&desired, &observed, &plan, world.now_ms).endpoints, world.status.endpoints);
+}
+
+#[test]
 fn port_with_tls_stays_while_a_scheme_needs_it() {
     let mut world = created("{auth: {enforceSchemes: [x509, digest]}}");
     let (before, endpoints) = (pods(&world), world.status.endpoints.clone());
+    world.forget_changes();
+    world.rest();
     change(&mut world, "{tls: {client: Disabled}}");
     assert_condition(&world, "Stalled", ("True", "ChangeRefused"), "auth.enforceSchemes with tls.client");
     assert_eq!((pods(&world), &world.status.endpoints), (before, &endpoints));
+
+    for spec in ["{replicas: 0}", "{replicas: 3}"] {
+        change(&mut world, spec);
+    }
+    assert_eq!(world.status.endpoints, endpoints);
 }
 
 #[test]
