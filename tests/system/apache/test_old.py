@@ -46,7 +46,7 @@ def test_data_directory_is_continued_in_both_directions(ensemble, apache):
     for product in Q, apache:
         with Kazoo(servers.connect_string, **BOB) as client:
             fill(client, f"/x/before-{product}", count=40)
-        # Before 3.6, ZooKeeper's own files lose the pzxid of a session that closes during a snapshot (ZOOKEEPER-3145).
+        # ZooKeeper before 3.6 loses the pzxid if a session closes during a snapshot (ZOOKEEPER-3145).
         with Kazoo(servers.connect_string, **BOB) as client:
             client.create(f"/x/before-{product}/last")
         before = tree(servers[1])
