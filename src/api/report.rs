@@ -5,8 +5,9 @@
 //! * readers accept older and newer servers: they ignore unknown keys, use a default for missing ones, and get names such as
 //!   roles as strings, so that each decides whether it can do without one that it does not know.
 
+pub mod ports;
+
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 use quorate_base::{EnsembleConfig, ServerId, Zxid};
 use serde::{Deserialize, Serialize, Serializer};
@@ -14,6 +15,7 @@ use serde_json::json;
 
 use crate::dns::DnsFailure;
 use crate::reason::ReasonCode;
+use ports::{ListenersReport, PlainConnections};
 
 /// The header of a snapshot that has the `Lineage` of its history.
 pub const LINEAGE_HEADER: &str = "quorate-history";
@@ -135,26 +137,6 @@ pub struct MemberDocument {
     pub connections: u64,
     pub version: String,
     pub uptime_seconds: u64,
-}
-
-/// The addresses on which a server listens now, which may differ from the configured ones. Of several addresses of a port, it
-/// has the one that most machines reach. A port on every address has `[::]`, or `0.0.0.0` without IPv6.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct ListenersReport {
-    pub client: Option<SocketAddr>,
-    pub secure_client: Option<SocketAddr>,
-    pub quorum: Option<SocketAddr>,
-    pub election: Option<SocketAddr>,
-}
-
-/// The numbers of open connections without TLS.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct PlainConnections {
-    pub clients: u64,
-    /// Those on the quorum and election ports, in both directions. A standby does not count the one to its source.
-    pub peers: u64,
 }
 
 /// The SASL users of a server, as far as everybody may know them.

@@ -8,8 +8,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::api::dns::DnsFailure;
+use crate::api::report::ports::PlainConnections;
 use crate::api::report::{
-    MemberDocument, MemoryReport, PlainConnections, PortCertificate, SourceReport, StandbyPhase, parse_zxid,
+    MemberDocument, MemoryReport, PortCertificate, SourceReport, StandbyPhase, parse_zxid,
 };
 use crate::api::tenant::FenceReport;
 use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, LineageId, ServerId, Zxid};

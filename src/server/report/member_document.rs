@@ -6,10 +6,11 @@
 use std::sync::Arc;
 
 use quorate_api::reason::ReasonCode;
+use quorate_api::report::ports::{ListenersReport, PlainConnections};
 use quorate_api::report::{
-    ConfigReport, DiskReport, LineageReport, ListenersReport, LoginsReport, MemberDocument, MemoryReport,
-    PeerReport, PlainConnections, PortCertificate, ReachReport, RefusedServer, RefusingLeader, SourceReport,
-    StandbyMembership, SyncedServer, UNLIMITED_GROWTH,
+    ConfigReport, DiskReport, LineageReport, LoginsReport, MemberDocument, MemoryReport, PeerReport,
+    PortCertificate, ReachReport, RefusedServer, RefusingLeader, SourceReport, StandbyMembership,
+    SyncedServer, UNLIMITED_GROWTH,
 };
 
 use super::exposure::{machine_capacity_bytes, quorum_port_warning, root_warning};

@@ -8,6 +8,8 @@
 //!
 //! See also: the connections themselves (`net`).
 
+mod scope;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
@@ -447,35 +449,13 @@ async fn addresses_of(at: &Address) -> io::Result<Vec<SocketAddr>> {
     if let Some((address, scope)) = at.host.split_once('%')
         && let Ok(address) = address.parse()
     {
-        return Ok(vec![SocketAddrV6::new(address, at.port, 0, scope_of(scope)?).into()]);
+        return Ok(vec![SocketAddrV6::new(address, at.port, 0, scope::scope_of(scope)?).into()]);
     }
 
     let mut addresses: Vec<SocketAddr> = lookup_host((at.host.as_str(), at.port)).await?.collect();
     addresses.sort_by_key(SocketAddr::is_ipv6);
     addresses.dedup();
     Ok(addresses)
-}
-
-/// Returns the index of an interface, which may be given by its name.
-fn scope_of(scope: &str) -> io::Result<u32> {
-    if let Ok(number) = scope.parse() {
-        return Ok(number);
-    }
-    let table = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
-    number_of(scope, &table).ok_or_else(|| {
-        let text = format!("no interface {scope:?} has an IPv6 address");
-        io::Error::new(io::ErrorKind::AddrNotAvailable, text)
-    })
-}
-
-/// Finds the index of an interface in Linux's table of IPv6 addresses: the second field of the line that ends in its
-/// name.
-fn number_of(interface: &str, table: &str) -> Option<u32> {
-    table.lines().find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let number = fields.get(1).filter(|_| fields.last() == Some(&interface))?;
-        u32::from_str_radix(number, 16).ok()
-    })
 }
 
 /// Returns the addresses of open listeners, for the log: a configured name may resolve to unexpected ones, and with
@@ -569,6 +549,9 @@ mod tests {
         assert_eq!(error.to_string(), "no interface \"none\" has an IPv6 address");
         let table = "00000000000000000000000000000001 01 80 10 80       lo\n\
                      fe800000000000000000000000000001 0c 40 20 80     eth0\n";
-        assert_eq!(["lo", "eth0", "eth"].map(|name| number_of(name, table)), [Some(1), Some(12), None]);
+        assert_eq!(
+            ["lo", "eth0", "eth"].map(|name| scope::number_of(name, table)),
+            [Some(1), Some(12), None]
+        );
     }
 }

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use super::{DataOrigin, Network, World};
-use crate::api::report::PlainConnections;
+use crate::api::report::ports::PlainConnections;
 use crate::api::tenant::FenceReport;
 use crate::base::Zxid;
 use crate::certificates::Certificates;
