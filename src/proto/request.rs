@@ -5,10 +5,13 @@
 //! * operations reserved for servers are unknown here, even if Apache ZooKeeper accepts them from clients;
 //! * a field that is null on the wire is `None`, which differs from an empty value.
 //!
-//! See also: validating paths, flags, versions and ACLs (`replica::prepare`).
+//! See also: the client's side (`encode`), validating paths, flags, versions and ACLs (`replica::prepare`).
+
+mod encode;
 
 use bytes::{Buf, Bytes};
 
+pub use self::encode::ANY_VERSION;
 use super::multi::{self, MultiOp, ReadOp};
 use super::op::Op;
 use super::record::Acl;
