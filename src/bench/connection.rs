@@ -10,7 +10,7 @@ use super::load::LoadState;
 use super::mix::Operation;
 use super::request::Template;
 use quorate_client::connection::{SESSION_TIMEOUT, SentRequest, ServerFrame, TaggedConnection, name_of};
-use quorate_proto::Op;
+use quorate_proto::Request;
 
 /// Requests in flight while many nodes are created or removed.
 const BULK_PIPELINE: usize = 256;
@@ -64,7 +64,7 @@ pub async fn pipeline(
 /// Keeps an idle session alive with pings until the load stops.
 pub async fn keep(mut connection: Connection, state: Arc<LoadState>) -> anyhow::Result<()> {
     while timeout(SESSION_TIMEOUT / 3, state.stopped()).await.is_err() {
-        let done = connection.request(Op::Ping, |body| body).await.context("ping failed")?;
+        let done = connection.call(&Request::Ping).await.context("ping failed")?;
         done.map_err(|error| anyhow::anyhow!("ping failed: {}", name_of(error)))?;
     }
     connection.close().await

@@ -13,12 +13,12 @@ use tokio::time::sleep;
 
 use super::connection::{Connection, bulk};
 use super::mix::Operation;
-use super::request::{ParentPaths, Template, digits, write_create};
+use super::request::{ParentPaths, Template, digits, open_node};
 use super::worker::HostProvider;
 use crate::Targets;
 use quorate_base::wire::Reader;
 use quorate_client::connection::name_of;
-use quorate_proto::Op;
+use quorate_proto::{CreateRequest, Request};
 
 /// The create flag for sequential nodes.
 const SEQUENTIAL: i32 = 2;
@@ -132,7 +132,7 @@ fn delete(parent: &str) -> Template {
 }
 
 async fn remove_one(control: &mut Connection, path: &str) -> anyhow::Result<()> {
-    match control.request(Op::Delete, |body| body.string(path).i32(-1)).await? {
+    match control.call(&Request::delete(path)).await? {
         Ok(_) | Err(NO_NODE) => Ok(()),
         Err(error) => bail!("cannot remove {path}: {}", name_of(error)),
     }
@@ -140,7 +140,7 @@ async fn remove_one(control: &mut Connection, path: &str) -> anyhow::Result<()> 
 
 /// Returns the names of a node's children; empty if the node does not exist.
 pub async fn children(control: &mut Connection, path: &str) -> anyhow::Result<Vec<String>> {
-    let listed = match control.request(Op::GetChildren, |body| body.string(path).bool(false)).await? {
+    let listed = match control.call(&Request::get_children(path)).await? {
         Ok(listed) => listed,
         Err(NO_NODE) => return Ok(Vec::new()),
         Err(error) => bail!("cannot list {path}: {}", name_of(error)),
@@ -153,8 +153,8 @@ pub async fn children(control: &mut Connection, path: &str) -> anyhow::Result<Ve
 
 /// Creates an empty node, and returns its path.
 pub async fn make(connection: &mut Connection, path: &str, flags: i32) -> anyhow::Result<String> {
-    let made = connection.request(Op::Create, |body| write_create(body, path, &[], flags));
-    let made = made.await?.map_err(|error| anyhow!("cannot create {path}: {}", name_of(error)))?;
+    let made = connection.call(&Request::Create(CreateRequest { flags, ..open_node(path, &[]) })).await?;
+    let made = made.map_err(|error| anyhow!("cannot create {path}: {}", name_of(error)))?;
     let path = Reader::new(made).string("path")?.context("the reply to create has no path")?;
     ensure!(path.starts_with('/'), "the reply to create has the invalid path {path:?}");
     Ok(path)

@@ -11,14 +11,14 @@ use bytes::{Bytes, BytesMut};
 use super::mix::Operation;
 use quorate_base::wire::Writer;
 use quorate_client::handshake::framed;
-use quorate_proto::{Acl, Op};
+use quorate_proto::{Acl, CreateMode, CreateRequest, Op};
 
 /// Number of digits in a path, as in ZooKeeper's sequential nodes.
 const DIGITS: usize = 10;
 /// Offset of the xid in a frame, after the length.
 const XID_AT: usize = 4;
 /// `-1` in a request: any version, or the end of a multi.
-pub const ANY: i32 = -1;
+const ANY: i32 = -1;
 /// The create flag for ephemeral nodes.
 const EPHEMERAL: i32 = 1;
 /// The mode of a persistent watch.
@@ -136,8 +136,13 @@ impl Template {
     }
 }
 
+/// Returns the create of a persistent node with an open ACL.
+pub fn open_node(path: &str, data: &[u8]) -> CreateRequest {
+    CreateRequest::new(path, data.to_vec(), Acl::open(), CreateMode::Persistent)
+}
+
 /// Writes the body of a create request, with an open ACL.
-pub fn write_create<'a>(body: &'a mut Writer, path: &str, data: &[u8], flags: i32) -> &'a mut Writer {
+fn write_create<'a>(body: &'a mut Writer, path: &str, data: &[u8], flags: i32) -> &'a mut Writer {
     body.string(path).buffer(Some(data));
     Acl::encode_list(&Acl::open(), body);
     body.i32(flags)

@@ -16,12 +16,12 @@ use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::{sleep, timeout};
 
 pub use crate::handshake::SessionState;
-use crate::handshake::framed;
+use crate::handshake::{Handshake, HandshakeStep, LoginError, framed};
 use crate::transport::Transport;
 use quorate_api::http::AnyStream;
-use quorate_base::wire::{Reader, Writer};
+use quorate_base::wire::Writer;
 use quorate_proto::frame::next_frame;
-use quorate_proto::{ErrorCode, Op};
+use quorate_proto::{ConnectResponse, ErrorCode, Op, Request};
 
 /// The causes of `ThrottledOp`, which the code does not distinguish.
 pub const THROTTLE_CAUSES: &str = "disk full, memory limit or request limit";
@@ -155,37 +155,39 @@ impl<Tag> TaggedConnection<Tag> {
         connection.write(&session.request(None)).await?;
         let response =
             connection.frame().await.with_context(|| format!("cannot open a session on {server}"))?;
-        connection.session =
-            session.after_response(response)?.ok_or_else(|| SessionRefused(server.to_owned()))?;
+        let mut handshake = Handshake::new(transport.exchange());
+        let step = handshake.on_frame(&response)?;
 
-        connection
-            .authenticate(transport)
-            .await
-            .with_context(|| format!("cannot authenticate on {server}"))?;
+        let granted = connection.authenticate(handshake, step).await;
+        let granted = granted.with_context(|| format!("cannot authenticate on {server}"))?;
+        connection.session =
+            connection.session.granted(&granted.ok_or_else(|| SessionRefused(server.to_owned()))?);
 
         // Frees the buffer of the handshake, which an idle session does not need.
         connection.received = BytesMut::new();
         Ok(connection)
     }
 
-    /// Authenticates with SASL, if there is a user.
-    async fn authenticate(&mut self, transport: &Transport) -> anyhow::Result<()> {
-        let Some(mut exchange) = transport.exchange() else { return Ok(()) };
+    /// Performs the steps of a handshake after the connect response. Returns that, unless the session is refused.
+    async fn authenticate(
+        &mut self,
+        mut handshake: Handshake,
+        mut step: HandshakeStep,
+    ) -> anyhow::Result<Option<ConnectResponse>> {
+        loop {
+            match step {
+                HandshakeStep::Send(request) => self.send(&request).await?,
+                HandshakeStep::Open(response) => return Ok(Some(response)),
+                HandshakeStep::Refused(_) => return Ok(None),
+                HandshakeStep::LoginFailed(_, LoginError::WrongPassword) => bail!(WrongPassword),
+                HandshakeStep::LoginFailed(_, error) => bail!(error),
+            }
 
-        // The client begins with an empty token, and each reply has the server's next one.
-        let mut token = Some(Vec::new());
-        while let Some(own) = token {
-            let answer = self.request(Op::Sasl, |body| body.buffer(Some(&own))).await?;
-            let answer = answer.map_err(|error| match ErrorCode::from_wire(error) {
-                Some(ErrorCode::AuthFailed | ErrorCode::SessionClosedRequireSaslAuth) => {
-                    anyhow::Error::new(WrongPassword)
-                }
-                _ => anyhow::anyhow!("the server replied with {}", name_of(error)),
-            })?;
-            let answer = Reader::new(answer).buffer("token")?.context("the server does not support SASL")?;
-            token = exchange.step(&answer).map_err(anyhow::Error::msg)?;
+            // The connection has no watch yet, so the next frame is the reply.
+            let reply = self.frame().await?;
+            self.take(reply.clone())?;
+            step = handshake.on_frame(&reply)?;
         }
-        Ok(())
     }
 
     async fn write(&mut self, bytes: &[u8]) -> std::io::Result<()> {
@@ -193,23 +195,29 @@ impl<Tag> TaggedConnection<Tag> {
         self.stream.flush().await
     }
 
-    /// Sends one request, whose body `write` adds, and waits for its reply. Returns the reply's body, or its error
-    /// code.
+    /// Sends one request, and waits for its reply. Returns the reply's body, or its error code.
+    pub async fn call(&mut self, request: &Request) -> anyhow::Result<Result<Bytes, i32>> {
+        self.send(request).await?;
+        self.reply().await
+    }
+
+    /// Like [`Self::call`], for a request whose body `write` adds.
     pub async fn request(
         &mut self,
         op: Op,
         write: impl FnOnce(&mut Writer) -> &mut Writer,
     ) -> anyhow::Result<Result<Bytes, i32>> {
-        self.send(op, write).await?;
+        let mut request = Writer::new();
+        let xid = self.next_xid(SentRequest { tag: None, at: Instant::now() });
+        write(request.i32(xid).i32(op.as_wire()));
+        self.write(&framed(&request.finish())).await?;
         self.reply().await
     }
 
     /// Adds a credential to the session. Returns the error code if the server refuses it.
     pub async fn add_auth(&mut self, scheme: &str, credential: &[u8]) -> anyhow::Result<Option<i32>> {
-        let mut request = Writer::new();
-        request.i32(AUTH_XID).i32(Op::Auth.as_wire()).i32(0).string(scheme).buffer(Some(credential));
         self.sent.push_back(SentRequest { tag: None, at: Instant::now() });
-        self.write(&framed(&request.finish())).await?;
+        self.write_request(AUTH_XID, &Request::auth(scheme, credential)).await?;
         Ok(self.reply().await?.err())
     }
 
@@ -222,16 +230,16 @@ impl<Tag> TaggedConnection<Tag> {
         }
     }
 
-    /// Sends one request, whose body `write` adds.
-    pub async fn send(
-        &mut self,
-        op: Op,
-        write: impl FnOnce(&mut Writer) -> &mut Writer,
-    ) -> anyhow::Result<()> {
-        let mut request = Writer::new();
+    /// Sends one request.
+    pub async fn send(&mut self, request: &Request) -> anyhow::Result<()> {
         let xid = self.next_xid(SentRequest { tag: None, at: Instant::now() });
-        write(request.i32(xid).i32(op.as_wire()));
-        Ok(self.write(&framed(&request.finish())).await?)
+        Ok(self.write_request(xid, request).await?)
+    }
+
+    async fn write_request(&mut self, xid: i32, request: &Request) -> std::io::Result<()> {
+        let mut frame = Writer::new();
+        request.encode(xid, &mut frame);
+        self.write(&frame.bytes).await
     }
 
     /// Reads the next reply at no more than `bytes_per_second`, and keeps none of it: thousands of large replies would
@@ -341,7 +349,7 @@ impl<Tag> TaggedConnection<Tag> {
     }
 
     pub async fn close(mut self) -> anyhow::Result<()> {
-        let closed = self.request(Op::CloseSession, |body| body).await.context("cannot close the session")?;
+        let closed = self.call(&Request::CloseSession).await.context("cannot close the session")?;
         closed.map(drop).map_err(|error| anyhow::anyhow!("cannot close the session: {}", name_of(error)))
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use quorate_api::report::{MEMBER_WORD, MemberDocument};
 use quorate_base::wire::DecodeError;
-use quorate_proto::{ErrorCode, Op};
+use quorate_proto::{ErrorCode, Request};
 use quorate_security::{HandshakeError, HandshakeFault};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::task::JoinSet;
@@ -149,7 +149,7 @@ async fn try_session(transport: &Transport, server: &str) -> anyhow::Result<Opti
 
     // A server that requires a user says so only at the first request.
     let mut connection = Connection::open(server, transport).await?;
-    let reply = connection.request(Op::Exists, |body| body.string("/").bool(false)).await?;
+    let reply = connection.call(&Request::exists("/")).await?;
     if reply.err().and_then(ErrorCode::from_wire) == Some(ErrorCode::SessionClosedRequireSaslAuth) {
         return Ok(Some(Fault::MissingUser));
     }

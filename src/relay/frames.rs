@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use quorate_base::Zxid;
-use quorate_base::wire::{Reader, Writer};
+use quorate_base::wire::Reader;
 use quorate_proto::membership_mask::MembershipMask;
-use quorate_proto::request::RequestHeader;
-use quorate_proto::{ErrorCode, EventKind, Op, ReplyHeader, WatchedEvent, notice};
+use quorate_proto::request::{ReadRequest, RequestHeader};
+use quorate_proto::{ErrorCode, EventKind, Op, ReplyHeader, Request, WatchedEvent, notice};
 
 /// The xid of the relay's own requests. Replies keep their order, so it would do no harm if the application used it, too.
 pub const OWN_XID: i32 = -16;
@@ -51,16 +51,9 @@ impl MemberFrame {
     }
 }
 
-/// Begins a request of the relay.
-pub fn request(op: Op) -> Writer {
-    let mut writer = Writer::new();
-    writer.i32(OWN_XID).i32(op.as_wire());
-    writer
-}
-
 /// Returns the request for a notice.
 pub fn registration() -> Bytes {
-    request(Op::GetData).string(notice::PATH).bool(true).take()
+    Request::GetData(ReadRequest::watching(notice::PATH)).to_frame(OWN_XID)
 }
 
 /// Returns whether the reply to a [`registration`] promises a notice.
@@ -70,7 +63,11 @@ pub fn is_registered(reply: ReplyHeader) -> bool {
 
 /// Returns a read of the membership. It sets no watch, so no server masks the reply.
 pub fn read_membership() -> Bytes {
-    request(Op::GetData).string(CONFIG_PATH).bool(false).take()
+    Request::get_data(CONFIG_PATH).to_frame(OWN_XID)
+}
+
+pub fn ping() -> Bytes {
+    Request::Ping.to_frame(OWN_XID)
 }
 
 pub fn is_close_session(request: &Bytes) -> bool {

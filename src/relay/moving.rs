@@ -13,7 +13,7 @@ use crate::frames::{self, EventFrame, MemberFrame};
 use crate::messages::{CloseReason, Link, Output};
 use crate::tracker::Tracker;
 use quorate_base::{Millis, Zxid};
-use quorate_proto::{ConnectRequest, ConnectResponse, Op, ReplyHeader};
+use quorate_proto::{ConnectRequest, ConnectResponse, ReplyHeader};
 
 /// Pause between two pings of an old member that has not reached the cut.
 const PING_PAUSE: Millis = Millis(2);
@@ -134,7 +134,7 @@ impl Move {
         let Attempt::Ready { cut, early_count } = self.attempt else { return Ok(false) };
         if self.old_zxid < cut {
             if self.ping_allowed.take_if(|allowed| now >= *allowed).is_some() {
-                outputs.push_back(Output::Send(Link::Current, frames::request(Op::Ping).finish()));
+                outputs.push_back(Output::Send(Link::Current, frames::ping()));
             }
             return Ok(false);
         }

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::frames::{self, EventFrame};
+use crate::frames::{EventFrame, OWN_XID};
 use quorate_base::Zxid;
-use quorate_proto::request::WatcherKind;
-use quorate_proto::{EventKind, Op, WatchedEvent};
+use quorate_proto::request::{SetWatchesRequest, WatcherKind};
+use quorate_proto::{EventKind, Request, WatchedEvent};
 
 /// Size from which the paths of a `setWatches2` are continued in another request, as by ZooKeeper's Java client.
 const REQUEST_BYTES: usize = 128 << 10;
@@ -86,24 +86,20 @@ impl Watches {
 
     /// Returns the requests that set these watches on another member, as of `zxid`. There is at least one.
     pub fn to_requests(&self, zxid: Zxid) -> Vec<Bytes> {
-        let encode = |lists: [Vec<&str>; 5]| {
-            let mut request = frames::request(Op::SetWatches2);
-            request.i64(zxid.0);
-            for list in lists {
-                request.count(list.len());
-                list.into_iter().for_each(|path| _ = request.string(path));
-            }
-            request.finish()
+        let encode = |lists: [Vec<String>; 5]| {
+            let [data, exist, child, persistent, recursive] = lists.map(Some);
+            let set = SetWatchesRequest { relative_zxid: zxid, data, exist, child, persistent, recursive };
+            Request::SetWatches2(Box::new(set)).to_frame(OWN_XID)
         };
 
-        let (mut requests, mut lists, mut bytes) = (Vec::new(), <[Vec<&str>; 5]>::default(), 0);
+        let (mut requests, mut lists, mut bytes) = (Vec::new(), <[Vec<String>; 5]>::default(), 0);
         for (index, paths) in self.0.iter().enumerate() {
             for path in paths {
                 if bytes >= REQUEST_BYTES {
                     requests.push(encode(std::mem::take(&mut lists)));
                     bytes = 0;
                 }
-                lists[index].push(path);
+                lists[index].push(path.clone());
                 bytes += 4 + path.len();
             }
         }

@@ -22,7 +22,7 @@ use quorate_base::SessionId;
 use quorate_base::settings::keys;
 use quorate_client::handshake::{SessionState, framed};
 use quorate_client::words;
-use quorate_core::proto::Op;
+use quorate_core::proto::Request;
 use quorate_local::temp_dir::TempDir;
 use quorate_local::{LocalEnsemble, MemberPorts, write_member};
 
@@ -235,7 +235,7 @@ enum SessionFound {
 /// Resumes a session and closes it. Its password follows from its id, as in ZooKeeper.
 fn close_session(address: SocketAddr, session: SessionId) -> io::Result<SessionFound> {
     let state = SessionState::existing(session.0, quorate_core::session::password(session), RESUME_TIMEOUT);
-    let close = framed(&[1, Op::CloseSession.as_wire()].map(i32::to_be_bytes).concat());
+    let close = framed(&Request::CloseSession.to_frame(1));
 
     // Both requests leave at once, which gives the session's own client the least time to take it back.
     let (requests, mut reply) = ([state.request(None), close].concat(), Vec::new());

@@ -18,7 +18,7 @@ use crate::connection::Connection;
 use crate::nodes::children;
 use quorate_base::wire::Reader;
 use quorate_client::connection::name_of;
-use quorate_proto::{Op, Stat};
+use quorate_proto::{Request, Stat};
 
 /// Timeout for the first request for the lock, and the interval between checks for it.
 const START_WAIT: Duration = Duration::from_secs(30);
@@ -82,12 +82,12 @@ impl LockClient {
         kill(pid, Signal::SIGSTOP).context("cannot pause bench lock")?;
 
         // The slices may outlast the timeout of the session that counts.
-        self.control.request(Op::Ping, |body| body).await.map(drop)
+        self.control.call(&Request::Ping).await.map(drop)
     }
 
     /// Returns how often the lock has changed hands. Each time, one child is deleted and one is created.
     pub async fn hand_overs(&mut self) -> anyhow::Result<u64> {
-        let reply = self.control.request(Op::Exists, |body| body.string(&self.path).bool(false)).await?;
+        let reply = self.control.call(&Request::exists(&self.path)).await?;
         let reply = reply.map_err(|error| anyhow!("cannot read {}: {}", self.path, name_of(error)))?;
         Ok(u64::from(Stat::decode(&mut Reader::new(reply))?.cversion.cast_unsigned()) / 2)
     }

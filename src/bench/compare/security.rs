@@ -15,7 +15,7 @@ use crate::nodes::make;
 use quorate_client::connection::name_of;
 use quorate_client::transport::Transport;
 use quorate_local::{LocalCertificates, escape};
-use quorate_proto::{Acl, Id, Op, perms};
+use quorate_proto::{Acl, CreateMode, CreateRequest, Id, Request, perms};
 use quorate_security::Secret;
 
 /// The user of all loads, and the name of its tenant.
@@ -118,10 +118,8 @@ impl Login {
 }
 
 async fn create_sealed(administrator: &mut Connection, path: &str, data: &str) -> anyhow::Result<()> {
-    let seal = [Acl { perms: perms::ALL, id: Id::new(ADMINISTRATOR, "") }];
-    let created = administrator.request(Op::Create, |body| {
-        Acl::encode_list(&seal, body.string(path).buffer(Some(data.as_bytes())));
-        body.i32(0)
-    });
-    created.await?.map(drop).map_err(|error| anyhow!("cannot create {path}: {}", name_of(error)))
+    let seal = vec![Acl { perms: perms::ALL, id: Id::new(ADMINISTRATOR, "") }];
+    let create = Request::Create(CreateRequest::new(path, data.to_owned(), seal, CreateMode::Persistent));
+    let created = administrator.call(&create).await?;
+    created.map(drop).map_err(|error| anyhow!("cannot create {path}: {}", name_of(error)))
 }

@@ -19,7 +19,7 @@ use crate::memory::{Memory, to_mib};
 use crate::storm::{Figure, Figures, Recovery, Storm, StormPlan, StormRun, failover, reconnect};
 use quorate_base::wire::Reader;
 use quorate_client::connection::name_of;
-use quorate_proto::Op;
+use quorate_proto::Request;
 
 /// Pause between two attempts to open a session on a member that starts.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -136,7 +136,7 @@ async fn start(member: &mut Member, product: &Product, tree: &FilledTree) -> any
     let drops = searches.context("the reply to mntr has no zk_looking_count")?.saturating_sub(1);
 
     // A fast start counts only if the member has the whole tree: the parents and their children.
-    let counted = connection.request(Op::GetAllChildrenNumber, |body| body.string(&tree.root)).await?;
+    let counted = connection.call(&Request::GetAllChildrenNumber { path: Some(tree.root.clone()) }).await?;
     let counted = counted.map_err(|error| anyhow!("cannot count the nodes: {}", name_of(error)))?;
     let (found, expected) = (Reader::new(counted).i32("totalNumber")?, tree.parents * (CHILDREN + 1));
     ensure!(u64::try_from(found) == Ok(expected), "the started member has {found} of {expected} nodes");

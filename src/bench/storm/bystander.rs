@@ -18,9 +18,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::figures::{Figure, Figures};
 use super::session::{Session, SessionOptions};
 use crate::nodes::Nodes;
-use crate::request::ANY;
-use quorate_base::wire::Writer;
-use quorate_proto::Op;
+use quorate_proto::Request;
 
 /// Pause between two reads, and between two writes.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -81,14 +79,13 @@ async fn observe(
 
     // Each new leader begins an epoch, which is the upper half of the zxid of a write.
     let epoch = |session: &Session| session.connection.session().zxid >> 32;
-    writer.request(Op::SetData, |body| body.string(&path).buffer(Some(DATA)).i32(ANY)).await?;
+    let (read, write) = (Request::get_data(&path), Request::set_data(&path, DATA));
+    writer.request(&write).await?;
     let first_epoch = epoch(&writer);
     ready.send(()).ok().context("the storm has ended")?;
 
-    let (reads, writes) = tokio::try_join!(
-        repeat(&mut reader, &stop, Op::GetData, |body| body.string(&path).bool(false)),
-        repeat(&mut writer, &stop, Op::SetData, |body| body.string(&path).buffer(Some(DATA)).i32(ANY)),
-    )?;
+    let (reads, writes) =
+        tokio::try_join!(repeat(&mut reader, &stop, &read), repeat(&mut writer, &stop, &write))?;
 
     let mut figures = Figures::default();
     figures.add(Figure::WorstRead, reads[reads.len() - 1].as_secs_f64() * 1e3);
@@ -103,14 +100,13 @@ async fn observe(
 async fn repeat(
     session: &mut Session,
     stop: &CancellationToken,
-    op: Op,
-    write: impl Fn(&mut Writer) -> &mut Writer,
+    request: &Request,
 ) -> anyhow::Result<Vec<Duration>> {
     let mut latencies = Vec::new();
     loop {
         // The last request begins after the storm, so that its zxid shows every election.
         let (is_last, begun) = (stop.is_cancelled(), Instant::now());
-        session.request(op, &write).await?;
+        session.request(request).await?;
         latencies.push(begun.elapsed());
         if is_last {
             latencies.sort_unstable();

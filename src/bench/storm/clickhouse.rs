@@ -20,11 +20,11 @@ use crate::gaps::Gaps;
 use crate::measured::{Counts, LoadResult};
 use crate::mix::Operation;
 use crate::nodes::Nodes;
-use crate::request::{ANY, Template, digits, write_create};
+use crate::request::{Template, digits, open_node};
 use quorate_base::rng::Rng;
-use quorate_base::wire::Writer;
 use quorate_client::connection::name_of;
-use quorate_proto::Op;
+use quorate_proto::request::ANY_VERSION;
+use quorate_proto::{CreateRequest, MultiOp, Op, Request};
 
 /// The data of an entry.
 const DATA: &[u8] = &[b'x'; 60];
@@ -70,9 +70,8 @@ async fn replicate(mut client: Client, plan: StormPlan, nodes: Nodes) -> anyhow:
             break;
         }
 
-        let mut body = Writer::new();
-        let (op, operation) = table.write_request(&mut body);
-        let reply = client.session.connection.request(op, |request| request.raw(&body.finish())).await?;
+        let (request, operation) = table.next_request();
+        let (op, reply) = (request.op(), client.session.connection.call(&request).await?);
         let reply = reply.map_err(|error| anyhow!("the server replied to {op:?} with {}", name_of(error)))?;
 
         // The header of a failed multi has no error; its results have the type of one.
@@ -97,57 +96,54 @@ struct Table {
 }
 
 impl Table {
-    /// Writes the body of the next request. Of 99, 30 are gets, 28 lists, 19 multis, 13 exists, 6 deletes and 3
-    /// creates.
-    fn write_request(&mut self, body: &mut Writer) -> (Op, Operation) {
+    /// Returns the next request. Of 99, 30 are gets, 28 lists, 19 multis, 13 exists, 6 deletes and 3 creates.
+    fn next_request(&mut self) -> (Request, Operation) {
         let length = self.entries.end - self.entries.start;
         match self.rng.below(99) {
-            0..30 => (self.write_read(body, Op::GetData), Operation::Read),
+            0..30 => (Request::get_data(self.random_entry()), Operation::Read),
             30..58 => {
-                body.string(&self.nodes.created_by(self.rng.below(self.plan.sessions))).bool(false);
-                (Op::GetChildren, Operation::List)
+                let table = self.nodes.created_by(self.rng.below(self.plan.sessions));
+                (Request::get_children(table), Operation::List)
             }
-            58..77 => (self.write_multi(body), Operation::Multi),
-            77..90 => (self.write_read(body, Op::Exists), Operation::Read),
-            90..96 if length > 1 => (self.write_delete(body), Operation::Delete),
-            _ => (self.write_create(body), Operation::Create),
+            58..77 => (self.next_multi(), Operation::Multi),
+            77..90 => (Request::exists(self.random_entry()), Operation::Read),
+            90..96 if length > 1 => (Request::delete(self.pop_entry()), Operation::Delete),
+            _ => (Request::Create(self.push_entry()), Operation::Create),
         }
     }
 
-    /// Writes a check and a set of the table, and some creates or deletes that bring the log back to its first length.
-    fn write_multi(&mut self, body: &mut Writer) -> Op {
-        fn part(body: &mut Writer, op: Op) -> &mut Writer {
-            body.i32(op.as_wire()).bool(false).i32(ANY)
-        }
-        part(body, Op::Check).string(&self.path).i32(ANY);
-        part(body, Op::SetData).string(&self.path).buffer(Some(DATA)).i32(ANY);
+    /// Returns a check and a set of the table, and some creates or deletes that bring the log back to its first length.
+    fn next_multi(&mut self) -> Request {
+        let (path, version) = (Some(self.path.clone()), ANY_VERSION);
+        let mut ops = vec![
+            MultiOp::Check { path: path.clone(), version },
+            MultiOp::SetData { path, data: Some(DATA.into()), version },
+        ];
         for _ in 0..=self.rng.below(MULTI_ENTRIES_MAX) {
-            if self.entries.end - self.entries.start > self.plan.nodes {
-                self.write_delete(part(body, Op::Delete));
+            ops.push(if self.entries.end - self.entries.start > self.plan.nodes {
+                MultiOp::Delete { path: Some(self.pop_entry()), version }
             } else {
-                self.write_create(part(body, Op::Create));
-            }
+                MultiOp::Create(self.push_entry())
+            });
         }
-        body.i32(ANY).bool(true).i32(ANY);
-        Op::Multi
+        Request::Multi(ops)
     }
 
-    fn write_read(&mut self, body: &mut Writer, op: Op) -> Op {
+    fn random_entry(&mut self) -> String {
         let number = self.entries.start + self.rng.below(self.entries.end - self.entries.start);
-        body.string(&self.entry(number)).bool(false);
-        op
+        self.entry(number)
     }
 
-    fn write_create(&mut self, body: &mut Writer) -> Op {
-        write_create(body, &self.entry(self.entries.end), DATA, 0);
+    /// Adds an entry at the end of the log, and returns its create.
+    fn push_entry(&mut self) -> CreateRequest {
         self.entries.end += 1;
-        Op::Create
+        open_node(&self.entry(self.entries.end - 1), DATA)
     }
 
-    fn write_delete(&mut self, body: &mut Writer) -> Op {
-        body.string(&self.entry(self.entries.start)).i32(ANY);
+    /// Removes the first entry of the log, and returns its path.
+    fn pop_entry(&mut self) -> String {
         self.entries.start += 1;
-        Op::Delete
+        self.entry(self.entries.start - 1)
     }
 
     fn entry(&self, number: u64) -> String {

@@ -15,9 +15,11 @@ use super::crowd::{Client, Crowd};
 use super::session::{Session, SessionOptions};
 use super::{Figure, Figures, Storm, StormPlan, StormRun};
 use crate::memory::to_mib;
-use crate::request::{ANY, write_create};
+use crate::request::open_node;
+use quorate_base::Zxid;
 use quorate_client::connection::{SocketBuffers, name_of};
-use quorate_proto::{ErrorCode, Op};
+use quorate_proto::request::{ReadRequest, SetWatchesRequest};
+use quorate_proto::{ErrorCode, Op, Request};
 
 /// Number of changes.
 const CHANGES: u32 = 3;
@@ -42,12 +44,10 @@ pub async fn measure(run: &StormRun) -> anyhow::Result<Figures> {
     let mut time = Duration::ZERO;
     for change in 0..CHANGES {
         let changed = if op == Op::GetData {
-            writer
-                .try_request(Op::SetData, |body| body.string(&nodes.key(0)).buffer(Some(&data)).i32(ANY))
-                .await?
+            writer.try_request(&Request::set_data(nodes.key(0), data.clone())).await?
         } else {
             let child = nodes.key(plan.nodes + u64::from(change));
-            writer.try_request(Op::Create, |body| write_create(body, &child, &[], 0)).await?
+            writer.try_request(&Request::Create(open_node(&child, &[]))).await?
         };
         // A create that was repeated on a new connection may find its node.
         if let Err(error) = changed
@@ -77,15 +77,15 @@ async fn watch(mut client: Client, plan: StormPlan, op: Op, path: String) -> any
     let is_slow = client.number * plan.slow_percent % 100 < plan.slow_percent;
     let rate = is_slow.then_some(SLOW_BYTES_PER_SECOND);
 
-    // Unlike a read, setWatches sets the first watch without a large reply. It has three lists of paths: for data, for
-    // existence and for children.
+    // Unlike a read, setWatches sets the first watch without a large reply.
     client.session.sync().await?;
-    let zxid = client.session.connection.session().zxid;
-    let set = client.session.request(Op::SetWatches, |body| match op == Op::GetData {
-        true => body.i64(zxid).count(1).string(&path).count(0).count(0),
-        false => body.i64(zxid).count(0).count(0).count(1).string(&path),
-    });
-    set.await?;
+    let empty = SetWatchesRequest::empty(Zxid(client.session.connection.session().zxid));
+    let (paths, watching) = (Some(vec![path.clone()]), ReadRequest::watching(&path));
+    let (lists, request) = match op == Op::GetData {
+        true => (SetWatchesRequest { data: paths, ..empty }, Request::GetData(watching)),
+        false => (SetWatchesRequest { child: paths, ..empty }, Request::GetChildren(watching)),
+    };
+    client.session.request(&Request::SetWatches(Box::new(lists))).await?;
 
     let mut sizes = Vec::new();
     for _ in 0..CHANGES {
@@ -103,7 +103,7 @@ async fn watch(mut client: Client, plan: StormPlan, op: Op, path: String) -> any
                 if has_watch {
                     session.connection.event().await?;
                 }
-                session.connection.send(op, |body| body.string(&path).bool(true)).await?;
+                session.connection.send(&request).await?;
                 session.connection.discard_reply(rate).await
             };
             match read.await {

@@ -17,10 +17,11 @@ use tokio::time::{sleep, timeout};
 use crate::connection::Connection;
 use crate::nodes::Nodes;
 use crate::worker::HostProvider;
+use quorate_base::Zxid;
 use quorate_base::rng::Rng;
-use quorate_base::wire::Writer;
 use quorate_client::connection::{SessionRefused, SessionState, SocketBuffers, name_of};
-use quorate_proto::Op;
+use quorate_proto::Request;
+use quorate_proto::request::SetWatchesRequest;
 
 /// Upper limit of the random pause before each attempt to reconnect, in ms.
 const RECONNECT_PAUSE_MS: u64 = 200;
@@ -119,13 +120,9 @@ impl Session {
     }
 
     /// Repeats a request until a server replies. Returns the reply's body, or its error code.
-    pub async fn try_request(
-        &mut self,
-        op: Op,
-        write: impl Fn(&mut Writer) -> &mut Writer,
-    ) -> anyhow::Result<Result<Bytes, i32>> {
+    pub async fn try_request(&mut self, request: &Request) -> anyhow::Result<Result<Bytes, i32>> {
         loop {
-            match self.connection.request(op, &write).await {
+            match self.connection.call(request).await {
                 Ok(reply) => return Ok(reply),
                 Err(_) => self.reconnect().await?,
             }
@@ -133,18 +130,14 @@ impl Session {
     }
 
     /// Like [`Session::try_request`], but an error code is an error.
-    pub async fn request(
-        &mut self,
-        op: Op,
-        write: impl Fn(&mut Writer) -> &mut Writer,
-    ) -> anyhow::Result<Bytes> {
-        let reply = self.try_request(op, write).await?;
-        reply.map_err(|error| anyhow!("the server replied to {op:?} with {}", name_of(error)))
+    pub async fn request(&mut self, request: &Request) -> anyhow::Result<Bytes> {
+        let reply = self.try_request(request).await?;
+        reply.map_err(|error| anyhow!("the server replied to {:?} with {}", request.op(), name_of(error)))
     }
 
     /// Waits until the session's server has applied all committed writes.
     pub async fn sync(&mut self) -> anyhow::Result<()> {
-        self.request(Op::Sync, |body| body.string("/")).await.map(drop)
+        self.request(&Request::sync("/")).await.map(drop)
     }
 
     /// Keeps the session alive with pings until `until` is ready.
@@ -163,7 +156,7 @@ impl Session {
     }
 
     pub async fn ping(&mut self) -> anyhow::Result<()> {
-        self.request(Op::Ping, |body| body).await.map(drop)
+        self.request(&Request::Ping).await.map(drop)
     }
 
     /// Sets a data watch on each of these keys, none of which may change afterwards.
@@ -182,15 +175,9 @@ impl Session {
         let zxid = self.connection.session().zxid;
         for first in self.watched.clone().step_by(WATCHES_PER_REQUEST as usize) {
             let keys = first..self.watched.end.min(first + WATCHES_PER_REQUEST);
-            let request = self.connection.request(Op::SetWatches, |body| {
-                body.i64(zxid).count((keys.end - keys.start) as usize);
-                for key in keys {
-                    body.string(&self.nodes.key(key));
-                }
-                // No watches of existence, and none of children.
-                body.count(0).count(0)
-            });
-            drop(request.await?);
+            let data = Some(keys.map(|key| self.nodes.key(key)).collect());
+            let lists = SetWatchesRequest { data, ..SetWatchesRequest::empty(Zxid(zxid)) };
+            drop(self.connection.call(&Request::SetWatches(Box::new(lists))).await?);
         }
         Ok(())
     }
@@ -233,7 +220,7 @@ impl Session {
     pub async fn close(mut self) -> anyhow::Result<()> {
         // If the close needs a new connection, the watches need not be restored there.
         self.watched = 0..0;
-        match self.try_request(Op::CloseSession, |body| body).await {
+        match self.try_request(&Request::CloseSession).await {
             // A refusal means that the session has ended, and only the reply was lost.
             Err(error) if !error.is::<SessionRefused>() => Err(error),
             Ok(_) | Err(_) => Ok(()),

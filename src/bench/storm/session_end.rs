@@ -17,7 +17,7 @@ use super::{Figure, Figures, Storm, StormPlan, StormRun};
 use crate::connection::bulk;
 use crate::request::Template;
 use quorate_base::wire::Reader;
-use quorate_proto::{Op, Stat};
+use quorate_proto::{Request, Stat};
 
 /// Interval between checks whether the ephemeral nodes are gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -75,10 +75,10 @@ async fn own_nodes(mut client: Client, plan: StormPlan, create: Template) -> any
         return client.session.close().await;
     }
     // With this last request the timeouts of all sessions begin together.
-    client.session.request(Op::Ping, |body| body).await.map(drop)
+    client.session.request(&Request::Ping).await.map(drop)
 }
 
 async fn count_children(session: &mut Session, path: &str) -> anyhow::Result<u64> {
-    let reply = session.request(Op::Exists, |body| body.string(path).bool(false)).await?;
+    let reply = session.request(&Request::exists(path)).await?;
     Ok(Stat::decode(&mut Reader::new(reply))?.num_children.unsigned_abs().into())
 }

@@ -12,10 +12,8 @@ use super::crowd::{Client, Crowd};
 use super::session::SessionOptions;
 use super::{Figure, Figures, StormPlan, StormRun};
 use crate::nodes::Nodes;
-use quorate_proto::Op;
-
-/// The type of a data watch in checkWatches.
-const DATA_WATCH: i32 = 2;
+use quorate_proto::Request;
+use quorate_proto::request::{WatcherKind, WatcherRequest};
 
 /// Measures the time in which the watches are set, and the memory that they take.
 pub async fn measure(run: &StormRun) -> anyhow::Result<Figures> {
@@ -69,6 +67,7 @@ pub(super) async fn set_watches(
 }
 
 pub(super) async fn check_watch(client: &mut Client, path: &str) -> anyhow::Result<()> {
-    let checked = client.session.request(Op::CheckWatches, |body| body.string(path).i32(DATA_WATCH)).await;
+    let watch = WatcherRequest { path: Some(path.to_owned()), kind: WatcherKind::Data };
+    let checked = client.session.request(&Request::CheckWatches(watch)).await;
     checked.map(drop).with_context(|| format!("cannot confirm the watch on {path}"))
 }

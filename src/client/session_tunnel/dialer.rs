@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use bytes::Bytes;
 use quorate_api::http::AnyStream;
-use quorate_base::wire::Reader;
+use quorate_proto::ConnectRequest;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -67,10 +67,8 @@ impl Dialer {
 
     /// Returns a connection to a server, and its response to this connect request.
     pub(super) async fn dial(&self, request: &Bytes) -> anyhow::Result<(AnyStream, Bytes)> {
-        let mut fields = Reader::new(request.clone());
-        fields.i32("protocolVersion")?;
-        fields.i64("lastZxidSeen")?;
-        let session_timeout = Duration::from_millis(fields.i32("timeOut")?.unsigned_abs().into());
+        let timeout_ms = ConnectRequest::decode(request.clone())?.timeout_ms;
+        let session_timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
 
         if self.connections.fetch_add(1, SeqCst) < self.servers.len() {
             let connected = self.try_next(request).await?;

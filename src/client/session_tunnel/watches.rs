@@ -7,8 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use quorate_base::wire::{DecodeError, Reader, Writer};
-use quorate_proto::Op;
+use quorate_base::Zxid;
+use quorate_base::wire::{DecodeError, Reader};
+use quorate_proto::request::SetWatchesRequest;
+use quorate_proto::{Op, Request};
 
 /// The xid that ZooKeeper reserves for `setWatches`.
 const SET_WATCHES_XID: i32 = -8;
@@ -88,14 +90,9 @@ impl WatchRestorer {
 
 /// Returns a `setWatches2` with only these watches. Its zxid matters only to one-shot watches.
 fn restore_request(watches: &[&PersistentWatch]) -> Bytes {
-    let mut request = Writer::new();
-    request.i32(SET_WATCHES_XID).i32(Op::SetWatches2.as_wire()).i64(0).count(0).count(0).count(0);
-    for (mode, _) in MODES {
-        let of_mode = watches.iter().filter(|watch| watch.1 == mode);
-        request.count(of_mode.clone().count());
-        for (path, _) in of_mode {
-            request.string(path);
-        }
-    }
-    request.finish()
+    let [persistent, recursive] = MODES.map(|(mode, _)| {
+        Some(watches.iter().filter(|watch| watch.1 == mode).map(|watch| watch.0.clone()).collect())
+    });
+    let lists = SetWatchesRequest { persistent, recursive, ..SetWatchesRequest::empty(Zxid::ZERO) };
+    Request::SetWatches2(Box::new(lists)).to_frame(SET_WATCHES_XID)
 }

@@ -16,10 +16,10 @@ use super::state::Relay;
 use crate::clock;
 use crate::net::dial::{self, human_duration};
 use quorate_api::http::AnyStream;
-use quorate_base::wire::{Reader, Writer};
-use quorate_base::{Address, Millis, SessionId, Zxid};
+use quorate_base::{Address, Millis, SessionId};
+use quorate_client::handshake::{Handshake, HandshakeStep, LoginError, SessionState};
 use quorate_client::transport::Transport;
-use quorate_core::proto::{ConnectRequest, ConnectResponse, Op};
+use quorate_core::proto::{ConnectRequest, ConnectResponse, Request};
 
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// Time limit for TCP, and again for TLS.
@@ -35,6 +35,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const SEARCH_LIMIT: Duration = Duration::from_secs(2);
 /// Pause between two probes.
 const PROBE_PAUSE: Duration = Duration::from_secs(2);
+/// Session timeout of a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Any number would do, since no other request is pending.
 const OWN_XID: i32 = -33;
 
@@ -148,19 +150,12 @@ pub async fn open_another(
 /// Logs in with a session of its own, at the start and after each failure, until that works. This keeps `/readyz` current
 /// while no application connects, and lifts the bars on sessions once the members accept the login again.
 pub async fn probe(relay: Arc<Relay>) {
-    let request = ConnectRequest {
-        protocol_version: 0,
-        last_zxid_seen: Zxid::ZERO,
-        timeout_ms: 4_000,
-        session: SessionId::NONE,
-        password: vec![0; 16].into(),
-        read_only: Some(false),
-    };
+    let request = SessionState::new(PROBE_TIMEOUT).to_request(Some(false));
     loop {
         if relay.state().dial_failure.is_some() {
             match MemberSearch::new(&relay, None).open(&request).await {
                 Ok((MemberLink { mut frames, .. }, _)) => {
-                    frames.push(&Writer::new().i32(OWN_XID).i32(Op::CloseSession.as_wire()).take());
+                    frames.push(&Request::CloseSession.to_frame(OWN_XID));
                     drop(timeout(CONNECT_LIMIT, frames.exchange()).await); // otherwise the session expires
                 }
                 Err(error) => relay.on_dial_failure(&error),
@@ -196,28 +191,23 @@ async fn handshake(
     transport: &Transport,
 ) -> io::Result<(ConnectResponse, Result<(), &'static str>)> {
     frames.push(&request.encode());
-    let response = ConnectResponse::decode(&frames.exchange().await?).map_err(io::Error::other)?;
-    let Some(mut sasl) = transport.exchange().filter(|_| !response.is_refusal()) else {
-        return Ok((response, Ok(())));
-    };
-
-    let mut token = Vec::new();
+    let mut handshake = Handshake::new(transport.exchange());
     loop {
-        frames.push(&Writer::new().i32(OWN_XID).i32(Op::Sasl.as_wire()).buffer(Some(&token)).take());
-        let challenge = sasl_token(&frames.exchange().await?);
-        let challenge = challenge
-            .ok_or("the server refuses the user or password; renew the bundle, or the server's logins");
-        match challenge.and_then(|challenge| sasl.step(&challenge)) {
-            Ok(Some(next)) => token = next,
-            outcome => return Ok((response, outcome.map(drop))),
+        match handshake.on_frame(&frames.exchange().await?).map_err(io::Error::other)? {
+            HandshakeStep::Send(request) => frames.push(&request.to_frame(OWN_XID)),
+            HandshakeStep::Open(response) | HandshakeStep::Refused(response) => {
+                return Ok((response, Ok(())));
+            }
+            HandshakeStep::LoginFailed(response, error) => return Ok((response, Err(explain_login(&error)))),
         }
     }
 }
 
-/// Returns the token in a server's reply; `None` if the login has failed.
-fn sasl_token(reply: &[u8]) -> Option<Vec<u8>> {
-    let mut reader = Reader::new(reply);
-    reader.skip("xid and zxid", 12).ok()?;
-    reader.i32("err").ok().filter(|err| *err == 0)?;
-    Some(reader.slice("token").ok()??.to_vec())
+fn explain_login(error: &LoginError) -> &'static str {
+    match error {
+        LoginError::WrongPassword | LoginError::NoToken | LoginError::ErrorReply(_) => {
+            "the server refuses the user or password; renew the bundle, or the server's logins"
+        }
+        LoginError::InvalidToken(reason) => reason,
+    }
 }

@@ -1,7 +1,7 @@
 //! Reads the ACLs of single nodes.
 
 use quorate_base::wire::Reader;
-use quorate_core::proto::{Acl, Op, Stat};
+use quorate_core::proto::{Acl, Request, Stat};
 
 use super::session::{Batch, Ensemble};
 
@@ -12,7 +12,7 @@ impl Ensemble {
     /// Returns a reply for each path. The paths are those of the server, whatever the chroot is.
     pub(crate) async fn read_acls(&self, paths: &[String]) -> anyhow::Result<Vec<AclReply>> {
         let (mut session, mut batch) = (self.open().await?, Batch::default());
-        paths.iter().for_each(|path| batch.push(Op::GetAcl, |body| body.string(path)));
+        paths.iter().for_each(|path| batch.push(&Request::GetAcl { path: Some(path.clone()) }));
         let replies = session.read(&batch).await;
         session.close().await;
 

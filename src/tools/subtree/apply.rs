@@ -9,8 +9,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use quorate_base::wire::{Reader, Writer};
-use quorate_core::proto::{Acl, CreateMode, ErrorCode, Id, Op, Stat, perms};
+use quorate_base::wire::Reader;
+use quorate_core::proto::{Acl, CreateMode, CreateRequest, ErrorCode, Id, Op, Request, Stat, perms};
 use quorate_core::tree::NodeKind;
 
 use super::OnProgress;
@@ -155,7 +155,7 @@ impl<'a> Applier<'a> {
                 if steps > 0 {
                     continue;
                 }
-                batch.push(Op::Exists, |body| body.string(&self.ensemble.server_path(&path)).bool(false));
+                batch.push(&Request::exists(self.ensemble.server_path(&path)));
                 expected.push((path, action, stat));
             }
 
@@ -262,7 +262,7 @@ impl<'a> Applier<'a> {
     /// Returns an id for an ACL that matches this session: `super`, its users, or else its address.
     async fn read_identity(&mut self) -> anyhow::Result<Id> {
         let mut batch = Batch::default();
-        batch.push(Op::WhoAmI, |body| body);
+        batch.push(&Request::WhoAmI);
         let reply = self.session.send(&batch).await?.pop();
 
         // The local address is no substitute: behind NAT, it would lock this session out and admit another host.
@@ -294,22 +294,19 @@ impl<'a> Applier<'a> {
 
     fn enqueue(&mut self, change: &Change, acl: Option<&[Acl]>) {
         let Change { path, stat, .. } = change;
-        let data = change.data.as_ref().map(Option::as_deref);
+        let (data, version) = (change.data.clone(), stat.version);
 
         match change.action {
             Action::Create(kind) => {
-                let (op, mode, ttl_ms) = match kind {
+                let (op, mode, ttl) = match kind {
                     // No plan creates an ephemeral node: the planner leaves those out.
-                    NodeKind::Persistent | NodeKind::Ephemeral(_) => {
-                        (Op::Create, CreateMode::Persistent, None)
-                    }
-                    NodeKind::Container => (Op::CreateContainer, CreateMode::Container, None),
-                    NodeKind::Ttl(ttl_ms) => (Op::CreateTtl, CreateMode::Ttl, Some(ttl_ms)),
+                    NodeKind::Persistent | NodeKind::Ephemeral(_) => (Op::Create, CreateMode::Persistent, -1),
+                    NodeKind::Container => (Op::CreateContainer, CreateMode::Container, -1),
+                    NodeKind::Ttl(ttl_ms) => (Op::CreateTtl, CreateMode::Ttl, ttl_ms),
                 };
-                self.push(op, path, |body| {
-                    Acl::encode_list(acl.unwrap_or_default(), body.buffer(data.flatten()));
-                    ttl_ms.into_iter().fold(body.i32(mode.as_wire()), Writer::i64)
-                });
+                let (data, acl, flags) =
+                    (data.flatten(), Some(acl.unwrap_or_default().to_vec()), mode.as_wire());
+                self.push(path, |path| Request::Create(CreateRequest { op, path, data, acl, flags, ttl }));
             }
             Action::Update => {
                 // The ACL comes first, since the old one may not allow the write.
@@ -317,25 +314,22 @@ impl<'a> Applier<'a> {
                     self.push_acl(path, acl, stat.aversion);
                 }
                 if let Some(data) = data {
-                    self.push(Op::SetData, path, |body| body.buffer(data).i32(stat.version));
+                    self.push(path, |path| Request::SetData { path, data, version });
                 }
             }
-            Action::Delete => self.push(Op::Delete, path, |body| body.i32(stat.version)),
+            Action::Delete => self.push(path, |path| Request::Delete { path, version }),
         }
     }
 
     fn push_acl(&mut self, path: &str, acl: &[Acl], aversion: i32) {
-        self.push(Op::SetAcl, path, |body| {
-            Acl::encode_list(acl, body);
-            body.i32(aversion)
-        });
+        self.push(path, |path| Request::SetAcl { path, acl: Some(acl.to_vec()), version: aversion });
     }
 
-    /// Appends a request whose body begins with a path, and continues with what `write` adds.
-    fn push(&mut self, op: Op, path: &str, write: impl FnOnce(&mut Writer) -> &mut Writer) {
-        let server_path = self.ensemble.server_path(path);
-        self.batch.push(op, |body| write(body.string(&server_path)));
-        self.requests.push((op, path.to_owned()));
+    /// Appends the request that `build` makes from the server's form of `path`.
+    fn push(&mut self, path: &str, build: impl FnOnce(Option<String>) -> Request) {
+        let request = build(Some(self.ensemble.server_path(path)));
+        self.batch.push(&request);
+        self.requests.push((request.op(), path.to_owned()));
     }
 
     /// Sends the batch, and then the ACLs that are due.

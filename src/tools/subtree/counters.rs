@@ -9,7 +9,8 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use quorate_base::path::parent_of;
 use quorate_base::wire::Reader;
-use quorate_core::proto::{Acl, CreateMode, Op};
+use quorate_core::proto::request::ANY_VERSION;
+use quorate_core::proto::{Acl, CreateMode, CreateRequest, MultiOp, Request};
 
 use super::node::{join, sequence_number};
 use super::session::Batch;
@@ -43,19 +44,13 @@ impl StepBudget {
 
 /// Appends a multi that advances the counter of `parent` by at most `gap`. Returns by how much.
 pub(super) fn push_steps(batch: &mut Batch, parent: &str, gap: u32) -> u32 {
-    let (child, acl) = (join(parent, TEMPORARY_CHILD), Acl::open());
+    let child = join(parent, TEMPORARY_CHILD);
     let steps = u32::try_from(MULTI_BYTES / (STEP_BYTES + 2 * child.len())).unwrap_or(gap).clamp(1, gap);
 
-    // Each operation has a header: type, done, error. One more header ends the list.
-    batch.push(Op::Multi, |body| {
-        for _ in 0..steps {
-            body.i32(Op::Create.as_wire()).bool(false).i32(-1);
-            Acl::encode_list(&acl, body.string(&child).buffer(Some(&[])));
-            body.i32(CreateMode::Persistent.as_wire());
-            body.i32(Op::Delete.as_wire()).bool(false).i32(-1).string(&child).i32(-1);
-        }
-        body.i32(-1).bool(true).i32(-1)
-    });
+    let create =
+        MultiOp::Create(CreateRequest::new(&child, Bytes::new(), Acl::open(), CreateMode::Persistent));
+    let step = [create, MultiOp::Delete { path: Some(child), version: ANY_VERSION }];
+    batch.push(&Request::Multi((0..steps).flat_map(|_| step.clone()).collect()));
     steps
 }
 

@@ -5,7 +5,7 @@
 
 use anyhow::Context as _;
 use quorate_base::wire::Reader;
-use quorate_core::proto::{Acl, CreateMode, Op, Stat};
+use quorate_core::proto::{Acl, CreateMode, CreateRequest, Request, Stat};
 
 use super::node::join;
 use super::session::{Batch, Ensemble, Session};
@@ -17,20 +17,18 @@ const PROBE_CHILD: &str = "/quorate-probes-counter-";
 /// Returns the stat of a node that Keeper has had for longer than the multiRead.
 pub(super) async fn marker(session: &mut Session) -> anyhow::Result<Option<Stat>> {
     let mut batch = Batch::default();
-    batch.push(Op::Exists, |body| body.string("/keeper/api_version").bool(false));
+    batch.push(&Request::exists("/keeper/api_version"));
     let body = session.read(&batch).await?.pop().and_then(Result::ok);
     Ok(body.map(|body| Stat::decode(&mut Reader::new(body))).transpose()?)
 }
 
 /// Creates and deletes a sequential child of each parent. Returns their numbers; `None` where that is refused.
 pub async fn probe_counters(ensemble: &Ensemble, parents: &[&str]) -> anyhow::Result<Vec<Option<i64>>> {
-    let (mut creates, mut deletes, acl) = (Batch::default(), Batch::default(), Acl::open());
+    let (mut creates, mut deletes) = (Batch::default(), Batch::default());
     for parent in parents {
         // Ephemeral, so that an interruption leaves nothing behind.
-        creates.push(Op::Create, |body| {
-            Acl::encode_list(&acl, body.string(&join(parent, PROBE_CHILD)).buffer(Some(&[])));
-            body.i32(CreateMode::EphemeralSequential.as_wire())
-        });
+        let (child, mode) = (join(parent, PROBE_CHILD), CreateMode::EphemeralSequential);
+        creates.push(&Request::Create(CreateRequest::new(child, Vec::new(), Acl::open(), mode)));
     }
 
     let (mut session, mut numbers) = (ensemble.open().await?, Vec::new());
@@ -41,7 +39,7 @@ pub async fn probe_counters(ensemble: &Ensemble, parents: &[&str]) -> anyhow::Re
         };
         let path = Reader::new(body).string("path")?.context("the reply to a create has no path")?;
         numbers.push(path.rsplit_once(PROBE_CHILD).and_then(|(_, number)| number.parse().ok()));
-        deletes.push(Op::Delete, |body| body.string(&path).i32(-1));
+        deletes.push(&Request::delete(path));
     }
     session.send(&deletes).await?;
     session.close().await;

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use anyhow::{Context as _, bail, ensure};
 use quorate_base::path::parent_of;
 use quorate_core::proto::frame::FRAME_BYTES_MAX;
-use quorate_core::proto::{Acl, ErrorCode, Op, Stat, perms};
+use quorate_core::proto::{Acl, ErrorCode, Request, Stat, perms};
 use quorate_core::tree::{NodeKind, is_lost_acl};
 
 use super::OnProgress;
@@ -475,7 +475,7 @@ fn grants_more(old: &Node, new: &Node) -> bool {
 /// Fails unless the parent of `path` exists. It is not created, since its ACL would be a guess.
 async fn require_parent(ensemble: &Ensemble, path: &str) -> anyhow::Result<()> {
     let mut batch = Batch::default();
-    batch.push(Op::Exists, |body| body.string(parent_of(&ensemble.server_path(path))).bool(false));
+    batch.push(&Request::exists(parent_of(&ensemble.server_path(path))));
 
     let mut session = ensemble.open().await?;
     let reply = session.read(&batch).await?.pop().context("no reply")?;

@@ -16,7 +16,7 @@ use quorate_base::Zxid;
 use quorate_base::wire::Writer;
 use quorate_client::transport::Transport;
 use quorate_core::proto::frame::next_frame;
-use quorate_core::proto::{ErrorCode, Op};
+use quorate_core::proto::{ErrorCode, Request};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::time::{sleep, timeout};
 
@@ -82,14 +82,10 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    /// Appends a request, whose body `write` adds.
-    pub fn push(&mut self, op: Op, write: impl FnOnce(&mut Writer) -> &mut Writer) {
-        // The length is filled in afterwards. The xid is the position in the batch, which `receive` checks.
-        let start = self.bytes();
-        write(self.frames.i32(0).count(self.ends.len() + 1).i32(op.as_wire()));
-
-        let length = u32::try_from(self.bytes() - start - 4).unwrap_or(u32::MAX);
-        self.frames.bytes[start..start + 4].copy_from_slice(&length.to_be_bytes());
+    pub fn push(&mut self, request: &Request) {
+        // The xid is the position in the batch, which `receive` checks.
+        let xid = i32::try_from(self.ends.len() + 1).expect("a batch has some thousand requests");
+        request.encode(xid, &mut self.frames);
         self.ends.push(self.bytes());
     }
 
@@ -146,7 +142,7 @@ impl Ensemble {
     /// Returns the zxid that a server reports in its replies now.
     pub async fn last_zxid(&self) -> anyhow::Result<Zxid> {
         let (mut session, mut batch) = (self.open().await?, Batch::default());
-        batch.push(Op::Exists, |body| body.string("/").bool(false));
+        batch.push(&Request::exists("/"));
         let exchange = async {
             session.writer.write_all(&batch.frames.bytes).await?;
             session.writer.flush().await?;
@@ -167,13 +163,12 @@ impl Ensemble {
         let mut connection =
             Connection::open_with(server, &self.transport, state, SocketBuffers::Default).await?;
         for (scheme, auth) in &self.auths {
-            let reply =
-                connection.request(Op::Auth, |body| body.i32(0).string(scheme).buffer(Some(auth))).await?;
+            let reply = connection.call(&Request::auth(scheme, auth)).await?;
             reply.map_err(|code| anyhow!("cannot authenticate on {server}: {}", name_of(code)))?;
         }
 
         // This server may be behind the one on which the user has just written.
-        let reply = connection.request(Op::Sync, |body| body.string("/")).await?;
+        let reply = connection.call(&Request::sync("/")).await?;
         reply.map_err(|code| anyhow!("cannot sync with {server}: {}", name_of(code)))?;
 
         let (server, state) = (server.to_owned(), connection.session());
@@ -238,7 +233,7 @@ impl Session {
     /// Closes the session. If that fails, it expires.
     pub async fn close(&mut self) {
         let mut batch = Batch::default();
-        batch.push(Op::CloseSession, |body| body);
+        batch.push(&Request::CloseSession);
         let _ = self.send(&batch).await;
     }
 }

@@ -13,7 +13,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use quorate_base::SessionId;
 use quorate_base::wire::Reader;
-use quorate_core::proto::{Acl, ErrorCode, Op, Stat};
+use quorate_core::proto::{Acl, ErrorCode, Op, ReadOp, Request, Stat};
 use quorate_core::tree::NodeKind;
 use quorate_core::tree::tenant::TENANTS_PATH;
 
@@ -113,7 +113,7 @@ impl Walk {
     /// Returns whether the ensemble has entries of tenants, or hides them from this client.
     pub(super) async fn has_tenants(&mut self) -> anyhow::Result<bool> {
         let mut batch = Batch::default();
-        batch.push(Op::Exists, |body| body.string(TENANTS_PATH).bool(false));
+        batch.push(&Request::exists(TENANTS_PATH));
         Ok(match self.session.read(&batch).await?.pop().context("the server has not replied")? {
             Ok(body) => Stat::decode(&mut Reader::new(body))?.num_children > 0,
             Err(code) => ErrorCode::from_wire(code) == Some(ErrorCode::NoAuth),
@@ -229,8 +229,8 @@ impl Walk {
 
             // The reply to getACL has the stat, too, which saves a request.
             match self.detail {
-                Detail::All => batch.push(Op::GetAcl, |body| body.string(&path)),
-                Detail::Stat | Detail::Data => batch.push(Op::Exists, |body| body.string(&path).bool(false)),
+                Detail::All => batch.push(&Request::GetAcl { path: Some(path) }),
+                Detail::Stat | Detail::Data => batch.push(&Request::exists(path)),
             }
         }
 
@@ -307,14 +307,8 @@ impl Walk {
             let group;
             (group, rest) = rest.split_at(fitting.count().max(1));
 
-            // Each operation has a header: type, done, error. One more header ends the list.
-            batch.push(Op::MultiRead, |body| {
-                for pending in group {
-                    body.i32(Op::GetData.as_wire()).bool(false).i32(-1);
-                    body.string(&join(&self.server_top, &pending.node.path)).bool(false);
-                }
-                body.i32(-1).bool(true).i32(-1)
-            });
+            let paths = group.iter().map(|pending| join(&self.server_top, &pending.node.path));
+            batch.push(&Request::MultiRead(paths.map(|path| ReadOp::GetData(Some(path))).collect()));
             counts.push(group.len());
         }
 
@@ -351,7 +345,7 @@ impl Walk {
         let mut batch = Batch::default();
         for pending in &*nodes {
             let path = join(&self.server_top, &pending.node.path);
-            batch.push(Op::GetData, |body| body.string(&path).bool(false));
+            batch.push(&Request::get_data(path));
         }
 
         for (pending, reply) in nodes.iter_mut().zip(self.session.read(&batch).await?) {
@@ -366,7 +360,7 @@ impl Walk {
         let mut batch = Batch::default();
         for pending in &parents {
             let path = join(&self.server_top, &pending.node.path);
-            batch.push(Op::GetChildren, |body| body.string(&path).bool(false));
+            batch.push(&Request::get_children(path));
         }
 
         for (pending, reply) in parents.into_iter().zip(self.session.read(&batch).await?) {

@@ -13,9 +13,9 @@ use bytes::Bytes;
 use zookeeper_client::Acl;
 
 use super::connection::Connection;
-use quorate_base::wire::{Reader, Writer};
+use quorate_base::wire::Reader;
 use quorate_client::connection::{Connection as ShortSession, name_of};
-use quorate_core::proto::Op;
+use quorate_core::proto::{self, CreateRequest, Id, Op, Request};
 
 /// Timeout for opening a session, and for one request.
 const WAIT: Duration = Duration::from_secs(10);
@@ -40,8 +40,8 @@ impl Connection {
         let mut session = self.open_short_session().await?;
         let path = format!("{}{path}", self.endpoint.servers.chroot);
         // This session's server may be behind that of the shell's session.
-        ask(&mut session, Op::Sync, |body| body.string(&path)).await?.map_err(refused)?;
-        let answer = ask(&mut session, Op::GetData, |body| body.string(&path).bool(false)).await?;
+        ask(&mut session, &Request::sync(&path)).await?.map_err(refused)?;
+        let answer = ask(&mut session, &Request::get_data(path)).await?;
         let mut answer = Reader::new(answer.map_err(refused)?);
         let data = answer.buffer("data")?;
         answer.i64("czxid")?;
@@ -56,22 +56,20 @@ impl Connection {
         mut session: ShortSession,
         node: &NullNode<'_>,
     ) -> anyhow::Result<Result<String, i32>> {
-        let made = ask(&mut session, node.op, |body| {
-            body.string(&format!("{}{}", self.endpoint.servers.chroot, node.path))
-                .buffer(None)
-                .count(node.acl.len());
-            for entry in node.acl {
-                let bits = super::zkcli_format::bits(entry.permission());
-                body.i32(bits).string(entry.scheme()).string(entry.id());
-            }
-            body.i32(node.flags);
-            match node.ttl {
-                Some(ttl) => body.i64(ttl),
-                None => body,
-            }
+        let acl = node.acl.iter().map(|entry| proto::Acl {
+            perms: super::zkcli_format::bits(entry.permission()),
+            id: Id::new(entry.scheme(), entry.id()),
+        });
+        let create = Request::Create(CreateRequest {
+            op: node.op,
+            path: Some(format!("{}{}", self.endpoint.servers.chroot, node.path)),
+            data: None,
+            acl: Some(acl.collect()),
+            flags: node.flags,
+            ttl: node.ttl.unwrap_or(-1),
         });
 
-        let made = match made.await? {
+        let made = match ask(&mut session, &create).await? {
             Ok(answer) => {
                 Ok(Reader::new(answer).string("path")?.context("the reply to create has no path")?)
             }
@@ -99,20 +97,15 @@ impl Connection {
     async fn open_on(&self, server: &str) -> anyhow::Result<ShortSession> {
         let mut session = ShortSession::open(server, &self.endpoint.transport).await?;
         for (scheme, auth) in &self.auths {
-            let answer = ask(&mut session, Op::Auth, |body| body.i32(0).string(scheme).buffer(Some(auth)));
-            answer.await?.map_err(refused)?;
+            ask(&mut session, &Request::auth(scheme, auth)).await?.map_err(refused)?;
         }
         Ok(session)
     }
 }
 
-async fn ask(
-    session: &mut ShortSession,
-    op: Op,
-    write: impl FnOnce(&mut Writer) -> &mut Writer,
-) -> anyhow::Result<Result<Bytes, i32>> {
-    let answer = tokio::time::timeout(WAIT, session.request(op, write)).await;
-    answer.with_context(|| format!("no reply to {op:?}"))?
+async fn ask(session: &mut ShortSession, request: &Request) -> anyhow::Result<Result<Bytes, i32>> {
+    let answer = tokio::time::timeout(WAIT, session.call(request)).await;
+    answer.with_context(|| format!("no reply to {:?}", request.op()))?
 }
 
 fn refused(code: i32) -> anyhow::Error {
