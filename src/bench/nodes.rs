@@ -140,7 +140,7 @@ async fn remove_one(control: &mut Connection, path: &str) -> anyhow::Result<()> 
 
 /// Returns the names of a node's children; empty if the node does not exist.
 pub async fn children(control: &mut Connection, path: &str) -> anyhow::Result<Vec<String>> {
-    let listed = match control.call(&Request::get_children(path)).await? {
+    let listed = match control.call(&Request::list_children(path)).await? {
         Ok(listed) => listed,
         Err(NO_NODE) => return Ok(Vec::new()),
         Err(error) => bail!("cannot list {path}: {}", name_of(error)),

@@ -11,7 +11,6 @@ mod encode;
 
 use bytes::{Buf, Bytes};
 
-pub use self::encode::ANY_VERSION;
 use super::multi::{self, MultiOp, ReadOp};
 use super::op::Op;
 use super::record::Acl;
@@ -19,6 +18,9 @@ use super::wire_enum::wire_enum;
 use quorate_base::Zxid;
 use quorate_base::reconfig::ReconfigChange;
 use quorate_base::wire::{DecodeError, Reader};
+
+/// The expected version that every node has.
+pub const ANY_VERSION: i32 = -1;
 
 /// A decoded request of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]

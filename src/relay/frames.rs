@@ -63,7 +63,7 @@ pub fn is_registered(reply: ReplyHeader) -> bool {
 
 /// Returns a read of the membership. It sets no watch, so no server masks the reply.
 pub fn read_membership() -> Bytes {
-    Request::get_data(CONFIG_PATH).to_frame(OWN_XID)
+    Request::read_data(CONFIG_PATH).to_frame(OWN_XID)
 }
 
 pub fn ping() -> Bytes {

@@ -79,7 +79,7 @@ async fn observe(
 
     // Each new leader begins an epoch, which is the upper half of the zxid of a write.
     let epoch = |session: &Session| session.connection.session().zxid >> 32;
-    let (read, write) = (Request::get_data(&path), Request::set_data(&path, DATA));
+    let (read, write) = (Request::read_data(&path), Request::set_data(&path, DATA));
     writer.request(&write).await?;
     let first_epoch = epoch(&writer);
     ready.send(()).ok().context("the storm has ended")?;

@@ -100,10 +100,10 @@ impl Table {
     fn next_request(&mut self) -> (Request, Operation) {
         let length = self.entries.end - self.entries.start;
         match self.rng.below(99) {
-            0..30 => (Request::get_data(self.random_entry()), Operation::Read),
+            0..30 => (Request::read_data(self.random_entry()), Operation::Read),
             30..58 => {
                 let table = self.nodes.created_by(self.rng.below(self.plan.sessions));
-                (Request::get_children(table), Operation::List)
+                (Request::list_children(table), Operation::List)
             }
             58..77 => (self.next_multi(), Operation::Multi),
             77..90 => (Request::exists(self.random_entry()), Operation::Read),

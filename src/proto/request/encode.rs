@@ -5,16 +5,13 @@
 
 use bytes::Bytes;
 
-use super::{CreateMode, CreateRequest, ReadRequest, Request, SetWatchesRequest};
+use super::{ANY_VERSION, CreateMode, CreateRequest, ReadRequest, Request, SetWatchesRequest};
 use crate::keeper::{KeeperAction, KeeperOp};
 use crate::multi::{MultiOp, ReadOp};
 use crate::op::Op;
 use crate::record::Acl;
 use quorate_base::Zxid;
 use quorate_base::wire::Writer;
-
-/// The expected version that every node has.
-pub const ANY_VERSION: i32 = -1;
 
 impl Request {
     /// Returns an `exists` without a watch.
@@ -23,12 +20,12 @@ impl Request {
     }
 
     /// Returns a `getData` without a watch.
-    pub fn get_data(path: impl Into<String>) -> Request {
+    pub fn read_data(path: impl Into<String>) -> Request {
         Request::GetData(ReadRequest::new(path))
     }
 
     /// Returns a `getChildren` without a watch.
-    pub fn get_children(path: impl Into<String>) -> Request {
+    pub fn list_children(path: impl Into<String>) -> Request {
         Request::GetChildren(ReadRequest::new(path))
     }
 

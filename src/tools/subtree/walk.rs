@@ -345,7 +345,7 @@ impl Walk {
         let mut batch = Batch::default();
         for pending in &*nodes {
             let path = join(&self.server_top, &pending.node.path);
-            batch.push(&Request::get_data(path));
+            batch.push(&Request::read_data(path));
         }
 
         for (pending, reply) in nodes.iter_mut().zip(self.session.read(&batch).await?) {
@@ -360,7 +360,7 @@ impl Walk {
         let mut batch = Batch::default();
         for pending in &parents {
             let path = join(&self.server_top, &pending.node.path);
-            batch.push(&Request::get_children(path));
+            batch.push(&Request::list_children(path));
         }
 
         for (pending, reply) in parents.into_iter().zip(self.session.read(&batch).await?) {

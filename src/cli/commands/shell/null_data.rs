@@ -41,7 +41,7 @@ impl Connection {
         let path = format!("{}{path}", self.endpoint.servers.chroot);
         // This session's server may be behind that of the shell's session.
         ask(&mut session, &Request::sync(&path)).await?.map_err(refused)?;
-        let answer = ask(&mut session, &Request::get_data(path)).await?;
+        let answer = ask(&mut session, &Request::read_data(path)).await?;
         let mut answer = Reader::new(answer.map_err(refused)?);
         let data = answer.buffer("data")?;
         answer.i64("czxid")?;
