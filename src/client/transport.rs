@@ -247,6 +247,11 @@ pub async fn close(session: Session) {
     let _ = timeout(CLOSE_WAIT, closed).await;
 }
 
+/// Returns the value in the text of a file with a password or a user: the first line, without an editor's byte order mark.
+pub fn first_line(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default()
+}
+
 /// Returns the user in a section of a JAAS file.
 fn user_in(file: &Path, section: &str) -> anyhow::Result<(String, Secret)> {
     let text = jaas::read(file).with_context(|| format!("cannot read {}", file.display()))?;

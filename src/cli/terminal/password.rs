@@ -8,6 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use nix::sys::termios::{LocalFlags, SetArg, SpecialCharacterIndices, tcgetattr, tcsetattr};
+use quorate_client::transport;
 use quorate_security::Secret;
 use quorate_tools::admin_port::Credential;
 
@@ -17,7 +18,7 @@ const INTERRUPT: u8 = 3;
 /// Returns the first line of a file with a password, without a byte order mark.
 pub fn first_line(file: &Path) -> anyhow::Result<Secret> {
     let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let line = text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default();
+    let line = transport::first_line(&text);
     if line.ends_with([' ', '\t']) {
         eprintln!("quorate: the password in {} ends in a blank, which counts as part of it", file.display());
     }

@@ -1,5 +1,6 @@
 //! Reads an application's bundle, and follows its changes.
 
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,46 +11,57 @@ use tracing::warn;
 
 use super::state::Relay;
 use quorate_client::connect_string::ConnectString;
-use quorate_client::transport::Transport;
+use quorate_client::transport::{Transport, first_line};
 use quorate_relay::Bundle;
 use quorate_security::Secret;
 
 const READ_INTERVAL: Duration = Duration::from_secs(1);
+const SECURE_SERVERS: &str = "secureConnectString";
 const TRUSTED: &str = "ca.crt";
 
-/// The texts of the files that a relay needs.
+/// The contents of the files that a relay needs.
 #[derive(Clone, PartialEq, Eq)]
 pub struct BundleFiles {
     connect_string: String,
     user: String,
     password: String,
     /// `None` if the ensemble has no TLS.
-    trusted: Option<String>,
+    trusted: Option<Vec<u8>>,
 }
 
 impl BundleFiles {
     pub fn read(directory: &Path) -> Result<BundleFiles, String> {
-        let read_optional = |name: &str| match std::fs::read_to_string(directory.join(name)) {
-            // An editor adds a line break.
-            Ok(text) => Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(format!("cannot read {}: {error}", directory.join(name).display())),
+        let unreadable = |name: &str, error: &dyn Display| {
+            format!("cannot read {}: {error}", directory.join(name).display())
         };
-        let read = |name: &str| {
-            read_optional(name)?.filter(|text| !text.is_empty()).ok_or_else(|| {
-                format!(
-                    "{} is missing or empty; expected the directory of an application from quorate setup, or the Secret of \
-                     a CoordinationTenant",
-                    directory.join(name).display()
-                )
-            })
+        let missing = |name: &str| {
+            format!(
+                "{} is missing or empty; expected the directory of an application from quorate setup, or the Secret of a \
+                 CoordinationTenant",
+                directory.join(name).display()
+            )
+        };
+        let read_optional = |name: &str| match std::fs::read(directory.join(name)) {
+            Ok(bytes) => Ok(Some(bytes)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(unreadable(name, &error)),
+        };
+        let read =
+            |name: &str| read_optional(name)?.filter(|bytes| !bytes.is_empty()).ok_or_else(|| missing(name));
+        let read_value = |name: &str, value_in: fn(&str) -> &str| {
+            let text = String::from_utf8(read(name)?).map_err(|error| unreadable(name, &error))?;
+            Some(value_in(&text).to_owned()).filter(|value| !value.is_empty()).ok_or_else(|| missing(name))
         };
 
-        let (connect_string, trusted) = match read_optional("secureConnectString")? {
-            Some(secure) => (secure, Some(read(TRUSTED)?)),
-            None => (read("connectString")?, None),
-        };
-        Ok(BundleFiles { connect_string, user: read("username")?, password: read("password")?, trusted })
+        // A connect string may have a line for each address.
+        let has_tls = read_optional(SECURE_SERVERS)?.is_some();
+        let servers = if has_tls { SECURE_SERVERS } else { "connectString" };
+        Ok(BundleFiles {
+            trusted: has_tls.then(|| read(TRUSTED)).transpose()?,
+            connect_string: read_value(servers, |text| text.trim_start_matches('\u{feff}').trim())?,
+            user: read_value("username", first_line)?,
+            password: read_value("password", first_line)?,
+        })
     }
 
     /// Returns what the files in `directory` say.
