@@ -178,6 +178,8 @@ impl Connection {
                 self.last_request = now;
                 self.open(now);
             }
+            // The link ends with the session, so there is nothing to move.
+            (Phase::Open, MemberFrame::Notice) if self.tracker.is_closing => {}
             (Phase::Dialing | Phase::Registering(_) | Phase::Closed, _) => {
                 return Err(CloseReason::MemberStopping);
             }

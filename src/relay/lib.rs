@@ -13,6 +13,7 @@ mod frames;
 mod members;
 mod messages;
 mod moving;
+mod reachability;
 mod sessions;
 #[cfg(test)]
 mod tests;
@@ -20,6 +21,7 @@ mod tracker;
 mod watches;
 
 pub use connection::Connection;
-pub use members::{Bundle, Members};
+pub use members::{Bundle, Members, TlsChange};
 pub use messages::{CloseReason, Input, Link, Output};
+pub use reachability::{Check, Reachability};
 pub use sessions::Sessions;

@@ -1,5 +1,6 @@
 //! The addresses at which the relay looks for a member: those of the membership, and those of its bundle.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use quorate_base::rng::Rng;
@@ -14,17 +15,28 @@ pub struct Bundle {
     pub addresses: Vec<Address>,
 }
 
+/// Whether a renewed bundle has turned TLS on or off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsChange {
+    Unchanged,
+    Switched,
+}
+
+/// The two client addresses of a `server.N` line.
+type Column = fn(&Member) -> Option<&Address>;
+const COLUMNS: [Column; 2] = [|it| it.secure_client.as_ref(), |it| it.client.as_ref()];
+
 /// The known addresses of an ensemble.
 #[derive(Debug)]
 pub struct Members {
     bundle: Bundle,
-    /// The addresses in the membership that was read last.
-    learned: Vec<Address>,
+    /// The membership that was read last.
+    membership: EnsembleConfig,
 }
 
 impl Members {
     pub fn new(bundle: Bundle) -> Members {
-        Members { bundle, learned: Vec::new() }
+        Members { bundle, membership: EnsembleConfig::default() }
     }
 
     pub fn bundle(&self) -> &Bundle {
@@ -34,45 +46,43 @@ impl Members {
     /// Applies a renewed bundle. Returns whether it is for the same ensemble. If not, the caller closes all connections: a
     /// restored copy has the same sessions, and would accept a move.
     #[must_use]
-    pub fn renew(&mut self, bundle: Bundle) -> bool {
-        let is_known = |address| self.bundle.addresses.contains(address) || self.learned.contains(address);
+    pub fn renew(&mut self, bundle: Bundle, tls: TlsChange) -> bool {
+        // The host alone says too little, since a copy may run beside its original. But TLS needs another port, which the
+        // membership may not show.
+        let listed = COLUMNS.into_iter().flat_map(|column| self.addresses_in(Some(column), None));
+        let known: Vec<Address> = listed.chain(self.addresses()).collect();
+        let is_known = |address: &Address| {
+            known
+                .iter()
+                .any(|it| it.host == address.host && (it.port == address.port || tls == TlsChange::Switched))
+        };
+
         let is_same = (&bundle.user, &bundle.chroot) == (&self.bundle.user, &self.bundle.chroot)
             && bundle.addresses.iter().any(is_known);
         self.bundle = bundle;
         if !is_same {
-            self.learned.clear();
+            self.membership = EnsembleConfig::default();
         }
         is_same
     }
 
     /// Learns the members from the text of `/zookeeper/config`.
     pub fn on_membership(&mut self, text: &str) {
-        let Ok(ensemble) = EnsembleConfig::parse(text) else { return };
-        let ports: Vec<u16> = self.bundle.addresses.iter().map(|address| address.port).collect();
+        if let Ok(membership) = EnsembleConfig::parse(text) {
+            self.membership = membership;
+        }
+    }
 
-        // The bundle shows which port of a line is meant. On Kubernetes, the lines do not have the one with TLS.
-        let columns: [fn(&Member) -> Option<&Address>; 2] =
-            [|it| it.secure_client.as_ref(), |it| it.client.as_ref()];
-        let members = || ensemble.members.values();
-        let column = columns
-            .into_iter()
-            .find(|column| members().filter_map(column).any(|it| ports.contains(&it.port)));
-        let common_port = Some(ports[0]).filter(|first| ports.iter().all(|port| port == first));
-
-        let address = |member: &Member| {
-            let client = column.and_then(|column| column(member));
-            let host = client.map(|client| &client.host).filter(|host| is_remote(host));
-            let host = host.or(member.addresses.first().map(|peer| &peer.host))?.clone();
-            Some(Address { host, port: client.map(|client| client.port).or(common_port)? })
-        };
-        self.learned = members().filter_map(address).collect();
+    /// Returns every address that the relay may dial.
+    pub fn addresses(&self) -> BTreeSet<Address> {
+        self.learned().into_iter().chain(self.bundle.addresses.iter().cloned()).collect()
     }
 
     /// Returns the addresses in the order in which to try them. `leaving` is the member that a move leaves, which comes last.
     pub fn candidates(&self, rng: &mut Rng, leaving: Option<&Address>) -> Vec<Address> {
         // A new connection goes where it would without a relay, so it follows an alias that now leads to another ensemble. A
         // move must stay in its ensemble, and behind a Service it might get the same member again.
-        let (given, learned) = (&self.bundle.addresses, &self.learned);
+        let (given, learned) = (&self.bundle.addresses, &self.learned());
         let [first, second] = if leaving.is_some() { [learned, given] } else { [given, learned] };
         let rank = |address| (Some(address) == leaving, !first.contains(address), !second.contains(address));
 
@@ -80,6 +90,30 @@ impl Members {
         let mut ranked: Vec<_> = all.map(|address| (rank(address), rng.next_u64(), address)).collect();
         ranked.sort();
         ranked.into_iter().map(|(.., address)| address.clone()).collect()
+    }
+
+    /// Returns the members' addresses at the port that the bundle means.
+    fn learned(&self) -> Vec<Address> {
+        let ports: Vec<u16> = self.bundle.addresses.iter().map(|address| address.port).collect();
+
+        // The bundle shows which port of a line is meant. On Kubernetes, the lines do not have the one with TLS.
+        let members = || self.membership.members.values();
+        let column = COLUMNS
+            .into_iter()
+            .find(|column| members().filter_map(column).any(|it| ports.contains(&it.port)));
+        let common_port = Some(ports[0]).filter(|first| ports.iter().all(|port| port == first));
+        self.addresses_in(column, common_port)
+    }
+
+    /// Returns each member's address in a column, or else its host with `other_port`.
+    fn addresses_in(&self, column: Option<Column>, other_port: Option<u16>) -> Vec<Address> {
+        let address = |member: &Member| {
+            let client = column.and_then(|column| column(member));
+            let host = client.map(|client| &client.host).filter(|host| is_remote(host));
+            let host = host.or(member.addresses.first().map(|peer| &peer.host))?.clone();
+            Some(Address { host, port: client.map(|client| client.port).or(other_port)? })
+        };
+        self.membership.members.values().filter_map(address).collect()
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::tracker::WATCHES_MAX;
-use crate::{Bundle, CloseReason, Connection, Input, Link, Members, Output, Sessions, frames};
+use crate::{Bundle, CloseReason, Connection, Input, Link, Members, Output, Sessions, TlsChange, frames};
 use quorate_base::rng::Rng;
 use quorate_base::wire::Writer;
 use quorate_base::{Address, ConnId, Millis, SessionId, Zxid};
@@ -149,6 +149,20 @@ fn silent_application_is_closed_instead_of_moved() {
 }
 
 #[test]
+fn notice_after_close_session_begins_no_move() {
+    let mut connection = open(notice::REGISTERED);
+    step(&mut connection, Input::Request(Request::CloseSession.to_frame(1)));
+    step(&mut connection, notice());
+    assert!(!connection.is_moving(), "the end of the link would count as a failed move");
+
+    step(&mut connection, reply(Link::Current, 1, 0));
+    assert_eq!(
+        step(&mut connection, Input::Ended(Link::Current)),
+        [Output::Close(CloseReason::SessionClosed)]
+    );
+}
+
+#[test]
 fn watch_that_only_the_next_member_fires_ends_the_move() {
     let (mut connection, _) = after_notice(101, &mut set_watches(1));
     let mut attempt = || {
@@ -254,7 +268,25 @@ fn bundle_without_a_known_address_is_of_another_ensemble() {
     ] {
         let mut members = Members::new(bundle("shop", "a:2181"));
         members.on_membership("server.1=a:1:2;2181\nserver.2=b:1:2;2181");
-        assert_eq!((members.renew(renewed), &*candidates(&members)), (is_same, expected));
+        assert_eq!(
+            (members.renew(renewed, TlsChange::Unchanged), &*candidates(&members)),
+            (is_same, expected)
+        );
+    }
+}
+
+#[test]
+fn bundle_with_another_port_is_of_the_same_ensemble_only_with_a_reason() {
+    for (clients, renewed, tls, expected) in [
+        ("2181;2281", "b:2281", TlsChange::Unchanged, Some("a:2281,b:2281")),
+        ("2181", "service:2281", TlsChange::Switched, Some("a:2281,b:2281,service:2281")),
+        ("2181", "service:2281", TlsChange::Unchanged, None),
+        ("2181", "other:2281", TlsChange::Switched, None),
+    ] {
+        let mut members = Members::new(bundle("shop", "service:2181"));
+        members.on_membership(&format!("server.1=a:1:2;{clients}\nserver.2=b:1:2;{clients}"));
+        let is_same = members.renew(bundle("shop", renewed), tls);
+        assert_eq!(is_same.then(|| candidates(&members)).as_deref(), expected, "{renewed} after {clients}");
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * a side is read only while the other has room, so a slow reader slows the writer as it would without a relay;
-//! * nothing is written before the task has checked that its connection was not cancelled.
+//! * nothing is written before the task has checked that its connection was not cancelled;
+//! * every connection ends by [`lingering_close`].
 //!
 //! See also: the state machine (`quorate_relay::Connection`).
 
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -22,6 +23,7 @@ use super::dialer::{self, MemberLink, MemberSearch};
 use super::framed::Framed;
 use super::state::Relay;
 use crate::clock;
+use quorate_api::http::AnyStream;
 use quorate_base::ConnId;
 use quorate_core::proto::{ConnectRequest, ConnectResponse};
 use quorate_relay::{CloseReason, Connection, Input, Link, Output};
@@ -32,6 +34,8 @@ const OPENING_LIMIT: Duration = Duration::from_secs(10);
 const CONNECT_BYTES_MAX: u32 = 1_024;
 /// Time limit for the last replies to an application whose connection is closed.
 const CLOSE_LIMIT: Duration = Duration::from_millis(300);
+/// Time for which a closed connection is still read.
+const LINGER_LIMIT: Duration = Duration::from_secs(2);
 
 /// Opens the next link; `None` if no member is reached.
 type Dial = Pin<Box<dyn Future<Output = Option<(MemberLink, ConnectResponse)>> + Send>>;
@@ -49,10 +53,25 @@ struct ConnectionTask {
 /// Serves an accepted connection until it ends.
 pub async fn serve(relay: Arc<Relay>, mut stream: TcpStream) {
     drop(stream.set_nodelay(true)); // a closed socket fails later
-    let Ok(Ok(Some(request))) = timeout(OPENING_LIMIT, read_opening(&relay, &mut stream)).await else {
-        return;
+    let stream = match timeout(OPENING_LIMIT, read_opening(&relay, &mut stream)).await {
+        Ok(Ok(Some(request))) => serve_session(relay, stream, request).await,
+        Ok(Ok(None) | Err(_)) | Err(_) => Box::new(stream),
     };
+    lingering_close(stream).await;
+}
 
+/// Ends a connection, and discards the application's input until it does the same. A socket that is closed with unread input,
+/// such as the line break after a four-letter word, resets its connection, and the application may lose the last reply.
+async fn lingering_close(mut stream: AnyStream) {
+    let drain = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    drop(timeout(LINGER_LIMIT, drain).await); // an error means that the application has left
+}
+
+/// Passes frames on until the connection must end. Returns the application's socket, once the links are closed.
+async fn serve_session(relay: Arc<Relay>, stream: TcpStream, request: ConnectRequest) -> AnyStream {
     let (id, abort, core) = {
         let mut state = relay.state();
         let (id, abort) = state.add_connection();
@@ -67,6 +86,7 @@ pub async fn serve(relay: Arc<Relay>, mut stream: TcpStream) {
         () = task.run() => {}
     }
     task.relay.state().remove_connection(id);
+    task.application.into_stream()
 }
 
 /// Returns the connect request. A four-letter word gets a member's reply instead.
@@ -86,14 +106,27 @@ async fn read_opening(relay: &Arc<Relay>, stream: &mut TcpStream) -> io::Result<
                 "closing client connection: no connect request; connect to the sidecar without TLS"
             );
         }
-    } else if let Some((_, mut member)) =
-        Box::pin(async { MemberSearch::new(relay, None).next().await }).await
-    {
-        member.write_all(&word).await?;
-        member.flush().await?;
-        tokio::io::copy(&mut member, stream).await?;
+    } else {
+        Box::pin(forward_word(relay, word, stream)).await?;
     }
     Ok(None)
+}
+
+/// Copies the reply of the first member that has one. A member at its limit of connections has none.
+async fn forward_word(relay: &Arc<Relay>, word: [u8; 4], application: &mut TcpStream) -> io::Result<()> {
+    let mut search = MemberSearch::new(relay, None);
+    while let Some((_, member)) = search.next().await {
+        let mut member = BufReader::new(member);
+        let has_reply = async {
+            member.write_all(&word).await?;
+            member.flush().await?;
+            io::Result::Ok(!member.fill_buf().await?.is_empty())
+        };
+        if has_reply.await.unwrap_or(false) {
+            return tokio::io::copy_buf(&mut member, application).await.map(drop);
+        }
+    }
+    Ok(())
 }
 
 impl ConnectionTask {
@@ -105,12 +138,21 @@ impl ConnectionTask {
             }
             was_moving = self.core.is_moving();
             let Some(input) = self.next_input().await else { return };
-            self.core.step(clock::mono(), input);
+            let now = clock::mono();
+            match input {
+                Input::Reply(..) => self.relay.state().reachability.on_reply(now),
+                Input::Request(_) => self.relay.state().reachability.on_request(now),
+                Input::Opened(_) | Input::NoMember | Input::Ended(_) | Input::Tick => {}
+            }
+            self.core.step(now, input);
         };
 
         // The links end first, so that their member need not wait for them.
         let member = self.current.take().map(|link| link.address.to_string());
         (self.next, self.dial) = (None, None);
+        if reason == CloseReason::LinkEnded {
+            self.relay.state().reachability.on_link_failure();
+        }
         if was_moving {
             self.relay.stats.failed_moves.add(1);
             warn!(conn = %self.id, member, %reason, "cannot move to another member; closing client connection");

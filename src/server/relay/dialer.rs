@@ -4,10 +4,11 @@
 //! * only one member at a time gets the connect request, since a second one would move the session;
 //! * a member that does not respond to TCP or TLS delays the next one by [`ATTEMPT_DELAY`].
 
-use std::io;
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,9 +21,10 @@ use quorate_base::{Address, Millis, SessionId};
 use quorate_client::handshake::{Handshake, HandshakeStep, LoginError, SessionState};
 use quorate_client::transport::Transport;
 use quorate_core::proto::{ConnectRequest, ConnectResponse, Request};
+use quorate_security::{HandshakeError, HandshakeFault};
 
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Time limit for TCP, and again for TLS.
+/// Time limit for TCP, and again for TLS, unless the checks have found the members to be slow.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for TCP in a move, so that a dead address leaves time for another round.
 const MOVE_TCP_LIMIT: Duration = Duration::from_secs(1);
@@ -35,10 +37,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const SEARCH_LIMIT: Duration = Duration::from_secs(2);
 /// Pause between two probes.
 const PROBE_PAUSE: Duration = Duration::from_secs(2);
-/// Session timeout of a probe.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Session timeouts of a probe. The short one is for a refused login, whose session lasts until it expires.
+const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(4);
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(32);
 /// Any number would do, since no other request is pending.
 const OWN_XID: i32 = -33;
+/// The reason for a connection that has ended before any reply.
+pub const CLOSED_AT_ONCE: &str = "the server closed the connection at once: maxClientCnxns may be reached";
 
 /// A connection to a member, on which the relay has logged in.
 pub struct MemberLink {
@@ -51,6 +56,7 @@ pub struct MemberSearch {
     relay: Arc<Relay>,
     transport: Transport,
     tcp_limit: Duration,
+    tls_limit: Duration,
     addresses: std::vec::IntoIter<Address>,
     attempts: JoinSet<Result<(Address, AnyStream), String>>,
     failures: Vec<String>,
@@ -59,10 +65,12 @@ pub struct MemberSearch {
 impl MemberSearch {
     pub fn new(relay: &Arc<Relay>, avoided: Option<&Address>) -> MemberSearch {
         let mut state = relay.state();
+        let limit = CONNECT_LIMIT.max(state.reachability.step_limit().as_duration());
         MemberSearch {
             relay: Arc::clone(relay),
             transport: state.transport.clone(),
-            tcp_limit: if avoided.is_some() { MOVE_TCP_LIMIT } else { CONNECT_LIMIT },
+            tcp_limit: if avoided.is_some() { MOVE_TCP_LIMIT } else { limit },
+            tls_limit: limit,
             addresses: state.candidates(avoided).into_iter(),
             attempts: JoinSet::new(),
             failures: Vec::new(),
@@ -78,6 +86,7 @@ impl MemberSearch {
                     self.transport.clone(),
                     address,
                     self.tcp_limit,
+                    self.tls_limit,
                 ));
             } else if self.attempts.is_empty() {
                 return None;
@@ -95,6 +104,7 @@ impl MemberSearch {
         let requested = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let limit = (requested / 3).clamp(HANDSHAKE_LIMIT_MIN, HANDSHAKE_LIMIT_MAX);
 
+        self.relay.state().reachability.on_request(clock::mono());
         let mut refused_timeout = None;
         while let Some((address, stream)) = self.next().await {
             let mut frames = Framed::new(stream);
@@ -114,10 +124,7 @@ impl MemberSearch {
                     refused_timeout = u64::try_from(response.timeout_ms).ok().map(Millis);
                     format!("cannot log in: {reason}")
                 }
-                Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                    "the server closed the connection: it does not serve, or is behind the client".to_owned()
-                }
-                Ok(Err(error)) => dial::reason(&error),
+                Ok(Err(reason)) => reason,
                 Err(_) => format!("no session within {}", human_duration(limit)),
             };
             self.failures.push(format!("{address}: {reason}"));
@@ -150,9 +157,11 @@ pub async fn open_another(
 /// Logs in with a session of its own, at the start and after each failure, until that works. This keeps `/readyz` current
 /// while no application connects, and lifts the bars on sessions once the members accept the login again.
 pub async fn probe(relay: Arc<Relay>) {
-    let request = SessionState::new(PROBE_TIMEOUT).to_request(Some(false));
+    let mut session_timeout = PROBE_TIMEOUT_MIN;
     loop {
         if relay.state().dial_failure.is_some() {
+            let (request, began) =
+                (SessionState::new(session_timeout).to_request(Some(false)), Instant::now());
             match MemberSearch::new(&relay, None).open(&request).await {
                 Ok((MemberLink { mut frames, .. }, _)) => {
                     frames.push(&Request::CloseSession.to_frame(OWN_XID));
@@ -160,6 +169,11 @@ pub async fn probe(relay: Arc<Relay>) {
                 }
                 Err(error) => relay.on_dial_failure(&error),
             }
+
+            // The login may only have been slow, and a longer session gives it more time.
+            let is_slow = began.elapsed() >= HANDSHAKE_LIMIT_MIN;
+            session_timeout =
+                if is_slow { PROBE_TIMEOUT_MAX.min(2 * session_timeout) } else { PROBE_TIMEOUT_MIN };
         }
         sleep(PROBE_PAUSE).await;
     }
@@ -170,18 +184,37 @@ async fn connect(
     transport: Transport,
     address: Address,
     tcp_limit: Duration,
+    tls_limit: Duration,
 ) -> Result<(Address, AnyStream), String> {
+    let began = Instant::now();
     let stream = dial::connect(&relay.resolver, std::slice::from_ref(&address), &[], tcp_limit).await?;
     if stream.peer_addr().is_ok_and(|peer| peer == relay.listen) {
         return Err(format!("{address}: that is this sidecar"));
     }
-    drop(stream.set_nodelay(true)); // a closed socket fails later
+    relay.state().reachability.on_connected(began.elapsed().into());
 
-    match timeout(CONNECT_LIMIT, transport.encrypt(stream, &address.host)).await {
-        Ok(Ok(stream)) => Ok((address, stream)),
-        Ok(Err(error)) => Err(format!("{address}: TLS: {error:#}")),
-        Err(_) => Err(format!("{address}: no TLS handshake within {}", human_duration(CONNECT_LIMIT))),
+    match encrypt(&transport, stream, &address.host, tls_limit).await {
+        Ok(stream) => Ok((address, stream)),
+        Err(reason) => Err(format!("{address}: {reason}")),
     }
+}
+
+/// Does the TLS handshake with a member, if the bundle has TLS.
+pub async fn encrypt(
+    transport: &Transport,
+    stream: TcpStream,
+    host: &str,
+    limit: Duration,
+) -> Result<AnyStream, String> {
+    drop(stream.set_nodelay(true)); // a closed socket fails later
+    let encrypted = timeout(limit, transport.encrypt(stream, host)).await;
+    let encrypted = encrypted.map_err(|_| format!("no TLS handshake within {}", human_duration(limit)))?;
+    encrypted.map_err(|error| match error.downcast_ref().map(HandshakeError::fault) {
+        Some(HandshakeFault::Other) => {
+            format!("TLS: {error:#}: maxClientCnxns may be reached, or the port has no TLS")
+        }
+        Some(HandshakeFault::Certificate | HandshakeFault::NotTls) | None => format!("TLS: {error:#}"),
+    })
 }
 
 /// Gets the session, and logs in unless that is refused. Returns the response, and why the login has failed.
@@ -189,11 +222,18 @@ async fn handshake(
     frames: &mut Framed,
     request: &ConnectRequest,
     transport: &Transport,
-) -> io::Result<(ConnectResponse, Result<(), &'static str>)> {
+) -> Result<(ConnectResponse, Result<(), String>), String> {
     frames.push(&request.encode());
     let mut handshake = Handshake::new(transport.exchange());
     loop {
-        match handshake.on_frame(&frames.exchange().await?).map_err(io::Error::other)? {
+        let frame = frames.exchange().await.map_err(|error| match error.kind() {
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset if !handshake.is_logging_in() => {
+                format!("{CLOSED_AT_ONCE}, or it does not serve, or is behind the client")
+            }
+            ErrorKind::UnexpectedEof => "the server closed the connection during the login".to_owned(),
+            _ => dial::reason(&error),
+        })?;
+        match handshake.on_frame(&frame).map_err(|error| error.to_string())? {
             HandshakeStep::Send(request) => frames.push(&request.to_frame(OWN_XID)),
             HandshakeStep::Open(response) | HandshakeStep::Refused(response) => {
                 return Ok((response, Ok(())));
@@ -203,11 +243,11 @@ async fn handshake(
     }
 }
 
-fn explain_login(error: &LoginError) -> &'static str {
+fn explain_login(error: &LoginError) -> String {
     match error {
-        LoginError::WrongPassword | LoginError::NoToken | LoginError::ErrorReply(_) => {
-            "the server refuses the user or password; renew the bundle, or the server's logins"
+        LoginError::WrongPassword | LoginError::NoToken => {
+            "the server refuses the user or password; renew the bundle, or the server's logins".to_owned()
         }
-        LoginError::InvalidToken(reason) => reason,
+        LoginError::ErrorReply(_) | LoginError::InvalidToken(_) => error.to_string(),
     }
 }

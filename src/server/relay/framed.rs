@@ -33,6 +33,11 @@ impl Framed {
         Framed { stream, received: BytesMut::new(), unsent: BytesMut::new() }
     }
 
+    /// Returns the socket, and drops the frames in both directions.
+    pub fn into_stream(self) -> AnyStream {
+        self.stream
+    }
+
     /// Queues a frame, which comes without its length.
     pub fn push(&mut self, frame: &[u8]) {
         let length = u32::try_from(frame.len()).expect("a frame that was received has a valid length");

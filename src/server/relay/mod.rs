@@ -7,23 +7,30 @@
 //! See also: the rules (`quorate_relay`, `docs/internals/relay.md`).
 
 mod bundle;
+mod checks;
 mod connection;
 mod dialer;
 mod framed;
 mod http;
+mod listener;
 mod state;
 
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use self::bundle::BundleFiles;
+use self::listener::ReservedPort;
 use self::state::Relay;
 use crate::config::{ConfigError, LogFormat, LogSettings};
 use crate::exit::{Failure, PortKind};
@@ -31,6 +38,10 @@ use crate::net::incoming;
 use crate::runtime::signals;
 use crate::{ServerArgs, logs, raise_open_files};
 use quorate_base::Address;
+
+const TRIM_INTERVAL: Duration = Duration::from_secs(1);
+/// Size of an allocation that makes the allocator purge when it is freed. Nothing is written to it, so it uses no memory.
+const TRIM_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Debug)]
 pub struct RelaySettings {
@@ -63,7 +74,8 @@ fn start(settings: &RelaySettings) -> Result<(), Failure> {
     drop(signals::listen_for_reload(&runtime)?); // SIGHUP must not end the process; the bundle is read every second
 
     let outcome = runtime.block_on(async {
-        let clients = bind(listen, PortKind::Client).await?;
+        let unusable = |source| port_failure(listen, PortKind::Client, source);
+        let clients = ReservedPort::bind(listen).and_then(ReservedPort::listen).map_err(unusable)?;
         let relay = Arc::new(Relay::new(bundle.clone(), transport, listen));
         let mut tasks = JoinSet::new();
         let metrics = settings.metrics_port.map(|port| (port, PortKind::Metrics));
@@ -72,23 +84,58 @@ fn start(settings: &RelaySettings) -> Result<(), Failure> {
         }
         tasks.spawn(bundle::follow(Arc::clone(&relay), settings.bundle.clone(), files));
         tasks.spawn(dialer::probe(Arc::clone(&relay)));
+        let (publisher, is_cut_off) = watch::channel(false);
+        tasks.spawn(checks::run(Arc::clone(&relay), publisher));
+        tasks.spawn(checks::resolve_names(Arc::clone(&relay)));
+        tasks.spawn(trim_memory());
 
         info!(user = bundle.user, "connect the application to {listen}{}", bundle.chroot);
-        accept(&relay, &clients, &stop).await;
+        accept(&relay, clients, is_cut_off, &stop).await.map_err(unusable)?;
+        info!("stop requested");
         Ok(())
     });
     runtime.shutdown_background(); // a lookup of a name may hang
     outcome
 }
 
-async fn accept(relay: &Arc<Relay>, listener: &TcpListener, stop: &CancellationToken) {
+/// Accepts the application's connections until `stop`, except while the relay is cut off.
+async fn accept(
+    relay: &Arc<Relay>,
+    mut listener: TcpListener,
+    mut is_cut_off: watch::Receiver<bool>,
+    stop: &CancellationToken,
+) -> io::Result<()> {
     let log_error = |error| warn!(%error, "cannot accept a connection on the client port");
     let mut connections = JoinSet::new();
-    while let Some((stream, _)) = incoming::accept(listener, stop, log_error).await {
-        while connections.try_join_next().is_some() {}
-        connections.spawn(connection::serve(Arc::clone(relay), stream));
+    loop {
+        let serve = async {
+            while let Some((stream, _)) = incoming::accept(&listener, stop, log_error).await {
+                while connections.try_join_next().is_some() {}
+                connections.spawn(connection::serve(Arc::clone(relay), stream));
+            }
+        };
+        tokio::select! {
+            () = serve => return Ok(()),
+            _ = is_cut_off.wait_for(|is_cut_off| *is_cut_off) => {}
+        }
+
+        let port = ReservedPort::reserve(listener)?;
+        warn!("no member accepts connections; refusing those of the application until one does");
+        if stop.run_until_cancelled(is_cut_off.wait_for(|is_cut_off| !is_cut_off)).await.is_none() {
+            return Ok(());
+        }
+        listener = port.listen()?;
+        info!("a member accepts connections; accepting those of the application again");
     }
-    info!("stop requested");
+}
+
+/// Returns the memory of large frames to the system. The allocator does that only when something large is freed a second or
+/// more later (see `runtime::memory`).
+async fn trim_memory() {
+    loop {
+        sleep(TRIM_INTERVAL).await;
+        drop(std::hint::black_box(Vec::<u8>::with_capacity(TRIM_BYTES)));
+    }
 }
 
 /// Returns the address to listen on. Names other than `localhost` are refused, since their addresses can change.
@@ -113,6 +160,9 @@ async fn bind_all(port: u16, kind: PortKind) -> Result<TcpListener, Failure> {
 }
 
 async fn bind(address: SocketAddr, kind: PortKind) -> Result<TcpListener, Failure> {
-    let at = Address { host: address.ip().to_string(), port: address.port() };
-    TcpListener::bind(address).await.map_err(|source| Failure::Port { kind, at, source })
+    TcpListener::bind(address).await.map_err(|source| port_failure(address, kind, source))
+}
+
+fn port_failure(address: SocketAddr, kind: PortKind, source: io::Error) -> Failure {
+    Failure::Port { kind, at: Address { host: address.ip().to_string(), port: address.port() }, source }
 }

@@ -14,7 +14,7 @@ use crate::report::metrics::relay::RelayStats;
 use quorate_base::rng::Rng;
 use quorate_base::{Address, ConnId, LogThrottle, SessionId};
 use quorate_client::transport::Transport;
-use quorate_relay::{Bundle, Members, Sessions};
+use quorate_relay::{Bundle, Members, Reachability, Sessions, TlsChange};
 
 pub struct Relay {
     pub listen: SocketAddr,
@@ -31,6 +31,7 @@ pub struct RelayState {
     pub transport: Transport,
     /// Why the last search has found no member; `None` if it has found one.
     pub dial_failure: Option<String>,
+    pub reachability: Reachability,
     pub sessions: Sessions,
     /// A token for each connection, which ends it.
     connections: BTreeMap<ConnId, CancellationToken>,
@@ -44,6 +45,7 @@ impl Relay {
             members: Members::new(bundle),
             transport,
             dial_failure: Some("the first attempt has not ended".to_owned()),
+            reachability: Reachability::default(),
             sessions: Sessions::default(),
             connections: BTreeMap::new(),
             last_conn: 0,
@@ -61,6 +63,7 @@ impl Relay {
     pub fn on_dial_failure(&self, error: &str) {
         self.stats.dial_failures.add(1);
         self.state().dial_failure = Some(error.to_owned());
+        self.state().reachability.on_link_failure();
         if let Some(suppressed) = self.failures.record(clock::mono()) {
             warn!(error, suppressed, "cannot reach the ensemble");
         }
@@ -91,7 +94,13 @@ impl RelayState {
 
     pub fn on_logged_in(&mut self) {
         self.dial_failure = None;
+        self.reachability.on_reply(clock::mono());
         self.sessions.lift_bars();
+    }
+
+    /// Returns why the relay is not ready; `None` if it is.
+    pub fn unready_reason(&self) -> Option<&str> {
+        self.reachability.outage(clock::mono()).or(self.dial_failure.as_deref())
     }
 
     pub fn candidates(&mut self, avoided: Option<&Address>) -> Vec<Address> {
@@ -99,9 +108,10 @@ impl RelayState {
     }
 
     pub fn renew(&mut self, bundle: Bundle, transport: Transport) {
+        let is_switched = transport.has_tls() != self.transport.has_tls();
         self.transport = transport;
         self.sessions.lift_bars();
-        if self.members.renew(bundle) {
+        if self.members.renew(bundle, if is_switched { TlsChange::Switched } else { TlsChange::Unchanged }) {
             return info!("bundle renewed");
         }
         let connections = self.connections.len();

@@ -1,66 +1,26 @@
 """Applications behind `quorate sidecar --bundle` notice no restart, drain or removal of a member."""
 
 import contextlib
-import re
 import shutil
 import signal
 import statistics
 import time
-import urllib.error
 import urllib.request
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from system.clients import examples
-from system.clients.steady import Steady
+from system.clients.relay import APP, LIBRARIES, Relay, bundle_for
 from system.kit import security
 from system.kit.client import OK, Client, listens, word
 from system.kit.clock import LIMIT_SECONDS, until
 from system.kit.ensemble import Ensemble
 from system.kit.jute import boolean, i32, ustr
-from system.kit.programs import QUORATE, RELEASE_0_4, Product, released
+from system.kit.programs import RELEASE_0_4, Product, released
 from system.kit.setup_ensemble import SetupEnsemble
-from system.kit.site import Site
 from system.manual.production import CURL, METRICS_FORMAT, systemctl
 
-APP = "shop"
 NOTICE, NODE_EXISTS = "/zookeeper/notice/.", -110
-LIBRARIES = {"curator": examples.java, "kazoo": examples.python, "go": examples.go}
-
-
-class Relay:
-    """`quorate sidecar --bundle` with its defaults, and a copy of the bundle."""
-
-    endpoint = "127.0.0.1:2181"
-
-    def __init__(self, site: Site, bundle: Path, *options: str):
-        self.site, self.bundle = site, site.directory / "bundle"
-        self.give(bundle)
-        self.process = site.spawn("sidecar", [QUORATE, "sidecar", "--bundle", self.bundle, *options])
-        until("the sidecar listens", lambda: listens(self))
-
-    def give(self, bundle: Path) -> None:
-        shutil.copytree(bundle, self.bundle, dirs_exist_ok=True)
-
-    def steady(self, *libraries: str) -> list[Steady]:
-        return [Steady(self.site, it, LIBRARIES[it](), f"{self.endpoint}/{APP}") for it in libraries]
-
-    def metric(self, name: str) -> int:
-        text = urllib.request.urlopen("http://127.0.0.1:2180/metrics").read().decode()
-        return int(re.search(rf"^{name} (\d+)", text, re.MULTILINE)[1])
-
-    def is_ready(self) -> bool:
-        with contextlib.suppress(urllib.error.HTTPError):
-            return urllib.request.urlopen("http://127.0.0.1:2180/readyz").status == 200
-        return False
-
-    def moves(self) -> int:
-        return self.metric("quorate_move_time_count")
-
-    def output(self) -> str:
-        return (self.site.logs / "sidecar.log").read_text()
 
 
 @pytest.fixture
@@ -290,13 +250,7 @@ def test_plain_proxy_for_other_servers(site, product):
             server.program = released(RELEASE_0_4)
     servers.start()
 
-    bundle = site.directory / "by-hand"
-    bundle.mkdir()
-    shutil.copy(site.certificates / "ca.pem", bundle / "ca.crt")
-    texts = (servers.connect_string, *security.OWNER)
-    for name, text in zip(("secureConnectString", "username", "password"), texts, strict=True):
-        (bundle / name).write_text(text)
-    relay = Relay(site, bundle)
+    relay = Relay(site, bundle_for(servers))
     assert "Mode: " in word(relay, "srvr")
 
     client = Client(relay)
@@ -318,8 +272,7 @@ def test_costs(members, relay):
         assert len(client.get(f"/{APP}/{number}")) == 100_000
     members.rolling_restart(lambda _: [client.ping() for client in clients])
 
-    status = Path(f"/proc/{relay.process.pid}/status").read_text()
-    private_mib = int(re.search(r"RssAnon:\s+(\d+)", status)[1]) / 1024
+    private_mib = relay.private_mib()
     print(f"private memory with 100 connections: {private_mib:.1f} MiB")
     assert private_mib < 20
 
