@@ -23,7 +23,7 @@ use crate::report::status_report::Admission;
 use crate::source::probe::{PROBE_TIMEOUT, SourceState, connect, in_parallel, source_membership, state_of};
 use quorate_base::{Address, Epoch, Member};
 use quorate_client::connection::Connection;
-use quorate_core::proto::{ErrorCode, Op};
+use quorate_core::proto::{ErrorCode, Request};
 use quorate_security::ClientAuth;
 
 /// Interval of the check whether the standby serves, before the first result and afterwards.
@@ -229,7 +229,7 @@ async fn is_served(resolver: &Resolver, address: &Address, demand: Demand) -> Op
     }
 
     // ZooKeeper opens the session in any case, and refuses only its first request.
-    if is_refusal(connection.request(Op::Exists, |body| body.string("/").bool(false)).await.ok()?.err()) {
+    if is_refusal(connection.call(&Request::exists("/")).await.ok()?.err()) {
         return Some(false);
     }
     drop(connection.close().await); // without a reply the session expires

@@ -25,7 +25,7 @@ use crate::runtime::listeners;
 use quorate_base::wire::Reader;
 use quorate_base::{EnsembleConfig, Zxid};
 use quorate_client::connection::Connection;
-use quorate_core::proto::{ErrorCode, Op};
+use quorate_core::proto::{ErrorCode, Request};
 
 /// The znode with the membership.
 const MEMBERSHIP: &str = "/zookeeper/config";
@@ -121,7 +121,7 @@ async fn read_membership(
         connection.add_auth("digest", credential).await?; // after a refusal the read fails
     }
 
-    let text = match connection.request(Op::GetData, |body| body.string(MEMBERSHIP).bool(false)).await? {
+    let text = match connection.call(&Request::read_data(MEMBERSHIP)).await? {
         Ok(body) => Reader::new(body).string("data")?.unwrap_or_default(),
         Err(code) => return Ok(Err(code)),
     };

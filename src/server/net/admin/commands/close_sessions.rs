@@ -22,10 +22,10 @@ use tracing::info;
 use super::{HttpResponse, parameter, refused, success};
 use crate::net::client::port::ClientPort;
 use quorate_base::SessionId;
-use quorate_base::wire::{DecodeError, Reader, Writer};
+use quorate_base::wire::{DecodeError, Reader};
 use quorate_client::handshake::{SessionState, framed};
 use quorate_client::words;
-use quorate_core::proto::Op;
+use quorate_core::proto::Request;
 use quorate_core::session::password;
 
 const NAME: &str = "close_sessions";
@@ -69,11 +69,9 @@ pub(super) async fn answer(query: Option<&str>, from: IpAddr, clients: &Arc<Clie
 async fn close(session: SessionId, clients: Arc<ClientPort>) -> Option<SessionId> {
     // The longest timeout, so that a failed attempt does not shorten the session's.
     let state = SessionState::existing(session.0, password(session), Duration::MAX);
-    let mut request = Writer::new();
-    request.i32(1).i32(Op::CloseSession.as_wire());
 
     // Both requests go at once, which leaves the client no round trip in which to reconnect.
-    let requests = [state.request(Some(false)), framed(&request.finish())].concat();
+    let requests = [state.request(Some(false)), framed(&Request::CloseSession.to_frame(1))].concat();
     let mut was_open = false;
     loop {
         let mut replies = Vec::new();

@@ -8,15 +8,15 @@ use bytes::Bytes;
 use super::plan::Write;
 use super::{Refusal, invalid, unavailable};
 use crate::net::client::port::ClientPort;
-use quorate_base::wire::{DecodeError, Reader, Writer};
+use quorate_base::wire::{DecodeError, Reader};
 use quorate_client::connection::{Connection, SESSION_TIMEOUT, name_of};
-use quorate_core::proto::{Acl, Op};
+use quorate_core::proto::request::ANY_VERSION;
+use quorate_core::proto::{CreateMode, CreateRequest, MultiOp, Request};
 use quorate_core::tree::tenant::{TENANTS_PATH, seal};
 
 const REPLY_BYTES_MAX: u32 = 4 << 20;
 /// Size of a request's xid and operation.
 const HEADER_BYTES: usize = 8;
-const ANY_VERSION: i32 = -1;
 /// The operation in the last header of a multi, and in each result of a failed one.
 const NO_OP: i32 = -1;
 
@@ -42,27 +42,23 @@ impl SuperSession {
 
     /// Waits until this server's tree has every committed txn.
     pub(super) async fn sync(&mut self) -> Result<(), Refusal> {
-        let reply = self.connection.request(Op::Sync, |body| body.string("/")).await.map_err(interrupted)?;
+        let reply = self.connection.call(&Request::sync("/")).await.map_err(interrupted)?;
         reply.map(drop).map_err(|error| interrupted(name_of(error)))
     }
 
     pub(super) async fn seal_parent(&mut self) -> Result<WriteResult, Refusal> {
-        let reply = self.connection.request(Op::SetAcl, |body| {
-            Acl::encode_list(&seal(), body.string(TENANTS_PATH));
-            body.i32(ANY_VERSION)
-        });
-        Ok(reply.await.map_err(interrupted)?.map(drop))
+        let request =
+            Request::SetAcl { path: Some(TENANTS_PATH.to_owned()), acl: Some(seal()), version: ANY_VERSION };
+        Ok(self.connection.call(&request).await.map_err(interrupted)?.map(drop))
     }
 
     pub(super) async fn multi(&mut self, writes: &[Write]) -> Result<WriteResult, Refusal> {
-        let request = encode_multi(writes);
-        if HEADER_BYTES + request.len() > self.frame_bytes_max {
-            return Err(invalid(format!(
-                "the change has {} bytes, too many for jute.maxbuffer",
-                request.len()
-            )));
+        let request = Request::Multi(writes.iter().map(to_multi_op).collect());
+        let bytes = request.to_frame(0).len() - HEADER_BYTES;
+        if HEADER_BYTES + bytes > self.frame_bytes_max {
+            return Err(invalid(format!("the change has {bytes} bytes, too many for jute.maxbuffer")));
         }
-        match self.connection.request(Op::Multi, |body| body.raw(&request)).await.map_err(interrupted)? {
+        match self.connection.call(&request).await.map_err(interrupted)? {
             Ok(results) => decode_results(results).map_err(interrupted),
             Err(error) => Ok(Err(error)),
         }
@@ -77,27 +73,17 @@ fn interrupted(error: impl Display) -> Refusal {
     unavailable(format!("the change was interrupted, and may have taken effect: {error}"))
 }
 
-fn encode_multi(writes: &[Write]) -> Bytes {
-    fn begin<'a>(body: &'a mut Writer, op: Op, path: &str) -> &'a mut Writer {
-        body.i32(op.as_wire()).bool(false).i32(-1).string(path)
+fn to_multi_op(write: &Write) -> MultiOp {
+    match write {
+        Write::Create { path, data, acl } => {
+            MultiOp::Create(CreateRequest::new(path, data.clone(), acl.clone(), CreateMode::Persistent))
+        }
+        Write::SetData { path, data, version } => {
+            MultiOp::SetData { path: Some(path.clone()), data: Some(data.clone().into()), version: *version }
+        }
+        Write::Check { path, version } => MultiOp::Check { path: Some(path.clone()), version: *version },
+        Write::Delete { path } => MultiOp::Delete { path: Some(path.clone()), version: ANY_VERSION },
     }
-
-    let mut body = Writer::new();
-    for write in writes {
-        match write {
-            Write::Create { path, data, acl } => {
-                Acl::encode_list(acl, begin(&mut body, Op::Create, path).string(data));
-                body.i32(0) // persistent
-            }
-            Write::SetData { path, data, version } => {
-                begin(&mut body, Op::SetData, path).string(data).i32(*version)
-            }
-            Write::Check { path, version } => begin(&mut body, Op::Check, path).i32(*version),
-            Write::Delete { path } => begin(&mut body, Op::Delete, path).i32(ANY_VERSION),
-        };
-    }
-    body.i32(NO_OP).bool(true).i32(-1);
-    body.finish()
 }
 
 /// Returns the first error of a multi. The operations before the failed one have the code 0.
