@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! * remembered addresses are used only while a lookup fails or is late, and each answer replaces them;
+//! * a name that does not resolve gives up an address that another name has got since;
 //! * after "no such name" only a member uses them, and only for its peers: it can tell a stranger at a reused address;
 //! * a name has at most one pending lookup, so a resolver that hangs blocks one thread per name.
 //!
@@ -52,6 +53,8 @@ struct NameTable {
 struct NameEntry {
     /// The last answer.
     answer: Vec<SocketAddr>,
+    /// The addresses in that answer to which other names have moved since.
+    taken: Vec<SocketAddr>,
     /// Whether the resolver has said "no such name" since that answer.
     is_removed: bool,
     /// The address of the peer's current connection on the election port.
@@ -207,7 +210,7 @@ impl NameTable {
             Err(error) => {
                 let has_worked = entry.failure.is_none() && !entry.answer.is_empty();
                 entry.on_error(&error);
-                if has_worked && !entry.is_removed {
+                if has_worked && !entry.is_removed && !entry.answer.is_empty() {
                     drop(names);
                     warn!(host, %error, "cannot resolve a name; using its last address");
                 }
@@ -217,12 +220,18 @@ impl NameTable {
 
         let gained: Vec<SocketAddr> =
             answer.iter().filter(|at| !entry.answer.contains(at)).copied().collect();
-        (entry.answer, entry.is_removed, entry.failure) = (answer, false, None);
+        let has_moved = !entry.answer.is_empty();
+        (entry.answer, entry.taken, entry.is_removed, entry.failure) = (answer, Vec::new(), false, None);
         entry.finished.cancel();
 
-        // A new pod may get the address of a deleted one. Its votes must not count as those of the deleted pod.
-        for removed in names.values_mut().filter(|other| other.is_removed) {
-            removed.answer.retain(|at| !gained.contains(at));
+        // A new pod may get the address of a deleted one. Its votes must not count as those of the deleted pod. Names may
+        // also share an address, so one gives it up only if its own lookup fails.
+        for (_, other) in names.iter_mut().filter(|(name, _)| *name != host) {
+            if other.failure.is_some() {
+                other.answer.retain(|at| !gained.contains(at));
+            } else if has_moved {
+                other.taken.extend(other.answer.iter().filter(|at| gained.contains(at)));
+            }
         }
     }
 }
@@ -239,6 +248,7 @@ impl NameEntry {
         let since = self.failure.as_ref().map_or(self.started, |(_, _, since)| *since);
         self.failure = Some((code, message.to_owned(), since));
         self.is_removed |= !has_failed;
+        self.answer.retain(|at| !self.taken.contains(at));
         self.finished.cancel();
     }
 }
@@ -252,6 +262,7 @@ fn entry_of<'a>(names: &'a mut BTreeMap<String, NameEntry>, host: &str) -> Optio
     }
     Some(names.entry(host.to_owned()).or_insert_with(|| NameEntry {
         answer: Vec::new(),
+        taken: Vec::new(),
         is_removed: false,
         connected_at: None,
         failure: None,

@@ -139,19 +139,36 @@ async fn address_of_a_connection_counts_only_without_an_answer_and_while_it_last
     assert_eq!(after_lookup(&resolver).await, Ok(vec![socket(1, 2888)]));
 }
 
-#[tokio::test]
-async fn removed_name_loses_an_address_that_another_name_gets() {
-    let (dns, resolver) = FakeDns::start(Reply::At(&[1]));
+/// Looks up each name with its reply. Returns the addresses of `zk1` while DNS fails afterwards.
+async fn remembered_after(lookups: &[(&str, Reply)]) -> Vec<SocketAddr> {
+    let (dns, resolver) = FakeDns::start(Reply::Failure);
     let resolver = resolver.for_peers();
     resolver.on_member();
-    after_lookup(&resolver).await.unwrap();
-    dns.set(Reply::NoSuchName);
-    after_lookup(&resolver).await.unwrap();
+    for (name, reply) in lookups {
+        dns.set(*reply);
+        resolver.lookup(&at(name, 3888)).await;
+    }
+    dns.set(Reply::Failure);
+    after_lookup(&resolver).await.unwrap_or_default()
+}
 
-    dns.set(Reply::At(&[1]));
-    resolver.lookup(&at("zk2", 3888)).await;
-    dns.set(Reply::NoSuchName);
-    assert!(after_lookup(&resolver).await.is_err());
+#[tokio::test]
+async fn failing_name_loses_an_address_that_another_name_gets() {
+    let (first, second) = (Reply::At(&[1]), Reply::At(&[2]));
+    for failure in [Reply::NoSuchName, Reply::Failure] {
+        assert_eq!(remembered_after(&[("zk1", first), ("zk1", failure), ("zk2", first)]).await, []);
+        let moves_earlier = [("zk1", first), ("zk2", second), ("zk2", first), ("zk1", failure)];
+        assert_eq!(remembered_after(&moves_earlier).await, []);
+    }
+}
+
+#[tokio::test]
+async fn names_of_one_machine_keep_its_address_while_dns_fails() {
+    let (first, second) = (Reply::At(&[1]), Reply::At(&[2]));
+    let after_outage = [("zk1", first), ("zk2", first), ("zk1", Reply::Failure), ("zk2", first)];
+    assert_eq!(remembered_after(&after_outage).await, [socket(1, 2888)]);
+    let after_move = [("zk1", second), ("zk2", second), ("zk2", first), ("zk1", first)];
+    assert_eq!(remembered_after(&after_move).await, [socket(1, 2888)]);
 }
 
 #[tokio::test]
