@@ -11,13 +11,14 @@ mod round;
 
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio_util::task::TaskTracker;
+use tracing::info;
 
 use self::round::{Round, RoundOutcome};
 use crate::clock;
 use crate::config::{HistorySettings, StorageSettings};
 use quorate_base::{DiskSpace, LogState, Millis, Zxid};
 use quorate_core::replica::Replica;
-use quorate_storage::{Housekeeping, Retention, Snapshots};
+use quorate_storage::{Housekeeping, Retention, Snapshots, Volumes};
 
 /// The volumes are checked after this time, and after this many bytes of txns.
 const ROUND_INTERVAL: Millis = Millis(1_000);
@@ -64,6 +65,21 @@ impl Housekeeper {
             last_round: None,
             outcome,
             paced_from: None,
+        }
+    }
+
+    /// Finishes a round if less than the reserve is free. A member calls this before it joins: the leader's first txns
+    /// would otherwise overtake the purge, fail, and end the process at each start.
+    pub async fn make_room(&mut self, state: LogState) {
+        let is_short = |it: Volumes| [it.snapshots, it.log].iter().any(|it| it.free_bytes < it.reserve_bytes);
+        if !self.snapshots.volumes().is_ok_and(is_short) {
+            return;
+        }
+
+        info!("disk nearly full; purging before the server opens its ports");
+        self.start_round_if_due(clock::mono(), self.housekeeping(state, DiskSpace::Low));
+        if let Some(running) = self.running.take() {
+            self.outcome = running.await.unwrap_or_default();
         }
     }
 

@@ -302,6 +302,8 @@ impl Startup {
         let (requests, pending_requests) = mpsc::channel(QUESTIONS_MAX);
 
         let snapshots = store.snapshots();
+        let mut housekeeper = Housekeeper::new(snapshots.clone(), self.tasks.clone(), &config.storage);
+        housekeeper.make_room(replica.log_state()).await;
         health.watch_refills(snapshots.replacement_bytes());
         let backpressure = Arc::new(Backpressure::new(MemoryShares::of(config)));
         let slow_sync = Arc::new(AtomicU64::new(config.storage.sync_warning.0));
@@ -338,7 +340,6 @@ impl Startup {
         ports.open(&ensemble, bound).await?;
 
         let (health, tasks, loop_stats) = (Arc::clone(health), self.tasks.clone(), Arc::clone(&stats));
-        let housekeeper = Housekeeper::new(snapshots.clone(), tasks.clone(), &config.storage);
         let parts = ExecutorParts { clients, peers, ports, health, stats, inbox, tasks };
         let mut executor = EffectExecutor::new(writer, snapshots, parts, identity, config);
         executor.is_outsider |= replica.inspect().zab.standby.is_some();

@@ -18,7 +18,7 @@ from system.disks.steps import (
     write,
 )
 from system.kit.clock import within
-from system.kit.ensemble import Ensemble
+from system.kit.ensemble import Ensemble, serve
 from system.kit.limits import MIB, filled, memory_volume
 from system.kit.writer import assert_served
 from system.soak import loads
@@ -169,6 +169,26 @@ def test_follower_without_space_for_the_leaders_snapshot_waits(site):
     until("the follower joins", follower.is_serving, 25)
     tree.verify(follower)
     assert_served([follower], paths)
+
+
+@pytest.mark.ci
+def test_full_follower_purges_before_it_joins(site):
+    servers = follower, peer, _ = configure_small_follower(site, PURGING)
+    tree = Tree()
+    start(servers)
+    tree.grow(peer, 4)
+    add_snapshots(servers, 3)
+    follower.stop()
+    tree.rewrite(peer, 1)
+
+    # Without the delay, the purge of so small a tree could be faster than the leader's txns.
+    follower.env["DISK_UNLINK_SECONDS"] = "1"
+    with filled(follower.data_dir, free_mib=0):
+        follower.start()
+        until("the follower purges", lambda: "purging before" in follower.output())
+        assert [follower.http(path)[0] for path in ("/startupz", "/livez", "/readyz")] == [200, 200, 503]
+        serve([follower])
+        tree.verify(follower)
 
 
 def test_follower_that_waits_for_space_blocks_no_election(site):

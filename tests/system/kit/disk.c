@@ -1,5 +1,6 @@
 // Faults of a disk, for LD_PRELOAD. While $DISK_FAULT is a symbolic link to "SECONDS DIRECTORY", syncs in that directory take so
-// long; with "inf" they hang. While $DISK_FULL exists, each disk reports 1 MiB of free space.
+// long; with "inf" they hang. While $DISK_FULL exists, each disk reports 1 MiB of free space. Deleting a snapshot takes
+// $DISK_UNLINK_SECONDS.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <limits.h>
@@ -40,6 +41,13 @@ static int sync_slowly(long call, int fd) {
 int fsync(int fd) { return sync_slowly(SYS_fsync, fd); }
 
 int fdatasync(int fd) { return sync_slowly(SYS_fdatasync, fd); }
+
+int unlink(const char *path) {
+    int (*real)(const char *) = dlsym(RTLD_NEXT, "unlink");
+    const char *seconds = getenv("DISK_UNLINK_SECONDS");
+    if (seconds && strstr(path, "/snapshot.")) sleep(atoi(seconds));
+    return real(path);
+}
 
 int statvfs(const char *path, struct statvfs *out) {
     int (*real)(const char *, struct statvfs *) = dlsym(RTLD_NEXT, "statvfs");
