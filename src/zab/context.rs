@@ -299,6 +299,12 @@ impl ZabContext {
         }
     }
 
+    /// Closes a link that was dialed for an earlier role.
+    pub(super) fn drop_late_link(&mut self, link: LinkId) {
+        self.search.exclusions.on_late_connection();
+        self.drop_link(link);
+    }
+
     /// Ends the link of a Quorate learner with [`Packet::Dismiss`].
     pub(super) fn dismiss(&mut self, link: LinkId) {
         self.effects.send(link, Packet::Dismiss, SendOrder::InOrder);

@@ -11,12 +11,13 @@
 
 pub(crate) mod bootstrap_vote;
 mod campaign;
+pub(crate) mod exclusions;
 pub(crate) mod peer_disks;
 pub(crate) mod reports;
 pub(crate) mod search;
 pub mod vote;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::{debug, info, warn};
 
@@ -100,6 +101,8 @@ impl Looking {
         }
 
         ctx.search.set_round(ctx.search.round() + 1);
+        ctx.search.exclusions.expire(ctx.clock.now());
+        ctx.search.exclusions.set_present(BTreeSet::new());
         let own_vote = ctx.own_vote();
         let hint = ctx.search.hint(ctx.now());
 
@@ -142,6 +145,11 @@ impl Looking {
         let now = ctx.now();
         if campaign.decide_at.is_some_and(|at| now >= at) {
             return Some(campaign.decide(ctx, campaign.proposal));
+        }
+
+        // The votes that this server has ignored may not come again in this round.
+        if campaign.decide_at.is_none() && ctx.search.exclusions.expire(now) {
+            return Some(ZabRole::Looking(Looking::start(ctx)));
         }
 
         // The election port may lose a notification, and a peer may have started since the last one.
@@ -231,19 +239,18 @@ impl Looking {
         }
 
         let ballot = Ballot { vote: notification.vote, state: notification.state };
+        let is_excluded = ctx.search.exclusions.contains(ballot.vote.leader);
         match notification.state {
             PeerState::Looking if is_behind => None,
             PeerState::Looking
-                if ctx.peers.is_stranger(ctx, from) || ctx.peers.is_stranger(ctx, ballot.vote.leader) =>
+                if is_excluded
+                    || ctx.peers.is_stranger(ctx, from)
+                    || ctx.peers.is_stranger(ctx, ballot.vote.leader) =>
             {
-                campaign.on_strange_vote(ctx, from, ballot)
+                campaign.on_unacceptable_vote(ctx, from, ballot)
             }
             PeerState::Leading if ctx.peers.is_stranger(ctx, from) && ctx.peers.mandate().is_none() => None,
-            PeerState::Following | PeerState::Leading
-                if !ctx.search.may_join(ctx.now(), ballot.vote.leader) =>
-            {
-                None
-            }
+            PeerState::Following | PeerState::Leading if is_excluded => None,
             PeerState::Looking => campaign.on_looking(ctx, from, ballot),
             PeerState::Following | PeerState::Leading => campaign.on_established(ctx, from, ballot),
             PeerState::Observing => None,

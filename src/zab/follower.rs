@@ -14,6 +14,7 @@
 
 mod announcements;
 mod broadcast;
+mod connecting;
 mod fuzzy_snapshot;
 mod inform;
 mod new_epoch;
@@ -28,6 +29,7 @@ use std::collections::VecDeque;
 use tracing::{info, warn};
 
 use self::announcements::{AcceptedPackets, Announcements};
+use self::connecting::Connecting;
 use self::fuzzy_snapshot::FuzzySnapshot;
 use self::observers::Observers;
 pub(super) use self::sync_source::MasterSearch;
@@ -47,11 +49,6 @@ use crate::invariants::{Check, ensure};
 use crate::standby::Standby;
 use crate::standby::source_lag::SourcePhase;
 use quorate_base::{Ancestors, EnsembleConfig, Epoch, LinkId, MemberRole, Millis, ServerId, Zxid};
-
-/// Initial pause between two attempts to connect. It doubles each time.
-const REDIAL_MS: Millis = Millis(50);
-/// Number of attempts to connect before a new election, since a new leader needs a moment to listen.
-const DIALS_MAX: u32 = 6;
 
 #[derive(Debug)]
 pub(super) struct Follower {
@@ -81,8 +78,8 @@ pub(super) struct Follower {
 
 #[derive(Debug)]
 enum FollowerPhase {
-    /// Not connected yet. `again_at` is the time of the next attempt; `None` while one is in progress.
-    Connecting { attempts: u32, again_at: Option<Millis> },
+    /// Not connected yet.
+    Connecting(Connecting),
     /// FOLLOWERINFO is sent, waiting for LEADERINFO.
     AwaitingLeaderInfo,
     /// ACKEPOCH is sent, waiting for DIFF, TRUNC or SNAP.
@@ -144,7 +141,7 @@ impl Follower {
             history: LeaderHistory::default(),
             last_received: now,
             last_keep_alive: now,
-            phase: FollowerPhase::Connecting { attempts: 1, again_at: None },
+            phase: FollowerPhase::Connecting(Connecting::default()),
             touches: Touches::default(),
             observers: Observers::default(),
             acked: Zxid::ZERO,
@@ -167,30 +164,12 @@ impl Follower {
         }
     }
 
-    pub(super) fn on_dial_failed(&mut self, ctx: &mut ZabContext, server: ServerId) -> Option<ZabRole> {
-        let FollowerPhase::Connecting { attempts, again_at } = &mut self.phase else { return None };
-
-        // Ignore the failure of a dial that an earlier role or attempt has started.
-        if server != self.observer_master.unwrap_or(self.leader) || again_at.is_some() {
-            return None;
-        }
-
-        // Only the leader is dialed again. Instead of an observer master, another one is tried.
-        if *attempts >= DIALS_MAX || self.observer_master.is_some() {
-            self.on_source_unreachable(ctx);
-            return Some(self.leave(ctx, "cannot connect to its port"));
-        }
-
-        *again_at = Some(ctx.now() + Millis(REDIAL_MS.0 << (*attempts - 1)));
-        None
-    }
-
     /// Introduces this server to the leader or observer master.
     pub(super) fn on_link_up(&mut self, ctx: &mut ZabContext, link: LinkId, server: ServerId) {
         // The link may have been dialed for an earlier role, or to another server.
-        let is_expected = matches!(self.phase, FollowerPhase::Connecting { .. }) && server == self.source();
+        let is_expected = matches!(self.phase, FollowerPhase::Connecting(_)) && server == self.source();
         if !is_expected {
-            ctx.drop_link(link);
+            ctx.drop_late_link(link);
             return;
         }
 
@@ -280,13 +259,13 @@ impl Follower {
                 NEW_EPOCH_SIGN_MS
             }
             // An observer master replies at once, or another one is tried.
-            FollowerPhase::Connecting { .. } | FollowerPhase::AwaitingLeaderInfo
+            FollowerPhase::Connecting(_) | FollowerPhase::AwaitingLeaderInfo
                 if self.observer_master.is_some() && ctx.search.is_urgent(now) =>
             {
                 sync_source::URGENT_ATTEMPT_MS
             }
             FollowerPhase::AwaitingLeaderInfo if self.observer_master.is_some() => ctx.sync_limit(),
-            FollowerPhase::Connecting { .. }
+            FollowerPhase::Connecting(_)
             | FollowerPhase::AwaitingLeaderInfo
             | FollowerPhase::AwaitingSync
             | FollowerPhase::CompletingSnapshot(_)
@@ -309,13 +288,8 @@ impl Follower {
 
         self.on_observers_tick(ctx);
 
-        if let FollowerPhase::Connecting { attempts, again_at } = &mut self.phase {
-            if again_at.is_some_and(|at| now >= at) {
-                *again_at = None;
-                *attempts += 1;
-                ctx.effects.dial(self.leader);
-            }
-            return None;
+        if let FollowerPhase::Connecting(_) = self.phase {
+            return self.on_connecting_tick(ctx);
         }
 
         self.keep_alive(ctx);
@@ -339,7 +313,7 @@ impl Follower {
 
     pub(super) fn next_deadline(&self, now: Millis) -> Millis {
         match &self.phase {
-            FollowerPhase::Connecting { again_at: Some(at), .. } => *at,
+            FollowerPhase::Connecting(Connecting { again_at: Some(at), .. }) => *at,
             _ => now + Millis(1_000),
         }
     }
@@ -351,6 +325,10 @@ impl Follower {
         from: ServerId,
         notification: &Notification,
     ) -> Option<ZabRole> {
+        if from != self.leader && ctx.is_dissent(from, notification) {
+            return self.on_dissent(ctx);
+        }
+
         let has_stepped_down = from == self.leader
             && notification.state == PeerState::Looking
             && notification.vote.round > ctx.search.vote().round
@@ -413,7 +391,7 @@ impl Follower {
         }
 
         match &mut self.phase {
-            FollowerPhase::Connecting { .. } => None,
+            FollowerPhase::Connecting(_) => None,
             FollowerPhase::AwaitingLeaderInfo => self.on_leader_info(ctx, packet),
             FollowerPhase::AwaitingSync => self.on_sync_start(ctx, packet),
             FollowerPhase::CompletingSnapshot(_) => self.on_fuzzy_packet(ctx, packet),
@@ -485,6 +463,16 @@ pub(super) fn follow_or_lead(ctx: &mut ZabContext, vote: Vote) -> ZabRole {
     if vote.leader == ctx.id() {
         ZabRole::Leading(Box::new(Leader::start(ctx)))
     } else {
+        // No vote has shown which voters are present.
+        ctx.search.exclusions.set_present(ctx.membership.voters());
         ZabRole::Following(Box::new(Follower::start(ctx, vote.leader)))
     }
+}
+
+/// Like [`follow_or_lead`], after a transfer. That successor runs Quorate, which listens in every role, so it is gone if it
+/// refuses a connection.
+pub(super) fn follow_successor(ctx: &mut ZabContext, vote: Vote) -> ZabRole {
+    let mut role = follow_or_lead(ctx, vote);
+    role.follower_mut().into_iter().for_each(Follower::expect_listener);
+    role
 }

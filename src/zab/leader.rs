@@ -264,7 +264,7 @@ impl Leader {
             // Sending a large tree may take longer than initLimit.
             let has_time = now.since(self.since.max(self.last_disk_progress(ctx))) <= ctx.init_limit();
             if !has_time && !self.is_progressing(ctx) {
-                return Some(self.step_down(ctx, "no quorum within initLimit"));
+                return Some(self.step_aside(ctx, "no quorum within initLimit"));
             }
 
             // The pings of a leader whose disk hangs would keep its learners waiting forever.
@@ -293,7 +293,9 @@ impl Leader {
             }
         }
 
-        self.on_transfer_tick(ctx).or_else(|| self.check_fitness(ctx))
+        self.on_transfer_tick(ctx);
+        self.check_fitness(ctx);
+        None
     }
 
     /// Whether a quorum is connected and learners are still synchronizing, so that the time limit is extended.
@@ -368,7 +370,16 @@ impl Leader {
         if !has_left || self.may_find_quorum(ctx) {
             return None;
         }
-        Some(self.step_down(ctx, "no quorum is connected, and a voter started another election"))
+
+        let reason = "no quorum is connected, and a voter started another election";
+        if ctx.is_dissent(from, notification) {
+            return Some(self.step_aside(ctx, reason));
+        }
+
+        // Connections are known to be slow, so a voter that has only just begun to look must not interrupt them.
+        let is_slow =
+            ctx.search.exclusions.has_timed_out() && ctx.now().since(self.since) < ctx.connect_wait();
+        (!is_slow).then(|| self.step_down(ctx, reason))
     }
 
     /// Whether this server was elected so recently that voters may still be connecting.

@@ -63,7 +63,7 @@ pub use inspect::{LearnerProgress, RefusedMember, ZabStatus};
 pub use leader::moves::ReplyTime;
 pub use leader::transfer::{ReconfigError, TransferError};
 pub use lease::LeaseKind;
-pub use machine::{Input, Zab};
+pub use machine::{DialPhase, Input, Zab};
 pub use membership::Reconfig;
 pub use settings::{PING_INTERVAL_MAX, PINNED_BYTES_MAX, PORTION_TXNS, Settings, Standing, ZabRecovered};
 pub use standby::role::NO_SOURCE;

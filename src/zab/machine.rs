@@ -43,6 +43,8 @@ pub enum Input {
     ObserverUp(LinkId),
     /// The connection for `Effect::Dial` or `Effect::DialObserverMaster` failed.
     DialFailed(ServerId),
+    /// The connection for `Effect::Dial` has entered this phase.
+    Dialing(ServerId, DialPhase),
     LinkDown(LinkId),
     /// Part of a packet arrived, which is a sign of life.
     Progress(LinkId),
@@ -59,6 +61,15 @@ pub enum Input {
     DiskProgress,
     /// The result of `Effect::ReadLog`; an error says why the log cannot be read.
     LogRead(LinkId, Result<TxnBatch, String>),
+}
+
+/// The progress of an attempt to connect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DialPhase {
+    /// The server's name is resolved, and its port has not replied yet.
+    AwaitingTcp,
+    /// That wait is over. TLS and a login may follow, or another attempt.
+    TcpFinished,
 }
 
 #[derive(Debug)]
@@ -153,6 +164,10 @@ impl Zab {
             Input::DialFailed(server) => {
                 self.role.follower_mut().and_then(|it| it.on_dial_failed(&mut self.ctx, server))
             }
+            Input::Dialing(server, phase) => {
+                self.role.follower_mut().into_iter().for_each(|it| it.on_dial_phase(now.mono, server, phase));
+                None
+            }
             Input::LinkDown(link) => self.on_link_down(link),
             Input::Progress(link) => {
                 self.on_progress(link);
@@ -201,6 +216,7 @@ impl Zab {
     /// Enters a role, and further ones that follow from it at once, as in an ensemble with one voter.
     pub(super) fn enter(&mut self, mut next: Option<ZabRole>) {
         while let Some(role) = next {
+            self.role.follower().into_iter().for_each(|follower| follower.on_exit(&mut self.ctx));
             self.role = StandbyRole::of(role, &self.ctx);
             next = match &mut self.role {
                 ZabRole::Standalone(_) | ZabRole::Following(_) => None,
@@ -260,7 +276,7 @@ impl Zab {
             (ZabRole::Standalone(_), None) => self.ctx.drop_link(link),
             (role, Some(server)) => match role.follower_mut() {
                 Some(follower) => follower.on_link_up(&mut self.ctx, link, server),
-                None => self.ctx.drop_link(link), // it was opened for an earlier role
+                None => self.ctx.drop_late_link(link),
             },
         }
         None
@@ -344,9 +360,14 @@ impl Zab {
             ZabRole::Looking(_) | ZabRole::Leading(_) | ZabRole::Following(_) => {}
         }
 
-        // A newer history or membership ends the role before the vote is counted under the old one.
-        if !is_stranger && let Some(next) = self.on_report(from, &notification) {
-            return Some(next);
+        if !is_stranger {
+            // A newer history or membership ends the role before the vote is counted under the old one.
+            if let Some(next) = self.on_report(from, &notification) {
+                return Some(next);
+            }
+            if self.ctx.membership.is_voter(from) && from != self.ctx.id() {
+                self.ctx.search.exclusions.on_notification(from, &notification);
+            }
         }
 
         match &mut self.role {

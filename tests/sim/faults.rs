@@ -77,10 +77,12 @@ pub enum FaultKind {
     HungDisk,
     /// A machine loses power, and a file of its disk is gone, or all files of a directory.
     LostFile,
+    /// Single ports are closed, but a quorum of the voters reach each other on all ports: they must serve.
+    ClosedPorts,
 }
 
 /// Every kind.
-pub const FAULT_KINDS: [FaultKind; 31] = [
+pub const FAULT_KINDS: [FaultKind; 32] = [
     FaultKind::Delay,
     FaultKind::Reorder,
     FaultKind::Stall,
@@ -112,6 +114,7 @@ pub const FAULT_KINDS: [FaultKind; 31] = [
     FaultKind::HungLoop,
     FaultKind::HungDisk,
     FaultKind::LostFile,
+    FaultKind::ClosedPorts,
 ];
 
 /// Number of faults of each kind.

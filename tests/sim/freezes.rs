@@ -11,6 +11,7 @@
 use quorate_zab::packet::Packet;
 
 use crate::client::Client;
+use crate::dials::Dial;
 use crate::invariants::sessions::Heartbeat;
 use crate::network::{Item, Process, Side, Slot};
 use crate::queue::Micros;
@@ -122,7 +123,7 @@ impl World {
         match event {
             SimEvent::Tick(process)
             | SimEvent::Deliver(process, _)
-            | SimEvent::Dialed(process, ..)
+            | SimEvent::Dialed(Dial { process, .. })
             | SimEvent::VoteArrives(_, process, _)
             | SimEvent::DiskDone(process)
             | SimEvent::SnapshotDone(process)

@@ -17,7 +17,7 @@ use quorate_core::replica::Event;
 use quorate_zab::Input;
 use quorate_zab::packet::{Packet, QuorateExtension};
 
-use crate::network::{End, Item, Link, Process, Side, Slot};
+use crate::network::{End, Item, Link, Port, Process, Side, Slot};
 use crate::observations::{LoggedTxn, Observations};
 use crate::queue::Micros;
 use crate::world::{SimEvent, World};
@@ -193,7 +193,7 @@ impl World {
         let link = running.new_link();
         running.links.insert(link, (number, Side::Acceptor));
         let dialing = End { process: Process { slot: from, incarnation: 0 }, link: LinkId(0), open: true };
-        self.links.push(Some(Link::new(dialing, End { process: acceptor, link, open: true })));
+        self.links.push(Some(Link::new(dialing, End { process: acceptor, link, open: true }, Port::Quorum)));
         (self.liars[liar].link, self.liars[liar].is_in_sync) = (Some(number), false);
 
         self.step(acceptor, Event::Zab(Input::LinkUp { link, dialed: None }));

@@ -1,4 +1,4 @@
-//! The links between servers in a run: dialing, packets, broken links, notifications.
+//! The links between servers in a run: packets, broken links, notifications.
 //!
 //! In: packets that a process sends, and links that it closes. Out: the packets at the other end, in order, or the end
 //! of the link.
@@ -7,7 +7,7 @@
 //! * a packet that was sent before a link ended may arrive or not, one sent later never does;
 //! * packets on a cut route are blocked until the cut ends or a server closes the link.
 //!
-//! See also: delays and cuts (`network`), their causes (`nemesis`).
+//! See also: opening links (`dials`), delays and cuts (`network`), their causes (`nemesis`).
 
 use quorate_base::{LinkId, ServerId};
 use quorate_core::replica::Event;
@@ -18,12 +18,10 @@ use quorate_zab::vote::Notification;
 
 use crate::faults::FaultKind;
 use crate::invariants::ServerEvent;
-use crate::network::{End, Item, Link, Port, Process, Side, Slot};
+use crate::network::{Item, Process, Side, Slot};
 use crate::queue::Micros;
 use crate::world::{SimEvent, World};
 
-/// Timeout of an attempt to connect.
-const DIAL_TIMEOUT: Micros = Micros::of_ms(400);
 /// Time until a lost election connection is opened again.
 const VOTE_RETRY: Micros = Micros::of_ms(40);
 /// Age up to which a notification is sent on a new connection, as in a real server.
@@ -33,52 +31,6 @@ pub const VOTE_AGE_MAX: Micros = Micros::of_ms(2_500);
 const SNAPSHOT_PART_BYTES: usize = 701;
 
 impl World {
-    /// Dials a port of a server.
-    pub fn dial(&mut self, process: Process, to: ServerId, port: Port) {
-        let is_promoted = self.servers[process.slot.0].is_promoted;
-        assert!(to.0 > 0 || !is_promoted, "fence: the promoted {:?} connects to the source", process.slot);
-        let Some(slot) = self.resolve(process.slot, to) else {
-            self.queue
-                .after(Micros(500), SimEvent::Deliver(process, Box::new(Event::Zab(Input::DialFailed(to)))));
-            return;
-        };
-        let now = self.queue.now();
-        let arrival = self.network.arrival(now, process.slot, slot);
-        let is_reachable = self.can_connect(process.slot, slot) && !self.servers[slot.0].is_powered_off;
-        let at = if is_reachable { arrival } else { now + DIAL_TIMEOUT };
-        self.queue.at(at, SimEvent::Dialed(process, to, port));
-    }
-
-    /// Completes an attempt to connect: opens a link, or notifies the dialer of the failure.
-    pub fn on_dialed(&mut self, process: Process, id: ServerId, port: Port) {
-        if !self.is_current(process) {
-            return;
-        }
-        let to = self.resolve(process.slot, id).expect("only servers are dialed");
-        let acceptor = self.process(to).filter(|_| self.can_connect(process.slot, to));
-        let (Some(acceptor), true) = (acceptor, process.slot != to) else {
-            self.step(process, Event::Zab(Input::DialFailed(id)));
-            return;
-        };
-
-        let number = self.links.len();
-        let mut end = |at: Process, side: Side| {
-            let running = self.servers[at.slot.0].running.as_mut().expect("both processes run");
-            let link = running.new_link();
-            running.links.insert(link, (number, side));
-            End { process: at, link, open: true }
-        };
-        let (dialing, accepting) = (end(process, Side::Dialer), end(acceptor, Side::Acceptor));
-        self.links.push(Some(Link::new(dialing, accepting)));
-
-        let accepted = match port {
-            Port::Quorum => Event::Zab(Input::LinkUp { link: accepting.link, dialed: None }),
-            Port::ObserverMaster => Event::Zab(Input::ObserverUp(accepting.link)),
-        };
-        self.step(acceptor, accepted);
-        self.step(process, Event::Zab(Input::LinkUp { link: dialing.link, dialed: Some(id) }));
-    }
-
     /// Sends a packet.
     pub fn send(&mut self, process: Process, link: LinkId, mut packet: Packet) {
         if let Packet::LeaderInfo { mark: Some(mark), .. } = &mut packet {
@@ -136,7 +88,7 @@ impl World {
         let now = self.queue.now();
         let Some(link) = self.links[number].as_mut() else { return };
         let (sender, receiver) = (link.end(side.other()).process.slot, link.end(side).process.slot);
-        if !self.network.is_open(sender, receiver) {
+        if !self.network.is_open(sender, receiver) || self.network.is_firewalled(link, side) {
             return; // `flush_links` delivers it once the route is open
         }
 
@@ -290,7 +242,8 @@ impl World {
     /// Lets a notification leave, if a connection can be opened.
     pub fn on_vote_leaves(&mut self, from: Slot, to: Slot) {
         let now = self.queue.now();
-        let (Some(sender), open) = (self.process(from), self.can_connect(from, to)) else {
+        let open = self.can_connect(from, to) && !self.network.route(from, to).drops_votes;
+        let Some(sender) = self.process(from) else {
             *self.network.votes(from, to) = Default::default();
             return;
         };

@@ -10,7 +10,7 @@
 
 use std::path::PathBuf;
 
-use quorate_base::{DiskCondition, EnsembleConfig, Zxid};
+use quorate_base::{DiskCondition, EnsembleConfig, MemberRole, Zxid};
 
 use crate::damage;
 use crate::nemesis::Crash;
@@ -137,6 +137,16 @@ impl World {
             && self.observed.ensemble().voters().count() >= 3
         {
             return true;
+        }
+
+        // A leader that has lost its quorum goes on proposing, also to servers without a vote. After a power cut, only
+        // those would have its last txns, and the ensemble would rightly wait for an administrator.
+        let has_non_voter = others().any(|other| {
+            let id = self.servers[other.0].id;
+            self.observed.ensemble().role(id) == Some(MemberRole::Observer)
+        });
+        if has_non_voter && self.leader().is_some_and(|leader| leader != slot) {
+            return false;
         }
 
         // Otherwise one disk must have everything. Several new disks could recover from any member with an earlier

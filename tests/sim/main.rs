@@ -14,6 +14,7 @@ mod client;
 mod close_reasons;
 mod crashes;
 mod damage;
+mod dials;
 mod disks;
 mod faults;
 mod files;
@@ -31,6 +32,7 @@ mod observations;
 mod oracle;
 mod outages;
 mod peers;
+mod ports;
 mod queue;
 mod relays;
 mod request;
@@ -178,9 +180,10 @@ fn assert_minimum_totals(totals: &Totals) {
     assert!(totals.replies >= REPLIES_MIN, "only {} replies", totals.replies);
 
     for kind in FAULT_KINDS {
-        use FaultKind::{FullEpoch, FullMinority, LostDisk, LostFile, WrongTree};
+        use FaultKind::{ClosedPorts, FullEpoch, FullMinority, LostDisk, LostFile, WrongTree};
         let count = totals.faults.of(kind);
-        let is_rare = matches!(kind, LostDisk | LostFile | FullMinority | WrongTree | FullEpoch);
+        let is_rare =
+            matches!(kind, LostDisk | LostFile | FullMinority | WrongTree | FullEpoch | ClosedPorts);
         let minimum = if is_rare { RARE_FAULTS_MIN } else { FAULTS_MIN };
         assert!(count >= minimum, "only {count} of {kind:?}");
     }

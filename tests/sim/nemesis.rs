@@ -87,6 +87,7 @@ impl World {
             FaultKind::HungDisk => self.hang_some(Hang::OffLoop),
             FaultKind::LostDisk => self.lose_disk(span),
             FaultKind::FullMinority => self.fill_minority(),
+            FaultKind::ClosedPorts => self.close_ports(),
             FaultKind::WrongTree => {
                 self.prepare_wrong_trees();
                 false // counted when trees are changed

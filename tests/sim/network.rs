@@ -57,6 +57,24 @@ pub enum Port {
     ObserverMaster,
 }
 
+/// What a firewall does with the packets of one dialer to a port.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PortState {
+    #[default]
+    Open,
+    /// It drops them. An open link still carries those from the port.
+    DropsIncoming,
+    DropsBoth,
+    /// It replies with a reset.
+    Refuses,
+}
+
+impl PortState {
+    pub fn is_dropping(self) -> bool {
+        matches!(self, PortState::DropsIncoming | PortState::DropsBoth)
+    }
+}
+
 /// One end of a link.
 #[derive(Clone, Copy, Debug)]
 pub struct End {
@@ -91,6 +109,7 @@ pub struct Pipe {
 /// A TCP connection on the quorum port.
 #[derive(Debug)]
 pub struct Link {
+    pub port: Port,
     dialer: End,
     acceptor: End,
     to_dialer: Pipe,
@@ -99,8 +118,8 @@ pub struct Link {
 
 impl Link {
     /// Creates an open link.
-    pub fn new(dialer: End, acceptor: End) -> Link {
-        Link { dialer, acceptor, to_dialer: Pipe::default(), to_acceptor: Pipe::default() }
+    pub fn new(dialer: End, acceptor: End, port: Port) -> Link {
+        Link { port, dialer, acceptor, to_dialer: Pipe::default(), to_acceptor: Pipe::default() }
     }
 
     pub fn end(&mut self, side: Side) -> &mut End {
@@ -172,6 +191,12 @@ pub struct Route {
     pub extra: Micros,
     /// Minimum time between two packets of a link.
     pub interval: Micros,
+    /// The receiver's quorum port, as the sender finds it.
+    pub quorum_port: PortState,
+    pub drops_votes: bool,
+    /// Additional time that a dial takes for TCP, and for DNS, TLS and a login.
+    pub tcp_delay: Micros,
+    pub handshake_delay: Micros,
 }
 
 /// All routes between servers.
@@ -213,6 +238,22 @@ impl Network {
     /// Returns whether packets pass in this direction.
     pub fn is_open(&self, from: Slot, to: Slot) -> bool {
         self.routes[from.0 * self.count + to.0].cuts == 0
+    }
+
+    pub fn port_state(&self, from: Slot, to: Slot, port: Port) -> PortState {
+        match port {
+            Port::Quorum => self.routes[from.0 * self.count + to.0].quorum_port,
+            Port::ObserverMaster => PortState::Open,
+        }
+    }
+
+    /// Returns whether a closed port blocks the packets to one end of a link.
+    pub fn is_firewalled(&self, link: &Link, receiver: Side) -> bool {
+        match self.port_state(link.dialer.process.slot, link.acceptor.process.slot, link.port) {
+            PortState::Open | PortState::Refuses => false,
+            PortState::DropsIncoming => receiver == Side::Acceptor,
+            PortState::DropsBoth => true,
+        }
     }
 
     /// Returns the notifications from one server to another.

@@ -4,8 +4,9 @@
 //! write is acknowledged within the usual limit.
 //!
 //! Invariants:
-//! * no other fault begins until the ensemble serves again, except that leaders are killed while disks are full;
-//! * the limit is that of a recovery, counted from the last start or end of a process.
+//! * no other fault begins until the ensemble serves again, except that leaders are killed while disks are full or ports
+//!   are closed;
+//! * the limit is that of a recovery, or longer with closed ports, counted from the last start or end of a process.
 //!
 //! See also: recovery once all faults are over (`run`).
 
@@ -37,7 +38,7 @@ pub struct Outage {
     kind: FaultKind,
     /// The write that ends it is sent after this.
     since: Micros,
-    until: Micros,
+    limit: Micros,
     /// Number of memberships when it began: in another one, the impaired members may be needed.
     memberships: usize,
     /// Number of leaders that are still killed before it ends.
@@ -48,17 +49,14 @@ impl World {
     /// Begins an outage: ends all other faults, except that the disks of these voters stay full.
     fn begin_outage(&mut self, kind: FaultKind, full: &[Slot]) {
         self.repair_all(full);
-        let now = self.queue.now();
-        let (until, memberships) = (now + self.setup.recovery_limit(), self.observed.ensembles.len());
-        self.outage = Some(Outage { kind, since: now, until, memberships, kills: 0 });
+        let (since, memberships) = (self.queue.now(), self.observed.ensembles.len());
+        self.outage = Some(Outage { kind, since, limit: self.setup.recovery_limit(), memberships, kills: 0 });
     }
 
     /// Restarts the time limit of the outage, after a process has started or ended.
     pub fn prolong_outage(&mut self) {
-        let now = self.queue.now();
-        let limit = self.setup.recovery_limit();
         if let Some(outage) = &mut self.outage {
-            (outage.since, outage.until) = (now, now + limit);
+            outage.since = self.queue.now();
         }
     }
 
@@ -84,6 +82,9 @@ impl World {
             self.queue.after(span, SimEvent::Repair(Repair::Start(leader)));
         } else if is_over || self.observed.ensembles.len() != outage.memberships {
             self.outage = None;
+            if outage.kind == FaultKind::ClosedPorts {
+                self.open_all();
+            }
             (0..self.servers.len()).map(Slot).for_each(|slot| self.free_disk(slot));
             return false;
         }
@@ -97,10 +98,10 @@ impl World {
         }
 
         assert!(
-            self.queue.now() < outage.until,
+            self.queue.now() < outage.since + outage.limit,
             "liveness: {:?}, and no service within {}: {}",
             outage.kind,
-            self.setup.recovery_limit(),
+            outage.limit,
             self.statuses()
         );
         self.queue.after(CHECK_INTERVAL, SimEvent::Fault);
@@ -165,11 +166,26 @@ impl World {
             }
         }
 
+        self.plan_kills();
+        true
+    }
+
+    /// Closes ports of a minority of the voters. Returns whether the others can serve.
+    pub fn close_ports(&mut self) -> bool {
+        let Some(voters) = self.steady_voters() else { return false };
+        self.begin_outage(FaultKind::ClosedPorts, &[]);
+        let limit = self.close_ports_of_minority(voters);
+        self.outage = self.outage.map(|outage| Outage { limit, ..outage });
+        self.plan_kills();
+        true
+    }
+
+    /// Lets the outage last for up to two more leaders.
+    fn plan_kills(&mut self) {
         // Damage that a start finds would take a second vote.
         let kills =
             if self.servers.iter().all(|server| server.flipped.is_empty()) { self.rng.below(3) } else { 0 };
         self.outage = self.outage.map(|outage| Outage { kills, ..outage });
-        true
     }
 
     /// Ends all other faults, so that trees can be changed once every member serves. This happens once in a

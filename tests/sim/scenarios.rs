@@ -17,6 +17,7 @@ mod relays;
 mod service;
 pub mod standbys;
 mod strangers;
+mod unreachable;
 mod wrong_trees;
 
 use std::cell::Cell;

@@ -19,10 +19,11 @@ use quorate_zab::packet::Packet;
 use quorate_zab::vote::Notification;
 
 use crate::client::Client;
+use crate::dials::Dial;
 use crate::faults::{FaultCounts, FaultPlan};
 use crate::invariants::Invariants;
 use crate::liars::Liar;
-use crate::network::{Link, Network, Port, Process, Side, Slot};
+use crate::network::{Link, Network, Process, Side, Slot};
 use crate::observations::Observations;
 use crate::oracle::Oracle;
 use crate::outages::Outage;
@@ -45,7 +46,7 @@ pub enum SimEvent {
     /// A process gets an event.
     Deliver(Process, Box<Event>),
     /// An attempt to connect to another server ends.
-    Dialed(Process, ServerId, Port),
+    Dialed(Dial),
     /// A packet may arrive at one end of a link.
     Arrive(usize, Side),
     /// A notification may leave for another server.
@@ -278,7 +279,7 @@ impl World {
                 }
             }
             SimEvent::Deliver(process, event) => self.step(process, *event),
-            SimEvent::Dialed(process, to, port) => self.on_dialed(process, to, port),
+            SimEvent::Dialed(dial) => self.on_dialed(dial),
             SimEvent::Arrive(link, side) => self.on_arrive(link, side),
             SimEvent::VoteLeaves(from, to) => self.on_vote_leaves(from, to),
             SimEvent::VoteArrives(from, to, notification) => self.on_vote_arrives(from, to, *notification),

@@ -153,7 +153,7 @@ impl Replica {
 
         self.drop_rejected_snapshot();
         self.end_restore(now);
-        if let Some(result) = self.transfer.take_result(&self.zab, self.status.current()) {
+        if let Some(result) = self.transfer.take_result(&self.zab) {
             self.effects.push(Effect::TransferFinished(result));
         }
 

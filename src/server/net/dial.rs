@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::resolver::{Candidates, Resolver};
 use super::stream::AnyStream;
@@ -37,8 +38,18 @@ pub async fn connect(
     avoided: &[SocketAddr],
     deadline: Duration,
 ) -> Result<TcpStream, String> {
+    connect_reporting(resolver, (addresses, avoided), deadline, &CancellationToken::new()).await
+}
+
+/// Like [`connect`]. Cancels `resolved` once the first name is resolved, so that only TCP remains.
+pub async fn connect_reporting(
+    resolver: &Resolver,
+    (addresses, avoided): (&[Address], &[SocketAddr]),
+    deadline: Duration,
+    resolved: &CancellationToken,
+) -> Result<TcpStream, String> {
     let mut failures = Vec::new();
-    let outcome = timeout(deadline, connect_any(resolver, addresses, avoided, &mut failures)).await;
+    let outcome = timeout(deadline, connect_any(resolver, addresses, avoided, resolved, &mut failures)).await;
     if let Ok(Some(stream)) = outcome {
         return Ok(stream);
     }
@@ -91,8 +102,17 @@ pub async fn connect_with(
 ) -> Result<AnyStream, String> {
     let started = Instant::now();
     let stream = connect(resolver, addresses, &[], deadline).await?;
+    secure(stream, tls, addresses, (started, deadline), authenticate).await
+}
 
-    // TLS and SASL get what is left of the same deadline.
+/// Performs TLS and SASL on a new connection, if they are configured. They get what is left of the deadline.
+pub async fn secure(
+    stream: TcpStream,
+    tls: &PortTls,
+    addresses: &[Address],
+    (started, deadline): (Instant, Duration),
+    authenticate: SaslTiming,
+) -> Result<AnyStream, String> {
     let secured = async {
         let mut stream = tls.dial(stream, addresses).await.map_err(|error| format!("TLS: {error}"))?;
         if let (SaslTiming::AtOnce, Some(sasl)) = (authenticate, tls.security().sasl) {
@@ -112,6 +132,7 @@ async fn connect_any(
     resolver: &Resolver,
     addresses: &[Address],
     avoided: &[SocketAddr],
+    resolved: &CancellationToken,
     failures: &mut Vec<(Address, DialFailure)>,
 ) -> Option<TcpStream> {
     let mut attempts = JoinSet::new();
@@ -120,9 +141,11 @@ async fn connect_any(
         let next = remaining.next();
         let is_last = next.is_none();
         if let Some(address) = next {
-            let (resolver, avoided) = (resolver.clone(), avoided.to_vec());
+            let (resolver, avoided, resolved) = (resolver.clone(), avoided.to_vec(), resolved.clone());
             attempts.spawn(async move {
-                let outcome = connect_to(|| resolve(&resolver, &address, &avoided)).await;
+                let lookup =
+                    || async { resolve(&resolver, &address, &avoided).await.inspect(|_| resolved.cancel()) };
+                let outcome = connect_to(lookup).await;
                 (outcome, address)
             });
         }

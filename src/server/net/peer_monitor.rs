@@ -188,6 +188,10 @@ impl PeerTable {
 
     /// Records an outage, or the latest reason of a known one.
     fn record_outage(&mut self, id: ServerId, port: PeerPort, (since, reason): (Millis, String)) {
+        // A dial may fail long after this server has given it up, and joined another leader.
+        if port == PeerPort::Quorum && self.status.0.is_serving() {
+            return;
+        }
         let Some(record) = self.records.get_mut(&id) else { return };
         let outage = record.outages.entry(port);
         outage.or_insert_with(|| PortOutage { since, reason: String::new(), logged_at: None }).reason =
@@ -277,6 +281,15 @@ mod tests {
 
     fn follow(table: &mut PeerTable) {
         table.on_status(Millis(0), ServerState::Following(TWO, Epoch(1)));
+    }
+
+    #[test]
+    fn late_failure_of_an_abandoned_dial_is_no_outage() {
+        let mut table = table(0);
+        table.on_reachable(Millis(0), ONE, PeerPort::Election);
+        follow(&mut table);
+        table.record_outage(ONE, PeerPort::Quorum, (Millis(20_000), "no reply for 20 s".to_owned()));
+        assert!(table.records[&ONE].outages.is_empty());
     }
 
     fn hear(table: &mut PeerTable, now: u64, id: ServerId) -> Option<Millis> {

@@ -161,8 +161,9 @@ impl Campaign {
         self.count(ctx)
     }
 
-    /// Counts a vote by or for a stranger, but never adopts it. A disk that has nothing to lose may vote for this history.
-    pub(super) fn on_strange_vote(
+    /// Counts a vote by or for a stranger, or for an excluded candidate, but never adopts it. A stranger whose disk has nothing
+    /// to lose may vote for this history.
+    pub(super) fn on_unacceptable_vote(
         &mut self,
         ctx: &mut ZabContext,
         from: ServerId,
@@ -213,6 +214,12 @@ impl Campaign {
     ) -> Option<ZabRole> {
         let vote = ballot.vote;
         let is_me = vote.leader == ctx.id();
+
+        // After failures to join this leader, the replies to a later vote count.
+        if let Some(until) = ctx.search.pause_end(ctx.now(), vote.leader) {
+            self.resend_at = self.resend_at.min(until);
+            return None;
+        }
 
         // Rounds begin at 1 with every start: votes from before this server's restart may have the same round, but they
         // are for the history that it had then.

@@ -1,12 +1,15 @@
 //! What the search for a leader or an observer master remembers from one role to the next.
 //!
-//! A leader may close this server's links before it has sent its epoch, such as when another server has the same id. Only the
-//! next link to that leader is then delayed: this server votes meanwhile, and joins any other leader at once.
+//! A leader may close this server's links before it has sent its epoch, such as when another server has the same id. Or each
+//! synchronization may fail, such as at a txn that is too large for this server. Only the next link to that leader is then
+//! delayed: this server votes meanwhile, and joins any other leader at once.
 //!
-//! See also: one round of votes (`election`), the leader's reasons (`leader::discovery`).
+//! See also: one round of votes (`election`), the leader's reasons (`leader::discovery`), leaders that cannot be
+//! reached (`exclusions`).
 
 use tracing::warn;
 
+use crate::election::exclusions::{Exclusions, doubled};
 use crate::election::vote::{Vote, raw_epoch};
 use crate::follower::MasterSearch;
 use quorate_base::{Epoch, Millis, ServerId};
@@ -17,19 +20,33 @@ const LOST_LEADER_MS: Millis = Millis(3_000);
 const HINT_MS: Millis = Millis(2_000);
 /// Number of failed handshakes in a row from which the leader counts as refusing. One or two are normal when a leader changes.
 const FAILURES_MIN: u32 = 3;
-/// The pause after each of those failures. The reply to the next resent vote ends it.
+/// The pause after each of those failures, and the longest one after a failed synchronization.
 const PAUSE_MS: Millis = Millis(1_000);
+/// The pause after the second failed synchronization in a row. It doubles with each further one.
+const FIRST_SYNC_PAUSE_MS: Millis = Millis(125);
 /// How long a failure counts: longer than the pause and the longest interval for resending a vote.
 const RECENT_MS: Millis = Millis(5_000);
 /// How long a sign of a new epoch counts. A new leader and its learners exchange two in this time.
 pub(crate) const NEW_EPOCH_SIGN_MS: Millis = Millis(1_000);
 
-/// The links to one leader that have ended before LEADERINFO, without a success in between.
+/// The failures to join one leader, without a success in between.
 #[derive(Clone, Copy, Debug)]
-struct FailedHandshakes {
+struct Failures {
     leader: ServerId,
     count: u32,
     last_at: Millis,
+}
+
+impl Failures {
+    /// Returns the failures after one more.
+    fn after(earlier: Option<Failures>, now: Millis, leader: ServerId) -> Failures {
+        let earlier = earlier.filter(|failed| failed.leader == leader && failed.is_recent(now));
+        Failures { leader, count: earlier.map_or(1, |failed| failed.count.saturating_add(1)), last_at: now }
+    }
+
+    fn is_recent(&self, now: Millis) -> bool {
+        now.since(self.last_at) <= RECENT_MS
+    }
 }
 
 #[derive(Debug)]
@@ -42,7 +59,15 @@ pub(crate) struct LeaderSearch {
     lost_leader: Option<(ServerId, Millis)>,
     /// The vote for this server's successor, and until when it applies.
     hint: Option<(Vote, Millis)>,
-    failed_handshakes: Option<FailedHandshakes>,
+    /// The attempts that have ended without a link.
+    failed_dials: Option<Failures>,
+    /// The links that have ended before LEADERINFO.
+    failed_handshakes: Option<Failures>,
+    /// Those that have ended later, but before this server served.
+    failed_syncs: Option<Failures>,
+    pub(crate) exclusions: Exclusions,
+    /// The voter that has taken over in this server's last transfer of leadership; `None` if none has.
+    pub(crate) successor: Option<ServerId>,
     masters: MasterSearch,
     /// The last sign that a quorum is establishing a new epoch.
     new_epoch_seen_at: Option<Millis>,
@@ -59,7 +84,11 @@ impl LeaderSearch {
             vote,
             lost_leader: None,
             hint: None,
+            failed_dials: None,
             failed_handshakes: None,
+            failed_syncs: None,
+            exclusions: Exclusions::default(),
+            successor: None,
             masters: MasterSearch::default(),
             new_epoch_seen_at: None,
             served_epoch: Epoch(0),
@@ -81,17 +110,20 @@ impl LeaderSearch {
 
     pub(crate) fn on_elected(&mut self, vote: Vote) {
         (self.vote, self.hint) = (vote, None);
+        self.exclusions.on_elected();
     }
 
     /// Records a leader that its predecessor has chosen, without an election.
     pub(crate) fn on_designated(&mut self, now: Millis, vote: Vote) {
         self.on_new_epoch_seen(now);
         (self.round, self.vote) = (self.round.max(vote.round), vote);
+        self.exclusions.on_designated();
     }
 
     /// Names the established epoch in the vote, since servers that join later compare those of leader and followers.
     pub(crate) fn on_established(&mut self, leader: ServerId, epoch: Epoch) {
         self.vote = Vote { leader, epoch: raw_epoch(epoch), ..self.vote };
+        self.exclusions = Exclusions::default();
     }
 
     pub(crate) fn on_new_epoch_seen(&mut self, now: Millis) {
@@ -135,29 +167,48 @@ impl LeaderSearch {
         self.masters = MasterSearch::default();
     }
 
+    /// Records an attempt that has ended without a link. Returns whether that has happened too often for a coincidence.
+    pub(crate) fn on_dial_abandoned(&mut self, now: Millis, leader: ServerId) -> bool {
+        self.failed_dials.insert(Failures::after(self.failed_dials, now, leader)).count >= FAILURES_MIN
+    }
+
     pub(crate) fn on_handshake_succeeded(&mut self) {
-        self.failed_handshakes = None;
+        (self.failed_dials, self.failed_handshakes) = (None, None);
     }
 
     /// Records that the link to `leader` has ended before LEADERINFO.
     pub(crate) fn on_handshake_failed(&mut self, now: Millis, own_id: ServerId, leader: ServerId) {
-        let earlier = self.recent_failures(now).filter(|failed| failed.leader == leader);
-        let count = earlier.map_or(1, |failed| failed.count.saturating_add(1));
-        self.failed_handshakes = Some(FailedHandshakes { leader, count, last_at: now });
+        let failed = Failures::after(self.failed_handshakes, now, leader);
+        self.failed_handshakes = Some(failed);
 
-        if let Some(reason) = self.handshake_reason(now, own_id).filter(|_| count == FAILURES_MIN) {
+        if let Some(reason) = self.handshake_reason(now, own_id).filter(|_| failed.count == FAILURES_MIN) {
             warn!("{reason}");
         }
+    }
+
+    pub(crate) fn on_sync_succeeded(&mut self) {
+        self.failed_syncs = None;
+    }
+
+    pub(crate) fn on_sync_failed(&mut self, now: Millis, leader: ServerId) {
+        self.failed_syncs = Some(Failures::after(self.failed_syncs, now, leader));
     }
 
     /// Forgets the failures with a server that no longer leads, since it may win the next election.
     pub(crate) fn on_peer_looking(&mut self, peer: ServerId) {
         self.failed_handshakes.take_if(|failed| failed.leader == peer);
+        self.failed_syncs.take_if(|failed| failed.leader == peer);
     }
 
-    /// Whether this server may connect to an established leader now.
-    pub(crate) fn may_join(&self, now: Millis, leader: ServerId) -> bool {
-        self.refusals(now).is_none_or(|failed| failed.leader != leader || now >= failed.last_at + PAUSE_MS)
+    /// The end of the pause before the next link to an established leader; `None` if this server may connect now.
+    pub(crate) fn pause_end(&self, now: Millis, leader: ServerId) -> Option<Millis> {
+        let of_handshakes = self.refusals(now).map(|failed| (failed, PAUSE_MS));
+        let of_syncs = self.failed_syncs.filter(|failed| failed.count > 1);
+        let of_syncs =
+            of_syncs.map(|failed| (failed, doubled(FIRST_SYNC_PAUSE_MS, failed.count - 2).min(PAUSE_MS)));
+
+        let pauses = of_handshakes.into_iter().chain(of_syncs).filter(|(failed, _)| failed.leader == leader);
+        pauses.map(|(failed, pause)| failed.last_at + pause).max().filter(|end| now < *end)
     }
 
     /// Why this server does not get into the ensemble, with the remedy; `None` unless the leader refuses it.
@@ -170,12 +221,8 @@ impl LeaderSearch {
         ))
     }
 
-    fn refusals(&self, now: Millis) -> Option<FailedHandshakes> {
-        self.recent_failures(now).filter(|failed| failed.count >= FAILURES_MIN)
-    }
-
-    fn recent_failures(&self, now: Millis) -> Option<FailedHandshakes> {
-        self.failed_handshakes.filter(|failed| now.since(failed.last_at) <= RECENT_MS)
+    fn refusals(&self, now: Millis) -> Option<Failures> {
+        self.failed_handshakes.filter(|failed| failed.is_recent(now) && failed.count >= FAILURES_MIN)
     }
 }
 
@@ -191,11 +238,26 @@ mod tests {
     fn third_failed_handshake_delays_only_that_leader() {
         let (mut search, now) = (LeaderSearch::new(VOTE), Millis(0));
         for _ in 0..3 {
-            assert!(search.may_join(now, LEADER));
+            assert_eq!(search.pause_end(now, LEADER), None);
             search.on_handshake_failed(now, ServerId(1), LEADER);
         }
-        assert!(!search.may_join(Millis(999), LEADER));
-        assert!(search.may_join(Millis(1_000), LEADER) && search.may_join(now, ServerId(3)));
+        assert_eq!([999, 1_000].map(|ms| search.pause_end(Millis(ms), LEADER)), [Some(Millis(1_000)), None]);
+        assert_eq!(search.pause_end(now, ServerId(3)), None);
+    }
+
+    #[test]
+    fn pause_after_failed_synchronizations_grows_to_a_second() {
+        let (mut search, now) = (LeaderSearch::new(VOTE), Millis(0));
+        let pauses = [(); 7].map(|()| {
+            search.on_sync_failed(now, LEADER);
+            search.pause_end(now, LEADER).map_or(0, |end| end.0)
+        });
+        assert_eq!(pauses, [0, 125, 250, 500, 1_000, 1_000, 1_000]);
+        assert_eq!(search.pause_end(now, ServerId(3)), None);
+
+        search.on_sync_succeeded();
+        search.on_sync_failed(now, LEADER);
+        assert_eq!(search.pause_end(now, LEADER), None);
     }
 
     #[test]

@@ -9,7 +9,7 @@
 use tracing::info;
 
 use super::inform::FeedTrigger;
-use super::{Follower, FollowerPhase, follow_or_lead, log};
+use super::{Follower, FollowerPhase, follow_or_lead, follow_successor, log};
 use crate::codec::packet::Packet;
 use crate::context::ZabContext;
 use crate::effects::{ServerState, ZabEvent};
@@ -195,6 +195,6 @@ impl Follower {
         info!(%leader, "the leader transfers leadership");
         self.on_dismissed(ctx);
         let vote = Vote { leader, zxid: last, round, epoch: ctx.search.vote().epoch };
-        Some(follow_or_lead(ctx, vote))
+        Some(follow_successor(ctx, vote))
     }
 }

@@ -40,6 +40,7 @@ impl Follower {
     /// Makes this server a witness of the epoch in which it begins to serve. It has every earlier proposal by now.
     pub(super) fn on_serving(&self, ctx: &mut ZabContext) {
         let is_witness = self.announced.are_moves_recorded && self.observer_master.is_none();
+        ctx.search.on_sync_succeeded();
         ctx.search.served_epoch = self.epoch;
         ctx.search.witness_of = is_witness.then_some(self.epoch);
     }

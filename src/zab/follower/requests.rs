@@ -96,7 +96,7 @@ impl Follower {
             | FollowerPhase::InstallingSnapshot { .. }
             | FollowerPhase::Syncing(_)
             | FollowerPhase::AwaitingUpToDate(_) => true,
-            FollowerPhase::Connecting { .. }
+            FollowerPhase::Connecting(_)
             | FollowerPhase::AwaitingLeaderInfo
             | FollowerPhase::Broadcast { .. } => false,
         };

@@ -189,7 +189,7 @@ impl Follower {
                 sync.committed = sync.committed.max(zxid);
                 None
             }
-            FollowerPhase::Connecting { .. }
+            FollowerPhase::Connecting(_)
             | FollowerPhase::AwaitingLeaderInfo
             | FollowerPhase::AwaitingSync
             | FollowerPhase::CompletingSnapshot(_)

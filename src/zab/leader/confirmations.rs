@@ -53,6 +53,8 @@ pub(super) struct PingCounter {
     /// The latest round, and the number of its first ping.
     probe: (u64, u64),
     confirmed: u64,
+    /// The number of pings when the last transfer of leadership began.
+    before_transfer: u64,
 }
 
 impl PingCounter {
@@ -77,6 +79,15 @@ impl PingCounter {
 
     pub(super) fn has_reply(&self) -> bool {
         self.pongs > 0
+    }
+
+    pub(super) fn on_transfer(&mut self) {
+        self.before_transfer = self.pings;
+    }
+
+    /// Whether this learner has replied to a ping that was sent after the transfer began.
+    pub(super) fn has_replied_in_transfer(&self) -> bool {
+        self.pongs > self.before_transfer
     }
 
     pub(super) fn has_all_replies(&self) -> bool {

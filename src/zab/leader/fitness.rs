@@ -9,7 +9,6 @@ use tracing::warn;
 
 use super::Leader;
 use crate::context::ZabContext;
-use crate::machine::ZabRole;
 use quorate_base::{Millis, ServerId};
 
 impl Leader {
@@ -18,22 +17,23 @@ impl Leader {
     }
 
     /// Starts a transfer of leadership if another voter is fitter.
-    pub(super) fn check_fitness(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
+    pub(super) fn check_fitness(&mut self, ctx: &mut ZabContext) {
         let now = ctx.now();
         if !ctx.status().is_serving() || self.transfer.is_some() || !self.timers.may_transfer(now) {
-            return None;
+            return;
         }
 
         let (successor, reason) = if ctx.is_disk_hanging() {
-            (self.successor_with_working_disk(ctx)?, "a write to its disk hangs")
+            (self.successor_with_working_disk(ctx), "a write to its disk hangs")
         } else {
-            (self.successor_with_more_space(ctx)?, "its disk is nearly full")
+            (self.successor_with_more_space(ctx), "its disk is nearly full")
         };
+        let Some(successor) = successor else { return };
         warn!(%successor, reason, "this server is not fit to lead; transferring leadership");
         self.timers.defer_transfer(now + ctx.sync_limit());
 
-        // A successor that has fallen silent is refused, and another one is chosen at the next attempt.
-        self.transfer(ctx, successor).ok().flatten()
+        // After a failure, the next attempt chooses again.
+        let _ = self.transfer(ctx, successor);
     }
 
     /// The best voter that has logged a txn which this disk lacks, if the other voters commit without this server.

@@ -2,9 +2,12 @@
 //!
 //! See also: the limits (`docs/internals/replication.md`), a leader whose own disk hangs (`fitness`).
 
+use tracing::info;
+
 use super::learner::LearnerHandler;
 use super::{Leader, LeaderPhase};
 use crate::context::ZabContext;
+use crate::election::Looking;
 use crate::election::vote::{Notification, PeerState};
 use crate::machine::ZabRole;
 use quorate_base::{LinkId, Millis, ServerId, Zxid};
@@ -71,6 +74,13 @@ impl Leader {
             return None;
         }
         self.check_quorum(ctx)
+    }
+
+    /// Steps down before the epoch is established. If no quorum has reached this server, it lets the others elect a leader.
+    pub(super) fn step_aside(&mut self, ctx: &mut ZabContext, reason: &str) -> ZabRole {
+        info!(epoch = %self.epoch, reason, "giving up leadership");
+        let pause = if self.phase == LeaderPhase::Discovery { ctx.exclude_self() } else { Millis(0) };
+        ZabRole::Looking(Looking::start_after(ctx, pause))
     }
 
     /// Whether a learner has sent nothing for a tick.

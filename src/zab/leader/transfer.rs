@@ -1,7 +1,7 @@
 //! Transfers of leadership, by a reconfig, on command, or to a fitter voter.
 //!
 //! Invariants:
-//! * the new leader has every txn that this leader proposed;
+//! * the new leader has every txn that this leader proposed, and has replied to a ping since the transfer began;
 //! * a leader that lost its vote, or may not commit, steps down.
 //!
 //! See also: the successor's own start as leader (`discovery`).
@@ -10,13 +10,14 @@ use std::cmp::Reverse;
 
 use tracing::{info, warn};
 
+use super::pings::PingTargets;
 use super::{Leader, LearnerHandler};
 use crate::codec::packet::Packet;
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
 use crate::election::Looking;
 use crate::election::vote::{Vote, raw_epoch};
-use crate::follower::follow_or_lead;
+use crate::follower::{follow_or_lead, follow_successor};
 use crate::machine::{Zab, ZabRole};
 use crate::membership::Reconfig;
 use crate::replication::learner_feed::LearnerType;
@@ -25,6 +26,8 @@ use quorate_base::{EnsembleConfig, Millis, Now, ServerId, Zxid};
 
 /// Time limit for the successor to catch up. No proposals are made meanwhile.
 const CATCH_UP_TIMEOUT_MS: Millis = Millis(1_000);
+/// How long the best voter may take to reply, before one that has replied takes its place.
+const REPLY_WAIT_MS: Millis = Millis(100);
 /// How long the name of a restarted server may resolve to its old address: twice the usual time to live in Kubernetes.
 const STALE_NAME_MS: Millis = Millis(60_000);
 /// Learners that connect within this time have joined after the same election.
@@ -75,18 +78,30 @@ pub enum ReconfigError {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Transfer {
     target: ServerId,
-    deadline: Millis,
+    /// Whether any other voter will do if the target does not reply.
+    is_replaceable: bool,
+    started: Millis,
 }
 
 impl Zab {
-    /// Transfers leadership to a voter: stops making proposals, waits until the voter has caught up, and steps down. If
-    /// it does not catch up within a second, this server remains the leader.
+    /// Transfers leadership to a voter: stops making proposals, waits until the voter has caught up and replied to a
+    /// ping, and steps down. If that takes more than a second, this server remains the leader.
     pub fn transfer(&mut self, now: Now, target: ServerId) -> Result<(), TransferError> {
         self.ctx.clock.set(now);
         let ZabRole::Leading(leader) = &mut self.role else { return Err(TransferError::NotLeading) };
-        let next = leader.transfer(&mut self.ctx, target)?;
-        self.enter(next);
-        Ok(())
+        leader.transfer(&mut self.ctx, target)
+    }
+
+    /// Lets the transfer in progress go to another voter if its target does not reply at once.
+    pub fn allow_other_successor(&mut self) {
+        if let ZabRole::Leading(leader) = &mut self.role {
+            leader.transfer.iter_mut().for_each(|transfer| transfer.is_replaceable = true);
+        }
+    }
+
+    /// The voter that has taken over in the last transfer; `None` if that is in progress, or has failed.
+    pub fn successor(&self) -> Option<ServerId> {
+        self.ctx.search.successor
     }
 
     /// The voter to which leadership is being transferred; `None` without a transfer.
@@ -99,8 +114,9 @@ impl Zab {
         }
     }
 
-    /// Leader: the best voter to transfer leadership to. One with free disk space is preferred, then Quorate to Apache
-    /// ZooKeeper, then the one with the most acknowledged txns. `None` if there is none.
+    /// Leader: the best voter to transfer leadership to, among those that reply. One with free disk space is
+    /// preferred, then Quorate to Apache ZooKeeper,
+    /// then the one with the most acknowledged txns. `None` if there is none.
     pub fn best_successor(&self) -> Option<ServerId> {
         match &self.role {
             ZabRole::Leading(leader) => leader.best_successor(&self.ctx),
@@ -245,12 +261,16 @@ impl Leader {
         // A server of weight 0 can never be elected.
         let candidates = candidates.filter(|learner| current.weight(learner.id) > 0 && is_eligible(learner));
 
-        // The others may still dial the old address of a server that has just rejoined, so any responsive one that has been
-        // here for longer is better.
+        // Apache ZooKeeper gets fewer pings, and so replies less often.
+        let candidates = candidates.filter(|learner| {
+            let interval = if learner.is_quorate() { 0 } else { ctx.settings.tick.0 / 2 };
+            ctx.idle_time(learner.last_received) < CATCH_UP_TIMEOUT_MS + Millis(interval)
+        });
+
+        // The others may still dial the old address of a server that has just rejoined, so one that has been here for longer
+        // is better.
         let now = ctx.now();
-        let responsive =
-            candidates.clone().filter(|learner| now.since(learner.last_received) < CATCH_UP_TIMEOUT_MS);
-        let earliest = responsive.map(|learner| learner.connected).min().unwrap_or(now);
+        let earliest = candidates.clone().map(|learner| learner.connected).min()?;
         let rank = |learner: &&LearnerHandler| {
             let has_rejoined = learner.connected > earliest + SAME_ELECTION_MS
                 && now.since(learner.connected) < STALE_NAME_MS;
@@ -270,11 +290,7 @@ impl Leader {
     }
 
     /// Starts a transfer: stops making proposals, so that the successor can catch up.
-    pub(crate) fn transfer(
-        &mut self,
-        ctx: &mut ZabContext,
-        target: ServerId,
-    ) -> Result<Option<ZabRole>, TransferError> {
+    pub(crate) fn transfer(&mut self, ctx: &mut ZabContext, target: ServerId) -> Result<(), TransferError> {
         if !ctx.status().is_serving() {
             return Err(TransferError::NotLeading);
         }
@@ -292,8 +308,13 @@ impl Leader {
         }
 
         // From here on `next_zxid` returns `None`, so the end of the log stays where the successor can reach it.
-        self.transfer = Some(Transfer { target, deadline: ctx.now() + CATCH_UP_TIMEOUT_MS });
-        Ok(self.continue_transfer(ctx))
+        self.transfer = Some(Transfer { target, is_replaceable: false, started: ctx.now() });
+        ctx.search.successor = None;
+
+        // Without writes, a voter that has just died has every txn, too.
+        self.learners.values_mut().for_each(|learner| learner.pings.on_transfer());
+        self.ping(ctx, PingTargets::All);
+        Ok(())
     }
 
     /// Steps down once every txn is delivered here, so that clients get their replies, and the successor has all of
@@ -303,11 +324,12 @@ impl Leader {
         let last = ctx.log_tail.last();
         let finished =
             if ctx.is_disk_hanging() { ctx.log_tail.committed() } else { ctx.log_tail.delivered() };
-        if finished < last || self.acked_of(to) < last {
+        if finished < last || self.acked_of(to) < last || !self.has_replied(to) {
             return None;
         }
 
         info!(%to, "transferring leadership");
+        ctx.search.successor = Some(to);
         let (leader, zxid) = (to, ctx.log_tail.last());
         let vote = Vote { leader, zxid, round: ctx.search.vote().round + 1, epoch: raw_epoch(self.epoch) };
         let is_quorate = self.learners.values().any(|learner| learner.id == to && learner.is_quorate());
@@ -333,7 +355,11 @@ impl Leader {
             !it.is_quorate() || !it.is_in_sync() || it.kind == LearnerType::Observer
         });
         ctx.links.linger(ctx.now());
-        Some(follow_or_lead(ctx, vote))
+        Some(follow_successor(ctx, vote))
+    }
+
+    fn has_replied(&self, id: ServerId) -> bool {
+        self.learners.values().any(|learner| learner.id == id && learner.pings.has_replied_in_transfer())
     }
 
     /// Ends the links of these learners, so that they look for the next leader. This one must propose nothing more.
@@ -347,13 +373,21 @@ impl Leader {
         }
     }
 
-    /// Aborts a transfer if the successor does not catch up in time.
-    pub(super) fn on_transfer_tick(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
-        let Transfer { target: to, deadline: until } = self.transfer?;
-        if ctx.now() >= until || self.link_of(to).is_none() {
+    /// Replaces a successor that does not reply, or aborts a transfer if the successor does not catch up in time.
+    pub(super) fn on_transfer_tick(&mut self, ctx: &ZabContext) {
+        let Some(transfer @ Transfer { target: to, .. }) = self.transfer else { return };
+        let (age, is_gone) = (ctx.now().since(transfer.started), self.link_of(to).is_none());
+
+        // The transfer goes on while the link is gone, since the replies of the others may be on their way.
+        if age >= CATCH_UP_TIMEOUT_MS || is_gone && !transfer.is_replaceable {
             warn!(%to, "transfer of leadership aborted: the successor disconnected or did not sync in time");
             self.transfer = None;
+        } else if transfer.is_replaceable
+            && (is_gone || age >= REPLY_WAIT_MS && !self.has_replied(to))
+            && let Some(target) = self.best_successor_where(ctx, |it| it.pings.has_replied_in_transfer())
+        {
+            info!(silent = %to, "the successor does not reply; choosing another one");
+            self.transfer = Some(Transfer { target, ..transfer });
         }
-        None
     }
 }

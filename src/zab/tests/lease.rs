@@ -119,6 +119,8 @@ fn full_leader_waits_for_a_pong_before_it_assumes_free_space() {
     assert_eq!((solo.zab.status(), solo.zab.transferring()), (ServerState::Leading(Epoch(2)), None));
     reply_to_pings(&mut solo, &[2]);
     solo.tell(Input::Tick);
+    assert_eq!(solo.zab.transferring(), Some(id(2)));
+    reply_to_pings(&mut solo, &[2]);
     assert_eq!(solo.zab.status(), ServerState::Joining(id(2)));
 }
 

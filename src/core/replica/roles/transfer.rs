@@ -8,7 +8,6 @@
 use crate::replica::event::Effect;
 use quorate_base::{Now, ServerId};
 use quorate_zab::Zab;
-use quorate_zab::effects::ServerState;
 
 /// The leadership transfer whose result is not reported yet, if there is one.
 #[derive(Debug, Default)]
@@ -24,24 +23,19 @@ impl Transfer {
             None => Err("no voter to transfer leadership to".to_owned()),
         };
         match started {
-            Ok(target) => self.target = Some(target),
+            Ok(chosen) => {
+                self.target = Some(chosen);
+                if target.is_none() {
+                    zab.allow_other_successor();
+                }
+            }
             Err(reason) => effects.push(Effect::TransferFinished(Err(reason))),
         }
     }
 
-    /// Returns the result of the transfer once it has ended, given this server's status after it.
-    pub fn take_result(&mut self, zab: &Zab, status: ServerState) -> Option<Result<ServerId, String>> {
+    /// Returns the result of the transfer once it has ended.
+    pub fn take_result(&mut self, zab: &Zab) -> Option<Result<ServerId, String>> {
         let target = self.target.take_if(|_| zab.transferring().is_none())?;
-
-        // A server that still leads after the transfer has given up waiting for the target.
-        Some(match status {
-            ServerState::Leading(_) => Err(format!("server {target} disconnected or did not sync in time")),
-            ServerState::Looking
-            | ServerState::Discovering
-            | ServerState::Joining(_)
-            | ServerState::Following(..)
-            | ServerState::Observing(..)
-            | ServerState::Standalone => Ok(target),
-        })
+        Some(zab.successor().ok_or_else(|| format!("server {target} disconnected or did not sync in time")))
     }
 }

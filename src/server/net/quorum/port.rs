@@ -1,11 +1,12 @@
-//! Accepts, dials and closes the links of the quorum port.
+//! Accepts and closes the links of the quorum port.
 //!
 //! Invariants:
 //! * the number of accepted links is limited;
 //! * nothing is reported about a link after the event loop has closed it.
 //!
-//! See also: packets and snapshots for links (`sending`), the tasks of one link (`link`).
+//! See also: opening links (`dialing`), packets and snapshots for links (`sending`), the tasks of one link (`link`).
 
+mod dialing;
 mod sending;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::debug;
@@ -26,14 +27,13 @@ use super::link::{LinkContext, LinkWriter, Outgoing, QueuedBytes, read, write};
 use super::link_stats::LinkStats;
 use crate::config::ObserverMaster;
 use crate::limits::backpressure::Backpressure;
-use crate::net::dial::{self, SaslTiming};
 use crate::net::incoming::{self, Handshakes};
 use crate::net::lock;
-use crate::net::peer_monitor::{PeerMonitor, PeerPort};
+use crate::net::peer_monitor::PeerMonitor;
 use crate::net::resolver::Resolver;
 use crate::net::stream::AnyStream;
 use crate::net::tls::{HANDSHAKE_TIMEOUT, PortTls};
-use quorate_base::{Address, EnsembleConfig, LinkId, Member, ServerId};
+use quorate_base::{EnsembleConfig, LinkId, ServerId};
 use quorate_core::replica::event::Event;
 use quorate_security::HandshakeError;
 use quorate_security::certificate::is_guest;
@@ -48,11 +48,6 @@ const ACCEPTED_MAX: usize = 512;
 /// Maximum number of connections in their handshake, which are no links yet: idle clients must not keep servers out. A
 /// further one cancels the oldest.
 const HANDSHAKES_MAX: usize = ACCEPTED_MAX;
-/// Maximum number of attempts to connect to one leader, and the pause between them.
-const DIAL_TRIES: u32 = 5;
-const DIAL_PAUSE: Duration = Duration::from_millis(100);
-/// Timeout for a connection to one observer master, since there are others. Long enough for a lost SYN.
-const MASTER_CONNECT_LIMIT: Duration = Duration::from_secs(2);
 /// Time limit for the TLS handshake of an accepted connection.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 
@@ -198,56 +193,6 @@ impl QuorumTransport {
         self.state.settings.tasks.spawn(accept(listener, LinkOrigin::Observer, state, stop));
     }
 
-    /// Connects to a server, and reports `Input::LinkUp` or `Input::DialFailed`.
-    pub fn dial(&self, peer: ServerId) {
-        let QuorumSettings { connect_limit, source, tls, presence, .. } = &self.state.settings;
-
-        // The source has several quorum ports, of which only the leader's has to listen. So each gets one attempt,
-        // while this server's own leader gets several.
-        let of_source =
-            source.as_ref().and_then(|source| Some((source.members.members.get(&peer)?, &source.tls)));
-        self.spawn_dial(match of_source {
-            Some((member, tls)) => self.single_attempt(peer, member.quorum(), tls),
-            None => Dial {
-                peer,
-                addresses: self.addresses_of(peer, Member::quorum),
-                attempts: DIAL_TRIES,
-                limit: *connect_limit,
-                tls: Arc::clone(tls),
-                presence: Some(Arc::clone(presence)),
-            },
-        });
-    }
-
-    /// Connects to a server's observer master port. The outcome is reported as by `dial`.
-    pub fn dial_master(&self, peer: ServerId) {
-        let Some(ObserverMaster { port, .. }) = self.state.settings.observer_master else { return };
-        let addresses = self.addresses_of(peer, |member| member.at_port(port));
-        self.spawn_dial(self.single_attempt(peer, addresses, &self.state.settings.tls));
-    }
-
-    fn addresses_of(&self, peer: ServerId, port: impl Fn(&Member) -> Vec<Address>) -> Vec<Address> {
-        self.members
-            .borrow()
-            .iter()
-            .find_map(|ensemble| ensemble.members.get(&peer))
-            .map(port)
-            .unwrap_or_default()
-    }
-
-    /// Returns one attempt at a port that may be closed on a healthy server, and for which there are alternatives.
-    fn single_attempt(&self, peer: ServerId, addresses: Vec<Address>, tls: &Arc<PortTls>) -> Dial {
-        let limit = self.state.settings.connect_limit.min(MASTER_CONNECT_LIMIT);
-        Dial { peer, addresses, attempts: 1, limit, tls: Arc::clone(tls), presence: None }
-    }
-
-    fn spawn_dial(&self, dial: Dial) {
-        let state = Arc::clone(&self.state);
-        self.state.settings.tasks.spawn(async move {
-            state.stop.run_until_cancelled(dial_server(dial, &state)).await;
-        });
-    }
-
     /// Closes a link after everything that is queued for it is written. Nothing more is reported about it.
     pub fn close(&self, link: LinkId) {
         let closed = lock(&self.state.links).remove(&link);
@@ -347,57 +292,6 @@ async fn admit(stream: TcpStream, from: SocketAddr, origin: LinkOrigin, state: A
         Ok(Err(_)) => tls.log_rejection("quorum", from, &HANDSHAKE_TIMEOUT),
         Err(error) => tls.log_rejection("quorum", from, &error),
     }
-}
-
-/// Attempts to connect to a peer.
-struct Dial {
-    peer: ServerId,
-    addresses: Vec<Address>,
-    attempts: u32,
-    /// Timeout for all attempts.
-    limit: Duration,
-    tls: Arc<PortTls>,
-    /// Records the outcome of each attempt; `None` if a failure does not mean that the peer is unreachable.
-    presence: Option<Arc<PeerMonitor>>,
-}
-
-/// Connects to a peer, and opens a link.
-async fn dial_server(dial: Dial, state: &Arc<PortState>) {
-    let Dial { peer, addresses, attempts, limit, tls, presence } = dial;
-    let deadline = Instant::now() + limit;
-    for attempt in 1..=attempts {
-        let remaining = deadline.saturating_duration_since(Instant::now());
-        match dial::connect_with(&state.settings.resolver, &tls, &addresses, remaining, SaslTiming::AtOnce)
-            .await
-        {
-            Ok(stream) => {
-                if let Some(presence) = presence {
-                    presence.on_reachable(peer, PeerPort::Quorum);
-                }
-                open(stream, BytesMut::new(), LinkOrigin::Dialed(peer), None, Arc::clone(state)).await;
-                return;
-            }
-            Err(error) => match &presence {
-                Some(presence) => presence.on_unreachable(peer, PeerPort::Quorum, error),
-                None => {
-                    debug!(peer = %peer, %error, "cannot connect to this port");
-                    if state.is_of_source(peer) {
-                        lock(&state.source_errors).insert(peer, error);
-                    }
-                }
-            },
-        }
-
-        // Give up early if the pause would use up the remaining time.
-        if Instant::now() + DIAL_PAUSE >= deadline {
-            break;
-        }
-        if attempt < attempts {
-            sleep(DIAL_PAUSE).await;
-        }
-    }
-
-    drop(state.inbox.send(Event::Zab(Input::DialFailed(peer))).await);
 }
 
 fn queue_bytes_max(origin: LinkOrigin, settings: &QuorumSettings) -> usize {

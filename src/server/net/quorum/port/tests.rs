@@ -5,6 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::*;
+use crate::net::peer_monitor::PeerPort;
 use crate::net::quorum::Outbox;
 use crate::net::stream::tests::{Scrambled, pair};
 use crate::net::tls::TransportSecurity;
@@ -198,7 +199,7 @@ async fn member_without_observer_master_port_is_not_unreachable() {
     let mut port = Port::open(SendQueueLimits::default()).await;
     let members = EnsembleConfig::parse("server.5=127.0.0.1:1:2:participant").expect("a valid membership");
     port.presence.watch(&BTreeMap::from([(ServerId(5), MemberRole::Participant)]));
-    port.presence.on_reachable(ServerId(5), super::PeerPort::Election);
+    port.presence.on_reachable(ServerId(5), PeerPort::Election);
     port.quorum.set_members(vec![members]);
     port.quorum.dial_master(ServerId(5));
     assert_eq!(port.events.recv().await, Some(Event::Zab(Input::DialFailed(ServerId(5)))));
@@ -210,7 +211,7 @@ async fn member_without_observer_master_port_is_not_unreachable() {
 async fn idle_learner_is_reported_by_id() {
     let mut port = Port::open(SendQueueLimits::default()).await;
     port.presence.watch(&BTreeMap::from([(ServerId(5), MemberRole::Participant)]));
-    port.presence.on_reachable(ServerId(5), super::PeerPort::Election);
+    port.presence.on_reachable(ServerId(5), PeerPort::Election);
     let (mut peer, link) = port.connect().await;
     let traffic = port.quorum.traffic(link).expect("the connection is open");
     assert_eq!(traffic.peer_name(), peer.local_addr().unwrap().to_string(), "the peer has not sent its id");
