@@ -13,8 +13,8 @@ from pathlib import Path
 from system.kit import client, security
 from system.kit.clock import LIMIT_SECONDS, until
 from system.kit.limits import memory_volume
-from system.kit.network import LOOPBACK, Host, links, proxy, resolve_names
-from system.kit.programs import BUILD, QUORATE, Product
+from system.kit.network import LOOPBACK, Host, links, proxy, refusal, resolve_names
+from system.kit.programs import BUILD, QUORATE, Product, install_shell
 from system.kit.site import Site
 from system.kit.writer import in_session
 
@@ -405,6 +405,14 @@ def kill(servers: Iterable[Server]) -> None:
 def cut_off(servers: Sequence[Server], peers: Sequence[Server]):
     """Drops the packets between `servers` and `peers` within a block. Clients still reach all of them."""
     return proxy(links([one.host for one in servers], [one.host for one in peers]), None)
+
+
+def closed_port(server: Server, peers: Sequence[Server], *, refuses: bool = False):
+    """Closes the quorum port of `server` within a block. It drops the packets of `peers`, or resets all."""
+    if refuses:
+        install_shell("need iptables")
+        return refusal(server.host, server.quorum_port)
+    return proxy([(one.host, server.host) for one in peers], None, port=server.quorum_port)
 
 
 @contextlib.contextmanager

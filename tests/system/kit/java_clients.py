@@ -1,6 +1,8 @@
 """Clients of ZooKeeper's Java library that write, read or idle during faults, and Curator's recipes."""
 
+import contextlib
 import select
+import signal
 import subprocess
 from collections.abc import Sequence
 from typing import Literal
@@ -30,6 +32,13 @@ class Clients:
     def burst(self, count: int) -> None:
         """Lets the first client send that many writes at once, and does not wait for the replies."""
         self._call("burst", count)
+
+    @contextlib.contextmanager
+    def paused(self):
+        """Lets no client send anything within a block."""
+        self._process.send_signal(signal.SIGSTOP)
+        yield
+        self._process.send_signal(signal.SIGCONT)
 
     def stop(self) -> list[float]:
         """Ends the load once each client is served. Returns the seconds of the longest write and read."""

@@ -16,7 +16,7 @@ import subprocess
 import threading
 import time
 import types
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 SUBNET = "10.77.0"
@@ -115,17 +115,26 @@ def links(hosts: Iterable[Host], peers: Iterable[Host]) -> set[tuple[Host, Host]
 
 
 @contextlib.contextmanager
-def proxy(directions: Iterable[tuple[Host, Host]], delay_seconds: float | None):
-    """Delays the packets from the first to the second host of each pair. A delay of None drops them."""
+def proxy(
+    directions: Iterable[tuple[Host, Host]],
+    delay_seconds: float | None,
+    port: int | None = None,
+    is_delayed: Callable[[bytes], bool] = lambda _: True,
+):
+    """Delays the packets from the first to the second host of each pair. A delay of None drops them.
+
+    That can be limited to the packets to a TCP `port`, and to those for which `is_delayed` is true.
+    """
     with open("/dev/net/tun", "r+b", buffering=0) as tunnel:
         table = 1000 + tunnel.fileno()
         device = f"proxy{table}"
         fcntl.ioctl(tunnel, TUNSETIFF, struct.pack("16sH22x", device.encode(), IFF_TUN | IFF_NO_PI))
         ip(f"link set {device} txqueuelen 10000 up", f"route add default dev {device} table {table}")
 
-        rules = [f"iif {source.device} to {sink.address} table {table}" for source, sink in directions]
+        selector = f"ipproto tcp dport {port}" if port else ""
+        rules = [f"iif {one.device} to {sink.address} {selector} table {table}" for one, sink in directions]
         ip(*(f"rule add {rule}" for rule in rules))
-        forwarder = _Forwarder(tunnel, delay_seconds)
+        forwarder = _Forwarder(tunnel, delay_seconds, is_delayed)
         forwarder.start()
         try:
             yield
@@ -136,10 +145,19 @@ def proxy(directions: Iterable[tuple[Host, Host]], delay_seconds: float | None):
         assert forwarder.packet_count, "no packet has passed the proxy"
 
 
+@contextlib.contextmanager
+def refusal(host: Host, port: int):
+    """Makes a TCP port reset all connections within a block, also open ones."""
+    rule = f"INPUT --protocol tcp --dport {port} --jump REJECT --reject-with tcp-reset".split()
+    subprocess.run([*host.prefix, "iptables", "--append", *rule], check=True)
+    yield
+    subprocess.run([*host.prefix, "iptables", "--delete", *rule], check=True)
+
+
 class _Forwarder(threading.Thread):
-    def __init__(self, tunnel, delay_seconds: float | None):
+    def __init__(self, tunnel, delay_seconds: float | None, is_delayed: Callable[[bytes], bool]):
         super().__init__(daemon=True)
-        self.tunnel, self.delay_seconds = tunnel, delay_seconds
+        self.tunnel, self.delay_seconds, self.is_delayed = tunnel, delay_seconds, is_delayed
         self.is_closing, self.packet_count = False, 0
 
     def run(self) -> None:
@@ -151,8 +169,12 @@ class _Forwarder(threading.Thread):
             elif select.select([self.tunnel], [], [], timeout)[0]:
                 packet = self.tunnel.read(65536)
                 # The kernel sends IPv6 packets of its own on a new device.
-                self.packet_count += packet[0] >> 4 == 4
-                if self.delay_seconds is not None:
+                if packet[0] >> 4 != 4:
+                    continue
+                self.packet_count += 1
+                if not self.is_delayed(packet):
+                    self.tunnel.write(packet)
+                elif self.delay_seconds is not None:
                     queue.append((time.monotonic() + self.delay_seconds, packet))
 
 

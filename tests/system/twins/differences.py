@@ -24,6 +24,7 @@ DIFFERENCES = {
         "partition-follower-5s": ONE_MEMBER_RECONNECTS,
         "partition-all-5s": ALL_RECONNECT,
         "cut-link-follower-5s": ONE_MEMBER_RECONNECTS,
+        "closed-port-leader-35s": {"read_wait": 6},
     },
     "lease": {
         "pause-all-14s": {"disconnected": 18, "suspended": 3},

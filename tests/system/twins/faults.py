@@ -8,7 +8,7 @@ import subprocess
 import time
 
 from system.kit.clock import until, within
-from system.kit.ensemble import Ensemble, Server, cut_off, kill, paused, slow_syncs, start
+from system.kit.ensemble import Ensemble, Server, closed_port, cut_off, kill, paused, slow_syncs, start
 from system.kit.limits import filled
 from system.kit.network import dns_outage, links, proxy
 from system.kit.programs import JAVA, QUORATE, Product
@@ -78,6 +78,11 @@ def partition(play: Play, who: str, seconds: float, peers: str = "all") -> None:
         time.sleep(seconds)
 
 
+def close_quorum_port(play: Play, who: str, seconds: float) -> None:
+    with closed_port(*play.select(who), play.select("followers")):
+        time.sleep(seconds)
+
+
 def failover_without_dns(play: Play) -> None:
     with dns_outage(play.ensemble.hosts_file):
         time.sleep(2)
@@ -90,6 +95,22 @@ def crash(play: Play, who: str, seconds: float) -> None:
     kill(play.select(who))
     time.sleep(seconds)
     start(play.select(who))
+
+
+def stop_beside_dead_voter(play: Play) -> None:
+    """Stops the leader after its best successor has fallen silent, with no write in between."""
+    leader, dead = play.roles[0], play.roles[-1]
+    with contextlib.ExitStack() as silence:
+        with play.clients.paused():
+            time.sleep(0.2)
+            silence.enter_context(cut_off([dead], play.roles))
+            kill([dead])
+            time.sleep(0.5)
+            leader.process.terminate()
+            time.sleep(0.2)
+        leader.process.wait()
+        time.sleep(LASTING_SECONDS)
+    start([leader, dead])
 
 
 def rolling_restart(play: Play) -> None:

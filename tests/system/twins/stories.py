@@ -156,6 +156,12 @@ SECTIONS = {
             all=[1, 14],
         ),
         story("rolling-restart", "Rolling restart", faults.rolling_restart),
+        story(
+            "stop-beside-dead",
+            "The quiet leader of five stops after another member has died",
+            faults.stop_beside_dead_voter,
+            {"size": 5},
+        ),
     ],
     "Networks": [
         *series(
@@ -181,6 +187,7 @@ SECTIONS = {
             partial(faults.partition, peers="leader"),
             follower=[5, 25],
         ),
+        *series("closed-port", "The quorum port of {} is closed for {}", faults.close_quorum_port, leader=[35]),
         story(
             "dns-failover",
             "Death of the leader while DNS is down for 16 s",
