@@ -20,7 +20,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -35,13 +34,9 @@ use self::state::Relay;
 use crate::config::{ConfigError, LogFormat, LogSettings};
 use crate::exit::{Failure, PortKind};
 use crate::net::incoming;
-use crate::runtime::signals;
+use crate::runtime::{memory, signals};
 use crate::{ServerArgs, logs, raise_open_files};
 use quorate_base::Address;
-
-const TRIM_INTERVAL: Duration = Duration::from_secs(1);
-/// Size of an allocation that makes the allocator purge when it is freed. Nothing is written to it, so it uses no memory.
-const TRIM_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Debug)]
 pub struct RelaySettings {
@@ -129,12 +124,11 @@ async fn accept(
     }
 }
 
-/// Returns the memory of large frames to the system. The allocator does that only when something large is freed a second or
-/// more later (see `runtime::memory`).
+/// Returns the memory of large frames to the system.
 async fn trim_memory() {
     loop {
-        sleep(TRIM_INTERVAL).await;
-        drop(std::hint::black_box(Vec::<u8>::with_capacity(TRIM_BYTES)));
+        sleep(memory::TRIM_INTERVAL).await;
+        memory::trim();
     }
 }
 

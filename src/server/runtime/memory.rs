@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::net::admin::health::Health;
 use quorate_core::tree::{Repack, RepackProgress, SharedTree, Tree};
 
-const TRIM_INTERVAL: Duration = Duration::from_secs(1);
+pub const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two steps of a repack, in which the tree belongs to clients.
 const REPACK_PAUSE: Duration = Duration::from_micros(500);
 /// Size of an allocation that makes the allocator purge when it is freed. Nothing is written to it, so it uses no
@@ -36,15 +36,15 @@ pub async fn trim_periodically(health: Arc<Health>, shutdown: CancellationToken)
     let (mut last_zxid, mut idle_intervals) = (None, 0_u32);
     while shutdown.run_until_cancelled(tokio::time::sleep(TRIM_INTERVAL)).await.is_some() {
         let (clients, shutdown) = (health.clients(), shutdown.clone());
-        let trim = move || {
+        let repack_and_trim = move || {
             let tree = clients.as_ref().map(|clients| &clients.server.service.tree);
             if let Some(tree) = tree {
                 repack_if_due(tree, &shutdown);
             }
-            drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE_BYTES)));
+            trim();
             tree.map(|tree| tree.read(Tree::zxid))
         };
-        let zxid = tokio::task::spawn_blocking(trim).await.ok().flatten(); // fails only when the runtime ends
+        let zxid = tokio::task::spawn_blocking(repack_and_trim).await.ok().flatten(); // fails only when the runtime ends
 
         idle_intervals = if zxid == last_zxid { idle_intervals.saturating_add(1) } else { 0 };
         last_zxid = zxid;
@@ -54,6 +54,11 @@ pub async fn trim_periodically(health: Arc<Health>, shutdown: CancellationToken)
             while tasks.join_next().await.is_some() {}
         }
     }
+}
+
+/// Triggers the allocator's purge.
+pub fn trim() {
+    drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE_BYTES)));
 }
 
 /// Makes this worker give up its empty pages, which takes a fraction of a millisecond. A page whose blocks other threads
