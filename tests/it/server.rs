@@ -153,7 +153,6 @@ fn pings_keep_the_session_of_a_slow_reader_alive() {
         slow.begin_ping();
         assert_eq!(slow.wait_for_reply(pending), 0);
     }
-    slow.sync("/");
     slow.close();
     assert!(server.stop().success());
 }

@@ -97,6 +97,9 @@ impl ConnectionCore {
             | Request::Multi(_)
             | Request::Reconfig(_) => RequestKind::Write { op: request.op(), request, body, seen: None },
             Request::CloseSession => {
+                // A draining connection would take the reply to the last of these reads for its last one.
+                self.send_waiting_reads();
+
                 // As in ZooKeeper, requests that are pipelined behind the close get no reply.
                 self.start_draining();
                 RequestKind::Write { op: request.op(), request, body: Bytes::new(), seen: None }

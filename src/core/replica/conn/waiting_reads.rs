@@ -65,7 +65,7 @@ impl ConnectionCore {
     }
 
     /// Passes the reads that wait here to the event loop.
-    fn send_waiting_reads(&mut self) {
+    pub(super) fn send_waiting_reads(&mut self) {
         // Reads that are ready are answered first, even above the high watermark. Otherwise the event loop
         // would have to answer them, and all clients would wait.
         while self.has_ready_reads() {

@@ -225,6 +225,17 @@ fn disconnect_keeps_the_session() {
 
 /// Behaviour 17: a request of a closing session gets no reply, and the connection is closed.
 ///
+#[test]
+fn close_session_directly_behind_a_read_gets_a_reply() {
+    for before in [empty_request(1, Op::Ping), read(1, Op::Exists, "/", Watch::No)] {
+        let mut server = TestServer::new();
+        let id = server.client();
+        server.frames(id, [before, empty_request(2, Op::CloseSession)]);
+        let last = server.replies(id).pop().map(|frame| (frame.xid, frame.err));
+        assert_eq!((last, server.closed(id)), (Some((2, 0)), Some(CloseMode::Graceful)));
+    }
+}
+
 /// Behaviour 21: closeSession gets its reply before the connection is closed.
 ///
 /// Behaviour 22: requests pipelined after closeSession have no effect and leave no ephemeral node.
