@@ -23,5 +23,5 @@ mod watches;
 pub use connection::Connection;
 pub use members::{Bundle, Members, TlsChange};
 pub use messages::{CloseReason, Input, Link, Output};
-pub use reachability::{Check, Reachability};
+pub use reachability::{Check, PortMode, Reachability};
 pub use sessions::Sessions;

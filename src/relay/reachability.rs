@@ -23,7 +23,9 @@ const QUICK_INTERVAL: Millis = Millis(500);
 /// Minimum time for which a check waits for TCP before the relay is cut off. It allows for one lost packet.
 const CONNECT_WAIT_MIN: Millis = Millis(2_000);
 /// Time for which checks may find no serving member before that is an outage, and not an election.
-const SERVICE_WAIT: Millis = Millis(10_000);
+const SERVICE_WAIT: Millis = Millis(6_000);
+/// Time for which a reply shows that an open link works. A client with a session timeout of 40 s pings every 13 s.
+const REPLY_VALIDITY: Millis = Millis(20_000);
 
 /// A check that has begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +34,15 @@ pub enum Check {
     Patient(Millis),
     /// Only looks for a member that has returned, so its failure means nothing.
     Quick,
+}
+
+/// What the application's port does with a new connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PortMode {
+    Accept,
+    /// Sends no reply, like a silent member. After refusals kazoo backs off exponentially, and returns too late for its session.
+    Ignore,
+    Refuse,
 }
 
 /// Whether a member accepts TCP.
@@ -55,6 +66,8 @@ pub struct Reachability {
     connect_time: Millis,
     /// How long the last successful check has taken at its member.
     check_time: Millis,
+    /// The longest timeout that a session of the application has had.
+    session_timeout: Millis,
     /// When a serving member has last replied, and the first request and the first check since then.
     last_reply: Millis,
     first_request: Option<Millis>,
@@ -76,6 +89,11 @@ impl Reachability {
     /// Handles a frame of a member.
     pub fn on_reply(&mut self, now: Millis) {
         (self.last_reply, self.first_request, self.first_check, self.failure) = (now, None, None, None);
+    }
+
+    /// Handles a member's response to the application's connect request.
+    pub fn on_session(&mut self, timeout: Millis) {
+        self.session_timeout = self.session_timeout.max(timeout);
     }
 
     /// Handles a link that has ended, or could not be opened.
@@ -128,9 +146,20 @@ impl Reachability {
         }
     }
 
-    /// Returns whether the relay must refuse connections. A Java client takes each accepted one for contact with the ensemble,
-    /// and would never expire its session.
-    pub fn is_cut_off(&self, now: Millis) -> bool {
+    /// Returns the mode of the port. It ignores connections only while the members do, and a session may still be alive.
+    pub fn port_mode(&self, now: Millis) -> PortMode {
+        if !self.is_cut_off(now) {
+            PortMode::Accept
+        } else if self.tcp != TcpState::Refused && now.since(self.last_reply) < self.session_timeout {
+            PortMode::Ignore
+        } else {
+            PortMode::Refuse
+        }
+    }
+
+    /// Returns whether the relay must accept no connections. A Java client takes each accepted one for contact with the
+    /// ensemble, and would never expire its session.
+    fn is_cut_off(&self, now: Millis) -> bool {
         match self.tcp {
             TcpState::Unknown | TcpState::Accepted => false,
             TcpState::Pending(since) => {
@@ -141,7 +170,12 @@ impl Reachability {
     }
 
     /// Returns why the ensemble is unavailable; `None` if it is not known to be.
-    pub fn outage(&self, now: Millis) -> Option<&str> {
+    pub fn outage(&self, now: Millis, connection_count: usize) -> Option<&str> {
+        // A check needs a new connection, which can fail while the open links work, such as at `maxClientCnxns`.
+        if connection_count > 0 && now.since(self.last_reply) < REPLY_VALIDITY && !self.is_reply_late(now) {
+            return None;
+        }
+
         let is_unserved = self.first_check.is_some_and(|first| now.since(first) >= SERVICE_WAIT);
         (is_unserved || self.is_cut_off(now)).then(|| self.failure.as_deref().unwrap_or("no member replies"))
     }
@@ -154,8 +188,12 @@ impl Reachability {
     fn is_check_due(&self, now: Millis) -> bool {
         let is_in_doubt =
             matches!(self.tcp, TcpState::Pending(_) | TcpState::Refused) || self.first_check.is_some();
-        let is_late = self.first_request.is_some_and(|first| now.since(first) >= REPLY_WAIT);
-        is_in_doubt || is_late || self.has_link_failed || now.since(self.last_reply) >= IDLE_INTERVAL
+        let is_idle = now.since(self.last_reply) >= IDLE_INTERVAL;
+        is_in_doubt || is_idle || self.has_link_failed || self.is_reply_late(now)
+    }
+
+    fn is_reply_late(&self, now: Millis) -> bool {
+        self.first_request.is_some_and(|first| now.since(first) >= REPLY_WAIT)
     }
 }
 
@@ -201,7 +239,7 @@ mod tests {
         let mut state = reached();
         state.on_link_failure();
         fail_check(&mut state, 100, |_| {});
-        assert_eq!((state.is_cut_off(Millis(100)), state.outage(Millis(100))), (true, Some("the reason")));
+        assert_eq!((state.is_cut_off(Millis(100)), state.outage(Millis(100), 0)), (true, Some("the reason")));
 
         let checks = [200, 600, 700].map(|now| state.begin_check(Millis(now)));
         assert_eq!(checks, [Some(Check::Quick), None, Some(Check::Quick)]);
@@ -215,10 +253,37 @@ mod tests {
         for now in (10_000..40_000).step_by(2_000) {
             fail_check(&mut state, now, |state| state.on_connected(Millis(1)));
             assert!(!state.is_cut_off(Millis(now + 1_999)));
-            assert_eq!(state.outage(Millis(now)).is_some(), now >= 20_000);
+            assert_eq!(state.outage(Millis(now), 0).is_some(), now >= 16_000);
         }
         state.on_serving(Millis(40_000), Millis(1));
-        assert_eq!(state.outage(Millis(40_000)), None);
+        assert_eq!(state.outage(Millis(40_000), 0), None);
+    }
+
+    #[test]
+    fn port_ignores_connections_while_members_are_silent_and_a_session_may_live() {
+        let mut state = reached();
+        state.on_session(Millis(10_000));
+        state.on_session(Millis(4_000));
+        state.on_request(Millis(0));
+        let check = state.begin_check(Millis(500)).expect("the reply is late");
+        let modes = [2_400, 2_500, 9_999, 10_000].map(|now| state.port_mode(Millis(now)));
+        assert_eq!(modes, [PortMode::Accept, PortMode::Ignore, PortMode::Ignore, PortMode::Refuse]);
+
+        state.end_check(Millis(3_000), check, Err("connection refused".to_owned()));
+        assert_eq!(state.port_mode(Millis(3_000)), PortMode::Refuse);
+    }
+
+    #[test]
+    fn failed_check_is_no_outage_while_an_open_link_works() {
+        let mut state = reached();
+        fail_check(&mut state, 10_000, |_| {});
+        let is_outage = |state: &Reachability, now, count| state.outage(Millis(now), count).is_some();
+        assert!(!is_outage(&state, 19_999, 1));
+        assert!(is_outage(&state, 19_999, 0) && is_outage(&state, 20_000, 1));
+
+        state.on_reply(Millis(21_000));
+        state.on_request(Millis(22_000));
+        assert!(!is_outage(&state, 22_499, 1) && is_outage(&state, 22_500, 1));
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //! See also: when a check is due, and what follows from it (`quorate_relay::Reachability`).
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use crate::clock;
 use crate::net::dial::{self, human_duration};
 use quorate_base::Address;
 use quorate_client::words;
-use quorate_relay::Check;
+use quorate_relay::{Check, PortMode};
 
 /// Interval at which the rules are consulted, and the same while the application waits for its port.
 const TICK: Duration = Duration::from_millis(250);
@@ -36,25 +37,28 @@ const PATIENT_LIMIT: Duration = Duration::from_secs(30);
 const QUICK_LIMIT: Duration = Duration::from_secs(1);
 /// Far more than a reply to `srvr` has.
 const REPLY_BYTES_MAX: usize = 16 << 10;
+/// The errors of a connection that the server has closed.
+const CLOSE_ERRORS: [ErrorKind; 3] =
+    [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset, ErrorKind::BrokenPipe];
 /// Interval of the lookups of all names, and the same while one does not resolve.
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(30);
 const RESOLVE_RETRY_INTERVAL: Duration = Duration::from_secs(6);
 
-/// Runs the checks that are due, and publishes whether the relay is cut off.
-pub async fn run(relay: Arc<Relay>, is_cut_off: watch::Sender<bool>) {
+/// Runs the checks that are due, and publishes the mode of the application's port.
+pub async fn run(relay: Arc<Relay>, port_mode: watch::Sender<PortMode>) {
     let (mut checks, mut had_outage) = (JoinSet::new(), false);
     loop {
-        sleep(if *is_cut_off.borrow() { CUT_OFF_TICK } else { TICK }).await;
+        sleep(if *port_mode.borrow() == PortMode::Accept { TICK } else { CUT_OFF_TICK }).await;
         while checks.try_join_next().is_some() {}
 
         let (now, mut state) = (clock::mono(), relay.state());
         if let Some(check) = state.reachability.begin_check(now) {
             checks.spawn(check_members(Arc::clone(&relay), check));
         }
-        let is_now = state.reachability.is_cut_off(now);
-        is_cut_off.send_if_modified(|was| std::mem::replace(was, is_now) != is_now);
+        let mode = state.reachability.port_mode(now);
+        port_mode.send_if_modified(|old| std::mem::replace(old, mode) != mode);
 
-        let outage = state.reachability.outage(now);
+        let outage = state.outage();
         match (had_outage, outage) {
             (false, Some(error)) => warn!(error, "cannot reach the ensemble"),
             (true, None) => info!("the ensemble is reachable again"),
@@ -99,7 +103,7 @@ async fn check_members(relay: Arc<Relay>, check: Check) {
     let (now, mut state) = (clock::mono(), relay.state());
     let has_failed = outcome.is_err() && check != Check::Quick;
     state.reachability.end_check(now, check, outcome);
-    if has_failed && state.reachability.outage(now).is_some() {
+    if has_failed && state.outage().is_some() {
         relay.stats.dial_failures.add(1);
     }
 }
@@ -136,16 +140,29 @@ async fn check_server(
     let (stream, mut reply) = (encrypt(&transport, stream, host, PATIENT_LIMIT).await?, Vec::new());
     let sent = timeout(PATIENT_LIMIT, words::send(stream, b"srvr", REPLY_BYTES_MAX, &mut reply)).await;
 
-    // Only the known refusals count, so that a server with another text is not unavailable for ever.
-    let reply = String::from_utf8_lossy(&reply);
     if reply.is_empty() {
-        return Err(if sent.is_ok() { CLOSED_AT_ONCE.to_owned() } else { silent(PATIENT_LIMIT) });
+        return Err(match sent {
+            Ok(Err(error)) if !CLOSE_ERRORS.contains(&error.kind()) => dial::reason(&error),
+            Ok(_) => CLOSED_AT_ONCE.to_owned(),
+            Err(_) => silent(PATIENT_LIMIT),
+        });
     }
-    if reply.contains("not currently serving") || words::mode_in(&reply) == Some("read-only") {
-        return Err("no quorum, or an election in progress".to_owned());
-    }
+    check_reply(&reply).map_err(str::to_owned)?;
     relay.state().reachability.on_serving(clock::mono(), began.elapsed().into());
     Ok(())
+}
+
+/// Checks that a reply to `srvr` comes from a server that serves writes.
+fn check_reply(reply: &[u8]) -> Result<(), &'static str> {
+    let text = String::from_utf8_lossy(reply);
+    let mode = words::mode_in(&text);
+    if text.contains("not currently serving") || mode == Some("read-only") {
+        return Err("no quorum, or an election in progress");
+    }
+    if reply.first() == Some(&words::TLS_ALERT) {
+        return Err("the port expects TLS, but the bundle has none");
+    }
+    mode.map(drop).ok_or("the reply to srvr has no mode: this may not be a client port")
 }
 
 /// Begins each attempt once the previous one has failed or is late, until one succeeds. Those that have begun go on.
@@ -166,6 +183,25 @@ async fn first_success(
             Ok(Some(Ok(Err(reason)))) => failures.push(reason),
             Ok(None) => return Err(failures.join("; ")),
             Ok(Some(Err(_))) | Err(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_srvr_reply_with_a_writable_mode_counts_as_serving() {
+        assert_eq!(check_reply(b"Zxid: 0x1\nMode: follower\n"), Ok(()));
+        let failures: [(&[u8], &str); 4] = [
+            (b"Mode: read-only\n", "no quorum"),
+            (words::NOT_SERVING.as_bytes(), "no quorum"),
+            (&[words::TLS_ALERT, 3, 3, 0, 2, 2, 50], "expects TLS"),
+            (b"HTTP/1.1 400 Bad Request\r\n", "no mode"),
+        ];
+        for (reply, reason) in failures {
+            assert!(check_reply(reply).unwrap_err().contains(reason));
         }
     }
 }

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -24,12 +25,14 @@ use super::framed::Framed;
 use super::state::Relay;
 use crate::clock;
 use quorate_api::http::AnyStream;
-use quorate_base::ConnId;
+use quorate_base::{ConnId, Millis};
 use quorate_core::proto::{ConnectRequest, ConnectResponse};
 use quorate_relay::{CloseReason, Connection, Input, Link, Output};
 
 /// Time limit for a client's connect request, and for the whole of a four-letter word.
 const OPENING_LIMIT: Duration = Duration::from_secs(10);
+/// How long a member may take to reply to a four-letter word before the next one gets it, too.
+const WORD_DELAY: Duration = Duration::from_millis(500);
 /// Maximum size of a connect request. As a length, a four-letter word or the start of TLS is far greater.
 const CONNECT_BYTES_MAX: u32 = 1_024;
 /// Time limit for the last replies to an application whose connection is closed.
@@ -112,21 +115,37 @@ async fn read_opening(relay: &Arc<Relay>, stream: &mut TcpStream) -> io::Result<
     Ok(None)
 }
 
-/// Copies the reply of the first member that has one. A member at its limit of connections has none.
+/// Copies the reply of the first member that has one. A member that is frozen, or at its limit of connections, has none.
 async fn forward_word(relay: &Arc<Relay>, word: [u8; 4], application: &mut TcpStream) -> io::Result<()> {
-    let mut search = MemberSearch::new(relay, None);
-    while let Some((_, member)) = search.next().await {
-        let mut member = BufReader::new(member);
-        let has_reply = async {
-            member.write_all(&word).await?;
-            member.flush().await?;
-            io::Result::Ok(!member.fill_buf().await?.is_empty())
+    let (mut search, mut replies) = (MemberSearch::new(relay, None), JoinSet::new());
+    let mut delay = Duration::ZERO;
+    loop {
+        let next_member = async {
+            sleep(delay).await;
+            search.next().await
         };
-        if has_reply.await.unwrap_or(false) {
-            return tokio::io::copy_buf(&mut member, application).await.map(drop);
-        }
+        delay = tokio::select! {
+            biased;
+            Some(reply) = replies.join_next() => match reply {
+                Ok(Some(mut member)) => return tokio::io::copy_buf(&mut member, application).await.map(drop),
+                Ok(None) | Err(_) => Duration::ZERO,
+            },
+            Some((_, member)) = next_member => {
+                replies.spawn(send_word(member, word));
+                WORD_DELAY
+            }
+            else => return Ok(()),
+        };
     }
-    Ok(())
+}
+
+/// Sends a four-letter word. Returns the connection once the reply has begun; `None` if it ends without one.
+async fn send_word(member: AnyStream, word: [u8; 4]) -> Option<BufReader<AnyStream>> {
+    let mut member = BufReader::new(member);
+    member.write_all(&word).await.ok()?;
+    member.flush().await.ok()?;
+    let has_reply = !member.fill_buf().await.ok()?.is_empty();
+    has_reply.then_some(member)
 }
 
 impl ConnectionTask {
@@ -139,10 +158,14 @@ impl ConnectionTask {
             was_moving = self.core.is_moving();
             let Some(input) = self.next_input().await else { return };
             let now = clock::mono();
-            match input {
+            match &input {
                 Input::Reply(..) => self.relay.state().reachability.on_reply(now),
                 Input::Request(_) => self.relay.state().reachability.on_request(now),
-                Input::Opened(_) | Input::NoMember | Input::Ended(_) | Input::Tick => {}
+                Input::Opened(response) => {
+                    let timeout = Millis(u64::try_from(response.timeout_ms).unwrap_or(0));
+                    self.relay.state().reachability.on_session(timeout);
+                }
+                Input::NoMember | Input::Ended(_) | Input::Tick => {}
             }
             self.core.step(now, input);
         };

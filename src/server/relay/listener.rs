@@ -1,4 +1,4 @@
-//! The application's port, which refuses connections while the relay is cut off.
+//! The application's port, which ignores or refuses connections while the relay is cut off.
 //!
 //! Invariants:
 //! * the port stays bound while it refuses, so that no other process gets the application's requests and credentials.
@@ -8,6 +8,10 @@ use std::net::{Shutdown, SocketAddr};
 
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use quorate_relay::PortMode;
 
 /// Length of the queue of connections that are not accepted yet.
 const BACKLOG: i32 = 1_024;
@@ -56,6 +60,62 @@ impl ReservedPort {
         self.0.set_nonblocking(true)?;
         TcpListener::from_std(self.0.into())
     }
+}
+
+/// Ignores or refuses connections until the port may accept them again. Without a socket filter it can only refuse.
+pub async fn suspend(
+    mut listener: TcpListener,
+    port_mode: &mut watch::Receiver<PortMode>,
+) -> io::Result<TcpListener> {
+    let log_error = |error: &io::Error| info!(%error, "cannot attach a socket filter to the client port");
+    let has_filter = *port_mode.borrow() == PortMode::Ignore
+        && attach_syn_filter(&listener).inspect_err(log_error).is_ok();
+    if has_filter {
+        warn!("no member replies to new connections; ignoring those of the application");
+        drop(port_mode.wait_for(|mode| *mode != PortMode::Ignore).await); // the sender outlives this function
+    }
+
+    if *port_mode.borrow() != PortMode::Accept {
+        let port = ReservedPort::reserve(listener)?;
+        warn!("no member accepts connections; refusing those of the application until one does");
+        drop(port_mode.wait_for(|mode| *mode == PortMode::Accept).await);
+        listener = port.listen()?;
+    }
+
+    // The filter goes last, so that no connection is accepted between ignoring and refusing.
+    if has_filter {
+        detach_syn_filter(&listener)?;
+    }
+    Ok(listener)
+}
+
+/// Makes the kernel drop each SYN, so that a client's connection stays pending. Connections that were accepted stay open.
+#[cfg(target_os = "linux")]
+fn attach_syn_filter(listener: &TcpListener) -> io::Result<()> {
+    use socket2::{SockFilter, SockRef};
+
+    // Classic BPF. The filter of a TCP socket sees a packet from its TCP header on, and returns how many bytes to keep.
+    SockRef::from(listener).attach_filter(&[
+        SockFilter::new(0x30, 0, 0, 13),       // ldb [13]: the flags
+        SockFilter::new(0x45, 0, 1, 0x02),     // jset SYN, or else skip one
+        SockFilter::new(0x06, 0, 0, 0),        // ret: drop
+        SockFilter::new(0x06, 0, 0, u32::MAX), // ret: keep
+    ])
+}
+
+#[cfg(target_os = "linux")]
+fn detach_syn_filter(listener: &TcpListener) -> io::Result<()> {
+    socket2::SockRef::from(listener).detach_filter()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn attach_syn_filter(_: &TcpListener) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn detach_syn_filter(_: &TcpListener) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]

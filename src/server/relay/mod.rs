@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use self::bundle::BundleFiles;
-use self::listener::ReservedPort;
+use self::listener::{ReservedPort, suspend};
 use self::state::Relay;
 use crate::config::{ConfigError, LogFormat, LogSettings};
 use crate::exit::{Failure, PortKind};
@@ -37,6 +37,7 @@ use crate::net::incoming;
 use crate::runtime::{memory, signals};
 use crate::{ServerArgs, logs, raise_open_files};
 use quorate_base::Address;
+use quorate_relay::PortMode;
 
 #[derive(Clone, Debug)]
 pub struct RelaySettings {
@@ -79,13 +80,13 @@ fn start(settings: &RelaySettings) -> Result<(), Failure> {
         }
         tasks.spawn(bundle::follow(Arc::clone(&relay), settings.bundle.clone(), files));
         tasks.spawn(dialer::probe(Arc::clone(&relay)));
-        let (publisher, is_cut_off) = watch::channel(false);
+        let (publisher, port_mode) = watch::channel(PortMode::Accept);
         tasks.spawn(checks::run(Arc::clone(&relay), publisher));
         tasks.spawn(checks::resolve_names(Arc::clone(&relay)));
         tasks.spawn(trim_memory());
 
         info!(user = bundle.user, "connect the application to {listen}{}", bundle.chroot);
-        accept(&relay, clients, is_cut_off, &stop).await.map_err(unusable)?;
+        accept(&relay, clients, port_mode, &stop).await.map_err(unusable)?;
         info!("stop requested");
         Ok(())
     });
@@ -97,7 +98,7 @@ fn start(settings: &RelaySettings) -> Result<(), Failure> {
 async fn accept(
     relay: &Arc<Relay>,
     mut listener: TcpListener,
-    mut is_cut_off: watch::Receiver<bool>,
+    mut port_mode: watch::Receiver<PortMode>,
     stop: &CancellationToken,
 ) -> io::Result<()> {
     let log_error = |error| warn!(%error, "cannot accept a connection on the client port");
@@ -111,15 +112,13 @@ async fn accept(
         };
         tokio::select! {
             () = serve => return Ok(()),
-            _ = is_cut_off.wait_for(|is_cut_off| *is_cut_off) => {}
+            _ = port_mode.wait_for(|mode| *mode != PortMode::Accept) => {}
         }
 
-        let port = ReservedPort::reserve(listener)?;
-        warn!("no member accepts connections; refusing those of the application until one does");
-        if stop.run_until_cancelled(is_cut_off.wait_for(|is_cut_off| !is_cut_off)).await.is_none() {
+        let Some(outcome) = stop.run_until_cancelled(suspend(listener, &mut port_mode)).await else {
             return Ok(());
-        }
-        listener = port.listen()?;
+        };
+        listener = outcome?;
         info!("a member accepts connections; accepting those of the application again");
     }
 }

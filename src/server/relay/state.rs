@@ -98,9 +98,14 @@ impl RelayState {
         self.sessions.lift_bars();
     }
 
+    /// Returns why the ensemble is unavailable; `None` if it is not known to be.
+    pub fn outage(&self) -> Option<&str> {
+        self.reachability.outage(clock::mono(), self.connection_count())
+    }
+
     /// Returns why the relay is not ready; `None` if it is.
     pub fn unready_reason(&self) -> Option<&str> {
-        self.reachability.outage(clock::mono()).or(self.dial_failure.as_deref())
+        self.outage().or(self.dial_failure.as_deref())
     }
 
     pub fn candidates(&mut self, avoided: Option<&Address>) -> Vec<Address> {

@@ -1,4 +1,4 @@
-"""`quorate sidecar --bundle` is no worse than a direct connection: in outages, at limits and for scripts."""
+"""`quorate sidecar --bundle` compared with a direct connection: in outages, at limits and for scripts."""
 
 import contextlib
 import os
@@ -10,6 +10,7 @@ from subprocess import PIPE
 from types import SimpleNamespace
 
 import pytest
+from kazoo.client import KazooClient
 
 from system.clients.relay import Relay, bundle_for
 from system.kit import security
@@ -18,7 +19,7 @@ from system.kit.clock import until, within
 from system.kit.ensemble import Ensemble, kill, paused, start
 from system.kit.jute import boolean, buf, frame, i32, i64
 from system.kit.network import dns_outage, proxy
-from system.kit.programs import JAVA, LAST_RELEASE, Product, released
+from system.kit.programs import JAVA, LAST_RELEASE, Product, install_shell, released
 
 # The test's own namespace, as the source of packets.
 HERE = SimpleNamespace(device="lo")
@@ -92,6 +93,13 @@ def test_word_skips_a_member_at_its_connection_limit(site):
     for _ in range(3):
         site.enter_context(connect(servers[1]))
     assert [word(relay, "ruok") for _ in range(30)] == ["imok"] * 30
+
+
+def test_word_skips_a_frozen_member(site):
+    servers = _servers(site)
+    relay = _start(servers)
+    with paused([servers[1]]):
+        assert [word(relay, "ruok", 3) for _ in range(20)] == ["imok"] * 20
 
 
 @pytest.mark.ci
@@ -197,6 +205,73 @@ def test_java_client_expires_its_session_by_itself(site, fault):
     assert relayed < direct + 7
 
 
+def test_kazoo_reconnects_at_once_after_a_short_partition(site):
+    """After refused connections kazoo backs off for seconds, and so loses sessions that are still alive."""
+    servers = _servers(site, settings={"maxClientCnxns": 0})
+    relay = _start(servers)
+    clients = [KazooClient(relay.endpoint, timeout=10) for _ in range(30)]
+    for client in clients:
+        site.callback(client.stop)
+        client.start()
+        # This spreads the clients' pings over their interval.
+        time.sleep(0.11)
+    sessions = {client.client_id for client in clients}
+
+    with _delay(servers, None):
+        time.sleep(7.5)
+        assert not any(client.connected for client in clients)
+    seconds = _seconds_until("all are connected", lambda: all(it.connected for it in clients), 30)
+    print(f"{len(sessions - {client.client_id for client in clients})} of {len(clients)} sessions are lost")
+    assert seconds < 2.5
+
+
+def _attempt(relay: Relay) -> str:
+    """Returns what the port does with a new connection."""
+    try:
+        connect(relay, 0.5).close()
+    except TimeoutError:
+        return "ignored"
+    except ConnectionError:
+        return "refused"
+    return "accepted"
+
+
+def test_port_ignores_connections_for_a_session_timeout_and_then_refuses(site):
+    servers = _servers(site, size=1)
+    relay = _start(servers)
+    # The second round needs the filter on a socket that has stopped listening before.
+    for _ in range(2):
+        client = Client(relay, timeout_ms=12_000)
+        with _delay(servers, None):
+            client.send_get("/")
+            ignored = _seconds_until("the port ignores", lambda: _attempt(relay) == "ignored", 10)
+            refused = _seconds_until("the port refuses", lambda: _attempt(relay) == "refused", 12)
+            assert ignored + refused > 10
+        until("the port accepts", lambda: _attempt(relay) == "accepted")
+
+
+def test_sidecar_is_ready_while_only_new_connections_fail(site):
+    servers = _servers(site, size=1)
+    relay = _start(servers)
+    client = Client(relay, timeout_ms=40_000)
+    install_shell("need iptables")
+    rule = ["INPUT", "-p", "tcp", "--dport", "2181", "--syn", "-j", "DROP"]
+    site.run([*servers[1].host.prefix, "iptables", "-A", *rule])
+
+    assert not within(15, lambda: not relay.is_ready())
+    assert _attempt(relay) == "ignored", "a check is pending"
+    assert client.create("/node") == OK
+    client.close()
+    until("/readyz fails", lambda: not relay.is_ready())
+
+
+def test_check_names_a_tls_alert(site):
+    relay = _start(servers := _servers(site, size=1, secured=True))
+    servers[1].settings["ssl.clientAuth"] = "need"
+    servers[1].restart()
+    until("/readyz has the alert", lambda: "CertificateRequired" in relay.probe("/readyz")[1], 30)
+
+
 def _can_bind(family: int, host: str, option: int) -> bool:
     with socket.socket(family) as other, contextlib.suppress(OSError):
         other.setsockopt(socket.SOL_SOCKET, option, 1)
@@ -218,7 +293,7 @@ def test_port_is_closed_but_reserved_while_no_member_accepts_tcp(site, fault):
             kill(servers)
         else:
             client.send_get("/")
-        _seconds_until("the port is closed", lambda: not listens(relay), 8)
+        _seconds_until("the port is closed", lambda: _attempt(relay) != "accepted", 8)
 
         hosts = {"127.0.0.1": socket.AF_INET, "0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}
         for host, family in hosts.items():
