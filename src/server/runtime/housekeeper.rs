@@ -76,7 +76,9 @@ impl Housekeeper {
             return;
         }
 
-        info!("disk nearly full; purging before the server opens its ports");
+        if self.policy.interval.is_some() {
+            info!("disk nearly full; purging before the server opens its ports");
+        }
         self.start_round_if_due(clock::mono(), self.housekeeping(state, DiskSpace::Low));
         if let Some(running) = self.running.take() {
             self.outcome = running.await.unwrap_or_default();
