@@ -46,6 +46,8 @@ const NON_VOTER_DELAY_MS: u64 = 200;
 #[derive(Debug)]
 pub(super) struct Looking {
     pub(super) pause: Pause,
+    /// Whether the pause only leaves the election to the others.
+    has_stepped_aside: bool,
     campaign: Option<Campaign>,
 }
 
@@ -74,7 +76,13 @@ impl Looking {
         ctx.leave_role();
         let delay = if ctx.is_voter() { 0 } else { ctx.rng.below(NON_VOTER_DELAY_MS) };
         let pause = Pause { drained: ctx.effects.written(), until: ctx.now() + pause + Millis(delay) };
-        Looking { pause, campaign: None }
+        Looking { pause, has_stepped_aside: false, campaign: None }
+    }
+
+    /// Like [`start`](Self::start), for a winner that no quorum has reached.
+    pub(super) fn step_aside(ctx: &mut ZabContext) -> Looking {
+        let pause = ctx.exclude_self();
+        Looking { has_stepped_aside: true, ..Looking::start_after(ctx, pause) }
     }
 
     pub(super) fn on_entry(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
@@ -184,6 +192,10 @@ impl Looking {
             }
         }
 
+        if let Some(next) = self.end_wait(ctx, notification.vote) {
+            return Some(next);
+        }
+
         if notification.state == PeerState::Looking {
             ctx.search.on_peer_looking(from);
         }
@@ -271,6 +283,15 @@ impl Looking {
             Some(campaign) => ctx.notify(peer, PeerState::Looking, campaign.proposal),
             None => ctx.peers.defer_report(peer),
         }
+    }
+
+    /// Ends the wait after stepping aside if a vote shows that the others have got a leader.
+    fn end_wait(&mut self, ctx: &mut ZabContext, vote: Vote) -> Option<ZabRole> {
+        if !self.has_stepped_aside || vote.epoch <= ctx.own_vote().epoch {
+            return None;
+        }
+        self.pause.until = ctx.now();
+        self.begin(ctx)
     }
 
     /// Begins a round with a vote for the winner of a recovery, if this server gets a mandate for it.

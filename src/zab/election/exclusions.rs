@@ -1,7 +1,8 @@
 //! Keeps a candidate that its voters cannot join from winning every election.
 //!
 //! A voter that could not join the winner *excludes* it: for a while it adopts no vote for that candidate. A winner that its
-//! voters have not joined waits before it votes again, which also helps voters that exclude nobody, such as Apache ZooKeeper.
+//! voters have not joined *steps aside*: it waits before it votes again, which also helps voters that exclude nobody, such as
+//! Apache ZooKeeper. It tells them so, and they tell it once they have another leader.
 //!
 //! Invariants:
 //! * to the other servers, an exclusion looks like lost notifications, and a wait like a slow server. So neither is a
@@ -15,8 +16,8 @@ use std::collections::{BTreeSet, VecDeque};
 use tracing::warn;
 
 use crate::context::ZabContext;
-use crate::election::vote::{Notification, PeerState};
-use quorate_base::{Millis, ServerId};
+use crate::election::vote::{Notification, PeerState, Vote};
+use quorate_base::{Epoch, Millis, ServerId};
 
 /// Maximum of the first wait for a TCP connection to the leader. It allows for a lost SYN.
 const FIRST_CONNECT_WAIT_MAX: Millis = Millis(2_000);
@@ -24,10 +25,14 @@ const FIRST_CONNECT_WAIT_MAX: Millis = Millis(2_000);
 /// The failures to join or to lead since this server was last in sync.
 #[derive(Debug, Default)]
 pub(crate) struct Exclusions {
-    /// The other voters with complete disks that have sent a notification since this server's last round began.
+    /// The other voters with complete disks that have named a candidate since this server's last round began.
     present: BTreeSet<ServerId>,
     /// Those that were present when the last election ended; empty if a leader has chosen its successor since.
     electors: BTreeSet<ServerId>,
+    /// The voters whose last notification named no candidate.
+    waiting: BTreeSet<ServerId>,
+    /// Whether a voter runs Apache ZooKeeper.
+    has_apache_voter: bool,
     /// The leaders of the last failures, newest first. It has room for a minority, so one that has recovered drops out.
     failed: VecDeque<ServerId>,
     excluded: BTreeSet<ServerId>,
@@ -70,11 +75,14 @@ impl Exclusions {
 
     /// Records whether the sender can help to elect a leader.
     pub(crate) fn on_notification(&mut self, from: ServerId, notification: &Notification) {
-        if notification.disk().is_none_or(|disk| disk.condition.is_complete()) {
-            self.present.insert(from);
-        } else {
-            self.present.remove(&from);
+        let is_complete = notification.disk().is_none_or(|disk| disk.condition.is_complete());
+        self.present.remove(&from);
+        self.waiting.remove(&from);
+        if is_complete {
+            let has_candidate = notification.vote.leader != ServerId::NOBODY;
+            if has_candidate { &mut self.present } else { &mut self.waiting }.insert(from);
         }
+        self.has_apache_voter |= notification.disk().is_none();
     }
 
     /// Handles a connection that this server no longer waits for. After a timeout, it shows that connections are only slow.
@@ -110,19 +118,23 @@ impl ZabContext {
             && (vote.round > winner.round || is_elector && vote.leader != winner.leader)
     }
 
+    pub(crate) fn record_failure(&mut self, leader: ServerId) {
+        let failed = &mut self.search.exclusions.failed;
+        failed.push_front(leader);
+        failed.truncate(self.membership.voters().len().saturating_sub(1) / 2);
+    }
+
     /// Excludes a leader that this server could not join, and the ones before it as far as a quorum remains.
     pub(crate) fn exclude(&mut self, leader: ServerId) {
         if !self.is_voter() || !self.has_vote() {
             return;
         }
 
-        // The limit is low, since the leader may have a quorum without this server, which then stays out for as long.
-        let span = self.next_exclusion().min(Millis(3 * self.first_connect_wait().0));
+        let span = self.next_exclusion();
         let (own_id, until) = (self.id(), self.now() + span);
-        let exclusions = &mut self.search.exclusions;
-        exclusions.failed.push_front(leader);
-        exclusions.failed.truncate((self.membership.voters().len() - 1) / 2);
+        self.record_failure(leader);
 
+        let exclusions = &mut self.search.exclusions;
         let mut remaining = exclusions.present.clone();
         remaining.insert(own_id);
         let is_dispensable = |id: &ServerId| {
@@ -145,16 +157,35 @@ impl ZabContext {
             return Millis(0);
         }
 
+        // A notification without a candidate makes Quorate give up this leader.
+        let vote = Vote { leader: ServerId::NOBODY, round: self.search.round() + 1, ..self.own_vote() };
+        for voter in self.search.exclusions.present.clone() {
+            self.notify(voter, PeerState::Looking, vote);
+        }
+
         // Apache ZooKeeper tries to connect for `initLimit`, so only that long a wait is sure to meet all of its servers.
-        let span = self.next_exclusion().min(self.init_limit());
+        let Exclusions { has_apache_voter, exclusion_count, .. } = self.search.exclusions;
+        let span =
+            if has_apache_voter && exclusion_count > 0 { self.init_limit() } else { self.next_exclusion() };
         warn!(duration = %span, "no quorum has connected to this server's quorum port; leaving the next election to the others");
         self.search.exclusions.exclusion_count = self.search.exclusions.exclusion_count.saturating_add(1);
         span
     }
 
-    /// An exclusion outlasts the first wait for a connection, so that voters that began later fail within it, too.
+    /// Forgets all failures, and ends the wait of those that have stepped aside.
+    pub(crate) fn on_established(&mut self, leader: ServerId, epoch: Epoch) {
+        self.search.on_established(leader, epoch);
+        let state = if leader == self.id() { PeerState::Leading } else { PeerState::Following };
+        let waiting = std::mem::take(&mut self.search.exclusions).waiting;
+        if self.is_voter() {
+            waiting.into_iter().for_each(|voter| self.notify(voter, state, self.search.vote()));
+        }
+    }
+
+    /// An exclusion outlasts the first wait for a connection, so that voters that began later fail within it, too. It doubles
+    /// only once, since a leader may have a quorum without this server, or may come to need its vote.
     fn next_exclusion(&self) -> Millis {
-        doubled(Millis(self.first_connect_wait().0 * 3 / 2), self.search.exclusions.exclusion_count)
+        doubled(Millis(self.first_connect_wait().0 * 3 / 2), self.search.exclusions.exclusion_count.min(1))
     }
 }
 
@@ -202,7 +233,11 @@ mod tests {
         }
 
         let mut ctx = server(3, &[2, 3]);
-        assert_eq!([(); 5].map(|()| ctx.exclude_self().0), [3_000, 6_000, 12_000, 20_000, 20_000]);
+        assert_eq!([(); 3].map(|()| ctx.exclude_self().0), [3_000, 6_000, 6_000]);
+
+        let mut ctx = server(3, &[2, 3]);
+        ctx.search.exclusions.has_apache_voter = true;
+        assert_eq!([(); 3].map(|()| ctx.exclude_self().0), [3_000, 20_000, 20_000]);
     }
 
     #[test]

@@ -121,9 +121,8 @@ impl LeaderSearch {
     }
 
     /// Names the established epoch in the vote, since servers that join later compare those of leader and followers.
-    pub(crate) fn on_established(&mut self, leader: ServerId, epoch: Epoch) {
+    pub(super) fn on_established(&mut self, leader: ServerId, epoch: Epoch) {
         self.vote = Vote { leader, epoch: raw_epoch(epoch), ..self.vote };
-        self.exclusions = Exclusions::default();
     }
 
     pub(crate) fn on_new_epoch_seen(&mut self, now: Millis) {

@@ -109,8 +109,10 @@ impl Follower {
     /// Records how far this server got with its leader. It is called at every end of this role, whatever the reason.
     pub(crate) fn on_exit(&self, ctx: &mut ZabContext) {
         // All voters of a leader should draw the same conclusion, whichever of them gives up first. Those that have reached
-        // it count, too: it has not learnt that it has won, or too few others reach it.
-        let is_failure = self.has_waited(ctx) || ctx.search.exclusions.has_failed(self.leader);
+        // it count, too: it has not learnt that it has won, or too few others reach it. But one short wait may only mean that
+        // the others have slower handshakes.
+        let has_failed = ctx.search.exclusions.has_failed(self.leader);
+        let is_overdue = ctx.idle_time(self.last_received).0 > ctx.first_connect_wait().0 * 3 / 4;
         match &self.phase {
             FollowerPhase::Connecting(it) if it.tcp_wait(ctx).0 > ctx.first_connect_wait().0 / 2 => {
                 ctx.search.exclusions.on_connect_timeout();
@@ -118,11 +120,12 @@ impl Follower {
             }
             FollowerPhase::Connecting(it) => {
                 let is_repeated = ctx.search.on_dial_abandoned(ctx.clock.now(), self.leader);
-                if is_repeated || is_failure && it.is_blocked() {
+                if is_repeated || (has_failed || self.has_waited(ctx)) && it.is_blocked() {
                     ctx.exclude(self.leader);
                 }
             }
-            FollowerPhase::AwaitingLeaderInfo if is_failure => ctx.exclude(self.leader),
+            FollowerPhase::AwaitingLeaderInfo if has_failed || is_overdue => ctx.exclude(self.leader),
+            FollowerPhase::AwaitingLeaderInfo if self.has_waited(ctx) => ctx.record_failure(self.leader),
             FollowerPhase::AwaitingLeaderInfo | FollowerPhase::Broadcast { serving: true, .. } => {}
             FollowerPhase::AwaitingSync
             | FollowerPhase::CompletingSnapshot(_)

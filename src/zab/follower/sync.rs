@@ -387,7 +387,7 @@ impl Follower {
         if let Some(ensemble) = sync.ensemble.filter(is_committed) {
             ctx.activate(ensemble);
         }
-        ctx.search.on_established(self.leader, self.epoch);
+        ctx.on_established(self.leader, self.epoch);
 
         // Apache ZooKeeper's learners acknowledge the epoch again here, and leaders ignore that. Proposals of the
         // synchronization are acknowledged only from now on: an earlier ACK could overtake that of NEWLEADER, which the

@@ -79,8 +79,8 @@ impl Leader {
     /// Steps down before the epoch is established. If no quorum has reached this server, it lets the others elect a leader.
     pub(super) fn step_aside(&mut self, ctx: &mut ZabContext, reason: &str) -> ZabRole {
         info!(epoch = %self.epoch, reason, "giving up leadership");
-        let pause = if self.phase == LeaderPhase::Discovery { ctx.exclude_self() } else { Millis(0) };
-        ZabRole::Looking(Looking::start_after(ctx, pause))
+        let is_unreached = self.phase == LeaderPhase::Discovery;
+        ZabRole::Looking(if is_unreached { Looking::step_aside(ctx) } else { Looking::start(ctx) })
     }
 
     /// Whether a learner has sent nothing for a tick.

@@ -148,7 +148,7 @@ impl Leader {
             ctx.activate(proposed);
         }
 
-        ctx.search.on_established(ctx.id(), self.epoch);
+        ctx.on_established(ctx.id(), self.epoch);
         self.enter(ctx, LeaderPhase::Broadcast);
 
         // These learners have waited for the quorum. Later ones get UPTODATE as soon as they acknowledge.

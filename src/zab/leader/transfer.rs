@@ -26,8 +26,8 @@ use quorate_base::{EnsembleConfig, Millis, Now, ServerId, Zxid};
 
 /// Time limit for the successor to catch up. No proposals are made meanwhile.
 const CATCH_UP_TIMEOUT_MS: Millis = Millis(1_000);
-/// How long the best voter may take to reply, before one that has replied takes its place.
-const REPLY_WAIT_MS: Millis = Millis(100);
+/// How long the best voter may take to reply, before a worse one takes its place. It allows for another continent.
+const REPLY_WAIT_MS: Millis = Millis(300);
 /// How long the name of a restarted server may resolve to its old address: twice the usual time to live in Kubernetes.
 const STALE_NAME_MS: Millis = Millis(60_000);
 /// Learners that connect within this time have joined after the same election.
@@ -377,6 +377,8 @@ impl Leader {
     pub(super) fn on_transfer_tick(&mut self, ctx: &ZabContext) {
         let Some(transfer @ Transfer { target: to, .. }) = self.transfer else { return };
         let (age, is_gone) = (ctx.now().since(transfer.started), self.link_of(to).is_none());
+        let is_ready =
+            |it: &LearnerHandler| it.pings.has_replied_in_transfer() && it.acked >= ctx.log_tail.last();
 
         // The transfer goes on while the link is gone, since the replies of the others may be on their way.
         if age >= CATCH_UP_TIMEOUT_MS || is_gone && !transfer.is_replaceable {
@@ -384,7 +386,7 @@ impl Leader {
             self.transfer = None;
         } else if transfer.is_replaceable
             && (is_gone || age >= REPLY_WAIT_MS && !self.has_replied(to))
-            && let Some(target) = self.best_successor_where(ctx, |it| it.pings.has_replied_in_transfer())
+            && let Some(target) = self.best_successor_where(ctx, is_ready)
         {
             info!(silent = %to, "the successor does not reply; choosing another one");
             self.transfer = Some(Transfer { target, ..transfer });

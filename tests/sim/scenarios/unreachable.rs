@@ -153,6 +153,19 @@ fn unreachable_voter_takes_part_while_its_vote_is_needed() {
 }
 
 #[test]
+fn voter_that_has_stepped_aside_joins_the_next_leader_at_once() {
+    for variant in variants(4) {
+        run_quiet(3, "stepping aside", variant, |world| {
+            world.crash_all(Crash::Kill);
+            world.firewall(Slot(2), PortState::DropsBoth);
+            (0..3).for_each(|slot| world.start(Slot(slot)));
+            world.await_leader_among(&slots(0..2), FAILOVER_MAX);
+            world.await_leader_among(&slots(0..3), Micros::of_ms(500));
+        });
+    }
+}
+
+#[test]
 fn followers_with_slow_tcp_connections_get_a_leader() {
     for variant in variants(40) {
         for (seconds, limit_seconds) in [(3, 20), (8, 40), (15, 60)] {
@@ -196,9 +209,21 @@ fn stopping_leader_passes_over_a_dead_voter() {
                 world.crash(Slot(3), Crash::Power);
                 world.run_for_ms(dead_ms);
                 world.stop(Slot(4));
-                world.await_leader_among(&slots(0..3), Micros::of_ms(300));
+                world.await_leader_among(&slots(0..3), Micros::of_ms(500));
             });
         }
+    }
+}
+
+#[test]
+fn distant_successor_is_not_replaced() {
+    for variant in variants(8) {
+        run_quiet(3, "distant successor", variant, |world| {
+            world.network.route(Slot(1), Slot(2)).extra = Micros::of_ms(280);
+            world.stop(Slot(2));
+            world.await_leader_among(&slots(0..2), Micros::of_s(2));
+            assert_eq!(world.leader(), Some(Slot(1)));
+        });
     }
 }
 

@@ -90,6 +90,15 @@ def test_leader_steps_aside_for_followers_that_keep_voting_for_it(site, follower
         writer.end()
 
 
+def test_leader_that_steps_aside_frees_a_follower_of_the_last_release(site):
+    members = Ensemble(site)
+    members[1].program = released(LAST_RELEASE)
+    members.start(highest_leads=True)
+    leader, *others = members.by_role()
+    with closed_port(leader, others):
+        print(f"{await_leader(others, FAILOVER_SECONDS):.1f} s without a leader")
+
+
 def test_abandoned_connection_is_not_reported_later(ensemble):
     leader, *others = ensemble().by_role()
     with closed_port(leader, others):

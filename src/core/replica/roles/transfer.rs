@@ -35,7 +35,12 @@ impl Transfer {
 
     /// Returns the result of the transfer once it has ended.
     pub fn take_result(&mut self, zab: &Zab) -> Option<Result<ServerId, String>> {
-        let target = self.target.take_if(|_| zab.transferring().is_none())?;
+        if let Some(current) = zab.transferring() {
+            // Another voter may have replaced the first one.
+            self.target = self.target.and(Some(current));
+            return None;
+        }
+        let target = self.target.take()?;
         Some(zab.successor().ok_or_else(|| format!("server {target} disconnected or did not sync in time")))
     }
 }

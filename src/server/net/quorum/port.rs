@@ -127,6 +127,8 @@ pub(super) struct PortState {
     is_closing: AtomicBool,
     /// Why the last connection to each member of a followed ensemble has failed.
     source_errors: Mutex<BTreeMap<ServerId, String>>,
+    /// How often each server has been dialed.
+    dial_counts: Mutex<BTreeMap<ServerId, u64>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,6 +173,7 @@ impl QuorumTransport {
             writing: AtomicUsize::new(0),
             is_closing: AtomicBool::new(false),
             source_errors: Mutex::default(),
+            dial_counts: Mutex::default(),
         };
         QuorumTransport { state: Arc::new(state), members: watch::Sender::new(Vec::new()) }
     }

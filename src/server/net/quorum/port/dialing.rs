@@ -76,8 +76,10 @@ impl QuorumTransport {
 
     fn spawn_dial(&self, dial: Dial) {
         let state = Arc::clone(&self.state);
+        let number = *lock(&state.dial_counts).entry(dial.peer).and_modify(|count| *count += 1).or_insert(1);
         self.state.settings.tasks.spawn(async move {
-            state.stop.run_until_cancelled(dial_server(dial, &state)).await;
+            let reporter = Reporter { peer: dial.peer, number, state: &state };
+            state.stop.run_until_cancelled(dial_server(dial, reporter)).await;
         });
     }
 }
@@ -94,13 +96,32 @@ struct Dial {
     presence: Option<Arc<PeerMonitor>>,
 }
 
+/// Tells the event loop how a dial is going, until the same peer is dialed again. An abandoned dial may last for `initLimit`,
+/// and its end would be taken for that of the current one.
+#[derive(Clone, Copy)]
+struct Reporter<'a> {
+    peer: ServerId,
+    number: u64,
+    state: &'a Arc<PortState>,
+}
+
+impl Reporter<'_> {
+    async fn report(self, input: Input) {
+        let is_latest = lock(&self.state.dial_counts).get(&self.peer) == Some(&self.number);
+        if is_latest {
+            drop(self.state.inbox.send(Event::Zab(input)).await);
+        }
+    }
+}
+
 /// Connects to a peer, and opens a link.
-async fn dial_server(dial: Dial, state: &Arc<PortState>) {
+async fn dial_server(dial: Dial, reporter: Reporter<'_>) {
+    let state = reporter.state;
     let Dial { peer, addresses, attempts, limit, tls, presence } = dial;
     let deadline = Instant::now() + limit;
     for attempt in 1..=attempts {
         let remaining = deadline.saturating_duration_since(Instant::now());
-        match connect(peer, &addresses, &tls, remaining, state).await {
+        match connect(&addresses, &tls, remaining, reporter).await {
             Ok(stream) => {
                 if let Some(presence) = presence {
                     presence.on_reachable(peer, PeerPort::Quorum);
@@ -128,19 +149,19 @@ async fn dial_server(dial: Dial, state: &Arc<PortState>) {
         }
     }
 
-    drop(state.inbox.send(Event::Zab(Input::DialFailed(peer))).await);
+    reporter.report(Input::DialFailed(peer)).await;
 }
 
 /// Makes one attempt to connect. Reports its wait for TCP, which the protocol limits apart from DNS, TLS and SASL.
 async fn connect(
-    peer: ServerId,
     addresses: &[Address],
     tls: &PortTls,
     limit: Duration,
-    state: &PortState,
+    reporter: Reporter<'_>,
 ) -> Result<AnyStream, String> {
     let (started, resolved) = (Instant::now(), CancellationToken::new());
-    let report = async |phase| drop(state.inbox.send(Event::Zab(Input::Dialing(peer, phase))).await);
+    let Reporter { peer, state, .. } = reporter;
+    let report = |phase| reporter.report(Input::Dialing(peer, phase));
     let mut connecting =
         pin!(dial::connect_reporting(&state.settings.resolver, (addresses, &[]), limit, &resolved));
     let awaits_tcp = async {

@@ -208,6 +208,18 @@ async fn member_without_observer_master_port_is_not_unreachable() {
 }
 
 #[tokio::test]
+async fn only_the_latest_dial_is_reported() {
+    let mut port = Port::open(SendQueueLimits::default()).await;
+
+    // These servers have no address, so each dial fails after the same pauses.
+    [5, 5, 6].into_iter().for_each(|id| port.quorum.dial(ServerId(id)));
+    let mut failed = [port.events.recv().await, port.events.recv().await];
+    failed.sort_by_key(|event| format!("{event:?}"));
+    assert_eq!(failed, [5, 6].map(|id| Some(Event::Zab(Input::DialFailed(ServerId(id))))));
+    assert!(tokio::time::timeout(Duration::from_millis(200), port.events.recv()).await.is_err());
+}
+
+#[tokio::test]
 async fn idle_learner_is_reported_by_id() {
     let mut port = Port::open(SendQueueLimits::default()).await;
     port.presence.watch(&BTreeMap::from([(ServerId(5), MemberRole::Participant)]));
