@@ -192,7 +192,7 @@ impl Looking {
             }
         }
 
-        if let Some(next) = self.end_wait(ctx, notification.vote) {
+        if let Some(next) = self.end_wait(ctx, from, &notification) {
             return Some(next);
         }
 
@@ -286,8 +286,14 @@ impl Looking {
     }
 
     /// Ends the wait after stepping aside if a vote shows that the others have got a leader.
-    fn end_wait(&mut self, ctx: &mut ZabContext, vote: Vote) -> Option<ZabRole> {
-        if !self.has_stepped_aside || vote.epoch <= ctx.own_vote().epoch {
+    fn end_wait(
+        &mut self,
+        ctx: &mut ZabContext,
+        from: ServerId,
+        notification: &Notification,
+    ) -> Option<ZabRole> {
+        let is_peer = ctx.membership.is_voter(from) && !ctx.peers.is_from_stranger(ctx, notification);
+        if !self.has_stepped_aside || !is_peer || notification.vote.epoch <= ctx.own_vote().epoch {
             return None;
         }
         self.pause.until = ctx.now();

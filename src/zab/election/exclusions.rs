@@ -130,7 +130,8 @@ impl ZabContext {
             return;
         }
 
-        let span = self.next_exclusion();
+        // The limit is low, since the leader may have a quorum without this server, which then stays out for as long.
+        let span = self.next_exclusion().min(Millis(3 * self.first_connect_wait().0));
         let (own_id, until) = (self.id(), self.now() + span);
         self.record_failure(leader);
 
@@ -158,15 +159,18 @@ impl ZabContext {
         }
 
         // A notification without a candidate makes Quorate give up this leader.
-        let vote = Vote { leader: ServerId::NOBODY, round: self.search.round() + 1, ..self.own_vote() };
+        let (leader, round) = (ServerId::NOBODY, self.search.round() + 1);
+        let vote = Vote { leader, round, epoch: i64::MIN, ..self.own_vote() };
         for voter in self.search.exclusions.present.clone() {
             self.notify(voter, PeerState::Looking, vote);
         }
 
-        // Apache ZooKeeper tries to connect for `initLimit`, so only that long a wait is sure to meet all of its servers.
+        // The wait must come to outlast slow handshakes with the next leader. Apache ZooKeeper tries to connect for `initLimit`,
+        // so only that long a wait is sure to meet all of its servers.
         let Exclusions { has_apache_voter, exclusion_count, .. } = self.search.exclusions;
+        let limit = self.init_limit();
         let span =
-            if has_apache_voter && exclusion_count > 0 { self.init_limit() } else { self.next_exclusion() };
+            if has_apache_voter && exclusion_count > 0 { limit } else { self.next_exclusion().min(limit) };
         warn!(duration = %span, "no quorum has connected to this server's quorum port; leaving the next election to the others");
         self.search.exclusions.exclusion_count = self.search.exclusions.exclusion_count.saturating_add(1);
         span
@@ -182,10 +186,9 @@ impl ZabContext {
         }
     }
 
-    /// An exclusion outlasts the first wait for a connection, so that voters that began later fail within it, too. It doubles
-    /// only once, since a leader may have a quorum without this server, or may come to need its vote.
+    /// An exclusion outlasts the first wait for a connection, so that voters that began later fail within it, too.
     fn next_exclusion(&self) -> Millis {
-        doubled(Millis(self.first_connect_wait().0 * 3 / 2), self.search.exclusions.exclusion_count.min(1))
+        doubled(Millis(self.first_connect_wait().0 * 3 / 2), self.search.exclusions.exclusion_count)
     }
 }
 
@@ -233,7 +236,7 @@ mod tests {
         }
 
         let mut ctx = server(3, &[2, 3]);
-        assert_eq!([(); 3].map(|()| ctx.exclude_self().0), [3_000, 6_000, 6_000]);
+        assert_eq!([(); 5].map(|()| ctx.exclude_self().0), [3_000, 6_000, 12_000, 20_000, 20_000]);
 
         let mut ctx = server(3, &[2, 3]);
         ctx.search.exclusions.has_apache_voter = true;

@@ -202,6 +202,19 @@ fn slow_lookups_and_handshakes_cost_no_further_election() {
 }
 
 #[test]
+fn voters_with_slow_handshakes_replace_an_unreachable_leader() {
+    for variant in variants(4) {
+        run_quiet(3, "slow handshakes and a closed port", variant, |world| {
+            for (from, to) in world.routes(|_, to| to != Slot(2)) {
+                world.network.route(from, to).handshake_delay = Micros::of_s(8 + variant / 2 * 7);
+            }
+            world.firewall(Slot(2), [PortState::Refuses, PortState::DropsBoth][variant as usize % 2]);
+            world.await_leader_among(&slots(0..2), Micros::of_s(90));
+        });
+    }
+}
+
+#[test]
 fn stopping_leader_passes_over_a_dead_voter() {
     for variant in variants(3) {
         for dead_ms in [1, 400, 5_000] {

@@ -71,7 +71,7 @@ def test_others_ignore_a_zookeeper_that_they_cannot_join(site):
     *others, candidate = Ensemble(site, [QUORATE, QUORATE, ZOOKEEPER])
     with closed_port(candidate, others):
         candidate.start()
-        until("ZooKeeper looks for a leader", lambda: candidate.word("srvr"))
+        until("ZooKeeper looks for a leader", lambda: "LOOKING" in candidate.output())
         start(others)
         await_leader(others, FAILOVER_SECONDS)
     assert any(one.log_lines("WARN", "cannot join the elected leader") for one in others)
