@@ -185,7 +185,7 @@ def test_full_follower_purges_before_it_joins(site):
     follower.env["DISK_UNLINK_SECONDS"] = "1"
     with filled(follower.data_dir, free_mib=0):
         follower.start()
-        until("the follower purges", lambda: "purging before" in follower.output() or follower.check_running())
+        until("a purge begins", lambda: "purging before" in follower.output() or follower.check_running())
         assert [follower.http(path)[0] for path in ("/startupz", "/livez", "/readyz")] == [200, 200, 503]
         serve([follower])
         tree.verify(follower)

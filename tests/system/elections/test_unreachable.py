@@ -1,4 +1,4 @@
-"""Leaders that cannot be reached, or only slowly, and followers that cannot follow. All limits are default."""
+"""Leaders that cannot be reached, or only slowly, and followers that cannot follow, with default limits."""
 
 import signal
 import time

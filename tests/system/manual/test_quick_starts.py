@@ -1,6 +1,7 @@
 """The pages for new users, typed from top to bottom. Each command must print what its page shows."""
 
 import re
+import time
 
 import pytest
 
@@ -25,6 +26,8 @@ def test_start_tutorial(network):
     leader = reader.find_leader()
     reader.own_values["member-3"] = "member-" + leader
     reader.own_values["19514"] = reader.run("pgrep").strip()
+    # A member records its clients for the history five times a second. No reader types faster than that.
+    time.sleep(1)
     reader.run("kill -9")
     assert reader.find_leader() != leader
     reader.run("set")

@@ -187,7 +187,9 @@ SECTIONS = {
             partial(faults.partition, peers="leader"),
             follower=[5, 25],
         ),
-        *series("closed-port", "The quorum port of {} is closed for {}", faults.close_quorum_port, leader=[35]),
+        *series(
+            "closed-port", "The quorum port of {} is closed for {}", faults.close_quorum_port, leader=[35]
+        ),
         story(
             "dns-failover",
             "Death of the leader while DNS is down for 16 s",
