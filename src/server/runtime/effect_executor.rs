@@ -189,6 +189,8 @@ impl EffectExecutor {
             Effect::TransferFinished(outcome) => {
                 match &outcome {
                     Ok(leader) => info!(%leader, "leadership transferred"),
+                    // Only a stop has no requester, and the other members may be stopping, too.
+                    Err(reason) if self.transfers.is_empty() => info!(reason, "stopping without a successor"),
                     Err(reason) => warn!(reason, "leadership transfer failed"),
                 }
                 for requester in self.transfers.drain(..) {

@@ -380,8 +380,11 @@ impl Leader {
         let is_ready =
             |it: &LearnerHandler| it.pings.has_replied_in_transfer() && it.acked >= ctx.log_tail.last();
 
-        // The transfer goes on while the link is gone, since the replies of the others may be on their way.
-        if age >= CATCH_UP_TIMEOUT_MS || is_gone && !transfer.is_replaceable {
+        // The transfer goes on while the link is gone, if the replies of others may be on their way.
+        if is_gone && transfer.is_replaceable && self.best_successor(ctx).is_none() {
+            // That is no fault if all members stop together.
+            self.transfer = None;
+        } else if age >= CATCH_UP_TIMEOUT_MS || is_gone && !transfer.is_replaceable {
             warn!(%to, "transfer of leadership aborted: the successor disconnected or did not sync in time");
             self.transfer = None;
         } else if transfer.is_replaceable
