@@ -111,7 +111,10 @@ metadata:
     {{- toYaml . | nindent 4 }}
 {{- end }}
 spec:
-  {{- .Files.Get "files/alerts.yaml" | fromYaml | toYaml | nindent 2 }}
+  {{- /* With this rule, QuorateOperatorDown also fires if Prometheus has never seen an operator. */}}
+  {{- $installed := dict "name" "quorate-chart" "rules" (list (dict "record" "quorate:operator_installed" "expr" "vector(1)")) }}
+  {{- $alerts := .Files.Get "files/alerts.yaml" | fromYaml }}
+  {{- dict "groups" (append $alerts.groups $installed) | toYaml | nindent 2 }}
 {{- end }}
 {{- if or (has "PodMonitor" $kinds) (has "PrometheusRule" $kinds) }}
 ---
