@@ -6,6 +6,7 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+pub mod condition;
 #[cfg(feature = "calendar")]
 pub mod date;
 pub mod dns;

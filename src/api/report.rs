@@ -7,12 +7,13 @@
 
 pub mod ports;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::{EnsembleConfig, ServerId, Zxid};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 
+use crate::condition::Condition;
 use crate::dns::DnsFailure;
 use crate::reason::ReasonCode;
 use ports::{ListenersReport, PlainConnections};
@@ -64,6 +65,12 @@ pub struct MemberDocument {
     /// The kind of that reason. Read it with [`MemberDocument::reason_code`], which also knows older servers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason_code: Option<ReasonCode>,
+    /// What is wrong, causes first; `None` from a server before 0.6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Vec<Condition>>,
+    /// The values of the settings that must be equal on all members, by key; empty from a server before 0.6.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub shared_settings: BTreeMap<String, u64>,
     /// `None` if the history on its disk has no id.
     pub history: Option<LineageReport>,
     pub draining: bool,

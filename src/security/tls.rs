@@ -212,7 +212,12 @@ impl TlsContext {
 
     /// Returns when the own certificate expires, in seconds since 1970, or `None` without one.
     pub fn expires(&self) -> Option<i64> {
-        self.contexts().own.as_ref().map(|own| own.expires)
+        self.validity().map(|validity| *validity.end())
+    }
+
+    /// Returns the validity of the own certificate, in seconds since 1970, or `None` without one.
+    pub fn validity(&self) -> Option<RangeInclusive<i64>> {
+        self.contexts().own.as_ref().map(|own| own.validity.clone())
     }
 
     /// Returns the validity of the revocation list that ends first, in seconds since 1970, or `None` if none is used.

@@ -45,8 +45,8 @@ pub(crate) struct TlsConfigs {
 }
 
 pub(crate) struct OwnCertificate {
-    /// When it expires, in seconds since 1970.
-    pub(crate) expires: i64,
+    /// In seconds since 1970.
+    pub(crate) validity: RangeInclusive<i64>,
     pub(crate) fingerprint: String,
 }
 
@@ -69,7 +69,7 @@ impl TlsConfigs {
             connector: outgoing.connector,
             client_verifier: incoming.client_verifier,
             server_verifier: outgoing.server_verifier,
-            own: incoming.own.into_iter().chain(outgoing.own).min_by_key(|own| own.expires),
+            own: incoming.own.into_iter().chain(outgoing.own).min_by_key(|own| *own.validity.end()),
             trusted: incoming.trusted,
             revocation: lists.min_by_key(|validity| *validity.end()),
         })
@@ -175,8 +175,8 @@ fn own_key(
         return Err(short.to_string());
     }
 
-    let expires = certificate::expires(&chain[0]).map_err(|error| error.to_string())?;
-    let own = OwnCertificate { expires, fingerprint: certificate::fingerprint(&chain[0]) };
+    let validity = certificate::validity(&chain[0]).map_err(|error| error.to_string())?;
+    let own = OwnCertificate { validity, fingerprint: certificate::fingerprint(&chain[0]) };
 
     // rustls compares the key with a certificate that it can parse. Peers get the original one.
     let shown = readable(&chain[0]).into_owned();

@@ -2,7 +2,7 @@
 //!
 //! See also: its connections (`net::client::port`), the tasks that fill the findings (`monitors`, `source`).
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -20,8 +20,10 @@ use tokio_util::task::TaskTracker;
 use crate::exit::PortKind;
 use crate::net::active::ActiveList;
 use crate::net::client::four_letter::config::FourLetterConfig;
+use crate::net::client::port::LimitReached;
 use crate::net::resolver::Resolver;
 use crate::net::tls::ServerTls;
+use crate::report::conditions::ConditionTracker;
 use crate::report::stats::ServerStats;
 use crate::report::status_report::{Admission, LoopHandle, SourceFindings, StatusReport};
 
@@ -75,6 +77,9 @@ pub struct Findings {
     pub listeners: Arc<ListenAddresses>,
     /// Why the last reload of the configuration was rejected, without the values of settings.
     pub rejected_reload: Mutex<Option<String>>,
+    /// The last connection that a limit has refused since the last sample of the conditions.
+    pub rejected_client: Mutex<Option<(LimitReached, IpAddr)>>,
+    pub conditions: Mutex<ConditionTracker>,
 }
 
 impl ServerHandle {

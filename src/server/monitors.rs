@@ -1,8 +1,8 @@
 //! Measurements of a running server, and warnings about it.
 
 pub(crate) mod acl_monitor;
+pub(crate) mod condition_monitor;
 pub(crate) mod dns_monitor;
-pub(crate) mod fence_monitor;
 pub(crate) mod leak_monitor;
 pub(crate) mod limit_monitor;
 pub(crate) mod reach_monitor;
@@ -25,10 +25,11 @@ use crate::startup::membership::layout_of;
 use quorate_datadir::past::LocalHistory;
 use quorate_datadir::session_log::SessionLog;
 
-/// Starts the tasks that watch the disk, the tree, the sessions, DNS and the election port.
+/// Starts the tasks that watch the conditions, the disk, the tree, the sessions, DNS and the election port.
 pub(crate) fn start(
     loaded: &LoadedConfig,
     executor: &EffectExecutor,
+    crash_count: u64,
     tasks: &TaskTracker,
     shutdown: &CancellationToken,
 ) {
@@ -43,7 +44,8 @@ pub(crate) fn start(
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let monitor = acl_monitor::run(Arc::clone(&clients.server));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
-    let monitor = fence_monitor::run(Arc::clone(&clients.server));
+    let (health, snapshots) = (Arc::clone(&executor.health), executor.snapshots.clone());
+    let monitor = condition_monitor::run(Arc::clone(clients), health, snapshots, crash_count);
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     leak_monitor::attach_gauge(clients, config.memory_limit_bytes);
     let monitor = leak_monitor::run(Arc::clone(clients));

@@ -4,6 +4,7 @@ pub mod check;
 pub mod config_pointer;
 pub(crate) mod configured_membership;
 pub(crate) mod crash_loop_guard;
+pub(crate) mod crash_record;
 pub(crate) mod credentials;
 pub(crate) mod decision;
 pub(crate) mod guest;

@@ -1,11 +1,11 @@
-//! Warns of nodes whose ACL is lost: at the start, and when a restore or a leader brings such nodes.
+//! Finds nodes whose ACL is lost: at the start, and when a restore or a leader brings such nodes.
 //!
 //! See also: the scan (`tree::repair`).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::warn;
+use tracing::info;
 
 use crate::handle::ServerHandle;
 use crate::report::fence::Audience;
@@ -31,9 +31,9 @@ pub async fn run(server: Arc<ServerHandle>) {
             let scan = move || LostAclWarning::of(&image.lost_acl_paths());
             let Ok(found) = tokio::task::spawn_blocking(scan).await else { return };
 
-            // The warning is not repeated while an administrator repairs the nodes.
+            // The condition lacks fenced paths, so they are logged here, but not again during their repair.
             let known = server.findings.lost_acls.send_replace(found.clone()).map_or(0, |known| known.count);
-            found.iter().filter(|found| found.count > known).for_each(|found| warn!("{found}"));
+            found.iter().filter(|found| found.count > known).for_each(|found| info!("{found}"));
         }
         tokio::time::sleep(PAUSE_MIN.max(started.elapsed() * PAUSE_FACTOR)).await;
     }

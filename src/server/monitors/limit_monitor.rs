@@ -1,4 +1,4 @@
-//! Warns of nodes that approach the end of their sequence counter, or `jute.maxbuffer`.
+//! Finds nodes that approach the end of their sequence counter, or `jute.maxbuffer`.
 //!
 //! Invariants:
 //! * requests pay nothing for it: the tree is scanned in the background, in a small share of the time.
@@ -8,7 +8,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::warn;
+use quorate_api::condition::{Condition, ConditionCode};
+use tracing::info;
 
 use crate::handle::ServerHandle;
 use quorate_core::tree::Tree;
@@ -39,27 +40,33 @@ pub async fn run(server: Arc<ServerHandle>, frame_bytes_max: u32) {
         };
         pause = PAUSE_MIN.max(started.elapsed() * PAUSE_FACTOR);
 
-        // Publish all findings, but warn only of the new ones.
+        // The condition lacks fenced paths, so the new findings are logged here.
         let known = server.findings.near_limits.send_replace(found.clone());
         let is_new =
             |near: &&NearLimit| !known.iter().any(|old| (old.limit, &old.path) == (near.limit, &near.path));
-        found.iter().filter(is_new).for_each(|near| warn!("{}", describe(near)));
+        found.iter().filter(is_new).for_each(|near| info!("{}", describe(near)));
     }
 }
 
 /// Returns the warning about a node, with its remedy.
-pub fn describe(NearLimit { limit, path, percent }: &NearLimit) -> String {
-    match limit {
-        NodeLimit::SequenceCounter => {
-            format!("{path} has used {percent} % of its sequence numbers; recreate it before they run out")
-        }
-        NodeLimit::Data => {
-            format!("the data of {path} is {percent} % of jute.maxbuffer; raise that on servers and clients")
-        }
-        NodeLimit::Children => {
-            format!(
-                "the list of the children of {path} is {percent} % of jute.maxbuffer; delete some, or raise that on clients"
-            )
-        }
-    }
+pub fn describe(near: &NearLimit) -> String {
+    condition(near).to_string()
+}
+
+pub fn condition(NearLimit { limit, path, percent }: &NearLimit) -> Condition {
+    let (cause, remedy) = match limit {
+        NodeLimit::SequenceCounter => (
+            format!("{path} has used {percent} % of its sequence numbers"),
+            "recreate it before they run out",
+        ),
+        NodeLimit::Data => (
+            format!("the data of {path} is {percent} % of jute.maxbuffer"),
+            "raise that on servers and clients",
+        ),
+        NodeLimit::Children => (
+            format!("the list of the children of {path} is {percent} % of jute.maxbuffer"),
+            "delete some, or raise that on clients",
+        ),
+    };
+    Condition::new(ConditionCode::NodeNearLimit, cause, remedy)
 }

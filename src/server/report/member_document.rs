@@ -14,8 +14,8 @@ use quorate_api::report::{
 };
 
 use super::exposure::{machine_capacity_bytes, quorum_port_warning, root_warning};
-use super::fence;
 use super::status_report::{OldEnsemble, StatusReport};
+use super::{conditions, fence};
 use crate::exit::PortKind;
 use crate::handle::ServerHandle;
 use crate::net::admin::AdminContext;
@@ -68,11 +68,13 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         id: report.id.0,
         role: role_name(zab.status).to_owned(),
         serving: has_leader,
-        waiting: report.waiting(),
-        listen_warning: report.listen_warning.clone(),
+        waiting: report.waiting().map(|reason| reason.explanation.to_string()),
+        listen_warning: report.listen_warning.as_ref().map(ToString::to_string),
         acl_warning: crate::monitors::acl_monitor::warning(&clients.server, fence::Audience::Everybody),
         reason,
         reason_code,
+        conditions: Some(conditions::current(report, clients)),
+        shared_settings: config.shared_settings(),
         history: zab.lineage.map(lineage_report),
         draining: clients.is_draining(),
         leader_id: report.leader().filter(|_| has_leader).map(|leader| leader.0),
@@ -185,7 +187,7 @@ fn fence_report(report: &StatusReport, server: &ServerHandle) -> FenceReport {
     })
 }
 
-fn memory_report(report: &StatusReport) -> MemoryReport {
+pub(super) fn memory_report(report: &StatusReport) -> MemoryReport {
     let memory = &report.replica.memory;
     MemoryReport {
         tree_bytes: memory.tree_bytes,
@@ -253,20 +255,12 @@ fn refused(member: &RefusedMember) -> RefusedServer {
 }
 
 fn peer_reports(report: &StatusReport, resolver: &Resolver) -> Vec<PeerReport> {
-    let replica = &report.replica;
-    let standby = replica.zab.standby.as_ref().map(|standby| &standby.members);
-    let memberships = [standby, Some(&replica.ensemble), replica.ensemble_proposed.as_ref()];
-    let dns_failure = |id: &ServerId| {
-        let member = memberships.iter().flatten().find_map(|ensemble| ensemble.members.get(id))?;
-        member.quorum().iter().find_map(|address| resolver.failure(&address.host))
-    };
-
-    let peer_report = |PeerStatus { id, outage }: &PeerStatus| PeerReport {
+    let peer_report = |PeerStatus { id, outage, .. }: &PeerStatus| PeerReport {
         id: id.0,
         reachable: outage.is_none(),
         away_seconds: outage.as_ref().map(|outage| outage.span.0 / 1000),
         reason: outage.as_ref().map(|outage| outage.reason.clone()),
-        dns_failure: dns_failure(id),
+        dns_failure: report.dns_failure(*id, resolver),
     };
     report.peers.iter().map(peer_report).collect()
 }
@@ -279,11 +273,11 @@ fn source_report(report: &StatusReport) -> Option<SourceReport> {
     };
 
     // The most specific reason wins. The errors of single connections are shown only if there is none.
-    let obstacle = report.source.obstacle.as_deref().filter(|_| !standby.is_connected);
-    let (code, errors) = match (report.replica.zab.waiting.as_deref(), report.refusal(), obstacle) {
-        (Some(reason), ..) => (report.waiting_code(), vec![reason.to_owned()]),
-        (_, Some(reason), _) => (ReasonCode::WeakerAuth, vec![reason.to_owned()]),
-        (.., Some(reason)) => (ReasonCode::SourceLost, vec![reason.to_owned()]),
+    let obstacle = report.source.obstacle.as_ref().filter(|_| !standby.is_connected);
+    let (code, errors) = match (report.waiting(), report.refusal(), obstacle) {
+        (Some(reason), ..) => (reason.kind, vec![reason.explanation.to_string()]),
+        (_, Some(reason), _) => (ReasonCode::WeakerAuth, vec![reason.to_string()]),
+        (.., Some(reason)) => (ReasonCode::SourceLost, vec![reason.to_string()]),
         (None, None, None) => (ReasonCode::SourceLost, report.source_errors.clone()),
     };
     Some(SourceReport {

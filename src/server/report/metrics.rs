@@ -7,7 +7,9 @@
 //! See also: counting (`stats`), serving it over HTTP (`admin`).
 
 mod always_zero;
+pub(crate) mod conditions;
 pub mod format;
+mod logs;
 mod near_limits;
 pub mod process;
 pub(crate) mod relay;
@@ -158,6 +160,8 @@ pub fn of_server(report: &StatusReport, clients: &ClientPortMetrics<'_>) -> Vec<
     metrics.extend(of_leader(report, stats).into_iter().chain(of_namespaces(report)));
     metrics.push(of_tallies("read_per_namespace", &service.meters.reads()));
     metrics.extend(tenants::metrics(service));
+    let is_serving = report.status().is_serving();
+    metrics.extend(service.is_guest.then(|| Metric::gauge(relay::CONNECTED, is_serving.into())));
     metrics.extend(service.meters.ops.values().map(|(name, count)| Metric::counter(name, count)));
 
     // A proposal that is no longer outstanding counts as committed.
@@ -287,6 +291,7 @@ fn gauges(report: &StatusReport, stats: &ServerStats, connections: usize) -> Vec
 
     let names = ["last_client_response_size", "min_client_response_size", "max_client_response_size"];
     metrics.extend(of_sizes(names, &stats.response_sizes));
+    metrics.extend(logs::metrics());
     metrics.extend(source::metrics(report));
     metrics.extend(near_limits::metrics(&report.near_limits));
     metrics

@@ -3,7 +3,9 @@
 //! See also: the ports that serve it (`net`), the tasks that watch the server (`monitors`).
 
 pub(crate) mod collect;
+pub mod conditions;
 pub mod environment;
+pub mod explanation;
 pub(crate) mod exposure;
 pub mod fence;
 pub mod member_document;

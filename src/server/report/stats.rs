@@ -192,7 +192,11 @@ others {
     disk_free: Gauge,
     /// Bytes for which a leader's snapshot waits; 0 if none does.
     disk_missing: Gauge,
-    /// Bytes of that disk that are reserved for accepted txns.
+    /// Bytes that were missing for this server's own snapshot; 0 once the next one may fit.
+    snapshot_missing: Gauge,
+    /// Leaders that this follower has lost without a transfer.
+    leaders_lost: Counter,
+    /// Bytes of the fullest disk that are reserved for accepted txns.
     disk_reserve: Gauge,
     /// Copies of replaced or damaged data on the disks, and their size.
     set_aside_copies: Gauge,

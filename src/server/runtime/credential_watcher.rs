@@ -31,8 +31,7 @@ use quorate_security::ReloadResult;
 /// Interval of the check for changed files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Reloads credentials when their files change. Also warns of certificates that have expired and of revocation lists
-/// that expire soon.
+/// Reloads credentials when their files change. Also warns of revocation lists that expire soon.
 pub struct CredentialWatcher {
     ports: ServerTls,
     sasl: Option<(config::Sasl, Authenticator)>,
@@ -66,13 +65,6 @@ impl CredentialWatcher {
 
     /// Checks the files each second until `stop`.
     pub async fn run(mut self, stop: CancellationToken) {
-        // Warn once at the start if a certificate has already expired.
-        for (port, tls) in self.ports.each() {
-            if let Some(days) = tls.days_left().filter(|days| *days < 0) {
-                warn!(port, days, "certificate expired; peers reject it");
-            }
-        }
-
         let check = async {
             loop {
                 sleep(CHECK_INTERVAL).await;
@@ -125,9 +117,7 @@ fn reload_stores(port: &str, tls: &PortTls) {
     let Some(stores) = security.tls.filter(|_| security.reloads) else { return };
     match stores.reload_if_changed() {
         ReloadResult::Reloaded => info!(port, days_left = tls.days_left(), "certificate replaced"),
-        ReloadResult::Rejected(error) => {
-            warn!(port, %error, "new certificate refused; keeping the old one");
-        }
-        ReloadResult::Unchanged => {}
+        // Refused files are a condition, which is logged.
+        ReloadResult::Rejected(_) | ReloadResult::Unchanged => {}
     }
 }

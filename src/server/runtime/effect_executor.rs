@@ -30,7 +30,7 @@ use crate::runtime::peer_transports::PeerTransports;
 use crate::runtime::write_scheduler::WriteScheduler;
 use crate::startup::configured_membership::ConfiguredMembership;
 use crate::startup::identity::DiskIdentity;
-use quorate_base::{EnsembleConfig, LogThrottle, Millis, ServerId, SourceRecord, Write, WriteSeq};
+use quorate_base::{EnsembleConfig, Epoch, LogThrottle, Millis, ServerId, SourceRecord, Write, WriteSeq};
 use quorate_core::replica::event::{Admission, Effect, Event, PauseChange};
 use quorate_core::tree::ExceededLimit;
 use quorate_storage::Snapshots;
@@ -102,6 +102,8 @@ pub struct EffectExecutor {
     not_serving_since: Option<Millis>,
     /// The role before `status`, until the change is logged.
     previous_status: Option<ServerState>,
+    /// The epoch in which this follower has lost its leader, until it serves again.
+    left_epoch: Option<Epoch>,
     /// Limits the log lines about exceeded quotas.
     limits_passed: LogThrottle,
 }
@@ -139,6 +141,7 @@ impl EffectExecutor {
             is_outsider: config.guest.is_some(),
             not_serving_since: Some(now),
             previous_status: None,
+            left_epoch: None,
             limits_passed: LogThrottle::new(QUOTA_LOG_INTERVAL),
         }
     }
@@ -314,6 +317,7 @@ impl EffectExecutor {
             (_, _) => {}
         }
 
+        self.count_lost_leader(previous, status);
         if let Some(peers) = &self.peers {
             peers.election.presence().on_status(status);
         }
@@ -324,6 +328,15 @@ impl EffectExecutor {
             self.not_serving_since.get_or_insert(now);
         }
         self.previous_status = Some(previous);
+    }
+
+    /// Counts the elections that replace this follower's leader. In a transfer, a follower does not look for a leader.
+    fn count_lost_leader(&mut self, previous: ServerState, status: ServerState) {
+        if let (ServerState::Following(_, epoch), ServerState::Looking) = (previous, status) {
+            self.left_epoch = Some(epoch);
+        } else if let ServerState::Following(_, epoch) | ServerState::Leading(epoch) = status {
+            self.stats.leaders_lost.add(u64::from(self.left_epoch.take().is_some_and(|left| left != epoch)));
+        }
     }
 
     /// Logs a change of the role. That follows the effects of its step, so that the role applies when the line appears.

@@ -16,7 +16,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
 use crate::clock;
 use crate::report::status_report::LoopRequest;
@@ -148,9 +147,7 @@ impl EventLoop {
                 () = stopped.as_mut(), if stop == StopPhase::Running => Wakeup::Stop,
                 Ok(()) = self.durable.changed() => Wakeup::Durable,
                 Ok(()) = self.disk_space.changed() => {
-                    let disk_space = *self.disk_space.borrow_and_update();
-                    log_disk_space(disk_space);
-                    batch.push(Event::DiskSpace(disk_space));
+                    batch.push(Event::DiskSpace(*self.disk_space.borrow_and_update()));
                     Wakeup::Events
                 }
                 Some(request) = self.requests.recv() => Wakeup::Request(request),
@@ -182,16 +179,6 @@ impl EventLoop {
                 }
                 Wakeup::Events => driver.on_events(&mut batch, self.inbox.count()),
             }
-        }
-    }
-}
-
-fn log_disk_space(disk_space: DiskSpace) {
-    match disk_space {
-        DiskSpace::Enough => info!("disk space recovered"),
-        DiskSpace::Low => warn!("disk nearly full: writes are refused unless a quorum has space"),
-        DiskSpace::Scarce => {
-            warn!("disk full: writes and session changes are refused unless a quorum has space")
         }
     }
 }

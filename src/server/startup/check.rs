@@ -10,21 +10,24 @@ use std::path::Path;
 
 use nix::unistd::{AccessFlags, access};
 
-use crate::ServerArgs;
 use crate::config::{Config, ConfigError, ServerMode};
 use crate::exit::Failure;
 use crate::monitors::reachability;
+use crate::net::tls::ServerTls;
+use crate::report::conditions::certificates;
+use crate::report::readiness;
 use crate::startup::decision::StartDecision;
 use crate::startup::load::{LoadedConfig, load_for_start};
 use crate::startup::membership::{disk_of, has_left_ensemble, layout_of};
 use crate::startup::settings;
+use crate::{ServerArgs, clock};
+use quorate_api::condition::Condition;
 use quorate_api::report::STANDALONE_MEMBER;
 use quorate_base::settings::keys;
 use quorate_base::{EnsembleConfig, SourceRecord};
 use quorate_storage::inspect::{check_both_dirs, check_dirs};
 use quorate_storage::stopped::stored_membership;
 use quorate_storage::{Error, FileSystem, Layout, OnDamage, Options, source_record};
-use quorate_zab::NO_SOURCE;
 
 /// Checks the configuration, and prints notes and warnings if it can be used.
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {
@@ -33,6 +36,8 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     loaded.authenticator()?;
     let checked = check_directories(&loaded, &layout).and_then(|()| StartDecision::reach(&loaded));
     checked.map_err(|failure| failure.with_setting(&loaded.raw, loaded.config.id()))?;
+
+    crate::logs::audit_file::check(&loaded.config, &loaded.raw)?;
 
     // Without reconfig the configured membership takes precedence over the stored one.
     let stored =
@@ -43,7 +48,8 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     // A standby whose settings no longer name its source can start, so this is only a warning.
     let is_following =
         matches!(source_record(&FileSystem, &layout), Ok(Some(SourceRecord::Following { .. })));
-    let no_source = (is_following && loaded.config.source.is_none()).then(|| NO_SOURCE.to_owned());
+    let no_source =
+        (is_following && loaded.config.source.is_none()).then(|| readiness::no_source().to_string());
     let left_ensemble = has_left_ensemble(&loaded).then(|| STANDALONE_MEMBER.to_owned());
 
     let lost_files = check_lost_files(&loaded, &layout)?;
@@ -55,6 +61,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
         text += &format!("{line}\n");
     }
     text.extend(listen_warning(&loaded.config, &stored).map(|line| line + "\n"));
+    text.extend(certificate_warnings(&loaded).iter().map(|condition| format!("{condition}\n")));
     let text = match args.json {
         true => format!("{}\n", serde_json::json!({"valid": true, "notes": Vec::from_iter(text.lines())})),
         false => text + "configuration is valid\n",
@@ -74,6 +81,12 @@ fn check_lost_files(loaded: &LoadedConfig, layout: &Layout) -> Result<Option<Str
         Err(error) if on_damage == OnDamage::Refuse => Err(error.into()),
         checked => Ok(checked.err().map(|error| error.to_string())),
     }
+}
+
+fn certificate_warnings(loaded: &LoadedConfig) -> Vec<Condition> {
+    let tls = ServerTls::plain();
+    loaded.credentials.apply(&tls);
+    certificates::conditions(&tls, clock::now().wall_ms / 1000)
 }
 
 /// Returns why the others could not reach this member. Only a warning: a proxy may forward their connections.

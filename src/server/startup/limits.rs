@@ -1,7 +1,9 @@
 //! Limits of the operating system for this process.
 
 use std::io::Write as _;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 
+use nix::errno::Errno;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// Number of open files reserved for everything except clients. If the limit is low, half of it is reserved.
@@ -25,8 +27,21 @@ pub fn raise_open_files() {
 
 /// Returns how many clients may connect while enough files are left for the disk, other servers and admin requests.
 pub fn clients_max() -> u32 {
-    let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+    let files = open_files_max();
     u32::try_from(files - OTHER_FILES.min(files / 2)).unwrap_or(u32::MAX)
+}
+
+pub fn open_files_max() -> u64 {
+    getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft)
+}
+
+/// Returns whether less than a tenth of the limit of open files is left.
+pub fn is_nearly_out_of_files() -> bool {
+    // A new descriptor gets the lowest free number. Counting the open ones would take milliseconds on a busy server.
+    match std::io::stderr().as_fd().try_clone_to_owned() {
+        Ok(lowest) => u64::from(lowest.as_raw_fd().unsigned_abs()) >= open_files_max() / 10 * 9,
+        Err(error) => error.raw_os_error() == Some(Errno::EMFILE as i32),
+    }
 }
 
 #[cfg(test)]

@@ -51,16 +51,16 @@ use crate::runtime::stop::{self, SHUTDOWN_TIMEOUT, TASK_ENDS};
 use crate::runtime::{disk_thread, memory};
 use crate::source;
 use crate::startup::crash_loop_guard::CrashLoopGuard;
+use crate::startup::crash_record::CrashRecord;
 use crate::startup::credentials::Authenticator;
 use crate::startup::decision::StartDecision;
 use crate::startup::identity::DiskIdentity;
-use crate::startup::limits::clients_max;
 use crate::startup::load::LoadedConfig;
 use crate::startup::loaded_data::{LoadedData, load_stats, open};
 use crate::startup::membership::{self, disk_of, layout_of};
 use crate::startup::memory_limit::MemoryShares;
 use crate::startup::{config_pointer, guest, initial_restore, settings};
-use crate::{ServerArgs, clock, logs};
+use crate::{ServerArgs, clock, logs, monitors};
 use quorate_api::report::STANDALONE_MEMBER;
 use quorate_base::{EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
 use quorate_core::replica::event::Event;
@@ -146,7 +146,7 @@ struct Startup {
 impl Startup {
     async fn run(mut self, args: &ServerArgs, reload_signal: Option<Signal>) -> Result<(), Failure> {
         let health = Arc::new(Health::new(clock::mono));
-        crate::monitors::watchdog::start(Arc::clone(&health), self.shutdown.clone())?;
+        monitors::watchdog::start(Arc::clone(&health), self.shutdown.clone())?;
         self.loaded.credentials.apply(&self.tls);
 
         // These tasks start before the data is loaded, so that they notice a file that changes meanwhile.
@@ -184,7 +184,9 @@ impl Startup {
 
         self.follow_pods(&mut event_loop, &health);
         health.on_started(Arc::clone(&event_loop.driver.executor.clients));
-        crate::monitors::start(&self.loaded, &event_loop.driver.executor, &self.tasks, &self.shutdown);
+        let crashes = CrashRecord::in_dir(&self.loaded.config.data_dir);
+        let crash_count = crashes.on_start(clock::now().wall_ms);
+        monitors::start(&self.loaded, &event_loop.driver.executor, crash_count, &self.tasks, &self.shutdown);
         if has_own_process {
             let monitor = room_monitor::run(Arc::clone(&event_loop.driver.executor.clients.server));
             let monitor = self.stop.clone().run_until_cancelled_owned(monitor);
@@ -199,6 +201,7 @@ impl Startup {
 
         stop::finish(ended, &self.loaded.config, &self.shutdown, &self.tasks).await?;
         self.attempts.iter().for_each(CrashLoopGuard::reset);
+        crashes.on_stop();
         info!("stopped");
         Ok(())
     }
@@ -409,7 +412,6 @@ impl Startup {
             stop: self.shutdown.clone(),
         };
         let context = port::ClientPortContext {
-            clients_max: clients_max(),
             limits: config.connections.clone(),
             new_sessions,
             x509: config.security.x509.clone(),

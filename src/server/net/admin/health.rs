@@ -85,6 +85,10 @@ impl Health {
         }
     }
 
+    pub fn is_guest(&self) -> bool {
+        lock(&self.guest_wait).is_some()
+    }
+
     /// Makes the server, a guest, count as started once it serves clients, or after this time.
     pub fn wait_as_guest(&self, wait: Millis) {
         *lock(&self.guest_wait) = Some(wait);
@@ -213,11 +217,14 @@ impl Health {
         self.durable.load(Relaxed) >= self.written.load(Relaxed)
     }
 
+    /// Returns how long a write has been pending without progress of the disk.
+    pub fn disk_stall(&self) -> Millis {
+        if self.is_written() { Millis(0) } else { (self.clock)().since(Millis(self.progress.load(Relaxed))) }
+    }
+
     fn check_progress(&self) -> Result<(), String> {
-        let now = (self.clock)();
-        let is_written = self.is_written();
-        let stall = now.since(Millis(self.progress.load(Relaxed)));
-        if !is_written && stall > DISK_STALL_MAX {
+        let (now, is_written, stall) = ((self.clock)(), self.is_written(), self.disk_stall());
+        if stall > DISK_STALL_MAX {
             return Err(format!("no disk write finished for {stall}"));
         }
         // The event loop may be waiting for the disk, so the longer limit applies while a write is pending.

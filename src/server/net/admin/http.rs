@@ -43,7 +43,7 @@ use crate::net::incoming;
 use crate::net::tls::{Accepted, HANDSHAKE_TIMEOUT, PortTls, ServerTls};
 use crate::report::fence::Audience;
 use crate::report::member_document::admin_report;
-use crate::report::metrics;
+use crate::report::{conditions, metrics};
 use quorate_base::ServerId;
 use quorate_core::tree::tenant::is_within;
 use quorate_security::sasl::DigestMd5;
@@ -365,14 +365,23 @@ fn loop_stalled() -> Refusal {
 
 /// Serves `GET /metrics`.
 async fn metrics(context: &AdminContext) -> HttpResponse {
-    let collected = async {
-        let clients = started(context)?;
-        let report = clients.server.loop_handle.status().await.ok_or_else(loop_stalled)?;
-        Ok(metrics::format::to_prometheus(&metrics::of_server(&report, &connection_lists::figures(&clients))))
-    };
-    let metrics = match collected.await {
-        Ok(metrics) => metrics,
+    let clients = match started(context) {
+        Ok(clients) => clients,
         Err((status, reason)) => return text(status, format!("{reason}\n")),
+    };
+
+    // Without the event loop, the conditions still say why it does not reply.
+    let metrics = match clients.server.loop_handle.status().await {
+        Some(report) => [
+            metrics::format::to_prometheus(&metrics::of_server(
+                &report,
+                &connection_lists::figures(&clients),
+            )),
+            metrics::conditions::to_prometheus(&conditions::current(&report, &clients)),
+            metrics::conditions::settings_to_prometheus(clients.server.four_letter.shared_settings()),
+        ]
+        .concat(),
+        None => metrics::conditions::to_prometheus(&conditions::last(&clients)),
     };
     let content_type = "text/plain; version=0.0.4; charset=utf-8";
     text_response(StatusCode::OK, content_type, metrics + &metrics::process::to_prometheus())
@@ -385,7 +394,10 @@ async fn member(
     caller: Caller,
 ) -> Result<HttpResponse, Refusal> {
     let clients = started(context)?;
-    let report = clients.server.loop_handle.status().await.ok_or_else(loop_stalled)?;
+    let Some(report) = clients.server.loop_handle.status().await else {
+        let (status, error) = loop_stalled();
+        return Ok(json_answer(status, &json!({"error": error, "conditions": conditions::last(&clients)})));
+    };
     let mut document = admin_report(context, &report, &clients);
 
     let access = Access::for_caller(caller, context.scope, headers, context.token.as_deref());

@@ -8,7 +8,9 @@ use super::http_body::HttpResponse;
 use crate::net::client::port::ClientPort;
 use crate::net::dial::human_duration;
 use crate::net::peer_monitor::{Outage, PeerStatus};
+use crate::report::conditions;
 use crate::report::status_report::StatusReport;
+use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
 use quorate_base::DiskSpace;
 use quorate_zab::WriteRoom;
 
@@ -23,11 +25,15 @@ const QUORUM_HAS_ROOM: &str = "ok: the disk is nearly full, but writes go on whi
 const NO_ROOM_FOR_SESSIONS: &str = "ok for reads in existing sessions: the disk is almost full, so writes and new sessions are \
                                     refused until space is freed\n";
 
-/// Returns whether this member serves its role, and lists the unreachable members.
+/// Returns whether this member serves its role, and lists the unreachable members and its other conditions.
 pub(super) async fn ready(context: &AdminContext) -> HttpResponse {
     let Some(clients) = context.health.clients() else { return probe(Err("server is starting".to_owned())) };
     let report = clients.server.loop_handle.status().await;
     let outages: String = report.iter().flat_map(|report| &report.peers).filter_map(unreachable).collect();
+    let conditions = report
+        .as_ref()
+        .map_or_else(|| conditions::last(&clients), |report| conditions::current(report, &clients));
+    let conditions: String = conditions.iter().filter_map(line).collect();
     let (status, first) = match is_ready(&context.health, &clients, report) {
         Ok((DiskSpace::Enough, _)) => (StatusCode::OK, "ok\n".to_owned()),
         Ok((_, WriteRoom::All)) => (StatusCode::OK, QUORUM_HAS_ROOM.to_owned()),
@@ -38,12 +44,18 @@ pub(super) async fn ready(context: &AdminContext) -> HttpResponse {
         Ok((_, WriteRoom::Nothing)) => (StatusCode::OK, NO_ROOM_FOR_SESSIONS.to_owned()),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
     };
-    text(status, first + &outages)
+    text(status, first + &outages + &conditions)
+}
+
+/// Returns the line of `/readyz` about a condition above a note. Unreachable members have their own.
+fn line(condition: &Condition) -> Option<String> {
+    let is_shown = condition.level > ConditionLevel::Note && condition.code != ConditionCode::PeerUnreachable;
+    is_shown.then(|| format!("{}: {condition}\n", condition.code))
 }
 
 /// Returns the line of `/readyz` about a member, or `None` if it is reachable.
 fn unreachable(peer: &PeerStatus) -> Option<String> {
-    let Outage { span, reason } = peer.outage.as_ref()?;
+    let Outage { span, reason, .. } = peer.outage.as_ref()?;
     Some(format!("server {} unreachable for {}: {reason}\n", peer.id, human_duration(span.as_duration())))
 }
 

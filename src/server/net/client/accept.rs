@@ -19,8 +19,8 @@ use tracing::{debug, warn};
 use super::connection;
 use super::port::{ClientPort, ConnectionGuard, LimitReached};
 use crate::config::{AcceptedTls, X509};
-use crate::net::incoming;
 use crate::net::tls::Accepted;
+use crate::net::{incoming, lock};
 use quorate_core::proto::Id;
 use quorate_security::HandshakeError;
 use quorate_security::certificate::{Certificate, is_guest};
@@ -69,10 +69,11 @@ impl ClientPort {
         let (server, context) = (&self.server, &self.context);
         let admitted = match self.admit(from) {
             Ok(admitted) => admitted,
-            Err(LimitReached { key, max }) => {
+            Err(reached @ LimitReached { limit, max }) => {
                 server.stats.connections_rejected.add(1);
+                *lock(&server.findings.rejected_client) = Some((reached, from.ip()));
                 if let Some(suppressed) = server.tls.clients.record_rejection() {
-                    warn!(%from, suppressed, "connection rejected: limit {key}={max} reached");
+                    warn!(%from, suppressed, "connection rejected: limit {}={max} reached", limit.name());
                 }
                 return;
             }
@@ -155,7 +156,7 @@ async fn encrypt(stream: TcpStream, accepts: AcceptedTls, admitted: ConnectionGu
             connection::run(accepted.stream, identities, admitted).await;
         }
         Err(error) => {
-            server.stats.handshakes_failed.add(1);
+            server.stats.handshakes_failed.add(u64::from(!crate::net::tls::is_port_check(&error)));
             server.tls.clients.log_rejection("client", address, &error);
         }
     }

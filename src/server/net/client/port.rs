@@ -27,6 +27,7 @@ use crate::limits::request_budget::RequestBudget;
 use crate::limits::request_throttler::RequestThrottler;
 use crate::limits::shared_parts::SharedParts;
 use crate::limits::token_bucket::{SessionRequest, TokenBucket};
+use crate::logs;
 use crate::monitors::session_recorder::SessionRecorder;
 use crate::net::lock;
 use crate::net::workers::Workers;
@@ -37,8 +38,6 @@ use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
 /// The settings and queues that only connections need.
 pub struct ClientPortContext {
     pub limits: ConnectionSettings,
-    /// Maximum number of connections, by the system's limit of open files.
-    pub clients_max: u32,
     /// Whether new sessions are global or local.
     pub new_sessions: SessionRequest,
     /// How a client's certificate becomes an identity.
@@ -92,6 +91,7 @@ impl ClientPort {
     /// Creates a port without a listener.
     pub fn new(server: Arc<ServerHandle>, context: ClientPortContext) -> Arc<ClientPort> {
         server.service.is_audited.store(context.limits.audit, Relaxed); // also set at runtime
+        logs::audit::follow(&context.limits);
         server.service.unsent.set_budget(context.backpressure.shares.replies);
         let now = (server.clock)();
 
@@ -202,6 +202,7 @@ impl ClientPort {
         lock(&self.throttle).set(settings.throttle);
         self.gate.set(settings.requests);
         self.server.service.is_audited.store(settings.audit, Relaxed);
+        logs::audit::follow(settings);
     }
 
     /// Returns the probability that a connect request is refused, from 0 to 1.
@@ -377,18 +378,18 @@ impl ClientPort {
         // The lock is held until the connection is in both maps, so that two listeners cannot exceed a limit together.
         let count = per_address.entry(address.ip()).or_default();
         let limits = [
-            ("maxClientCnxns", self.per_address_max.load(Relaxed), *count as usize),
-            ("maxCnxns", self.total_max.load(Relaxed), self.count()),
-            ("open files for clients", self.context.clients_max, self.count()),
+            (ConnectionLimit::PerAddress, self.per_address_max.load(Relaxed), *count as usize),
+            (ConnectionLimit::Total, self.total_max.load(Relaxed), self.count()),
+            (ConnectionLimit::OpenFiles, crate::startup::limits::clients_max(), self.count()),
         ];
 
         // A limit of 0 means none.
         let is_reached = |max: u32, count: usize| max != 0 && count >= max as usize;
-        if let Some((key, max, _)) = limits.into_iter().find(|(_, max, count)| is_reached(*max, *count)) {
+        if let Some((limit, max, _)) = limits.into_iter().find(|(_, max, count)| is_reached(*max, *count)) {
             if *count == 0 {
                 per_address.remove(&address.ip()); // `or_default` has added it
             }
-            return Err(LimitReached { key, max });
+            return Err(LimitReached { limit, max });
         }
 
         *count += 1;
@@ -411,9 +412,27 @@ impl ClientPort {
 }
 
 /// The limit by which a connection is refused.
-pub(super) struct LimitReached {
-    pub(super) key: &'static str,
-    pub(super) max: u32,
+#[derive(Clone, Copy)]
+pub struct LimitReached {
+    pub limit: ConnectionLimit,
+    pub max: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ConnectionLimit {
+    PerAddress,
+    Total,
+    OpenFiles,
+}
+
+impl ConnectionLimit {
+    pub fn name(self) -> &'static str {
+        match self {
+            ConnectionLimit::PerAddress => "maxClientCnxns",
+            ConnectionLimit::Total => "maxCnxns",
+            ConnectionLimit::OpenFiles => "open files for clients",
+        }
+    }
 }
 
 /// Counts a connection against the limits until it is dropped.

@@ -61,6 +61,12 @@ impl EffectExecutor {
             let took = started.elapsed();
             stats.snapshot_time.observe(Millis::from(took).0);
 
+            match &written {
+                Ok(()) => stats.snapshot_missing.set(0),
+                Err(Error::NoRoom { missing_bytes, .. }) => stats.snapshot_missing.set(*missing_bytes),
+                Err(_) => {}
+            }
+
             // The log still has every txn, so a missing snapshot loses nothing.
             match &written {
                 Ok(()) => info!(%zxid, ?took, "snapshot written"),
@@ -69,11 +75,11 @@ impl EffectExecutor {
                 }
                 Err(error) if requester.is_some() => warn!(%zxid, %error, "snapshot failed"),
                 Err(error) if error.is_full() => {
-                    error!(%zxid, %error, "no disk space for a snapshot; the log continues without it")
+                    warn!(%zxid, %error, "no disk space for a snapshot; the log continues without it")
                 }
                 Err(error) => {
                     error!(%zxid, %error, "snapshot failed; stopping the server");
-                    std::process::exit(i32::from(SNAPSHOT_FAILED));
+                    crate::exit::exit(SNAPSHOT_FAILED);
                 }
             }
 

@@ -85,7 +85,6 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         stop: CancellationToken::new(),
     };
     let context = ClientPortContext {
-        clients_max: 0,
         limits: config.connections.clone(),
         new_sessions: SessionRequest::Global,
         x509: X509::default(),

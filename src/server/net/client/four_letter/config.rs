@@ -1,5 +1,6 @@
 //! The allowed four-letter words, and the texts that depend on the configuration.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
@@ -7,6 +8,7 @@ use crate::config::{Config, ServerMode};
 use crate::net::lock;
 use crate::report::status_report::StatusReport;
 use quorate_api::report::MEMBER_WORD;
+use quorate_base::settings::keys;
 use quorate_base::{Address, EnsembleConfig, Member, MemberRole};
 
 /// The configuration, as four-letter words show it.
@@ -45,6 +47,17 @@ impl FourLetterConfig {
 
     pub fn unknown_tls_keys(&self) -> Vec<String> {
         lock(&self.config).security.unknown_tls_keys.clone()
+    }
+
+    /// Returns the settings that must be equal on all members; none for a guest or a standalone server.
+    pub fn shared_settings(&self) -> BTreeMap<String, u64> {
+        let config = lock(&self.config);
+        let is_member = matches!(config.mode, ServerMode::Ensemble(_)) && config.guest.is_none();
+        let settings = [
+            (keys::JUTE_MAXBUFFER, u64::from(config.connections.frame_bytes_max)),
+            (keys::TICK_TIME, config.tick.0),
+        ];
+        settings.into_iter().filter(|_| is_member).map(|(key, value)| (key.to_string(), value)).collect()
     }
 
     pub fn admin_port(&self) -> Option<u16> {
