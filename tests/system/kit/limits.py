@@ -55,6 +55,8 @@ def memory_limit(mib: int):
     """Yields a command prefix. Its processes share `mib` without swap, and must end within the block."""
     group = Path(tempfile.mkdtemp(prefix="quorate-test-", dir=_parent_cgroup()))
     try:
+        # A server that runs as another user reads its limit, too.
+        group.chmod(0o755)
         if (group / "memory.max").exists():
             limit, swap, swap_bytes = "memory.max", "memory.swap.max", 0
         else:
