@@ -137,6 +137,15 @@ fn monitors_depend_on_cluster() -> anyhow::Result<()> {
 }
 
 #[test]
+fn rules_record_that_an_operator_is_installed() -> anyhow::Result<()> {
+    let rendered = OPERATOR.render("monitoring: {enabled: true}", &[])?;
+    for rule in ["alert: QuorateOperatorDown", "record: quorate:operator_installed"] {
+        ensure!(rendered.contains(rule), "{rule} is missing");
+    }
+    Ok(())
+}
+
+#[test]
 fn test_pods_are_rendered_only_for_a_cluster() -> anyhow::Result<()> {
     for chart in [OPERATOR, ZOOKEEPER] {
         for (options, expected) in [(&[][..], 0), (&["--api-versions", "v1/Pod"][..], 1)] {

@@ -13,7 +13,7 @@ groups:
         up and on (job, instance, namespace, pod) (quorate_unsent_bytes or last_over_time(quorate:member_up[1h]))
         or up{job=~"(.*/)?quorate"} == 0
         or up == 0 and on (job, namespace, ensemble) (
-          quorate_unsent_bytes
+          quorate_unsent_bytes unless quorate_sidecar_connected
           unless on (job, namespace, ensemble) (up == 1 unless on (job, instance) quorate_unsent_bytes)
         )
       )
@@ -33,14 +33,18 @@ groups:
       )
       and on (job, instance) quorate:member_up
       unless on (job, instance) quorate_source_connected
-  # The ensembles without a quorum, according to the operator or to all members that reply.
+  # The ensembles without a quorum, according to the operator or to all members that reply. The members do not count
+  # while the operator starts or stops them all.
   - record: quorate:quorum_lost
     expr: >-
       group by (job, namespace, ensemble) (label_replace(
         quorate_ensemble_condition{condition="QuorumLost"} == 1
         or (
           max by (job, namespace, ensemble) (quorate:member_serving) == 0
-          unless on (namespace, ensemble) quorate_ensemble_quorum{state=~"Starting|Stopped"}
+          unless on (namespace, ensemble) (
+            quorate_ensemble_condition{condition="QuorumLost"} == 0
+            and on (namespace, ensemble) quorate_ensemble_quorum{state=~"Unknown|None"}
+          )
         ),
         "job", "", "ensemble", ".+"))
   # The ensembles whose missing members the operator expects, or reports by QuorateDegraded.
@@ -48,7 +52,7 @@ groups:
     expr: >-
       group by (namespace, ensemble) (
         quorate_ensemble_condition{condition="Progressing"} == 1
-        or quorate_ensemble_quorum{state="Stopped"}
+        or quorate_ensemble_quorum{state="None"}
         or quorate_ensemble_degraded{reason=~"MemberDown|MemberNodeLost|OOMKilled|RolloutStalled|CatchUpStalled"}
       )
 
@@ -124,9 +128,11 @@ groups:
       description: Its log shows why it has ended. If there is no reason, check whether it was killed for its memory.
       runbook: docs/operate/troubleshooting.md#crashloop
 
-  # Every condition that has no alert of its own, also those of newer servers.
+  # Every condition that has no alert of its own, also those of newer servers. A missing pod has no name in DNS.
   - record: quorate:other_condition
-    expr: quorate:condition{code!~"NoQuorum|NoLeader|PeerUnreachable|CrashLoop|TwoLeaders|WrongTree|DigestMismatch|NodeNearLimit|DiskFull|WritesRefused|DiskSlow|MemoryFull|MemoryNearlyFull|CertificateExpired|CertificateRefused|SourceLost|SourceInUse|ClientsRejected"}
+    expr: >-
+      quorate:condition{code!~"NoQuorum|NoLeader|PeerUnreachable|CrashLoop|TwoLeaders|WrongTree|DigestMismatch|NodeNearLimit|DiskFull|WritesRefused|DiskSlow|MemoryFull|MemoryNearlyFull|CertificateExpired|CertificateRefused|SourceLost|SourceInUse|ClientsRejected"}
+      unless (quorate:condition{code=~"DnsFails|QuorumPortClosed"} and on (namespace, ensemble) quorate:absence_explained)
   - alert: QuorateOutage
     expr: quorate:other_condition{level="Outage"}
     for: 1m
@@ -345,7 +351,8 @@ groups:
         quorate_ensemble_degraded{reason=~"OOMKilled|MajorityOnOneNode"}
         or quorate_ensemble_degraded and on (namespace, ensemble, reason)
           label_replace(quorate:condition, "reason", "$1", "code", "(.+)")
-        or quorate_ensemble_degraded{reason="DnsFailing"} and on (namespace, ensemble) quorate:condition{code="DnsFails"}
+        or quorate_ensemble_degraded{reason="DnsFailing"}
+          and on (namespace, ensemble) quorate:other_condition{code="DnsFails"}
         or quorate_ensemble_degraded{reason="CertificatesExpiring"}
           and on (namespace, ensemble) quorate:condition{code="CertificateExpires"}
       )

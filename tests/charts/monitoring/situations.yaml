@@ -218,7 +218,7 @@ tests:
   - {series: 'quorate_condition{job="q/quorate", namespace="shop", ensemble="zk", pod="zk-2", instance="ip2", code="NoLeader", level="Outage"}', values: '_ 1x9 stale'}
   - {series: 'quorate_operator_acting{job="q/quorate-operator"}', values: '1x30'}
   - {series: 'quorate_ensemble_condition{job="q/quorate-operator", namespace="shop", ensemble="zk", condition="QuorumLost"}', values: '0x20'}
-  - {series: 'quorate_ensemble_quorum{job="q/quorate-operator", namespace="shop", ensemble="zk", state="Starting"}', values: '1x20'}
+  - {series: 'quorate_ensemble_quorum{job="q/quorate-operator", namespace="shop", ensemble="zk", state="Unknown"}', values: '1x20'}
   promql_expr_test:
   - {eval_time: 10m, expr: 'ALERTS'}
 
@@ -302,6 +302,7 @@ tests:
   - {series: 'up{job="q/quorate", namespace="shop", ensemble="zk", pod="zk-1", instance="ip1"}', values: '1 0x20'}
   - {series: 'quorate_unsent_bytes{job="q/quorate", namespace="shop", ensemble="zk", pod="zk-1", instance="ip1"}', values: '0 stale'}
   - {series: 'quorate_condition{job="q/quorate", namespace="shop", ensemble="zk", pod="zk-0", instance="ip0", code="PeerUnreachable", level="Warning", peer="2"}', values: '_ 1x20'}
+  - {series: 'quorate_condition{job="q/quorate", namespace="shop", ensemble="zk", pod="zk-0", instance="ip0", code="DnsFails", level="Warning", peer="2"}', values: '_ 1x20'}
   - {series: 'quorate_operator_acting{job="q/quorate-operator"}', values: '1x30'}
   - {series: 'quorate_ensemble_condition{job="q/quorate-operator", namespace="shop", ensemble="zk", condition="Progressing"}', values: '1x20'}
   - {series: 'quorate_ensemble_condition{job="q/quorate-operator", namespace="shop", ensemble="zk", condition="QuorumLost"}', values: '0x20'}
@@ -443,6 +444,21 @@ tests:
     expr: count by (alertname) (ALERTS)
     exp_samples:
     - {labels: '{alertname="QuorateSidecarDisconnected"}', value: 4}
+
+- name: a sidecar with a copy that has ended is no member either
+  interval: 1m
+  input_series:
+  - {series: 'up{job="copies", instance="app1"}', values: '1 0x20'}
+  - {series: 'quorate_unsent_bytes{job="copies", instance="app1"}', values: '0 stale'}
+  - {series: 'quorate_sidecar_connected{job="copies", instance="app1"}', values: '1 stale'}
+  - {series: 'up{job="copies", instance="app2"}', values: '0x20'}
+  - {series: 'up{job="copies", instance="app3"}', values: '1x20'}
+  - {series: 'quorate_unsent_bytes{job="copies", instance="app3"}', values: '0x20'}
+  - {series: 'uptime{job="copies", instance="app3"}', values: '9x20'}
+  - {series: 'quorate_shared_setting{job="copies", instance="app3", key="jute.maxbuffer"}', values: '1x20'}
+  - {series: 'quorate_sidecar_connected{job="copies", instance="app3"}', values: '1x20'}
+  promql_expr_test:
+  - {eval_time: 15m, expr: 'ALERTS'}
 
 - name: a tenant that is locked out has one alert for its resource and its sidecars
   interval: 1m
