@@ -18,23 +18,22 @@ pub const START_OR_RESTORE: &str = "Start it, or restore a backup if its data is
 pub const CHOOSE_LINEAGE: &str = "If they are lost, stop the members, move version-2 aside on those whose data you do not \
     want, and run `quorate recover` on another one, with its zoo.cfg or --container";
 
-/// Returns `reason` with `remedy` in the place of this advice.
-pub fn replace(reason: &str, remedy: &str) -> String {
-    [START_OR_RECOVER, RECOVER, START_OR_RESTORE, CHOOSE_LINEAGE]
-        .iter()
-        .fold(reason.to_owned(), |reason, advice| reason.replace(advice, remedy))
+/// Returns the advice that applies instead, given the unreachable voters that are known to run; `None` without any.
+pub fn keep_data(cut_off: &[ServerId]) -> Option<String> {
+    let names: Vec<String> = cut_off.iter().map(|id| format!("server {id}")).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "Keep all data: the client port of {} replies. Check where the election and quorum ports listen \
+             (quorumListenOnAllIPs=true), the firewall, and the logs",
+            names.join(", ")
+        )
+    })
 }
 
-/// Returns `reason` with the remedy for `cut_off`, the unreachable voters that are known to run.
+/// Returns `reason` with the advice of [`keep_data`]. This is for servers that report no conditions.
 pub fn correct(reason: &str, cut_off: &[ServerId]) -> String {
-    if cut_off.is_empty() {
-        return reason.to_owned();
-    }
-    let names: Vec<String> = cut_off.iter().map(|id| format!("server {id}")).collect();
-    let remedy = format!(
-        "Keep all data: the client port of {} replies. Check where the election and quorum ports listen \
-         (quorumListenOnAllIPs=true), the firewall, and the logs",
-        names.join(", ")
-    );
-    replace(reason, &remedy)
+    let Some(remedy) = keep_data(cut_off) else { return reason.to_owned() };
+    [START_OR_RECOVER, RECOVER, START_OR_RESTORE, CHOOSE_LINEAGE]
+        .iter()
+        .fold(reason.to_owned(), |reason, advice| reason.replace(advice, &remedy))
 }

@@ -92,6 +92,11 @@ pub fn best_remains(disks: &BTreeMap<ServerId, DiskSummary>) -> Option<ServerId>
     candidates.max_by_key(|(id, disk)| (disk.rank(), disk.condition.is_complete(), **id)).map(|(id, _)| *id)
 }
 
+/// Lists the disks for a message.
+pub fn describe(disks: &BTreeMap<ServerId, DiskSummary>) -> String {
+    disks.iter().map(|(id, disk)| format!("server {id}: {disk}")).collect::<Vec<_>>().join(", ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

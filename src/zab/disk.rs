@@ -243,11 +243,7 @@ impl ZabContext {
     /// only after a quorum has accepted it, so that is also true of every leader in an earlier epoch than the current
     /// one.
     pub(super) fn on_foreign(&mut self, leader: ServerId, epoch: Epoch) {
-        let previous = self.disk.condition();
         self.give_up_vote(DiskCondition::Foreign { leader, epoch });
-        if let Some(reason) = self.refusal_reason().filter(|_| self.disk.condition() != previous) {
-            warn!("{reason}");
-        }
     }
 
     /// Whether this voter knows that it has applied a txn after `zxid`. The start of an epoch is not a txn.
@@ -265,18 +261,6 @@ impl ZabContext {
             );
         }
         self.on_foreign(from.leader, from.epoch);
-    }
-
-    /// Why this server cannot join the ensemble, with the remedy; `None` if it can.
-    pub(super) fn refusal_reason(&self) -> Option<String> {
-        let LeaderEpoch { leader, epoch } = self.refusal()?;
-        Some(format!(
-            "this member stays out: the ensemble serves epoch {epoch} under leader {leader} without the data on this disk \
-             (epoch {}, last zxid {}). To join with the ensemble's data, stop this server, move the directory version-2 out of \
-             dataDir and dataLogDir, and start it",
-            self.disk.epochs().current,
-            self.log_tail.last()
-        ))
     }
 
     /// Records that the tree contradicts a digest. Returns the pause before this server asks for another one: a leader

@@ -212,7 +212,7 @@ impl Follower {
         // Observer masters and the sources of standbys are tried in turn, with their own pauses.
         let is_own_leader = self.observer_master.is_none() && !ctx.is_following();
         if is_own_leader && matches!(self.phase, FollowerPhase::AwaitingLeaderInfo) {
-            ctx.search.on_handshake_failed(ctx.now(), ctx.id(), self.leader);
+            ctx.search.on_handshake_failed(ctx.now(), self.leader);
         }
         Some(self.leave(ctx, "connection lost"))
     }
@@ -227,6 +227,7 @@ impl Follower {
 
     /// Leaves the leader and looks for one again.
     fn leave(&mut self, ctx: &mut ZabContext, reason: &str) -> ZabRole {
+        ctx.search.exit_reason = Some(reason.to_owned());
         if let Some(master) = self.observer_master {
             return self.leave_master(ctx, master, reason);
         }
@@ -238,6 +239,7 @@ impl Follower {
 
     /// Leaves the leader after a protocol error, or if the history on disk does not match, and syncs again.
     fn resync(&mut self, ctx: &mut ZabContext, reason: &str) -> ZabRole {
+        ctx.search.exit_reason = Some(reason.to_owned());
         if let Some(master) = self.observer_master {
             return self.leave_master(ctx, master, reason);
         }
@@ -441,6 +443,7 @@ impl Follower {
 
     pub(super) fn inspect(&self, status: &mut ZabStatus) {
         status.pending_syncs = self.pending_sync_count();
+        status.is_syncing = self.is_syncing();
         status.leader_quorate = self.quorate;
         status.source = self.link.map(|_| self.source());
         status.peers = self.observers.progress();

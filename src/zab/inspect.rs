@@ -7,6 +7,7 @@ use super::machine::{Zab, ZabRole};
 use super::standby::StandbyStatus;
 use crate::codec::packet::Proposal;
 use crate::election::vote::Vote;
+use crate::waiting::{FailedSyncs, Waiting};
 use quorate_base::{
     DigestRule, DiskCondition, DiskSummary, Epoch, Epochs, Lineage, LinkId, PurgeScope, ServerId, Zxid,
 };
@@ -78,12 +79,16 @@ pub struct ZabStatus {
     pub disk: DiskSummary,
     /// The history on this disk; `None` if it has no id.
     pub lineage: Option<Lineage>,
-    /// Why this server does not serve, with the remedy; `None` if it only waits for an election or a synchronization.
-    pub waiting: Option<String>,
+    /// Why this server does not serve; `None` if it only waits for an election or a synchronization.
+    pub waiting: Option<Waiting>,
+    /// Whether a leader or an observer master has accepted this learner, which is not serving yet.
+    pub is_syncing: bool,
+    /// `None` unless synchronizations fail repeatedly.
+    pub failed_syncs: Option<FailedSyncs>,
+    /// Whether this server has won an election since it was last in sync, and no quorum has connected to it.
+    pub was_unreached: bool,
     /// Whether all voters have reported, and only an administrator may decide which disk continues.
     pub needs_recovery: bool,
-    /// Whether it only waits for other servers: for the observers in a recovery, or for a majority of the standbys.
-    pub is_awaiting_peers: bool,
     /// The leader that this server cannot join with the history on its disk.
     pub refusal: Option<LeaderEpoch>,
     /// Whether the disk has everything that this server has acknowledged; a voter whose disk is empty or incomplete has
@@ -165,9 +170,11 @@ impl ZabStatus {
             transferring: None,
             disk: ctx.disk_summary(),
             lineage: ctx.disk.lineage(),
-            waiting: ctx.waiting_reason(),
+            waiting: ctx.waiting(),
+            is_syncing: false,
+            failed_syncs: ctx.search.failed_syncs(ctx.now(), ctx.status()),
+            was_unreached: ctx.search.exclusions.was_unreached,
             needs_recovery: ctx.peers.needs_recovery(ctx),
-            is_awaiting_peers: ctx.is_awaiting_peers(),
             refusal: ctx.refusal(),
             has_vote: ctx.has_vote() || !ctx.is_voter(),
             missing: ctx.peers.missing_voters(),

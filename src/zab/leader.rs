@@ -172,10 +172,20 @@ impl Leader {
             Some(learner) => warn!(server = %learner.id, reason, "dropping a learner"),
             None => {
                 if let Some(suppressed) = ctx.rejections.record(ctx.now()) {
-                    warn!(reason, suppressed, "closing an unidentified connection on the quorum port");
+                    info!(reason, suppressed, "closing an unidentified connection on the quorum port");
                 }
             }
         }
+        ctx.drop_link(link);
+        self.forget(ctx, link);
+    }
+
+    /// Like `drop_learner`, for a learner that has stopped or moved on. That is no fault of the protocol, so it is no warning.
+    fn drop_stale_learner(&mut self, ctx: &mut ZabContext, link: LinkId, reason: &str) {
+        let Some(learner) = self.learners.get(&link).filter(|learner| learner.is_identified()) else {
+            return self.drop_learner(ctx, link, reason);
+        };
+        info!(server = %learner.id, reason, "dropping a learner");
         ctx.drop_link(link);
         self.forget(ctx, link);
     }

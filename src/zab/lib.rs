@@ -51,6 +51,7 @@ mod resources;
 mod settings;
 mod standalone;
 mod standby;
+pub mod waiting;
 
 pub use codec::packet;
 pub use codec::packet::{Claim, ForwardedRequest, Packet, Proposal, ResumeInfo, Ticket, WriteRoom};
@@ -66,7 +67,6 @@ pub use lease::LeaseKind;
 pub use machine::{DialPhase, Input, Zab};
 pub use membership::Reconfig;
 pub use settings::{PING_INTERVAL_MAX, PINNED_BYTES_MAX, PORTION_TXNS, Settings, Standing, ZabRecovered};
-pub use standby::role::NO_SOURCE;
 pub use standby::{
     ID_OFFSET as STANDBY_ID_OFFSET, PROMOTION_PATH, PromotionError, PromotionStep, StandbyStatus,
 };

@@ -32,7 +32,7 @@ pub(crate) mod source_lag;
 
 use std::collections::BTreeSet;
 
-use tracing::{error, info};
+use tracing::info;
 
 use super::context::ZabContext;
 use super::effects::ZabEvent;
@@ -278,7 +278,6 @@ impl Standby {
         let has_peers = ctx.membership.voters().iter().any(|voter| *voter != ctx.id());
         Standby::create(ctx, promotions);
         Standby::follow_source(ctx);
-        Standby::divergence_reason(ctx).iter().for_each(|reason| error!("{reason}"));
         ctx.standby.iter_mut().for_each(|standby| standby.check.recovered = ctx.log_tail.last());
         if has_peers { INQUIRY_WAIT } else { Millis(0) }
     }
@@ -386,7 +385,7 @@ impl Standby {
             return Ok(());
         }
         ensure(
-            Standby::id_conflict(ctx).is_none(),
+            !Standby::has_id_conflict(ctx),
             "a standby does not serve under the id of a member of its source",
         )?;
         ensure(ctx.log_tail.ahead_bytes() == 0, "a standby delivers only durable txns")?;
@@ -394,15 +393,10 @@ impl Standby {
         ensure(is_confirmed, "a quorum of standbys has every txn that one of them serves")
     }
 
-    /// Why this standby cannot serve under its id; `None` unless a member of its source has the same one.
-    pub(super) fn id_conflict(ctx: &ZabContext) -> Option<String> {
-        let (source, id) = (ctx.standby.as_ref()?.source_members.as_ref()?, ctx.id());
-        source.members.contains_key(&id).then(|| {
-            format!(
-                "this standby has the same id as a member of the followed ensemble: replace {id} in `myid` and in the server.N \
-                 lines, for example by 100"
-            )
-        })
+    /// Whether a member of its source has this standby's id.
+    pub(super) fn has_id_conflict(ctx: &ZabContext) -> bool {
+        let source = ctx.standby.as_ref().and_then(|standby| standby.source_members.as_ref());
+        source.is_some_and(|source| source.members.contains_key(&ctx.id()))
     }
 
     /// Keeps txns after the one that promotes this standby from being delivered. Only those up to it are certain to be in the
@@ -444,8 +438,9 @@ impl Follower {
         source: EnsembleConfig,
     ) -> Option<ZabRole> {
         ctx.standby.as_mut()?.source_members = Some(source);
-        let conflict = Standby::id_conflict(ctx)?;
-        error!("{conflict}");
+        if !Standby::has_id_conflict(ctx) {
+            return None;
+        }
         let pause = ctx.ticks(WRONG_ID_PAUSE_TICKS);
         Some(ZabRole::Looking(Looking::start_after(ctx, pause)))
     }

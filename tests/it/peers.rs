@@ -29,7 +29,7 @@ fn spawn(pair: &EnsembleFiles, at: usize, expected_warnings: &[&str]) -> Server 
 fn unreachable_member_is_reported_with_the_reason_until_it_returns() {
     let pair = pair([&["127.0.0.1"], &["127.0.0.1"]]);
     let admin = pair.admin_ports[0];
-    let mut one = spawn(&pair, 0, &["member unreachable peer=2"]);
+    let mut one = spawn(&pair, 0, &["member unreachable: server 2 at "]);
     let mut two = spawn(&pair, 1, &[]);
     [&mut one, &mut two].into_iter().for_each(Server::wait_until_serving);
 
@@ -42,7 +42,7 @@ fn unreachable_member_is_reported_with_the_reason_until_it_returns() {
 
     two.kill();
     let reason = format!("127.0.0.1:{}: connection refused", pair.peers[1].election);
-    one.wait_for(&format!("member unreachable peer=2 reason=\"{reason}\" away="));
+    one.wait_for(&format!("member unreachable: server 2 at {reason} code=PeerUnreachable peer=2 remedy="));
     let (status, ready) = http(admin, "GET /readyz", "");
     assert_eq!(status, 503, "{ready}");
     let line = ready.lines().nth(1).unwrap_or_default();
@@ -54,7 +54,7 @@ fn unreachable_member_is_reported_with_the_reason_until_it_returns() {
     );
 
     let mut two = spawn(&pair, 1, &[]);
-    one.wait_for("member reachable again peer=2 away=");
+    one.wait_for("condition ended code=PeerUnreachable peer=2 lasted=");
     [&mut one, &mut two].into_iter().for_each(Server::wait_until_serving);
     assert_eq!(peers(), there);
     let metric = "\nzk_2_quorate_peer_unreachable_seconds\t0\n";

@@ -2,6 +2,8 @@
 //!
 //! See also: single faults (`nemesis`), commands (`administrator`).
 
+use quorate_zab::waiting::Waiting;
+
 use crate::nemesis::Crash;
 use crate::network::Slot;
 use crate::queue::Micros;
@@ -46,9 +48,13 @@ impl World {
             .find(|slot| self.is_serving(*slot) && self.observed.server(*slot).leads().is_some())
     }
 
+    pub fn waiting(&self, slot: Slot) -> Option<Waiting> {
+        self.replica(slot)?.inspect().zab.waiting
+    }
+
     /// Returns why a server does not start, or does not serve; nothing if it gives no reason.
     pub fn waiting_reason(&self, slot: Slot) -> String {
-        let of_process = self.replica(slot).and_then(|replica| replica.inspect().zab.waiting);
+        let of_process = self.waiting(slot).map(|waiting| format!("{waiting:?}"));
         of_process.or_else(|| self.servers[slot.0].start_error.clone()).unwrap_or_default()
     }
 

@@ -14,22 +14,24 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
 
+use crate::handle::ServerHandle;
 use crate::net::client::port::ClientPort;
-use crate::net::dial::is_wildcard;
+use crate::net::dial::{self, is_wildcard};
 use crate::net::lock;
 use crate::net::resolver::Resolver;
+use crate::net::tls::PortTls;
+use crate::report::explanation::Explanation;
 use crate::report::status_report::StatusReport;
-use crate::source::probe::{PROBE_TIMEOUT, SourceState, in_parallel, send_word, state_of};
+use crate::source::probe::{PROBE_TIMEOUT, SourceState, connect, in_parallel, state_of};
 use quorate_api::server_info::Role;
 use quorate_base::{Address, EnsembleConfig, Member, ServerId};
-use quorate_client::words::TLS_ALERT;
+use quorate_security::HandshakeFault;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A member that serves is checked only once in this many intervals, to spare DNS.
 const SERVING_INTERVALS: u64 = 30;
-/// The interval while a TLS port replies, whose server logs each probe as a rejected connection.
+/// The interval while a TLS port replies, since a handshake costs more than a word.
 const TLS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// This server's client ports, which are assumed for members whose lines have none.
@@ -44,7 +46,7 @@ pub struct AssumedPorts {
 pub struct Reachability {
     /// Each address with the token that closes its listener.
     listeners: Mutex<Vec<(SocketAddr, CancellationToken)>>,
-    listen_warning: Mutex<Option<String>>,
+    listen_warning: Mutex<Option<Explanation>>,
     cut_off_voters: Mutex<Vec<ServerId>>,
 }
 
@@ -54,8 +56,8 @@ impl Reachability {
         lock(&self.listeners).extend(listener.local_addr().map(|address| (address, stop.clone())));
     }
 
-    /// Returns why the others cannot reach this member, with the remedy.
-    pub fn listen_warning(&self) -> Option<String> {
+    /// Returns why the others cannot reach this member.
+    pub fn listen_warning(&self) -> Option<Explanation> {
         lock(&self.listen_warning).clone()
     }
 
@@ -66,24 +68,15 @@ impl Reachability {
 
     /// Repeats the checks forever.
     pub async fn run(self: Arc<Self>, clients: Arc<ClientPort>, ports: AssumedPorts) {
-        let (resolver, mut logged) = (&clients.server.resolver, None);
         for round in 0_u64.. {
             let mut interval = INTERVAL;
             if (!clients.is_serving() || round % SERVING_INTERVALS == 0)
-                && let Some(mut report) = clients.server.loop_handle.status().await
+                && let Some(report) = clients.server.loop_handle.status().await
             {
-                (report.cut_off_voters, interval) = probe_voters(resolver, &report, ports).await;
-                lock(&self.cut_off_voters).clone_from(&report.cut_off_voters);
-                self.check_listeners(resolver, &report).await;
-
-                // Members often start together, so the advice waits until one has been away for a while.
-                let mut outages = report.peers.iter().filter_map(|peer| peer.outage.as_ref());
-                let is_due = outages.any(|outage| outage.span.as_duration() > 5 * INTERVAL);
-                let reason = report.outage(&clients).filter(|_| is_due);
-                if reason != logged {
-                    reason.iter().for_each(|reason| info!("{reason}"));
-                    logged = reason;
-                }
+                let cut_off;
+                (cut_off, interval) = probe_voters(&clients.server, &report, ports).await;
+                *lock(&self.cut_off_voters) = cut_off;
+                self.check_listeners(&clients.server.resolver, &report).await;
             } else {
                 lock(&self.cut_off_voters).clear();
             }
@@ -98,10 +91,7 @@ impl Reachability {
         let ensemble = standby.map_or(&report.replica.ensemble, |standby| &standby.members);
 
         let warning = diagnose(resolver, report.id, ensemble, &bound).await;
-        if warning != self.listen_warning() {
-            warning.iter().for_each(|warning| warn!("{warning}"));
-            *lock(&self.listen_warning) = warning;
-        }
+        *lock(&self.listen_warning) = warning;
     }
 }
 
@@ -115,7 +105,7 @@ pub async fn predict_warning(id: ServerId, ensemble: &EnsembleConfig) -> Option<
             "server {id} cannot listen at {at}, which is not an address of this machine. Correct myid or its line; for \
              a virtual address, set quorumListenOnAllIPs=true"
         )),
-        _ => diagnose(resolver, id, ensemble, &bound).await,
+        _ => diagnose(resolver, id, ensemble, &bound).await.map(|warning| warning.to_string()),
     }
 }
 
@@ -125,7 +115,7 @@ async fn diagnose(
     id: ServerId,
     ensemble: &EnsembleConfig,
     bound: &[SocketAddr],
-) -> Option<String> {
+) -> Option<Explanation> {
     let (own, at) = (ensemble.members.get(&id)?, bound.first()?);
     if bound.iter().any(|at| at.ip().is_unspecified()) {
         return None;
@@ -135,10 +125,13 @@ async fn diagnose(
     if bound.iter().all(|at| at.ip().is_loopback()) {
         let others = ensemble.members.values().filter(|member| member.id != id);
         return is_remote(resolver, &others.flat_map(Member::election).collect::<Vec<_>>()).await.then(|| {
-            format!(
-                "server {id} listens for members only at the loopback address {at}, which other machines cannot reach. \
-                 Set quorumListenOnAllIPs=true, or give it this machine's network address in /etc/hosts or in \
-                 server.{id}; then restart it"
+            Explanation::new(
+                format!("server {id} listens for members only at the loopback address {at}, which other machines cannot reach"),
+                ". ",
+                format!(
+                    "Set quorumListenOnAllIPs=true, or give it this machine's network address in /etc/hosts or in server.{id}; \
+                     then restart it"
+                ),
             )
         });
     }
@@ -146,16 +139,17 @@ async fn diagnose(
     let named = resolve(resolver, &own.election()).await;
     let is_named = |at: &SocketAddr| named.is_empty() || named.iter().any(|named| named.ip() == at.ip());
     (!bound.iter().any(|at| is_local(*at) && is_named(at))).then(|| {
-        format!(
-            "server {id} listens for members at {at}, which is no longer its address. Restart it; with \
-             quorumListenOnAllIPs=true, its address may change while it runs"
+        Explanation::new(
+            format!("server {id} listens for members at {at}, which is no longer its address"),
+            ". ",
+            "Restart it; with quorumListenOnAllIPs=true, its address may change while it runs",
         )
     })
 }
 
 /// Returns the unreachable voters that run, and the time until the next probe.
 async fn probe_voters(
-    resolver: &Resolver,
+    server: &ServerHandle,
     report: &StatusReport,
     ports: AssumedPorts,
 ) -> (Vec<ServerId>, Duration) {
@@ -163,6 +157,7 @@ async fn probe_voters(
         return (Vec::new(), INTERVAL);
     }
 
+    let resolver = &server.resolver;
     let (mut plain, mut secure) = (Vec::new(), Vec::new());
     for voter in report.replica.ensemble.voters().filter(|voter| report.is_unreachable(voter.id)) {
         if let Some(address) = client_address(resolver, voter, voter.client.as_ref(), ports.plain).await {
@@ -174,8 +169,10 @@ async fn probe_voters(
         }
     }
 
-    let (plain, secure) =
-        tokio::join!(select(resolver, plain, is_member), select(resolver, secure, speaks_tls));
+    let tls =
+        if server.tls.clients.security().tls.is_some() { &server.tls.clients } else { &server.tls.members };
+    let has_tls = |resolver, address| speaks_tls(resolver, address, Arc::clone(tls));
+    let (plain, secure) = tokio::join!(select(resolver, plain, is_member), select(resolver, secure, has_tls));
     let interval = if secure.is_empty() { INTERVAL } else { TLS_INTERVAL };
     ([plain, secure].concat(), interval)
 }
@@ -202,11 +199,17 @@ async fn is_member(resolver: Resolver, address: Address) -> bool {
     }
 }
 
-/// Requires an alert, since a proxy accepts and closes connections even without a server behind it.
-async fn speaks_tls(resolver: Resolver, address: Address) -> bool {
-    send_word(&resolver, &address, "srvr")
-        .await
-        .is_some_and(|reply| reply.as_bytes().starts_with(&[TLS_ALERT]))
+/// Requires a handshake, since a proxy accepts connections even without a server behind it.
+async fn speaks_tls(resolver: Resolver, address: Address, tls: Arc<PortTls>) -> bool {
+    let Some(stream) = connect(&resolver, &address).await else { return false };
+    match timeout(PROBE_TIMEOUT, tls.encrypt(stream, &[address])).await {
+        Ok(Ok(stream)) => {
+            dial::close(stream).await;
+            true
+        }
+        Ok(Err(error)) => error.fault() == HandshakeFault::Certificate,
+        Err(_) => false,
+    }
 }
 
 /// Returns where a member serves clients; `None` if that is unknown. `listed` is the address in its line.

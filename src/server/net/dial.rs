@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -29,6 +30,8 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 const RESOLVE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the spare addresses of a name wait for its preferred ones.
 const SPARE_DELAY: Duration = Duration::from_millis(100);
+/// Timeout for the peer to close its side of a probe.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects to the first address that accepts. Among the addresses of a name, those in `avoided` come last. The error
 /// has the reason for each address.
@@ -124,6 +127,15 @@ pub async fn secure(
     let secured =
         secured.unwrap_or_else(|_| Err(format!("no TLS handshake within {}", human_duration(deadline))));
     secured.map_err(|error| tls.explain(&error))
+}
+
+/// Ends the connection of a probe without a reset, which the peer might take for a failed handshake.
+pub async fn close(mut stream: AnyStream) {
+    let closed = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    drop(timeout(CLOSE_TIMEOUT, closed).await);
 }
 
 /// Returns the first established connection, or `None` if every address has failed. Errors are added to `failures`,

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use tokio::time::timeout_at;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::info;
 
 use super::lock;
 use quorate_api::dns::{DnsFailure, DnsFailureCode};
@@ -212,7 +212,7 @@ impl NameTable {
                 entry.on_error(&error);
                 if has_worked && !entry.is_removed && !entry.answer.is_empty() {
                     drop(names);
-                    warn!(host, %error, "cannot resolve a name; using its last address");
+                    info!(host, %error, "cannot resolve a name; using its last address");
                 }
                 return;
             }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use super::active::ActiveList;
 use super::incoming::Handshakes;
@@ -202,7 +202,11 @@ impl PortTls {
 
         // Guests are in no membership, so their certificates have this name instead of a host.
         hosts.push(Host::Name(GUEST.to_owned()));
-        let stream = self.handshakes.run(tls.accept(stream, &hosts)).await??;
+        let handshake = async {
+            first_byte(&stream).await?;
+            tls.accept(stream, &hosts).await
+        };
+        let stream = self.handshakes.run(handshake).await??;
         let certificate = peer_certificate(&stream).cloned();
         Ok(Accepted { stream: Box::new(stream), certificate })
     }
@@ -231,14 +235,15 @@ impl PortTls {
         self.security().hint.map_or_else(|| error.to_string(), |hint| format!("{error}; {hint}"))
     }
 
-    /// Logs why a connection was not accepted, unless other rejections were logged shortly before.
+    /// Logs why a connection was not accepted, unless other rejections were logged shortly before. Any stranger can cause
+    /// that, so it is no warning.
     pub fn log_rejection(&self, port: &str, address: SocketAddr, reason: &dyn std::fmt::Display) {
-        if reason.to_string() == NO_BYTE {
+        if is_port_check(reason) {
             return debug!(from = %address, "{NO_BYTE} on the {port} port");
         }
         if let Some(suppressed) = self.record_rejection() {
             let reason = self.explain(reason);
-            warn!(from = %address, %reason, suppressed, "connection rejected on the {port} port");
+            info!(from = %address, %reason, suppressed, "connection rejected on the {port} port");
         }
     }
 
@@ -296,15 +301,25 @@ fn now_seconds() -> i64 {
     i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
 }
 
+/// Returns whether a connection has failed only because it was closed without a byte.
+pub fn is_port_check(error: &dyn std::fmt::Display) -> bool {
+    error.to_string() == NO_BYTE
+}
+
+/// Waits for the first byte of an accepted connection, which stays unread.
+pub async fn first_byte(stream: &TcpStream) -> io::Result<u8> {
+    let mut first = [0];
+    match stream.peek(&mut first).await {
+        Ok(1..) => Ok(first[0]),
+        // HAProxy and others end their checks with a reset.
+        Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
+        Ok(0) | Err(_) => Err(io::Error::other(NO_BYTE)),
+    }
+}
+
 /// Returns whether a client starts a TLS handshake. A client that sends nothing in time uses plain text.
 async fn begins_with_tls(stream: &TcpStream, limit: Duration) -> io::Result<bool> {
-    let mut first = [0];
-    match timeout(limit, stream.peek(&mut first)).await {
-        Ok(Ok(1..)) => Ok(first[0] == HANDSHAKE),
-        Ok(Ok(0)) => Err(io::Error::other(NO_BYTE)),
-        Ok(Err(error)) => Err(error),
-        Err(_) => Ok(false),
-    }
+    timeout(limit, first_byte(stream)).await.map_or(Ok(false), |first| Ok(first? == HANDSHAKE))
 }
 
 #[cfg(test)]

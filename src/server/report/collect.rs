@@ -37,6 +37,7 @@ pub fn collect(
         listen_warning: between.and_then(|between| between.reachability.listen_warning()),
         cut_off_voters: between.map(|between| between.reachability.cut_off_voters()).unwrap_or_default(),
         links: replica_status.zab.peers.iter().filter_map(link).collect(),
+        link_fault: between.and_then(|between| between.quorum.link_fault()),
         replica: replica_status,
         source: server.findings.source.borrow().clone(),
         near_limits: fence::mask_near_limits(near_limits, &server.service),

@@ -2,27 +2,45 @@
 //!
 //! Invariants:
 //! * a reason has a short cause, and after a colon the details and the remedy;
-//! * the remedy fits the server: a standby is never sent to a recovery.
+//! * the remedy fits the server: a standby is never sent to a recovery;
+//! * the texts do not change, since the tools of earlier releases search them.
 //!
-//! See also: the reasons that the protocol knows (`zab::inspect`), their kinds (`api::reason`).
+//! See also: the reasons that the protocol knows (`waiting`), their kinds (`api::reason`), all that is wrong at once
+//! (`conditions`).
+
+mod waiting;
 
 use std::collections::BTreeSet;
 
+pub use self::waiting::no_source;
+use super::explanation::Explanation;
 use super::status_report::{Admission, StatusReport};
 use crate::net::client::port::ClientPort;
+use quorate_api::condition::ConditionCode;
 use quorate_api::reason::ReasonCode;
 use quorate_base::{ServerId, absence_advice};
 use quorate_zab::effects::ServerState;
 
-const NO_LEASE: &str = "lease lapsed: this server cannot confirm that its tree is current. Check its disk, and its \
-                        connections to the other servers";
-const PAUSED: &str = "paused: clients stay connected and can read, and their writes wait for the next leader";
-const DISK_FULL: &str = "disk full: clients are sent to the other members, which have space. Free space on this \
-                         server's volume, or enlarge it";
+pub(super) const DRAINING: &str = "server is draining";
+
+/// Why a server accepts no clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Reason {
+    pub kind: ReasonCode,
+    pub code: ConditionCode,
+    pub explanation: Explanation,
+}
+
+impl Reason {
+    /// Returns the reason of a server that is on its way to a leader.
+    fn joining(code: ConditionCode, cause: impl Into<String>) -> Reason {
+        Reason { kind: ReasonCode::Joining, code, explanation: Explanation::without_remedy(cause) }
+    }
+}
 
 impl StatusReport {
     /// Returns why a standby refuses clients although it is in sync.
-    pub fn refusal(&self) -> Option<&str> {
+    pub fn refusal(&self) -> Option<&Explanation> {
         match &self.source.admission {
             Admission::Refused(reason) if self.replica.zab.standby.is_some() => Some(reason),
             Admission::Refused(_) | Admission::Open | Admission::Pending | Admission::Unchecked => None,
@@ -40,105 +58,141 @@ impl StatusReport {
     }
 
     pub(super) fn outage_with_code(&self, clients: &ClientPort) -> Option<(ReasonCode, String)> {
-        // A drain, a lapsed lease and a full disk come first, since they apply although the server has its role.
         if clients.is_draining() {
-            return Some((ReasonCode::Draining, "server is draining".to_owned()));
+            return Some((ReasonCode::Draining, DRAINING.to_owned()));
         }
+        self.reason(clients).map(|reason| (reason.kind, reason.explanation.to_string()))
+    }
+
+    /// Returns why the server would accept no clients even without a drain.
+    pub(super) fn reason(&self, clients: &ClientPort) -> Option<Reason> {
+        // A lapsed lease and a full disk come first, since they apply although the server has its role.
         if self.replica.has_lease_lapsed {
-            return Some((ReasonCode::LeaseLapsed, NO_LEASE.to_owned()));
-        }
-        if self.replica.is_sending_clients_away {
-            return Some((ReasonCode::DiskFull, DISK_FULL.to_owned()));
-        }
-        if let missing_mb @ 1.. = clients.server.stats.disk_missing.value().div_ceil(1 << 20) {
-            let reason = format!(
-                "disk full: the leader's snapshot needs {missing_mb} MiB more. Enlarge this server's volume, or move other \
-                 files off it; the server then joins by itself"
+            let explanation = Explanation::new(
+                "lease lapsed: this server cannot confirm that its tree is current",
+                ". ",
+                "Check its disk, and its connections to the other servers",
             );
-            return Some((ReasonCode::DiskFull, reason));
+            return Some(Reason {
+                kind: ReasonCode::LeaseLapsed,
+                code: ConditionCode::LeaseLapsed,
+                explanation,
+            });
+        }
+        if let Some(explanation) = self.lack_of_space(clients) {
+            return Some(Reason { kind: ReasonCode::DiskFull, code: ConditionCode::DiskFull, explanation });
         }
         if self.status().is_serving() {
-            return self.refusal().map(|reason| (ReasonCode::WeakerAuth, reason.to_owned()));
+            let explanation = self.refusal()?.clone();
+            return Some(Reason {
+                kind: ReasonCode::WeakerAuth,
+                code: ConditionCode::WeakerAuth,
+                explanation,
+            });
         }
 
         if self.replica.is_paused {
-            return Some((ReasonCode::Paused, PAUSED.to_owned()));
+            let cause =
+                "paused: clients stay connected and can read, and their writes wait for the next leader";
+            return Some(Reason {
+                kind: ReasonCode::Paused,
+                ..Reason::joining(ConditionCode::NoLeader, cause)
+            });
         }
 
         // The protocol's own reason is the most specific one. Without it, derive one from the role.
-        let zab = &self.replica.zab;
-        if let Some(reason) = self.waiting() {
-            return Some((self.waiting_code(), reason));
-        }
-        Some(match (&zab.standby, self.status()) {
+        Some(self.waiting().unwrap_or_else(|| match (&self.replica.zab.standby, self.status()) {
             (Some(standby), _) if standby.is_connected => {
-                (ReasonCode::Joining, "not serving: waiting for the other standbys".to_owned())
+                Reason::joining(ConditionCode::StandbysBlocked, "not serving: waiting for the other standbys")
             }
-            (Some(_), _) => (ReasonCode::SourceLost, self.source_outage()),
-            (None, ServerState::Joining(leader)) => {
-                (ReasonCode::Joining, format!("not serving: synchronizing with leader {leader}"))
-            }
-            (None, _) => self.election_outage(),
-        })
+            (Some(_), _) => Reason {
+                kind: ReasonCode::SourceLost,
+                code: ConditionCode::SourceLost,
+                explanation: self.source_outage(),
+            },
+            (None, ServerState::Joining(leader)) => Reason::joining(
+                ConditionCode::NoLeader,
+                format!("not serving: synchronizing with leader {leader}"),
+            ),
+            (None, _) => self.lost_quorum().unwrap_or_else(|| {
+                Reason::joining(ConditionCode::NoLeader, "not serving: an election is in progress")
+            }),
+        }))
     }
 
     /// Returns the protocol's own reason for not serving.
-    pub fn waiting(&self) -> Option<String> {
-        self.replica.zab.waiting.as_deref().map(|reason| self.correct_advice(reason))
-    }
-
-    /// Returns the kind of the protocol's own reason.
-    pub(super) fn waiting_code(&self) -> ReasonCode {
-        if self.replica.zab.is_awaiting_peers { ReasonCode::AwaitingPeers } else { ReasonCode::Blocked }
+    pub(super) fn waiting(&self) -> Option<Reason> {
+        Some(waiting::explain(self.replica.zab.waiting.as_ref()?, self.id, self.network_remedy().as_deref()))
     }
 
     pub fn is_unreachable(&self, id: ServerId) -> bool {
         self.peers.iter().any(|peer| peer.id == id && peer.outage.is_some())
     }
 
-    /// Replaces the advice to recover or restore if the network explains why voters are missing.
-    fn correct_advice(&self, reason: &str) -> String {
-        match self.listen_warning {
-            Some(_) => absence_advice::replace(
-                reason,
-                "The others cannot reach the address at which this server listens: restart it with quorumListenOnAllIPs=true",
-            ),
-            // The last probe may be older than the connection to a voter.
-            None => {
-                let cut_off = self.cut_off_voters.iter().copied().filter(|id| self.is_unreachable(*id));
-                absence_advice::correct(reason, &Vec::from_iter(cut_off))
-            }
+    fn lack_of_space(&self, clients: &ClientPort) -> Option<Explanation> {
+        if self.replica.is_sending_clients_away {
+            return Some(Explanation::new(
+                "disk full: clients are sent to the other members, which have space",
+                ". ",
+                "Free space on this server's volume, or enlarge it",
+            ));
         }
+        let missing_mb = clients.server.stats.disk_missing.value().div_ceil(1 << 20);
+        (missing_mb > 0).then(|| {
+            Explanation::new(
+                format!("disk full: the leader's snapshot needs {missing_mb} MiB more"),
+                ". ",
+                "Enlarge this server's volume, or move other files off it; the server then joins by itself",
+            )
+        })
+    }
+
+    /// Returns what to do instead of a recovery or a restore, if the network explains why voters are missing.
+    fn network_remedy(&self) -> Option<String> {
+        if self.listen_warning.is_some() {
+            return Some(
+                "The others cannot reach the address at which this server listens: restart it with quorumListenOnAllIPs=true"
+                    .to_owned(),
+            );
+        }
+        // The last probe may be older than the connection to a voter.
+        let cut_off = self.cut_off_voters.iter().copied().filter(|id| self.is_unreachable(*id));
+        absence_advice::keep_data(&Vec::from_iter(cut_off))
     }
 
     /// Returns why a standby is not in sync with its source.
-    fn source_outage(&self) -> String {
+    fn source_outage(&self) -> Explanation {
         self.source.obstacle.clone().unwrap_or_else(|| {
             let errors = match &self.source_errors[..] {
                 [] => "it is not in sync with the followed ensemble".to_owned(),
                 errors => errors.join("; "),
             };
-            format!(
-                "standby without its source: {errors}. Start the followed ensemble, or correct quorate.follow. If that \
-                 ensemble is lost for good, run `quorate promote --force`"
+            Explanation::new(
+                format!("standby without its source: {errors}"),
+                ". ",
+                "Start the followed ensemble, or correct quorate.follow. If that ensemble is lost for good, run `quorate \
+                 promote --force`",
             )
         })
     }
 
-    /// Returns why a member has no leader.
-    fn election_outage(&self) -> (ReasonCode, String) {
+    /// Returns `None` if the reachable voters are a quorum, and so will elect a leader without any help.
+    pub(super) fn lost_quorum(&self) -> Option<Reason> {
         let ensemble = &self.replica.ensemble;
         let (unreachable, reachable): (BTreeSet<ServerId>, _) =
             ensemble.voters().map(|voter| voter.id).partition(|id| self.is_unreachable(*id));
-
-        // If the reachable voters are a quorum, they will elect a leader without any help.
         if unreachable.is_empty() || ensemble.is_quorum(&reachable) {
-            return (ReasonCode::Joining, "not serving: an election is in progress".to_owned());
+            return None;
         }
 
-        let names: Vec<String> = unreachable.iter().map(|id| format!("server {id}")).collect();
-        let reason =
-            format!("no quorum: cannot reach {}. {}", names.join(", "), absence_advice::START_OR_RECOVER);
-        (ReasonCode::NoQuorum, self.correct_advice(&reason))
+        let remedy = self.network_remedy().unwrap_or_else(|| absence_advice::START_OR_RECOVER.to_owned());
+        let explanation =
+            Explanation::new(format!("no quorum: cannot reach {}", names(unreachable)), ". ", remedy);
+        Some(Reason { kind: ReasonCode::NoQuorum, code: ConditionCode::NoQuorum, explanation })
     }
+}
+
+/// Formats ids as `server 1, server 2`.
+pub(super) fn names(ids: impl IntoIterator<Item = ServerId>) -> String {
+    ids.into_iter().map(|id| format!("server {id}")).collect::<Vec<_>>().join(", ")
 }

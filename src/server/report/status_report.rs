@@ -15,9 +15,13 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+use super::explanation::Explanation;
 use crate::net::peer_monitor::PeerStatus;
+use crate::net::quorum::LinkFault;
 use crate::net::quorum::link_stats::LinkStats;
-use quorate_base::{LinkId, Millis, ServerId, SessionId, Zxid};
+use crate::net::resolver::Resolver;
+use quorate_api::dns::DnsFailure;
+use quorate_base::{LinkId, Member, Millis, ServerId, SessionId, Zxid};
 use quorate_core::replica::{ReplicaStatus, RuntimeSettings};
 use quorate_core::tree::NamespaceQuotas;
 use quorate_core::tree::TreeSnapshot;
@@ -52,12 +56,14 @@ pub struct StatusReport {
     pub quotas: BTreeMap<String, NamespaceQuotas>,
     /// The other members; empty for a standalone server. An observer only has those with a vote.
     pub peers: Vec<PeerStatus>,
-    /// Why the other members cannot reach this one, with the remedy.
-    pub listen_warning: Option<String>,
+    /// Why the other members cannot reach this one.
+    pub listen_warning: Option<Explanation>,
     /// The unreachable voters whose client port replies.
     pub cut_off_voters: Vec<ServerId>,
     /// The traffic of the links to learners.
     pub links: BTreeMap<LinkId, Arc<LinkStats>>,
+    /// Why this server has closed its last link to a leader or an observer master; `None` if that ended otherwise.
+    pub link_fault: Option<LinkFault>,
     pub source: SourceFindings,
     /// Without the paths behind a fence.
     pub near_limits: Vec<NearLimit>,
@@ -71,8 +77,8 @@ pub struct SourceFindings {
     /// Before the promotion: one sentence for each setting that differs.
     pub differences: Vec<String>,
     pub admission: Admission,
-    /// Why it can never be followed with these settings, with the remedy.
-    pub obstacle: Option<String>,
+    /// Why it can never be followed with these settings.
+    pub obstacle: Option<Explanation>,
     /// `None` before the promotion.
     pub old_ensemble: Option<OldEnsemble>,
 }
@@ -86,8 +92,7 @@ pub enum Admission {
     Pending,
     /// No client port of the source can be reached, so the standby serves by its own settings.
     Unchecked,
-    /// The reason, with the remedy.
-    Refused(String),
+    Refused(Explanation),
 }
 
 /// What still runs of the source after the promotion.
@@ -230,6 +235,18 @@ impl StatusReport {
     pub fn learners(&self) -> impl Iterator<Item = (&LearnerProgress, &LinkStats)> {
         let learners = self.replica.zab.peers.iter();
         learners.filter_map(|learner| Some((learner, &**self.links.get(&learner.link)?)))
+    }
+
+    /// Returns a server of this one's own, current or proposed membership.
+    pub fn member(&self, id: ServerId) -> Option<&Member> {
+        let standbys = self.replica.zab.standby.as_ref().map(|standby| &standby.members);
+        let memberships = [standbys, Some(&self.replica.ensemble), self.replica.ensemble_proposed.as_ref()];
+        memberships.into_iter().flatten().find_map(|ensemble| ensemble.members.get(&id))
+    }
+
+    /// Returns why a name of a member does not resolve.
+    pub fn dns_failure(&self, id: ServerId, resolver: &Resolver) -> Option<DnsFailure> {
+        self.member(id)?.quorum().iter().find_map(|address| resolver.failure(&address.host))
     }
 
     /// Returns the number of nodes. ZooKeeper counts the root twice, as `/` and as the empty path.

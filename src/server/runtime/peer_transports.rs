@@ -90,6 +90,7 @@ impl PeerTransports {
             reachability: Arc::default(),
         };
         peers.set_members(memberships);
+        tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(&peers.quorum).probe_ports()));
         peers
     }
 

@@ -12,12 +12,13 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
-use tracing::{error, info};
+use tracing::info;
 
 use crate::config::{AcceptedTls, Config};
 use crate::handle::ServerHandle;
 use crate::net::client::port::ClientPort;
 use crate::net::resolver::Resolver;
+use crate::report::explanation::Explanation;
 use crate::report::fence;
 use crate::report::status_report::Admission;
 use crate::source::probe::{PROBE_TIMEOUT, SourceState, connect, in_parallel, source_membership, state_of};
@@ -95,12 +96,9 @@ pub async fn run(config: &Config, clients: &ClientPort) {
         checked = Some((epoch, Instant::now()));
         clients.server.findings.source.send_modify(|findings| findings.admission = admission.clone());
 
-        // Only a change is logged. A refusal also disconnects the clients that were admitted before it.
+        // A refusal also disconnects the clients that were admitted before it.
         match &admission {
-            Admission::Refused(reason) if admission != known => {
-                error!("{reason}");
-                clients.close_gracefully();
-            }
+            Admission::Refused(_) if admission != known => clients.close_gracefully(),
             Admission::Unchecked if admission != known => {
                 info!("cannot check which authentication the source enforces; see quorate.follow.clients");
             }
@@ -141,9 +139,12 @@ fn admission(finding: Finding, own: Demand, known: &Admission) -> Admission {
 }
 
 fn refusal(source: &str, remedy: &str) -> Admission {
-    Admission::Refused(format!(
-        "weaker authentication than the source: the followed ensemble {source}, and this standby would serve them. \
-         {remedy}, or set quorate.follow.allowWeakerAuth=true. Then restart this server"
+    Admission::Refused(Explanation::new(
+        format!(
+            "weaker authentication than the source: the followed ensemble {source}, and this standby would serve them"
+        ),
+        ". ",
+        format!("{remedy}, or set quorate.follow.allowWeakerAuth=true. Then restart this server"),
     ))
 }
 
@@ -258,7 +259,7 @@ mod tests {
     #[test]
     fn silence_of_the_source_changes_no_decision() {
         for finding in [Finding::Absent, Finding::Busy] {
-            assert!(is_refused(finding, Demand::Nothing, &Admission::Refused("earlier".to_owned())));
+            assert!(is_refused(finding, Demand::Nothing, &refusal("is strict", "Be strict")));
             assert_eq!(admission(finding, Demand::Nothing, &Admission::Open), Admission::Open);
         }
         assert_eq!(admission(Finding::Absent, Demand::Nothing, &Admission::Pending), Admission::Unchecked);

@@ -10,14 +10,15 @@ use std::time::{Duration, Instant};
 
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::config::{Config, ServerMode};
 use crate::handle::ServerHandle;
+use crate::report::explanation::Explanation;
 use crate::report::status_report::{OldEnsemble, StatusReport};
 use crate::source::probe::{SourceState, send_word, states_of};
 use crate::source::settings::{differences_in_conf, differences_in_tree};
-use quorate_api::report::{MEMBER_WORD, MemberDocument, STANDALONE_SOURCE};
+use quorate_api::report::{MEMBER_WORD, MemberDocument};
 use quorate_api::server_info::Role;
 use quorate_base::{Address, Epoch, Member, ServerId};
 use quorate_core::replica::Settings;
@@ -29,8 +30,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const WAITING_INTERVAL: Duration = Duration::from_millis(500);
 /// When a standby logs that it cannot connect: after more time than an election of the source takes, and then at this
 /// interval.
-const FIRST_WARNING: Duration = Duration::from_secs(5);
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const FIRST_LOG: Duration = Duration::from_secs(5);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a scan of the tree is at least this multiple of its duration.
 const SCAN_PAUSE_FACTOR: u32 = 100;
 
@@ -44,35 +45,27 @@ pub struct SourceMonitor {
 impl SourceMonitor {
     /// Compares the settings while this server is a standby, and watches what is left of the source afterwards.
     pub async fn run(self) {
-        let mut next_warning = Instant::now() + FIRST_WARNING;
+        let mut next_log = Instant::now() + FIRST_LOG;
 
         loop {
             let report = self.server.loop_handle.status().await;
             let pause = match report {
                 Some(report) if report.replica.zab.standby.is_none() => {
                     let old = self.check_old_ensemble(&report).await;
-                    if (old.clients > 0 || !old.leaders.is_empty()) && Instant::now() >= next_warning {
-                        warn!(
-                            clients = old.clients,
-                            leaders = old.leaders.join(","),
-                            "the old ensemble is still in use or has a leader: move its clients here, and stop it for good"
-                        );
-                        next_warning = Instant::now() + WARNING_INTERVAL;
-                    }
                     self.server.findings.source.send_modify(|findings| findings.old_ensemble = Some(old));
                     CHECK_INTERVAL
                 }
                 Some(report) if report.status().is_serving() => {
                     let pause = self.compare_settings().await;
-                    // The source was reachable just now, so the time until a warning starts over.
-                    next_warning = Instant::now() + pause + FIRST_WARNING;
+                    // The source was reachable just now, so the time until a log line starts over.
+                    next_log = Instant::now() + pause + FIRST_LOG;
                     self.wait_while_standby(pause).await;
                     continue;
                 }
                 // Only a lasting failure is logged: the source may just be electing a leader.
-                Some(report) if Instant::now() >= next_warning && !report.source_errors.is_empty() => {
+                Some(report) if Instant::now() >= next_log && !report.source_errors.is_empty() => {
                     self.explain_failure(&report).await;
-                    next_warning = Instant::now() + WARNING_INTERVAL;
+                    next_log = Instant::now() + LOG_INTERVAL;
                     WAITING_INTERVAL
                 }
                 Some(_) | None => WAITING_INTERVAL,
@@ -109,18 +102,19 @@ impl SourceMonitor {
             matches!(state, SourceState::Serving(_) | SourceState::Electing)
         };
         let obstacle = match of_quorum.iter().find(is_client_port) {
-            _ if of_clients.iter().chain(&of_quorum).any(is_standalone) => Some(STANDALONE_SOURCE.to_owned()),
-            Some((address, _)) => Some(format!(
-                "cannot follow a client port: replace {address} in quorate.follow by the quorum port, usually 2888"
+            _ if of_clients.iter().chain(&of_quorum).any(is_standalone) => Some(standalone_source()),
+            Some((address, _)) => Some(Explanation::new(
+                "cannot follow a client port",
+                ": ",
+                format!("replace {address} in quorate.follow by the quorum port, usually 2888"),
             )),
             None => None,
         };
 
-        let advice = obstacle.as_deref().unwrap_or(
-            "only its leader accepts connections: check firewalls, TLS and SASL of the quorum port, and set \
-             quorumListenOnAllIPs=true there if its host name is a loopback address",
-        );
-        warn!(errors = report.source_errors.join("; "), advice, "cannot follow the source; retrying");
+        let usual = "only its leader accepts connections: check firewalls, TLS and SASL of the quorum port, and set \
+                     quorumListenOnAllIPs=true there if its host name is a loopback address";
+        let advice = obstacle.as_ref().map_or_else(|| usual.to_owned(), ToString::to_string);
+        info!(errors = report.source_errors.join("; "), advice, "cannot follow the source; retrying");
         self.server.findings.source.send_modify(|findings| findings.obstacle = obstacle);
     }
 
@@ -192,5 +186,22 @@ impl SourceMonitor {
                 && mode.members.members.contains_key(&ServerId(other.id))
                 && other.members().is_ok_and(|members| members.lines() == own.replica.ensemble.lines())
         })
+    }
+}
+
+fn standalone_source() -> Explanation {
+    Explanation::new(
+        "cannot follow a standalone server: it has no quorum port",
+        ". ",
+        "Restart it as an ensemble of one: add standaloneEnabled=false and server.1=HOST:2888:3888 to its zoo.cfg, and write 1 \
+         into `myid` in its dataDir",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn standalone_source_is_explained_as_by_the_tools() {
+        assert_eq!(super::standalone_source().to_string(), quorate_api::report::STANDALONE_SOURCE);
     }
 }

@@ -41,6 +41,8 @@ pub(crate) struct Exclusions {
     exclusion_count: u32,
     /// Number of times that this server, or its voters, have given up waiting for a connection.
     timeout_count: u32,
+    /// Whether this server has won, but no quorum has connected. It is only reported.
+    pub(crate) was_unreached: bool,
 }
 
 impl Exclusions {
@@ -154,6 +156,7 @@ impl ZabContext {
     /// Returns how long this server waits before its next vote, since its voters have not joined it.
     pub(crate) fn exclude_self(&mut self) -> Millis {
         self.search.exclusions.on_connect_timeout();
+        self.search.exclusions.was_unreached = true;
         if !self.membership.is_quorum(&self.search.exclusions.present) {
             return Millis(0);
         }

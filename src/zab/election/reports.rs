@@ -16,7 +16,7 @@ use crate::election::vote::{DiskHistory, Notification, PeerReport, PeerRole, Pee
 use crate::machine::{Zab, ZabRole};
 use crate::membership::Reconfig;
 use crate::standby::Standby;
-use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Origin, ServerId};
+use quorate_base::{EnsembleConfig, Epoch, Origin, ServerId};
 
 impl Zab {
     /// Sends this server's state to a peer that has not asked for it, such as on a new connection.
@@ -186,49 +186,5 @@ impl ZabContext {
             info!(version = %now.version, "adopting a newer membership from a vote");
         }
         has_changed
-    }
-
-    /// Why this server does not serve, with the remedy; `None` if it only waits for an election or a synchronization.
-    pub(crate) fn waiting_reason(&self) -> Option<String> {
-        if self.status().is_serving() {
-            return None;
-        }
-
-        if self.is_following() {
-            return Standby::divergence_reason(self)
-                .or_else(|| Standby::id_conflict(self))
-                .or_else(|| Standby::minority_reason(self));
-        }
-
-        if self.is_alone() && !self.disk.is_usable() {
-            return Some(
-                "this disk is damaged, and has the only copy: stop this server, and run `quorate recover`"
-                    .to_owned(),
-            );
-        }
-
-        // With `reconfigEnabled=false` this server cannot adopt the membership of a recovered ensemble, and would wait
-        // for voters that it no longer has.
-        let is_foreign = matches!(self.disk.condition(), DiskCondition::Foreign { .. });
-        let is_static = self.membership.reconfig() == Reconfig::Disabled;
-        let needs_reconfig = is_foreign && is_static && !self.peers.missing_voters().is_empty();
-        let hint = if needs_reconfig {
-            ". If the ensemble was recovered already, add reconfigEnabled=true here"
-        } else {
-            ""
-        };
-        let of_disk =
-            self.refusal_reason().or_else(|| self.peers.recovery_reason(self).map(|reason| reason + hint));
-        of_disk.or_else(|| self.search.handshake_reason(self.now(), self.id()))
-    }
-
-    /// Whether that reason lies only with other servers.
-    pub(crate) fn is_awaiting_peers(&self) -> bool {
-        if !self.is_following() {
-            return self.peers.is_awaiting_observers();
-        }
-        Standby::divergence_reason(self).is_none()
-            && Standby::id_conflict(self).is_none()
-            && Standby::minority_reason(self).is_some()
     }
 }

@@ -7,11 +7,11 @@
 //! See also: one round of votes (`election`), the leader's reasons (`leader::discovery`), leaders that cannot be
 //! reached (`exclusions`).
 
-use tracing::warn;
-
+use crate::effects::ServerState;
 use crate::election::exclusions::{Exclusions, doubled};
 use crate::election::vote::{Vote, raw_epoch};
 use crate::follower::MasterSearch;
+use crate::waiting::FailedSyncs;
 use quorate_base::{Epoch, Millis, ServerId};
 
 /// How long a round does not wait for the vote of a leader whose link broke.
@@ -65,6 +65,10 @@ pub(crate) struct LeaderSearch {
     failed_handshakes: Option<Failures>,
     /// Those that have ended later, but before this server served.
     failed_syncs: Option<Failures>,
+    /// Like `failed_syncs`, but with any leader and however long each took, and the time of the last. It is only reported.
+    failed_syncs_in_total: Option<(FailedSyncs, Millis)>,
+    /// Why the current learner leaves its source, until its role has ended.
+    pub(crate) exit_reason: Option<String>,
     pub(crate) exclusions: Exclusions,
     /// The voter that has taken over in this server's last transfer of leadership; `None` if none has.
     pub(crate) successor: Option<ServerId>,
@@ -87,6 +91,8 @@ impl LeaderSearch {
             failed_dials: None,
             failed_handshakes: None,
             failed_syncs: None,
+            failed_syncs_in_total: None,
+            exit_reason: None,
             exclusions: Exclusions::default(),
             successor: None,
             masters: MasterSearch::default(),
@@ -176,21 +182,30 @@ impl LeaderSearch {
     }
 
     /// Records that the link to `leader` has ended before LEADERINFO.
-    pub(crate) fn on_handshake_failed(&mut self, now: Millis, own_id: ServerId, leader: ServerId) {
-        let failed = Failures::after(self.failed_handshakes, now, leader);
-        self.failed_handshakes = Some(failed);
-
-        if let Some(reason) = self.handshake_reason(now, own_id).filter(|_| failed.count == FAILURES_MIN) {
-            warn!("{reason}");
-        }
+    pub(crate) fn on_handshake_failed(&mut self, now: Millis, leader: ServerId) {
+        self.failed_handshakes = Some(Failures::after(self.failed_handshakes, now, leader));
     }
 
     pub(crate) fn on_sync_succeeded(&mut self) {
-        self.failed_syncs = None;
+        (self.failed_syncs, self.failed_syncs_in_total) = (None, None);
     }
 
     pub(crate) fn on_sync_failed(&mut self, now: Millis, leader: ServerId) {
         self.failed_syncs = Some(Failures::after(self.failed_syncs, now, leader));
+    }
+
+    /// Records a failed synchronization for [`Self::failed_syncs`].
+    pub(crate) fn record_sync_error(&mut self, now: Millis, source: ServerId, error: Option<String>) {
+        let earlier = self.failed_syncs_in_total.as_ref().map_or(0, |(failed, _)| failed.count);
+        self.failed_syncs_in_total =
+            Some((FailedSyncs { count: earlier.saturating_add(1), source, error }, now));
+    }
+
+    /// The failed synchronizations, if they are too many for a coincidence, and this server still finds a leader to try.
+    pub(crate) fn failed_syncs(&self, now: Millis, status: ServerState) -> Option<FailedSyncs> {
+        let (failed, last_at) = self.failed_syncs_in_total.as_ref()?;
+        let is_trying = matches!(status, ServerState::Joining(_)) || now.since(*last_at) <= RECENT_MS;
+        (failed.count >= FAILURES_MIN && is_trying && !status.is_serving()).then(|| failed.clone())
     }
 
     /// Forgets the failures with a server that no longer leads, since it may win the next election.
@@ -210,14 +225,9 @@ impl LeaderSearch {
         pauses.map(|(failed, pause)| failed.last_at + pause).max().filter(|end| now < *end)
     }
 
-    /// Why this server does not get into the ensemble, with the remedy; `None` unless the leader refuses it.
-    pub(crate) fn handshake_reason(&self, now: Millis, own_id: ServerId) -> Option<String> {
-        Some(format!(
-            "leader {} closes this server's connections: another server may have the id {}. See the leader's log for the \
-             reason, and check myid and the server lines",
-            self.refusals(now)?.leader,
-            own_id
-        ))
+    /// The leader that keeps closing this server's links before LEADERINFO.
+    pub(crate) fn refusing_leader(&self, now: Millis) -> Option<ServerId> {
+        self.refusals(now).map(|failed| failed.leader)
     }
 
     fn refusals(&self, now: Millis) -> Option<Failures> {
@@ -238,7 +248,7 @@ mod tests {
         let (mut search, now) = (LeaderSearch::new(VOTE), Millis(0));
         for _ in 0..3 {
             assert_eq!(search.pause_end(now, LEADER), None);
-            search.on_handshake_failed(now, ServerId(1), LEADER);
+            search.on_handshake_failed(now, LEADER);
         }
         assert_eq!([999, 1_000].map(|ms| search.pause_end(Millis(ms), LEADER)), [Some(Millis(1_000)), None]);
         assert_eq!(search.pause_end(now, ServerId(3)), None);
@@ -257,6 +267,22 @@ mod tests {
         search.on_sync_succeeded();
         search.on_sync_failed(now, LEADER);
         assert_eq!(search.pause_end(now, LEADER), None);
+    }
+
+    #[test]
+    fn third_failed_synchronization_is_reported_however_long_each_took() {
+        let mut search = LeaderSearch::new(VOTE);
+        let counts = [0, 60_000, 120_000].map(Millis).map(|now| {
+            search.record_sync_error(now, LEADER, None);
+            search.failed_syncs(now, ServerState::Looking).map(|failed| failed.count)
+        });
+        assert_eq!(counts, [None, None, Some(3)]);
+
+        let (later, joining) = (Millis(130_000), ServerState::Joining(LEADER));
+        assert!(search.failed_syncs(later, joining).is_some());
+        assert_eq!(search.failed_syncs(later, ServerState::Looking), None, "the leader is gone");
+        search.on_sync_succeeded();
+        assert_eq!(search.failed_syncs(later, joining), None);
     }
 
     #[test]

@@ -106,8 +106,19 @@ impl Follower {
         ctx.idle_time(self.last_received) >= ATTEMPT_MIN_MS
     }
 
+    /// Whether the source has sent its epoch, and this server does not serve yet.
+    pub(super) fn is_syncing(&self) -> bool {
+        !matches!(self.phase, FollowerPhase::Connecting(_) | FollowerPhase::AwaitingLeaderInfo)
+            && !self.is_serving()
+    }
+
     /// Records how far this server got with its leader. It is called at every end of this role, whatever the reason.
     pub(crate) fn on_exit(&self, ctx: &mut ZabContext) {
+        let error = ctx.search.exit_reason.take();
+        if self.is_syncing() {
+            ctx.search.record_sync_error(ctx.clock.now(), self.source(), error);
+        }
+
         // All voters of a leader should draw the same conclusion, whichever of them gives up first. Those that have reached
         // it count, too: it has not learnt that it has won, or too few others reach it. But one short wait may only mean that
         // the others have slower handshakes.

@@ -374,7 +374,7 @@ impl Follower {
             };
 
             if ctx.idle_time(observer.last_received) > limit {
-                self.drop_observer(ctx, link, reason);
+                self.drop_stale_observer(ctx, link, reason);
             } else if is_pinged && matches!(observer.stage, ObserverStage::Syncing | ObserverStage::InSync) {
                 ctx.effects.send(link, Packet::Ping(committed), SendOrder::InOrder);
             }
@@ -409,12 +409,22 @@ impl Follower {
         !self.observers.links.is_empty()
     }
 
+    /// Like `drop_observer`, for an observer that has stopped or moved on, which is no warning.
+    fn drop_stale_observer(&mut self, ctx: &mut ZabContext, link: LinkId, reason: &str) {
+        let Some(observer) = self.observers.links.get(&link).filter(|observer| observer.is_known()) else {
+            return self.drop_observer(ctx, link, reason);
+        };
+        info!(observer = %observer.id, reason, "disconnecting an observer");
+        ctx.drop_link(link);
+        self.forget_observer(ctx, link);
+    }
+
     pub(super) fn drop_observer(&mut self, ctx: &mut ZabContext, link: LinkId, reason: &str) {
         match self.observers.links.get(&link).filter(|observer| observer.is_known()) {
             Some(observer) => warn!(observer = %observer.id, reason, "disconnecting an observer"),
             None => {
                 if let Some(suppressed) = ctx.rejections.record(ctx.now()) {
-                    warn!(
+                    info!(
                         reason,
                         suppressed, "closing an unidentified connection on the observer master port"
                     );

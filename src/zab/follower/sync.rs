@@ -21,6 +21,7 @@ use crate::election::Looking;
 use crate::machine::ZabRole;
 use crate::settings::Standing;
 use crate::standby::Standby;
+use crate::waiting::Divergence;
 use quorate_base::{Continuity, EnsembleConfig, Millis, Origin, SnapshotBody, Zxid};
 
 /// Ticks after which a refused server tries again, since the ensemble may have reached its epoch.
@@ -147,7 +148,7 @@ impl Follower {
     /// Joins again and requests a snapshot, since this log is not usable.
     fn rejoin_for_snapshot(&self, ctx: &mut ZabContext) -> ZabRole {
         if ctx.is_following() {
-            return Standby::stop_following(ctx, "lacks txns that this standby has");
+            return Standby::stop_following(ctx, Divergence::LacksTxns);
         }
         ctx.on_foreign(self.leader, self.epoch);
         self.rejoin(ctx)

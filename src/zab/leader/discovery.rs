@@ -82,7 +82,7 @@ impl Leader {
         // The old link may be broken without this server knowing. Each id must have only one, since acknowledgements
         // count by id.
         if let Some(previous) = self.link_of(id) {
-            self.drop_learner(ctx, previous, "it opened a new connection");
+            self.drop_stale_learner(ctx, previous, "it opened a new connection");
         }
 
         let learner = self.learners.get_mut(&link).expect("the packet is from a known learner");

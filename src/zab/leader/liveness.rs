@@ -46,7 +46,7 @@ impl Leader {
         let unresponsive = self.learners.iter().filter_map(|(link, learner)| Some((*link, fault(learner)?)));
         let unresponsive: Vec<(LinkId, String)> = unresponsive.collect();
         for (link, reason) in &unresponsive {
-            self.drop_learner(ctx, *link, reason);
+            self.drop_stale_learner(ctx, *link, reason);
         }
         !unresponsive.is_empty()
     }
@@ -68,7 +68,7 @@ impl Leader {
         }
 
         if let Some(link) = self.link_of(from).filter(|link| self.is_silent(ctx, *link)) {
-            self.drop_learner(ctx, link, "it has left this leader");
+            self.drop_stale_learner(ctx, link, "it has left this leader");
         } else if is_looking {
             // A follower that has left to synchronize again may return within a tick.
             return None;

@@ -123,14 +123,11 @@ impl Standby {
         !Standby::has_reports(ctx, |at| ctx.idle_time(at) <= ctx.sync_limit().max(RECENT))
     }
 
-    /// Why this standby does not serve although it has heard from its source; `None` if enough standbys follow.
-    pub(crate) fn minority_reason(ctx: &ZabContext) -> Option<String> {
-        let reported = Standby::awaited_quorum(ctx)?.reported_at.get(&ctx.id())?;
-        let is_following = ctx.clock.now().since(*reported) <= ctx.sync_limit().max(RECENT);
-        (is_following && Standby::has_lost_quorum(ctx)).then(|| {
-            "too few standbys follow: start a majority of them, and let them reach the source and each other's election ports"
-                .to_owned()
-        })
+    /// Whether this standby hears from its source, but too few others do.
+    pub(crate) fn is_in_minority(ctx: &ZabContext) -> bool {
+        let reported = Standby::awaited_quorum(ctx).and_then(|quorum| quorum.reported_at.get(&ctx.id()));
+        reported.is_some_and(|at| ctx.clock.now().since(*at) <= ctx.sync_limit().max(RECENT))
+            && Standby::has_lost_quorum(ctx)
     }
 
     /// The last txn that may be delivered; `None` if there is no such limit.

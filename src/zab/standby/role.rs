@@ -7,7 +7,7 @@
 //!
 //! See also: its promotion (`standby`), the checks of trees (`replica::roles::source_check`).
 
-use tracing::{error, warn};
+use tracing::info;
 
 use crate::codec::packet::{Packet, Proposal};
 use crate::context::ZabContext;
@@ -15,14 +15,8 @@ use crate::election::{Looking, Pause};
 use crate::follower::Follower;
 use crate::machine::{Zab, ZabRole};
 use crate::standby::Standby;
+use crate::waiting::{Divergence, Waiting};
 use quorate_base::{Continuity, DiskCondition, Lineage, Millis, Now, ServerId, Zxid};
-
-/// Why a standby does not follow a leader of its source that has less data than it has itself.
-const BEHIND: &str = "is behind this standby";
-
-/// Why a standby whose setting was removed serves nobody.
-pub const NO_SOURCE: &str = "quorate.follow is missing, but this is the disk of a standby: it serves nobody until its ensemble \
-                             is promoted. Put the line back, and use `quorate promote`";
 
 #[derive(Debug)]
 pub(crate) enum StandbyRole {
@@ -43,7 +37,7 @@ pub(crate) struct SourceCheck {
     /// Whether txns are appended to this log although no digest has shown yet that they fit.
     pub(super) is_unverified: bool,
     /// How the last leader of the source has failed the checks; `None` if it has passed them.
-    pub(super) divergence: Option<&'static str>,
+    pub(super) divergence: Option<Divergence>,
 }
 
 impl StandbyRole {
@@ -103,8 +97,7 @@ impl Zab {
     /// Standby: stops following, since a tree or a digest of the source contradicts this server's tree.
     pub fn on_source_diverged(&mut self, now: Now) {
         self.ctx.clock.set(now);
-        let next =
-            Standby::stop_following(&mut self.ctx, "has a tree that contradicts the one of this standby");
+        let next = Standby::stop_following(&mut self.ctx, Divergence::OtherTree);
         self.enter(Some(next));
     }
 }
@@ -125,19 +118,19 @@ impl Standby {
         let committed = Standby::last_from_source(ctx)?;
 
         // A foreign history stops this standby until its restart. So does a source that would remove committed txns.
-        let reason = match (ctx.continuity(lineage), packet) {
+        let divergence = match (ctx.continuity(lineage), packet) {
             (_, Packet::Ping(_)) => return None,
-            (Continuity::Foreign, _) => "has another lineage",
-            (Continuity::Branched, _) => "was recovered or promoted without txns that this standby has",
+            (Continuity::Foreign, _) => Divergence::OtherLineage,
+            (Continuity::Branched, _) => Divergence::Branched,
             (_, Packet::Diff(_, anchor) | Packet::Trunc(_, anchor)) if !ctx.log_tail.agrees(*anchor) => {
-                "has other txns with the same zxids"
+                Divergence::OtherTxns
             }
             // A leader that has just started sends its snapshot first, and then the rest of its log.
             (_, Packet::Snap { zxid, .. }) if *zxid < committed && !ctx.disk.is_complete() => {
                 return Some(Standby::retry_source(ctx));
             }
             (_, Packet::Trunc(zxid, _) | Packet::Snap { zxid, .. }) if *zxid < committed => {
-                "lacks txns that this standby has"
+                Divergence::LacksTxns
             }
             (_, _) => {
                 // The source has passed. After DIFF or TRUNC, the first digest still has to show that its txns fit this
@@ -147,37 +140,30 @@ impl Standby {
                 return None;
             }
         };
-        Some(Standby::stop_following(ctx, reason))
+        Some(Standby::stop_following(ctx, divergence))
     }
 
     /// Leaves a leader of the source that has less data than this standby. It may just have been replaced by another
     /// one.
     pub(crate) fn retry_source(ctx: &mut ZabContext) -> ZabRole {
-        if ctx.standby.as_mut().is_some_and(|standby| standby.check.divergence.replace(BEHIND).is_none()) {
-            Standby::divergence_reason(ctx).iter().for_each(|reason| warn!("{reason}"));
-        }
+        ctx.standby.iter_mut().for_each(|standby| standby.check.divergence = Some(Divergence::Behind));
         let pause = ctx.settings.tick;
         ZabRole::Looking(Looking::start_after(ctx, pause))
     }
 
-    pub(crate) fn stop_following(ctx: &mut ZabContext, reason: &'static str) -> ZabRole {
-        ctx.standby.iter_mut().for_each(|standby| standby.check.divergence = Some(reason));
-        Standby::divergence_reason(ctx).iter().for_each(|reason| error!("{reason}"));
+    pub(crate) fn stop_following(ctx: &mut ZabContext, divergence: Divergence) -> ZabRole {
+        info!(?divergence, "leaving the followed ensemble until a restart or a promotion");
+        ctx.standby.iter_mut().for_each(|standby| standby.check.divergence = Some(divergence));
         ctx.leave_role();
         ZabRole::Standby(StandbyRole::Stopped)
     }
 
-    /// Why this standby does not follow its source, with the remedies; `None` if it does.
-    pub(crate) fn divergence_reason(ctx: &ZabContext) -> Option<String> {
+    /// Why this standby does not follow its source; `None` if it does.
+    pub(crate) fn divergence(ctx: &ZabContext) -> Option<Waiting> {
         if ctx.is_following() && ctx.settings.source.is_none() {
-            return Some(NO_SOURCE.to_owned());
+            return Some(Waiting::NoSource);
         }
-        let reason = ctx.standby.as_ref()?.check.divergence?;
-        Some(format!(
-            "not following: the followed ensemble {reason}, so this standby keeps its data (last zxid {}). If that ensemble has \
-             lost its data, stop it, and run `quorate promote --force`. If quorate.follow or its disks were wrong, correct \
-             that, and restart this server. To follow it as it is, name an empty dataDir and dataLogDir, and keep these",
-            ctx.log_tail.last()
-        ))
+        let divergence = ctx.standby.as_ref()?.check.divergence?;
+        Some(Waiting::Diverged { divergence, last: ctx.log_tail.last() })
     }
 }

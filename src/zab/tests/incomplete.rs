@@ -6,6 +6,7 @@
 //! See also: whole servers with real files (`tests/sim`).
 
 use super::*;
+use crate::waiting::{Awaited, ElectionObstacle, Waiting};
 use quorate_base::DiskCondition;
 
 const ALL: [i64; 3] = [1, 2, 3];
@@ -106,8 +107,7 @@ fn members_wait_for_a_command_if_the_latest_txns_are_on_a_damaged_disk() {
         world.run(30_000);
         assert_eq!(world.leader(), None, "{condition}");
         for n in ALL {
-            let reason = world.zab(id(n)).inspect().waiting.expect("a reason");
-            assert!(reason.contains(&format!("stop server {best}, and run `quorate recover`")), "{reason}");
+            assert_eq!(server_to_recover(&mut world, n), Some(id(best)), "{condition}");
         }
     }
 }
@@ -123,8 +123,16 @@ fn waiting_members_name_the_disk_with_the_most_usable_txns() {
 
     ALL.into_iter().for_each(|n| world.start(id(n)));
     world.run(30_000);
-    let reason = world.zab(id(3)).inspect().waiting.expect("a reason");
-    assert!(reason.contains("stop server 2,"), "{reason}");
+    assert_eq!(server_to_recover(&mut world, 3), Some(id(2)));
+}
+
+/// Returns the server on which server `n` awaits the command.
+fn server_to_recover(world: &mut World, n: i64) -> Option<ServerId> {
+    let Waiting::NoElection { obstacle, .. } = world.zab(id(n)).inspect().waiting? else { return None };
+    let ElectionObstacle::TooFewDisks { awaited: Awaited::Command { best, .. }, .. } = obstacle else {
+        return None;
+    };
+    Some(best)
 }
 
 #[test]

@@ -8,6 +8,7 @@ use super::lineages::{disk_of_lineage_1, lineage, recovered_at};
 use super::solo::{LINK, Solo, reconfig, zxid};
 use super::*;
 use crate::codec::packet::QuorateExtension;
+use crate::waiting::{Divergence, Waiting};
 use crate::{PROMOTION_PATH, PromotionStep};
 use quorate_base::{DiskCondition, OldFiles};
 
@@ -109,11 +110,11 @@ fn standby_with_the_id_of_a_member_does_not_serve() {
 #[test]
 fn standby_keeps_its_data_if_the_source_does_not_continue_it() {
     let snapshot = |counter| Packet::Snap { zxid: zxid(counter), body: Bytes::new() };
-    for (of_source, first, reason) in [
-        (Some(lineage(2, Origin::Empty)), snapshot(9), "has another lineage"),
-        (Some(lineage(2, recovered_at(zxid(1)))), snapshot(9), "without txns that this standby has"),
-        (None, snapshot(1), "lacks txns"),
-        (None, Packet::Trunc(zxid(1), None), "lacks txns"),
+    for (of_source, first, divergence) in [
+        (Some(lineage(2, Origin::Empty)), snapshot(9), Divergence::OtherLineage),
+        (Some(lineage(2, recovered_at(zxid(1)))), snapshot(9), Divergence::Branched),
+        (None, snapshot(1), Divergence::LacksTxns),
+        (None, Packet::Trunc(zxid(1), None), Divergence::LacksTxns),
     ] {
         let mut solo = standby_on(disk_of_lineage_1(DiskCondition::Complete));
         let before = solo.state.clone();
@@ -123,24 +124,21 @@ fn standby_keeps_its_data_if_the_source_does_not_continue_it() {
         solo.hear(Packet::LeaderInfo { epoch: Epoch(2), mark });
         solo.hear(first);
 
-        let waiting = solo.zab.inspect().waiting.expect("a reason");
-        assert!(!solo.zab.inspect().is_awaiting_peers);
-        assert!(waiting.contains(reason) && waiting.contains("quorate promote --force"), "{waiting}");
+        assert_eq!(solo.zab.inspect().waiting, Some(Waiting::Diverged { divergence, last: zxid(2) }));
         assert_eq!((solo.installed, solo.state), (vec![], before));
         assert_eq!(solo.zab.inspect().last_logged, zxid(2));
     }
 }
 
 #[test]
-fn standby_without_a_majority_names_the_remedy() {
+fn standby_without_a_majority_says_so() {
     let settings = Settings { id: id(100), source: Some(ensemble(&[-2, -3, -4], &[])), ..settings() };
     let mut solo = Solo::with(settings, ensemble(&[100, 101, 102], &[]), Disk::default());
     connect(&mut solo, -3);
     synchronize(&mut solo, &ensemble(&[1, 2, 3], &[]));
     solo.hear(Packet::UpToDate);
     solo.tell(Input::Tick);
-    assert!(solo.zab.inspect().waiting.is_some_and(|reason| reason.contains("start a majority")));
-    assert!(solo.zab.inspect().is_awaiting_peers);
+    assert_eq!(solo.zab.inspect().waiting, Some(Waiting::TooFewStandbys));
 }
 
 #[test]

@@ -10,6 +10,7 @@ use super::*;
 use crate::Vote;
 use crate::codec::packet::QuorateExtension;
 use crate::election::vote::PeerReport;
+use crate::waiting::{ElectionObstacle, Waiting};
 use PeerState::{Following, Leading, Looking};
 use quorate_base::{Ancestors, DiskCondition};
 
@@ -59,8 +60,13 @@ impl Solo {
         assert!(self.votes.iter().all(|(_, sent)| sent.vote.leader == id(1)), "{:?}", self.votes);
     }
 
-    fn names_recover(&self) -> bool {
-        self.zab.inspect().waiting.is_some_and(|reason| reason.contains("run `quorate recover`"))
+    fn obstacle(&self) -> Option<ElectionObstacle> {
+        let Waiting::NoElection { obstacle, .. } = self.zab.inspect().waiting? else { return None };
+        Some(obstacle)
+    }
+
+    fn has_rivals(&self) -> bool {
+        matches!(self.obstacle(), Some(ElectionObstacle::RivalLineages { .. }))
     }
 }
 
@@ -75,7 +81,7 @@ fn stranger_changes_neither_vote_nor_membership_and_a_command_is_named() {
             let mut solo = member_of(&[1, 2, 3], &[]);
             solo.hear_report(3, state, &report);
             solo.assert_unchanged();
-            assert!(solo.names_recover(), "{state:?} {report:?}");
+            assert!(solo.has_rivals(), "{state:?} {report:?}");
         }
     }
 }
@@ -144,8 +150,7 @@ fn quorum_of_server_ids_at_other_addresses_is_no_quorum_of_own_voters() {
             solo.tell(Input::Vote(id(from), Notification { config: Some(members.to_string()), ..sent }));
         }
         assert_eq!(solo.zab.status() == ServerState::Joining(id(3)), is_joined, "{own_host} {peer_host:?}");
-        let reason = solo.zab.inspect().waiting.unwrap_or_default();
-        assert_eq!(reason.contains("identical server lines"), !is_joined, "{reason}");
+        assert_eq!(matches!(solo.obstacle(), Some(ElectionObstacle::StrangeLeader { .. })), !is_joined);
     }
 }
 
@@ -198,7 +203,7 @@ fn automatic_recovery_does_not_choose_between_unrelated_complete_disks() {
         let looking = Notification { config: None, ..notification(Looking, Some(report)) };
         solo.tell(Input::Vote(id(from), looking));
     }
-    assert!(!solo.zab.inspect().has_vote && solo.names_recover());
+    assert!(!solo.zab.inspect().has_vote && solo.has_rivals());
 }
 
 #[test]
@@ -317,8 +322,7 @@ fn member_whose_id_is_taken_dials_once_a_second_and_says_why() {
     assert_eq!((refuse_links(&mut solo, 2 * STEP), solo.zab.inspect().waiting), (2, None));
 
     assert_eq!(refuse_links(&mut solo, 10_000), 10);
-    let reason = solo.zab.inspect().waiting.expect("a reason");
-    assert!(reason.contains("another server may have the id 1"), "{reason}");
+    assert_eq!(solo.zab.inspect().waiting, Some(Waiting::LinksClosed(id(3))));
 
     solo.now += STEP;
     solo.follow(None);

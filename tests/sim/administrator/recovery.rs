@@ -15,6 +15,7 @@ use quorate_core::tree::Tree;
 use quorate_datadir::member_disk::{RestoreOptions, SavedTree};
 use quorate_storage::Options;
 use quorate_tools::recovery::recover;
+use quorate_zab::waiting::{Awaited, ElectionObstacle, Waiting};
 
 use super::Administrator;
 use crate::nemesis::Crash;
@@ -52,12 +53,33 @@ impl World {
         restored.unwrap_or_else(|error| panic!("{slot:?} cannot restore the backup: {error}"));
     }
 
+    /// Returns whether a server waits for a reason whose remedy is `quorate recover`.
+    pub fn advises_recovery(&self, slot: Slot) -> bool {
+        match self.waiting(slot) {
+            Some(Waiting::NoElection { obstacle: ElectionObstacle::TooFewDisks { awaited, .. }, .. }) => {
+                matches!(awaited, Awaited::Voters { has_data: true, .. } | Awaited::Command { .. })
+            }
+            Some(Waiting::NoElection { obstacle, .. }) => {
+                matches!(obstacle, ElectionObstacle::RivalLineages { .. })
+            }
+            waiting => waiting == Some(Waiting::OnlyCopyDamaged),
+        }
+    }
+
+    fn best_disk_named_by(&self, slot: Slot) -> Option<ServerId> {
+        let Waiting::NoElection { obstacle, .. } = self.waiting(slot)? else { return None };
+        let ElectionObstacle::TooFewDisks { awaited: Awaited::Command { best, .. }, .. } = obstacle else {
+            return None;
+        };
+        Some(best)
+    }
+
     /// Runs the command that one of these servers names, or the refusal of an earlier command. Then starts them.
     pub fn run_named_command(&mut self, slots: &[Slot], refusal: &str, scope: RecoveryScope) {
         let reasons =
             slots.iter().fold(refusal.to_owned(), |text, slot| text + "\n" + &self.waiting_reason(*slot));
         assert!(
-            reasons.contains("quorate recover"),
+            reasons.contains("quorate recover") || slots.iter().any(|slot| self.advises_recovery(*slot)),
             "liveness: no command is named: {refusal} {}",
             self.statuses()
         );
@@ -65,7 +87,8 @@ impl World {
         let named =
             reasons.split_once("stop server ").and_then(|(_, rest)| rest.split(',').next()?.parse().ok());
         let named =
-            named.and_then(|id| self.slot_of(ServerId(id))).filter(|_| scope == RecoveryScope::NamedDisk);
+            named.map(ServerId).or_else(|| slots.iter().find_map(|slot| self.best_disk_named_by(*slot)));
+        let named = named.and_then(|id| self.slot_of(id)).filter(|_| scope == RecoveryScope::NamedDisk);
         let outcome = self.recover_from(&named.map_or(slots.to_vec(), |slot| vec![slot]));
         outcome.unwrap_or_else(|error| panic!("liveness: the named command fails: {error:#}: {reasons}"));
         self.restart(slots);

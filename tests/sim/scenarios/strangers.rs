@@ -149,9 +149,7 @@ fn member_that_reaches_only_a_stranger_names_a_command_that_works() {
         let rest = world.reuse_address();
         world.write_through(&rest);
         world.crash(rest[1], Crash::Kill);
-        world.wait_until("it names the command", |world| {
-            world.waiting_reason(rest[0]).contains("run `quorate recover`")
-        });
+        world.wait_until("it names the command", |world| world.advises_recovery(rest[0]));
 
         // The address is corrected first, and the command asks for this setting.
         world.network.moved.clear();

@@ -60,7 +60,7 @@ def test_old_containers_that_forget_the_exchange_are_noticed(network):
     )
     until(
         "a member warns",
-        lambda: any("the old ensemble is still in use" in host.output() for host in network.new),
+        lambda: any("two leaders: the old ensemble is led" in host.output() for host in network.new),
     )
 
     stop_for_good(old, output)

@@ -7,7 +7,7 @@
 //! * a guest opens no connection;
 //! * the number of known servers outside the memberships is limited.
 //!
-//! See also: the encoding (`zab::vote`), the tasks of one connection (`link`), log lines about lost members
+//! See also: the encoding (`zab::vote`), the tasks of one connection (`link`), the outages of members
 //! (`peer_monitor`).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -210,7 +210,7 @@ impl PeerConnections {
         }
     }
 
-    /// Dials members without a connection, and logs outages.
+    /// Dials members without a connection, and checks their outages.
     fn on_tick(&mut self) {
         let now = Instant::now();
         for id in self.peers.keys().copied().collect::<Vec<_>>() {
@@ -223,7 +223,7 @@ impl PeerConnections {
                 self.dial(id);
             }
         }
-        self.settings.presence.log_outages();
+        self.settings.presence.on_tick();
     }
 
     fn on_send(&mut self, id: ServerId, payload: Bytes) {
@@ -271,12 +271,10 @@ impl PeerConnections {
         }
 
         let watched = watched(self.settings.id, members);
-        self.settings.presence.watch(&watched);
         if self.settings.is_guest {
-            // A guest learns only from the quorum port which members are reachable.
-            watched.keys().for_each(|id| self.settings.presence.on_reachable(*id, PeerPort::Election));
-            return;
+            return self.settings.presence.watch_as_guest(&watched);
         }
+        self.settings.presence.watch(&watched);
 
         for id in watched.keys() {
             self.peers.entry(*id).or_insert_with(PeerEntry::new).is_watched = true;

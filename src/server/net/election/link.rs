@@ -17,14 +17,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::connections::{ConnectionEvent, ElectionSettings};
 use crate::net::dial::{self, SaslTiming};
 use crate::net::incoming::{self, Handshakes};
 use crate::net::peer_monitor::{PeerMonitor, PeerPort};
 use crate::net::stream::{AnyStream, ReadHalf, WriteHalf};
-use crate::net::tls::PortTls;
+use crate::net::tls::{PortTls, first_byte};
 use quorate_base::{Address, ServerId};
 use quorate_core::replica::event::Event;
 use quorate_security::certificate::is_guest;
@@ -97,7 +97,7 @@ pub(super) async fn accept(
                 Ok(None) => {}
                 Err(error) => {
                     if let Some(suppressed) = settings.tls.record_rejection() {
-                        warn!(from = %address, %error, suppressed, "closing connection on the election port");
+                        info!(from = %address, %error, suppressed, "closing connection on the election port");
                     }
                 }
             }
@@ -108,14 +108,13 @@ pub(super) async fn accept(
 /// Reads the initial message of an accepted connection, after its TLS handshake and before SASL, as in ZooKeeper.
 /// Returns `None` if it is closed without a byte, as by a check whether the port is reachable.
 async fn handshake(stream: TcpStream, settings: &ElectionSettings) -> io::Result<Option<ConnectionEvent>> {
-    stream.set_nodelay(true)?;
     let timeout_error =
         |_| io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the initial message");
     let opened = async {
-        // A port check closes without a byte, which is not worth a warning.
-        if stream.peek(&mut [0]).await? == 0 {
+        if first_byte(&stream).await.is_err() {
             return Ok(None);
         }
+        stream.set_nodelay(true)?;
 
         let security = settings.tls.security();
         let accepted = settings.tls.accept(stream, security.accepts).await.map_err(io::Error::other)?;
@@ -229,7 +228,10 @@ pub(super) async fn read(
             Ok(Some(payload)) => {
                 presence.on_reachable(peer, PeerPort::Election);
                 match Notification::decode(payload) {
-                    Ok(notification) => drop(inbox.send(Event::Zab(Input::Vote(peer, notification))).await),
+                    Ok(notification) => {
+                        presence.on_notification(peer, &notification);
+                        drop(inbox.send(Event::Zab(Input::Vote(peer, notification))).await);
+                    }
                     Err(error) => {
                         if !is_logged && let Some(suppressed) = link.tls.record_rejection() {
                             warn!(%peer, %error, suppressed, "skipping malformed votes");

@@ -141,6 +141,17 @@ impl LinkWriter {
     }
 }
 
+/// Why this server has closed a link.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LinkFault {
+    #[error("invalid packet: {0}")]
+    InvalidPacket(DecodeError),
+    #[error("this server's disk is too slow for the txns that arrive")]
+    SlowDisk,
+    #[error("a member cannot connect with a guest certificate")]
+    GuestCertificate,
+}
+
 /// The context of a link's tasks.
 pub(super) struct LinkContext {
     pub(super) id: LinkId,
@@ -151,15 +162,19 @@ pub(super) struct LinkContext {
     pub(super) closing: CancellationToken,
     /// Whether the peer has a guest's certificate, with which it cannot join as a member.
     pub(super) is_guest: bool,
+    pub(super) fault: OnceLock<LinkFault>,
     pub(super) traffic: Arc<LinkStats>,
 }
 
 impl LinkContext {
-    /// Logs why this server closes the link, unless other rejections were logged shortly before: any client of the port
-    /// can cause them.
-    fn log_closing(&self, reason: &dyn std::fmt::Display) {
-        if let Some(suppressed) = self.state.settings.tls.record_rejection() {
-            warn!(peer = %self.traffic.peer_name(), suppressed, "closing link: {reason}");
+    /// Records why this server closes the link, and logs it unless other rejections were logged shortly before. Any
+    /// client of the port can cause them, so that is a warning only once the peer has an id.
+    fn on_fault(&self, fault: LinkFault) {
+        let fault = self.fault.get_or_init(|| fault);
+        let Some(suppressed) = self.state.settings.tls.record_rejection() else { return };
+        match self.traffic.peer() {
+            Some(peer) => warn!(%peer, suppressed, "closing link: {fault}"),
+            None => info!(peer = %self.traffic.peer_name(), suppressed, "closing link: {fault}"),
         }
     }
 
@@ -207,7 +222,7 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
             let is_member =
                 |packet: &Packet| matches!(packet, Packet::LearnerInfo { .. }) && !packet.is_from_guest();
             if link.is_guest && packets.iter().any(is_member) {
-                link.log_closing(&"a member cannot connect with a guest certificate");
+                link.on_fault(LinkFault::GuestCertificate);
                 return;
             }
 
@@ -226,7 +241,7 @@ pub(super) async fn read((mut half, mut bytes): (ReadHalf, BytesMut), link: &Lin
         }
 
         if let Err(error) = decoded {
-            link.log_closing(&format_args!("invalid packet: {error}"));
+            link.on_fault(LinkFault::InvalidPacket(error));
             return;
         }
 
@@ -316,7 +331,7 @@ async fn wait_for_disk(link: &LinkContext, limit: Duration) -> bool {
     let (started, mut reported_at) = (Instant::now(), Instant::now());
     while backpressure.is_disk_queue_full() && !link.stop.is_cancelled() {
         if started.elapsed() > limit {
-            link.log_closing(&"this server's disk is too slow for the txns that arrive");
+            link.on_fault(LinkFault::SlowDisk);
             return false;
         }
 

@@ -21,6 +21,7 @@ use quorate_zab::packet::Packet;
 pub struct LinkStats {
     /// The peer, once it is known.
     peer: OnceLock<ServerId>,
+    is_dialed: bool,
     /// The address of the peer; `None` if the socket was already closed.
     pub from: Option<SocketAddr>,
     created: Instant,
@@ -61,6 +62,7 @@ impl LinkStats {
     ) -> LinkStats {
         LinkStats {
             peer: dialed.map(OnceLock::from).unwrap_or_default(),
+            is_dialed: dialed.is_some(),
             from,
             created: Instant::now(),
             queue,
@@ -91,6 +93,11 @@ impl LinkStats {
     /// Returns the time since bytes last arrived.
     pub(super) fn silence(&self) -> Duration {
         self.age().saturating_sub(Duration::from_micros(self.last_received.load(Relaxed)))
+    }
+
+    /// Returns whether this server is a learner that has heard from its leader, but is not in sync yet.
+    pub(super) fn is_awaited_by_leader(&self) -> bool {
+        self.is_dialed && self.last_received.load(Relaxed) > 0 && !self.is_in_sync.load(Relaxed)
     }
 
     /// Returns the age of the link.

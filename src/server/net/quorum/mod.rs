@@ -13,5 +13,6 @@ pub mod link_stats;
 mod outbox;
 mod port;
 
+pub use link::LinkFault;
 pub use outbox::Outbox;
 pub use port::{QuorumSettings, QuorumTransport, SendQueueLimits, SourcePorts};

@@ -7,12 +7,13 @@
 //! See also: opening links (`dialing`), packets and snapshots for links (`sending`), the tasks of one link (`link`).
 
 mod dialing;
+mod probing;
 mod sending;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -21,9 +22,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
-use tracing::debug;
+use tracing::{debug, warn};
 
-use super::link::{LinkContext, LinkWriter, Outgoing, QueuedBytes, read, write};
+use super::link::{LinkContext, LinkFault, LinkWriter, Outgoing, QueuedBytes, read, write};
 use super::link_stats::LinkStats;
 use crate::config::ObserverMaster;
 use crate::limits::backpressure::Backpressure;
@@ -32,7 +33,7 @@ use crate::net::lock;
 use crate::net::peer_monitor::PeerMonitor;
 use crate::net::resolver::Resolver;
 use crate::net::stream::AnyStream;
-use crate::net::tls::{HANDSHAKE_TIMEOUT, PortTls};
+use crate::net::tls::{HANDSHAKE_TIMEOUT, PortTls, first_byte};
 use quorate_base::{EnsembleConfig, LinkId, ServerId};
 use quorate_core::replica::event::Event;
 use quorate_security::HandshakeError;
@@ -127,6 +128,8 @@ pub(super) struct PortState {
     is_closing: AtomicBool,
     /// Why the last connection to each member of a followed ensemble has failed.
     source_errors: Mutex<BTreeMap<ServerId, String>>,
+    /// Why this server has closed the last link that it has dialed; `None` if that ended otherwise.
+    link_fault: Mutex<Option<LinkFault>>,
     /// How often each server has been dialed.
     dial_counts: Mutex<BTreeMap<ServerId, u64>>,
 }
@@ -173,6 +176,7 @@ impl QuorumTransport {
             writing: AtomicUsize::new(0),
             is_closing: AtomicBool::new(false),
             source_errors: Mutex::default(),
+            link_fault: Mutex::default(),
             dial_counts: Mutex::default(),
         };
         QuorumTransport { state: Arc::new(state), members: watch::Sender::new(Vec::new()) }
@@ -220,6 +224,10 @@ impl QuorumTransport {
         lock(&self.state.source_errors).values().rev().cloned().collect()
     }
 
+    pub fn link_fault(&self) -> Option<LinkFault> {
+        lock(&self.state.link_fault).clone()
+    }
+
     /// Returns how many links may still have something to write.
     pub fn writing_count(&self) -> usize {
         self.state.writing.load(Ordering::Relaxed)
@@ -244,6 +252,11 @@ impl PortState {
     pub(super) fn report_silence(&self, closed: &LinkStats) {
         let idle_time = closed.silence();
         let Some(peer) = closed.peer().filter(|_| idle_time >= self.settings.tick) else { return };
+
+        // A leader that has replied, and is silent before the link is in sync, may be waiting for this server's disk.
+        if closed.is_awaited_by_leader() {
+            return;
+        }
         let is_other = |other: &LinkStats| other.peer() == Some(peer) && other.silence() < idle_time;
         if !lock(&self.links).values().any(|handle| is_other(&handle.traffic)) {
             self.settings.presence.on_silent(peer, idle_time);
@@ -267,6 +280,9 @@ async fn admit(stream: TcpStream, from: SocketAddr, origin: LinkOrigin, state: A
     // A guest's certificate marks the link, so that its reader can refuse a member's LEARNERINFO.
     let handshake = async {
         let security = tls.security();
+        if security.sasl.is_some() {
+            first_byte(&stream).await?; // a port check is no failed login
+        }
         let (accepted, mut bytes) = (tls.accept(stream, security.accepts).await?, BytesMut::new());
         let is_guest = accepted.certificate.as_ref().is_some_and(|certificate| is_guest(certificate));
         let (origin, mut stream) = (if is_guest { LinkOrigin::Guest } else { origin }, accepted.stream);
@@ -285,11 +301,11 @@ async fn admit(stream: TcpStream, from: SocketAddr, origin: LinkOrigin, state: A
     match admitted {
         Ok(Ok(Ok((stream, bytes, origin)))) => match Arc::clone(&state.accepted).try_acquire_owned() {
             Ok(permit) => open(stream, bytes, origin, Some(permit), state).await,
-            Err(_) => tls.log_rejection(
-                "quorum",
-                from,
-                &format_args!("a server accepts at most {ACCEPTED_MAX} links"),
-            ),
+            Err(_) => {
+                if let Some(suppressed) = tls.record_rejection() {
+                    warn!(%from, suppressed, "connection rejected on the quorum port: a server accepts at most {ACCEPTED_MAX} links");
+                }
+            }
         },
         Ok(Ok(Err(error))) => tls.log_rejection("quorum", from, &error),
         Ok(Err(_)) => tls.log_rejection("quorum", from, &HANDSHAKE_TIMEOUT),
@@ -353,6 +369,7 @@ async fn open(
         stop: stop.clone(),
         closing: closing.clone(),
         is_guest: origin == LinkOrigin::Guest,
+        fault: OnceLock::new(),
         traffic: Arc::new(LinkStats::new(dialed, address, queue.downgrade(), queued)),
         state,
     });
@@ -389,6 +406,9 @@ async fn open(
         read((read_half, bytes), &link, side).await;
         link.stop.cancel();
         drop(permit);
+        if dialed.is_some() {
+            *lock(&link.state.link_fault) = link.fault.get().cloned();
+        }
         if lock(&link.state.links).remove(&link.id).is_some() {
             drop(link.state.inbox.send(Event::Zab(Input::LinkDown(link.id))).await);
         }

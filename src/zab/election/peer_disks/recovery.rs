@@ -8,21 +8,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use super::{PeerDisks, REPORT_MS};
 use crate::context::ZabContext;
 use crate::effects::ServerState;
 use crate::election::vote::{Notification, PeerState, Vote, raw_epoch};
 use crate::settings::Standing;
-use quorate_base::recovery::{Verdict, assess, best_remains, best_voter, next_epoch};
-use quorate_base::{
-    DiskCondition, DiskSummary, EnsembleConfig, Epoch, Millis, ServerId, Zxid, absence_advice,
-};
-
-/// When the reason for waiting is logged: not while an ensemble starts, and then at this interval.
-const FIRST_LOG_MS: Millis = Millis(10_000);
-const LOG_INTERVAL_MS: Millis = Millis(30_000);
+use crate::waiting::{Awaited, ElectionObstacle, OwnDisk};
+use quorate_base::recovery::{Verdict, assess, best_remains, best_voter, describe, next_epoch};
+use quorate_base::{DiskCondition, DiskSummary, EnsembleConfig, Epoch, Millis, ServerId, Zxid};
 
 /// The disk of a server that looks for a leader, as that server reported it.
 #[derive(Clone, Debug)]
@@ -59,7 +54,6 @@ enum RecoveryPhase {
 pub(super) struct Recovery {
     reports: BTreeMap<ServerId, DiskReport>,
     phase: RecoveryPhase,
-    next_log: Option<Millis>,
 }
 
 impl PeerDisks {
@@ -130,7 +124,6 @@ impl PeerDisks {
         let phase = ctx.peers.next_recovery_phase(ctx, &disks);
         let RecoveryPhase::Mandate(vote) = phase else {
             ctx.peers.recovery.phase = phase;
-            PeerDisks::log_waiting(ctx);
             return None;
         };
 
@@ -177,63 +170,36 @@ impl PeerDisks {
             || ctx.is_alone() && !ctx.disk.is_usable()
     }
 
-    pub(crate) fn is_awaiting_observers(&self) -> bool {
-        matches!(self.recovery.phase, RecoveryPhase::AwaitingObservers(_))
-    }
-
-    /// Why the members wait instead of electing a leader, with the remedy; `None` if they do not.
-    pub(crate) fn recovery_reason(&self, ctx: &ZabContext) -> Option<String> {
-        let delay = ctx.disk_delay();
-        if ctx.status() == ServerState::Looking && delay > ctx.sync_limit() {
-            return Some(format!(
-                "a write to this server's disk has not finished for {delay}; check its volume"
-            ));
-        }
-        if let Some(reason) = self.stranger_reason(ctx).filter(|_| ctx.status() == ServerState::Looking) {
-            return Some(reason);
+    /// Why the members wait instead of electing a leader; `None` if they do not.
+    pub(crate) fn election_obstacle(&self, ctx: &ZabContext) -> Option<ElectionObstacle> {
+        if ctx.status() == ServerState::Looking {
+            let delay = ctx.disk_delay();
+            let stall = (delay > ctx.sync_limit()).then_some(ElectionObstacle::DiskStalled(delay));
+            if let Some(obstacle) = stall.or_else(|| self.stranger_obstacle(ctx)) {
+                return Some(obstacle);
+            }
         }
 
-        let own = match ctx.disk.is_complete() {
-            true => "too few disks are complete for a quorum",
-            false if !ctx.disk.is_usable() => "this disk is damaged or lacks a snapshot, so it has no vote",
-            false => "this disk is empty or incomplete, so it has no vote",
-        };
-
-        let rest = match &self.recovery.phase {
+        let awaited = match &self.recovery.phase {
             RecoveryPhase::NotNeeded | RecoveryPhase::RivalLineages | RecoveryPhase::Mandate(_) => {
                 return None;
             }
-            RecoveryPhase::AwaitingVoters(ids) => {
-                let ids: Vec<String> = ids.iter().map(|id| format!("server {id}")).collect();
-                format!(
-                    "waiting for {}, which may have the data. {}",
-                    ids.join(", "),
-                    self.absence_remedy(ctx)
-                )
+            RecoveryPhase::AwaitingVoters(ids) => Awaited::Voters {
+                ids: ids.iter().copied().collect(),
+                has_data: best_remains(&self.reported_disks(ctx)).is_some(),
+            },
+            RecoveryPhase::AwaitingObservers(_) => Awaited::Observers,
+            RecoveryPhase::AwaitingCommand(Some(best)) => {
+                Awaited::Command { best: *best, disks: self.reported_disks(ctx) }
             }
-            RecoveryPhase::AwaitingObservers(_) => {
-                "waiting for the observers, which may have later txns".to_owned()
-            }
-            RecoveryPhase::AwaitingCommand(Some(best)) => format!(
-                "no voter has a complete disk with the latest txns ({}). Correct the cause in the logs, or accept the data \
-                 that is left: stop server {best}, and run `quorate recover` with its zoo.cfg or --container, and with the \
-                 others in --admin",
-                describe(&self.reported_disks(ctx))
-            ),
-            RecoveryPhase::AwaitingCommand(None) => {
-                "no disk has data. Correct dataDir and dataLogDir, or run `quorate snapshot restore`"
-                    .to_owned()
-            }
+            RecoveryPhase::AwaitingCommand(None) => Awaited::Data,
         };
-        Some(format!("{own}: {rest}"))
-    }
-
-    /// How to continue without the missing voters. A recovery needs a disk with data.
-    fn absence_remedy(&self, ctx: &ZabContext) -> &'static str {
-        if best_remains(&self.reported_disks(ctx)).is_some() {
-            return absence_advice::RECOVER;
-        }
-        absence_advice::START_OR_RESTORE
+        let own = match ctx.disk.is_complete() {
+            true => OwnDisk::Complete,
+            false if ctx.disk.is_usable() => OwnDisk::Incomplete,
+            false => OwnDisk::Unusable,
+        };
+        Some(ElectionObstacle::TooFewDisks { own, awaited })
     }
 
     /// The disks that their own servers have reported recently, and this one.
@@ -333,22 +299,6 @@ impl PeerDisks {
             epoch: raw_epoch(epoch),
         })
     }
-
-    fn log_waiting(ctx: &mut ZabContext) {
-        let now = ctx.now();
-        if matches!(ctx.peers.recovery.phase, RecoveryPhase::NotNeeded)
-            && ctx.peers.stranger_reason(ctx).is_none()
-            || now < *ctx.peers.recovery.next_log.get_or_insert(now + FIRST_LOG_MS)
-        {
-            return;
-        }
-        ctx.peers.recovery.next_log = Some(now + LOG_INTERVAL_MS);
-
-        // The server logs the advice once it has probed whether the missing voters run.
-        if let Some(reason) = ctx.peers.recovery_reason(ctx) {
-            warn!("{}", absence_advice::replace(&reason, "`quorate status` has the next step"));
-        }
-    }
 }
 
 /// Logs that the disk of `best` continues.
@@ -363,8 +313,4 @@ fn log_recovery(best: ServerId, disks: &BTreeMap<ServerId, DiskSummary>) {
             "too few complete disks for a quorum: recovering from the best one; writes that no disk holds any more are lost"
         );
     }
-}
-
-fn describe(disks: &BTreeMap<ServerId, DiskSummary>) -> String {
-    disks.iter().map(|(id, disk)| format!("server {id}: {disk}")).collect::<Vec<_>>().join(", ")
 }

@@ -16,9 +16,10 @@ use super::{PeerDisks, REPORT_MS};
 use crate::context::ZabContext;
 use crate::election::vote::{Notification, PeerState};
 use crate::settings::Standing;
+use crate::waiting::ElectionObstacle;
 use quorate_base::{
     Ancestors, Continuity, DiskCondition, EnsembleConfig, Lineage, Millis, Origin, PeerAddress, ServerId,
-    Zxid, absence_advice,
+    Zxid,
 };
 
 /// A history with an id.
@@ -139,11 +140,11 @@ impl PeerDisks {
         lineages.iter().any(|one| lineages.iter().any(|other| are_unrelated(ctx, *one, *other)))
     }
 
-    /// Why strangers keep this server from electing a leader, with the remedy; `None` if they do not.
-    pub(crate) fn stranger_reason(&self, ctx: &ZabContext) -> Option<String> {
+    /// Why strangers keep this server from electing a leader; `None` if they do not.
+    pub(super) fn stranger_obstacle(&self, ctx: &ZabContext) -> Option<ElectionObstacle> {
         let others = &self.lineages.of_other_ensembles & &ctx.membership.voters();
         if others.is_empty() && !self.has_rival_lineages(ctx) {
-            return self.strange_leader_reason(ctx);
+            return self.strange_leader(ctx);
         }
 
         let complete = self.complete_voters(ctx);
@@ -153,29 +154,22 @@ impl PeerDisks {
             ctx.membership.is_quorum(&related.map(|(id, _)| *id).collect())
         };
         if complete.values().flatten().copied().any(has_quorum) {
-            return self.strange_leader_reason(ctx);
+            return self.strange_leader(ctx);
         }
 
-        let named =
-            complete.iter().filter_map(|(id, it)| Some(format!("server {id} has lineage {}", (*it)?.0.id)));
-        let others = others.iter().map(|id| format!("server {id} has reported another ensemble id"));
-        Some(format!(
-            "no quorum with one lineage: {}. Check the server lines, and start the missing voters. {}",
-            named.chain(others).collect::<Vec<_>>().join(", "),
-            absence_advice::CHOOSE_LINEAGE
-        ))
+        let lineages = complete.iter().filter_map(|(id, it)| Some((*id, (*it)?.0.id))).collect();
+        Some(ElectionObstacle::RivalLineages { lineages, of_other_ensembles: others.into_iter().collect() })
     }
 
-    /// Why this server does not join a voter that leads, with the remedy; `None` unless that voter is a stranger.
-    fn strange_leader_reason(&self, ctx: &ZabContext) -> Option<String> {
-        let (id, peer) =
+    /// The voter that leads, if it is a stranger.
+    fn strange_leader(&self, ctx: &ZabContext) -> Option<ElectionObstacle> {
+        let (leader, peer) =
             self.recent_peers(ctx).find(|(id, it)| it.leader == Some(*id) && self.is_stranger(ctx, *id))?;
-        Some(format!(
-            "server {id} leads lineage {}, and this disk has lineage {}. If that is this server's ensemble, as after a \
-             restore, give all members identical server lines, or stop this one and move version-2 aside",
-            peer.lineage?.id,
-            ctx.disk.lineage()?.id
-        ))
+        Some(ElectionObstacle::StrangeLeader {
+            leader,
+            lineage: peer.lineage?.id,
+            own: ctx.disk.lineage()?.id,
+        })
     }
 
     /// Whether this voter has reported a complete log that has the txn `zxid`. One that ends in a later epoch may lack it.

@@ -62,7 +62,7 @@ impl Follower {
             Some((_, false)) if is_guest => {
                 return self.drop_observer(ctx, link, "a guest with a server's id");
             }
-            Some((previous, _)) => self.drop_observer(ctx, previous, "it opened a new connection"),
+            Some((previous, _)) => self.drop_stale_observer(ctx, previous, "it opened a new connection"),
             None => {}
         }
 

@@ -2,6 +2,8 @@
 //!
 //! See also: promotions (`standbys`), bad disks of standbys (`matrix`).
 
+use quorate_zab::waiting::Waiting;
+
 use super::{SOURCE, STANDBYS, VARIANTS, run_variants};
 use crate::nemesis::Crash;
 use crate::queue::Micros;
@@ -49,10 +51,10 @@ impl World {
         self.run_for_ms(4_000);
         for slot in STANDBYS {
             assert!(!self.is_serving(slot), "durability: {slot:?} serves the other lineage");
-            let reason = self.waiting_reason(slot);
+            let waiting = self.waiting(slot);
             assert!(
-                reason.contains("quorate promote --force"),
-                "liveness: {slot:?} names no command: {reason:?}"
+                matches!(waiting, Some(Waiting::Diverged { .. })),
+                "liveness: {slot:?} reports {waiting:?}"
             );
         }
 

@@ -59,7 +59,11 @@ impl QuorumTransport {
         self.spawn_dial(self.single_attempt(peer, addresses, &self.state.settings.tls));
     }
 
-    fn addresses_of(&self, peer: ServerId, port: impl Fn(&Member) -> Vec<Address>) -> Vec<Address> {
+    pub(super) fn addresses_of(
+        &self,
+        peer: ServerId,
+        port: impl Fn(&Member) -> Vec<Address>,
+    ) -> Vec<Address> {
         self.members
             .borrow()
             .iter()
@@ -119,6 +123,7 @@ async fn dial_server(dial: Dial, reporter: Reporter<'_>) {
     let state = reporter.state;
     let Dial { peer, addresses, attempts, limit, tls, presence } = dial;
     let deadline = Instant::now() + limit;
+    presence.iter().for_each(|presence| presence.on_dialing(peer));
     for attempt in 1..=attempts {
         let remaining = deadline.saturating_duration_since(Instant::now());
         match connect(&addresses, &tls, remaining, reporter).await {
