@@ -5,7 +5,7 @@
 //!
 //! See also: the start (`startup`).
 
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -13,8 +13,8 @@ use std::process::{Command, ExitCode};
 use tracing::error;
 
 use crate::config::{ConfigError, RawConfig, Setting};
+use crate::logs;
 use crate::startup::load::absolute;
-use crate::systemd::LevelWriter;
 use quorate_base::settings::keys;
 use quorate_base::{Address, ServerId};
 use quorate_storage as storage;
@@ -93,11 +93,18 @@ impl From<ConfigError> for Failure {
 
 /// Prints the failure of a command, if it has one, and returns its exit code.
 pub(super) fn report(command: &str, outcome: Result<(), Failure>) -> ExitCode {
-    let Err(failure) = outcome else { return ExitCode::SUCCESS };
-
     // Printed in addition to the log line, because logging starts only after the configuration is read.
-    drop(LevelWriter(tracing::Level::ERROR).write_all(format!("{command}: {failure}\n").as_bytes()));
-    ExitCode::from(failure.status())
+    if let Err(failure) = &outcome {
+        logs::print_error(&format!("{command}: {failure}"));
+    }
+    logs::flush();
+    outcome.map_or_else(|failure| ExitCode::from(failure.status()), |()| ExitCode::SUCCESS)
+}
+
+/// Ends the process from any thread, after its last log lines.
+pub(super) fn exit(status: u8) -> ! {
+    logs::flush();
+    std::process::exit(i32::from(status));
 }
 
 /// Returns the command that runs this program again, with the same arguments.
@@ -110,9 +117,10 @@ pub(super) fn this_program() -> Command {
 
 /// Re-executes this program with the same arguments, which keeps the process id and frees all memory.
 pub(super) fn re_exec() -> ! {
+    logs::flush();
     let failure = this_program().exec();
     error!(error = %failure, "cannot restart the process; exiting");
-    std::process::exit(1);
+    exit(1);
 }
 
 /// Returns a function that adds the file to its error.

@@ -2,11 +2,10 @@
 //!
 //! See also: the watchdog (`monitors::watchdog`).
 
-use std::io::{self, Write};
+use std::io;
 use std::sync::LazyLock;
 
-use tracing::{Level, Metadata};
-use tracing_subscriber::fmt::MakeWriter;
+use tracing::Level;
 
 use crate::config::Config;
 use crate::exit::Failure;
@@ -18,42 +17,18 @@ static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     std::env::var("JOURNAL_STREAM").is_ok_and(|stream| own == Ok(stream))
 });
 
-/// Standard error for whole lines of one level. In the journal, each line begins with its syslog priority.
-pub struct LevelWriter(pub Level);
-
-impl Write for LevelWriter {
-    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
-        let mut stderr = io::stderr().lock();
-        if !*IS_JOURNAL {
-            return stderr.write_all(lines).map(|()| lines.len());
-        }
-
-        let priority: &[u8] = match self.0 {
-            Level::ERROR => b"<3>",
-            Level::WARN => b"<4>",
-            Level::INFO => b"<6>",
-            _ => b"<7>",
-        };
-        for line in lines.split_inclusive(|byte| *byte == b'\n') {
-            stderr.write_all(&[priority, line].concat())?;
-        }
-        Ok(lines.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
-    }
+pub fn is_journal() -> bool {
+    *IS_JOURNAL
 }
 
-impl MakeWriter<'_> for LevelWriter {
-    type Writer = LevelWriter;
-
-    fn make_writer(&self) -> LevelWriter {
-        LevelWriter(self.0)
-    }
-
-    fn make_writer_for(&self, event: &Metadata<'_>) -> LevelWriter {
-        LevelWriter(*event.level())
+/// Returns the beginning of a line on standard error: its syslog priority in the journal, and otherwise nothing.
+pub fn journal_prefix(level: Level) -> &'static str {
+    match level {
+        _ if !is_journal() => "",
+        Level::ERROR => "<3>",
+        Level::WARN => "<4>",
+        Level::INFO => "<6>",
+        _ => "<7>",
     }
 }
 

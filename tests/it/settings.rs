@@ -210,10 +210,11 @@ fn audit_log_records_who_changed_what() {
     let (dir, port) = (Dir::new(), free_port());
     let config =
         format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\naudit.enable=true\n", dir.data());
-    let mut server = Server::spawn(&dir, &config, &["result=failure"]);
-    server.wait_for("operation=serverStart\tresult=success");
-    server.wait_for("to=Standalone");
-    let mut client = Client::connect(port);
+    let mut server = Server::spawn(&dir, &config, &[]);
+    server.wait_for(" INFO audit: user=");
+    assert!(server.has_logged("operation=serverStart\tresult=success"));
+    // The ordinary log has its own order, so its line about serving may be past.
+    let mut client = until("the server serves", || Client::try_reconnect(port, 0, &[0; 16]).ok());
     assert_eq!(client.create("/a", b"secret"), 0);
     let who = format!("session=0x{:x}\tuser=127.0.0.1\tip=127.0.0.1\t", client.session);
     server.wait_for(&format!("{who}operation=create\tznode=/a\tznode_type=persistent\tresult=success"));

@@ -34,9 +34,9 @@ pub use quorate_base::settings::{
 pub use raw::{ConfigError, RawConfig, Setting};
 pub use security::{AcceptedTls, MemberSasl, PortSecurity, Sasl, SecuritySettings, SourceSecurity, X509};
 pub use settings::{
-    AdminSettings, AuthSettings, Config, ConnectionSettings, ConnectionThrottle, ElectionPort, EmptyDiskVote,
-    FourLetterWords, GuestSettings, HistorySettings, IdentityFiles, ListenAddress, LogFormat, LogSettings,
-    MemberSettings, ObserverMaster, Ratio, RequestLimits, ServerMode, SessionWeights, StorageSettings,
-    WriteSettings,
+    AdminSettings, AuditFileSettings, AuthSettings, Config, ConnectionSettings, ConnectionThrottle,
+    ElectionPort, EmptyDiskVote, FourLetterWords, GuestSettings, HistorySettings, IdentityFiles,
+    ListenAddress, LogFormat, LogSettings, MemberSettings, ObserverMaster, Ratio, RequestLimits, ServerMode,
+    SessionWeights, StorageSettings, WriteSettings,
 };
 pub use validate::{HostInputs, check};

@@ -62,6 +62,8 @@ pub struct Config {
     pub identity: Option<IdentityFiles>,
     /// Format and level of the server's own log.
     pub log: LogSettings,
+    /// The file of the audit log; `None` for standard error.
+    pub audit_file: Option<AuditFileSettings>,
     /// `quorate.reloadOnChange`: whether the static file is reloaded when it changes, as on SIGHUP.
     pub reload_on_change: bool,
     /// `quorate.autoReconfig`: the pods that the membership follows. Default `None`.
@@ -442,6 +444,15 @@ pub struct LogSettings {
     pub format: LogFormat,
     /// `quorate.log.level`: `error`, `warn`, `info`, `debug` or `trace`.
     pub level: &'static str,
+}
+
+/// The rotated file of the audit log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditFileSettings {
+    /// `audit.file`, resolved against `dataDir`.
+    pub path: PathBuf,
+    /// `audit.fileLimitInKb`: the limit for the file and its predecessors together.
+    pub total_bytes_max: u64,
 }
 
 /// The form of a log line.

@@ -9,13 +9,13 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use super::raw::{ConfigError, RawConfig, Setting, one_line};
 use super::settings::{
-    Config, ConnectionSettings, FourLetterWords, IdentityFiles, LogFormat, LogSettings, ServerMode,
-    SessionSettings, WriteSettings,
+    AuditFileSettings, Config, ConnectionSettings, FourLetterWords, IdentityFiles, LogFormat, LogSettings,
+    ServerMode, SessionSettings, WriteSettings,
 };
 use super::{access, ports};
 use quorate_base::Millis;
@@ -79,6 +79,7 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
     let mut config = Config {
         file: PathBuf::from(raw.file()),
         data_log_dir: raw.value(keys::DATA_LOG_DIR).map_or_else(|| data_dir.clone(), PathBuf::from),
+        audit_file: checker.audit_file(&data_dir),
         data_dir,
         tick,
         session_timeout_min,
@@ -452,6 +453,11 @@ impl ConfigValidator<'_> {
             format: if format == Some("json") { LogFormat::Json } else { LogFormat::Text },
             level: level.unwrap_or(keys::LOG_LEVEL.default),
         }
+    }
+
+    fn audit_file(&mut self, data_dir: &Path) -> Option<AuditFileSettings> {
+        let total_bytes_max = self.number(keys::AUDIT_FILE_LIMIT_IN_KB, 1024..=u64::MAX / 1024) * 1024;
+        Some(AuditFileSettings { path: data_dir.join(self.raw.value(keys::AUDIT_FILE)?), total_bytes_max })
     }
 
     fn words(&mut self) -> FourLetterWords {

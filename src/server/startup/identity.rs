@@ -103,7 +103,7 @@ impl DiskIdentity {
     fn store_or_exit(&self) {
         if let Err(source) = self.store() {
             tracing::error!(error = %source, "cannot write the disk identity; stopping the server");
-            std::process::exit(i32::from(WRITE_FAILED));
+            crate::exit::exit(WRITE_FAILED);
         }
     }
 

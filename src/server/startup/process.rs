@@ -38,6 +38,9 @@ pub fn serve(args: &ServerArgs) -> Result<(), Failure> {
     systemd::check_directories(&loaded.config)
         .map_err(|failure| failure.with_setting(&loaded.raw, loaded.config.id()))?;
 
+    logs::audit_file::check(&loaded.config, &loaded.raw)?;
+    logs::audit::start(&loaded.config)?;
+
     // Two pools, so that thousands of connections do not delay the event loop (see `net::workers`).
     let start_pool = |name| {
         workers::start(name, WORKERS_MAX)

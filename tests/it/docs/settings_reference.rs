@@ -14,8 +14,9 @@ fn reference_is_generated_from_the_table_of_settings() {
     let page = source(path);
     let (prose, _) = page.split_once(MARKER).expect("the page has the marker");
 
-    let (own, of_zookeeper): (Vec<&Key>, Vec<&Key>) =
-        keys::ALL.iter().partition(|key| key.name.starts_with("quorate."));
+    let (own, of_zookeeper): (Vec<&Key>, Vec<&Key>) = keys::ALL
+        .iter()
+        .partition(|key| key.name.starts_with("quorate.") || key.name.starts_with("audit.file"));
     let own = String::from_iter(own.into_iter().map(own_row));
     let of_zookeeper = table(of_zookeeper.into_iter().chain(tls_keys::AUTH));
     let of_tls = table(tls_keys::CLIENTS.all());

@@ -38,6 +38,7 @@ def test_all_guides_on_one_secured_ensemble(network):
         ("tools", change_data),
         ("applications", change_tenants),
         ("upgrading", upgrade),
+        ("monitoring", check_audit_file),
         ("troubleshooting", troubleshoot),
         ("failures", replace_disk),
         ("members", replace_machine),
@@ -67,7 +68,7 @@ def change_applications(prod, guide):
     guide.run("add-app prod/admin billing")
     desk.run("quorate setup add-app prod/admin mail")
     prod.install_folders(prod.members[:2])
-    desk.run_until("quorate status", "zk3:2281: has other logins than another member (2 in all)")
+    desk.run_until("quorate status", "zk3:2281 has other logins than another member (2 in all")
     desk.run("quorate tenant list", "the members differ in the login of billing")
     prod.install_folders(prod.members[2:])
     guide.run("sasl:billing")
@@ -146,6 +147,15 @@ def monitor(prod, guide):
     for path in "livez", "startupz", "commands/monitor":
         prod.desk.run(f"{CURL} --fail https://zk1:8080/{path}")
     assert any(re.search("audit.*shop.*create", host.output()) for host in prod.members)
+
+    # The restarts of the upgrade apply this.
+    guide.run("audit.file=audit.log")
+    prod.install_folders()
+
+
+def check_audit_file(prod, _guide):
+    for host in prod.members:
+        host.run("cat /var/lib/quorate/audit.log", "operation=serverStart")
 
 
 def inspect(prod, guide):
@@ -233,7 +243,7 @@ def upgrade(prod, guide):
     for host in prod.members:
         guide.run("quorate /usr/bin/", on=host)
         guide.run("restart quorate", on=host)
-        prod.desk.run_until(guide.command("quorate status"), "3 of 3 voters up", "leads")
+        guide.run("status --wait", "3 of 3 voters up", "leads")
 
 
 def troubleshoot(prod, guide):

@@ -1,21 +1,23 @@
 //! The audit log (`audit.enable`): one line for each operation that changes something, with its outcome.
 //!
-//! In: requests of a connection and their replies, and deleted ephemeral nodes. Out: records in ZooKeeper's format, on
-//! the log target `audit`.
+//! In: requests of a connection and their replies, and deleted ephemeral nodes. Out: records in ZooKeeper's format.
 //!
 //! Invariants:
+//! * every submitted write gets its record. If its connection ends before the reply, the result is `invoked`;
 //! * a record names the client, but never the data;
 //! * a line has its fields in ZooKeeper's order, and none without a value;
 //! * values from a client cannot add fields or lines: control characters are escaped.
 //!
-//! See also: whether the log is enabled (`port`), where its lines go (`server::logs`).
+//! See also: whether the log is enabled (`port`), where its lines go (`logs::audit`).
 
 use std::borrow::Cow;
-use std::fmt::Write as _;
+use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use tracing::{error, info};
+use tracing::Level;
 
+use crate::logs::audit::{enqueue_event, enqueue_requests};
 use crate::report::environment::user_name;
 use quorate_base::SessionId;
 use quorate_core::proto::keeper::KeeperAction;
@@ -29,14 +31,30 @@ const ERR_AT: usize = 16;
 const BODY_AT: usize = 20;
 /// The first bytes of the results of a failed multi: type -1 for an error, and 0, since the list does not end here.
 const UNDONE: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 0];
+/// The usual size of a line without its author.
+const LINE_BYTES: usize = 96;
 
-/// The record of a pending operation.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct AuditRecord {
+/// The records of one connection, from the submission of its writes to their replies.
+#[derive(Default)]
+pub(super) struct AuditTrail {
+    /// The records of the requests without a reply, oldest first.
+    pending: VecDeque<AuditRecord>,
+    /// The number of the client's identities, which are only ever added, and the fields that name it with these.
+    author: Option<(usize, Arc<str>)>,
+    /// The author and the lines of the records that have their results, but are not queued yet.
+    complete: Option<(Arc<str>, String)>,
+}
+
+/// The record of a pending request.
+struct AuditRecord {
     /// The fields before those of the operation: session, user and address.
-    prefix: String,
-    ops: Vec<Operation>,
-    is_multi: bool,
+    author: Arc<str>,
+    ops: Operations,
+}
+
+enum Operations {
+    One(Operation),
+    Multi(Vec<Operation>),
 }
 
 /// One operation of a record.
@@ -48,30 +66,36 @@ struct Operation {
     acl: Option<String>,
 }
 
-/// The outcome of an operation of the server itself.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AuditResult {
     Success,
     Failure,
-    /// The operation has started.
+    /// The operation has started, and its outcome is unknown.
     Invoked,
+}
+
+impl AuditResult {
+    fn name(self) -> &'static str {
+        match self {
+            AuditResult::Success => "success",
+            AuditResult::Failure => "failure",
+            AuditResult::Invoked => "invoked",
+        }
+    }
 }
 
 /// Logs an operation of the server itself, whose user is that of the process.
 pub fn log_server_event(operation: &str, outcome: AuditResult) {
-    let user = user_name();
-    match outcome {
-        AuditResult::Success => info!(target: "audit", "user={user}\toperation={operation}\tresult=success"),
-        AuditResult::Invoked => info!(target: "audit", "user={user}\toperation={operation}\tresult=invoked"),
-        AuditResult::Failure => error!(target: "audit", "user={user}\toperation={operation}\tresult=failure"),
-    }
+    let level = if outcome == AuditResult::Failure { Level::ERROR } else { Level::INFO };
+    enqueue_event(level, format!("user={}\toperation={operation}\tresult={}", user_name(), outcome.name()));
 }
 
 /// Logs the ephemeral nodes that were deleted with their sessions. Every server logs them, under its own user name.
 pub fn log_deleted_ephemerals(deleted: &[(SessionId, String)]) {
     let user = user_name();
     for (session, path) in deleted {
-        info!(target: "audit", "{}", line_of_ephemeral(&user, *session, path));
+        enqueue_event(Level::INFO, line_of_ephemeral(&user, *session, path));
     }
 }
 
@@ -81,60 +105,112 @@ fn line_of_ephemeral(user: &str, session: SessionId, path: &str) -> String {
     format!("session=0x{session:x}\tuser={user}\toperation={operation}\tznode={path}\tresult=success")
 }
 
-impl AuditRecord {
-    /// Creates the record of a request, or returns `None` if the request changes nothing.
-    pub(super) fn new(session: SessionId, address: IpAddr, request: &ClientRequest) -> Option<AuditRecord> {
-        let RequestKind::Write { request: operation, .. } = &request.kind else { return None };
-        let (ops, is_multi) = match operation {
-            Request::Multi(ops) => (ops.iter().filter_map(of_multi).collect(), true),
-            one => (vec![of_one(one)?], false),
-        };
-        let users: Vec<&str> = request.identities.iter().filter_map(user).collect();
-        let users = escape_control(&users.join(",")).into_owned();
-        let prefix = format!("session=0x{:x}\tuser={users}\tip={address}", session.0);
-        Some(AuditRecord { prefix, ops, is_multi })
+/// Returns whether a request gets a record.
+pub(super) fn is_audited(request: &ClientRequest) -> bool {
+    operations(request).is_some()
+}
+
+impl AuditTrail {
+    /// Records a request that is submitted now. Returns whether it is audited: its reply then goes to `on_reply`.
+    pub(super) fn on_submit(&mut self, session: SessionId, address: IpAddr, request: &ClientRequest) -> bool {
+        let Some(ops) = operations(request) else { return false };
+
+        let identities = &request.identities;
+        self.author.take_if(|(count, _)| *count != identities.len());
+        let (_, author) = self.author.get_or_insert_with(|| {
+            let users = Vec::from_iter(identities.iter().filter_map(user)).join(",");
+            let author = format!("session=0x{:x}\tuser={}\tip={address}", session.0, escape_control(&users));
+            (identities.len(), author.into())
+        });
+
+        self.pending.push_back(AuditRecord { author: Arc::clone(author), ops });
+        true
     }
 
-    /// Logs the outcome, given the whole frame of the reply.
-    pub(super) fn log_result(&self, reply: &[u8]) {
-        for (line, is_success) in self.lines(reply) {
-            match is_success {
-                true => info!(target: "audit", "{line}"),
-                false => error!(target: "audit", "{line}"),
-            }
+    /// Completes the oldest record, given the whole frame of its reply, or `None` if that is unknown.
+    pub(super) fn on_reply(&mut self, reply: Option<&[u8]>) {
+        let Some(record) = self.pending.pop_front() else { return };
+        if self.complete.as_ref().is_some_and(|(author, _)| !Arc::ptr_eq(author, &record.author)) {
+            self.flush();
+        }
+        let (_, lines) =
+            self.complete.get_or_insert_with(|| (record.author, String::with_capacity(LINE_BYTES)));
+        record.ops.write_lines(reply, lines);
+    }
+
+    /// Queues the complete records, all in one step.
+    pub(super) fn flush(&mut self) {
+        if let Some((author, lines)) = self.complete.take() {
+            enqueue_requests(&author, lines);
         }
     }
 
-    fn lines(&self, reply: &[u8]) -> Vec<(String, bool)> {
+    /// Frees memory that an idle connection does not need.
+    pub(super) fn shrink(&mut self) {
+        self.pending.shrink_to_fit();
+    }
+}
+
+impl Drop for AuditTrail {
+    /// Logs the requests whose replies the connection will not see. They may still take effect.
+    fn drop(&mut self) {
+        while !self.pending.is_empty() {
+            self.on_reply(None);
+        }
+        self.flush();
+    }
+}
+
+impl Operations {
+    /// Appends the lines for this reply, each without its author.
+    fn write_lines(&self, reply: Option<&[u8]>, lines: &mut String) {
         // The reply to a failed multi has no error in its header, but only in its results.
-        let is_undone = self.is_multi && reply.get(BODY_AT..BODY_AT + UNDONE.len()) == Some(&UNDONE);
-        let is_success = reply.get(ERR_AT..ERR_AT + 4) == Some(&[0; 4]) && !is_undone;
-        let result = if is_success { "success" } else { "failure" };
-
-        // Nothing of a failed multi has happened, so it gets one line instead of one for each operation.
-        if self.is_multi && !is_success {
-            return vec![(format!("{}\toperation=multiOperation\tresult={result}", self.prefix), false)];
-        }
-
-        let line = |op: &Operation| {
-            let mut line = format!("{}\toperation={}", self.prefix, op.name);
-            // The reply has the final path of a sequential node.
-            let created =
-                if self.is_multi || !is_success || op.name != "create" { None } else { text(reply) };
-            let fields = [
-                ("znode", created.or(op.path.as_deref())),
-                ("znode_type", op.node_type),
-                ("acl", op.acl.as_deref()),
-            ];
-            for (key, value) in fields {
-                if let Some(value) = value {
-                    write!(line, "\t{key}={}", escape_control(value))
-                        .expect("writing to a string cannot fail");
-                }
-            }
-            (line + "\tresult=" + result, is_success)
+        let is_undone = |reply: &[u8]| reply.get(BODY_AT..BODY_AT + UNDONE.len()) == Some(&UNDONE);
+        let result = match (self, reply) {
+            (_, None) => AuditResult::Invoked,
+            (_, Some(reply)) if reply.get(ERR_AT..ERR_AT + 4) != Some(&[0; 4]) => AuditResult::Failure,
+            (Operations::Multi(_), Some(reply)) if is_undone(reply) => AuditResult::Failure,
+            (_, Some(_)) => AuditResult::Success,
         };
-        self.ops.iter().map(line).collect()
+
+        match self {
+            Operations::One(op) => {
+                // The reply has the final path of a sequential node.
+                let created = reply.filter(|_| result == AuditResult::Success && op.name == "create");
+                op.write_line(created.and_then(text), result, lines);
+            }
+            // Nothing of a failed multi has happened, so it gets one line instead of one for each operation.
+            Operations::Multi(_) if result == AuditResult::Failure => {
+                plain("multiOperation", &None).write_line(None, result, lines);
+            }
+            Operations::Multi(ops) => ops.iter().for_each(|op| op.write_line(None, result, lines)),
+        }
+    }
+}
+
+impl Operation {
+    fn write_line(&self, created: Option<&str>, result: AuditResult, lines: &mut String) {
+        lines.extend(["\toperation=", self.name]);
+        let fields = [
+            ("\tznode=", created.or(self.path.as_deref())),
+            ("\tznode_type=", self.node_type),
+            ("\tacl=", self.acl.as_deref()),
+        ];
+        for (key, value) in fields {
+            if let Some(value) = value {
+                lines.extend([key, &escape_control(value)]);
+            }
+        }
+        lines.extend(["\tresult=", result.name(), "\n"]);
+    }
+}
+
+/// Returns the operations of a request, or `None` if it changes no node.
+fn operations(request: &ClientRequest) -> Option<Operations> {
+    let RequestKind::Write { request, .. } = &request.kind else { return None };
+    match request {
+        Request::Multi(ops) => Some(Operations::Multi(ops.iter().filter_map(of_multi).collect())),
+        one => of_one(one).map(Operations::One),
     }
 }
 
@@ -229,8 +305,6 @@ fn acl_text(acl: &[Acl]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use bytes::Bytes;
 
     use super::*;
@@ -239,13 +313,18 @@ mod tests {
     use quorate_core::proto::response::encode_reply;
     use quorate_core::proto::{MultiResult, Op, ReplyHeader, Response};
 
-    fn record(request: Request) -> AuditRecord {
+    /// Returns the lines for a request with this reply.
+    fn lines(request: Request, reply: Option<&[u8]>) -> Vec<String> {
         let ids = [("digest", "bob:hash"), ("ip", "127.0.0.1"), ("super", "")];
         let identities = Arc::new(ids.map(|(scheme, id)| Id::new(scheme, id)).to_vec());
         let ask = RequestKind::Write { op: Op::Create, request, body: Bytes::new(), seen: None };
         let request = ClientRequest { xid: 1, bytes: 0, pending_bytes: 0, kind: ask, identities };
-        AuditRecord::new(SessionId(7), IpAddr::from([127, 0, 0, 1]), &request)
-            .expect("the request is audited")
+
+        let mut trail = AuditTrail::default();
+        assert!(trail.on_submit(SessionId(7), IpAddr::from([127, 0, 0, 1]), &request));
+        trail.on_reply(reply);
+        let (author, lines) = trail.complete.take().expect("the record is complete");
+        lines.lines().map(|line| format!("{author}{line}")).collect()
     }
 
     fn reply(err: i32, path: &str) -> Vec<u8> {
@@ -262,42 +341,42 @@ mod tests {
 
     #[test]
     fn create_is_audited_with_the_resulting_path() {
-        let record = record(Request::Create(create("/a-", 2)));
+        let lines_of = |reply: Option<&[u8]>| lines(Request::Create(create("/a-", 2)), reply);
         let prefix = "session=0x7\tuser=bob,127.0.0.1\tip=127.0.0.1\toperation=create\tznode=";
         let success = format!("{prefix}/a-0000000003\tznode_type=persistent_sequential\tresult=success");
-        assert_eq!(record.lines(&reply(0, "/a-0000000003")), [(success, true)]);
+        assert_eq!(lines_of(Some(&reply(0, "/a-0000000003"))), [success]);
         let failure = format!("{prefix}/a-\tznode_type=persistent_sequential\tresult=failure");
-        assert_eq!(record.lines(&reply(-110, "")), [(failure, false)]);
+        assert_eq!(lines_of(None), [failure.replace("failure", "invoked")]);
+        assert_eq!(lines_of(Some(&reply(-110, ""))), [failure]);
     }
 
     #[test]
     fn multi_is_audited_per_operation_or_as_one_failure() {
         let check = MultiOp::Check { path: Some("/c".to_owned()), version: 1 };
-        let record = record(Request::Multi(vec![MultiOp::Create(create("/a", 0)), check]));
+        let multi = Request::Multi(vec![MultiOp::Create(create("/a", 0)), check]);
         let lines_of = |results: &[MultiResult]| {
             let mut writer = ReplyBytes::default();
             let header = ReplyHeader { xid: 1, zxid: Zxid(1), err: 0 };
             encode_reply(header, &Response::Multi(results.to_vec()), &mut writer);
-            record.lines(&writer.finish())
+            lines(multi.clone(), Some(&writer.finish()))
         };
         let lines = lines_of(&[
             Ok((Op::Create, Response::Path(Some("/a".to_owned())))),
             Ok((Op::Check, Response::Empty)),
         ]);
         assert_eq!(lines.len(), 1, "checks are not logged: {lines:?}");
-        assert!(lines[0].0.ends_with("operation=create\tznode=/a\tznode_type=persistent\tresult=success"));
+        assert!(lines[0].ends_with("operation=create\tznode=/a\tznode_type=persistent\tresult=success"));
         let lines = lines_of(&[Err(0), Err(-101)]);
         assert_eq!(lines.len(), 1, "{lines:?}");
-        assert!(lines[0].0.ends_with("\toperation=multiOperation\tresult=failure"), "{lines:?}");
+        assert!(lines[0].ends_with("\toperation=multiOperation\tresult=failure"), "{lines:?}");
     }
 
     #[test]
     fn client_cannot_inject_an_audit_line() {
         let path = "/é\n\toperation=serverStop\u{1b}";
-        let lines =
-            record(Request::Delete { path: Some(path.to_owned()), version: -1 }).lines(&reply(-8, ""));
+        let lines = lines(Request::Delete { path: Some(path.to_owned()), version: -1 }, Some(&reply(-8, "")));
         let expected = r"\toperation=serverStop\u{1b}";
-        assert!(lines[0].0.ends_with(&format!("\tznode=/é\\n{expected}\tresult=failure")), "{lines:?}");
+        assert!(lines[0].ends_with(&format!("\tznode=/é\\n{expected}\tresult=failure")), "{lines:?}");
     }
 
     #[test]

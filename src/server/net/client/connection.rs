@@ -8,6 +8,7 @@
 //! See also: decoding requests (`replica::conn`), limits on connections (`port`).
 
 mod accounting;
+mod audit_gate;
 mod closing;
 mod loop_requests;
 mod read_buffer;
@@ -201,6 +202,9 @@ impl Connection {
             }
 
             self.update_reservation(&clients);
+            if self.requests.audit_gate.is_some() && !self.wait_for_audit(&clients) {
+                return CloseMode::Immediate;
+            }
 
             // With work left, pick up the messages of the event loop without waiting.
             let wants_frames = self.wants_frames(&clients);
@@ -265,6 +269,30 @@ impl Connection {
         self.conn.on_tick(now);
     }
 
+    /// Keeps the session of a client whose write waits for the audit queue. Returns whether to keep the connection.
+    ///
+    /// The connection is read as long as possible, so that real pings count, and a dead client loses its locks as usual.
+    /// Their replies follow that of the write. So most clients reconnect after a while, to a member that may take it.
+    #[cold]
+    fn wait_for_audit(&mut self, clients: &ClientPort) -> bool {
+        // Large reads of other clients must not wait for this one.
+        self.reservation = Reservation::default();
+
+        let is_read = self.wants_frames(clients);
+        let (Some(gate), Some(granted)) = (&mut self.requests.audit_gate, self.conn.granted()) else {
+            return true;
+        };
+        if is_read {
+            gate.on_read();
+            return true;
+        }
+
+        // The pings are now behind requests that are not read, and so is a disconnect. The client counts as alive until
+        // it must have given up this connection, and then has a whole timeout to reconnect.
+        self.conn.on_activity((clients.server.clock)());
+        gate.on_unread() < granted.timeout.as_duration()
+    }
+
     /// Returns the memory of completed requests, and queues for that of the next one.
     fn update_reservation(&mut self, clients: &ClientPort) {
         self.reservation.shrink_to(self.conn.pending_bytes());
@@ -285,6 +313,7 @@ impl Connection {
             && !self.reservation.is_queued()
             && !clients.is_reading_stopped()
             && !self.requests.are_throttled()
+            && (self.requests.audit_gate.is_none() || self.input.large_frame_bytes().is_none())
             && self.requests.window.room() > 0
             && !clients.gate.is_full_for(self.requests.in_flight_count())
     }
@@ -298,7 +327,9 @@ impl Connection {
         let capacity_check = is_throttled.then(|| clients.gate.stall());
         let corked = self.cork.remaining(Instant::now()).filter(|_| self.conn.may_delay_write());
         let stall = self.requests.window.deadline().map(|at| at - Instant::now());
-        [deadline, capacity_check, corked, stall, self.reservation.remaining()].into_iter().flatten().min()
+        let audit_check = self.requests.audit_gate.as_ref().map(|_| audit_gate::CHECK_INTERVAL);
+        let pauses = [deadline, capacity_check, corked, stall, audit_check, self.reservation.remaining()];
+        pauses.into_iter().flatten().min()
     }
 
     /// Decodes frames and handles their requests.

@@ -86,6 +86,7 @@ impl Connection {
             self.conn.on_message(now, message);
         }
 
+        self.requests.flush_audit();
         latency.add(alike.map(count).unwrap_or_default());
         stats.packets_sent.add(replies);
         self.admitted.entry.sent.fetch_add(replies, Relaxed);

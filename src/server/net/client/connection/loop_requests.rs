@@ -5,7 +5,8 @@
 //! * a request whose client has disconnected is dropped, unless the settings keep it;
 //! * the event loop is notified once of a connection's end, and only if the connection was registered.
 //!
-//! See also: the limits (`request_throttler`), the statistics of the replies (`accounting`).
+//! See also: the limits (`request_throttler`), a full audit queue (`audit_gate`), the statistics of the replies
+//! (`accounting`).
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -13,14 +14,18 @@ use std::time::{Duration, Instant};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
 
+use super::audit_gate::AuditGate;
 use crate::limits::request_throttler::ThrottlerShare;
 use crate::limits::write_window::WriteWindow;
-use crate::net::client::audit::AuditRecord;
+use crate::logs;
+use crate::net::client::audit::AuditTrail;
 use crate::net::client::port::ConnectionGuard;
 use quorate_base::{Millis, SessionId};
 use quorate_core::proto::{ErrorCode, Request};
 use quorate_core::replica::conn::ConnectionCore;
-use quorate_core::replica::event::{ClientRequest, CloseMode, Event, NegotiatedSession, RequestKind};
+use quorate_core::replica::event::{
+    ClientRequest, CloseMode, ConnectionMessage, Event, NegotiatedSession, RequestKind,
+};
 use quorate_core::replica::read::LocalRequest;
 
 #[derive(Default)]
@@ -38,6 +43,10 @@ pub(super) struct LoopRequests {
     is_registered: bool,
     /// Events that are not sent yet; empty between two calls, so only its allocation is kept.
     events: Vec<Event>,
+    /// `None` unless a request waits for room in the audit queue.
+    pub(super) audit_gate: Option<Box<AuditGate>>,
+    /// `None` until a request arrives while the audit log is enabled.
+    audit_trail: Option<Box<AuditTrail>>,
 }
 
 /// A request that the event loop has not replied to.
@@ -47,8 +56,8 @@ pub(super) struct InFlightRequest {
     bytes: u32,
     /// The length of a large request, or else 0.
     large_bytes: u64,
-    /// The audit record, if the audit log is enabled and the request changes something.
-    audit: Option<Box<AuditRecord>>,
+    /// Whether the audit trail has a record for it.
+    is_audited: bool,
 }
 
 impl LoopRequests {
@@ -73,6 +82,14 @@ impl LoopRequests {
         let clients = &admitted.clients;
         let stats = &clients.server.stats;
         conn.move_events(&mut self.events);
+
+        if clients.is_audited() && logs::audit::is_full() {
+            let mut gate = self.audit_gate.take().unwrap_or_default();
+            gate.hold(&mut self.events);
+            self.audit_gate = Some(gate).filter(|gate| !gate.is_empty());
+        } else if let Some(gate) = self.audit_gate.take() {
+            gate.release(admitted.id, &mut self.events);
+        }
 
         // Once a request is throttled, later ones queue behind it, even if the limit has been lifted.
         if clients.gate.throttles() || self.are_throttled() {
@@ -197,14 +214,21 @@ impl LoopRequests {
                 self.window.on_write(now, bytes as usize);
             }
 
-            let audit = audited_session
-                .and_then(|granted| AuditRecord::new(granted.session, admitted.entry.from.ip(), request))
-                .map(Box::new);
-            self.in_flight.push_back(InFlightRequest { sent_at: now, is_update, bytes, large_bytes, audit });
+            let is_audited = audited_session.is_some_and(|granted| {
+                let trail = self.audit_trail.get_or_insert_default();
+                trail.on_submit(granted.session, admitted.entry.from.ip(), request)
+            });
+            self.in_flight.push_back(InFlightRequest {
+                sent_at: now,
+                is_update,
+                bytes,
+                large_bytes,
+                is_audited,
+            });
         }
     }
 
-    /// Removes the oldest request in the event loop, which has this reply, and logs its outcome if it is audited.
+    /// Removes the oldest request in the event loop, which has this reply, and completes its audit record.
     pub(super) fn on_reply(&mut self, now: Instant, frame: Option<&[u8]>) -> Option<InFlightRequest> {
         let request = self.in_flight.pop_front()?;
         self.large_bytes -= request.large_bytes;
@@ -213,10 +237,31 @@ impl LoopRequests {
             let zxid = frame.and_then(|frame| frame.get(8..)?.first_chunk()).copied().map(i64::from_be_bytes);
             self.window.on_reply(now, request.bytes as usize, zxid);
         }
-        if let (Some(record), Some(frame)) = (&request.audit, frame) {
-            record.log_result(frame);
+        if request.is_audited
+            && let Some(trail) = &mut self.audit_trail
+        {
+            trail.on_reply(frame);
         }
         Some(request)
+    }
+
+    /// Queues the audit records of the replies so far.
+    pub(super) fn flush_audit(&mut self) {
+        if let Some(trail) = &mut self.audit_trail {
+            trail.flush();
+        }
+    }
+
+    /// Queues the last audit records of a connection that ends, with the results that have arrived.
+    fn end_audit(&mut self, admitted: &ConnectionGuard) {
+        let mut messages = Vec::new();
+        admitted.entry.mailbox.try_recv_all(&mut messages);
+        for message in &messages {
+            if let ConnectionMessage::Replies(replies) = message {
+                replies.each().for_each(|frame| _ = self.on_reply(Instant::now(), frame));
+            }
+        }
+        self.audit_trail = None;
     }
 
     /// Releases the share of the limits that completed requests had taken.
@@ -231,6 +276,9 @@ impl LoopRequests {
         now: Millis,
         admitted: &ConnectionGuard,
     ) {
+        if self.audit_trail.is_some() {
+            self.end_audit(admitted);
+        }
         admitted.clients.gate.update(&mut self.share, 0, 0);
         admitted.log_if_evicted();
         let watches = conn.on_disconnect(now).map(Box::new); // boxed, so that the task stays small
@@ -253,5 +301,6 @@ impl LoopRequests {
     pub(super) fn shrink(&mut self) {
         self.in_flight.shrink_to_fit();
         self.events.shrink_to_fit();
+        self.audit_trail.iter_mut().for_each(|trail| trail.shrink());
     }
 }

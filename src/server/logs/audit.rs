@@ -1,0 +1,298 @@
+//! The queue of the audit log, and the thread that writes it in batches to a file or to standard error.
+//!
+//! Invariants:
+//! * a record of a client's request is always queued, and a failed write is repeated until it succeeds. The queue is
+//!   bounded because connections submit no further write while it [`is_full`];
+//! * other records are dropped while it is full, and counted.
+//!
+//! See also: the content of a record (`net::client::audit`), the file (`audit_file`).
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use tracing::{Level, error, info};
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
+
+use super::audit_file::AuditFile;
+use super::queue::LogQueue;
+use super::stderr;
+use crate::config::{Config, ConnectionSettings, LogFormat};
+use crate::exit::Failure;
+use crate::net::lock;
+use crate::systemd::{is_journal, journal_prefix};
+use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
+
+/// Size from which the queue is full: 20,000 to 100,000 records.
+const QUEUE_BYTES_MAX: u64 = 4 << 20;
+/// Pause of the writer, during which the next batch collects. Without it, most records would cost a wake-up and a write.
+const BATCH_PAUSE: Duration = Duration::from_millis(10);
+/// Size of a write to the file. It is below that of the smallest file.
+const FILE_WRITE_BYTES: usize = 64 << 10;
+/// Size of a write to standard error: the most that a pipe never mixes with the output of another process.
+const PIPE_WRITE_BYTES: usize = 4 << 10;
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How long `AuditQueueFull` outlasts a full queue. Behind a slow reader, the queue has room for moments.
+const FULL_WINDOW: Duration = Duration::from_secs(2);
+
+static QUEUE: LogQueue<Records> = LogQueue::new();
+/// Not set for servers in another program's process, whose records go to that program's subscriber.
+static DESTINATION: OnceLock<Destination> = OnceLock::new();
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+static DROPPED: AtomicU64 = AtomicU64::new(0);
+static LAST_FULL: Mutex<Option<Instant>> = Mutex::new(None);
+/// Why the last write has failed; `None` if it has succeeded.
+static WRITE_ERROR: Mutex<Option<String>> = Mutex::new(None);
+
+enum Destination {
+    File(PathBuf),
+    /// Standard error of a service, with the remedy that moves the log to a file.
+    Journal(String),
+    Stderr,
+}
+
+/// Records of one moment and one author.
+struct Records {
+    time: String,
+    level: Level,
+    /// The first fields of each record. They are stored once, since a client chooses their length.
+    author: Arc<str>,
+    /// The other fields, in one line for each record.
+    lines: String,
+}
+
+/// Starts the writer. It also runs while the audit log is off, since a reload can turn that on.
+pub fn start(config: &Config) -> Result<(), Failure> {
+    let destination = match &config.audit_file {
+        Some(file) => Destination::File(file.path.clone()),
+        None if is_journal() => Destination::Journal(move_to_file(&config.file)),
+        None => Destination::Stderr,
+    };
+    if DESTINATION.set(destination).is_err() {
+        return Ok(());
+    }
+
+    let file = config.audit_file.clone().map(AuditFile::new);
+    let writer = AuditWriter { file, format: config.log.format, buffer: Vec::new(), buffered_bytes: 0 };
+    let thread = std::thread::Builder::new().name("audit".to_owned()).spawn(|| writer.run());
+    thread.map(drop).map_err(|error| Failure::Unexpected(format!("cannot start the audit thread: {error}")))
+}
+
+/// Returns the steps that move the audit log to a file, for the server with this configuration file.
+fn move_to_file(config: &Path) -> String {
+    // `quorate setup install` leaves this file. The administrator's folder is named after the ensemble.
+    let label = std::fs::read(config.with_file_name("member.json")).unwrap_or_default();
+    let label: serde_json::Value = serde_json::from_slice(&label).unwrap_or_default();
+    match label["ensemble"]["name"].as_str() {
+        Some(name) => format!(
+            "run `quorate setup set {name}/admin audit.file=audit.log`, then install the folders and restart the \
+             members one by one"
+        ),
+        None => "add audit.file=audit.log to zoo.cfg, and restart the server".to_owned(),
+    }
+}
+
+/// Records the current value of `audit.enable`, for the conditions.
+pub fn follow(settings: &ConnectionSettings) {
+    IS_ENABLED.store(settings.audit, Relaxed);
+}
+
+/// Returns whether audited requests must wait.
+pub fn is_full() -> bool {
+    let is_full = QUEUE.pending_bytes() >= QUEUE_BYTES_MAX;
+    if is_full {
+        *lock(&LAST_FULL) = Some(Instant::now());
+    }
+    is_full
+}
+
+/// Queues the records of a client's requests, even if the queue is full. Each is `author` and one of `lines`.
+pub fn enqueue_requests(author: &Arc<str>, lines: String) {
+    enqueue(Level::INFO, Arc::clone(author), lines);
+}
+
+/// Queues a record of the server itself, or drops it if the queue is full.
+pub fn enqueue_event(level: Level, record: String) {
+    if is_full() {
+        DROPPED.fetch_add(1, Relaxed);
+    } else {
+        enqueue(level, Arc::default(), record);
+    }
+}
+
+fn enqueue(level: Level, author: Arc<str>, lines: String) {
+    if DESTINATION.get().is_none() {
+        return lines.lines().for_each(|line| match level {
+            Level::ERROR => error!(target: "audit", "{author}{line}"),
+            _ => info!(target: "audit", "{author}{line}"),
+        });
+    }
+
+    let mut time = String::with_capacity(32);
+    SystemTime.format_time(&mut Writer::new(&mut time)).expect("writing to a string cannot fail");
+    let bytes = author.len() + lines.capacity();
+    QUEUE.push(Records { time, level, author, lines }, bytes);
+}
+
+/// Returns the number of dropped records since the start.
+pub fn dropped() -> u64 {
+    DROPPED.load(Relaxed)
+}
+
+/// Returns the memory of the records that are not written.
+pub fn pending_bytes() -> u64 {
+    QUEUE.pending_bytes()
+}
+
+pub(super) fn flush(deadline: Instant) {
+    QUEUE.flush(deadline);
+}
+
+pub(super) fn conditions() -> Vec<Condition> {
+    let Some(destination) = DESTINATION.get().filter(|_| IS_ENABLED.load(Relaxed)) else { return Vec::new() };
+    let is_full = is_full() || lock(&LAST_FULL).is_some_and(|at| at.elapsed() < FULL_WINDOW);
+    let error = lock(&WRITE_ERROR).clone();
+
+    let mut conditions = Vec::new();
+    if is_full || error.is_some() {
+        let (reason, remedy) = destination.explain(error.as_deref());
+        let (level, effect) = match is_full {
+            true => (ConditionLevel::Outage, "writes wait, because the audit queue is full"),
+            false => (ConditionLevel::Warning, "writes will wait once the audit queue is full"),
+        };
+        let cause = format!("{effect}: {reason}");
+        conditions.push(Condition::new(ConditionCode::AuditQueueFull, cause, remedy).with_level(level));
+    }
+    if let Destination::Journal(remedy) = destination {
+        let cause = "the audit log goes to the journal, which drops lines above its rate limit";
+        conditions.push(Condition::new(ConditionCode::AuditInJournal, cause, remedy));
+    }
+    conditions
+}
+
+impl Destination {
+    /// Returns why records are not written, and the remedy.
+    fn explain(&self, error: Option<&str>) -> (String, &'static str) {
+        match (self, error) {
+            (Destination::File(path), Some(error)) => (
+                format!("cannot write {}: {error}", path.display()),
+                "free space on that disk, or repair the file's directory; a restart would lose the queued records",
+            ),
+            (Destination::File(path), None) => (
+                format!("the disk of {} is too slow", path.display()),
+                "check that disk, or set audit.file to a file on another one",
+            ),
+            (Destination::Journal(_) | Destination::Stderr, Some(error)) => (
+                format!("cannot write to standard error: {error}"),
+                "repair the destination of standard error, or set audit.file and restart the server",
+            ),
+            (Destination::Journal(_) | Destination::Stderr, None) => (
+                "the reader of standard error is too slow".to_owned(),
+                "resume or restart that reader, such as systemd-journald; set audit.file to do without it",
+            ),
+        }
+    }
+}
+
+struct AuditWriter {
+    /// `None` for standard error.
+    file: Option<AuditFile>,
+    format: LogFormat,
+    /// Whole lines for the next write.
+    buffer: Vec<u8>,
+    /// The size in the queue of the records that are complete with the next write.
+    buffered_bytes: u64,
+}
+
+impl AuditWriter {
+    fn run(mut self) {
+        loop {
+            for (records, bytes) in QUEUE.take() {
+                self.add(&records);
+                self.buffered_bytes += bytes;
+            }
+            self.write();
+            std::thread::sleep(BATCH_PAUSE);
+        }
+    }
+
+    fn add(&mut self, records: &Records) {
+        let (priority, write_bytes) = match self.file {
+            Some(_) => ("", FILE_WRITE_BYTES),
+            None => (journal_prefix(records.level), PIPE_WRITE_BYTES),
+        };
+        let (head, tail) = records.frame(self.format);
+
+        for line in records.lines.lines() {
+            let escaped = (self.format == LogFormat::Json).then(|| escape_json(line));
+            let parts = [priority, &head, escaped.as_deref().unwrap_or(line), tail];
+            if self.buffer.len() + parts.iter().map(|part| part.len()).sum::<usize>() > write_bytes {
+                self.write();
+            }
+            parts.iter().for_each(|part| self.buffer.extend_from_slice(part.as_bytes()));
+        }
+    }
+
+    /// Writes the buffer, however long that takes.
+    fn write(&mut self) {
+        while let Err(error) = self.try_write() {
+            *lock(&WRITE_ERROR) = Some(error.to_string());
+            std::thread::sleep(RETRY_PAUSE);
+        }
+        *lock(&WRITE_ERROR) = None;
+        self.buffer.clear();
+        QUEUE.on_written(std::mem::take(&mut self.buffered_bytes));
+    }
+
+    fn try_write(&mut self) -> io::Result<()> {
+        match &mut self.file {
+            Some(file) => file.append(&self.buffer),
+            None => stderr::write(&self.buffer),
+        }
+    }
+}
+
+impl Records {
+    /// Returns what precedes and what follows each of `lines`, so that it looks like a line of the ordinary log.
+    /// Formatting each record by `tracing` would cost a quarter of the write rate.
+    fn frame(&self, format: LogFormat) -> (String, &'static str) {
+        let (time, level) = (self.time.as_str(), self.level.as_str());
+        match format {
+            LogFormat::Text => {
+                let gap = if self.level == Level::ERROR { " " } else { "  " };
+                ([time, gap, level, " audit: ", &self.author].concat(), "\n")
+            }
+            LogFormat::Json => {
+                let author = escape_json(&self.author);
+                let head = [r#"{"timestamp":""#, time, r#"","level":""#, level, r#"","message":""#, &author];
+                (head.concat(), "\",\"target\":\"audit\"}\n")
+            }
+        }
+    }
+}
+
+/// Returns `text` as a string of JSON, without the quotes around it.
+fn escape_json(text: &str) -> String {
+    let mut quoted = serde_json::to_string(text).expect("a string is valid JSON");
+    quoted.pop();
+    quoted.remove(0);
+    quoted
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remedy_for_the_journal_names_the_folder_of_setup() {
+        let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data");
+        for release in ["setup-c343ccc7", "setup-60b5cee3"] {
+            let remedy = move_to_file(&data.join(release).join("m1/etc/quorate/zoo.cfg"));
+            assert!(remedy.contains("`quorate setup set prod/admin audit.file=audit.log`"), "{remedy}");
+        }
+        assert!(move_to_file(&data.join("zoo.cfg")).starts_with("add audit.file=audit.log to zoo.cfg"));
+    }
+}
