@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -258,6 +258,12 @@ fn setting_reaches_new_members_and_recreated_folders() {
     assert!(work.read(CONFIG).contains("=4000000\n") && !work.read(CONFIG).contains("4lw"));
     assert_eq!(work.read(&format!("{UNIT}.d/quorate-memory.conf")), "[Service]\nMemoryMax=2G\n");
 
+    // systemctl warns if the file is rewritten.
+    let drop_in = || work.0.path(&format!("{UNIT}.d/quorate-memory.conf")).metadata().unwrap().ino();
+    let before = drop_in();
+    work.run(INSTALL);
+    assert_eq!(drop_in(), before);
+
     fs::set_permissions(work.0.path(CONFIG), fs::Permissions::from_mode(0o640)).unwrap();
     work.run("setup set prod/admin maxClientCnxns=9");
     assert!(work.run(INSTALL).contains("systemctl reload quorate"));
@@ -498,8 +504,8 @@ fn start_and_log_in(release: &str) {
     // rustls ignores the dates of a trusted authority, so this also works after the authorities expire in 2039.
     work.run("setup renew prod/admin");
 
-    // A member that cannot reach a peer yet sends a plain `srvr` to its client port. The audit log has the refusal below.
-    let warnings = [&COMING_AND_GOING[..], &["the peer does not speak TLS", "znode=/outside"]].concat();
+    // A member that cannot reach a peer yet sends a plain `srvr` to its client port.
+    let warnings = [&COMING_AND_GOING[..], &["the peer does not speak TLS"]].concat();
     let mut servers = [1, 2, 3].map(|id| start_member(&work, id, ports, &warnings));
     servers.iter_mut().for_each(Server::wait_until_serving);
 

@@ -128,7 +128,8 @@ impl FileChange {
                 write(target)?;
                 drop(explain!(form, "created {shown}"));
             }
-            FileAction::Confirm if target.is_symlink() || name == UNIT => {}
+            // After a rewrite, systemctl would warn that the unit has changed on disk.
+            FileAction::Confirm if target.is_symlink() || name == UNIT || name == MEMORY_LIMIT => {}
             // A copy by hand may have another owner or mode.
             FileAction::Confirm => write(target)?,
             FileAction::Replace(old) => {

@@ -9,7 +9,7 @@ use super::roster::Roster;
 pub const CONFIG_DIR: &str = "/etc/quorate";
 pub const DATA_DIR: &str = "/var/lib/quorate";
 
-/// Whether the members log every write. That costs a quarter of their rate, and exceeds the journal's rate limit.
+/// Whether the members log every write. Without a file for it, that exceeds the journal's rate limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum AuditLog {
     Off,
