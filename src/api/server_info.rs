@@ -11,6 +11,7 @@ use std::time::Duration;
 use quorate_base::{Address, DiskCondition, EnsembleConfig, Epoch, Member, ServerId, Zxid};
 use serde_json::Value;
 
+use crate::condition::Condition;
 use crate::reason::ReasonCode;
 use crate::report::MemberDocument;
 
@@ -67,7 +68,7 @@ pub enum UnavailableReason {
     Closes,
     /// The server answers neither with TLS nor without.
     #[error("TLS: {0}")]
-    Tls(String),
+    Tls(TlsFailure),
     /// The server accepts only TLS, which was not used.
     #[error("accepts only TLS, see --tls-ca")]
     TlsOnly,
@@ -86,6 +87,25 @@ pub enum UnavailableReason {
     /// The server has a role in its ensemble, but accepts no clients.
     #[error("accepts no clients")]
     Suspended,
+}
+
+/// A failed TLS handshake.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct TlsFailure {
+    pub cause: TlsCause,
+    pub text: String,
+}
+
+/// The causes of a failed handshake that have different remedies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsCause {
+    /// The server's certificate has expired.
+    Expired,
+    /// The server has closed the connection without a word.
+    Closed,
+    /// One side does not accept the other's certificate or protocol.
+    Refused,
 }
 
 /// The role of a server in its ensemble.
@@ -129,6 +149,8 @@ pub struct ServerInfo {
     pub ensemble: Option<EnsembleConfig>,
     /// What a Quorate server reports about itself.
     pub report: Option<MemberDocument>,
+    /// What its admin port says instead of a report, if its event loop does not reply.
+    pub stall_conditions: Vec<Condition>,
     /// Words that `4lw.commands.whitelist` does not contain.
     pub not_allowed: Vec<&'static str>,
 }

@@ -169,13 +169,20 @@ async fn explain(transport: &Transport, server: &str, error: &anyhow::Error) -> 
     }
 
     if let Some(handshake) = error.downcast_ref::<HandshakeError>() {
+        if handshake.is_peer_expired() {
+            return Fault::Certificate(format!("{handshake}; see `quorate setup renew`"));
+        }
         if is_about_certificate(handshake) {
             return Fault::Certificate(handshake.to_string());
         }
         let plain = ask(&Transport::default(), server, "srvr").await.unwrap_or_default();
         // A port with both protocols may have closed the connection because its server was restarting. So ask again.
         let is_plain = words::mode_in(&plain).is_some() && !speaks_tls(server).await;
-        return if is_plain { Fault::PlainOnly } else { Fault::Other(format!("TLS: {handshake}")) };
+        return match is_plain {
+            true => Fault::PlainOnly,
+            false if handshake.is_closed() => Fault::Closes,
+            false => Fault::Other(format!("TLS: {handshake}")),
+        };
     }
 
     let reply = match ask(transport, server, "srvr").await {

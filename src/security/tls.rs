@@ -45,6 +45,8 @@ pub enum TlsError {
 #[error("{reason}")]
 pub struct HandshakeError {
     fault: HandshakeFault,
+    is_peer_expired: bool,
+    is_closed: bool,
     reason: String,
 }
 
@@ -330,7 +332,7 @@ fn check_names(certificate: &CertificateDer<'_>, hosts: &[Host]) -> Result<(), H
     }
     let hosts: Vec<String> = hosts.iter().map(Host::to_string).collect();
     let reason = format!("the certificate of the peer does not name {}", hosts.join(" or "));
-    Err(HandshakeError { fault: HandshakeFault::Certificate, reason })
+    Err(HandshakeError { fault: HandshakeFault::Certificate, ..HandshakeError::new(reason) })
 }
 
 fn versions(settings: &TlsSettings) -> Vec<(PathBuf, Option<FileVersion>)> {
@@ -352,8 +354,19 @@ impl HandshakeError {
         self.fault
     }
 
+    /// Returns whether the certificate of the peer has expired.
+    pub fn is_peer_expired(&self) -> bool {
+        self.is_peer_expired
+    }
+
+    /// Returns whether the peer has closed the connection without an alert.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
     fn new(reason: impl Into<String>) -> HandshakeError {
-        HandshakeError { fault: HandshakeFault::Other, reason: reason.into() }
+        let reason = reason.into();
+        HandshakeError { fault: HandshakeFault::Other, is_peer_expired: false, is_closed: false, reason }
     }
 }
 
@@ -367,7 +380,17 @@ impl From<io::Error> for HandshakeError {
             }
             None => error.to_string(),
         };
-        HandshakeError { fault: tls.map_or(HandshakeFault::Other, fault), reason }
+        let is_peer_expired = matches!(
+            tls,
+            Some(rustls::Error::InvalidCertificate(
+                CertificateError::Expired | CertificateError::ExpiredContext { .. }
+            ))
+        );
+        let is_closed = matches!(
+            error.kind(),
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
+        );
+        HandshakeError { fault: tls.map_or(HandshakeFault::Other, fault), is_peer_expired, is_closed, reason }
     }
 }
 

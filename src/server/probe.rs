@@ -10,7 +10,7 @@ use std::{panic, thread};
 use hyper::StatusCode;
 use quorate_api::http::{self, AnyStream};
 use quorate_client::words;
-use quorate_security::{TlsContext, TlsSettings};
+use quorate_security::{HandshakeError, TlsContext, TlsSettings};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -23,6 +23,9 @@ use crate::startup::load::load;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of the reply.
 const REPLY_BYTES_MAX: usize = 64 << 10;
+/// What a client port without a reply usually means.
+const CLOSES: &str =
+    "the client port closes connections at once: this address may have reached maxClientCnxns";
 
 /// Prints the mode of the server, and fails unless it serves.
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {
@@ -47,14 +50,20 @@ async fn probe(config: &Config) -> io::Result<Option<String>> {
     let [plain, secure] = [&config.client, &security.secure_client]
         .map(|port| port.as_ref().filter(|_| config.words.allow("srvr")));
 
+    let admin_tls = security.admin.tls.as_ref().filter(|_| security.admin.accepts == AcceptedTls::Tls);
+    let ask_admin = async |port: &ListenAddress| readiness(connect(port, admin_tls).await?).await;
+
     // The admin port does not know the mode, but is less likely to demand a certificate than the secure client port.
     let line = match (plain, &config.admin, secure) {
-        (Some(port), ..) => mode(connect(port, None).await?).await?,
-        (None, Some(admin), _) => {
-            let tls = security.admin.tls.as_ref().filter(|_| security.admin.accepts == AcceptedTls::Tls);
-            readiness(connect(&admin.listen, tls).await?).await?
+        (Some(port), admin, _) => match (mode(port, None).await?, admin) {
+            (Some(line), _) => line,
+            (None, Some(admin)) => format!("{}, but {CLOSES}", ask_admin(&admin.listen).await?),
+            (None, None) => return Err(io::Error::other(CLOSES)),
+        },
+        (None, Some(admin), _) => ask_admin(&admin.listen).await?,
+        (None, None, Some(port)) => {
+            mode(port, security.clients.tls.as_ref()).await?.ok_or_else(|| io::Error::other(CLOSES))?
         }
-        (None, None, Some(port)) => mode(connect(port, security.clients.tls.as_ref()).await?).await?,
         (None, None, None) => return Ok(None),
     };
     Ok(Some(line))
@@ -69,14 +78,26 @@ async fn connect(port: &ListenAddress, tls: Option<&TlsSettings>) -> io::Result<
     }
 }
 
-async fn mode(stream: AnyStream) -> io::Result<String> {
+/// Returns the line with the mode; `None` if the client port closes the connection without a reply.
+async fn mode(port: &ListenAddress, tls: Option<&TlsSettings>) -> io::Result<Option<String>> {
+    let is_closed = |error: &io::Error| {
+        let handshake = error.get_ref().and_then(|inner| inner.downcast_ref::<HandshakeError>());
+        handshake.is_some_and(HandshakeError::is_closed)
+    };
+    let stream = match connect(port, tls).await {
+        Err(error) if is_closed(&error) => return Ok(None),
+        stream => stream?,
+    };
+
     let mut reply = Vec::new();
-    let sent = words::send(stream, b"srvr", REPLY_BYTES_MAX, &mut reply).await;
-    if reply.is_empty() {
-        sent?;
+    match words::send(stream, b"srvr", REPLY_BYTES_MAX, &mut reply).await {
+        Err(error) if reply.is_empty() && error.kind() == io::ErrorKind::InvalidData => return Err(error),
+        _ if reply.is_empty() => return Ok(None),
+        _ => {}
     }
     let reply = String::from_utf8_lossy(&reply);
-    words::mode_in(&reply).map(|mode| format!("Mode: {mode}")).ok_or_else(|| io::Error::other(&*reply))
+    let mode = words::mode_in(&reply).ok_or_else(|| io::Error::other(&*reply))?;
+    Ok(Some(format!("Mode: {mode}")))
 }
 
 async fn readiness(stream: AnyStream) -> io::Result<String> {

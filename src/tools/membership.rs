@@ -224,6 +224,7 @@ fn ports_of(member: &Member) -> BTreeSet<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::status::conditions::tests::current;
     use crate::status::overview::tests::survey;
     use quorate_api::report::SyncedServer;
     use quorate_api::server_info::UnavailableReason::{self, Refused};
@@ -258,6 +259,20 @@ mod tests {
         let disk = &mut emptied.overview.rows[0].answer.info.report.get_or_insert_default().disk;
         (disk.complete, disk.digest_mismatch) = (Some(true), Some("0x1".to_owned()));
         assert!(refusal(&emptied, 2).unwrap().ends_with("digest mismatch"));
+    }
+
+    #[test]
+    fn voter_counts_only_if_its_client_port_replies_whatever_status_believes() {
+        let mut view = view([Ok(1), Ok(1), Ok(1)], MemberRole::Participant);
+        view.overview = current([Ok(1), Ok(1), Ok(1)]);
+        assert!(view.plan_removal(ServerId(2)).is_ok());
+
+        view.overview.rows[0].answer.fault = Some(UnavailableReason::Closes);
+        assert!(view.overview.is_healthy() && view.plan_removal(ServerId(2)).is_err());
+        view.overview.rows[2].answer.fault = Some(UnavailableReason::Silent);
+        assert!(
+            view.overview.is_healthy() && view.leader().is_none() && view.plan_removal(ServerId(1)).is_err()
+        );
     }
 
     #[test]

@@ -6,11 +6,15 @@
 //! See also: answers of Apache's servers (`api::server_info`).
 
 use std::net::TcpListener;
+use std::time::{Duration, SystemTime};
 
 use crate::testkit::client::{Client, query};
 use crate::testkit::ensemble::{spawn_member_without_quorum, spawn_members};
 use crate::testkit::files::{ClientAddress, EnsembleFiles, Peer};
-use crate::testkit::process::{Dir, PROGRAM, Server, free_port, isolated};
+use crate::testkit::keys::TestCertificates;
+use crate::testkit::process::{
+    Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, program, server_command,
+};
 use crate::testkit::wait::{ADMIN_REPLY_LIMIT, REPLY_LIMIT, retry_if_slow};
 
 /// Runs `quorate status`. Returns its output and exit status.
@@ -92,9 +96,12 @@ fn status_discovers_all_members_and_shows_a_dead_one() {
             assert!(row.contains(&"free"), "{table}");
         }
         let leader = found.iter().position(|row| row[2] == "leader").unwrap();
-        assert!(table.ends_with(&format!("\nquorum: 3 of 3 voters up, {} leads\n", leader + 1)), "{table}");
+        assert!(table.contains(&format!("\nquorum: 3 of 3 voters up, {} leads\n", leader + 1)), "{table}");
+        assert!(!table.contains("next step"), "{table}");
         leader
     });
+
+    assert_eq!(status(&[&one[..], &["--strict", "--wait"]].concat()).1, 0);
 
     let followers: Vec<usize> = (0..3).filter(|at| *at != leader).collect();
     members[followers[0]].server.kill();
@@ -109,7 +116,17 @@ fn status_discovers_all_members_and_shows_a_dead_one() {
             (&false.into(), &"connection refused".into()),
             "{table}"
         );
+        let first = &json["conditions"][0];
+        assert_eq!((&first["code"], &first["member"]), (&"MemberDown".into(), &dead["id"]), "{table}");
     });
+
+    let of_leader = [&addresses[leader], "--admin", "0"];
+    let (table, code) = status(&[&of_leader[..], &["--strict"]].concat());
+    let dead = format!("server {} at {}", followers[0] + 1, addresses[followers[0]]);
+    assert!(code == 1 && table.contains(&format!("\nnext step: start {dead}.")), "{table}");
+    let gate = program().arg("status").args(of_leader).args(["--wait", "300ms"]).output().unwrap();
+    let error = ProgramOutput::new(gate).expect_failure(1);
+    assert!(error.contains(&format!("gave up waiting:\n{dead}: connection refused")), "{error}");
 
     // The remaining leader may not have noticed yet that it has no followers.
     members[followers[1]].server.kill();
@@ -214,4 +231,60 @@ fn status_shows_a_standalone_server_and_times_out_on_a_silent_one() {
         assert!(table.contains("  no answer within 2 s\n"), "{table}");
     });
     assert!(server.stop().success());
+}
+
+#[test]
+fn admin_port_is_believed_if_the_client_port_is_at_its_limit_or_silent() {
+    let (dir, [port, admin, quorum, election]) = (Dir::new(), [(); 4].map(|()| free_port()));
+    let config = format!(
+        "dataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\nadmin.serverAddress=127.0.0.1\n\
+         admin.serverPort={admin}\nstandaloneEnabled=false\nserver.1=127.0.0.1:{quorum}:{election}\nmaxClientCnxns=1\n\
+         initLimit=10\nsyncLimit=15\nminSessionTimeout=600000\nmaxSessionTimeout=600000\n",
+        dir.data()
+    );
+    std::fs::create_dir_all(dir.data()).unwrap();
+    std::fs::write(format!("{}/myid", dir.data()), "1").unwrap();
+    let mut server = Server::spawn(&dir, &config, &["maxClientCnxns"]);
+    server.wait_until_serving();
+    let _only_client = Client::connect(port);
+
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    for (address, cause) in [
+        (format!("127.0.0.1:{port}"), "probably because of maxClientCnxns"),
+        (silent.local_addr().unwrap().to_string(), "in sync, but not reachable from here"),
+    ] {
+        retry_if_slow(ADMIN_REPLY_LIMIT, || {
+            let (table, code) = status(&[&address, "--admin", &admin.to_string()]);
+            assert!(code == 0 && table.contains("\nquorum: 1 of 1 voters up, 1 leads\n"), "{table}");
+            assert!(table.contains(cause), "{table}");
+        });
+    }
+
+    let probe = ProgramOutput::new(server_command(&dir).arg("--status").output().unwrap()).expect_success();
+    assert!(probe.starts_with("serving, but") && probe.contains("maxClientCnxns"), "{probe}");
+    server.kill();
+}
+
+#[test]
+fn expired_certificate_is_named_instead_of_a_lost_quorum() {
+    let (dir, port) = (Dir::new(), free_port());
+    let keys = TestCertificates::new(&dir);
+    let config = format!(
+        "dataDir={}\nsecureClientPort={port}\nsecureClientPortAddress=127.0.0.1\nadmin.enableServer=false\n{}",
+        dir.data(),
+        keys.lines("ssl", "server")
+    );
+    keys.issue("server", SystemTime::now() - Duration::from_secs(60));
+    let mut server = Server::start(&dir, &config, &["expired", "TLS"]);
+
+    let authority = dir.path("ca.pem").display().to_string();
+    retry_if_slow(REPLY_LIMIT, || {
+        let (table, code) = status(&[&format!("127.0.0.1:{port}"), "--admin", "0", "--tls-ca", &authority]);
+        assert!(code == 1 && table.contains("\noutage CertificateExpired: "), "{table}");
+        assert!(
+            table.contains("\nnext step: run `quorate setup renew`") && !table.contains("no quorum"),
+            "{table}"
+        );
+    });
+    server.kill();
 }

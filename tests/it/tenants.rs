@@ -42,7 +42,7 @@ const USAGE: &[(&str, &str)] = &[
     ("quorate tenant list --context none --admin $(<admin) --auth-file root", "…tenants: 1, isolated…"),
     (
         "quorate tenant list --context none --admin $(cut -d, -f1 admin) --auth-file root 2>&1",
-        "…member 2: --admin does not name it…not isolated\nhole: member 2…",
+        "…member 2: --admin does not name it…isolation unknown\nunknown: member 2…",
     ),
 ];
 
@@ -200,7 +200,7 @@ fn every_command_names_the_holes() {
     let mut site = start();
     let check = |site: &Site, hole: &str, rows: usize| {
         let text = format!("…tenants: 1, not isolated\n…hole: {hole}…");
-        let console = format!("…\"warnings\":[…\"hole: {hole}…");
+        let console = format!("…\"line\":\"warning NotIsolated: hole: {hole}…");
         let table: &[(&str, &str)] = &[
             ("quorate status", &text),
             ("quorate tenant list", &text),

@@ -3,6 +3,7 @@
 //! See also: whether a port is the right one (`port_checks`).
 
 use std::fmt::Display;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use futures_util::future::join_all;
@@ -11,14 +12,17 @@ use quorate_base::Address;
 use quorate_client::transport::Transport;
 use serde::Serialize;
 use tokio::net::TcpStream;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::loopback;
-use super::query::{AdminPortChoice, USUAL_PORT, ask};
-use super::survey::survey;
+use super::query::{AdminPortChoice, PortOrder, USUAL_PORT, ask};
+use super::survey::{survey, survey_in_order};
 use crate::admin_address::{Admin, AdminAddress, Scheme};
 use crate::admin_port::{AdminPort, Login};
 use crate::status::overview::{EnsembleOverview, Row};
+
+/// The pause before a second survey, in which a leader notices that a member has stopped.
+const SKEW_PAUSE: Duration = Duration::from_millis(300);
 
 /// An ensemble, and how to reach the admin ports of its members.
 #[derive(Clone, Debug)]
@@ -41,6 +45,20 @@ pub struct Replies<T> {
 impl Members {
     pub async fn overview(&self) -> EnsembleOverview {
         survey(&self.servers, &self.admin, &self.transport).await
+    }
+
+    /// Returns the overview for a reader, which also has the reports of servers whose client ports are silent.
+    pub async fn status(&self) -> EnsembleOverview {
+        let survey =
+            || survey_in_order(&self.servers, None, &self.admin, PortOrder::Together, &self.transport);
+
+        // The servers do not reply at the same moment, so a change of the leader may look like two of them.
+        let first = survey().await;
+        if !first.may_be_skewed() {
+            return first;
+        }
+        sleep(SKEW_PAUSE).await;
+        survey().await
     }
 
     /// Finds the admin port of each member, for a query of all of them. An error if there is none.

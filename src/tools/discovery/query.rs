@@ -2,15 +2,18 @@
 //!
 //! Invariants:
 //! * no session is opened, since that would be a write;
-//! * a reply is ready within [`WAIT`], whatever the server does;
-//! * at most one connection to a server is open at a time, so that it can be subtracted from the reported number.
+//! * a reply is ready within [`WAIT`] and `STALL_WAIT`, whatever the server does;
+//! * at most one connection to a client port is open at a time, so that it can be subtracted from the reported number.
 //!
 //! See also: parsing the responses (`server_info`), finding the members (`survey`).
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::future::{Either, join_all, select};
 use hyper::StatusCode;
 use quorate_base::Address;
 use quorate_client::words::{self, TLS_ALERT};
@@ -19,16 +22,22 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, lookup_host};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::loopback;
 use quorate_api::http::{self, AnyStream};
-use quorate_api::report::MEMBER_WORD;
-use quorate_api::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
+use quorate_api::report::{MEMBER_WORD, MemberDocument};
+use quorate_api::server_info::{
+    Role, ServerInfo, ServerReply, TlsCause, TlsFailure, UnavailableReason, WAIT,
+};
 use quorate_client::transport::Transport;
 
 /// Timeout for the admin port, whose packets firewalls often drop.
 const ADMIN_WAIT: Duration = Duration::from_millis(500);
+/// The time within which a client port usually tells everything, so that the admin port need not be asked.
+const HEAD_START: Duration = Duration::from_millis(200);
+/// The further time for an admin port, which itself waits for [`WAIT`] before it says that the event loop hangs.
+const STALL_WAIT: Duration = Duration::from_millis(700);
 /// The default of `admin.serverPort`.
 pub const USUAL_PORT: u16 = 8080;
 /// The distance from a client port to the admin port in `quorate local`.
@@ -45,6 +54,15 @@ pub enum AdminPortChoice {
     At(u16),
     /// ZooKeeper's default port; on this machine also the one of `quorate local`.
     Default,
+}
+
+/// When the admin port of a server is asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PortOrder {
+    /// In the time that the client port leaves. The checks before a change thus take a silent server for missing.
+    ClientFirst,
+    /// While the client port has not replied yet.
+    Together,
 }
 
 impl AdminPortChoice {
@@ -73,6 +91,15 @@ impl AdminPortChoice {
 /// Queries a server on its client port, and on its admin port for missing values. Port 0 means that the client port is
 /// unknown.
 pub async fn ask(address: Address, admin: AdminPortChoice, transport: Transport) -> ServerReply {
+    ask_in_order(address, admin, PortOrder::ClientFirst, transport).await
+}
+
+pub(super) async fn ask_in_order(
+    address: Address,
+    admin: AdminPortChoice,
+    order: PortOrder,
+    transport: Transport,
+) -> ServerReply {
     let deadline = Instant::now() + WAIT;
     let found = match address.port {
         0 => Err(UnavailableReason::PortUnknown),
@@ -87,18 +114,11 @@ pub async fn ask(address: Address, admin: AdminPortChoice, transport: Transport)
     };
 
     let target = Target { sockets: &sockets, deadline, host: &address.host, transport: &transport };
-    let (mut info, fault) = match target.words().await {
-        Ok(info) => (info, None),
-        Err(fault) => (ServerInfo::default(), Some(fault)),
+    let (mut info, fault) = match order {
+        PortOrder::ClientFirst => target.client_port().await,
+        PortOrder::Together => target.both_ports(&address, &admin.sockets(&sockets)).await,
     };
-
-    // A server without a leader does not say which product it is.
-    let may_be_quorate = info.is_quorate() || fault == Some(UnavailableReason::NoQuorum);
-    if may_be_quorate {
-        let reply = target.exchange(MEMBER_WORD.as_bytes()).await.unwrap_or_default();
-        let report = serde_json::from_str(&reply).ok();
-        report.as_ref().and_then(ServerInfo::of_report).into_iter().for_each(|report| info.fill(report));
-    }
+    let may_be_quorate = may_be_quorate(&info, fault.as_ref());
 
     // Older servers, and those that enforce authentication or TLS, report only on their admin ports. A TLS
     // handshake with a distant or busy server may take all the remaining time.
@@ -126,11 +146,16 @@ pub async fn ask(address: Address, admin: AdminPortChoice, transport: Transport)
     ServerReply { fault: server.fault.or(server.info.fault()), ..server }
 }
 
+/// Returns whether a server may know the word `memb`. One without a leader does not say which product it is.
+fn may_be_quorate(info: &ServerInfo, fault: Option<&UnavailableReason>) -> bool {
+    info.is_quorate() || fault == Some(&UnavailableReason::NoQuorum)
+}
+
 /// Returns the values from the admin port at this address; `None` if it is not an admin port of Quorate.
 pub async fn ask_admin(address: Address, transport: Transport) -> Option<ServerInfo> {
     let deadline = Instant::now() + WAIT;
     let sockets = resolve(&address, deadline).await.ok()?;
-    Target { sockets: &sockets, deadline, host: &address.host, transport: &transport }.report().await
+    Target { sockets: &sockets, deadline, host: &address.host, transport: &transport }.report_or_stall().await
 }
 
 /// Sends a further four-letter word to a server that has replied.
@@ -165,6 +190,50 @@ pub async fn resolve(address: &Address, deadline: Instant) -> Result<Vec<SocketA
 }
 
 impl Target<'_> {
+    /// Queries the four-letter words, and the report of a Quorate server.
+    async fn client_port(&self) -> (ServerInfo, Option<UnavailableReason>) {
+        let (mut info, fault) = match self.words().await {
+            Ok(info) => (info, None),
+            Err(fault) => (ServerInfo::default(), Some(fault)),
+        };
+        if may_be_quorate(&info, fault.as_ref()) {
+            let reply = self.exchange(MEMBER_WORD.as_bytes()).await.unwrap_or_default();
+            let report = serde_json::from_str(&reply).ok();
+            report.as_ref().and_then(ServerInfo::of_report).into_iter().for_each(|report| info.fill(report));
+        }
+        (info, fault)
+    }
+
+    /// Like [`Target::client_port`], but asks the `admin` ports meanwhile: a silent client port takes all the time.
+    async fn both_ports(
+        &self,
+        address: &Address,
+        admin: &[SocketAddr],
+    ) -> (ServerInfo, Option<UnavailableReason>) {
+        let ask = |socket| async move { Target { sockets: &[socket], ..*self }.report_or_stall().await };
+        let admin = async {
+            sleep(HEAD_START).await;
+            join_all(admin.iter().copied().map(ask)).await
+        };
+        let (client, admin) = (pin!(self.client_port()), pin!(admin));
+        let ((mut info, fault), replies) = match select(client, admin).await {
+            Either::Left((client, admin)) if Instant::now() >= self.deadline => (client, admin.await),
+            Either::Left((client, _)) => return client,
+            Either::Right((replies, client)) => (client.await, replies),
+        };
+
+        let is_apache = fault.is_none() && !info.is_quorate();
+        for reply in replies.into_iter().flatten().filter(|_| !is_apache) {
+            match reply.report {
+                _ if info.report.is_some() => break,
+                Some(_) if reply.is_of(address, &info) => info.fill(reply),
+                Some(_) => {}
+                None => info.stall_conditions = reply.stall_conditions,
+            }
+        }
+        (info, fault)
+    }
+
     /// Queries `srvr`, and then the other four-letter words that the server allows.
     async fn words(&self) -> Result<ServerInfo, UnavailableReason> {
         let mut info = ServerInfo::of_srvr(&self.exchange(b"srvr").await?)?;
@@ -181,6 +250,16 @@ impl Target<'_> {
         ServerInfo::of_report(&self.fetch("/v1/member").await?)
     }
 
+    /// Like [`Target::report`], but also returns what a server says whose event loop hangs. That has no id.
+    async fn report_or_stall(&self) -> Option<ServerInfo> {
+        let (status, body) = self.get("/v1/member", STALL_WAIT).await?;
+        let document: MemberDocument = serde_json::from_slice(&body).ok()?;
+        if status == StatusCode::OK {
+            return ServerInfo::of_report(&document);
+        }
+        Some(ServerInfo { stall_conditions: document.conditions?, ..ServerInfo::default() })
+    }
+
     /// Queries the admin port of Apache ZooKeeper; `None` unless its server has this client port.
     async fn commands(&self, client_port: u16) -> Option<ServerInfo> {
         let configuration: Value = self.fetch("/commands/configuration").await?;
@@ -189,12 +268,15 @@ impl Target<'_> {
 
     /// Returns the JSON document at this path of the admin port.
     pub async fn fetch<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
-        let fetch = async {
-            let (stream, _) = self.open().await.ok()?;
-            let (status, body) = http::get(stream, path, ANSWER_BYTES_MAX).await.ok()?;
-            (status == StatusCode::OK).then_some(body)
-        };
-        serde_json::from_slice(&timeout_at(self.deadline, fetch).await.ok()??).ok()
+        let (_, body) =
+            self.get(path, Duration::ZERO).await.filter(|(status, _)| *status == StatusCode::OK)?;
+        serde_json::from_slice(&body).ok()
+    }
+
+    /// Sends a request to the admin port. Once it has accepted the connection, its reply may be `grace` too late.
+    async fn get(&self, path: &str, grace: Duration) -> Option<(StatusCode, Bytes)> {
+        let (stream, _) = timeout_at(self.deadline, self.open()).await.ok()?.ok()?;
+        timeout_at(self.deadline + grace, http::get(stream, path, ANSWER_BYTES_MAX)).await.ok()?.ok()
     }
 
     /// Connects, with TLS if the port has it. Also returns what it means if the server sends no reply.
@@ -202,9 +284,7 @@ impl Target<'_> {
         Ok(match self.transport.encrypt(connect(self.sockets).await?, self.host).await {
             Ok(stream) => (stream, UnavailableReason::Closes),
             // The membership contains ports without TLS. The request has no secrets, so it may be sent in plain text.
-            Err(error) => {
-                (Box::new(connect(self.sockets).await?), UnavailableReason::Tls(format!("{error:#}")))
-            }
+            Err(error) => (Box::new(connect(self.sockets).await?), tls_failure(&error)),
         })
     }
 
@@ -232,7 +312,7 @@ impl Target<'_> {
                 && error.kind() == ErrorKind::InvalidData
             {
                 // Servers with TLS 1.3 check a client's certificate after the client's end of the handshake.
-                silence = UnavailableReason::Tls(HandshakeError::from(error).to_string());
+                silence = tls_failure(&HandshakeError::from(error).into());
             }
 
             // A port that demands TLS replies to plain bytes with an alert.
@@ -244,6 +324,15 @@ impl Target<'_> {
         };
         timeout_at(self.deadline, exchange).await.unwrap_or(Err(UnavailableReason::Silent))
     }
+}
+
+fn tls_failure(error: &anyhow::Error) -> UnavailableReason {
+    let cause = match error.downcast_ref::<HandshakeError>() {
+        Some(error) if error.is_peer_expired() => TlsCause::Expired,
+        Some(error) if error.is_closed() => TlsCause::Closed,
+        Some(_) | None => TlsCause::Refused,
+    };
+    UnavailableReason::Tls(TlsFailure { cause, text: format!("{error:#}") })
 }
 
 /// Connects to the first address that accepts.

@@ -1,7 +1,7 @@
 //! Finds all members of an ensemble from the given servers, and queries them.
 //!
 //! Invariants:
-//! * servers are queried in parallel, so that an unresponsive one delays the result by at most [`WAIT`];
+//! * servers are queried in parallel, so that an unresponsive one delays the result by little more than [`WAIT`];
 //! * the membership comes from the servers. If one of them is a standby, it is that of the standbys.
 //!
 //! See also: one server (`query`), conclusions from the replies (`overview`).
@@ -13,7 +13,7 @@ use quorate_base::{Address, EnsembleConfig, Member, PeerAddress, ServerId};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::query::{AdminPortChoice, ask, ask_admin, resolve};
+use super::query::{AdminPortChoice, PortOrder, ask, ask_admin, ask_in_order, resolve};
 use crate::admin_address::Admin;
 use crate::status::overview::{AddressSource, EnsembleOverview, Row};
 use quorate_api::server_info::{Role, ServerInfo, ServerReply, UnavailableReason, WAIT};
@@ -31,6 +31,16 @@ pub async fn survey_members(
     admin: &Admin,
     transport: &Transport,
 ) -> EnsembleOverview {
+    survey_in_order(named, known, admin, PortOrder::ClientFirst, transport).await
+}
+
+pub(super) async fn survey_in_order(
+    named: &[Address],
+    known: Option<&EnsembleConfig>,
+    admin: &Admin,
+    order: PortOrder,
+    transport: &Transport,
+) -> EnsembleOverview {
     // These queries have no secrets, so they try TLS and then plain text, whatever the scheme.
     let (admin_port, admin_addresses) = match admin {
         Admin::OnHosts(port, _) => (*port, Vec::new()),
@@ -46,7 +56,7 @@ pub async fn survey_members(
         }
     }
 
-    let named = all_of(once, |address| ask(address, admin_port, transport.clone()));
+    let named = all_of(once, |address| ask_in_order(address, admin_port, order, transport.clone()));
     let (mut named, reports) =
         tokio::join!(named, all_of(admin_addresses.clone(), |address| ask_admin(address, transport.clone())));
     if named.len() == reports.len() {
@@ -59,14 +69,16 @@ pub async fn survey_members(
         let candidates = reports_of_host(&answer.address.host, &admin_addresses, &reports);
         add_report(answer, &candidates);
     }
-    let reports: Vec<ServerInfo> = reports.into_iter().flatten().collect();
+    let replies = admin_addresses.iter().zip(reports).filter_map(|(port, reply)| Some((port, reply?)));
+    let (reports, stalled): (Vec<_>, Vec<_>) = replies.partition(|(_, reply)| reply.report.is_some());
+    let reports = Vec::from_iter(reports.into_iter().map(|(_, report)| report));
 
     let infos: Vec<&ServerInfo> = named.iter().map(|answer| &answer.info).chain(&reports).collect();
     let (reported, source) = choose_ensemble(&infos);
     let ensemble = known.cloned().or(reported);
     let rows = async {
         let Some(ensemble) = &ensemble else { return named.into_iter().map(Row::of_other).collect() };
-        rows_of(ensemble, named, admin_port, transport).await
+        rows_of(ensemble, named, admin_port, order, transport).await
     };
 
     // In parallel, since the last txns of the standbys are compared with those of their source.
@@ -80,6 +92,7 @@ pub async fn survey_members(
         row.answer.info.id = row.answer.info.id.or(row.id);
         add_report(&mut row.answer, &reports);
     }
+    stalled.into_iter().for_each(|(port, reply)| add_stall(&mut rows, port, reply));
 
     let old_leaders = old_leaders(&rows, transport).await;
     EnsembleOverview { rows, ensemble, source: source.into_iter().map(Row::of_other).collect(), old_leaders }
@@ -132,6 +145,17 @@ fn add_report(ServerReply { address, info, fault, .. }: &mut ServerReply, report
     if let Some(report) = reports.iter().find(|report| info.report.is_none() && report.is_of(address, info)) {
         info.fill(report.clone());
         *fault = fault.take().or(info.fault());
+    }
+}
+
+/// Adds the reply of a hanging server's admin port, which has no id, if only one server on its host can have sent it.
+fn add_stall(rows: &mut [Row], port: &Address, reply: ServerInfo) {
+    let may_hang = |row: &&mut Row| {
+        let ServerReply { address, info, fault, .. } = &row.answer;
+        address.host == port.host && info.report.is_none() && *fault != Some(UnavailableReason::Refused)
+    };
+    if let [row] = &mut Vec::from_iter(rows.iter_mut().filter(may_hang))[..] {
+        row.answer.info.stall_conditions = reply.stall_conditions;
     }
 }
 
@@ -227,6 +251,7 @@ async fn rows_of(
     ensemble: &EnsembleConfig,
     mut named: Vec<ServerReply>,
     admin_port: AdminPortChoice,
+    order: PortOrder,
     transport: &Transport,
 ) -> Vec<Row> {
     // Members without a client port in the membership are assumed to use that of a given server, if possible one that
@@ -268,7 +293,8 @@ async fn rows_of(
 
     // In parallel, since their last txns are compared.
     let addresses = alive.iter().map(|(_, place)| place.address.clone()).collect();
-    let answers = all_of(addresses, |address| ask(address, admin_port, transport.clone())).await;
+    let answers =
+        all_of(addresses, |address| ask_in_order(address, admin_port, order, transport.clone())).await;
     for ((id, place), answer) in alive.into_iter().zip(answers) {
         rows.push(Row { id: Some(id), answer, address_is: place.address_is });
     }

@@ -1,19 +1,23 @@
 //! Whether the fences of tenants hold on every server that has the data.
 //!
 //! Invariants:
-//! * a member is a hole unless its own report shows that it enforces, or it is known to be stopped;
-//! * isolation is claimed only without holes, and without a tenant in the mode `report`;
+//! * a member is a hole only if its own reply shows that. Without a reply it is unknown, unless it is known to be stopped;
+//! * isolation is claimed only without holes and unknown members, and without a tenant in the mode `report`;
 //! * a warning does not end that claim: a firewall, which no server sees, may close the quorum port.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
 use quorate_api::tenant::FenceReport;
+use quorate_base::ServerId;
 use quorate_base::text::printable;
 use serde_json::{Value, json};
 
 use super::overview::{EnsembleOverview, Row};
 use super::table::{address, size};
-use quorate_api::server_info::{Role, UnavailableReason};
+use quorate_api::server_info::Role;
+
+const NAME_ADMIN: &str = "name the admin ports with --admin";
 
 /// The state of all fences of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,14 +25,25 @@ pub struct Isolation {
     pub tenants: usize,
     /// Number of tenants in the mode `report`.
     pub reporting: usize,
-    /// A sentence for each server at which a client may get around the fences.
-    pub holes: Vec<String>,
+    /// The servers at which a client can get around the fences.
+    pub holes: Vec<Gap>,
+    /// The servers that have not told whether they enforce.
+    pub unknown: Vec<Gap>,
     /// The servers' warnings of an open quorum port or root.
     pub exposures: Vec<String>,
     /// The size of a tree that has reached all quotas.
     pub quota_bytes: u64,
     /// The largest tree for the member with the least memory.
     pub capacity_bytes: Option<u64>,
+}
+
+/// A server that keeps the tenants from counting as isolated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    member: Option<ServerId>,
+    text: String,
+    /// Empty if the server cannot be reached, which is a condition of its own.
+    remedy: &'static str,
 }
 
 impl Isolation {
@@ -38,11 +53,14 @@ impl Isolation {
     }
 
     pub(crate) fn from_reports(overview: &EnsembleOverview) -> Isolation {
+        let (holes, unknown) = gaps(overview);
+
         // A member that lags may have other numbers. The highest ones claim the least.
         Isolation {
             tenants: fences(overview).map(|fence| fence.tenants).max().unwrap_or(0),
             reporting: fences(overview).map(|fence| fence.reporting).max().unwrap_or(0),
-            holes: holes(overview),
+            holes,
+            unknown,
             exposures: exposures(overview),
             quota_bytes: fences(overview).map(|fence| fence.quota_bytes).max().unwrap_or(0),
             capacity_bytes: fences(overview).filter_map(|fence| fence.capacity_bytes).min(),
@@ -50,22 +68,43 @@ impl Isolation {
     }
 
     pub fn is_isolated(&self) -> bool {
-        self.tenants > 0 && self.reporting == 0 && self.holes.is_empty()
+        self.tenants > 0 && self.reporting == 0 && self.holes.is_empty() && self.unknown.is_empty()
     }
 
     pub fn summary(&self) -> String {
         match (self.tenants, self.reporting) {
             (0, _) => "tenants: none".to_owned(),
             (all, _) if self.is_isolated() => format!("tenants: {all}, isolated"),
+            (all, 0) if self.holes.is_empty() => format!("tenants: {all}, isolation unknown"),
             (all, 0) => format!("tenants: {all}, not isolated"),
             (all, open) => format!("tenants: {all}, not isolated: the mode report leaves {open} open"),
         }
     }
 
-    /// Returns a line for each hole and each risk.
+    /// Returns a line for each hole, each unknown server and each risk.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        let holes = self.holes.iter().map(|hole| format!("hole: {}", printable(hole)));
-        holes.chain(self.risks().map(|risk| format!("warning: {}", printable(&risk))))
+        let holes = self.holes.iter().map(|hole| format!("hole: {}", printable(&hole.text)));
+        let unknown = self.unknown.iter().map(|gap| format!("unknown: {}", printable(&gap.text)));
+        holes.chain(unknown).chain(self.risks().map(|risk| format!("warning: {}", printable(&risk))))
+    }
+
+    /// Returns the same as conditions, each with the member that it is about. Without tenants, they are only notes.
+    pub(super) fn conditions(&self) -> Vec<(Option<ServerId>, Condition)> {
+        let level = if self.tenants == 0 { ConditionLevel::Note } else { ConditionLevel::Warning };
+        let exposed =
+            |cause, remedy| Condition::new(ConditionCode::NotIsolated, cause, remedy).with_level(level);
+        let holes = self
+            .holes
+            .iter()
+            .map(|it| (it.member, exposed(format!("hole: {}", it.text), it.remedy.to_owned())));
+
+        // A server's warning has its remedy in the same sentence.
+        let risks = self.risks().map(|risk| (None, exposed("tenants are at risk".to_owned(), risk)));
+        let unknown = self.unknown.iter().filter(|gap| !gap.remedy.is_empty()).map(|gap| {
+            let condition = Condition::new(ConditionCode::NotReachableFromHere, &gap.text, gap.remedy);
+            (gap.member, condition.with_level(ConditionLevel::Note))
+        });
+        holes.chain(risks).chain(unknown).collect()
     }
 
     /// Returns what endangers tenants without being a hole, each with its remedy.
@@ -85,7 +124,8 @@ impl Isolation {
             "isolated": self.is_isolated(),
             "tenants": self.tenants,
             "reporting": self.reporting,
-            "holes": self.holes,
+            "holes": Vec::from_iter(self.holes.iter().map(|hole| &hole.text)),
+            "unknown": Vec::from_iter(self.unknown.iter().map(|gap| &gap.text)),
             "warnings": Vec::from_iter(self.risks()),
             "summary": self.summary(),
         })
@@ -116,50 +156,78 @@ fn exposures(overview: &EnsembleOverview) -> Vec<String> {
     servers.into_iter().map(describe).collect()
 }
 
-/// Returns the servers that may not enforce, and those that hold all data outside the membership.
-fn holes(overview: &EnsembleOverview) -> Vec<String> {
-    let running = overview.members().chain(&overview.source).filter(|row| !is_stopped(overview, row));
-    let members = running.filter_map(|row| {
+/// Returns the servers that do not enforce or hold all data outside the membership, and those that have not told.
+fn gaps(overview: &EnsembleOverview) -> (Vec<Gap>, Vec<Gap>) {
+    let (mut holes, mut unknown) = (Vec::new(), Vec::new());
+    for row in overview.members().chain(&overview.source).filter(|row| !is_stopped(overview, row)) {
         let name = row.id.map_or("server".to_owned(), |id| format!("member {id}"));
-        let reach = if row.leads() { "; as the leader, it decides on the writes of all members" } else { "" };
-        Some(format!("{name} at {} {}{reach}", address(row), flaw(row)?))
-    });
+        let gap = |text: String, remedy| Gap {
+            member: row.id,
+            text: format!("{name} at {} {text}", address(row)),
+            remedy,
+        };
+        let reach = if row.claims_to_lead() {
+            "; as the leader, it decides on the writes of all members"
+        } else {
+            ""
+        };
+        match (flaw(row), &row.answer.fault) {
+            (Some((flaw, remedy)), _) => holes.push(gap(format!("{flaw}{reach}"), remedy)),
+            (None, _) if row.report().is_some() => {}
+            (None, Some(fault)) => unknown.push(gap(format!("is not known to enforce: {fault}"), "")),
+            (None, None) => {
+                unknown.push(gap("is not known to enforce without its admin port".to_owned(), NAME_ADMIN))
+            }
+        }
+    }
 
     let outsiders: BTreeSet<&String> = fences(overview).flat_map(|fence| &fence.outsiders).collect();
-    let outsiders = outsiders.into_iter().map(|outsider| format!("{outsider} holds all data"));
+    holes.extend(outsiders.into_iter().map(|outsider| Gap {
+        member: None,
+        text: format!("{outsider} holds all data"),
+        remedy: "let no tenant use that server, or stop it",
+    }));
 
     let is_alone = overview.rows.iter().all(|row| row.answer.info.role == Some(Role::Standalone));
-    let unlisted = (overview.ensemble.is_none() && !is_alone)
-        .then(|| "the membership is unknown, so there may be servers that do not enforce".to_owned());
-    members.chain(outsiders).chain(unlisted).collect()
+    if overview.ensemble.is_none() && !is_alone {
+        let text = "the membership is unknown, so there may be servers that do not enforce".to_owned();
+        unknown.push(Gap { member: None, text, remedy: NAME_ADMIN });
+    }
+    (holes, unknown)
 }
 
 /// Returns whether nothing listens at a member's client port, and the leader has no connection to it.
 fn is_stopped(overview: &EnsembleOverview, row: &Row) -> bool {
-    let leader = overview.leader().and_then(|leader| leader.answer.info.report.as_ref());
+    let leader = overview.reported_leader().and_then(Row::report);
     let is_away = leader.zip(row.id).is_some_and(|(leader, id)| leader.synced.iter().all(|it| it.id != id.0));
-    is_away && row.answer.fault == Some(UnavailableReason::Refused) && row.answer.info.report.is_none()
+    is_away && row.is_refused() && row.report().is_none()
 }
 
-/// Returns why a server is a hole; `None` if it is not.
-fn flaw(row: &Row) -> Option<String> {
+/// Returns why a server is a hole, and the remedy; `None` if it is not, or if that is unknown.
+fn flaw(row: &Row) -> Option<(String, &'static str)> {
     let info = &row.answer.info;
     let is_old = |version: &str| ["quorate 0.1.", "quorate 0.2."].iter().any(|old| version.starts_with(old));
-    Some(match (&info.report, &info.version, &row.answer.fault) {
-        _ if row.is_standby() => "is a standby, which holds all data".to_owned(),
-        (Some(report), ..) if report.fence.is_some() => return None,
-        (_, Some(version), _) if !info.is_quorate() || is_old(version) => {
-            format!("runs {version}, which cannot enforce")
+    match (&info.report, &info.version) {
+        _ if row.is_standby() => Some((
+            "is a standby, which holds all data".to_owned(),
+            "let no tenant use the standbys, or stop them",
+        )),
+        (Some(report), _) if report.fence.is_some() => None,
+        (_, Some(version)) if !info.is_quorate() || is_old(version) => {
+            Some((format!("runs {version}, which cannot enforce"), "replace it with a current Quorate"))
         }
-        (Some(_), ..) => "does not enforce: it lacks quorate.tenants=true".to_owned(),
-        (None, _, Some(fault)) => format!("is not known to enforce: {fault}"),
-        (None, _, None) => "is not known to enforce: name its admin port with --admin".to_owned(),
-    })
+        (Some(_), _) => Some((
+            "does not enforce: it lacks quorate.tenants=true".to_owned(),
+            "add quorate.tenants=true to its zoo.cfg, and restart it",
+        )),
+        (None, _) => None,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use quorate_api::report::MemberDocument;
+    use quorate_api::server_info::UnavailableReason;
 
     use super::*;
     use crate::status::overview::tests::survey;
@@ -174,6 +242,19 @@ mod tests {
     }
 
     #[test]
+    fn member_without_a_report_is_unknown_and_no_hole() {
+        let mut overview = with_fence(&FenceReport { tenants: 1, ..Default::default() });
+        overview.rows[0].answer.info.report = None;
+        for fault in [None, Some(UnavailableReason::Silent)] {
+            overview.rows[0].answer.fault = fault;
+            let isolation = Isolation::of(&overview).unwrap();
+            assert!(!isolation.is_isolated() && isolation.holes.is_empty());
+            assert_eq!(isolation.summary(), "tenants: 1, isolation unknown");
+            assert!(isolation.conditions().iter().all(|(_, it)| it.level == ConditionLevel::Note));
+        }
+    }
+
+    #[test]
     fn member_without_a_fence_report_is_a_hole() {
         let mut overview = with_fence(&FenceReport { tenants: 1, ..Default::default() });
         assert!(Isolation::of(&overview).unwrap().is_isolated());
@@ -181,13 +262,15 @@ mod tests {
             ("zookeeper 3.9.5", None, "runs zookeeper 3.9.5, which cannot enforce"),
             ("quorate 0.2.0", Some(MemberDocument::default()), "runs quorate 0.2.0, which cannot enforce"),
             ("quorate 0.3.0", Some(MemberDocument::default()), "does not enforce"),
-            ("quorate 0.3.0", None, "is not known to enforce"),
         ] {
             let info = &mut overview.rows[0].answer.info;
             (info.version, info.report) = (Some(version.to_owned()), report);
             let isolation = Isolation::of(&overview).unwrap();
             assert!(!isolation.is_isolated());
-            assert!(isolation.holes[0].starts_with(&format!("member 1 at a:2181 {flaw}")), "{isolation:?}");
+            assert!(
+                isolation.holes[0].text.starts_with(&format!("member 1 at a:2181 {flaw}")),
+                "{isolation:?}"
+            );
         }
     }
 
@@ -214,7 +297,8 @@ mod tests {
     #[test]
     fn sidecar_is_named_once() {
         let fence = FenceReport { outsiders: vec!["sidecar at d".to_owned()], ..Default::default() };
-        assert_eq!(holes(&with_fence(&fence)), ["sidecar at d holds all data"]);
+        let holes = Isolation::from_reports(&with_fence(&fence)).to_json()["holes"].take();
+        assert_eq!(holes, json!(["sidecar at d holds all data"]));
         assert_eq!(Isolation::of(&survey([Ok(1), Ok(1), Ok(1)])), None);
     }
 }

@@ -1,6 +1,8 @@
 //! The state of an ensemble of Quorate or Apache ZooKeeper, from four-letter words and admin ports.
 
+pub mod conditions;
 pub mod isolation;
 pub mod overview;
+mod presence;
+pub mod restart_gate;
 pub mod table;
-pub mod verdict;

@@ -1,11 +1,9 @@
-//! The state of an ensemble: a row for each member, and the quorum, leader and lags.
+//! The state of an ensemble: a row for each member, and the leader and lags.
 //!
 //! Invariants:
-//! * a quorum is reported only if a server reports that it is serving, and enough voters may be alive.
+//! * a server serves or leads only if its client port says so, since the checks before a change rely on that.
 //!
-//! See also: finding and querying the members (`members`), what is wrong and what to do (`verdict`), printing (`table`).
-
-use std::collections::BTreeSet;
+//! See also: the quorum (`presence`), what is wrong and what to do (`conditions`), printing (`table`).
 
 use quorate_base::{Address, EnsembleConfig, ServerId};
 
@@ -53,6 +51,11 @@ impl Row {
         self.answer.fault.is_none()
     }
 
+    /// Returns whether nothing listens at the client port.
+    pub(super) fn is_refused(&self) -> bool {
+        self.answer.fault == Some(UnavailableReason::Refused)
+    }
+
     pub fn is_standby(&self) -> bool {
         self.answer.info.role == Some(Role::Standby)
     }
@@ -89,16 +92,9 @@ impl Row {
 }
 
 impl EnsembleOverview {
-    /// Returns whether there is a serving quorum. A server that lost its quorum continues to serve for some seconds, so
-    /// enough other voters must possibly be alive, too.
-    pub fn has_quorum(&self) -> bool {
-        // At an assumed port, another server says nothing about the member.
-        let may_vote = |row: &&Row| {
-            row.may_serve() && (row.address_is == AddressSource::Assumed || self.misfit(row).is_none())
-        };
-        let alive: BTreeSet<ServerId> = self.rows.iter().filter(may_vote).filter_map(|row| row.id).collect();
-        self.members().any(Row::serves)
-            && self.ensemble.as_ref().is_none_or(|ensemble| ensemble.is_quorum(&alive))
+    /// Returns the row of the member with this id.
+    pub(super) fn row(&self, id: Option<i64>) -> Option<&Row> {
+        self.rows.iter().find(|row| row.id.is_some_and(|own| Some(own.0) == id))
     }
 
     /// Returns why the server that replies is not the member that the membership lists at its address.

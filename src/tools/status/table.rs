@@ -4,18 +4,22 @@
 //! * `-` or `null` means an unknown value, and a line below the table lists disabled four-letter words;
 //! * in JSON, zxids are hexadecimal strings, as in the shell.
 //!
-//! See also: the quorum and the lags (`overview`).
+//! See also: the lags (`overview`), the quorum (`presence`), the lines below the table (`conditions`).
 
 use std::collections::BTreeMap;
 
+use quorate_api::condition::ConditionCode;
 use quorate_api::reason::ReasonCode;
 use quorate_api::recovery::condition_name;
-use quorate_api::report::{ReachReport, STANDALONE_MEMBER};
-use quorate_base::{DiskCondition, MemberRole};
+use quorate_api::report::ReachReport;
+use quorate_base::{DiskCondition, MemberRole, ServerId};
 use serde_json::{Value, json};
 
+use super::conditions::comparison::problems;
+use super::conditions::{corrected_reason, next_step, of_ensemble, of_row, older};
 use super::isolation::Isolation;
 use super::overview::{EnsembleOverview, Row};
+use super::presence::Presence;
 use quorate_api::date;
 use quorate_api::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
 use quorate_api::table;
@@ -35,6 +39,8 @@ const HEAD: [&str; 11] = [
 ];
 /// Number of digits of a history's id in the table.
 const HISTORY_DIGITS: usize = 8;
+/// The state of a member that has no quorum, while the others have one.
+const CUT_OFF: &str = "cut off from the quorum";
 
 /// Formats the table, and the state of the whole ensemble.
 pub fn text(survey: &EnsembleOverview) -> String {
@@ -46,18 +52,14 @@ pub fn text(survey: &EnsembleOverview) -> String {
     let table =
         table(&std::iter::once(HEAD.map(str::to_owned)).chain(members).chain(source).collect::<Vec<_>>());
 
-    let problems = survey.problems().into_iter().map(|problem| problem.text);
-    let next_step = survey.next_step().map(|step| format!("next step: {step}"));
-    let isolation = Isolation::of(survey);
+    let conditions = of_ensemble(survey);
     let lines = reach_line(survey)
         .into_iter()
         .chain(summary(survey))
-        .chain(problems)
-        .chain(isolation.iter().map(Isolation::summary))
-        .chain(isolation.iter().flat_map(Isolation::warnings))
-        .chain(remarks(survey))
+        .chain(Isolation::of(survey).map(|isolation| isolation.summary()))
+        .chain(conditions.iter().map(ToString::to_string))
         .chain(notes(survey))
-        .chain(next_step);
+        .chain(next_step(survey, &conditions).map(|step| format!("next step: {step}")));
     format!("{table}\n{}", lines.map(|line| line + "\n").collect::<String>())
 }
 
@@ -112,6 +114,9 @@ fn error(survey: &EnsembleOverview, row: &Row) -> Option<String> {
     if let Some(misfit) = survey.misfit(row) {
         return Some(misfit);
     }
+    if !row.answer.info.stall_conditions.is_empty() {
+        return Some("runs, but hangs".to_owned());
+    }
     let (info, fault) = (&row.answer.info, row.answer.fault.as_ref()?);
     if let Some(by) = info.report.as_ref().and_then(|report| report.refused_by.as_ref()) {
         return Some(format!(
@@ -120,27 +125,73 @@ fn error(survey: &EnsembleOverview, row: &Row) -> Option<String> {
         ));
     }
 
-    // The table has room only for the cause, which ends at the colon. The whole reason is printed below the table.
-    let cause =
-        info.reason().filter(|_| row.answer.has_replied()).and_then(|reason| reason.split(": ").next());
-    Some(match (fault, cause) {
-        (UnavailableReason::NoQuorum | UnavailableReason::Suspended, Some(cause))
-            if info.reason_code() != Some(ReasonCode::Joining) =>
-        {
-            cause.to_owned()
+    Some(match (survey.presence(row), fault) {
+        (Presence::InSync, _) if row.closes_connections() => {
+            "in sync, but closes connections from here, see maxClientCnxns".to_owned()
         }
-        (UnavailableReason::NoQuorum, _) if survey.has_quorum() => "joining the quorum".to_owned(),
-        (fault, _) => fault.to_string(),
+        (Presence::InSync, _) => format!("in sync, but not reachable from here: {fault}"),
+        (_, UnavailableReason::ReadsOnly) if survey.has_quorum() => format!("{CUT_OFF}, reads only"),
+        (_, UnavailableReason::NoQuorum | UnavailableReason::Suspended) => match info.reason_code() {
+            Some(ReasonCode::NoQuorum) if survey.has_quorum() => CUT_OFF.to_owned(),
+            None | Some(ReasonCode::Joining) if survey.has_quorum() => "joining the quorum".to_owned(),
+            None | Some(ReasonCode::Joining) => fault.to_string(),
+            Some(code) => short_reason(row, code).to_owned(),
+        },
+        (_, _) => fault.to_string(),
     })
 }
 
-fn state(survey: &EnsembleOverview, row: &Row) -> String {
-    match error(survey, row) {
-        Some(error) => error,
-        None if row.answer.info.disk_is_low => "serves, disk nearly full".to_owned(),
-        None if row.id.is_none() && survey.ensemble.is_some() => "serves, but is not a member".to_owned(),
-        None => "serves".to_owned(),
+/// Returns why a server accepts no clients, in few words. Its conditions below the table say more.
+fn short_reason(row: &Row, code: ReasonCode) -> &str {
+    let info = &row.answer.info;
+    match (code, info.reason()) {
+        (_, Some(reason)) if !is_current(row) => older::short_cause(reason),
+        (ReasonCode::Joining | ReasonCode::NoQuorum, _) => "no quorum",
+        (ReasonCode::Paused, _) => "paused",
+        (ReasonCode::Draining, _) => "server is draining",
+        (ReasonCode::DiskFull, _) => "disk full",
+        (ReasonCode::LeaseLapsed, _) => "lease lapsed",
+        (ReasonCode::SourceLost, _) => "standby without its source",
+        (ReasonCode::WeakerAuth, _) => "weaker authentication than the source",
+        (ReasonCode::AwaitingPeers, _) if row.is_standby() => "too few standbys follow",
+        (ReasonCode::AwaitingPeers, _) => "waiting for the observers",
+        (ReasonCode::Blocked, _)
+            if !row.is_standby() && info.condition().is_some_and(|it| !it.is_complete()) =>
+        {
+            "its disk is not complete, so it has no vote"
+        }
+        (ReasonCode::Blocked, _) => "cannot serve, see below",
     }
+}
+
+fn is_current(row: &Row) -> bool {
+    row.report().is_some_and(|report| report.conditions.is_some())
+}
+
+/// Returns the last column of the table.
+pub fn state(survey: &EnsembleOverview, row: &Row) -> String {
+    if let Some(error) = error(survey, row) {
+        return error;
+    }
+    if row.id.is_none() && survey.ensemble.is_some() {
+        return "serves, but is not a member".to_owned();
+    }
+
+    // The leader refuses writes for all members.
+    let refuses = |code: ConditionCode| {
+        let others = survey.members().filter(|other| row.id.is_some() || std::ptr::eq(*other, row));
+        others.flat_map(|other| of_row(survey, other)).any(|it| it.code == code)
+    };
+    let is_waiting = of_row(survey, row).iter().any(|it| it.code == ConditionCode::AuditQueueFull);
+    match row.answer.info.disk_is_low {
+        true if refuses(ConditionCode::WritesRefused) => "serves reads, disk nearly full, writes are refused",
+        false if refuses(ConditionCode::WritesRefused) => "serves reads, writes are refused",
+        _ if is_waiting => "serves reads, writes wait for the audit log",
+        _ if refuses(ConditionCode::MemoryFull) => "serves, memory limit reached, growth is refused",
+        true => "serves, disk nearly full",
+        false => "serves",
+    }
+    .to_owned()
 }
 
 fn reach(row: &Row) -> Option<&ReachReport> {
@@ -163,96 +214,45 @@ fn reach_line(survey: &EnsembleOverview) -> Option<String> {
 
 /// Returns a line about the quorum; `None` for standalone servers.
 pub fn summary(survey: &EnsembleOverview) -> Option<String> {
+    summary_with(survey, |leader| format!(", {leader} leads"))
+}
+
+/// Like [`summary`], with the caller's words for the leader.
+pub fn summary_with(survey: &EnsembleOverview, name_leader: impl Fn(ServerId) -> String) -> Option<String> {
     let Some(ensemble) = &survey.ensemble else {
         let is_alone = |row: &Row| row.is_standby() || row.answer.info.role == Some(Role::Standalone);
-        return match (survey.rows.iter().any(is_alone), survey.has_quorum()) {
-            (true, _) => None,
-            (false, true) => {
-                Some("quorum: these servers are serving; the membership is unknown, so there may be others")
-            }
-            (false, false) => Some("no quorum found: none of these servers is serving"),
-        }
-        .map(str::to_owned);
+        let line = match survey.has_quorum() {
+            _ if survey.rows.iter().any(is_alone) => return None,
+            true => "quorum: these servers are serving; the membership is unknown, so there may be others",
+            false if survey.is_quorum_unknown() => "quorum unknown: none of these servers can be asked",
+            false => "no quorum found: none of these servers is serving",
+        };
+        return Some(line.to_owned());
     };
 
     let votes = |row: &&Row| row.id.and_then(|id| ensemble.role(id)) == Some(MemberRole::Participant);
     let voters = || survey.rows.iter().filter(votes).filter(|row| survey.misfit(row).is_none());
-    let (serving, running) = (
-        voters().filter(|row| row.serves()).count(),
-        voters().filter(|row| row.answer.has_replied()).count(),
-    );
-    let all = ensemble.voters().count();
+    let count = |wanted: Presence| voters().filter(|row| survey.presence(row) == wanted).count();
+    let up = count(Presence::Serves) + count(Presence::InSync);
+    let (running, all) = (up + count(Presence::Runs), ensemble.voters().count());
 
-    Some(match (survey.has_quorum(), survey.leader().and_then(|leader| leader.id)) {
+    Some(match (survey.has_quorum(), survey.reported_leader().and_then(|leader| leader.id)) {
         (_, None) if voters().any(Row::is_standby) => {
-            format!(
-                "standbys: {running} of {all} running, {serving} serving. They have no leader of their own"
-            )
+            format!("standbys: {running} of {all} running, {up} serving. They have no leader of their own")
         }
-        (true, Some(leader)) => format!("quorum: {serving} of {all} voters up, {leader} leads"),
-        (true, None) if voters().any(Row::leads) => {
-            format!("split: {serving} of {all} voters serve, but not together")
+        (true, Some(leader)) => format!("quorum: {up} of {all} voters up{}", name_leader(leader)),
+        (true, None) if voters().any(Row::claims_to_lead) => {
+            format!("split: {up} of {all} voters serve, but not together")
         }
-        (true, None) => format!("quorum: {serving} of {all} voters reachable, but not the leader"),
+        (true, None) => {
+            let reachable = voters().filter(|row| row.claims_to_serve()).count();
+            format!("quorum: {reachable} of {all} voters reachable, but not the leader")
+        }
+        (false, _) if survey.is_quorum_unknown() => {
+            format!("quorum unknown: {} of {all} voters cannot be asked", count(Presence::Unknown))
+        }
         (false, _) => format!("no quorum: {running} of {all} voters running"),
     })
-}
-
-/// Returns the reasons of servers that accept no clients, and what else an administrator should know about them. Servers with the
-/// same remark share a line.
-pub fn remarks(survey: &EnsembleOverview) -> Vec<String> {
-    let mut remarks: Vec<(String, Vec<String>)> = Vec::new();
-    for row in &survey.rows {
-        let info = &row.answer.info;
-        let source = info.report.as_ref().and_then(|report| report.source.as_ref());
-        let kept = info
-            .set_aside_bytes
-            .map(|bytes| format!("keeps {} of data that was set aside, see its log", size(bytes)));
-        let differences =
-            source.iter().flat_map(|source| &source.differences).map(|text| format!("setting: {text}"));
-        let clients = source.and_then(|source| source.clients).filter(|clients| *clients > 0);
-        let clients =
-            clients.map(|clients| format!("the old ensemble still has client connections: {clients}"));
-        let uncounted = source.filter(|source| !source.uncounted.is_empty()).map(|source| {
-            format!("the old ensemble still runs at {}, probably only with TLS", source.uncounted.join(", "))
-        });
-
-        let reason = info.reason().map(|reason| survey.correct_advice(row, reason));
-        let unknown_keys = unknown_tls_keys(info).iter().map(|key| {
-            format!(
-                "unknown key {key} has no effect, so the wrong authority may be trusted; correct or remove it"
-            )
-        });
-        let rejected = rejected_reload(info).map(|reason| {
-            format!("configuration reload rejected: {reason}; correct the file before this server restarts")
-        });
-        let near_limits = info.report.iter().flat_map(|report| report.near_limits.clone());
-        let memory = info.report.as_ref().and_then(|report| report.memory.warning());
-        let memory = memory.map(|text| format!("{text}; raise the limit, or delete unused nodes"));
-        for text in reason
-            .into_iter()
-            .chain(has_left_ensemble(info).then(|| STANDALONE_MEMBER.to_owned()))
-            .chain(info.listen_warning().map(str::to_owned))
-            .chain(dns_warning(info))
-            .chain(acl_warning(info).cloned())
-            .chain(rejected)
-            .chain(kept)
-            .chain(memory)
-            .chain(growth_warning(info).cloned())
-            .chain(login_warning(survey, row))
-            .chain(near_limits)
-            .chain(unknown_keys)
-            .chain(differences)
-            .chain(clients)
-            .chain(uncounted)
-        {
-            match remarks.iter_mut().find(|(known, _)| *known == text) {
-                Some((_, addresses)) => addresses.push(address(row)),
-                None => remarks.push((text, vec![address(row)])),
-            }
-        }
-    }
-    remarks.into_iter().map(|(text, addresses)| format!("{}: {text}", addresses.join(", "))).collect()
 }
 
 fn unknown_tls_keys(info: &ServerInfo) -> &[String] {
@@ -326,7 +326,10 @@ pub fn notes(survey: &EnsembleOverview) -> Vec<String> {
 pub fn json(survey: &EnsembleOverview) -> Value {
     let member = |row: &Row| {
         let info = &row.answer.info;
-        let correct = |reason: &str| survey.correct_advice(row, reason);
+        let correct = |reason: &str| match is_current(row) {
+            true => corrected_reason(survey, row).unwrap_or_else(|| reason.to_owned()),
+            false => older::correct_advice(survey, row, reason),
+        };
         json!({
             "id": row.id.map(|id| id.0),
             "address": address(row),
@@ -372,14 +375,16 @@ pub fn json(survey: &EnsembleOverview) -> Value {
         })
     };
 
+    let conditions = of_ensemble(survey);
     let mut fields = json!({
         "healthy": survey.is_healthy(),
-        "problems": survey.problems().into_iter().map(|problem| problem.text).collect::<Vec<_>>(),
-        "nextStep": survey.next_step(),
+        "problems": problems(survey).into_iter().map(|problem| problem.condition.cause).collect::<Vec<_>>(),
+        "nextStep": next_step(survey, &conditions).filter(|_| !survey.is_healthy()),
+        "conditions": conditions,
         "source": survey.source.iter().map(source).collect::<Vec<_>>(),
         "reach": longest_reach(survey),
         "quorum": survey.has_quorum(),
-        "leader": survey.leader().and_then(|leader| leader.id).map(|id| id.0),
+        "leader": survey.reported_leader().and_then(|leader| leader.id).map(|id| id.0),
         "members": survey.rows.iter().map(member).collect::<Vec<_>>(),
     });
     if let Some(isolation) = Isolation::of(survey) {
@@ -410,8 +415,11 @@ ID  ADDRESS  ROLE      VERSION          EPOCH  LAST ZXID    LAG  CONNECTIONS  LI
 3   c:2181   leader    -                -      0x100000005  0    12           -        77 GiB free  serves
 
 quorum: 2 of 3 voters up, 3 leads
-c:2181: keeps 3.0 MiB of data that was set aside, see its log
+warning MemberDown: server 2 at b:2181 is down: connection refused; start server 2 at b:2181. If it runs, check its \
+machine, its network and its log
+note DataSetAside: c:2181: keeps 3.0 MiB of data that was set aside; see its log
 disk space unknown for a:2181: 4lw.commands.whitelist does not contain conf
+next step: start server 2 at b:2181. If it runs, check its machine, its network and its log
 ";
         assert_eq!(text(&survey), want);
         let json = json(&survey);

@@ -32,4 +32,4 @@ def test_usage_refusals_and_holes(site, ensemble, browser, tmp_path):
     member.settings["quorate.tenants"] = "false"
     member.write_config()
     member.start()
-    browser.expect("#verdict", "3 of 3 voters up", "not isolated", "Hole: member 1")
+    browser.expect("#verdict", "3 of 3 voters up", "not isolated", "NotIsolated: hole: member 1")

@@ -101,14 +101,14 @@ def test_replace_zookeeper_on_the_same_machines(network):
 
     # With its default words, only the admin port of ZooKeeper has the membership.
     desk.run_until("quorate status zk1", "3 of 3 voters up")
-    status = command("migrate/in-place", "--server zk1:2181,zk2:2181,zk3:2181")
+    status = command("migrate/in-place", "--server zk1:2181,zk2:2181,zk3:2181 --wait")
     for host in sorted(hosts, key=lambda host: host.mode() == "leader"):
-        desk.run_until(status, "3 of 3 voters up")
+        desk.run(status, "3 of 3 voters up")
         host.run(command("migrate/in-place", "zkServer.sh stop"))
         host.run(command("migrate/in-place", "log check --config " + CONFIG), "result: last txn")
         host.start(command("migrate/in-place", "quorate server " + CONFIG))
         serve([host])
-    assert "zookeeper 3" not in desk.run_until(status, "3 of 3 voters up")
+    assert "zookeeper 3" not in desk.run(status, "3 of 3 voters up")
     writer.end()
 
 

@@ -12,7 +12,7 @@ use quorate_api::inspection::Session;
 use quorate_datadir::past::HistoryQuery;
 use quorate_tools::discovery::{Members, Replies};
 use quorate_tools::inspection::{Grouping, SortKey, TrafficMeter, View, is_unknown_command};
-use quorate_tools::status::isolation::Isolation;
+use quorate_tools::status::conditions::{next_step, of_ensemble};
 use quorate_tools::status::table;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -37,35 +37,24 @@ pub fn explain(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-/// Returns the JSON of `quorate status`, the lines below its table, and the counters for the charts.
+/// Returns the JSON of `quorate status`, with the texts of its table, and the counters for the charts.
 pub async fn members(members: &Members) -> Value {
-    // The servers do not reply at the same moment, so a change of the leader may look like two of them.
-    let mut overview = members.overview().await;
-    if !overview.problems().is_empty() {
-        overview = members.overview().await;
-    }
-
+    let overview = members.status().await;
     let mut reply = table::json(&overview);
-    for member in reply["members"].as_array_mut().into_iter().flatten() {
-        member["id"] = member["id"].as_i64().map(|id| id.to_string()).into();
+    for (member, row) in reply["members"].as_array_mut().into_iter().flatten().zip(&overview.rows) {
+        member["id"] = row.id.map(|id| id.to_string()).into();
+        member["state"] = table::state(&overview, row).into();
     }
 
-    reply["summary"] = table::summary(&overview).into();
-    let isolation = Isolation::of(&overview);
-    reply["warnings"] =
-        isolation.iter().flat_map(Isolation::warnings).chain(table::remarks(&overview)).collect();
-    reply["notes"] = table::notes(&overview).into();
+    let conditions = of_ensemble(&overview);
+    for (entry, condition) in reply["conditions"].as_array_mut().into_iter().flatten().zip(&conditions) {
+        entry["line"] = condition.to_string().into();
+    }
+    reply["nextStep"] = next_step(&overview, &conditions).into();
 
     // After two counts, a bare id would read like a third.
-    if let (Some(summary), Some(id)) = (reply["summary"].as_str(), reply["leader"].as_i64()) {
-        reply["summary"] =
-            summary.replace(&format!(", {id} leads"), &format!(". The leader is member {id}")).into();
-    }
-
-    // The remarks are all lines after the first empty one, which ends the table.
-    let text = table::text(&overview);
-    reply["remarks"] =
-        text.lines().skip_while(|line| !line.is_empty()).filter(|line| !line.is_empty()).collect();
+    reply["summary"] = table::summary_with(&overview, |id| format!(". The leader is member {id}")).into();
+    reply["notes"] = table::notes(&overview).into();
     reply["counters"] = counters::sample(members, &overview).await;
     reply
 }

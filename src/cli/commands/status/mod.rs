@@ -12,22 +12,34 @@
 pub mod diagnose;
 
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 
-use quorate_tools::status::table;
+use anyhow::ensure;
+use quorate_tools::discovery::Members;
+use quorate_tools::status::conditions::of_ensemble;
+use quorate_tools::status::overview::EnsembleOverview;
+use quorate_tools::status::{restart_gate, table};
+use tokio::time::sleep;
 
+use crate::arguments::time::parse_duration;
 use crate::connect_string::ConnectString;
 use crate::connection::ConnectionArgs;
 use crate::runtime::block_on;
 use crate::terminal::output;
 
+/// Interval of the surveys of `--wait`.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
 const NOTES: &str = "\
 One server is enough: the others are found from the membership. The exit code is 1 without a quorum, and for two leaders, two
-lineages, a wrong id or a digest mismatch. The last line then says what to do. A dash means that a value is unknown. Apache ZooKeeper
-reports its membership only on its admin port, or if 4lw.commands.whitelist contains conf.
+lineages, a wrong id or a digest mismatch. Each condition has a line below the table, and the last line says what to do. A dash
+means that a value is unknown. Apache ZooKeeper reports its membership only on its admin port, or if 4lw.commands.whitelist
+contains conf.
 
 Examples:
   quorate status                                     the current context, or else localhost:2181
   quorate status zk1:2181,zk2:2181
+  quorate status --wait                              before you restart the next member
   quorate status --server zk1:2181 --admin zk1:9090,zk2:9090
   quorate status --json | jq '.members[] | select(.serves | not)'";
 
@@ -41,6 +53,12 @@ pub struct StatusArgs {
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
+    /// Also fail for every warning.
+    #[arg(long)]
+    strict: bool,
+    /// Wait until all voters serve under one leader, and fail after this time [default: 5m].
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, num_args = 0..=1, default_missing_value = "5m")]
+    wait: Option<Duration>,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
@@ -54,12 +72,38 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<ExitCode> {
         endpoint = crate::commands::setup::installed_ensemble().unwrap_or(endpoint);
     }
     let members = endpoint.members();
-    let survey = || block_on(members.overview());
+    let (overview, obstacles) = block_on(async {
+        match args.wait {
+            Some(limit) => wait(args, &members, limit).await,
+            None => (members.status().await, Vec::new()),
+        }
+    })?;
 
-    // The servers do not reply at the same moment, so a change of the leader may look like two of them.
-    let overview =
-        survey().and_then(|first| if first.problems().is_empty() { Ok(first) } else { survey() })?;
     let text = if args.json { format!("{}\n", table::json(&overview)) } else { table::text(&overview) };
     output::print(text.as_bytes())?;
-    Ok(if overview.is_healthy() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    ensure!(obstacles.is_empty(), "gave up waiting:\n{}", obstacles.join("\n"));
+    let has_passed = overview.is_healthy() && args.refused_codes(&overview).is_empty();
+    Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Repeats the survey until the next member may restart, or `limit` has passed. Returns the last one, and what it lacks.
+async fn wait(args: &StatusArgs, members: &Members, limit: Duration) -> (EnsembleOverview, Vec<String>) {
+    let start = Instant::now();
+    loop {
+        let overview = members.status().await;
+        let mut obstacles = restart_gate::obstacles(&overview);
+        obstacles.extend(args.refused_codes(&overview));
+        if obstacles.is_empty() || start.elapsed() >= limit {
+            return (overview, obstacles);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl StatusArgs {
+    /// Returns the codes of the conditions for which `--strict` fails.
+    fn refused_codes(&self, overview: &EnsembleOverview) -> Vec<String> {
+        let refused = of_ensemble(overview).into_iter().filter(|it| self.strict && !it.is_note());
+        refused.map(|it| it.condition.code.to_string()).collect()
+    }
 }

@@ -20,14 +20,10 @@ const COLUMNS = [
   { title: "Disk", style: "number", cell: ({ disk }) => diskSpace(disk) },
 ];
 
-function refusal({ disk, memory }) {
-  if (disk.isNearlyFull) return "serves, disk nearly full";
-  return memory?.growthRefused ? "memory limit reached, refuses growth" : null;
-}
+const STYLES = { Outage: "callout bad", Warning: "callout warning", Note: "muted" };
 
 function state(member) {
-  const problem = member.error ?? refusal(member);
-  return element("span", { class: problem ? "bad" : "good" }, `● ${visible(problem ?? "serves")}`);
+  return element("span", { class: member.state === "serves" ? "good" : "bad" }, `● ${visible(member.state)}`);
 }
 
 function diskSpace({ freeBytes, usedBytes }) {
@@ -35,14 +31,14 @@ function diskSpace({ freeBytes, usedBytes }) {
   return usedBytes === null ? null : `${bytes(usedBytes)} used`;
 }
 
-function verdict({ healthy, quorum, members, warnings }) {
-  if (!healthy) return [quorum ? "Unhealthy" : "No quorum", "bad"];
-  const isWhole = members.every((member) => member.serves && !refusal(member));
-  if (!isWhole) return ["Degraded", "warning"];
-  return warnings.length > 0 ? [`Serving, ${plural(warnings.length, "warning")}`, "warning"] : ["Healthy", "good"];
+/** Returns the word and the style for the highest level among the conditions. */
+function badge({ healthy, conditions }) {
+  const at = (level) => conditions.filter((condition) => condition.level === level).length;
+  if (!healthy || at("Outage") > 0) return ["Unhealthy", "bad"];
+  return at("Warning") > 0 ? [`Serving, ${plural(at("Warning"), "warning")}`, "warning"] : ["Healthy", "good"];
 }
 
-function showHealth(word, style, { summary, isolation, problems, warnings, notes, nextStep }) {
+function showHealth(word, style, { summary, isolation, conditions, notes, nextStep }) {
   // A status that is written again would be read out again.
   if (byId("health").textContent !== word) byId("health").textContent = word;
   showTenants(isolation);
@@ -52,8 +48,7 @@ function showHealth(word, style, { summary, isolation, problems, warnings, notes
     byId("verdict"),
     element("h1", { class: style }, word),
     paragraphs("muted", [summary, isolation?.summary]),
-    paragraphs("callout bad", problems),
-    paragraphs("callout warning", warnings),
+    conditions.flatMap(({ level, line }) => paragraphs(STYLES[level], [line])),
     paragraphs("muted", notes),
     paragraphs("", [nextStep && `Next step: ${nextStep}`]),
   );
@@ -94,13 +89,13 @@ function addPoints(counters) {
 async function update() {
   try {
     const overview = await call("members");
-    showHealth(...verdict(overview), overview);
+    showHealth(...badge(overview), overview);
     fill(byId("member-table"), table(COLUMNS, overview.members));
     addPoints(overview.counters);
     const hadNone = Object.keys(overview.counters).length === 0 && rates.every((point) => point.reads === undefined);
     lacksCounters = hadNone && overview.members.some((member) => member.serves);
   } catch (error) {
-    showHealth("Unknown", "bad", { problems: [error.message] });
+    showHealth("Unknown", "bad", { conditions: [{ level: "Outage", line: error.message }] });
     fill(byId("member-table"));
     addPoints({});
   }

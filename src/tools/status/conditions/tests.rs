@@ -1,0 +1,299 @@
+//! The conditions of made-up ensembles, and the helpers that make them up.
+
+use quorate_api::dns::DnsFailure;
+use quorate_api::reason::ReasonCode;
+use quorate_api::report::{LineageReport, MemberDocument, PeerReport, SyncedServer};
+use quorate_api::server_info::UnavailableReason::{self, Closes, NoQuorum, Refused, Silent, Tls};
+use quorate_api::server_info::{Role, TlsCause, TlsFailure};
+use quorate_base::absence_advice::START_OR_RECOVER;
+
+use super::*;
+use crate::status::overview::tests::survey;
+use crate::status::table::{json, summary, text};
+use ConditionCode as Code;
+
+pub fn report(survey: &mut EnsembleOverview, index: usize) -> &mut MemberDocument {
+    survey.rows[index].answer.info.report.get_or_insert_default()
+}
+
+/// Like [`survey`], but each server that replies has the report of a current server without conditions.
+pub fn current(answers: [Result<i64, UnavailableReason>; 3]) -> EnsembleOverview {
+    let mut overview = survey(answers);
+    let serving = Vec::from_iter(overview.rows.iter().filter(|row| row.serves()).filter_map(|row| row.id));
+    for row in overview.rows.iter_mut().filter(|row| row.answer.has_replied()) {
+        let synced = serving.iter().filter(|_| row.leads());
+        row.answer.info.report = Some(MemberDocument {
+            conditions: Some(Vec::new()),
+            serving: row.serves(),
+            leader_id: serving.last().filter(|_| row.serves()).map(|id| id.0),
+            synced: synced.map(|id| SyncedServer { id: id.0, ..SyncedServer::default() }).collect(),
+            ..MemberDocument::default()
+        });
+    }
+    overview
+}
+
+/// Lets the current server in the row `index` report a condition.
+pub fn add(overview: &mut EnsembleOverview, index: usize, code: Code, peer: Option<i64>) {
+    let report = report(overview, index);
+    let unreachable = peer.filter(|_| code == Code::PeerUnreachable);
+    report.peers.extend(unreachable.map(|id| PeerReport { id, ..PeerReport::default() }));
+    let condition = Condition::new(code.clone(), format!("cause of {code}"), format!("end {code}"));
+    report.conditions.get_or_insert_default().push(Condition { peer, ..condition });
+}
+
+/// Returns the codes above a note, each with its member.
+fn codes(overview: &EnsembleOverview) -> Vec<(Code, Option<i64>)> {
+    of_ensemble(overview)
+        .into_iter()
+        .filter(|it| !it.is_note())
+        .map(|it| (it.condition.code, it.member))
+        .collect()
+}
+
+fn causes(overview: &EnsembleOverview) -> Vec<String> {
+    problems(overview).into_iter().map(|problem| problem.condition.cause).collect()
+}
+
+fn step(overview: &EnsembleOverview) -> String {
+    next_step(overview, &of_ensemble(overview)).expect("there is a next step")
+}
+
+fn tls(cause: TlsCause) -> UnavailableReason {
+    Tls(TlsFailure { cause, text: "why".to_owned() })
+}
+
+#[test]
+fn second_leader_is_a_problem_and_leaves_no_lag() {
+    let mut survey = survey([Ok(1), Ok(1), Ok(1)]);
+    assert!(survey.is_healthy() && of_ensemble(&survey).is_empty());
+
+    survey.rows[0].answer.info.role = Some(Role::Leader);
+    assert_eq!(causes(&survey), ["two leaders: a:2181, c:2181"]);
+    assert!(!survey.is_healthy() && survey.leader().is_none());
+    assert_eq!(survey.lag(&survey.rows[1]), None);
+}
+
+#[test]
+fn second_history_is_a_problem_unless_both_follow_one_apache_leader() {
+    let mut survey = survey([Ok(1), Ok(1), Ok(1)]);
+    for (index, id) in ["aa", "bb"].into_iter().enumerate() {
+        report(&mut survey, index).history =
+            Some(LineageReport { id: id.to_owned(), ..LineageReport::default() });
+    }
+    assert_eq!(causes(&survey), ["two lineages: aa on a:2181; bb on b:2181"]);
+
+    (0..2).for_each(|index| report(&mut survey, index).leader_id = Some(3));
+    assert!(survey.is_healthy());
+}
+
+#[test]
+fn standalone_server_at_the_address_of_a_member_is_a_problem() {
+    let mut survey = survey([Ok(1), Ok(1), Ok(1)]);
+    survey.rows[0].answer.info.role = Some(Role::Standalone);
+    assert_eq!(causes(&survey), ["a member runs standalone: a:2181"]);
+}
+
+#[test]
+fn only_its_own_report_shows_that_an_observer_is_no_standby() {
+    let mut survey = survey([Ok(1), Ok(1), Ok(1)]);
+    for (row, role) in survey.rows.iter_mut().zip([Role::Standby, Role::Observer, Role::Standby]) {
+        row.answer.info.role = Some(role);
+    }
+    assert!(survey.is_healthy());
+
+    report(&mut survey, 1);
+    assert_eq!(causes(&survey), ["some members are standbys, but not b:2181"]);
+}
+
+#[test]
+fn voter_whose_address_has_another_server_is_not_counted() {
+    let mut survey = survey([Ok(1), Ok(1), Ok(1)]);
+    let summary = |survey: &EnsembleOverview| crate::status::table::summary(survey).unwrap();
+
+    // Without its membership, ZooKeeper does not tell who it is.
+    survey.rows[0].answer.info.role = Some(Role::Observer);
+    assert_eq!(summary(&survey), "quorum: 3 of 3 voters up, 3 leads");
+    survey.rows[0].answer.info.version = Some("quorate 0.5.0".to_owned());
+    assert_eq!(summary(&survey), "quorum: 2 of 3 voters up, 3 leads");
+    assert!(survey.is_healthy());
+
+    survey.rows[1].answer.info.id = Some(ServerId(6));
+    assert_eq!(summary(&survey), "no quorum: 1 of 3 voters running");
+    assert_eq!(causes(&survey), ["a member's address has a server with another id: b:2181"]);
+}
+
+#[test]
+fn wrong_tree_is_a_problem_beside_a_quorum() {
+    let mut survey = survey([Err(NoQuorum), Ok(1), Ok(1)]);
+    report(&mut survey, 0).disk.condition = Some("WrongTree".to_owned());
+    assert_eq!(causes(&survey), ["wrong tree: a:2181"]);
+}
+
+#[test]
+fn complaints_about_a_member_that_is_down_are_folded_into_member_down() {
+    let mut overview = current([Ok(1), Err(Silent), Ok(1)]);
+    [0, 2].into_iter().for_each(|index| add(&mut overview, index, Code::PeerUnreachable, Some(2)));
+    assert_eq!(codes(&overview), [(Code::MemberDown, Some(2))]);
+    assert!(step(&overview).starts_with("start server 2 at b:2181."));
+
+    let json = json(&overview);
+    assert_eq!(json["conditions"][0]["reportedBy"], serde_json::json!(["a:2181", "c:2181"]));
+    assert!(json["healthy"] == true && json["nextStep"].is_null() && json["problems"][0].is_null(), "{json}");
+}
+
+#[test]
+fn member_with_closed_ports_is_blamed_and_its_lack_of_a_quorum_is_only_its_own() {
+    let mut overview = current([Err(NoQuorum), Ok(1), Ok(1)]);
+    for (index, peer) in [(0, 2), (0, 3), (1, 1), (2, 1)] {
+        add(&mut overview, index, Code::PeerUnreachable, Some(peer));
+    }
+    let own = report(&mut overview, 0);
+    (own.reason, own.reason_code) =
+        (Some(format!("no quorum. {START_OR_RECOVER}")), Some(ReasonCode::NoQuorum));
+    own.conditions.as_mut().unwrap().push(Condition::new(Code::NoQuorum, "no quorum", START_OR_RECOVER));
+
+    assert_eq!(codes(&overview), [(Code::PeerUnreachable, Some(1)), (Code::NoQuorum, Some(1))]);
+    assert_eq!(step(&overview), "end PeerUnreachable (server 1 at a:2181)");
+    let text = text(&overview);
+    assert!(["no quorum", "outage", "recover"].iter().all(|words| !text.contains(words)), "{text}");
+    assert!(!json(&overview).to_string().contains("recover"));
+}
+
+#[test]
+fn member_with_a_stalled_disk_or_loop_is_blamed_instead_of_those_who_miss_it() {
+    let mut overview = current([Ok(1), Ok(1), Ok(1)]);
+    add(&mut overview, 0, Code::DiskStalled, None);
+    add(&mut overview, 0, Code::PeerUnreachable, Some(3));
+    add(&mut overview, 1, Code::PeerUnreachable, Some(1));
+    assert_eq!(codes(&overview), [(Code::DiskStalled, Some(1))]);
+
+    let mut overview = current([Err(Silent), Ok(1), Ok(1)]);
+    overview.rows[0].answer.info.stall_conditions = vec![Condition::new(Code::ServerHangs, "why", "what")];
+    add(&mut overview, 1, Code::PeerUnreachable, Some(1));
+    assert_eq!(codes(&overview), [(Code::ServerHangs, Some(1))]);
+}
+
+#[test]
+fn equal_conditions_share_a_line_and_refused_writes_show_in_the_table() {
+    let mut overview = current([Ok(1), Ok(1), Ok(1)]);
+    (0..2).for_each(|index| add(&mut overview, index, Code::WritesRefused, None));
+    add(&mut overview, 2, Code::Unknown("ZoneLost\n".to_owned()), None);
+    add(&mut overview, 2, Code::JustStarted, None);
+    let text = text(&overview);
+    assert!(
+        overview.is_healthy() && text.matches("  serves reads, writes are refused\n").count() == 3,
+        "{text}"
+    );
+    let lines = "outage WritesRefused: a:2181, b:2181: cause of WritesRefused; end WritesRefused\n\
+                 warning ZoneLost\\n: c:2181: cause of ZoneLost\\n; end ZoneLost\\n\n\
+                 note JustStarted: c:2181: cause of JustStarted; end JustStarted\n\
+                 next step: end WritesRefused (server 1 at a:2181, server 2 at b:2181)\n";
+    assert!(text.ends_with(lines), "{text}");
+}
+
+#[test]
+fn leader_outranks_a_failed_probe_and_silence_alone_proves_nothing() {
+    let mut overview = current([Err(Refused), Ok(1), Ok(1)]);
+    overview.rows[1].answer = survey([Ok(1), Err(Refused), Ok(1)]).rows.remove(1).answer;
+    assert_eq!(summary(&overview).unwrap(), "quorum: 2 of 3 voters up, 3 leads");
+    assert_eq!(codes(&overview), [(Code::MemberDown, Some(1)), (Code::NotReachableFromHere, Some(2))]);
+    assert!(overview.may_be_skewed() && text(&overview).contains("  in sync, but not reachable from here"));
+
+    assert_eq!(codes(&survey([Err(Silent), Ok(1), Ok(1)])), [(Code::NotReachableFromHere, Some(1))]);
+    let silent = survey([Err(Silent), Err(Silent), Err(Silent)]);
+    assert!(!silent.is_healthy() && summary(&silent).unwrap().starts_with("quorum unknown"));
+}
+
+#[test]
+fn admin_ports_are_believed_at_the_connection_limit() {
+    for fault in [Closes, tls(TlsCause::Closed)] {
+        let mut overview = current([Ok(1), Ok(1), Ok(1)]);
+        overview.rows.iter_mut().for_each(|row| row.answer.fault = Some(fault.clone()));
+        assert_eq!(summary(&overview).unwrap(), "quorum: 3 of 3 voters up, 3 leads");
+        assert!(overview.is_healthy() && step(&overview).contains("raise maxClientCnxns"));
+    }
+}
+
+#[test]
+fn expired_certificates_are_neither_a_lost_quorum_nor_wrong_flags() {
+    let failing = |cause| EnsembleOverview { ensemble: None, ..survey([0; 3].map(|_| Err(tls(cause)))) };
+    let expired = failing(TlsCause::Expired);
+    assert_eq!(codes(&expired), [1, 2, 3].map(|id| (Code::CertificateExpired, Some(id))));
+    assert!(!expired.is_healthy() && step(&expired).starts_with("run `quorate setup renew`"));
+    assert!(!text(&expired).contains("no quorum"));
+    assert!(step(&failing(TlsCause::Refused)).contains("--tls-ca"));
+}
+
+#[test]
+fn differing_setting_is_named_with_its_values_and_the_odd_member() {
+    let mut overview = current([Ok(1), Ok(1), Ok(1)]);
+    for (index, value) in [4, 1, 4].into_iter().enumerate() {
+        report(&mut overview, index).shared_settings.insert("jute.maxbuffer".to_owned(), value);
+    }
+    assert_eq!(codes(&overview), [(Code::SettingsDiffer, Some(2))]);
+    assert!(text(&overview).contains("jute.maxbuffer is 1 on server 2 at b:2181, but 4 on"));
+    assert!(step(&overview).starts_with("set jute.maxbuffer=4 on server 2"));
+}
+
+#[test]
+fn dns_is_the_next_step_unless_only_a_stopped_voter_has_no_name() {
+    for (id, code, is_dns) in [
+        (2, DnsFailureCode::NoSuchName, true),
+        (3, DnsFailureCode::NoSuchName, false),
+        (3, DnsFailureCode::ResolverFailed, true),
+    ] {
+        let mut survey = survey([Err(NoQuorum), Err(NoQuorum), Err(Refused)]);
+        let dns_failure = Some(DnsFailure { code, message: "why".to_owned(), seconds: 1 });
+        report(&mut survey, 0).peers = vec![PeerReport { id, dns_failure, ..PeerReport::default() }];
+        let step = step(&survey);
+        assert_eq!(step.contains("repair DNS") && step.ends_with("at a:2181)"), is_dns, "{id} {code:?}");
+        assert!(text(&survey).contains(&format!("a:2181: cannot resolve the name of server {id} (why)")));
+    }
+}
+
+#[test]
+fn ensemble_without_a_quorum_has_a_next_step() {
+    assert!(step(&survey([Err(Refused), Err(Refused), Err(Refused)])).starts_with("start these servers"));
+    assert!(step(&survey([Err(NoQuorum), Err(Silent), Err(Silent)])).contains(": server 2, server 3."));
+    let mut alone = current([Err(NoQuorum), Err(Refused), Err(Refused)]);
+    add(&mut alone, 0, Code::CrashLoop, None);
+    assert!(step(&alone).contains(": server 2, server 3."));
+
+    // An election between current servers is only a note, until they raise a condition.
+    let electing = current([Err(NoQuorum), Err(NoQuorum), Err(NoQuorum)]);
+    assert!(codes(&electing).is_empty() && step(&electing).starts_with("wait some seconds"));
+
+    let mut electing = survey([Err(NoQuorum), Err(NoQuorum), Err(NoQuorum)]);
+    assert_eq!(codes(&electing), [(Code::NoLeader, None)]);
+    let mut give_reason = |index, code, text: &str| {
+        let report = report(&mut electing, index);
+        (report.reason_code, report.reason) = (Some(code), Some(text.to_owned()));
+        step(&electing)
+    };
+    assert!(give_reason(0, ReasonCode::Joining, "A text. It has no remedy").starts_with("wait some seconds"));
+    assert_eq!(give_reason(0, ReasonCode::NoQuorum, "few: why. Start"), "start (server 1 at a:2181)");
+    assert_eq!(give_reason(1, ReasonCode::Blocked, "disks: why. Run it"), "run it (server 2 at b:2181)");
+}
+
+#[test]
+fn warnings_of_an_older_server_become_conditions() {
+    let mut overview = survey([Ok(1), Ok(1), Ok(1)]);
+    overview.rows[0].answer.info.disk_is_low = true;
+    *report(&mut overview, 0) = serde_json::from_value(serde_json::json!({
+        "listenWarning": "a", "aclWarning": "b", "growthWarning": "c; d", "rejectedReload": "e", "nearLimits": ["f"],
+        "unknownTlsKeys": ["g"], "memory": {"growthRefused": true}, "disk": {"leftEnsemble": true},
+        "certificates": [{"daysLeft": -1}], "source": {"differences": ["h"], "clients": 1},
+    }))
+    .unwrap();
+    let names =
+        Vec::from_iter(of_ensemble(&overview).iter().map(|it| it.condition.code.to_string())).join(" ");
+    assert_eq!(
+        names,
+        "StandaloneMember CertificateExpired DiskFull MemoryFull WrongListenAddress AclsLost SourceInUse \
+         SourceSettingsDiffer ReloadRejected UnknownTlsKey NodeNearLimit NoMemoryLimit"
+    );
+
+    overview.rows[1].answer.info.disk_is_low = true;
+    assert!(codes(&overview).contains(&(Code::WritesRefused, None)));
+}
