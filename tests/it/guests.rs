@@ -165,6 +165,24 @@ fn guest_proxies_clients_to_the_ensemble_until_it_is_in_sync() {
 }
 
 #[test]
+fn guest_at_the_connection_limit_names_it_and_has_a_metric_for_its_ensemble() {
+    let members = ensemble_that_warns("maxClientCnxns=3\n", &["maxClientCnxns=3 reached"]);
+    let clients: Vec<Client> = members.iter().flat_map(|it| [it.port; 3]).map(Client::connect).collect();
+    let (dir, port, metrics) = (Dir::new(), free_port(), free_port());
+    let config = guest_config(&dir, &members, port)
+        + "metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n"
+        + &format!("metricsProvider.httpHost=127.0.0.1\nmetricsProvider.httpPort={metrics}\n");
+    let mut server = Server::spawn(&dir, &config, &["cannot fetch the members"]);
+    let has_gauge =
+        |value| http(metrics, "GET /metrics", "").1.contains(&format!("\nquorate_sidecar_connected {value}"));
+
+    server.wait_for("maxClientCnxns is reached");
+    assert!(has_gauge(0));
+    drop(clients);
+    until("the guest has its ensemble", || has_gauge(1));
+}
+
+#[test]
 fn guest_starts_and_proxies_although_its_first_members_hang_or_close() {
     let members = ensemble("");
     let [hangs, closes] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());

@@ -117,6 +117,7 @@ impl MemberSearch {
                 }
                 // Every other member would open a session, too, which then lasts for its timeout.
                 Ok(Ok((_, Err(reason)))) if request.session == SessionId::NONE => {
+                    self.relay.state().is_login_refused = true;
                     return Err(format!("{address}: cannot log in: {reason}"));
                 }
                 // Members get a new password one by one.
@@ -130,6 +131,7 @@ impl MemberSearch {
             self.failures.push(format!("{address}: {reason}"));
         }
 
+        self.relay.state().is_login_refused = refused_timeout.is_some();
         if let Some(timeout) = refused_timeout {
             self.relay.state().sessions.bar(clock::mono(), request.session, timeout);
         }

@@ -43,7 +43,7 @@ pub async fn serve(relay: Arc<Relay>, listener: TcpListener, stop: CancellationT
 fn reply(relay: &Relay, path: &str) -> Response<String> {
     let state = relay.state();
     let (status, text) = match (path, state.unready_reason()) {
-        ("/metrics", _) => (StatusCode::OK, relay.stats.to_prometheus(state.connection_count())),
+        ("/metrics", _) => (StatusCode::OK, relay.stats.to_prometheus(state.gauges())),
         ("/readyz", Some(reason)) => {
             (StatusCode::SERVICE_UNAVAILABLE, format!("cannot reach the ensemble: {reason}\n"))
         }

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use crate::clock;
 use crate::net::lock;
 use crate::net::resolver::Resolver;
-use crate::report::metrics::relay::RelayStats;
+use crate::report::metrics::relay::{RelayGauges, RelayStats};
 use quorate_base::rng::Rng;
 use quorate_base::{Address, ConnId, LogThrottle, SessionId};
 use quorate_client::transport::Transport;
@@ -31,6 +31,8 @@ pub struct RelayState {
     pub transport: Transport,
     /// Why the last search has found no member; `None` if it has found one.
     pub dial_failure: Option<String>,
+    /// Whether that search has failed because a member refused the login.
+    pub is_login_refused: bool,
     pub reachability: Reachability,
     pub sessions: Sessions,
     /// A token for each connection, which ends it.
@@ -45,6 +47,7 @@ impl Relay {
             members: Members::new(bundle),
             transport,
             dial_failure: Some("the first attempt has not ended".to_owned()),
+            is_login_refused: false,
             reachability: Reachability::default(),
             sessions: Sessions::default(),
             connections: BTreeMap::new(),
@@ -93,7 +96,7 @@ impl RelayState {
     }
 
     pub fn on_logged_in(&mut self) {
-        self.dial_failure = None;
+        (self.dial_failure, self.is_login_refused) = (None, false);
         self.reachability.on_reply(clock::mono());
         self.sessions.lift_bars();
     }
@@ -106,6 +109,14 @@ impl RelayState {
     /// Returns why the relay is not ready; `None` if it is.
     pub fn unready_reason(&self) -> Option<&str> {
         self.outage().or(self.dial_failure.as_deref())
+    }
+
+    pub fn gauges(&self) -> RelayGauges {
+        RelayGauges {
+            connection_count: self.connection_count(),
+            is_connected: self.unready_reason().is_none(),
+            is_login_refused: self.is_login_refused,
+        }
     }
 
     pub fn candidates(&mut self, avoided: Option<&Address>) -> Vec<Address> {

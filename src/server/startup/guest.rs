@@ -6,6 +6,7 @@
 //! See also: proxying clients (`net::client::ensemble_proxy`), joining (`zab`).
 
 use std::error::Error;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,7 +115,12 @@ async fn read_membership(
 ) -> Result<Result<String, i32>, Box<dyn Error + Send + Sync>> {
     let opened = proxy.members.find(Handshake::NewSession, |stream| async move {
         let connection = Connection::over(Box::new(stream), SESSION_TIMEOUT, REPLY_BYTES_MAX).await;
-        connection.map_err(|error| error.to_string())
+        connection.map_err(|error| match error.downcast_ref().map(io::Error::kind) {
+            Some(ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
+                format!("{error}: the server does not serve, or maxClientCnxns is reached")
+            }
+            _ => error.to_string(),
+        })
     });
     let mut connection = opened.await?;
     if let Some(credential) = credential {

@@ -224,10 +224,13 @@ def test_session_outlives_a_password_that_the_sidecar_gets_first(members, relay)
     relay.give(members.bundle(APP))
     until("the bundle is read", lambda: "bundle renewed" in relay.output())
     assert not _connect(relay, client)
+    gauges = "quorate_sidecar_connected", "quorate_sidecar_login_refused"
+    assert [relay.metric(it) for it in gauges] == [0, 1]
 
     for member in members.members:
         members.install_folder(member)
     assert until("the session is resumed", lambda: _connect(relay, client), 20).timeout_ms > 0
+    until("the gauges show the login", lambda: [relay.metric(it) for it in gauges] == [1, 0])
 
 
 def test_removed_member_gives_a_new_connection_no_notice(members):

@@ -120,6 +120,7 @@ def test_connection_limit_is_named(site, secured):
     assert not _connect(relay)
     assert "maxClientCnxns" in relay.probe("/readyz")[1]
     assert "maxClientCnxns" in relay.output()
+    assert relay.metric("quorate_sidecar_connected") == relay.metric("quorate_sidecar_login_refused") == 0
 
     # The member accepts TCP, so the port stays open.
     clients.pop().close()

@@ -365,8 +365,12 @@ fn loop_stalled() -> Refusal {
 
 /// Serves `GET /metrics`.
 async fn metrics(context: &AdminContext) -> HttpResponse {
+    let content_type = "text/plain; version=0.0.4; charset=utf-8";
     let clients = match started(context) {
         Ok(clients) => clients,
+        Err(_) if context.health.is_guest() => {
+            return text_response(StatusCode::OK, content_type, metrics::relay::of_starting_guest());
+        }
         Err((status, reason)) => return text(status, format!("{reason}\n")),
     };
 
@@ -383,7 +387,6 @@ async fn metrics(context: &AdminContext) -> HttpResponse {
         .concat(),
         None => metrics::conditions::to_prometheus(&conditions::last(&clients)),
     };
-    let content_type = "text/plain; version=0.0.4; charset=utf-8";
     text_response(StatusCode::OK, content_type, metrics + &metrics::process::to_prometheus())
 }
 

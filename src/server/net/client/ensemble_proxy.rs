@@ -233,7 +233,9 @@ async fn send_opening(mut server: AnyStream, opening: &[u8]) -> Result<(AnyStrea
 
         // A client's own TLS cannot be repeated on another member, so the first one that accepts gets it.
         if !opening.starts_with(&[HANDSHAKE]) && server.read_buf(&mut reply).await? == 0 {
-            return Err(io::Error::other("connection closed"));
+            return Err(io::Error::other(
+                "connection closed: the server does not serve, or maxClientCnxns is reached",
+            ));
         }
         Ok(())
     };

@@ -23,6 +23,7 @@ use crate::net::resolver::Resolver;
 use crate::net::stream::AnyStream;
 use crate::net::tls::PortTls;
 use quorate_base::Address;
+use quorate_security::HandshakeFault;
 
 /// Time limit of the first attempt. It doubles after each timeout, since on a slow network every member is late.
 const ATTEMPT_LIMIT_MIN: Duration = Duration::from_secs(1);
@@ -137,7 +138,12 @@ impl MemberRotation {
 
     async fn encrypt(&self, stream: TcpStream) -> Result<AnyStream, String> {
         match &self.tls {
-            Some(tls) => tls.encrypt(stream, &self.addresses).await.map_err(|error| format!("TLS: {error}")),
+            Some(tls) => tls.encrypt(stream, &self.addresses).await.map_err(|error| match error.fault() {
+                HandshakeFault::Other => {
+                    format!("TLS: {error}: maxClientCnxns may be reached, or the port has no TLS")
+                }
+                HandshakeFault::Certificate | HandshakeFault::NotTls => format!("TLS: {error}"),
+            }),
             None => Ok(Box::new(stream)),
         }
     }
