@@ -14,6 +14,7 @@ mod degraded;
 mod disks;
 mod dns;
 mod exposure;
+mod member_conditions;
 mod messages;
 mod nodes;
 mod ready;
@@ -210,12 +211,16 @@ pub fn invalid_status(
     status
 }
 
-/// Returns whether two statuses are equal except for zxids, which change all the time under load.
+/// Returns whether two statuses are equal except for zxids and the figures in a member's condition, which change all the
+/// time.
 pub fn is_same(a: &EnsembleStatus, b: &EnsembleStatus) -> bool {
     let still = |status: &EnsembleStatus| {
         let mut status = status.clone();
         status.quorum.last_zxid.clear();
         status.highest_zxid_seen.clear();
+        for degraded in status.conditions.iter_mut().filter(|it| it.type_ == ConditionType::Degraded) {
+            member_conditions::remove_details(&mut degraded.message);
+        }
         status
     };
     still(a) == still(b)

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::api::condition::Condition;
 use crate::api::dns::DnsFailure;
 use crate::api::report::ports::PlainConnections;
 use crate::api::report::{
@@ -81,6 +82,8 @@ pub struct MemberReport {
     pub plain_connections: Option<PlainConnections>,
     /// Why the server has rejected the last change of its settings.
     pub rejected_reload: Option<String>,
+    /// What the server finds wrong; empty from a server before 0.6. Only for the status: no plan may depend on these.
+    pub conditions: Vec<Condition>,
     /// `None` unless a standby was asked for it, since the document lacks it.
     pub standby_phase: Option<StandbyPhase>,
 }
@@ -207,6 +210,7 @@ impl MemberReport {
                 .map(|address| if address.ip().is_loopback() { PlainPort::Closed } else { PlainPort::Open }),
             plain_connections: document.plain_connections,
             rejected_reload: document.rejected_reload,
+            conditions: document.conditions.unwrap_or_default(),
             standby_phase: None,
         })
     }
@@ -298,6 +302,14 @@ pub mod tests {
         let expected =
             DiskState::Incomplete { condition: DiskCondition::WrongTree, missing_voters: Vec::new() };
         assert_eq!(disk("Resume", wrong_tree), expected);
+    }
+
+    #[test]
+    fn conditions_are_parsed_if_the_server_has_them() {
+        let conditions = |text: &str| MemberReport::parse(text.as_bytes()).expect("well formed").conditions;
+        assert_eq!(conditions(SAMPLE), []);
+        let newer = r#"{"conditions": [{"code": "ZoneLost", "level": "Warning", "cause": "why"}],"#;
+        assert_eq!(conditions(&SAMPLE.replacen('{', newer, 1))[0].code.name(), "ZoneLost");
     }
 
     #[test]

@@ -43,6 +43,7 @@ pub use objects::{external, rests_on};
 pub use restarts::disruption::max_unavailable;
 pub use restarts::listing::overdue_pod;
 pub use restarts::repair::failure_reason;
+pub use restarts::rollout::ApprovalStep;
 pub use restarts::standbys::AGE_SECONDS_MAX;
 pub use restarts::stranded::ACCEPT_OUTAGE;
 pub use restarts::upgrade_slot::{UpgradeSlot, UpgradeState, unpin_version};

@@ -14,6 +14,7 @@ use crate::api::table;
 use crate::crd::{
     ConditionReason, ConditionStatus, ConditionType, CoordinationEnsemble, EnsembleStatus, MemberState,
 };
+use crate::plan::{ApprovalStep, RolloutStage};
 
 /// Conditions that are False for a healthy ensemble. All others but `Progressing` are True.
 const GOOD_IF_FALSE: &[ConditionType] = &[
@@ -26,7 +27,7 @@ const GOOD_IF_FALSE: &[ConditionType] = &[
     ConditionType::SplitBrainSuspected,
     ConditionType::Stalled,
 ];
-/// The annotation that approves a step of a supervised rollout, as `status.rollout.message` names it.
+/// The annotation that approves a step of a supervised rollout.
 const APPROVED: &str = "quorate.dev/approved";
 
 /// An ensemble, after the check whether its status is current.
@@ -197,10 +198,10 @@ pub(super) fn rollout(ensemble: &CheckedEnsemble) -> String {
 
 /// Returns key and value of the annotation for which a supervised rollout waits; `None` if it waits for none.
 pub(super) fn approval(ensemble: &CoordinationEnsemble) -> Option<(&'static str, String)> {
-    let message = status(ensemble).rollout.message;
-    let (_, value) = message.split_once(&format!("{APPROVED}="))?;
-    let value = value.split(|c: char| c.is_whitespace() || "`'\",;".contains(c)).next()?;
-    Some((APPROVED, value.to_owned()))
+    let rollout = status(ensemble).rollout;
+    let step = if rollout.member_id == 0 { ApprovalStep::Final } else { ApprovalStep::Leader };
+    let is_waiting = rollout.stage == format!("{:?}", RolloutStage::WaitingForApproval);
+    is_waiting.then(|| (APPROVED, step.approval(&rollout.target_hash)))
 }
 
 /// Returns a table with a line for each event, the newest last.
@@ -251,7 +252,7 @@ mod tests {
                 "members": [{"id": 1, "pod": "main-0", "role": "Down", "voting": true, "message": "starts"}],
                 "rollout": {
                     "stage": "WaitingForApproval", "updated": 2, "total": 3, "memberId": 2,
-                    "message": "annotate the resource with quorate.dev/approved=leader-3f2a, then it goes on",
+                    "targetHash": "3f2a", "message": "only the leader has the old template",
                 },
                 "conditions": [
                     {"type": "Ready", "status": "False", "reason": "MemberDown", "message": "main-0 starts",
@@ -312,6 +313,8 @@ Degraded=True, MemberDown: pod main-0: (see above)
         );
         assert_eq!(approval(&sample()), Some((APPROVED, "leader-3f2a".to_owned())));
         let mut other = sample();
+        other.status.as_mut().unwrap().rollout.member_id = 0;
+        assert_eq!(approval(&other), Some((APPROVED, "final-3f2a".to_owned())));
         other.status = None;
         assert_eq!(approval(&other), None);
     }

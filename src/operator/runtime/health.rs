@@ -26,8 +26,9 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::crd::CoordinationEnsemble;
+use crate::crd::{CoordinationEnsemble, CoordinationTenant};
 use crate::runtime::{ensemble_metrics, http_server};
+use crate::tenant;
 
 /// Maximum number of connections. Probes and one Prometheus need three.
 const CONNECTIONS_MAX: usize = 16;
@@ -60,6 +61,8 @@ pub type Ensembles = Vec<Store<DeserializeGuard<CoordinationEnsemble>>>;
 struct ProbeState {
     /// The ensembles, set once this operator is active.
     ensembles: OnceLock<Ensembles>,
+    /// The tenants, in a store for each watch.
+    tenants: Mutex<Vec<Store<DeserializeGuard<CoordinationTenant>>>>,
     /// Start times of running reconciles, by ensemble.
     running: Mutex<BTreeMap<String, Instant>>,
     /// Problems that make the operator unready.
@@ -137,6 +140,11 @@ impl Health {
         self.state.ensembles.get().into_iter().flatten().flat_map(Store::state).collect()
     }
 
+    /// Adds a store with tenants, which the metrics show.
+    pub fn add_tenants(&self, tenants: Store<DeserializeGuard<CoordinationTenant>>) {
+        lock(&self.state.tenants).push(tenants);
+    }
+
     /// Records that this operator holds the lease.
     pub fn set_active(&self) {
         self.acting.set(1);
@@ -194,10 +202,13 @@ impl Health {
         response
     }
 
-    fn metrics(&self) -> Vec<MetricFamily> {
+    pub(crate) fn metrics(&self) -> Vec<MetricFamily> {
         let ensembles = self.ensembles();
         let readable = ensembles.iter().filter_map(|guarded| guarded.0.as_ref().ok());
-        self.registry.gather().into_iter().chain(ensemble_metrics::gather(readable)).collect()
+        let tenants: Vec<_> = lock(&self.state.tenants).iter().flat_map(Store::state).collect();
+        let tenants = tenants.iter().filter_map(|guarded| guarded.0.as_ref().ok());
+        [self.registry.gather(), ensemble_metrics::gather(readable), tenant::metrics::gather(tenants)]
+            .concat()
     }
 
     /// Returns the problems that make the operator unready.

@@ -45,7 +45,8 @@ pub(super) async fn update_status(
         ..new.clone()
     };
 
-    // Under load the zxids differ in every reconcile. They alone cause a write only once per interval.
+    // Zxids, and the figures of a condition, may differ in every reconcile. They alone cause a write only once per
+    // interval.
     let is_due = now_ms() - memo.status_written_ms > REFRESH_MS && old != *new;
     if status::is_same(&old, new) && !is_due {
         return;

@@ -61,7 +61,7 @@ pub(super) fn problem(view: &EnsembleView<'_>) -> Option<Reason> {
 }
 
 /// Returns who has to replace the members' certificate, and how.
-fn remedy(view: &EnsembleView<'_>) -> String {
+pub(super) fn remedy(view: &EnsembleView<'_>) -> String {
     let secret = render::tls_secret_name(view.desired);
     match render::issuer(view.desired) {
         IssuerType::Operator => "the operator will issue it shortly".to_owned(),

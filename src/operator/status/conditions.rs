@@ -5,6 +5,7 @@
 //!
 //! See also: the other modules of the status.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -68,29 +69,31 @@ impl QuorumState {
 pub(super) struct NewCondition {
     kind: ConditionType,
     status: ConditionStatus,
-    reason: Reason,
+    /// One of the operator's, or the code of a member's condition.
+    reason: Cow<'static, str>,
+    message: String,
 }
 
 impl NewCondition {
-    pub(super) fn yes(kind: ConditionType, code: &'static str, text: impl Into<String>) -> NewCondition {
-        NewCondition { kind, status: ConditionStatus::True, reason: Reason::new(code, text) }
+    pub(super) fn yes(
+        kind: ConditionType,
+        code: impl Into<Cow<'static, str>>,
+        text: impl Into<String>,
+    ) -> NewCondition {
+        NewCondition { kind, status: ConditionStatus::True, reason: code.into(), message: text.into() }
     }
 
     pub(super) fn no(kind: ConditionType, code: &'static str, text: impl Into<String>) -> NewCondition {
-        NewCondition { kind, status: ConditionStatus::False, reason: Reason::new(code, text) }
+        NewCondition { kind, status: ConditionStatus::False, reason: code.into(), message: text.into() }
     }
 
     pub(super) fn undecided(kind: ConditionType, code: &'static str, text: &str) -> NewCondition {
-        NewCondition { kind, status: ConditionStatus::Unknown, reason: Reason::new(code, text) }
+        NewCondition { kind, status: ConditionStatus::Unknown, reason: code.into(), message: text.into() }
     }
 
     /// Returns a condition that is unknown while the operator cannot read the members' reports.
     pub(super) fn unknown(kind: ConditionType, code: &'static str, view: &EnsembleView<'_>) -> NewCondition {
-        NewCondition {
-            kind,
-            status: ConditionStatus::Unknown,
-            reason: Reason::new(code, unreachable_message(view)),
-        }
+        NewCondition::undecided(kind, code, &unreachable_message(view))
     }
 
     /// Returns a condition that is False for the reason `problem`, or True without one.
@@ -101,7 +104,7 @@ impl NewCondition {
         text: impl Into<String>,
     ) -> NewCondition {
         match problem {
-            Some(reason) => NewCondition { kind, status: ConditionStatus::False, reason },
+            Some(problem) => NewCondition::no(kind, problem.code, problem.text),
             None => NewCondition::yes(kind, code, text),
         }
     }
@@ -113,8 +116,8 @@ impl NewCondition {
         Condition {
             type_: self.kind.name().to_owned(),
             status: self.status.name().to_owned(),
-            reason: self.reason.code.to_owned(),
-            message: self.reason.text,
+            reason: self.reason.into_owned(),
+            message: self.message,
             observed_generation: Some(generation),
             last_transition_time: before
                 .map_or_else(|| now(now_ms), |before| before.last_transition_time.clone()),

@@ -3,12 +3,12 @@
 //! Invariants:
 //! * members that start for the first time, or restart as planned, do not set it, unless their servers fail or are late.
 //!
-//! See also: whether the spec is applied (`ready`).
+//! See also: whether the spec is applied (`ready`), what the members report (`member_conditions`).
 
 use std::collections::BTreeMap;
 
 use super::conditions::{NewCondition, QuorumState, UNREACHABLE};
-use super::{certificates, changes, disks, dns, messages, nodes, restarts};
+use super::{certificates, changes, disks, dns, member_conditions, messages, nodes, restarts};
 use crate::base::ServerId;
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
 use crate::observe::observed_state::{PodState, PodSummary};
@@ -36,16 +36,24 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
         .or_else(|| majority_on_one_node(view));
 
     // A difference from the spec may last for months, so it neither hides those problems nor gives way to them.
-    let problem = match (problem, changes::tolerated(view).or_else(|| changes::outdated_sidecars(view))) {
-        (Some(first), Some(other)) => {
-            Some(Reason::new(first.code, format!("{}; {}", first.text, other.text)))
-        }
-        (first, other) => first.or(other),
+    let difference = changes::tolerated(view).or_else(|| changes::outdated_sidecars(view));
+    let reported = member_conditions::problems(view, plan);
+    let reasons = [
+        problem.as_ref().map(|it| it.code),
+        reported.as_ref().map(|it| it.reason.as_str()),
+        difference.as_ref().map(|it| it.code),
+    ];
+    let Some(reason) = reasons.into_iter().flatten().next().map(str::to_owned) else {
+        return NewCondition::no(ConditionType::Degraded, "AsExpected", "no member needs attention");
     };
-    match problem {
-        Some(Reason { code, text }) => NewCondition::yes(ConditionType::Degraded, code, text),
-        None => NewCondition::no(ConditionType::Degraded, "AsExpected", "no member needs attention"),
-    }
+
+    // The quote of a member comes last, since a change of it alone is not written.
+    let texts = [problem.map(|it| it.text), difference.map(|it| it.text), reported.map(|it| it.text)];
+    NewCondition::yes(
+        ConditionType::Degraded,
+        reason,
+        texts.into_iter().flatten().collect::<Vec<_>>().join("; "),
+    )
 }
 
 /// Returns a known problem.
@@ -156,7 +164,7 @@ fn unhealthy_members(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) 
 
 /// Returns whether a member starts for the first time: its server has not exited yet, its pod is young, and it has no vote yet
 /// or was created before the ensemble first served.
-fn is_first_start(view: &EnsembleView<'_>, id: ServerId) -> bool {
+pub(super) fn is_first_start(view: &EnsembleView<'_>, id: ServerId) -> bool {
     let is_newcomer = !view.members.is_voter(id);
     let Some(pod) = view.pod_of(id) else { return is_newcomer };
     let served = view

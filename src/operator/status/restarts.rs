@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use super::conditions::{ROLLING_UPDATE, stage_reasons};
 use super::disks::{FILLING_DISKS, VOTERS_RESTARTING};
-use super::now;
+use super::{member_conditions, now};
 use crate::base::{Millis, ServerId};
 use crate::crd::{ConditionStatus, ConditionType, EnsembleStatus};
 use crate::observe::member_report::ServingState;
@@ -63,9 +63,11 @@ pub(super) fn explains(view: &EnsembleView<'_>, plan: &Plan, id: ServerId) -> bo
 pub fn is_effect_of_restart(status: &EnsembleStatus, condition: &Condition) -> bool {
     // Three or more voters lack a leader only during its transfer, in which they stay ready.
     let may_lack_leader = status.voting_members <= 2 || status.members.iter().all(|member| member.ready);
+    let has_no_own_reason =
+        |it: &Condition| it.status == ConditionStatus::False || member_conditions::is_reason(&it.reason);
     (condition.reason == FILLING_DISKS || condition.reason == VOTERS_RESTARTING && may_lack_leader)
         && status.condition(ConditionType::Progressing).is_some_and(|it| it.reason == ROLLING_UPDATE)
-        && status.condition(ConditionType::Degraded).is_some_and(|it| it.status == ConditionStatus::False)
+        && status.condition(ConditionType::Degraded).is_some_and(has_no_own_reason)
 }
 
 fn is_on_schedule(view: &EnsembleView<'_>, id: ServerId) -> bool {

@@ -7,6 +7,7 @@ mod certificates;
 mod degraded;
 mod disks;
 mod exposure;
+mod member_conditions;
 mod scene;
 mod tenants;
 

@@ -12,9 +12,10 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{FutureExt as _, StreamExt as _};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
+use kube::runtime::reflector::store::Writer;
 use kube::runtime::{WatchStreamExt as _, watcher};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -63,7 +64,9 @@ pub async fn run(context: Arc<ReconcileContext>, clients: KubeClients) {
     let (sender, mut changes) = mpsc::channel(64);
     let mut watches = JoinSet::new();
     for (_, api) in clients.watched(Api::all, Api::namespaced) {
-        watches.spawn(watch(api, sender.clone()));
+        let store = Writer::default();
+        context.health.add_tenants(store.as_reader());
+        watches.spawn(watch(api, store, sender.clone()));
     }
 
     let mut schedules = BTreeMap::<EnsembleKey, Schedule>::new();
@@ -126,8 +129,12 @@ async fn reconcile_guarded(
     (key, outcome)
 }
 
-/// Sends the ensemble of each tenant that changes.
-async fn watch(api: Api<GuardedTenant>, changes: mpsc::Sender<EnsembleKey>) {
+/// Sends the ensemble of each tenant that changes, and keeps the tenants in `store` for the metrics.
+async fn watch(
+    api: Api<GuardedTenant>,
+    mut store: Writer<GuardedTenant>,
+    changes: mpsc::Sender<EnsembleKey>,
+) {
     let (mut pause, mut is_reported) = (TICK, false);
     loop {
         // The watcher itself would log every refusal.
@@ -135,7 +142,7 @@ async fn watch(api: Api<GuardedTenant>, changes: mpsc::Sender<EnsembleKey>) {
             Ok(_) => {
                 is_reported = false;
                 let started = Instant::now();
-                forward_changes(api.clone(), &changes).await;
+                forward_changes(api.clone(), &mut store, &changes).await;
                 if started.elapsed() > RESYNC {
                     pause = TICK;
                 }
@@ -152,8 +159,13 @@ async fn watch(api: Api<GuardedTenant>, changes: mpsc::Sender<EnsembleKey>) {
 }
 
 /// Watches tenants until the first error. The regular reconciles notice a deletion between two watches.
-async fn forward_changes(api: Api<GuardedTenant>, changes: &mpsc::Sender<EnsembleKey>) {
-    let mut tenants = watcher(api, kube_clients::watches()).touched_objects().boxed();
+async fn forward_changes(
+    api: Api<GuardedTenant>,
+    store: &mut Writer<GuardedTenant>,
+    changes: &mpsc::Sender<EnsembleKey>,
+) {
+    let events = watcher(api, kube_clients::watches()).modify(|tenant| tenant.managed_fields_mut().clear());
+    let mut tenants = events.inspect_ok(|event| store.apply_watcher_event(event)).touched_objects().boxed();
     let mut old_ensembles = BTreeMap::new();
     while let Some(Ok(guarded)) = tenants.next().await {
         match &guarded.0 {

@@ -11,6 +11,7 @@
 mod admission;
 mod apply;
 mod controller;
+pub(crate) mod metrics;
 mod observe;
 mod plan;
 mod secrets;

@@ -41,11 +41,21 @@ pub struct RolloutPlan {
 
 /// A step of a supervised rollout that needs approval.
 #[derive(Clone, Copy)]
-enum ApprovalStep {
+pub enum ApprovalStep {
     /// The restart of the leader.
     Leader,
     /// Making the target template the stable one, from which every new pod is created.
     Final,
+}
+
+impl ApprovalStep {
+    /// Returns the value of the annotation that approves this step towards a template.
+    pub fn approval(self, target_hash: &str) -> String {
+        match self {
+            ApprovalStep::Leader => format!("leader-{target_hash}"),
+            ApprovalStep::Final => format!("final-{target_hash}"),
+        }
+    }
 }
 
 /// Plans the next step of the rollout.
@@ -374,11 +384,7 @@ pub fn ordinals_for_target(view: &EnsembleView<'_>, pool: Pool) -> Vec<u32> {
 
 /// Returns the annotation that approves a step of a supervised rollout; `None` if it is approved or needs no approval.
 fn missing_approval(view: &EnsembleView<'_>, step: ApprovalStep) -> Option<String> {
-    let step = match step {
-        ApprovalStep::Leader => "leader",
-        ApprovalStep::Final => "final",
-    };
-    let approval = format!("{step}-{}", view.templates(Pool::Voters).target_hash);
+    let approval = step.approval(&view.templates(Pool::Voters).target_hash);
     let is_missing = view.desired.rollout.mode == RolloutMode::Supervised
         && view.observed.orders.approved.as_ref() != Some(&approval);
     is_missing.then(|| format!("quorate.dev/approved={approval}"))

@@ -28,7 +28,7 @@ fn plan_restart(scene: &mut StatusFixture, id: i64) {
 }
 
 /// Returns an ensemble whose rollout is about to restart main-1.
-fn rolling() -> StatusFixture {
+pub(super) fn rolling() -> StatusFixture {
     let mut scene = StatusFixture::settled();
     scene.apply("{replicas: 3, image: {tag: next}}");
     scene.write_objects();

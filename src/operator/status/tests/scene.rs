@@ -223,6 +223,7 @@ impl StatusFixture {
             plain_port: None,
             plain_connections: None,
             rejected_reload: None,
+            conditions: Vec::new(),
             standby_phase: None,
             space: DiskSpace::Enough,
             memory: crate::api::report::MemoryReport::default(),

@@ -128,6 +128,24 @@ fn deletion_revokes_the_login_and_deletes_data_only_with_order_and_grant() {
 }
 
 #[test]
+fn only_a_tenant_that_has_lost_its_login_is_locked_out() {
+    let is_locked_out = |world: &mut World| {
+        world.settle();
+        !crate::tenant::metrics::gather(world.state.listing.tenants.iter()).is_empty()
+    };
+    assert!(!is_locked_out(World::new("").apply("a/x", "")), "it was never admitted");
+
+    let mut world = served("");
+    assert!(!is_locked_out(&mut world));
+    world.edit_ensemble("tenants: {namespaces: []}");
+    assert!(is_locked_out(&mut world));
+
+    let mut world = served("");
+    stop_members(&mut world);
+    assert!(!is_locked_out(&mut world), "the ensemble has its own alerts");
+}
+
+#[test]
 fn faults_change_neither_data_nor_password() {
     let cases: [(Event, &str); 9] = [
         (withdraw_grant, "PathNotGranted||(/app)"),

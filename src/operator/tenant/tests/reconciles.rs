@@ -219,6 +219,21 @@ async fn controller_starts_once_it_has_its_rights() {
 }
 
 #[tokio::test]
+async fn metric_follows_the_watched_tenants() {
+    let mock = Mock::start().await;
+    let context = Arc::new(operator(&mock).await);
+    mock.put(TENANT, manifest());
+    edit(&mock, TENANT, "status: {path: /shop}");
+
+    let mut tasks = JoinSet::new();
+    tasks.spawn(controller::run(context.clone(), KubeClients::new(&mock.config()).unwrap()));
+    let is_locked_out = || context.health.metrics().iter().any(|it| it.name() == "quorate_tenant_locked_out");
+    until_async("the tenant without its ensemble is locked out", async || is_locked_out()).await;
+    mock.remove(TENANT);
+    until_async("the deleted tenant has no metric", async || !is_locked_out()).await;
+}
+
+#[tokio::test]
 async fn refused_writes_cause_one_event_and_leave_the_status_again() {
     let cluster = Cluster::start().await;
     let mock = &cluster.mock;

@@ -146,6 +146,7 @@ impl World {
             plain_port: Some(server.plain_port()),
             plain_connections: Some(PlainConnections { clients: 0, peers }),
             rejected_reload: server.rejected_reload.clone(),
+            conditions: Vec::new(),
             standby_phase: is_standby.then(|| self.standby_phases.get(&id).copied().unwrap_or_default()),
         }
     }
