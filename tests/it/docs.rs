@@ -10,6 +10,7 @@
 //!
 //! See also: words and paths that no file may contain (`tidy`).
 
+mod alerts;
 mod command_reference;
 mod layout;
 mod readme_figures;
@@ -19,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use quorate_api::condition::ConditionCode;
 use serde_yaml::Value;
 
 use crate::command_list::{commands, has_subcommands};
@@ -505,6 +507,14 @@ fn every_status_condition_is_documented() {
     let has_own_row = |kind: &str| page.rows().any(|row| cell(row, 0) == format!("`{kind}`"));
     let missing: Vec<_> = types.filter(|kind| !has_own_row(kind)).collect();
     assert_eq!(missing, Vec::<&str>::new());
+}
+
+#[test]
+fn troubleshooting_has_an_entry_for_each_condition_in_the_order_of_the_codes() {
+    let text = source("docs/operate/troubleshooting.md");
+    let (_, entries) = text.split_once("\n## Conditions\n").unwrap();
+    let headings: Vec<&str> = entries.lines().filter_map(|line| line.strip_prefix("### ")).collect();
+    assert_eq!(headings, Vec::from_iter(ConditionCode::ALL.iter().map(ConditionCode::name)));
 }
 
 #[test]

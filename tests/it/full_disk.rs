@@ -79,7 +79,7 @@ fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
     let _mounted = SmallFileSystem::mount(&dir);
     let ports = [free_port(), free_port()];
     let config = config(&dir, ports, "");
-    let expected_warnings = ["disk nearly full", NO_SNAPSHOT, NO_PURGE];
+    let expected_warnings = ["disk nearly full", "code=WritesRefused", NO_SNAPSHOT, NO_PURGE];
     dir.write("data/other", &"x".repeat(3 << 20));
 
     let mut server = Server::start(&dir, &config, &expected_warnings);
@@ -99,7 +99,7 @@ fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
     check(&mut client, nodes);
 
     assert!(get(ports[1], "/readyz").contains("200 OK"), "reads are served");
-    assert!(get(ports[1], "/readyz").ends_with("until space is freed\n"));
+    assert!(get(ports[1], "/readyz").contains("until space is freed\nWritesRefused: "));
     assert!(get(ports[1], "/v1/member").contains(r#""room":"Low""#), "{}", get(ports[1], "/v1/member"));
     assert!(query(ports[0], "mntr").contains("zk_disk_room\t1\n"));
     server.kill();
@@ -110,10 +110,9 @@ fn writes_are_throttled_on_low_disk_space_and_resume_when_it_is_freed() {
     check(&mut client, nodes);
     assert_eq!(client.create("/small", b"x"), -127);
 
+    server.wait_for("code=WritesRefused");
     dir.remove("data/other");
-    server.wait_for("disk space recovered");
-
-    // The line is logged before the replica is notified, but the replica gets the notification before the next request.
+    server.wait_for("condition ended code=WritesRefused");
     let (more, err) = fill(&mut client, nodes);
     assert!(more > nodes + 40 && err == -127, "{more} {err}");
     check(&mut client, more);
@@ -126,7 +125,7 @@ fn backup_is_taken_from_a_full_disk() {
     let dir = Dir::new();
     let _mounted = SmallFileSystem::mount(&dir);
     let ports = [free_port(), free_port()];
-    let expected_warnings = ["disk nearly full", "disk full", "snapshot", NO_PURGE];
+    let expected_warnings = ["disk nearly full", "disk full", "code=WritesRefused", "snapshot", NO_PURGE];
     let mut server = Server::start(&dir, &config(&dir, ports, ""), &expected_warnings);
     let (nodes, _) = fill(&mut Client::connect(ports[0]), 0);
 

@@ -4,6 +4,7 @@
 mod bench;
 mod command_list;
 mod command_surface;
+mod conditions;
 mod console;
 mod containers;
 mod contexts;
@@ -20,6 +21,7 @@ mod inspection;
 mod kubernetes_contexts;
 mod laptop;
 mod local;
+mod logs;
 #[cfg(feature = "operator")]
 mod manifests;
 mod member_report;

@@ -45,13 +45,13 @@ fn of_disk(report: &StatusReport, server: &ServerHandle) -> Vec<Condition> {
     }
 
     // A server that sends its clients away says so among its reasons for not serving.
-    if replica.disk_space != DiskSpace::Enough && !replica.is_sending_clients_away {
-        conditions.push(Condition::new(
-            ConditionCode::DiskFull,
-            "disk nearly full: only the reserve is left",
-            FREE_SPACE,
-        ));
-    }
+    let shortage = match replica.disk_space {
+        DiskSpace::Enough => None,
+        DiskSpace::Low => Some("disk nearly full: only the reserve is left"),
+        DiskSpace::Scarce => Some("disk full: most of the reserve is used up"),
+    };
+    let shortage = shortage.filter(|_| !replica.is_sending_clients_away);
+    conditions.extend(shortage.map(|cause| Condition::new(ConditionCode::DiskFull, cause, FREE_SPACE)));
 
     if stats.set_aside_copies.value() > 0 {
         let size_mb = stats.set_aside_bytes.value().div_ceil(1 << 20);

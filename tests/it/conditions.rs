@@ -1,0 +1,121 @@
+//! A server's own conditions, as its report, its metrics, `/readyz` and its log show them.
+
+use std::net::TcpStream;
+use std::process::Command;
+
+use serde_json::Value;
+
+use crate::testkit::client::{Client, http, is_closed};
+use crate::testkit::process::{Dir, Server, free_port, isolated, server_command};
+use crate::testkit::wait::until;
+
+/// The directory and the ports of a standalone server.
+struct Site {
+    dir: Dir,
+    client: u16,
+    admin: u16,
+    metrics: u16,
+}
+
+impl Site {
+    fn new() -> Site {
+        Site { dir: Dir::new(), client: free_port(), admin: free_port(), metrics: free_port() }
+    }
+
+    fn config(&self, more: &str) -> String {
+        let Site { dir, client, admin, metrics } = self;
+        format!(
+            "dataDir={}\nclientPort={client}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n\
+             metricsProvider.httpHost=127.0.0.1\nmetricsProvider.httpPort={metrics}\n\
+             metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n{more}",
+            dir.data()
+        )
+    }
+
+    /// Returns the codes in the report, once the monitor has taken a sample.
+    fn codes(&self) -> Vec<String> {
+        until("the report has conditions", || {
+            let (_, body) = http(self.admin, "GET /v1/member", "");
+            let report: Value = serde_json::from_str(&body).unwrap();
+            let conditions = report["conditions"].as_array().filter(|list| !list.is_empty()).ok_or(body)?;
+            Ok::<_, String>(conditions.iter().map(|it| it["code"].as_str().unwrap().to_owned()).collect())
+        })
+    }
+
+    fn has_warning(&self, code: &str) -> bool {
+        let series = format!("quorate_condition{{code=\"{code}\",level=\"Warning\"}} 1\n");
+        let (status, ready) = http(self.admin, "GET /readyz", "");
+        assert_eq!((status, ready.lines().next()), (200, Some("ok")), "a condition decides no probe");
+
+        let shown = [
+            self.codes().iter().any(|known| known == code),
+            http(self.metrics, "GET /metrics", "").1.contains(&series),
+            ready.contains(&format!("\n{code}: ")),
+        ];
+        assert_eq!(shown, [shown[0]; 3], "report, metric and /readyz agree");
+        shown[0]
+    }
+}
+
+#[test]
+fn third_crash_is_a_crash_loop_until_an_orderly_restart() {
+    let site = Site::new();
+    let start = || Server::start(&site.dir, &site.config(""), &["code=CrashLoop"]);
+    for _ in 0..3 {
+        let mut server = start();
+        assert!(!site.has_warning("CrashLoop"));
+        server.kill();
+    }
+
+    let mut server = start();
+    server.wait_for("killed 3 times");
+    assert!(site.has_warning("CrashLoop"));
+    assert!(server.stop().success());
+
+    let _server = start();
+    assert_eq!(site.codes(), ["JustStarted"]);
+}
+
+#[test]
+fn connection_limit_is_a_warning_only_for_an_address_with_a_session() {
+    let site = Site::new();
+    let mut server =
+        Server::start(&site.dir, &site.config("maxClientCnxns=2\n"), &["maxClientCnxns=2 reached"]);
+    let connect = || TcpStream::connect(("127.0.0.1", site.client)).unwrap();
+
+    let silent = [connect(), connect()];
+    assert!(is_closed(&mut connect()));
+    std::thread::sleep(std::time::Duration::from_millis(1_500)); // longer than the interval of the samples
+    assert!(!site.has_warning("ClientsRejected"));
+
+    drop(silent);
+    let session = || until("a place is free", || Client::try_reconnect(site.client, 0, &[0; 16]));
+    let _sessions = [session(), session()];
+    assert!(is_closed(&mut connect()));
+    server.wait_for("code=ClientsRejected");
+    assert!(site.has_warning("ClientsRejected"));
+    assert!(server.stop().success());
+}
+
+#[test]
+fn lack_of_open_files_is_reported_from_its_beginning_to_its_end() {
+    let site = Site::new();
+    site.dir.write("zoo.cfg", &site.config("maxClientCnxns=0\n"));
+    let unlimited = server_command(&site.dir);
+    let mut command: Command = isolated("sh");
+    command
+        .args(["-c", "ulimit -n 200 && exec \"$@\"", "sh"])
+        .arg(unlimited.get_program())
+        .args(unlimited.get_args());
+    let mut server = Server::run(&mut command, &["code=FewDescriptors"]);
+    server.wait_until_serving();
+
+    let clients: Vec<Client> = (0..95).map(|_| Client::connect(site.client)).collect();
+    server.wait_for("near its limit of 200 open files");
+    assert!(site.has_warning("FewDescriptors"));
+
+    drop(clients);
+    server.wait_for("condition ended code=FewDescriptors");
+    assert!(!site.has_warning("FewDescriptors"));
+    assert!(server.stop().success());
+}
