@@ -163,6 +163,7 @@ def no_room_for_snapshot(stage: Stage):
         used_mib = shutil.disk_usage(host.path(DATA)).used // MIB
         host.run(f"mount -o remount,size={used_mib + 8}m /var/lib")
     stage.install_change("set prod/admin snapCount=100")
+    stage.reload()
     yield
     _resize_volumes(stage, 1024)
 
@@ -195,10 +196,11 @@ def few_descriptors(stage: Stage, member: int):
         user = ["setpriv", f"--reuid={owner.st_uid}", f"--regid={owner.st_gid}", "--clear-groups"]
         stage.site.run([*user, "prlimit", f"--pid={pid}", f"--nofile={count}:"])
 
-    set_limit(len(os.listdir(f"/proc/{pid}/fd")) + 20)
-    for _ in range(25):
+    # Clients may take half of so low a limit.
+    set_limit(80)
+    for _ in range(42):
         stage.start_client(member)
-        time.sleep(0.2)
+        time.sleep(0.1)
     yield
     set_limit(limit)
 
@@ -209,6 +211,7 @@ def too_many_connections(stage: Stage, *members: int):
             stage.start_client(member)
     yield
     stage.install_change("set prod/admin maxClientCnxns=200")
+    stage.reload()
 
 
 def tool_among_too_many_connections(stage: Stage):
@@ -283,7 +286,7 @@ def stalled_journal(stage: Stage, member: int):
 
 def stalled_audit_log(stage: Stage, member: int):
     service = stage.services[member]
-    writer, reader = (stage.connect(member, seconds=30) for _ in range(2))
+    writer, reader = (stage.connect(member) for _ in range(2))
     path, session = writer.create("/" + "x" * 2000), writer.client_id
     service.is_journal_reading.clear()
     replies = []

@@ -80,8 +80,9 @@ SITUATIONS = [
               "MemberDown PeerUnreachable", logged="PeerUnreachable 1", effects="NotReachableFromHere 1",
               closed="1", says="2 of 3 voters up", is_in_ci=True),
     Situation("quorum_lost", (actions.stopped, 1, 2), "MemberDown 12, NoQuorum", "start",
-              "QuorumLost MemberDown PeerUnreachable", logged="PeerUnreachable 12, NoQuorum 3",
-              says="no quorum", exit_status=1, write=Write.GETS_NO_REPLY, is_in_ci=True),
+              "QuorumLost MemberDown PeerUnreachable MemberNotServing",
+              logged="PeerUnreachable 12, NoQuorum 3", says="no quorum", exit_status=1,
+              write=Write.GETS_NO_REPLY, is_in_ci=True),
     Situation("crash_loop", (actions.crashes, 1), "CrashLoop 1", "journalctl", "CrashLoop", restarts="1"),
     Situation("flapping_leader", (actions.frozen_leaders,), "LeaderChanges", "pause", "Warning",
               effects="NotReachableFromHere 123", restarts="123"),
@@ -93,6 +94,8 @@ SITUATIONS = [
               says=ALL_UP),
     Situation("client_port", (actions.closed_port, 1, 2281), "NotReachableFromHere 1", "open the client port",
               logged="", closed="1", says=ALL_UP, is_in_ci=True),
+    Situation("admin_port", (actions.closed_port, 1, 8080), "NotReachableFromHere 1", "admin port",
+              logged="", says=ALL_UP),
     Situation("dns_outage", (actions.dns_outage,), "DnsFails 123", "DNS", "Warning", says=ALL_UP),
 
     # Disks.
@@ -121,8 +124,9 @@ SITUATIONS = [
     # Certificates and settings.
     Situation("certificates_expire", (actions.certificates, 700 * DAY, 20 * DAY), "CertificateExpires 123",
               "setup renew", "Warning"),
+    # The members' certificates expire together, and Prometheus then refuses them.
     Situation("certificates_expired", (actions.certificates, 700 * DAY, timedelta(seconds=15)),
-              "CertificateExpired", "setup renew", "CertificateExpired Warning",
+              "CertificateExpired", "setup renew", "NoMemberReplies MemberDown CertificateExpired Warning",
               logged="CertificateExpired 123", effects="CertificateExpires 123, NotReachableFromHere",
               exit_status=1, closed="123"),
     Situation("settings_differ", (partial(actions.forgotten_setting, writes_through=1), 1),

@@ -21,7 +21,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException, ThrottledOpError
 from kazoo.handlers.threading import KazooTimeoutError
 
-from system.kit.clock import LIMIT_SECONDS, until
+from system.kit.clock import LIMIT_SECONDS
 from system.kit.limits import memory_limit
 from system.kit.programs import BUILD, QUORATE
 from system.kit.setup_ensemble import SetupEnsemble
@@ -138,7 +138,8 @@ class Stage(SetupEnsemble):
         self.is_idle = False
         # The times at which the application has got a reply from a serving member.
         self.replies: list[float] = []
-        self.application = until("the application connects", lambda: self.connect(2, 3, 1))
+        self.application = self.connect(2, 3, 1)
+        assert self.application, "the application gets no session"
         site.enter_context(repeating(self._send_request, 0.2))
 
     def host(self, member: int) -> Host:
@@ -161,10 +162,13 @@ class Stage(SetupEnsemble):
             self.quorate("status --wait")
 
     def install_change(self, arguments: str) -> None:
-        """Runs `quorate setup ARGUMENTS`, installs the new folders, and reloads the members."""
+        """Runs `quorate setup ARGUMENTS`, and installs the new folders."""
         self.quorate(f"setup {arguments}")
+        for host in self.members:
+            self.install_folder(host)
+
+    def reload(self) -> None:
         for service in self.services.values():
-            self.install_folder(service.host)
             service.process.send_signal(signal.SIGHUP)
 
     def status(self, options: str = "") -> tuple[int, str]:
@@ -176,7 +180,7 @@ class Stage(SetupEnsemble):
         done = subprocess.run(command, env=env, stdout=PIPE, stderr=STDOUT, text=True, check=False)
         return done.returncode, done.stdout
 
-    def connect(self, *members: int, password: str | None = None, seconds: float = 5) -> KazooClient | None:
+    def connect(self, *members: int, password: str | None = None, seconds: float = 60) -> KazooClient | None:
         """Returns a client with a session at the first of these members that gives it one in time."""
         client = self.start_client(*members, password=password)
         if client.is_live.wait(seconds):

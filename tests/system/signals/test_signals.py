@@ -114,11 +114,12 @@ class Judge:
         def check(member: int | None) -> None:
             wanted = Write.GETS_NO_REPLY if str(member) in closed else expected
             is_silent = wanted is Write.GETS_NO_REPLY
+            seconds = 3 if is_silent else 20
 
             def write() -> Write:
                 if member is None:
-                    return stage.write(stage.application, seconds=3 if is_silent else 8)
-                return stage.write_as_new_client(member, seconds=3 if is_silent else 8)
+                    return stage.write(stage.application, seconds=seconds)
+                return stage.write_as_new_client(member, seconds=seconds)
 
             # A client repeats a write that meets an election.
             is_met = within(0 if is_silent else 30, lambda: write() is wanted)

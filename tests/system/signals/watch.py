@@ -1,6 +1,7 @@
 """Everything that an engineer on call could see: `status`, the metrics, the logs and the alerts."""
 
 import contextlib
+import functools
 import json
 import re
 import ssl
@@ -91,12 +92,8 @@ class Watch:
 
         threads = stage.site.enter_context(contextlib.ExitStack())
         self.close = threads.close
-        tls = ssl.create_default_context(cafile=stage.admin_folder / "ca.crt")
         for member in ALL:
-            # Like Prometheus, it keeps its connection.
-            link = HTTPSConnection(stage.host(member).name, 7000, timeout=3, context=tls)
-            threads.callback(link.close)
-            threads.enter_context(repeating(lambda member=member, link=link: self._scrape(member, link), 2))
+            threads.enter_context(repeating(functools.partial(self._scrape, member), 2))
         if prometheus:
             threads.enter_context(repeating(lambda: self._query_alerts(prometheus), 2))
         threads.enter_context(repeating(self._run_status, 1))
@@ -139,14 +136,16 @@ class Watch:
         document = json.JSONDecoder().raw_decode(output, output.index("{"))[0]
         self.samples.append(Sample(began, now(), exit_status, document))
 
-    def _scrape(self, member: int, link: HTTPSConnection) -> None:
-        began, found = now(), []
-        try:
+    def _scrape(self, member: int) -> None:
+        # Unlike Prometheus, it also reads the metrics behind an expired certificate.
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+        link = HTTPSConnection(self.stage.host(member).address, 7000, timeout=3, context=tls)
+        began, text, found = now(), "", []
+        with contextlib.closing(link), contextlib.suppress(OSError, HTTPException):
             link.request("GET", "/metrics")
             text = link.getresponse().read().decode()
-        except (OSError, HTTPException):
-            link.close()
-            text = ""
+
         for series in re.findall(r"^quorate_condition\{.*", text, re.MULTILINE):
             labels = dict(re.findall(r'(\w+)="(.*?)"', series))
             source, about = f"the metrics of {member}", int(labels.get("peer", member))
