@@ -52,9 +52,9 @@ impl Standbys {
         let expected_warnings = [
             "no voter",
             "member unreachable",
-            "cannot follow the source",
+            "code=SourceLost",
             "promoted without this one",
-            "the old ensemble is",
+            "the old ensemble",
         ];
         let more = format!("clientPort={}\nadmin.serverAddress=127.0.0.1\n{more}", self.client_port(index));
         self.0.spawn(index, &more, &expected_warnings)
@@ -174,8 +174,9 @@ fn detached_standbys_form_an_ensemble_with_epochs_beyond_the_source() {
 
     // Without their source in the settings, they wait for the command.
     let mut own = [0, 1, 2].map(|index| ensemble.start_one(index, "reconfigEnabled=true\n"));
-    own.iter_mut().for_each(|server| server.wait_for("quorate.follow is missing"));
     own.iter_mut().for_each(|server| server.wait_for("kind=election"));
+    let report = query(ensemble.client_port(0), "memb");
+    assert!(report.contains("quorate.follow is missing"), "{report}");
     ensemble.promote(&["--force"]).expect_success();
     own.iter_mut().for_each(Server::wait_until_serving);
     let mut moved = Client::reconnect(port, client.session, &client.password);

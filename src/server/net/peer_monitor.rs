@@ -163,7 +163,9 @@ struct PeerRecord {
     /// Whether it is known to run Quorate, which listens on its quorum port in every role. Apache ZooKeeper does so only while
     /// it leads, and logs an error for a probe.
     is_quorate: bool,
-    /// `None` unless its quorum port was dialed, and has accepted no connection since.
+    /// Whether this server has connected to its quorum port, and has not given it up as its leader since.
+    is_joined: bool,
+    /// `None` unless its quorum port was dialed or left, and has accepted no connection since.
     probes: Option<FailedProbes>,
 }
 
@@ -224,6 +226,7 @@ impl PeerTable {
                 last_received: None,
                 outages: BTreeMap::from([(PeerPort::Election, PortOutage::new(now, "no reply yet"))]),
                 is_quorate: false,
+                is_joined: false,
                 probes: None,
             };
             self.records.entry(*id).or_insert_with(new_record).role = *role;
@@ -250,7 +253,7 @@ impl PeerTable {
         let Some(record) = self.records.get_mut(&id) else { return };
         match port {
             PeerPort::Election => record.last_received = Some(now),
-            PeerPort::Quorum => record.probes = None,
+            PeerPort::Quorum => (record.is_joined, record.probes) = (!self.is_guest, None),
         }
 
         // What has failed while a member was away says nothing about its quorum port.
@@ -303,6 +306,14 @@ impl PeerTable {
 
     fn on_status(&mut self, now: Millis, status: ServerState) {
         self.status = (status, now);
+
+        // A leader whose port closes may lose the next election at once, and is then never dialed.
+        let is_leader = |id: ServerId| matches!(status, ServerState::Joining(leader) | ServerState::Following(leader, _) | ServerState::Observing(leader, _) if leader == id);
+        for (_, record) in self.records.iter_mut().filter(|(id, record)| record.is_joined && !is_leader(**id))
+        {
+            (record.is_joined, record.probes) = (false, Some(FailedProbes::default()));
+        }
+
         if status.is_serving() {
             // Outages of the quorum port end with the role: the unreachable leader has lost its role, or has a
             // connection again.
@@ -478,6 +489,17 @@ mod tests {
         }
         table.on_probe(ONE, Ok(()));
         assert!(!is_closed(&mut table, 0) && !table.records[&ONE].needs_probe());
+    }
+
+    #[test]
+    fn quorum_port_of_a_former_leader_is_probed() {
+        let mut table = connected(0);
+        table.records.get_mut(&TWO).expect("a member").is_quorate = true;
+        table.on_reachable(Millis(0), TWO, PeerPort::Quorum);
+        follow(&mut table);
+        assert!(!table.records[&TWO].needs_probe());
+        table.on_status(Millis(0), ServerState::Joining(ONE));
+        assert!(table.records[&TWO].needs_probe());
     }
 
     #[test]

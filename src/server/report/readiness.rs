@@ -8,11 +8,10 @@
 //! See also: the reasons that the protocol knows (`waiting`), their kinds (`api::reason`), all that is wrong at once
 //! (`conditions`).
 
-mod waiting;
+pub(crate) mod waiting;
 
 use std::collections::BTreeSet;
 
-pub use self::waiting::no_source;
 use super::explanation::Explanation;
 use super::status_report::{Admission, StatusReport};
 use crate::net::client::port::ClientPort;

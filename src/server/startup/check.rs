@@ -15,7 +15,7 @@ use crate::exit::Failure;
 use crate::monitors::reachability;
 use crate::net::tls::ServerTls;
 use crate::report::conditions::certificates;
-use crate::report::readiness;
+use crate::report::readiness::waiting;
 use crate::startup::decision::StartDecision;
 use crate::startup::load::{LoadedConfig, load_for_start};
 use crate::startup::membership::{disk_of, has_left_ensemble, layout_of};
@@ -49,7 +49,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     let is_following =
         matches!(source_record(&FileSystem, &layout), Ok(Some(SourceRecord::Following { .. })));
     let no_source =
-        (is_following && loaded.config.source.is_none()).then(|| readiness::no_source().to_string());
+        (is_following && loaded.config.source.is_none()).then(|| waiting::no_source().to_string());
     let left_ensemble = has_left_ensemble(&loaded).then(|| STANDALONE_MEMBER.to_owned());
 
     let lost_files = check_lost_files(&loaded, &layout)?;

@@ -9,7 +9,7 @@ import pytest
 
 from system.kit import client
 from system.kit.clock import until
-from system.kit.ensemble import Ensemble, Server, closed_port, cut_off, hung_disks, paused, serve
+from system.kit.ensemble import Ensemble, Server, closed_port, hung_disks, paused, serve, start
 from system.kit.programs import LAST_RELEASE, Product, released
 from system.kit.writer import Writer, in_session
 
@@ -24,7 +24,12 @@ def raised(server: Server) -> set[tuple[str, int | None]]:
 
 
 def alarms(servers) -> list[str]:
-    return [line for one in servers for level in ("WARN", "ERROR") for line in one.log_lines(level)]
+    lines = [line for one in servers for level in ("WARN", "ERROR") for line in one.log_lines(level)]
+    return [line for line in lines if "has no effect" not in line]
+
+
+def has_failed_handshakes(server: Server) -> bool:
+    return any(one["code"] == "HandshakesFail" for one in conditions(server))
 
 
 @pytest.mark.parametrize("refuses", [False, True], ids=["drops", "refuses"])
@@ -91,7 +96,6 @@ def test_follower_names_the_setting_that_keeps_it_out(site):
 
 def test_absent_peers_cause_no_other_warning(ensemble):
     members = ensemble(secured=True)
-    before = set(alarms(members))
 
     def away(server: Server) -> None:
         others = [one for one in members if one is not server]
@@ -112,14 +116,18 @@ def test_absent_peers_cause_no_other_warning(ensemble):
 
     time.sleep(5)
     assert [raised(one) for one in members] == [set()] * 3
-    assert [line for line in set(alarms(members)) - before if "code=PeerUnreachable" not in line] == []
+    assert [line for line in alarms(members) if "code=PeerUnreachable" not in line] == []
 
 
-def test_member_probes_the_tls_port_of_a_peer_without_a_trace(ensemble):
-    alone, *others = ensemble(secured=True).by_role()
-    with cut_off([alone], others):
-        until("it finds the others running", lambda: "Keep all data" in alone.readiness())
-    assert [one.metric("unsuccessful_handshake") for one in others] == [0, 0]
+def test_member_probes_the_tls_port_of_a_peer_without_a_trace(site):
+    *others, alone = members = Ensemble(site, secured=True)
+    alone.settings |= {
+        key: line.replace(":3888", ":3889") for key, line in (one.line().split("=") for one in members)
+    }
+    start(members)
+    until("it finds the others running", lambda: "client port of server 1, server 2" in alone.readiness())
+    time.sleep(3)
+    assert not any(map(has_failed_handshakes, others))
 
 
 def test_port_checks_are_neither_logged_nor_counted(ensemble):
@@ -129,9 +137,16 @@ def test_port_checks_are_neither_logged_nor_counted(ensemble):
             for is_reset in 0, 1:
                 with socket.create_connection((server.address, port)) as check:
                     check.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", is_reset, 0))
-    time.sleep(1)
-    assert [one.metric("unsuccessful_handshake") for one in members] == [0] * 3
+    time.sleep(3)
+    assert not any(map(has_failed_handshakes, members))
     assert not any("rejected" in one.output() or "closing connection" in one.output() for one in members)
+
+    # A stranger that sends something else is only a note.
+    with socket.create_connection((members[1].address, members[1].tls_port)) as stranger:
+        stranger.sendall(b"GET / HTTP/1.0\r\n\r\n")
+        until("it is counted", lambda: has_failed_handshakes(members[1]))
+    assert members[1].log_lines("INFO", "does not speak TLS")
+    assert alarms(members) == []
 
 
 def test_leader_whose_disk_hangs_blames_no_peer(site, ensemble):

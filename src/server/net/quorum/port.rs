@@ -400,19 +400,22 @@ async fn open(
         writing.state.writing.fetch_sub(1, Ordering::Relaxed);
     });
 
-    // The reader ends the link. If the handle is gone, the event loop has closed the link itself, and expects no
-    // report.
     tasks.spawn(async move {
         read((read_half, bytes), &link, side).await;
         link.stop.cancel();
         drop(permit);
-        if dialed.is_some() {
-            *lock(&link.state.link_fault) = link.fault.get().cloned();
-        }
-        if lock(&link.state.links).remove(&link.id).is_some() {
-            drop(link.state.inbox.send(Event::Zab(Input::LinkDown(link.id))).await);
-        }
+        report_end(&link, side).await;
     });
+}
+
+/// Reports a link whose reader has ended. If its handle is gone, the event loop has closed it, and expects no report.
+async fn report_end(link: &LinkContext, side: Side) {
+    if matches!(side, Side::Learner) {
+        *lock(&link.state.link_fault) = link.fault.get().cloned();
+    }
+    if lock(&link.state.links).remove(&link.id).is_some() {
+        drop(link.state.inbox.send(Event::Zab(Input::LinkDown(link.id))).await);
+    }
 }
 
 #[cfg(test)]

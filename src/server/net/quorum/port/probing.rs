@@ -1,4 +1,4 @@
-//! Checks the quorum port of a member that this server could not join. Once another member leads, no dial shows the fault.
+//! Checks the quorum port of a member that this server has left, or could not join. Once another member leads, no dial shows the fault.
 //!
 //! Invariants:
 //! * a probe sends no packet, and causes no warning on its target.
