@@ -6,7 +6,6 @@ use std::io::{BufRead as _, BufReader, PipeReader, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Child, ExitStatus};
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::signal::Signal;
@@ -69,7 +68,7 @@ impl StalledServer {
     fn spawn(dir: &Dir, config: &str) -> StalledServer {
         let (pipe, mut writer) = std::io::pipe().unwrap();
         fcntl(&writer, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
-        while writer.write(&[b'\n'; 512]).is_ok() {}
+        writer.write_all(&vec![b'\n'; 2 << 20]).expect_err("no pipe takes that much");
         fcntl(&writer, FcntlArg::F_SETFL(OFlag::empty())).unwrap();
 
         // The server takes this pipe for the journal.
@@ -140,8 +139,7 @@ fn stalled_reader_prevents_no_exit() {
 #[test]
 fn full_audit_queue_delays_only_writes_and_expires_no_session() {
     let (dir, ports) = (Dir::new(), Ports::new());
-    let more =
-        "audit.enable=true\ntickTime=100\nmaxSessionTimeout=3000\nquorate.clientOutstandingLimit=500\n";
+    let more = "audit.enable=true\ntickTime=100\nmaxSessionTimeout=3000\n";
     let mut server = StalledServer::spawn(&dir, &ports.config(&dir, more));
     ports.metric("uptime");
     let mut owner = Client::connect(ports.0);
@@ -151,10 +149,11 @@ fn full_audit_queue_delays_only_writes_and_expires_no_session() {
     // One writer pings. The other has so many requests that it is no longer read, so its pings would not count.
     let (mut pinging, mut unread) = (Client::connect(ports.0), Client::connect(ports.0));
     pinging.begin_creates("/waited", 1);
-    unread.begin_creates("/never", 600);
+    unread.begin_creates("/never", 1_100);
+    let mut idle = Client::connect(ports.0);
     let unread = thread::spawn(move || {
         assert!(unread.is_closed());
-        thread::sleep(Duration::from_millis(500)); // past the expiry of a session without activity
+        assert!(idle.is_closed(), "a later session without activity expires");
         let again = Client::reconnect(ports.0, unread.session, &unread.password);
         assert_eq!(again.session, unread.session, "the session has expired");
     });
@@ -167,11 +166,11 @@ fn full_audit_queue_delays_only_writes_and_expires_no_session() {
     assert!(ports.condition("AuditInJournal").is_some());
     assert_eq!(http(ports.1, "GET /readyz", "").0, 200);
     let mut reading = Client::connect(ports.0);
-    while !unread.is_finished() {
+    until("a session timeout has passed", || {
         pinging.begin_ping();
         assert_eq!(reading.data("/waited0"), Err(NO_NODE));
-        thread::sleep(Duration::from_millis(100));
-    }
+        unread.is_finished()
+    });
     unread.join().unwrap();
 
     let reader = server.resume();

@@ -60,7 +60,7 @@ table! {
     /// file for [the audit log](../operate/monitoring.md#the-audit-log). A relative path is below `dataDir`
     AUDIT_FILE = "audit.file".default_note("standard error");
     /// the space that this file and its nine predecessors may take together, in KiB; at least 1024
-    AUDIT_FILE_LIMIT_IN_KB = "audit.fileLimitInKb".default("1048576");
+    AUDIT_FILE_LIMIT_IN_KB = "audit.fileLimitInKb".default("1048576").accepts(Number(1024, i32::MAX));
     AUTOPURGE_PURGE_INTERVAL = "autopurge.purgeInterval".default("0").reload(LiveInPods)
         .variables(&[Value("ZOO_AUTOPURGE_INTERVAL"), Value("ZOO_AUTOPURGE_PURGEINTERVAL")]).in_chart()
         .in_confluent();

@@ -456,7 +456,7 @@ impl ConfigValidator<'_> {
     }
 
     fn audit_file(&mut self, data_dir: &Path) -> Option<AuditFileSettings> {
-        let total_bytes_max = self.number(keys::AUDIT_FILE_LIMIT_IN_KB, 1024..=u64::MAX / 1024) * 1024;
+        let total_bytes_max = self.bounded::<u64>(keys::AUDIT_FILE_LIMIT_IN_KB) * 1024;
         Some(AuditFileSettings { path: data_dir.join(self.raw.value(keys::AUDIT_FILE)?), total_bytes_max })
     }
 

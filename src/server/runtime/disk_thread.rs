@@ -5,7 +5,6 @@
 //!
 //! See also: when writes go to the thread (`write_scheduler`), files (`storage`).
 
-use std::io::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -98,8 +97,8 @@ pub fn start(
         DiskReport::NoRoom(missing_bytes) => on_no_room(missing_bytes, &stats, &health),
         DiskReport::Failed(failure) => {
             error!(%failure, "disk failure; stopping the server");
-            let _ = writeln!(std::io::stderr(), "quorate server: {failure}");
-            std::process::exit(i32::from(WRITE_FAILED));
+            crate::logs::print_error(&format!("quorate server: {failure}"));
+            crate::exit::exit(WRITE_FAILED);
         }
     };
 
