@@ -279,6 +279,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// The manual's first steps work; Prometheus has data for every panel of the dashboard, and alerts only when the quorum
         /// is lost.
         "first-steps", Exclusive, needs [Prometheus] => monitoring::first_steps(namespace, report);
+        /// The alert about a lost quorum stays when the operator stops, ends with the fault, and fires again without an
+        /// operator.
+        "quorum-alert", Exclusive, needs [Prometheus] => monitoring::quorum_alert(namespace, report);
         /// An operator that cannot reach the members reports it, and restarts none of them.
         "cut-off", Exclusive => operator_faults::cut_off(namespace, report);
         /// The operator recovers after the API server hangs for longer than its lease lasts.

@@ -1,4 +1,4 @@
-//! The scenario of the manual's first steps, with Prometheus.
+//! The scenarios with Prometheus: the manual's first steps, and a lost quorum.
 //!
 //! Invariants:
 //! * Prometheus scrapes the targets that the chart's PodMonitors select, and evaluates the chart's alerts;
@@ -24,6 +24,9 @@ use crate::support::report::Report;
 const FIRST_STEPS_LIMIT: Duration = Duration::from_secs(120);
 /// Timeout for the alert about a lost quorum. It fires one minute after the operator has noticed the loss.
 const ALERT_TIMEOUT: Duration = Duration::from_secs(150);
+/// Interval of Prometheus' scrapes and of its rules.
+const INTERVAL: Duration = Duration::from_secs(2);
+const OPERATOR: &str = "deployment/quorate-operator";
 /// The address of the scenario's Prometheus.
 const PROMETHEUS: &str = "127.0.0.1:19090";
 
@@ -32,13 +35,85 @@ const KINDS: [(&str, &str); 2] = [("PodMonitor", "podmonitors"), ("PrometheusRul
 
 /// The first steps take less than two minutes, no panel of the dashboard is empty, and a lost quorum raises an alert.
 pub async fn first_steps(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    with_monitoring(namespace, async |folder| monitored(namespace, folder, report).await).await
+}
+
+/// The alert about a lost quorum outlasts the operator, ends with the fault, and fires again without an operator.
+pub async fn quorum_alert(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    with_monitoring(namespace, async |folder| {
+        crate::scenarios::quick_start::install_and_connect(namespace).await?;
+        let _prometheus = prometheus(folder).await?;
+        let operator = json("quorate-system", &[OPERATOR]).await?;
+        let outcome = lose_quorum(namespace, report).await;
+
+        kubectl(namespace, &["annotate", "ens/main", "quorate.dev/paused-"]).await?;
+        let replicas = format!("--replicas={}", operator["spec"]["replicas"]);
+        kubectl("quorate-system", &["scale", OPERATOR, &replicas]).await?;
+        outcome
+    })
+    .await
+}
+
+async fn lose_quorum(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    let serving = format!("sum(quorate:member_serving{{namespace=\"{namespace}\"}}) == 3");
+    let scraped = format!("{serving} and on() quorate_operator_acting == 1");
+    until_matches("members and operator are scraped", &scraped, CHANGE_TIMEOUT).await?;
+    until_matches("no alert is pending", "absent(ALERTS)", CHANGE_TIMEOUT).await?;
+
+    // A paused operator still reports the quorum, but leaves the StatefulSet alone. Frozen servers would be restarted.
+    kubectl(namespace, &["annotate", "ens/main", "quorate.dev/paused=true"]).await?;
+    cluster::wait(namespace, "ens/main", "condition=Paused", CHANGE_TIMEOUT).await?;
+    let scale = async |replicas| kubectl(namespace, &["scale", "statefulset/main", replicas]).await;
+    let alert = format!("{{alertname=\"QuorateQuorumLost\", namespace=\"{namespace}\", ensemble=\"main\"}}");
+    let firing = format!("ALERTS{{alertstate=\"firing\"}} and ALERTS{alert}");
+    scale("--replicas=1").await?;
+    until_matches("the alert fires", &firing, ALERT_TIMEOUT).await?;
+
+    // An alert that had ended in between would have another start, and one for each source would give two series.
+    let starts = async || -> anyhow::Result<Vec<Value>> {
+        let series = query(&format!("ALERTS_FOR_STATE{alert}")).await?;
+        Ok(series.iter().map(|one| one["value"][1].clone()).collect())
+    };
+    let before = starts().await?;
+    kubectl("quorate-system", &["scale", OPERATOR, "--replicas=0"]).await?;
+    let operator_down = "ALERTS{alertname=\"QuorateOperatorDown\"} unless on() quorate_ensemble_condition";
+    until_matches("the operator is gone", operator_down, CHANGE_TIMEOUT).await?;
+    tokio::time::sleep(3 * INTERVAL).await;
+    let after = starts().await?;
+    ensure!(before.len() == 1 && after == before, "starts with the operator: {before:?}; without: {after:?}");
+
+    // The new pods have other addresses, so Prometheus scrapes only main-0 from now on.
+    scale("--replicas=3").await?;
+    until_matches("the alert ends", &format!("absent(ALERTS{alert})"), CHANGE_TIMEOUT).await?;
+    scale("--replicas=1").await?;
+    until_matches("the alert fires without an operator", &firing, ALERT_TIMEOUT).await?;
+    report.log(format!("alerts without quorum and operator: {}", alerts().await?.join(", ")));
+    Ok(())
+}
+
+/// Waits until a query has a result. Prometheus may still be starting.
+async fn until_matches(what: &str, expression: &str, limit: Duration) -> anyhow::Result<()> {
+    until(what, limit, || async {
+        Ok((!query(expression).await.unwrap_or_default().is_empty()).then_some(()))
+    })
+    .await
+}
+
+/// Runs `scenario` in a cluster with the Prometheus operator's kinds and without the chart, and gives it a folder for
+/// Prometheus. The folder stays after a failure.
+async fn with_monitoring(
+    namespace: &str,
+    scenario: impl AsyncFnOnce(&Path) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let folder = std::env::temp_dir().join(format!("{namespace}-{}", std::process::id()));
+    std::fs::create_dir_all(&folder)?;
     for (kind, plural) in KINDS {
         cluster::apply("default", &crd(kind, plural).to_string()).await?;
         let name = format!("crd/{plural}.monitoring.coreos.com");
         cluster::wait("default", &name, "condition=Established", CHANGE_TIMEOUT).await?;
     }
     run("helm", &["uninstall", "quorate", "--namespace", "quorate-system", "--wait"], "").await?;
-    let monitored = monitored(namespace, report).await;
+    let outcome = scenario(&folder).await;
     // The chart must delete its monitors before their kinds are deleted.
     let without = ["upgrade", "--install", "quorate", crate::CHART, "--namespace", "quorate-system"];
     let without = [&without[..], &["--create-namespace", "--set", "monitoring.enabled=false"]].concat();
@@ -47,7 +122,8 @@ pub async fn first_steps(namespace: &str, report: &Report) -> anyhow::Result<()>
         kubectl("default", &["delete", &format!("crd/{plural}.monitoring.coreos.com")]).await?;
     }
     crate::install().await?;
-    monitored
+    outcome?;
+    Ok(std::fs::remove_dir_all(&folder)?)
 }
 
 /// Returns a CRD without a schema, since the Prometheus operator itself does not run here.
@@ -64,19 +140,14 @@ fn crd(kind: &str, plural: &str) -> Value {
     })
 }
 
-async fn monitored(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    let folder = std::env::temp_dir().join(format!("quorate-e2e-{}", std::process::id()));
-    std::fs::create_dir_all(&folder)?;
+async fn monitored(namespace: &str, folder: &Path, report: &Report) -> anyhow::Result<()> {
     let started = Instant::now();
     crate::scenarios::quick_start::install_and_connect(namespace).await?;
     crate::scenarios::injection::start_pod(namespace, "reader").await?;
-    let _prometheus = prometheus(&folder).await?;
+    let _prometheus = prometheus(folder).await?;
     let targets_up =
         format!("count(up{{namespace=\"{namespace}\"}} == 1) == 4 and on() quorate_operator_acting == 1");
-    until("members, sidecar and operator are scraped", CHANGE_TIMEOUT, || async {
-        Ok((!query(&targets_up).await.unwrap_or_default().is_empty()).then_some(()))
-    })
-    .await?;
+    until_matches("members, sidecar and operator are scraped", &targets_up, CHANGE_TIMEOUT).await?;
     let time = started.elapsed();
     report.log(format!("installed, secured and scraped after {:.0} s", time.as_secs_f64()));
     ensure!(time < FIRST_STEPS_LIMIT, "the first steps took {time:?}");
@@ -99,7 +170,6 @@ async fn monitored(namespace: &str, report: &Report) -> anyhow::Result<()> {
         freeze(namespace, pod, Frozen::No).await?;
     }
     report.log(format!("alerts after the loss of the quorum: {}", alerted?.join(", ")));
-    std::fs::remove_dir_all(&folder)?;
     Ok(())
 }
 
@@ -132,7 +202,8 @@ async fn prometheus(folder: &Path) -> anyhow::Result<Child> {
         Ok(path.display().to_string())
     };
     let rules = file("rules.yml", &rules["spec"])?;
-    let global = json!({"scrape_interval": "2s", "evaluation_interval": "2s"});
+    let interval = format!("{}s", INTERVAL.as_secs());
+    let global = json!({"scrape_interval": interval, "evaluation_interval": interval});
     let config = json!({"global": global, "rule_files": [rules], "scrape_configs": jobs});
     let config = file("prometheus.yml", &config)?;
     let log = std::fs::File::create(folder.join("prometheus.log"))?;
@@ -226,7 +297,7 @@ async fn alerts() -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Waits until every query of the dashboard returns data.
+/// Waits until every query of the dashboard returns data, except in the panels that are empty for a healthy ensemble.
 async fn panels(namespace: &str) -> anyhow::Result<()> {
     let map = json("quorate-system", &["configmap/quorate-dashboard"]).await?;
     let dashboard: Value = serde_json::from_str(
@@ -234,11 +305,11 @@ async fn panels(namespace: &str) -> anyhow::Result<()> {
     )?;
     let panels = dashboard["panels"].as_array().context("the dashboard has no panels")?;
     ensure!(panels.len() > 15, "the dashboard has only {} panels", panels.len());
-    for panel in panels {
+    for panel in panels.iter().filter(|panel| panel["fieldConfig"]["defaults"]["noValue"] != "none") {
         for target in panel["targets"].as_array().into_iter().flatten() {
             let text = target["expr"].as_str().context("a panel has no query")?;
             let text = text.replace("$namespace", namespace).replace("$ensemble", "main");
-            let text = text.replace("$__rate_interval", "20s");
+            let text = text.replace("$job", "quorate").replace("$__rate_interval", "20s");
             until(&format!("panel {} has data: {text}", panel["title"]), CHANGE_TIMEOUT, || async {
                 Ok((!query(&text).await?.is_empty()).then_some(()))
             })
