@@ -28,6 +28,9 @@ use super::presence::Presence;
 use super::table::address;
 use comparison::problems;
 
+/// The time after a member's start in which its peers may still miss it.
+const RECONNECT_SECONDS: u64 = 5;
+
 /// The faults of a member for which it and its peers miss each other.
 const ISOLATING: [ConditionCode; 5] = [
     ConditionCode::CertificateExpired,
@@ -65,7 +68,7 @@ impl EnsembleOverview {
     pub fn may_be_skewed(&self) -> bool {
         let is_changing = |row: &Row| {
             let is_quick_failure = row.is_refused() || row.closes_connections();
-            self.presence(row) == Presence::InSync && is_quick_failure
+            self.presence(row) == Presence::InSync && is_quick_failure || self.is_only_report_missing(row)
         };
         !problems(self).is_empty() || self.members().any(is_changing)
     }
@@ -166,6 +169,13 @@ fn in_context(overview: &EnsembleOverview, row: &Row, condition: &Condition) -> 
         }
     }
 
+    let is_new = |it: &Condition| it.code == ConditionCode::JustStarted && it.seconds < RECONNECT_SECONDS;
+    let is_returning =
+        overview.row(condition.peer).is_some_and(|peer| of_row(overview, peer).iter().any(is_new));
+    if condition.code == ConditionCode::PeerUnreachable && is_returning {
+        condition.level = ConditionLevel::Note;
+    }
+
     // A stopped server may have no name.
     let peer = overview.row(condition.peer).filter(|peer| overview.presence(peer) == Presence::Down);
     let mut failures = row.report().into_iter().flat_map(|report| report.dns_failures());
@@ -264,6 +274,7 @@ impl EnsembleCondition {
         match (&self.condition.code, &report.condition.code) {
             (MemberDown | CertificateExpired, PeerUnreachable | QuorumPortClosed)
             | (CertificateExpired, CertificateExpired)
+            | (ClientsRejected, ClientsRejected)
             | (NotIsolated, NotIsolated) => is_same_member,
             // Without a leader, only the member knows how to replace its tree.
             (WrongTree, WrongTree) => overview.has_quorum(),

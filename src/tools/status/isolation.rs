@@ -17,18 +17,15 @@ use super::overview::{EnsembleOverview, Row};
 use super::table::{address, size};
 use quorate_api::server_info::Role;
 
-const NAME_ADMIN: &str = "name the admin ports with --admin";
-
 /// The state of all fences of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Isolation {
     pub tenants: usize,
     /// Number of tenants in the mode `report`.
     pub reporting: usize,
-    /// The servers at which a client can get around the fences.
-    pub holes: Vec<Gap>,
-    /// The servers that have not told whether they enforce.
-    pub unknown: Vec<Gap>,
+    pub holes: Vec<Hole>,
+    /// A sentence for each server that has not told whether it enforces.
+    pub unknown: Vec<String>,
     /// The servers' warnings of an open quorum port or root.
     pub exposures: Vec<String>,
     /// The size of a tree that has reached all quotas.
@@ -37,12 +34,11 @@ pub struct Isolation {
     pub capacity_bytes: Option<u64>,
 }
 
-/// A server that keeps the tenants from counting as isolated.
+/// A server at which a client can get around the fences.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Gap {
+pub struct Hole {
     member: Option<ServerId>,
     text: String,
-    /// Empty if the server cannot be reached, which is a condition of its own.
     remedy: &'static str,
 }
 
@@ -53,7 +49,7 @@ impl Isolation {
     }
 
     pub(crate) fn from_reports(overview: &EnsembleOverview) -> Isolation {
-        let (holes, unknown) = gaps(overview);
+        let (holes, unknown) = holes_and_unknown(overview);
 
         // A member that lags may have other numbers. The highest ones claim the least.
         Isolation {
@@ -84,11 +80,11 @@ impl Isolation {
     /// Returns a line for each hole, each unknown server and each risk.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         let holes = self.holes.iter().map(|hole| format!("hole: {}", printable(&hole.text)));
-        let unknown = self.unknown.iter().map(|gap| format!("unknown: {}", printable(&gap.text)));
+        let unknown = self.unknown.iter().map(|text| format!("unknown: {}", printable(text)));
         holes.chain(unknown).chain(self.risks().map(|risk| format!("warning: {}", printable(&risk))))
     }
 
-    /// Returns the same as conditions, each with the member that it is about. Without tenants, they are only notes.
+    /// Returns holes and risks as conditions, each with the member that it is about. Without tenants, they are only notes.
     pub(super) fn conditions(&self) -> Vec<(Option<ServerId>, Condition)> {
         let level = if self.tenants == 0 { ConditionLevel::Note } else { ConditionLevel::Warning };
         let exposed =
@@ -100,11 +96,7 @@ impl Isolation {
 
         // A server's warning has its remedy in the same sentence.
         let risks = self.risks().map(|risk| (None, exposed("tenants are at risk".to_owned(), risk)));
-        let unknown = self.unknown.iter().filter(|gap| !gap.remedy.is_empty()).map(|gap| {
-            let condition = Condition::new(ConditionCode::NotReachableFromHere, &gap.text, gap.remedy);
-            (gap.member, condition.with_level(ConditionLevel::Note))
-        });
-        holes.chain(risks).chain(unknown).collect()
+        holes.chain(risks).collect()
     }
 
     /// Returns what endangers tenants without being a hole, each with its remedy.
@@ -125,7 +117,7 @@ impl Isolation {
             "tenants": self.tenants,
             "reporting": self.reporting,
             "holes": Vec::from_iter(self.holes.iter().map(|hole| &hole.text)),
-            "unknown": Vec::from_iter(self.unknown.iter().map(|gap| &gap.text)),
+            "unknown": self.unknown,
             "warnings": Vec::from_iter(self.risks()),
             "summary": self.summary(),
         })
@@ -157,32 +149,27 @@ fn exposures(overview: &EnsembleOverview) -> Vec<String> {
 }
 
 /// Returns the servers that do not enforce or hold all data outside the membership, and those that have not told.
-fn gaps(overview: &EnsembleOverview) -> (Vec<Gap>, Vec<Gap>) {
+fn holes_and_unknown(overview: &EnsembleOverview) -> (Vec<Hole>, Vec<String>) {
     let (mut holes, mut unknown) = (Vec::new(), Vec::new());
     for row in overview.members().chain(&overview.source).filter(|row| !is_stopped(overview, row)) {
         let name = row.id.map_or("server".to_owned(), |id| format!("member {id}"));
-        let gap = |text: String, remedy| Gap {
-            member: row.id,
-            text: format!("{name} at {} {text}", address(row)),
-            remedy,
-        };
+        let name = format!("{name} at {}", address(row));
         let reach = if row.claims_to_lead() {
             "; as the leader, it decides on the writes of all members"
         } else {
             ""
         };
-        match (flaw(row), &row.answer.fault) {
-            (Some((flaw, remedy)), _) => holes.push(gap(format!("{flaw}{reach}"), remedy)),
-            (None, _) if row.report().is_some() => {}
-            (None, Some(fault)) => unknown.push(gap(format!("is not known to enforce: {fault}"), "")),
-            (None, None) => {
-                unknown.push(gap("is not known to enforce without its admin port".to_owned(), NAME_ADMIN))
-            }
+        if let Some((flaw, remedy)) = flaw(row) {
+            holes.push(Hole { member: row.id, text: format!("{name} {flaw}{reach}"), remedy });
+        } else if row.report().is_none() {
+            let why = row.answer.fault.as_ref().map(ToString::to_string);
+            let why = why.as_deref().unwrap_or("name its admin port with --admin");
+            unknown.push(format!("{name} is not known to enforce: {why}"));
         }
     }
 
     let outsiders: BTreeSet<&String> = fences(overview).flat_map(|fence| &fence.outsiders).collect();
-    holes.extend(outsiders.into_iter().map(|outsider| Gap {
+    holes.extend(outsiders.into_iter().map(|outsider| Hole {
         member: None,
         text: format!("{outsider} holds all data"),
         remedy: "let no tenant use that server, or stop it",
@@ -190,8 +177,7 @@ fn gaps(overview: &EnsembleOverview) -> (Vec<Gap>, Vec<Gap>) {
 
     let is_alone = overview.rows.iter().all(|row| row.answer.info.role == Some(Role::Standalone));
     if overview.ensemble.is_none() && !is_alone {
-        let text = "the membership is unknown, so there may be servers that do not enforce".to_owned();
-        unknown.push(Gap { member: None, text, remedy: NAME_ADMIN });
+        unknown.push("the membership is unknown, so there may be servers that do not enforce".to_owned());
     }
     (holes, unknown)
 }
@@ -250,7 +236,7 @@ mod tests {
             let isolation = Isolation::of(&overview).unwrap();
             assert!(!isolation.is_isolated() && isolation.holes.is_empty());
             assert_eq!(isolation.summary(), "tenants: 1, isolation unknown");
-            assert!(isolation.conditions().iter().all(|(_, it)| it.level == ConditionLevel::Note));
+            assert_eq!(isolation.conditions(), []);
         }
     }
 

@@ -54,6 +54,11 @@ impl Row {
         self.answer.fault == Some(UnavailableReason::Closes) || self.tls_cause() == Some(TlsCause::Closed)
     }
 
+    /// Returns whether a server of Quorate serves, but has sent no report. With required logins, only its admin port does.
+    pub(super) fn lacks_report(&self) -> bool {
+        self.claims_to_serve() && self.answer.info.is_quorate() && self.report().is_none()
+    }
+
     pub(super) fn tls_cause(&self) -> Option<TlsCause> {
         match &self.answer.fault {
             Some(UnavailableReason::Tls(failure)) => Some(failure.cause),
@@ -112,6 +117,11 @@ impl EnsembleOverview {
             }
             Some(_) | None => Presence::Runs,
         }
+    }
+
+    /// Returns whether a server of Quorate has replied only to four-letter words, while others have sent their reports.
+    pub(super) fn is_only_report_missing(&self, row: &Row) -> bool {
+        row.lacks_report() && self.members().any(|other| other.report().is_some())
     }
 
     /// Returns the voters that are not known to run, if the others are too few for a quorum.

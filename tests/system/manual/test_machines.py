@@ -27,9 +27,8 @@ def test_own_name_at_loopback_is_named_with_its_remedy(network):
         host.run(CHECK, "127.0.1.1:3888", ALL_ADDRESSES)
         host.start()
 
-    step = "(server 1 at zk1:2181, server 2 at zk2:2181, server 3 at zk3:2181)"
+    step = "next step: set " + ALL_ADDRESSES
     status = network.desk.run_until(STATUS, "127.0.1.1:3888", "may have the data", step, status=1)
-    assert ALL_ADDRESSES in status.partition("next step: ")[2]
     until("the log has the reason", lambda: "may have the data" in hosts[0].output())
     assert_no_recovery(status, hosts[0].output())
 

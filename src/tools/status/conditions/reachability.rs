@@ -52,6 +52,15 @@ fn of_server(overview: &EnsembleOverview, reported: &Reported<'_>, row: &Row) ->
         (Some(_), Some(_), AddressSource::Known) | (None, ..) => {}
     }
 
+    if row.lacks_report() && row.id.is_some() {
+        let cause = format!("{} serves, but its conditions are unknown without its admin port", name(row));
+        let remedy = "open the admin port to this machine, or name it with --admin";
+        let level =
+            if overview.is_only_report_missing(row) { ConditionLevel::Warning } else { ConditionLevel::Note };
+        let condition = Condition::new(NotReachableFromHere, cause, remedy).with_level(level);
+        return Some(EnsembleCondition::targeting(&[row], condition));
+    }
+
     let (fault, presence) = (row.probe_failure()?, overview.presence(row));
     if row.tls_cause() == Some(TlsCause::Expired) {
         return targeting(CertificateExpired, "has an expired certificate, so new connections fail", RENEW);

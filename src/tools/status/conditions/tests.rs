@@ -161,6 +161,25 @@ fn member_with_closed_ports_is_blamed_and_its_lack_of_a_quorum_is_only_its_own()
 }
 
 #[test]
+fn member_that_has_just_returned_is_not_blamed_yet() {
+    let mut overview = current([Ok(1), Ok(1), Ok(1)]);
+    add(&mut overview, 0, Code::JustStarted, None);
+    add(&mut overview, 1, Code::PeerUnreachable, Some(1));
+    assert_eq!(codes(&overview), []);
+    report(&mut overview, 0).conditions.as_mut().unwrap()[0].seconds = RECONNECT_SECONDS;
+    assert_eq!(codes(&overview), [(Code::PeerUnreachable, Some(1))]);
+}
+
+#[test]
+fn missing_report_is_a_warning_only_beside_those_of_other_members() {
+    let mut overview = survey([Ok(1), Ok(1), Ok(1)]);
+    overview.rows[0].answer.info.version = Some("quorate 0.6.0".to_owned());
+    assert_eq!(codes(&overview), []);
+    report(&mut overview, 1);
+    assert!(step(&overview).starts_with("open the admin port"));
+}
+
+#[test]
 fn member_with_a_stalled_disk_or_loop_is_blamed_instead_of_those_who_miss_it() {
     let mut overview = current([Ok(1), Ok(1), Ok(1)]);
     add(&mut overview, 0, Code::DiskStalled, None);
