@@ -173,8 +173,8 @@ impl ClientPort {
             self.server.tasks.spawn(async move {
                 let is_over = clients.server.stop.run_until_cancelled(sleep(span)).await.is_some();
                 if is_over && clients.drains.load(Relaxed) == number {
-                    info!("no restart after the drain; accepting clients again");
                     clients.is_draining.store(false, Relaxed);
+                    info!("no restart after the drain; accepting clients again");
                 }
             });
         }
