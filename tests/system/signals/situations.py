@@ -84,8 +84,9 @@ SITUATIONS = [
               logged="PeerUnreachable 12, NoQuorum 3", says="no quorum", exit_status=1,
               write=Write.GETS_NO_REPLY, is_in_ci=True),
     Situation("crash_loop", (actions.crashes, 1), "CrashLoop 1", "journalctl", "CrashLoop", restarts="1"),
-    Situation("flapping_leader", (actions.frozen_leaders,), "LeaderChanges", "pause", "Warning",
-              effects="NotReachableFromHere 123", restarts="123"),
+    # A scrape may meet one of the elections.
+    Situation("flapping_leader", (actions.frozen_leaders,), "LeaderChanges", "pause",
+              "Warning QuorumLost MemberNotServing", effects="NotReachableFromHere 123", restarts="123"),
 
     # The network.
     Situation("quorum_port", (actions.closed_port, 3, 2888), "QuorumPortClosed 3", "2888", "Warning",
