@@ -88,7 +88,8 @@ class Production:
     def check(self):
         """Checks `status` against the members' own reports, the health checks, and the application."""
         table = self.wait_for_members()
-        assert "warning" not in table, table
+        # After a promotion, the old servers still run.
+        assert not re.search(r"^(warning|outage) (?!SourceInUse)", table, re.MULTILINE), table
         status = json.loads(self.desk.run("quorate status --json"))
         assert (status["healthy"], status["problems"], status["nextStep"]) == (True, [], None), status
         assert status["isolation"]["isolated"], status
