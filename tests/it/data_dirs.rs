@@ -275,7 +275,7 @@ fn released_standby_promoted_restored_and_recovered_disks_serve() {
         assert_whole(&dir, last, nodes, digest);
 
         let expected_warnings =
-            ["no voter to transfer", "member unreachable", "cannot follow the source", "set aside"];
+            ["no voter to transfer", "member unreachable", "code=SourceLost", "set aside"];
         let mut server = Server::spawn(&dir, &config, &expected_warnings);
         if folder.ends_with("standby") {
             server.wait_for("data loaded");

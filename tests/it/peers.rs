@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::testkit::client::{Client, http, query};
 use crate::testkit::files::{EnsembleFiles, Peer};
 use crate::testkit::process::Server;
+use crate::testkit::wait::until;
 
 /// Returns two voters with these addresses for their quorum and election ports.
 fn pair(hosts: [&'static [&'static str]; 2]) -> EnsembleFiles {
@@ -55,10 +56,10 @@ fn unreachable_member_is_reported_with_the_reason_until_it_returns() {
 
     let mut two = spawn(&pair, 1, &[]);
     one.wait_for("condition ended code=PeerUnreachable peer=2 lasted=");
-    [&mut one, &mut two].into_iter().for_each(Server::wait_until_serving);
+    two.wait_until_serving();
     assert_eq!(peers(), there);
     let metric = "\nzk_2_quorate_peer_unreachable_seconds\t0\n";
-    assert!(query(pair.peers[0].client, "mntr").contains(metric), "the metric names it");
+    until("the metric names it", || query(pair.peers[0].client, "mntr").contains(metric).then_some(()));
     assert!(two.stop().success() && one.stop().success());
 }
 

@@ -53,6 +53,7 @@ impl Standbys {
             "no voter",
             "member unreachable",
             "code=SourceLost",
+            "code=SourceSettingsDiffer",
             "promoted without this one",
             "the old ensemble",
         ];
@@ -126,7 +127,7 @@ fn standby_serves_clients_without_joining_the_source() {
     let before = membership(members[0].port);
     let (dir, port) = (Dir::new(), free_port());
     let config = format!("{}admin.enableServer=false\n{follow}", standby_config(&dir, 100, port));
-    let mut standby = Server::start(&dir, &config, &["cannot follow the source"]);
+    let mut standby = Server::start(&dir, &config, &["code=SourceLost", "code=SourceSettingsDiffer"]);
 
     let (mut near, mut far) = (Client::connect(port), Client::connect(members[0].port));
     assert_eq!(near.session.to_be_bytes()[0], 100, "session ids begin with the id of the standby");

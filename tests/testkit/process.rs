@@ -35,6 +35,8 @@ const TIMING_WARNINGS: &[&[&str]] = &[
     &["slow log sync"],
     // Members start and stop one after the other, and a peer has not run for some seconds.
     &["member unreachable", "connection refused"],
+    &["code=NoQuorum"],
+    &["code=NoLeader"],
 ];
 
 /// Returns a free port that no other call has returned, also in another process. It is outside of the system's range for

@@ -75,7 +75,7 @@ def test_quorum_tls_admits_a_standby_unless_its_certificate_names_another_host(s
 
     start([*source, accepted])
     serve([*source, accepted])
-    # A standby warns once a minute, so its first warning must not be of a source without a leader.
+    # A standby logs this once a minute, so its first line must not be of a source without a leader.
     foreign.start()
     warning = re.compile("cannot follow the source.*certificate.*")
     assert "name or address" in until("a warning", lambda: warning.search(foreign.output()), 60)[0]

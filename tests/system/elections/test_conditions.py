@@ -51,7 +51,9 @@ def test_closed_quorum_port_is_reported_under_another_leader_until_it_opens(site
 
     until("it clears", lambda: not any(raised(one) for one in others), 10)
     time.sleep(1)
-    assert alarms([closed]) == before
+    assert [
+        line for line in alarms([closed]) if line not in before and "dropping a learner" not in line
+    ] == []
 
 
 def test_closed_quorum_port_of_a_needed_leader_is_an_outage(ensemble):

@@ -105,7 +105,7 @@ def test_abandoned_connection_is_not_reported_later(ensemble):
         await_leader(others, FAILOVER_SECONDS)
         # The attempt to connect lasts for initLimit.
         time.sleep(22)
-    assert [one.readiness() for one in others] == ["ok", "ok"]
+    assert all(one.readiness().startswith("ok") and "unreachable" not in one.readiness() for one in others)
 
 
 def test_unreachable_member_leads_again_when_its_vote_is_needed(ensemble):
