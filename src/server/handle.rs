@@ -23,7 +23,7 @@ use crate::net::client::four_letter::config::FourLetterConfig;
 use crate::net::client::port::LimitReached;
 use crate::net::resolver::Resolver;
 use crate::net::tls::ServerTls;
-use crate::report::conditions::ConditionTracker;
+use crate::report::conditions::tracker::ConditionTracker;
 use crate::report::stats::ServerStats;
 use crate::report::status_report::{Admission, LoopHandle, SourceFindings, StatusReport};
 

@@ -38,7 +38,7 @@ static LEVEL: OnceLock<Handle<LevelFilter, Registry>> = OnceLock::new();
 pub fn start(settings: &LogSettings) {
     let level = LevelFilter::from_str(settings.level).unwrap_or(LevelFilter::INFO);
     let (filter, handle) = reload::Layer::new(level);
-    let lines = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(LineWriter(Level::INFO));
+    let lines = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(LineWriter::default());
     let lines = match settings.format {
         LogFormat::Text => lines.boxed(),
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
@@ -56,7 +56,7 @@ pub fn conditions() -> Vec<Condition> {
 
 /// Queues a message for standard error, without a time and a level. This works before `start`, too.
 pub fn print_error(message: &str) {
-    lines::enqueue(Level::ERROR, format!("{message}\n").as_bytes());
+    lines::enqueue(Level::ERROR, lines::URGENT_BYTES_MAX, format!("{message}\n").as_bytes());
 }
 
 /// Waits until the queued lines and audit records are written, but at most a second. Called before the process ends.

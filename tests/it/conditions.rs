@@ -1,12 +1,13 @@
 //! A server's own conditions, as its report, its metrics, `/readyz` and its log show them.
 
 use std::net::TcpStream;
-use std::process::Command;
+use std::process::Stdio;
 
-use serde_json::Value;
+use quorate_api::condition::Condition;
+use quorate_api::report::MemberDocument;
 
 use crate::testkit::client::{Client, http, is_closed};
-use crate::testkit::process::{Dir, Server, free_port, isolated, server_command};
+use crate::testkit::process::{Dir, Server, command, free_port, isolated};
 use crate::testkit::wait::until;
 
 /// The directory and the ports of a standalone server.
@@ -32,14 +33,24 @@ impl Site {
         )
     }
 
-    /// Returns the codes in the report, once the monitor has taken a sample.
-    fn codes(&self) -> Vec<String> {
+    /// Returns the conditions in the report, once the monitor has taken a sample.
+    fn conditions(&self) -> Vec<Condition> {
         until("the report has conditions", || {
             let (_, body) = http(self.admin, "GET /v1/member", "");
-            let report: Value = serde_json::from_str(&body).unwrap();
-            let conditions = report["conditions"].as_array().filter(|list| !list.is_empty()).ok_or(body)?;
-            Ok::<_, String>(conditions.iter().map(|it| it["code"].as_str().unwrap().to_owned()).collect())
+            let report: MemberDocument = serde_json::from_str(&body).unwrap();
+            report.conditions.filter(|list| !list.is_empty()).ok_or(body)
         })
+    }
+
+    fn codes(&self) -> Vec<String> {
+        self.conditions().iter().map(|condition| condition.code.to_string()).collect()
+    }
+
+    /// Waits for a sample that begins after this call. Each sample adds a second to the age of `JustStarted`.
+    fn wait_for_sample(&self) {
+        let age = || self.conditions().iter().map(|condition| condition.seconds).max().unwrap();
+        let before = age();
+        until("two samples end", || Some(age()).filter(|age| *age >= before + 2).ok_or(before));
     }
 
     fn has_warning(&self, code: &str) -> bool {
@@ -85,7 +96,7 @@ fn connection_limit_is_a_warning_only_for_an_address_with_a_session() {
 
     let silent = [connect(), connect()];
     assert!(is_closed(&mut connect()));
-    std::thread::sleep(std::time::Duration::from_millis(1_500)); // longer than the interval of the samples
+    site.wait_for_sample();
     assert!(!site.has_warning("ClientsRejected"));
 
     drop(silent);
@@ -100,14 +111,11 @@ fn connection_limit_is_a_warning_only_for_an_address_with_a_session() {
 #[test]
 fn lack_of_open_files_is_reported_from_its_beginning_to_its_end() {
     let site = Site::new();
-    site.dir.write("zoo.cfg", &site.config("maxClientCnxns=0\n"));
-    let unlimited = server_command(&site.dir);
-    let mut command: Command = isolated("sh");
-    command
-        .args(["-c", "ulimit -n 200 && exec \"$@\"", "sh"])
-        .arg(unlimited.get_program())
-        .args(unlimited.get_args());
-    let mut server = Server::run(&mut command, &["code=FewDescriptors"]);
+    let unlimited = command(&site.dir, &site.config("maxClientCnxns=0\n"));
+    let mut limited = isolated("sh");
+    limited.args(["-c", "ulimit -n 200 && exec \"$@\"", "sh"]).arg(unlimited.get_program());
+    limited.args(unlimited.get_args()).stdin(Stdio::piped()).stderr(Stdio::piped());
+    let mut server = Server::run(&mut limited, &["code=FewDescriptors"]);
     server.wait_until_serving();
 
     let clients: Vec<Client> = (0..95).map(|_| Client::connect(site.client)).collect();

@@ -497,8 +497,8 @@ fn start_and_log_in(release: &str) {
     let ports: [u16; 3] = std::array::from_fn(|_| free_port());
     let client = ports[2];
 
-    let mut alone = start_member(&work, 1, ports, &["certificate expired", "waiting for server"]);
-    alone.wait_for("certificate expired");
+    let mut alone = start_member(&work, 1, ports, &["code=CertificateExpired", "waiting for server"]);
+    alone.wait_for("code=CertificateExpired");
     assert!(alone.stop().success());
 
     // rustls ignores the dates of a trusted authority, so this also works after the authorities expire in 2039.

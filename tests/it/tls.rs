@@ -156,7 +156,7 @@ fn sasl_digest_md5_authenticates_jaas_users() {
         dir.data(),
         dir.path("jaas.conf").display()
     );
-    let mut server = Server::start(&dir, &config, &["client failed to authenticate", "SASL users refused"]);
+    let mut server = Server::start(&dir, &config, &["SASL users refused"]);
 
     assert_eq!(Client::connect(port).data("/"), Err(-124), "without authentication");
     let mut bob = Client::connect(port);

@@ -20,8 +20,10 @@ use crate::net::lock;
 use crate::systemd::journal_prefix;
 use quorate_api::condition::{Condition, ConditionCode};
 
-/// Limit of the queue: about 8,000 lines. Errors may take twice as much, so that the reason for an exit finds room.
+/// Limit of the queue: about 8,000 lines.
 const QUEUE_BYTES_MAX: u64 = 2 << 20;
+/// The limit for errors and conditions, so that a flood hides neither a fault nor the reason for an exit.
+pub(super) const URGENT_BYTES_MAX: u64 = 2 * QUEUE_BYTES_MAX;
 /// How long `LogLinesDropped` lasts after a drop.
 const DROP_WINDOW: Duration = Duration::from_secs(60);
 
@@ -32,9 +34,8 @@ static LAST_DROP: Mutex<Option<Instant>> = Mutex::new(None);
 static HAS_WRITER: LazyLock<bool> =
     LazyLock::new(|| std::thread::Builder::new().name("log".to_owned()).spawn(write_queue).is_ok());
 
-/// Queues whole lines of one level, or drops them if the queue is full.
-pub(super) fn enqueue(level: Level, text: &[u8]) {
-    let bytes_max = if level == Level::ERROR { 2 * QUEUE_BYTES_MAX } else { QUEUE_BYTES_MAX };
+/// Queues whole lines of one level, or drops them if the queue has `bytes_max`.
+pub(super) fn enqueue(level: Level, bytes_max: u64, text: &[u8]) {
     if QUEUE.pending_bytes() >= bytes_max {
         return on_drop();
     }
@@ -99,11 +100,20 @@ pub(super) fn condition() -> Option<Condition> {
 }
 
 /// The writer for `tracing`, which passes each event in one call.
-pub(super) struct LineWriter(pub(super) Level);
+pub(super) struct LineWriter {
+    level: Level,
+    bytes_max: u64,
+}
+
+impl Default for LineWriter {
+    fn default() -> LineWriter {
+        LineWriter { level: Level::INFO, bytes_max: QUEUE_BYTES_MAX }
+    }
+}
 
 impl io::Write for LineWriter {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        enqueue(self.0, text);
+        enqueue(self.level, self.bytes_max, text);
         Ok(text.len())
     }
 
@@ -116,10 +126,14 @@ impl MakeWriter<'_> for LineWriter {
     type Writer = LineWriter;
 
     fn make_writer(&self) -> LineWriter {
-        LineWriter(self.0)
+        LineWriter::default()
     }
 
     fn make_writer_for(&self, event: &Metadata<'_>) -> LineWriter {
-        LineWriter(*event.level())
+        let is_urgent = *event.level() == Level::ERROR || event.target() == "condition";
+        LineWriter {
+            level: *event.level(),
+            bytes_max: if is_urgent { URGENT_BYTES_MAX } else { QUEUE_BYTES_MAX },
+        }
     }
 }

@@ -10,9 +10,7 @@ pub(crate) mod certificates;
 pub(crate) mod machine;
 mod quorum;
 mod resources;
-mod tracker;
-
-pub use tracker::ConditionTracker;
+pub mod tracker;
 
 use quorate_api::condition::Condition;
 

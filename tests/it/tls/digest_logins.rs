@@ -11,7 +11,6 @@ use crate::testkit::process::{Dir, Server, free_port};
 use crate::testkit::wait::until;
 
 const ENFORCED: &str = "enforce.auth.enabled=true\nenforce.auth.schemes=sasl\n";
-const FAILURE: &str = "client failed to authenticate by digest";
 /// The credential of a tenant's user. Only the first colon ends the name.
 const SHOP: &str = "shop:pass:word";
 const NO_NODE: i32 = -101;
@@ -47,7 +46,7 @@ impl Site {
             keys.lines("ssl", "server"),
             path = dir.path("").display()
         );
-        let server = Server::start(&dir, &config, &[FAILURE]);
+        let server = Server::start(&dir, &config, &[]);
         let site = Site { server, plain, tls: keys.tunnel(secure, None), dir };
 
         let mut owner = Client::connect(site.plain);

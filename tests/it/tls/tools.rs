@@ -115,7 +115,7 @@ fn tools_authenticate_with_a_password_file() {
         dir.data(),
         dir.path("jaas.conf").display()
     );
-    let mut server = Server::start(&dir, &config, &["client failed to authenticate"]);
+    let mut server = Server::start(&dir, &config, &[]);
 
     let bob = |password: &str, command: &str| {
         let user = format!("--sasl-user bob --sasl-password-file {password}");

@@ -7,7 +7,7 @@
 //! See also: when a request is submitted or answered (`conn`, `waiting_reads`).
 
 use bytes::Bytes;
-use tracing::warn;
+use tracing::info;
 
 use super::{ConnectionCore, ConnectionPhase, Transport};
 use crate::proto::request::RequestHeader;
@@ -177,7 +177,7 @@ impl ConnectionCore {
             }
             self.add_auth(identities).map_err(|error| {
                 if let Some(suppressed) = self.service.rejections.record(now) {
-                    warn!(conn = %self.id, %error, suppressed, "closing client connection: credential refused");
+                    info!(conn = %self.id, %error, suppressed, "closing client connection: credential refused");
                 }
                 ErrorCode::AuthFailed
             })

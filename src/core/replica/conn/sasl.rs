@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use tracing::warn;
+use tracing::info;
 
 use super::{ConnectionCore, Transport};
 use crate::proto::{ErrorCode, Id};
@@ -93,7 +93,7 @@ impl ConnectionCore {
         service.meters.auth_failures.add(1);
         if let Some(suppressed) = service.rejections.record(now) {
             let address = self.address;
-            warn!(conn = %self.id, from = %address, reason, suppressed, "client failed to authenticate by SASL");
+            info!(conn = %self.id, from = %address, reason, suppressed, "client failed to authenticate by SASL");
         }
 
         // With `allowSaslFailedClients` the client gets a successful reply, and continues without the identity.
@@ -145,7 +145,7 @@ impl ConnectionCore {
                 Transport::Plain => "a digest credential is a login only over TLS",
                 Transport::Tls { .. } => "unknown user or wrong password",
             };
-            warn!(conn = %self.id, from = %self.address, reason, suppressed, "client failed to authenticate by digest");
+            info!(conn = %self.id, from = %self.address, reason, suppressed, "client failed to authenticate by digest");
         }
     }
 

@@ -12,6 +12,7 @@ use crate::net::quorum::LinkFault;
 use crate::net::resolver::Resolver;
 use crate::report::readiness::{DRAINING, Reason, names};
 use crate::report::status_report::{OldEnsemble, StatusReport};
+use crate::startup::limits::is_nearly_out_of_files;
 use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
 use quorate_api::dns::DnsFailureCode;
 use quorate_api::reason::ReasonCode;
@@ -24,7 +25,8 @@ pub(super) fn conditions(report: &StatusReport, clients: &ClientPort) -> Vec<Con
     let standing = if clients.server.service.is_guest { Standing::Guest } else { Standing::Member };
     let mut conditions = Vec::new();
     conditions.extend(report.peers.iter().filter_map(|peer| of_peer(report, peer, standing)));
-    conditions.extend(dns_failure(report, &clients.server.resolver));
+    // A lookup also fails for lack of a socket.
+    conditions.extend(dns_failure(report, &clients.server.resolver).filter(|_| !is_nearly_out_of_files()));
     conditions
         .extend(report.listen_warning.iter().map(|it| it.to_condition(ConditionCode::WrongListenAddress)));
     conditions.extend(report.reason(clients).map(|reason| of_reason(report, reason, standing)));
