@@ -19,6 +19,7 @@ use std::fmt;
 
 use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
 use quorate_api::dns::DnsFailureCode;
+use quorate_api::server_info::Role;
 use quorate_base::ServerId;
 use quorate_base::text::printable;
 use serde::Serialize;
@@ -70,7 +71,9 @@ impl EnsembleOverview {
             let is_quick_failure = row.is_refused() || row.closes_connections();
             self.presence(row) == Presence::InSync && is_quick_failure || self.is_only_report_missing(row)
         };
-        !problems(self).is_empty() || self.members().any(is_changing)
+        let has_role = |row: &Row| matches!(row.answer.info.role, Some(Role::Leader | Role::Follower));
+        let is_handing_over = !self.has_quorum() && self.members().any(has_role);
+        !problems(self).is_empty() || is_handing_over || self.members().any(is_changing)
     }
 }
 
@@ -256,12 +259,18 @@ impl EnsembleCondition {
     }
 
     fn reported(overview: &EnsembleOverview, row: &Row, condition: Condition) -> EnsembleCondition {
-        // The resolver that fails is the reporter's.
-        let peer = overview.row(condition.peer).filter(|_| condition.code != ConditionCode::DnsFails);
+        use ConditionCode::{DnsFails, LeaderChanges, PeerUnreachable, QuorumPortClosed};
+        let target = match condition.code {
+            // The first is no fault of its reporter. The others name their server, with a port other than that of clients.
+            LeaderChanges | PeerUnreachable | QuorumPortClosed => None,
+            // The resolver that fails is the reporter's.
+            DnsFails => Some(row),
+            _ => overview.row(condition.peer).or(Some(row)),
+        };
         EnsembleCondition {
             member: condition.peer.or(row.id.map(|id| id.0)),
             reported_by: vec![address(row)],
-            targets: vec![name(peer.unwrap_or(row))],
+            targets: Vec::from_iter(target.map(name)),
             is_quoted: true,
             condition,
         }

@@ -127,7 +127,7 @@ fn error(survey: &EnsembleOverview, row: &Row) -> Option<String> {
 
     Some(match (survey.presence(row), fault) {
         (Presence::InSync, _) if row.closes_connections() => {
-            "in sync, but closes connections from here, see maxClientCnxns".to_owned()
+            "in sync, but closes connections from here".to_owned()
         }
         (Presence::InSync, _) => format!("in sync, but not reachable from here: {fault}"),
         (_, UnavailableReason::ReadsOnly) if survey.has_quorum() => format!("{CUT_OFF}, reads only"),

@@ -156,8 +156,7 @@ fn warn_of_other_logins(folder: &Path, config: &Path) -> anyhow::Result<()> {
 
 /// Returns what a running server needs to apply the changed settings. It has the membership from its ensemble.
 fn activation(changes: &[FileChange]) -> Option<String> {
-    const RESTART: &str =
-        "Restart the server. Before the next machine, run `quorate status --wait`:";
+    const RESTART: &str = "Restart the server. Before the next machine, run `quorate status --wait`:";
     let changed = changes.iter().flat_map(FileChange::changed_keys).filter(|key| !keys::SERVER.matches(key));
     let reloads = Vec::from_iter(changed.filter_map(|key| Some(settings::find(key)?.reload)));
     if changes.iter().any(FileChange::changes_memory_limit) {

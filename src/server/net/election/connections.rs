@@ -357,7 +357,7 @@ impl PeerConnections {
             Ok(_) => {
                 peer.call_after = Instant::now() + DIAL_BACK_TIMEOUT;
                 if peer.link.is_none() {
-                    let reason = format!("does not connect back to {}", list(&self.own_addresses));
+                    let reason = format!("{} to {}", super::NO_DIAL_BACK, list(&self.own_addresses));
                     self.settings.presence.on_unreachable(id, PeerPort::Election, reason);
                 }
             }

@@ -13,3 +13,6 @@ mod link;
 mod tests;
 
 pub use connections::{ElectionSettings, ElectionTransport};
+
+/// The start of the error about a peer with a larger id that accepts connections, but opens none.
+pub const NO_DIAL_BACK: &str = "does not connect back";

@@ -7,6 +7,7 @@
 //! See also: the one reason of `/readyz` (`readiness`), the outages of peers (`net::peer_monitor`).
 
 use crate::net::client::port::ClientPort;
+use crate::net::election::NO_DIAL_BACK;
 use crate::net::peer_monitor::{Outage, PeerPort, PeerStatus};
 use crate::net::quorum::LinkFault;
 use crate::net::resolver::Resolver;
@@ -52,11 +53,7 @@ fn of_peer(report: &StatusReport, peer: &PeerStatus, standing: Standing) -> Opti
     if let (Standing::Member, Some(error)) = (standing, &peer.closed_quorum_port) {
         let cause =
             format!("quorum port closed, so this member cannot lead: {}", describe(Member::quorum, error));
-        let port = report.member(id).and_then(|member| Some(member.quorum().first()?.port));
-        let remedy = format!(
-            "open {} of server {id} for the other members: check the firewalls, and its server.{id} line",
-            port.map_or("the quorum port".to_owned(), |port| format!("port {port}"))
-        );
+        let remedy = open_port(report, id, Member::quorum);
         return Some(Condition::new(ConditionCode::QuorumPortClosed, cause, remedy).about(id));
     }
 
@@ -67,8 +64,16 @@ fn of_peer(report: &StatusReport, peer: &PeerStatus, standing: Standing) -> Opti
         (Standing::Guest, _) if !report.status().is_serving() => describe(Member::quorum, reason),
         (Standing::Member, PeerPort::Quorum) | (Standing::Guest, _) => return None,
     };
-    let cause = format!("member unreachable: {error}");
-    let condition = Condition::new(ConditionCode::PeerUnreachable, cause, remedy_for(id, reason)).about(id);
+    let condition = if reason.starts_with(NO_DIAL_BACK) && is_own_port_closed(report) {
+        let cause = format!("member unreachable: server {id} {reason}");
+        let remedy = open_port(report, report.id, Member::election);
+        Condition::new(ConditionCode::PeerUnreachable, cause, remedy).about(report.id)
+    } else {
+        let addresses = if *port == PeerPort::Election { Member::election } else { Member::quorum };
+        let remedy = remedy_for(id, reason, &open_port(report, id, addresses));
+        Condition::new(ConditionCode::PeerUnreachable, format!("member unreachable: {error}"), remedy)
+            .about(id)
+    };
     let level = if *is_lasting { condition.level } else { ConditionLevel::Note };
     Some(Condition { level, seconds: span.0 / 1000, ..condition })
 }
@@ -83,32 +88,42 @@ fn describe_error(id: ServerId, addresses: &[Address], error: &str) -> String {
     }
 }
 
+/// Returns whether a peer that does not connect back is known to run, so that the fault is at this server's port.
+fn is_own_port_closed(report: &StatusReport) -> bool {
+    let zab = &report.replica.zab;
+    let is_linked =
+        |id| zab.source == Some(id) || zab.peers.iter().any(|learner| learner.id == id && learner.synced);
+    let has_no_dial_back = |peer: &PeerStatus| {
+        peer.outage.as_ref().is_some_and(|outage| outage.reason.starts_with(NO_DIAL_BACK))
+    };
+    report.is_serving() && report.peers.iter().any(|peer| has_no_dial_back(peer) && is_linked(peer.id))
+}
+
+/// Returns the remedy for a closed port of the server `id`.
+fn open_port(report: &StatusReport, id: ServerId, addresses: fn(&Member) -> Vec<Address>) -> String {
+    let port = report.member(id).and_then(|member| Some(addresses(member).first()?.port));
+    let port = port.map_or("that port".to_owned(), |port| format!("port {port}"));
+    format!("open {port} of server {id} for the other members: check the firewalls, and its server.{id} line")
+}
+
 /// Returns what to check after an error of `net::dial` or of the election port. The first match is the most specific.
-fn remedy_for(id: ServerId, error: &str) -> String {
+fn remedy_for(id: ServerId, error: &str, open_port: &str) -> String {
     let has = |parts: &[&str]| parts.iter().any(|part| error.contains(part));
     if has(&["name does not resolve"]) {
         format!(
             "start server {id} if it is stopped; otherwise check DNS, and the name in its server.{id} line"
         )
-    } else if has(&["does not connect back"]) {
-        format!(
-            "let server {id} reach this server's election port: check the firewalls, and this server's name and address"
-        )
+    } else if has(&[NO_DIAL_BACK]) {
+        format!("check that server {id} does not hang, and that it can resolve and reach that address")
     } else if has(&["TLS", "certificate", "SASL"]) {
         format!(
             "check that server {id} does not hang, and has valid certificates and the same TLS and SASL settings"
-        )
-    } else if has(&["connection refused"]) {
-        format!(
-            "start server {id}. If it runs, open that port for the other members, and check its server.{id} line"
         )
     } else if error.starts_with("no reply for") {
         // The connection was open.
         format!("check whether server {id} hangs or is stopped: its process, its machine and the network")
     } else {
-        format!(
-            "start server {id} or its machine. If it runs, check the network, and open that port in the firewalls"
-        )
+        format!("start server {id} if it is stopped; otherwise {open_port}")
     }
 }
 
@@ -279,12 +294,12 @@ mod tests {
     #[tokio::test]
     async fn remedy_fits_the_error_of_a_real_dial() {
         // A name with an empty label fails without a request to a resolver.
-        for (host, remedy) in [("127.0.0.1", "start server 2. If it runs, open"), ("no..name", "check DNS")] {
+        for (host, remedy) in [("127.0.0.1", "otherwise open it"), ("no..name", "check DNS")] {
             let addresses = [Address { host: host.to_owned(), port: 1 }];
             let error = dial::connect(&Resolver::default(), &addresses, &[], Duration::from_secs(60))
                 .await
                 .unwrap_err();
-            assert!(remedy_for(ServerId(2), &error).contains(remedy), "{error}");
+            assert!(remedy_for(ServerId(2), &error, "open it").contains(remedy), "{error}");
             assert_eq!(describe_error(ServerId(2), &addresses, &error), format!("server 2 at {error}"));
         }
     }

@@ -154,7 +154,7 @@ fn member_with_closed_ports_is_blamed_and_its_lack_of_a_quorum_is_only_its_own()
     own.conditions.as_mut().unwrap().push(Condition::new(Code::NoQuorum, "no quorum", START_OR_RECOVER));
 
     assert_eq!(codes(&overview), [(Code::PeerUnreachable, Some(1)), (Code::NoQuorum, Some(1))]);
-    assert_eq!(step(&overview), "end PeerUnreachable (server 1 at a:2181)");
+    assert_eq!(step(&overview), "end PeerUnreachable");
     let text = text(&overview);
     assert!(["no quorum", "outage", "recover"].iter().all(|words| !text.contains(words)), "{text}");
     assert!(!json(&overview).to_string().contains("recover"));
