@@ -62,7 +62,7 @@ pub fn print_error(message: &str) {
 /// Waits until the queued lines and audit records are written, but at most a second. Called before the process ends.
 pub fn flush() {
     let deadline = Instant::now() + FLUSH_TIMEOUT;
-    audit::flush(deadline);
+    audit::flush(deadline - FLUSH_TIMEOUT / 5); // leaves time for the line about lost records
     lines::flush(deadline);
 }
 

@@ -167,3 +167,25 @@ fn full_disk_stops_the_server_without_data_loss() {
     assert_eq!(client.create("/small", b""), 0);
     assert!(server.stop().success());
 }
+
+#[test]
+#[ignore = "needs root: tests/run full-disk"]
+fn audit_file_leaves_the_reserve_to_the_log() {
+    let dir = Dir::new();
+    let _mounted = SmallFileSystem::mount(&dir);
+    let ports = [free_port(), free_port()];
+    let config = config(&dir, ports, "audit.enable=true\naudit.file=audit.log\n");
+    dir.write("data/other", &"x".repeat(3 << 20));
+
+    let mut server = Server::start(&dir, &config, &[]);
+    let mut client = Client::connect(ports[0]);
+    assert_eq!(fill(&mut client, 0).1, -127);
+    assert_eq!(client.create("/refused", b"x"), -127);
+    server.wait_for("only the reserve of the volume is left");
+    let has_record = || std::fs::read_to_string(dir.path("data/audit.log")).unwrap().contains("/refused");
+    assert!(!has_record());
+
+    dir.remove("data/other");
+    server.wait_for("condition ended code=AuditQueueFull");
+    assert!(has_record());
+}

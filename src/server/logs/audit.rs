@@ -20,11 +20,12 @@ use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use super::audit_file::AuditFile;
 use super::queue::LogQueue;
 use super::stderr;
-use crate::config::{Config, ConnectionSettings, LogFormat};
+use crate::config::{AuditFileSettings, Config, ConnectionSettings, LogFormat};
 use crate::exit::Failure;
 use crate::net::lock;
 use crate::systemd::{is_journal, journal_prefix};
 use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
+use quorate_base::DiskSpace;
 
 /// Size from which the queue is full: 20,000 to 100,000 records.
 const QUEUE_BYTES_MAX: u64 = 4 << 20;
@@ -42,6 +43,8 @@ static QUEUE: LogQueue<Records> = LogQueue::new();
 /// Not set for servers in another program's process, whose records go to that program's subscriber.
 static DESTINATION: OnceLock<Destination> = OnceLock::new();
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
+/// Whether only the reserve is left on a volume with the server's data.
+static IS_DISK_LOW: AtomicBool = AtomicBool::new(false);
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 static LAST_FULL: Mutex<Option<Instant>> = Mutex::new(None);
 /// Why the last write has failed; `None` if it has succeeded.
@@ -76,7 +79,12 @@ pub fn start(config: &Config) -> Result<(), Failure> {
     }
 
     let file = config.audit_file.clone().map(AuditFile::new);
-    let writer = AuditWriter { file, format: config.log.format, buffer: Vec::new(), buffered_bytes: 0 };
+    let is_in_data_dir = |file: &AuditFileSettings| {
+        [&config.data_dir, &config.data_log_dir].iter().any(|dir| file.path.starts_with(dir))
+    };
+    let shares_volume = config.audit_file.as_ref().is_some_and(is_in_data_dir);
+    let writer =
+        AuditWriter { file, shares_volume, format: config.log.format, buffer: Vec::new(), buffered_bytes: 0 };
     let thread = std::thread::Builder::new().name("audit".to_owned()).spawn(|| writer.run());
     thread.map(drop).map_err(|error| Failure::Unexpected(format!("cannot start the audit thread: {error}")))
 }
@@ -98,6 +106,10 @@ fn move_to_file(config: &Path) -> String {
 /// Records the current value of `audit.enable`, for the conditions.
 pub fn follow(settings: &ConnectionSettings) {
     IS_ENABLED.store(settings.audit, Relaxed);
+}
+
+pub fn on_disk_space(space: DiskSpace) {
+    IS_DISK_LOW.store(space != DiskSpace::Enough, Relaxed);
 }
 
 /// Returns whether audited requests must wait.
@@ -149,6 +161,9 @@ pub fn pending_bytes() -> u64 {
 
 pub(super) fn flush(deadline: Instant) {
     QUEUE.flush(deadline);
+    if let bytes @ 1.. = QUEUE.pending_bytes() {
+        error!(bytes, "audit records are lost, since they could not be written before the exit");
+    }
 }
 
 pub(super) fn conditions() -> Vec<Condition> {
@@ -179,7 +194,8 @@ impl Destination {
         match (self, error) {
             (Destination::File(path), Some(error)) => (
                 format!("cannot write {}: {error}", path.display()),
-                "free space on that disk, or repair the file's directory; a restart would lose the queued records",
+                "free space on that disk, as by moving the rotated audit files off it, or repair the file's directory; a \
+                 restart would lose the queued records",
             ),
             (Destination::File(path), None) => (
                 format!("the disk of {} is too slow", path.display()),
@@ -200,6 +216,8 @@ impl Destination {
 struct AuditWriter {
     /// `None` for standard error.
     file: Option<AuditFile>,
+    /// Whether the file is beside the server's data, whose reserve it must leave to txns.
+    shares_volume: bool,
     format: LogFormat,
     /// Whole lines for the next write.
     buffer: Vec<u8>,
@@ -249,6 +267,9 @@ impl AuditWriter {
 
     fn try_write(&mut self) -> io::Result<()> {
         match &mut self.file {
+            Some(_) if self.shares_volume && IS_DISK_LOW.load(Relaxed) => {
+                Err(io::Error::other("only the reserve of the volume is left"))
+            }
             Some(file) => file.append(&self.buffer),
             None => stderr::write(&self.buffer),
         }

@@ -92,6 +92,7 @@ pub fn start(
         DiskReport::FreeSpace(report) => {
             stats.disk_free.set(report.free_bytes);
             stats.disk_reserve.set(report.reserve_bytes);
+            crate::logs::audit::on_disk_space(report.room);
             disk_space.send_if_modified(|last| std::mem::replace(last, report.room) != report.room);
         }
         DiskReport::NoRoom(missing_bytes) => on_no_room(missing_bytes, &stats, &health),
