@@ -151,6 +151,8 @@ codes! {
     /// Several leaders were lost within a short time.
     LeaderChanges: Warning,
     DiskSlow: Warning,
+    /// The server sends its clients away until its restart.
+    Draining: Warning,
 
     // Nothing has failed yet.
     /// The members have different users.
@@ -176,7 +178,6 @@ codes! {
     // Notes. Strangers can cause the first two.
     LoginsFail: Note,
     HandshakesFail: Note,
-    Draining: Note,
     DataSetAside: Note,
     NoMemoryLimit: Note,
     AuditInJournal: Note,

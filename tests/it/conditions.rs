@@ -79,7 +79,7 @@ fn third_crash_is_a_crash_loop_until_an_orderly_restart() {
     }
 
     let mut server = start();
-    server.wait_for("killed 3 times");
+    server.wait_for("ended 3 times");
     assert!(site.has_warning("CrashLoop"));
     assert!(server.stop().success());
 

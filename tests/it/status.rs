@@ -15,7 +15,7 @@ use crate::testkit::keys::TestCertificates;
 use crate::testkit::process::{
     Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, program, server_command,
 };
-use crate::testkit::wait::{ADMIN_REPLY_LIMIT, REPLY_LIMIT, retry_if_slow};
+use crate::testkit::wait::{ADMIN_REPLY_LIMIT, REPLY_LIMIT, retry_if_slow, until};
 
 /// Runs `quorate status`. Returns its output and exit status.
 fn status(arguments: &[&str]) -> (String, i32) {
@@ -123,7 +123,7 @@ fn status_discovers_all_members_and_shows_a_dead_one() {
     let of_leader = [&addresses[leader], "--admin", "0"];
     let (table, code) = status(&[&of_leader[..], &["--strict"]].concat());
     let dead = format!("server {} at {}", followers[0] + 1, addresses[followers[0]]);
-    assert!(code == 1 && table.contains(&format!("\nnext step: start {dead}.")), "{table}");
+    assert!(code == 1 && table.contains(&format!("\nnext step: start {dead},")), "{table}");
     let gate = program().arg("status").args(of_leader).args(["--wait", "300ms"]).output().unwrap();
     let error = ProgramOutput::new(gate).expect_failure(1);
     assert!(error.contains(&format!("gave up waiting:\n{dead}: connection refused")), "{error}");
@@ -287,4 +287,30 @@ fn expired_certificate_is_named_instead_of_a_lost_quorum() {
         );
     });
     server.kill();
+}
+
+#[test]
+fn copied_myid_is_named_and_hides_neither_its_owner_nor_the_quorum() {
+    let peers = [1, 2, 3].map(|id| Peer::new(id).with_client_address(ClientAddress::Loopback));
+    let files = EnsembleFiles::new(peers, "tickTime=2000\ninitLimit=10\nsyncLimit=15\n");
+    let mut members = [0, 1, 2].map(|at| files.spawn(at, "", &[]));
+    members.iter_mut().for_each(Server::wait_until_serving);
+    members[0].kill();
+
+    // The copy has the client port of member 1, and reaches no other server.
+    let copy = [Peer { client: free_port(), ..peers[0] }, Peer { client: peers[0].client, ..Peer::new(2) }];
+    let copy = EnsembleFiles::new(
+        copy.map(|peer| peer.with_client_address(ClientAddress::Loopback)),
+        "tickTime=2000\ninitLimit=10\nsyncLimit=15\n",
+    );
+    let mut copied = copy.spawn(1, "", &[]);
+    copied.wait_for(&format!("at=127.0.0.1:{}", peers[0].client));
+
+    let servers = peers.map(|peer| format!("127.0.0.1:{}", peer.client)).join(",");
+    let (text, code) = until("the two others serve", || match status(&[&servers]) {
+        (text, code) if text.contains("\nquorum: 2 of 3 voters up") => Ok((text, code)),
+        (text, _) => Err(text),
+    });
+    assert!(code == 1 && text.contains("outage WrongServerId"), "{text}");
+    assert!(text.lines().last().unwrap().contains("myid"), "{text}");
 }

@@ -93,7 +93,7 @@ groups:
     expr: >-
       quorate:member_serving == 0
       and on (job, namespace, ensemble) quorate:member_serving == 1
-      unless on (job, instance) quorate:condition{code!~"NoQuorum|NoLeader|PeerUnreachable"}
+      unless on (job, instance) quorate:condition{code!~"NoQuorum|NoLeader|DisksIncomplete|PeerUnreachable"}
       unless on (namespace, ensemble) quorate:absence_explained
     for: 2m
     labels: {severity: warning}
@@ -110,8 +110,8 @@ groups:
     for: 2m
     labels: {severity: warning}
     annotations:
-      summary: The members of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.ensemble $labels.job }} cannot reach server {{ $labels.peer }}
-      description: The next election may fail. Start that server, or open its election port.
+      summary: A member of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.ensemble $labels.job }} cannot reach server {{ $labels.peer }}
+      description: The next election may fail. Check the election port of that server, and the network between the members.
       runbook: docs/operate/troubleshooting.md#peerunreachable
   - alert: QuorateCrashLoop
     # Four starts in ten minutes, the last of them recent. The ranges bridge the times in which the member is down.
@@ -133,6 +133,7 @@ groups:
     expr: >-
       quorate:condition{code!~"NoQuorum|NoLeader|PeerUnreachable|CrashLoop|TwoLeaders|WrongTree|DigestMismatch|NodeNearLimit|DiskFull|WritesRefused|DiskSlow|MemoryFull|MemoryNearlyFull|CertificateExpired|CertificateRefused|SourceLost|SourceInUse|ClientsRejected"}
       unless (quorate:condition{code=~"DnsFails|QuorumPortClosed"} and on (namespace, ensemble) quorate:absence_explained)
+      unless (quorate:condition{code="DisksIncomplete"} and on (job, namespace, ensemble) quorate:member_serving == 1)
   - alert: QuorateOutage
     expr: quorate:other_condition{level="Outage"}
     for: 1m

@@ -34,6 +34,7 @@ const JUDGED_BY_OPERATOR: &[Code] = &[
 ];
 /// Codes that a rollout or a change of the membership causes for a while.
 const EFFECTS_OF_CHANGES: &[Code] = &[
+    Code::Draining,
     Code::LeaderChanges,
     Code::LeaseLapsed,
     Code::LoginsDiffer,
@@ -139,7 +140,7 @@ fn remedy(view: &EnsembleView<'_>, pod: &PodSummary, code: &Code) -> Option<Stri
         ),
         (&[Code::ClientsRejected], "raise config.maxClientConnections or config.maxTotalConnections"),
         (&[Code::AuditQueueFull, Code::LogLinesDropped], "check the container runtime of the pod's node"),
-        (&[Code::WrongListenAddress], "delete the pod"),
+        (&[Code::WrongListenAddress, Code::Draining], "delete the pod"),
         (
             &[Code::ReloadRejected, Code::SettingsDiffer, Code::UnknownTlsKey],
             "correct the setting in spec.config, and let the rollout finish",

@@ -279,7 +279,10 @@ async fn rows_of(
             Some(other) => other == id,
             None => answer.address == place.address,
         };
-        match named.iter().position(is_it).map(|at| named.remove(at)) {
+
+        // A copied data directory gives a second server the same id.
+        let at_own_address = named.iter().position(|answer| is_it(answer) && answer.address == place.address);
+        match at_own_address.or_else(|| named.iter().position(is_it)).map(|at| named.remove(at)) {
             // A server that did not respond is not queried again.
             Some(answer) if answer.fault.is_some() => {
                 rows.push(Row { id: Some(id), answer, address_is: AddressSource::Known });

@@ -159,7 +159,7 @@ fn remedy_if_cut_off(overview: &EnsembleOverview, row: &Row, condition: &Conditi
 
 /// Returns a member's condition in the light of the other replies, which that member does not know.
 fn in_context(overview: &EnsembleOverview, row: &Row, condition: &Condition) -> Condition {
-    use ConditionCode::{DisksIncomplete, DnsFails, NoLeader, NoQuorum};
+    use ConditionCode::{CannotFollow, DisksIncomplete, DnsFails, NoLeader, NoQuorum, QuorumPortClosed};
     let mut condition = condition.clone();
     if let Some(remedy) = remedy_if_cut_off(overview, row, &condition) {
         condition.remedy = remedy;
@@ -177,6 +177,17 @@ fn in_context(overview: &EnsembleOverview, row: &Row, condition: &Condition) -> 
         overview.row(condition.peer).is_some_and(|peer| of_row(overview, peer).iter().any(is_new));
     if condition.code == ConditionCode::PeerUnreachable && is_returning {
         condition.level = ConditionLevel::Note;
+    }
+
+    // The port of a leader that has a quorum is open to others.
+    let leader = overview.reported_leader().and_then(|leader| leader.id).filter(|_| overview.has_quorum());
+    if let Some(id) = leader.filter(|id| condition.code == QuorumPortClosed && condition.peer == Some(id.0)) {
+        let cause =
+            format!("cannot connect to the quorum port of leader {id}, although other members follow it");
+        let remedy = format!(
+            "check the way from this server to server {id}: firewalls, the MTU, lost packets, and the address of its name"
+        );
+        return Condition { seconds: condition.seconds, ..Condition::new(CannotFollow, cause, remedy) };
     }
 
     // A stopped server may have no name.
@@ -224,10 +235,14 @@ impl<'a> Reported<'a> {
         // A member whose ports are closed misses all others, and each of those misses only that member.
         let complaints =
             |id: Option<i64>| self.0.iter().filter(|(_, it)| is_complaint(it) && it.peer == id).count();
-        let is_mutual = self.0.iter().any(|(reporter, it)| {
+        let mutual = self.0.iter().find(|(reporter, it)| {
             reporter.id == Some(ServerId(peer)) && is_complaint(it) && own.is_some() && it.peer == own
         });
-        is_isolated(own) || is_isolated(Some(peer)) || is_mutual && complaints(own) > complaints(Some(peer))
+
+        // Of two that miss only each other, the one that serves has working links to the rest.
+        let suspicion = |row: &Row| (complaints(row.id.map(|id| id.0)), !row.claims_to_serve());
+        let is_suspect = mutual.is_some_and(|(other, _)| suspicion(row) > suspicion(other));
+        is_isolated(own) || is_isolated(Some(peer)) || is_suspect
     }
 }
 

@@ -21,7 +21,17 @@ pub fn obstacles(overview: &EnsembleOverview) -> Vec<String> {
 
     let quorum = (!overview.has_quorum()).then(|| "no quorum was found".to_owned());
     let problems = problems(overview).into_iter().map(|problem| problem.condition.cause);
-    problems.chain(quorum).chain(voters).collect()
+    problems.chain(quorum).chain(unnamed_voters(overview)).chain(voters).collect()
+}
+
+/// Returns an obstacle if the membership is unknown, and the named servers cannot be all of an ensemble that survives a restart.
+fn unnamed_voters(overview: &EnsembleOverview) -> Option<String> {
+    let is_voter = |row: &&Row| matches!(row.answer.info.role, Some(Role::Leader | Role::Follower));
+    let voters = overview.members().filter(is_voter).count();
+    let may_be_all = voters >= 3 && overview.reported_leader().is_some();
+    (overview.ensemble.is_none() && voters > 0 && !may_be_all).then(|| {
+        "the membership is unknown, so other voters may be down: name all of them with --server".to_owned()
+    })
 }
 
 fn obstacle(overview: &EnsembleOverview, row: &Row) -> Option<String> {
@@ -36,7 +46,6 @@ fn obstacle(overview: &EnsembleOverview, row: &Row) -> Option<String> {
     }
     match overview.reported_leader() {
         Some(leader) => (!follows(row, leader)).then(|| format!("does not follow {} yet", name(leader))),
-        // Without the membership, the leader may be a server that was not named.
         None => overview.ensemble.is_some().then(|| "its leader does not reply".to_owned()),
     }
 }
@@ -89,6 +98,16 @@ mod tests {
         assert!(obstacles(&overview).is_empty(), "its admin port has replied");
         overview.rows[0].answer.info.report = None;
         assert!(obstacles(&overview)[0].starts_with("server 1 at a:2181: in sync, but"));
+    }
+
+    #[test]
+    fn gate_without_a_membership_needs_three_voters_and_their_leader() {
+        let mut overview = survey([Ok(1), Ok(1), Ok(1)]);
+        overview.ensemble = None;
+        assert_eq!(obstacles(&overview), [""; 0]);
+
+        overview.rows.remove(0);
+        assert!(obstacles(&overview)[0].starts_with("the membership is unknown"));
     }
 
     #[test]

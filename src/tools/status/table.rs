@@ -415,11 +415,11 @@ ID  ADDRESS  ROLE      VERSION          EPOCH  LAST ZXID    LAG  CONNECTIONS  LI
 3   c:2181   leader    -                -      0x100000005  0    12           -        77 GiB free  serves
 
 quorum: 2 of 3 voters up, 3 leads
-warning MemberDown: server 2 at b:2181 is down: connection refused; start server 2 at b:2181. If it runs, check its \
-machine, its network and its log
+warning MemberDown: server 2 at b:2181 is down: connection refused; start server 2 at b:2181, and read its log if \
+it ends again. If it runs, check its machine and its network
 note DataSetAside: c:2181: keeps 3.0 MiB of data that was set aside; see its log
 disk space unknown for a:2181: 4lw.commands.whitelist does not contain conf
-next step: start server 2 at b:2181. If it runs, check its machine, its network and its log
+next step: start server 2 at b:2181, and read its log if it ends again. If it runs, check its machine and its network
 ";
         assert_eq!(text(&survey), want);
         let json = json(&survey);

@@ -272,6 +272,24 @@ tests:
         description: This costs redundancy or speed, or will cost service. `quorate status` (with the operator, `kubectl quorate status`) shows the cause and the remedy.
         runbook: docs/operate/troubleshooting.md#cannotfollow
 
+- name: one incomplete disk beside a quorum is no outage
+  interval: 1m
+  input_series:
+  - {series: 'up{job="prod", instance="zk1"}', values: '1x20'}
+  - {series: 'quorate_unsent_bytes{job="prod", instance="zk1"}', values: '0x20'}
+  - {series: 'uptime{job="prod", instance="zk1"}', values: '9x20'}
+  - {series: 'quorate_shared_setting{job="prod", instance="zk1", key="jute.maxbuffer"}', values: '1x20'}
+  - {series: 'up{job="prod", instance="zk2"}', values: '1x20'}
+  - {series: 'quorate_unsent_bytes{job="prod", instance="zk2"}', values: '0x20'}
+  - {series: 'uptime{job="prod", instance="zk2"}', values: '9 0x20'}
+  - {series: 'quorate_shared_setting{job="prod", instance="zk2", key="jute.maxbuffer"}', values: '1x20'}
+  - {series: 'quorate_condition{job="prod", instance="zk2", code="DisksIncomplete", level="Outage"}', values: '_ 1x20'}
+  promql_expr_test:
+  - eval_time: 15m
+    expr: count by (alertname) (ALERTS)
+    exp_samples:
+    - {labels: '{alertname="QuorateMemberNotServing"}', value: 1}
+
 - name: a closed election port has one alert
   interval: 1m
   input_series:

@@ -77,8 +77,10 @@ impl MachineSampler {
     fn start(&self, health: &Health) -> Option<Condition> {
         let uptime = health.uptime();
         if self.crash_count >= REPEATS_MIN && uptime < LONG_WINDOW {
-            let cause =
-                format!("the process has crashed or was killed {} times within minutes", self.crash_count);
+            let cause = format!(
+                "the process has ended {} times within minutes without a stop signal",
+                self.crash_count
+            );
             let remedy = "find what ends it with `journalctl -u quorate`, such as a lack of memory, and remove that cause";
             return Some(Condition::new(ConditionCode::CrashLoop, cause, remedy));
         }
@@ -110,7 +112,7 @@ impl MachineSampler {
                 Condition::new(ConditionCode::LoginsFail, "a login failed within the last minute", remedy)
             }),
             (handshakes > 0).then(|| {
-                let remedy = "the log names the client; if it is yours, give it TLS and the current ca.crt";
+                let remedy = "the log names the address and the error; a client needs TLS and the current ca.crt";
                 Condition::new(ConditionCode::HandshakesFail, "a TLS handshake failed within the last minute", remedy)
             }),
             (refusals > 0).then(|| {

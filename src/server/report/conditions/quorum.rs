@@ -31,7 +31,9 @@ pub(super) fn conditions(report: &StatusReport, clients: &ClientPort) -> Vec<Con
     conditions
         .extend(report.listen_warning.iter().map(|it| it.to_condition(ConditionCode::WrongListenAddress)));
     conditions.extend(report.reason(clients).map(|reason| of_reason(report, reason, standing)));
-    conditions.extend(clients.is_draining().then(|| Condition::new(ConditionCode::Draining, DRAINING, "")));
+    conditions.extend(
+        clients.is_draining().then(|| Condition::new(ConditionCode::Draining, DRAINING, "restart it")),
+    );
     conditions.extend(of_data(report));
     conditions.extend(source_differences(report));
     conditions.extend(report.source.old_ensemble.iter().flat_map(of_old_ensemble));
@@ -51,8 +53,7 @@ fn of_peer(report: &StatusReport, peer: &PeerStatus, standing: Standing) -> Opti
     };
 
     if let (Standing::Member, Some(error)) = (standing, &peer.closed_quorum_port) {
-        let cause =
-            format!("quorum port closed, so this member cannot lead: {}", describe(Member::quorum, error));
+        let cause = format!("cannot connect to the quorum port of {}", describe(Member::quorum, error));
         let remedy = open_port(report, id, Member::quorum);
         return Some(Condition::new(ConditionCode::QuorumPortClosed, cause, remedy).about(id));
     }
@@ -117,7 +118,8 @@ fn remedy_for(id: ServerId, error: &str, open_port: &str) -> String {
         format!("check that server {id} does not hang, and that it can resolve and reach that address")
     } else if has(&["TLS", "certificate", "SASL"]) {
         format!(
-            "check that server {id} does not hang, and has valid certificates and the same TLS and SASL settings"
+            "check that server {id} does not hang, has a valid certificate with its own name, and has the same TLS and SASL \
+             settings"
         )
     } else if error.starts_with("no reply for") {
         // The connection was open.

@@ -12,6 +12,8 @@ use crate::net::dial::human_duration;
 const STEP_MAX: Millis = Millis(3_000);
 /// How long an election, a synchronization or the start of the other members may take.
 const SETTLING_TIME: Millis = Millis(10_000);
+/// How long the restart after a drain may be due.
+const RESTART_TIME: Millis = Millis(300_000);
 
 /// A code, and the peer that it is about. Several conditions may share one, such as for two large nodes.
 type Key = (ConditionCode, Option<i64>);
@@ -137,6 +139,8 @@ fn delay(code: &ConditionCode) -> Millis {
 
     if SETTLING.contains(code) {
         SETTLING_TIME
+    } else if *code == Code::Draining {
+        RESTART_TIME
     } else if CONFIRMED.contains(code) {
         Millis(1)
     } else {

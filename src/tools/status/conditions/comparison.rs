@@ -23,8 +23,9 @@ const REPLACE_TREE: &str =
 const UNITE_STANDBYS: &str = "to promote all members, run `quorate promote`, with --force if the followed ensemble is lost. To \
                               follow it with all, give those that are no standbys quorate.follow and an empty dataDir, and keep \
                               the old one";
-const CORRECT_ID: &str = "the member with that id does not run. Take its id out with `quorate member remove`, and add the \
-                          server that runs under its own id";
+const CORRECT_ID: &str = "if its dataDir was copied from another member, stop it, move version-2 aside, write its own id \
+                          into myid, and start it. If the other id is intended, take the old one out with `quorate member \
+                          remove`, and add the new one";
 const REJOIN: &str = "stop that server, and give it the server.N lines and an empty dataDir. Keep the old one: only it has \
                       what its clients have written";
 

@@ -24,9 +24,14 @@ const TURNING_AWAY: [ConditionCode; 4] = [
 pub(super) fn conditions(overview: &EnsembleOverview, reported: &Reported<'_>) -> Vec<EnsembleCondition> {
     let of_row = |row| {
         let entry = of_server(overview, reported, row)?;
-        let is_member = row.id.is_some() || overview.ensemble.is_none();
-        let level = if is_member { entry.condition.level } else { ConditionLevel::Note };
-        Some(EnsembleCondition { condition: entry.condition.with_level(level), ..entry })
+        if row.id.is_some() || overview.ensemble.is_none() {
+            return Some(entry);
+        }
+
+        // A removed member must not be started again.
+        let remedy = "if it is no longer a member, remove it from --server or the context".to_owned();
+        let condition = Condition { level: ConditionLevel::Note, remedy, ..entry.condition };
+        Some(EnsembleCondition { condition, ..entry })
     };
     let quorum = of_quorum(overview, reported).map(|condition| EnsembleCondition::concluded(&[], condition));
     overview.rows.iter().filter_map(of_row).chain(quorum).collect()
@@ -67,7 +72,10 @@ fn of_server(overview: &EnsembleOverview, reported: &Reported<'_>, row: &Row) ->
     }
     if presence == Presence::Down {
         let remedy = start_missing(overview).unwrap_or_else(|| {
-            format!("start {}. If it runs, check its machine, its network and its log", name(row))
+            format!(
+                "start {}, and read its log if it ends again. If it runs, check its machine and its network",
+                name(row)
+            )
         });
         let condition = Condition::new(MemberDown, format!("{} is down: {fault}", name(row)), remedy);
         return Some(EnsembleCondition::concluded(&[row], condition));

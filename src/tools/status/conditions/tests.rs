@@ -135,7 +135,7 @@ fn complaints_about_a_member_that_is_down_are_folded_into_member_down() {
     let mut overview = current([Ok(1), Err(Silent), Ok(1)]);
     [0, 2].into_iter().for_each(|index| add(&mut overview, index, Code::PeerUnreachable, Some(2)));
     assert_eq!(codes(&overview), [(Code::MemberDown, Some(2))]);
-    assert!(step(&overview).starts_with("start server 2 at b:2181."));
+    assert!(step(&overview).starts_with("start server 2 at b:2181,"));
 
     let json = json(&overview);
     assert_eq!(json["conditions"][0]["reportedBy"], serde_json::json!(["a:2181", "c:2181"]));
@@ -158,6 +158,21 @@ fn member_with_closed_ports_is_blamed_and_its_lack_of_a_quorum_is_only_its_own()
     let text = text(&overview);
     assert!(["no quorum", "outage", "recover"].iter().all(|words| !text.contains(words)), "{text}");
     assert!(!json(&overview).to_string().contains("recover"));
+}
+
+#[test]
+fn of_two_members_that_miss_each_other_the_one_outside_the_quorum_is_blamed() {
+    let mut overview = current([Err(NoQuorum), Ok(1), Ok(1)]);
+    add(&mut overview, 0, Code::PeerUnreachable, Some(3));
+    add(&mut overview, 2, Code::PeerUnreachable, Some(1));
+    assert_eq!(codes(&overview), [(Code::PeerUnreachable, Some(1))]);
+}
+
+#[test]
+fn quorum_port_of_a_leader_with_a_quorum_is_not_called_closed() {
+    let mut overview = current([Err(NoQuorum), Ok(1), Ok(1)]);
+    add(&mut overview, 0, Code::QuorumPortClosed, Some(3));
+    assert_eq!(codes(&overview), [(Code::CannotFollow, Some(1))]);
 }
 
 #[test]
