@@ -96,6 +96,9 @@ impl RelayState {
     }
 
     pub fn on_logged_in(&mut self) {
+        if self.is_login_refused {
+            info!("the ensemble accepts the login again");
+        }
         (self.dial_failure, self.is_login_refused) = (None, false);
         self.reachability.on_reply(clock::mono());
         self.sessions.lift_bars();

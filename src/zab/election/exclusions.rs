@@ -13,7 +13,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use tracing::warn;
+use tracing::info;
 
 use crate::context::ZabContext;
 use crate::election::vote::{Notification, PeerState, Vote};
@@ -147,7 +147,7 @@ impl ZabContext {
         exclusions.excluded = exclusions.failed.iter().copied().take_while(is_dispensable).collect();
 
         if exclusions.contains(leader) {
-            warn!(%leader, duration = %span, "cannot join the elected leader; ignoring votes for it");
+            info!(%leader, duration = %span, "cannot join the elected leader; ignoring votes for it");
             exclusions.until = until;
             exclusions.exclusion_count = exclusions.exclusion_count.saturating_add(1);
         }
@@ -174,7 +174,7 @@ impl ZabContext {
         let limit = self.init_limit();
         let span =
             if has_apache_voter && exclusion_count > 0 { limit } else { self.next_exclusion().min(limit) };
-        warn!(duration = %span, "no quorum has connected to this server's quorum port; leaving the next election to the others");
+        info!(duration = %span, "no quorum has connected to this server's quorum port; leaving the next election to the others");
         self.search.exclusions.exclusion_count = self.search.exclusions.exclusion_count.saturating_add(1);
         span
     }

@@ -159,9 +159,15 @@ fn start_missing(overview: &EnsembleOverview) -> Option<String> {
         return Some("start these servers, or name others with --server".to_owned());
     }
     let missing = overview.missing_voters();
+    let are_stopped = missing.iter().all(|id| overview.row(Some(id.0)).is_some_and(Row::is_refused));
     let rest = match overview.members().all(|row| overview.cut_off_voters(row).is_empty()) {
-        true => "If their disks are lost for good, see `quorate recover`",
         false => "Also check the election ports of those that run",
+        true if are_stopped => "If their disks are lost for good, see `quorate recover`",
+        // From one side of a partition, a majority that serves looks like dead machines.
+        true => {
+            "They may also serve behind a fault of the network, so run `quorate status` on their machines first. Only if \
+             their disks are lost for good, see `quorate recover`"
+        }
     };
     (!missing.is_empty() && !overview.is_quorum_unknown())
         .then(|| format!("start the missing voters: {}. {rest}", servers(&missing)))

@@ -176,6 +176,14 @@ fn quorum_port_of_a_leader_with_a_quorum_is_not_called_closed() {
 }
 
 #[test]
+fn silent_majority_may_serve_behind_a_partition() {
+    let warns = |fault: fn() -> UnavailableReason| {
+        step(&current([Err(NoQuorum), Err(fault()), Err(fault())])).contains("behind a fault of the network")
+    };
+    assert!(warns(|| Silent) && !warns(|| Refused));
+}
+
+#[test]
 fn member_that_has_just_returned_is_not_blamed_yet() {
     let mut overview = current([Ok(1), Ok(1), Ok(1)]);
     add(&mut overview, 0, Code::JustStarted, None);
