@@ -58,6 +58,13 @@ impl Members {
             return first;
         }
         sleep(SKEW_PAUSE).await;
+        let second = survey().await;
+
+        // A problem must show twice: a leader that was paused replies once more as the leader.
+        if first.has_problems() || !second.has_problems() {
+            return second;
+        }
+        sleep(SKEW_PAUSE).await;
         survey().await
     }
 

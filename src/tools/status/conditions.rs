@@ -62,7 +62,12 @@ pub struct EnsembleCondition {
 impl EnsembleOverview {
     /// Returns whether clients can use the ensemble, and see the right data.
     pub fn is_healthy(&self) -> bool {
-        self.has_quorum() && problems(self).is_empty()
+        self.has_quorum() && !self.has_problems()
+    }
+
+    /// Returns whether clients may see wrong data, even with a quorum.
+    pub fn has_problems(&self) -> bool {
+        !problems(self).is_empty()
     }
 
     /// Returns whether the replies contradict each other in a way that a restart or an election between them explains.
@@ -73,7 +78,7 @@ impl EnsembleOverview {
         };
         let has_role = |row: &Row| matches!(row.answer.info.role, Some(Role::Leader | Role::Follower));
         let is_handing_over = !self.has_quorum() && self.members().any(has_role);
-        !problems(self).is_empty() || is_handing_over || self.members().any(is_changing)
+        self.has_problems() || is_handing_over || self.members().any(is_changing)
     }
 }
 
