@@ -23,6 +23,8 @@ use crate::status::overview::{EnsembleOverview, Row};
 
 /// The pause before a second survey, in which a leader notices that a member has stopped.
 const SKEW_PAUSE: Duration = Duration::from_millis(300);
+/// Pause before two leaders are believed. One that has resumed from a freeze keeps its role for about 2 s.
+const STEP_DOWN_PAUSE: Duration = Duration::from_secs(3);
 
 /// An ensemble, and how to reach the admin ports of its members.
 #[derive(Clone, Debug)]
@@ -60,11 +62,10 @@ impl Members {
         sleep(SKEW_PAUSE).await;
         let second = survey().await;
 
-        // A problem must show twice: a leader that was paused replies once more as the leader.
-        if first.has_problems() || !second.has_problems() {
+        if second.rows.iter().filter(|row| row.leads()).count() < 2 {
             return second;
         }
-        sleep(SKEW_PAUSE).await;
+        sleep(STEP_DOWN_PAUSE).await;
         survey().await
     }
 

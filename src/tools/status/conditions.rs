@@ -66,7 +66,7 @@ impl EnsembleOverview {
     }
 
     /// Returns whether clients may see wrong data, even with a quorum.
-    pub fn has_problems(&self) -> bool {
+    fn has_problems(&self) -> bool {
         !problems(self).is_empty()
     }
 
