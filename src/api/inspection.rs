@@ -38,6 +38,9 @@ pub struct Session {
     pub ephemerals: u64,
     /// Number of watches on this connection; `None` without a connection, and from servers before 0.4.
     pub watches: Option<u64>,
+    /// Whether the end of a rotation of its password would close its connection.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub old_password: bool,
 }
 
 impl Session {

@@ -6,17 +6,18 @@
 //!   roles as strings, so that each decides whether it can do without one that it does not know.
 
 pub mod ports;
+pub mod standby;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_base::{EnsembleConfig, ServerId, Zxid};
-use serde::{Deserialize, Serialize, Serializer};
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
 use crate::condition::Condition;
 use crate::dns::DnsFailure;
 use crate::reason::ReasonCode;
 use ports::{ListenersReport, PlainConnections};
+use standby::{SourceReport, StandbyMembership, serialize_source};
 
 /// The header of a snapshot that has the `Lineage` of its history.
 pub const LINEAGE_HEADER: &str = "quorate-history";
@@ -137,6 +138,9 @@ pub struct MemberDocument {
     /// `None` without users for DIGEST-MD5, and from a server before 0.5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub logins: Option<LoginsReport>,
+    /// `None` without users for DIGEST-MD5, and from a server before 0.6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rotations: Option<RotationsReport>,
     /// `None` unless the server enforces tenants.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fence: Option<crate::tenant::FenceReport>,
@@ -153,6 +157,18 @@ pub struct LoginsReport {
     pub count: usize,
     /// Equal on servers whose users have the same names.
     pub names_hash: String,
+}
+
+/// The rotations of passwords that a server knows of, as far as everybody may know them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RotationsReport {
+    /// Number of users that have a next password.
+    pub count: usize,
+    /// Equal on servers that accept the same next passwords; empty without any.
+    pub hash: String,
+    /// Number of connections to this server that the end of those rotations would close.
+    pub old_password_connections: u64,
 }
 
 /// The committed membership.
@@ -173,16 +189,6 @@ pub struct SyncedServer {
     pub role: String,
     /// Number of the leader's txns that it lacks.
     pub lag: u64,
-}
-
-/// The two ensembles of a standby.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct StandbyMembership {
-    /// The `server.N` lines of the standbys.
-    pub content: String,
-    /// The client ports of their source.
-    pub source_clients: Vec<String>,
 }
 
 /// The identity of the history on a disk.
@@ -314,88 +320,6 @@ pub struct PortCertificate {
     pub refused_files: Option<String>,
 }
 
-/// What a server knows about the ensemble that it follows or has followed.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct SourceReport {
-    /// Whether the server is in sync with that ensemble. It serves only if a majority of the members is.
-    pub is_connected: bool,
-    /// Number of txns that the server lacks.
-    pub lag: u64,
-    /// Time since it last had all of them; `None` if it has not had them since its start.
-    pub age_seconds: Option<u64>,
-    /// Why it cannot connect to each member, or why it has stopped following.
-    pub errors: Vec<String>,
-    /// The kind of those errors. Read it with [`SourceReport::reason_code`], which also knows older servers.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason_code: Option<ReasonCode>,
-    /// One sentence for each setting that differs.
-    pub differences: Vec<String>,
-    /// After the promotion: the number of client connections there.
-    #[serde(skip_serializing)]
-    pub clients: Option<u64>,
-    /// After the promotion: its servers that lead an ensemble of their own.
-    #[serde(skip_serializing)]
-    pub leaders: Vec<String>,
-    /// After the promotion: its servers that run, but do not report their connections.
-    #[serde(skip_serializing)]
-    pub uncounted: Vec<String>,
-}
-
-/// The reply to the command `standby`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct StandbyReport {
-    pub id: i64,
-    pub phase: StandbyPhase,
-    /// Whether it has left its source without an exchange of members.
-    #[serde(default)]
-    pub has_left: bool,
-    /// Whether it is in sync with its source.
-    pub is_connected: bool,
-    pub is_serving: bool,
-    /// Whether its disk has every txn that it has stored; `None` from an older server, which counts as complete.
-    #[serde(rename = "is_whole")]
-    pub is_complete: Option<bool>,
-    pub last_zxid: i64,
-    /// The last proposal that the source has announced to it.
-    pub last_proposed: i64,
-    /// Time since it last had every txn of the source; `None` if it has not had them since its start.
-    pub age_ms: Option<u64>,
-    /// The `server.N` lines of the new ensemble; none for a standalone server.
-    pub future_members: Vec<String>,
-    /// The ids of those with a vote.
-    pub future_voters: BTreeSet<i64>,
-    pub client_port: Option<u16>,
-    pub secure_client_port: Option<u16>,
-    /// The client ports of the source.
-    pub source_clients: Vec<String>,
-    /// Whether it has `skipACL=yes`.
-    pub skips_acls: bool,
-    /// Whether it refuses anonymous clients, and accepts those with any user of the scheme `digest`.
-    #[serde(default)]
-    pub requires_digest: bool,
-    /// Why it does not serve, with the remedy; `None` if it does, and from an older server.
-    pub reason: Option<String>,
-    /// Why its settings allow no exchange of members; `None` if they do.
-    pub no_exchange: Option<String>,
-    /// Its settings that differ from those of the source.
-    pub differences: Vec<String>,
-    /// Sessions whose clients are connected to this standby.
-    pub sessions_here: BTreeSet<i64>,
-    /// All other sessions of the source.
-    pub sessions_elsewhere: BTreeSet<i64>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum StandbyPhase {
-    #[default]
-    Following,
-    /// It has joined the source for an exchange of members.
-    Joined,
-    Promoted,
-}
-
 /// The result of the process that restores a backup for a starting server. Both are the same program.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum RestoreReport {
@@ -416,13 +340,6 @@ pub struct SaveReport {
     /// Number of backups of other ensembles in its folder, and the newest of them.
     pub foreign: usize,
     pub newest_foreign: Option<String>,
-}
-
-impl SourceReport {
-    /// Returns the kind of the errors; `None` without any.
-    pub fn reason_code(&self) -> Option<ReasonCode> {
-        self.reason_code.or_else(|| Some(ReasonCode::of_released_text(self.errors.first()?)))
-    }
 }
 
 impl MemberDocument {
@@ -471,16 +388,6 @@ impl MemberDocument {
     }
 }
 
-impl StandbyReport {
-    pub fn has_data(&self) -> bool {
-        self.last_zxid > 0
-    }
-
-    pub fn has_complete_disk(&self) -> bool {
-        self.has_data() && self.is_complete != Some(false)
-    }
-}
-
 /// Parses the zxid under this key of a document. An error names the key.
 pub fn parse_zxid(key: &str, text: &str) -> Result<Zxid, String> {
     // Before the first txn the zxid is -1, which is written as ffffffffffffffff.
@@ -489,21 +396,12 @@ pub fn parse_zxid(key: &str, text: &str) -> Result<Zxid, String> {
     Ok(Zxid(number.cast_signed()))
 }
 
-/// Writes only the fields that have a meaning: some do only after the promotion, and the others only before it.
-fn serialize_source<S: Serializer>(source: &Option<SourceReport>, serializer: S) -> Result<S::Ok, S::Error> {
-    match source {
-        Some(SourceReport { clients: Some(clients), leaders, uncounted, .. }) => {
-            json!({"clients": clients, "leaders": leaders, "uncounted": uncounted}).serialize(serializer)
-        }
-        Some(_) | None => source.serialize(serializer),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde::de::DeserializeOwned;
-    use serde_json::Value;
+    use serde_json::{Value, json};
 
+    use super::standby::StandbyReport;
     use super::*;
 
     const MEMBER: &str = r#"{

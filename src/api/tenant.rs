@@ -85,6 +85,19 @@ pub struct TenantsReport {
     pub tenants: Vec<TenantReport>,
     /// The users of `quorate.tenantUsers` that can log in, each with the SHA-256 of `USER:PASSWORD` in hex.
     pub logins: BTreeMap<String, String>,
+    /// Those of them that also have a next password; `None` from a server before 0.6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rotations: Option<BTreeMap<String, UserRotation>>,
+}
+
+/// The rotation of one user's password, as one member sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct UserRotation {
+    /// The SHA-256 of `USER:PASSWORD` in hex, for the next password.
+    pub next_login: String,
+    /// Number of connections to this member that the end of the rotation would close.
+    pub old_password_connections: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,7 +23,7 @@ use self::evidence::Evidence;
 use self::exchange::no_exchange;
 use self::network::{Network, StandbyPort};
 use crate::environment::{Clock, Console};
-use quorate_api::report::{StandbyPhase, StandbyReport};
+use quorate_api::report::standby::{StandbyPhase, StandbyReport};
 use quorate_api::server_info::Role;
 
 /// How long the standbys may take to receive the same txns, and after the promotion to elect a leader.

@@ -16,7 +16,7 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 
 use crate::api::http::{self, AnyStream};
-use crate::api::report::StandbyPhase;
+use crate::api::report::standby::StandbyPhase;
 use crate::api::tenant::TenantsReport;
 use crate::certificates::Certificates;
 use crate::desired_state::DesiredState;

@@ -10,9 +10,8 @@ use serde::de::DeserializeOwned;
 use crate::api::condition::Condition;
 use crate::api::dns::DnsFailure;
 use crate::api::report::ports::PlainConnections;
-use crate::api::report::{
-    MemberDocument, MemoryReport, PortCertificate, SourceReport, StandbyPhase, parse_zxid,
-};
+use crate::api::report::standby::{SourceReport, StandbyPhase};
+use crate::api::report::{MemberDocument, MemoryReport, PortCertificate, parse_zxid};
 use crate::api::tenant::FenceReport;
 use crate::base::{DiskCondition, DiskSpace, EnsembleConfig, Epoch, LineageId, ServerId, Zxid};
 use crate::crd::ClientTls;

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use super::FOLLOWING;
 use super::conditions::NewCondition;
 use crate::api::reason::ReasonCode;
-use crate::api::report::SourceReport;
+use crate::api::report::standby::SourceReport;
 use crate::base::Zxid;
 use crate::crd::ConditionType;
 use crate::observe::member_report::{MemberReport, ServingState};

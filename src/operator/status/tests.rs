@@ -14,7 +14,7 @@ mod tenants;
 use scene::StatusFixture;
 
 use super::{condition, invalid_status};
-use crate::api::report::SourceReport;
+use crate::api::report::standby::SourceReport;
 use crate::base::{MemberRole, ServerId, Zxid};
 use crate::desired_state::Pool;
 use crate::object::{ObjectKey, ObjectKind};

@@ -8,10 +8,12 @@
 mod digest_md5;
 #[cfg(feature = "kerberos")]
 mod gssapi;
+mod next_passwords;
 
 pub use digest_md5::{Client, DigestMd5, SaslService, Users};
 #[cfg(feature = "kerberos")]
 pub use gssapi::Gssapi;
+pub use next_passwords::{NEXT_FILE, NextPasswords, login_fingerprint};
 pub use quorate_base::sasl::{CredentialState, Exchange, Mechanism, SaslStep};
 
 /// How a Kerberos principal, `primary[/instance]@realm`, is mapped to an id.

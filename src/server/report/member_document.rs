@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use quorate_api::reason::ReasonCode;
 use quorate_api::report::ports::{ListenersReport, PlainConnections};
+use quorate_api::report::standby::{SourceReport, StandbyMembership};
 use quorate_api::report::{
     ConfigReport, DiskReport, LineageReport, LoginsReport, MemberDocument, MemoryReport, PeerReport,
-    PortCertificate, ReachReport, RefusedServer, RefusingLeader, SourceReport, StandbyMembership,
-    SyncedServer, UNLIMITED_GROWTH,
+    PortCertificate, ReachReport, RefusedServer, RefusingLeader, SyncedServer, UNLIMITED_GROWTH,
 };
 
 use super::exposure::{machine_capacity_bytes, quorum_port_warning, root_warning};
@@ -99,6 +99,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         memory: memory_report(report),
         growth_warning: replica.memory.lacks_limit.then(|| UNLIMITED_GROWTH.to_owned()),
         logins: logins_report(&clients.server),
+        rotations: None,
         source: source_report(report),
         near_limits: report.near_limits.iter().map(crate::monitors::limit_monitor::describe).collect(),
         standby: zab.standby.as_ref().map(|standby| StandbyMembership {

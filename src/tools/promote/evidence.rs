@@ -10,7 +10,8 @@ use anyhow::{bail, ensure};
 use quorate_base::{Address, SessionId, Zxid};
 
 use super::network::Network;
-use quorate_api::report::{STANDALONE_SOURCE, StandbyPhase, StandbyReport};
+use quorate_api::report::STANDALONE_SOURCE;
+use quorate_api::report::standby::{StandbyPhase, StandbyReport};
 use quorate_api::server_info::{Role, ServerReply};
 use quorate_api::table;
 

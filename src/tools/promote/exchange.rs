@@ -14,7 +14,7 @@ use super::evidence::Evidence;
 use super::network::{Network, RequestError, SourceSession, StandbyPort};
 use super::{INTERVAL, Promotion, WAIT};
 use crate::environment::Clock;
-use quorate_api::report::StandbyPhase;
+use quorate_api::report::standby::StandbyPhase;
 
 /// A version that no membership has. With it a reconfig changes nothing, and its error shows whether one would be allowed.
 const NO_VERSION: i64 = 1;

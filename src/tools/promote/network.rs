@@ -3,7 +3,7 @@
 use quorate_base::{Address, EnsembleConfig};
 use quorate_zab::PromotionStep;
 
-use quorate_api::report::StandbyReport;
+use quorate_api::report::standby::StandbyReport;
 use quorate_api::server_info::{Role, ServerReply};
 
 /// The admin port of a standby.

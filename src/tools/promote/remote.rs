@@ -15,7 +15,7 @@ use crate::admin_port::{AdminPort, Credential};
 use crate::discovery::query::{self, AdminPortChoice};
 use crate::discovery::survey::{all_of, ask_members};
 use crate::environment::Console;
-use quorate_api::report::StandbyReport;
+use quorate_api::report::standby::StandbyReport;
 use quorate_api::server_info::{Role, ServerReply};
 use quorate_client::session_tunnel::SessionTunnel;
 use quorate_client::transport::{Transport, close, is_without_reply};

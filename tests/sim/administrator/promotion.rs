@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
-use quorate_api::report::{StandbyPhase, StandbyReport};
+use quorate_api::report::standby::{StandbyPhase, StandbyReport};
 use quorate_api::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
 use quorate_base::{Address, EnsembleConfig, ServerId};
 use quorate_tools::promote::network::{Network, RequestError, SourceSession, StandbyPort};

@@ -7,7 +7,7 @@
 //! See also: the rollout itself (`rollout`).
 
 use super::stranded;
-use crate::api::report::StandbyPhase;
+use crate::api::report::standby::StandbyPhase;
 use crate::base::{ServerId, Zxid};
 use crate::observe::observed_state::PodState;
 use crate::plan::server_list::Servers;

@@ -32,7 +32,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize as _;
 
 use super::cluster::Placement;
-use crate::api::report::StandbyPhase;
+use crate::api::report::standby::StandbyPhase;
 use crate::base::{EnsembleConfig, ServerId};
 use crate::certificates::{Certificates, TlsSecret};
 use crate::crd::{CoordinationEnsemble, EnsembleSpec, EnsembleStatus, PullPolicy};

@@ -4,7 +4,7 @@ use std::io::Write as _;
 
 use super::newborn;
 use super::scene::StatusFixture;
-use crate::api::report::SourceReport;
+use crate::api::report::standby::SourceReport;
 use crate::observe::member_report::ServingState;
 
 #[test]

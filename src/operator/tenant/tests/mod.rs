@@ -144,6 +144,7 @@ impl World {
             let report = TenantsReport {
                 tenants: self.entries.clone(),
                 logins: fingerprints(self.state.users.as_ref()),
+                rotations: None,
             };
             members.entries = self.entries.clone();
             members.in_sync.insert("main-0".to_owned(), Some(report));

@@ -25,7 +25,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
 use quorate_api::refusal::KnownRefusal;
-use quorate_api::report::StandbyReport;
+use quorate_api::report::standby::StandbyReport;
 use serde_json::{Value, json};
 
 use self::authorization::CommandLimits;

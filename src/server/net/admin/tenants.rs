@@ -106,6 +106,7 @@ async fn list(context: &AdminContext, clients: &ClientPort) -> Result<Value, Ref
     Ok(json!(TenantsReport {
         tenants: tenants.map_err(|error| unavailable(error.to_string()))?,
         logins: context.sasl_users.as_ref().map(|users| users.tenant_fingerprints()).unwrap_or_default(),
+        rotations: None,
     }))
 }
 

@@ -5,7 +5,8 @@
 
 use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
 use quorate_api::reason::ReasonCode;
-use quorate_api::report::{MemberDocument, PeerReport, PortCertificate, STANDALONE_MEMBER, SourceReport};
+use quorate_api::report::standby::SourceReport;
+use quorate_api::report::{MemberDocument, PeerReport, PortCertificate, STANDALONE_MEMBER};
 use quorate_api::server_info::Role;
 use quorate_base::{DiskCondition, ServerId, absence_advice};
 

@@ -1,7 +1,7 @@
 //! Stories of rollouts among standbys. `World::check_restart` judges each restart by the true state of the others.
 
 use super::stories::{assert_condition, change, created, pods};
-use crate::api::report::StandbyPhase;
+use crate::api::report::standby::StandbyPhase;
 use crate::base::ServerId;
 
 const STANDBYS: &str = "{bootstrap: {follow: {servers: ['zk:2888']}}}";

@@ -9,7 +9,7 @@
 //! See also: certificates and the checks of links (`tls`).
 
 use super::{DataOrigin, World};
-use crate::api::report::SourceReport;
+use crate::api::report::standby::SourceReport;
 use crate::base::settings::{self, Key, ZooCfg, keys};
 use crate::base::{EnsembleConfig, Member, ServerId};
 use crate::certificates::TlsSecret;

@@ -198,6 +198,7 @@ impl Inspection {
             requests: entry.received.load(Relaxed),
             ephemerals: 0,
             watches: Some(server.service.watches.usage(conn).count),
+            old_password: false,
         })
     }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
-use quorate_api::report::{StandbyPhase, StandbyReport};
+use quorate_api::report::standby::{StandbyPhase, StandbyReport};
 use serde_json::json;
 use tokio::time::sleep;
 use tracing::info;
