@@ -78,6 +78,10 @@ impl NextPasswords {
         self.entries.insert(user.to_owned(), NextPassword { replaces, password: next });
     }
 
+    pub fn remove(&mut self, user: &str) {
+        self.entries.remove(user);
+    }
+
     /// Removes the entries that no longer count. `present_of` returns the present password of a user.
     pub fn retain_valid<'a>(&mut self, present_of: impl Fn(&str) -> Option<&'a str>) {
         self.entries.retain(|user, entry| {

@@ -73,7 +73,13 @@ Examples:
   quorate setup set prod/admin maxClientCnxns=200
   quorate setup set prod/admin --unset maxClientCnxns --memory 4G")]
     Set(SetArgs),
-    /// Give an application a new password, or the administrator a new password and token.
+    /// Change an application's password without an outage. Both passwords work until you finish.
+    #[command(after_help = "\
+Examples:
+  quorate setup rotate-password prod/admin shop
+  quorate setup rotate-password prod/admin shop --finish")]
+    RotatePassword(RotateArgs),
+    /// Revoke a leaked password at once, and write a new one. Stop the application first.
     #[command(after_help = "\
 Examples:
   quorate setup new-password prod/admin shop
@@ -81,11 +87,11 @@ Examples:
     NewPassword {
         /// The administrator's folder.
         folder: PathBuf,
-        /// An application, or `super` for the administrator.
+        /// An application, or `super` for the administrator's password and token.
         #[arg(value_parser = |name: &str| if name == "super" { Ok(name.to_owned()) } else { parse_app(name) })]
         user: String,
     },
-    /// Remove an application's login. Its data stays.
+    /// Remove an application's login. Stop the application first. Its data stays.
     #[command(after_help = "Examples:\n  quorate setup remove-app prod/admin billing")]
     RemoveApp {
         /// The administrator's folder.
@@ -127,6 +133,21 @@ pub struct SetArgs {
     /// Limit the memory of each member, such as 4G; `infinity` for no limit.
     #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
     pub memory: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct RotateArgs {
+    /// The administrator's folder.
+    pub folder: PathBuf,
+    /// The name of the application.
+    #[arg(value_parser = parse_rotating_app)]
+    pub name: String,
+    /// Revoke the old password, once no connection has it.
+    #[arg(long)]
+    pub finish: bool,
+    /// Revoke the new password instead, once the application has the old one again.
+    #[arg(long, conflicts_with = "finish")]
+    pub abandon: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -182,6 +203,15 @@ pub fn parse_app(name: &str) -> Result<String, String> {
         return Err("expected a letter or a digit first".to_owned());
     }
     Ok(name.to_owned())
+}
+
+fn parse_rotating_app(name: &str) -> Result<String, String> {
+    if name == "super" {
+        return Err(
+            "the administrator cannot have two passwords; use `quorate setup new-password`".to_owned()
+        );
+    }
+    parse_app(name)
 }
 
 /// Returns a value of systemd's `MemoryMax`.

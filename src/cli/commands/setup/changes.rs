@@ -3,11 +3,12 @@
 use anyhow::{bail, ensure};
 use quorate_base::settings::{ZooCfg, escape, keys};
 
-use super::args::SetArgs;
-use super::credentials::logins_in;
+use super::args::{RotateArgs, SetArgs};
+use super::credentials::{logins_in, random_text, remove_bundle};
 use super::folders::{CONFIG, EnsembleFolders, Issuance};
 use super::merge::without_members;
 use super::next_steps::{print_app_steps, print_copies, report, shell_word};
+use super::rotations::next_bundle;
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;
 
@@ -20,7 +21,7 @@ pub fn add_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -> a
 
     // An interrupted removal may have left the old password.
     if folders.roster.removed_apps.remove(app) {
-        folders.credentials.remove_app(app)?;
+        remove_bundle(&folders.credentials.bundle(app))?;
     }
     let verb = if folders.credentials.has_app(app) { "kept" } else { "wrote" };
     folders.credentials.add_app(app)?;
@@ -41,6 +42,7 @@ pub fn remove_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -
     report(&folders, &[], form)?;
 
     explain!(form, "removed the login of {app}; each member closes its connections once it has its folder")?;
+    print_stop_step(app, form)?;
     print_copies(&folders, &folders.roster.members, form)?;
     Ok(explain!(
         form,
@@ -51,26 +53,120 @@ pub fn remove_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -
 
 pub fn replace_password(mut folders: EnsembleFolders, user: &str, form: OutputFormat) -> anyhow::Result<()> {
     let app = (user != "super").then(|| user.to_owned());
+    app.iter().try_for_each(|app| check_known(&folders, app))?;
+    folders.check_settings(&[])?;
     match &app {
-        Some(app) => check_known(&folders, app).and_then(|()| folders.credentials.replace_password(app))?,
+        Some(app) => folders.credentials.set_password(app, &random_text())?,
         None => folders.credentials.replace_admin_secrets()?,
     }
     folders.write(Issuance::Missing)?;
     report(&folders, app.as_slice(), form)?;
 
     explain!(form, "wrote a new password for {user}; each member accepts only that once it has its folder")?;
+    app.iter().try_for_each(|app| print_stop_step(app, form))?;
     print_copies(&folders, &folders.roster.members, form)?;
     let last_step = match app {
-        Some(app) => format!(
-            "Give {} to the application, and restart it",
-            shell_word(&folders.credentials.bundle(&app))
-        ),
+        Some(app) => {
+            format!("Give {} to the application, and start it", shell_word(&folders.credentials.bundle(&app)))
+        }
         None => format!(
             "The admin token is new, too. Your context needs no change; update any copy of {}, as for backups",
             shell_word(&folders.credentials.dir.join("auth"))
         ),
     };
     Ok(explain!(form, "\n{last_step}")?)
+}
+
+/// Prints the step that comes before a member revokes the login of `app`.
+fn print_stop_step(app: &str, form: OutputFormat) -> anyhow::Result<()> {
+    Ok(explain!(
+        form,
+        "\nFirst stop the application {app}. Otherwise it may not notice that it loses its locks"
+    )?)
+}
+
+/// Starts, finishes or abandons a rotation. Each of these writes all folders, which completes an interrupted run.
+pub fn rotate_password(
+    mut folders: EnsembleFolders,
+    args: &RotateArgs,
+    form: OutputFormat,
+) -> anyhow::Result<()> {
+    let app = &args.name;
+    check_known(&folders, app)?;
+    ensure!(
+        folders.credentials.has_app(app),
+        "{} is missing; put it back, or run `quorate setup new-password`",
+        folders.credentials.bundle(app).display()
+    );
+    folders.check_settings(&[])?;
+
+    let present = folders.credentials.password(app)?;
+    let next = folders.rotations.next_of(app, &present).map(str::to_owned);
+    if args.finish {
+        next.iter().try_for_each(|next| folders.credentials.set_password(app, next))?;
+    } else if args.abandon {
+        folders.rotations.remove(app);
+    } else {
+        folders.rotations.start(app, &present);
+    }
+    folders.write(Issuance::Missing)?;
+    report(&folders, std::slice::from_ref(app), form)?;
+
+    if args.finish || args.abandon {
+        let outcome = match next {
+            Some(_) if args.finish => format!("finished the rotation of {app}"),
+            Some(_) => format!("abandoned the rotation of {app}"),
+            None => format!("no rotation of {app} is running"),
+        };
+        print_rotation_end(&folders, app, &outcome, form)
+    } else {
+        let verb = if next.is_some() { "kept" } else { "wrote" };
+        explain!(form, "{verb} a new password for {app}; each member accepts both once it has its folder")?;
+        print_rotation_steps(&folders, app, form)
+    }
+}
+
+fn print_rotation_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
+    let (context, admin) = (&folders.roster.name, shell_word(&folders.credentials.dir));
+    print_installations(folders, form)?;
+    explain!(
+        form,
+        "\nCheck that every member accepts the new password:\n  quorate status --context {context}"
+    )?;
+    explain!(
+        form,
+        "\nThen give {} to the application, and restart its instances one by one. Behind a sidecar, only replace the \
+         sidecar's bundle",
+        shell_word(&next_bundle(&folders.credentials, app))
+    )?;
+    explain!(form, "\nCheck that every member replies, and that no connection has the old password:")?;
+    explain!(form, "  quorate status --context {context}\n  quorate sessions --context {context}")?;
+    Ok(explain!(
+        form,
+        "\nThen finish, and install the folders again:\n  quorate setup rotate-password {admin} {app} --finish"
+    )?)
+}
+
+fn print_rotation_end(
+    folders: &EnsembleFolders,
+    app: &str,
+    outcome: &str,
+    form: OutputFormat,
+) -> anyhow::Result<()> {
+    let (context, bundle) = (&folders.roster.name, shell_word(&folders.credentials.bundle(app)));
+    explain!(form, "{outcome}; each member accepts only the password in {bundle} once it has its folder")?;
+    explain!(form, "\nFirst check that every instance of the application has that password:")?;
+    explain!(form, "  quorate status --context {context}\n  quorate sessions --context {context}")?;
+    print_installations(folders, form)
+}
+
+/// Prints where the logins must go, including the servers that have no folder.
+fn print_installations(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+    print_copies(folders, &folders.roster.members, form)?;
+    Ok(explain!(
+        form,
+        "\nIf you have standbys, give them a member's /etc/quorate/apps, with the hidden file .next last"
+    )?)
 }
 
 /// Fails unless an application has a bundle, or a login in a machine's folder.

@@ -12,7 +12,9 @@ use super::credentials::random_text;
 use super::folders::{EnsembleFolders, Issuance};
 use super::install::{OlderFolder, START, install_member};
 use super::merge::listed;
-use super::next_steps::{print_app_steps, print_copies, print_membership_steps, report, shell_word};
+use super::next_steps::{
+    print_app_steps, print_copies, print_membership_steps, print_next_bundles, report, shell_word,
+};
 use super::roster::{Machine, Roster};
 use super::settings::{initial_settings, initial_settings_of_0_4};
 use crate::commands::data_dirs::OutputFormat;
@@ -50,6 +52,9 @@ pub fn run(args: &SetupArgs) -> anyhow::Result<ExitCode> {
         }
         SetupCommand::NewPassword { folder, user } => {
             changes::replace_password(EnsembleFolders::open(folder)?, user, form)
+        }
+        SetupCommand::RotatePassword(args) => {
+            changes::rotate_password(EnsembleFolders::open(&args.folder)?, args, form)
         }
         SetupCommand::Set(args) => changes::set(EnsembleFolders::open(&args.folder)?, args, form),
     }?;
@@ -153,6 +158,7 @@ fn rebuild(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<(
             "\nThe authorities are new. First give each application its bundle from {admin}/apps, which trusts the old \
              and the new one, and restart it. Then install all machines' folders, without a pause between them."
         )?;
+        print_next_bundles(&folders, form)?;
     }
     print_copies(&folders, &folders.roster.members, form)
 }

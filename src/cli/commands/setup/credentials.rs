@@ -83,24 +83,19 @@ impl Credentials {
 
     /// Gives an application a password, unless it has one.
     pub fn add_app(&self, app: &str) -> anyhow::Result<()> {
-        if self.has_app(app) { Ok(()) } else { self.replace_password(app) }
+        if self.has_app(app) { Ok(()) } else { self.set_password(app, &random_text()) }
     }
 
     pub fn has_app(&self, app: &str) -> bool {
         self.bundle(app).join("password").exists()
     }
 
-    pub fn replace_password(&self, app: &str) -> anyhow::Result<()> {
-        write(&self.bundle(app).join("password"), random_text())
+    pub fn password(&self, app: &str) -> anyhow::Result<String> {
+        read_secret(&self.bundle(app).join("password"))
     }
 
-    /// Removes the files of an application's bundle. Other files in its folder stay.
-    pub fn remove_app(&self, app: &str) -> anyhow::Result<()> {
-        let bundle = ClientBundle { user: app, password: "", path: "", plain: "", secure: app, trusted: "" };
-        let mut names = bundle.texts().into_iter().map(|(name, _)| name).chain([TRUST_STORE, CONTEXTS]);
-        names.try_for_each(|name| remove(&self.bundle(app).join(name)))?;
-        drop(std::fs::remove_dir(self.bundle(app)));
-        Ok(())
+    pub fn set_password(&self, app: &str, password: &str) -> anyhow::Result<()> {
+        write(&self.bundle(app).join("password"), password)
     }
 
     /// Writes new keys and certificates into a member's folder.
@@ -133,26 +128,32 @@ impl Credentials {
         self.write_auth()?;
 
         for (app, password) in self.apps()? {
-            let (bundle, server) = (self.bundle(&app), format!("{servers}/{app}"));
-            let trusted = read(&self.dir.join("ca.crt"))?;
-            let store = trust_store::pkcs12(&trusted, TRUST_STORE_PASSWORD).map_err(anyhow::Error::msg)?;
-            let path = format!("/{app}");
-            let login = ClientBundle {
-                user: &app,
-                password: &password,
-                path: &path,
-                plain: "",
-                secure: servers,
-                trusted: &trusted,
-            };
-            login.texts().iter().try_for_each(|(name, text)| write_derived(&bundle.join(name), text))?;
-            write(&bundle.join(TRUST_STORE), store)?;
-
-            let options =
-                json!({"server": server, "tlsCa": "ca.crt", "saslUser": app, "saslPasswordFile": "password"});
-            write_context(&bundle, &format!("{ensemble}-{app}"), &options)?;
+            self.write_bundle(&self.bundle(&app), &app, &password, ensemble, servers)?;
         }
         Ok(())
+    }
+
+    /// Writes a bundle with this login into the folder `bundle`.
+    pub fn write_bundle(
+        &self,
+        bundle: &Path,
+        app: &str,
+        password: &str,
+        ensemble: &str,
+        servers: &str,
+    ) -> anyhow::Result<()> {
+        let trusted = read(&self.dir.join("ca.crt"))?;
+        let store = trust_store::pkcs12(&trusted, TRUST_STORE_PASSWORD).map_err(anyhow::Error::msg)?;
+        let path = format!("/{app}");
+        let login =
+            ClientBundle { user: app, password, path: &path, plain: "", secure: servers, trusted: &trusted };
+        login.texts().iter().try_for_each(|(name, text)| write_derived(&bundle.join(name), text))?;
+        write(&bundle.join(TRUST_STORE), store)?;
+
+        let server = format!("{servers}{path}");
+        let options =
+            json!({"server": server, "tlsCa": "ca.crt", "saslUser": app, "saslPasswordFile": "password"});
+        write_context(bundle, &format!("{ensemble}-{app}"), &options)
     }
 
     /// Writes the file for `--auth-file`. Without SASL, the form `digest` also makes a session that of `super`.
@@ -166,10 +167,10 @@ impl Credentials {
     }
 
     /// Returns the applications with their passwords. An archive of a bundle, for example, is not one.
-    fn apps(&self) -> anyhow::Result<Vec<(String, String)>> {
+    pub fn apps(&self) -> anyhow::Result<Vec<(String, String)>> {
         let mut names = list(&self.dir.join("apps"))?;
         names.retain(|name| parse_app(name).is_ok() && self.has_app(name));
-        names.iter().map(|app| Ok((app.clone(), read_secret(&self.bundle(app).join("password"))?))).collect()
+        names.iter().map(|app| Ok((app.clone(), self.password(app)?))).collect()
     }
 
     /// Fails unless certificates can be issued.
@@ -189,6 +190,15 @@ impl Credentials {
         TlsContext::server_of_pem(&pair).with_context(failure)?;
         CertificateAuthority::from_pem(&pair).with_context(failure)
     }
+}
+
+/// Removes the files of a bundle. Other files in its folder stay.
+pub fn remove_bundle(bundle: &Path) -> anyhow::Result<()> {
+    let with_tls = ClientBundle { user: "", password: "", path: "", plain: "", secure: "any", trusted: "" };
+    let mut names = with_tls.texts().into_iter().map(|(name, _)| name).chain([TRUST_STORE, CONTEXTS]);
+    names.try_for_each(|name| remove(&bundle.join(name)))?;
+    drop(std::fs::remove_dir(bundle));
+    Ok(())
 }
 
 /// Returns the applications whose passwords are among a member's files. An editor's backup of such a file is none.

@@ -13,10 +13,11 @@ use quorate_base::settings::ZooCfg;
 use quorate_server::config::{HostInputs, RawConfig, check};
 
 use super::args::parse_host;
-use super::credentials::{Credentials, KEY_STORES, logins_in, random_text};
+use super::credentials::{Credentials, KEY_STORES, logins_in, random_text, remove_bundle};
 use super::files;
 use super::merge::{Merge, listed, without_members};
 use super::roster::{LABEL, Machine, MemberLabel, ROSTER, Roster};
+use super::rotations::Rotations;
 use super::settings::{admin_ports, initial_settings, initial_settings_of_0_4};
 
 /// The name of the administrator's folder.
@@ -36,6 +37,7 @@ pub enum Issuance {
 pub struct EnsembleFolders {
     pub roster: Roster,
     pub credentials: Credentials,
+    pub rotations: Rotations,
     /// The settings of all members, without server lines.
     pub settings: ZooCfg,
     _lock: File,
@@ -56,7 +58,8 @@ impl EnsembleFolders {
 
         let credentials = Credentials { dir: admin, is_secure: roster.secure };
         credentials.create(&roster.name)?;
-        Ok(EnsembleFolders { settings: initial_settings(&roster), roster, credentials, _lock: lock })
+        let (settings, rotations) = (initial_settings(&roster), Rotations::default());
+        Ok(EnsembleFolders { roster, credentials, rotations, settings, _lock: lock })
     }
 
     /// Makes a new administrator's folder in `dir` from the files of a member.
@@ -71,11 +74,12 @@ impl EnsembleFolders {
         let names = [records.join(UNEDITED), member.join(UNEDITED), records.join("installed").join(CONFIG)];
         let config = &names.into_iter().find(|path| path.exists()).unwrap_or_else(|| member.join(CONFIG));
         let settings = without_members(&files::parse_config(&files::read(config)?, config)?);
+        let rotations = Rotations::of_member(member)?;
 
         ensure!(files::list(&admin)?.is_empty(), "{} is not empty; name another directory", admin.display());
         let lock = files::lock(&admin)?;
         let credentials = Credentials { dir: admin, is_secure: roster.secure };
-        let folders = EnsembleFolders { roster, credentials, settings, _lock: lock };
+        let folders = EnsembleFolders { roster, credentials, rotations, settings, _lock: lock };
         folders.check_machines()?;
         folders.credentials.rebuild(&folders.roster.name, member)?;
         Ok(folders)
@@ -90,7 +94,8 @@ impl EnsembleFolders {
 
         let stored = files::read_config(&dir.join(CONFIG))?;
         let credentials = Credentials { dir, is_secure: roster.secure };
-        let mut folders = EnsembleFolders { settings: ZooCfg::default(), credentials, roster, _lock: lock };
+        let (settings, rotations) = (ZooCfg::default(), Rotations::of_admin(&credentials)?);
+        let mut folders = EnsembleFolders { roster, credentials, rotations, settings, _lock: lock };
         folders.check_machines()?;
         folders.settings = stored.map_or_else(|| folders.common_settings(), Ok)?;
         ensure!(
@@ -175,22 +180,25 @@ impl EnsembleFolders {
         self.roster.counter += 1;
         self.roster.stamps.push(random_text()[..8].to_owned());
 
-        let EnsembleFolders { roster, credentials, settings, .. } = &*self;
-        files::write(&credentials.dir.join(CONFIG), settings.to_string())?;
-        files::write_json(&credentials.dir.join(ROSTER), roster)?;
-        roster.removed_apps.iter().try_for_each(|app| credentials.remove_app(app))?;
+        files::write(&self.credentials.dir.join(CONFIG), self.settings.to_string())?;
+        files::write_json(&self.credentials.dir.join(ROSTER), &self.roster)?;
+        self.rotations.store(&self.credentials, &self.roster.removed_apps)?;
 
+        let EnsembleFolders { roster, credentials, rotations, settings, .. } = &*self;
+        roster.removed_apps.iter().try_for_each(|app| remove_bundle(&credentials.bundle(app)))?;
         for member in &roster.members {
             let folder = self.folder(member);
             self.write_config(member)?;
             roster.removed_apps.iter().try_for_each(|app| files::remove(&folder.join("apps").join(app)))?;
             credentials.write_logins(&folder)?;
+            rotations.write_member(&folder)?;
             let has_keys = KEY_STORES.iter().all(|(store, ..)| folder.join(store).exists());
             if roster.secure && (issuance == Issuance::All || !has_keys) {
                 credentials.write_certificates(&folder, &member.host)?;
             }
         }
-        credentials.write_clients(&roster.name, &roster.connect_string(), &admin_ports(settings))
+        credentials.write_clients(&roster.name, &roster.connect_string(), &admin_ports(settings))?;
+        rotations.write_bundles(credentials, roster)
     }
 
     /// Writes the label and the settings of a member. Edits in its folder stay.

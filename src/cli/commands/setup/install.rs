@@ -2,11 +2,12 @@
 //!
 //! Invariants:
 //! * all checks come before the first change;
+//! * the label changes first, so that an older folder is refused even after an interrupted run;
+//! * the next passwords change last, so that a finished rotation never lacks its new password;
 //! * the data directory gets nothing but a missing `myid`, and that only if it has no data.
 //!
 //! See also: the rules for each file (`installed_files`).
 
-use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::{PermissionsExt as _, lchown};
@@ -23,7 +24,8 @@ use super::credentials::{KEY_STORES, backup_of, logins_in};
 use super::files;
 use super::folders::UNEDITED;
 use super::installed_files::{FileChange, MEMORY_LIMIT, UNIT};
-use super::roster::{LABEL, Machine, MemberLabel, Roster};
+use super::roster::{LABEL, Machine, MemberLabel};
+use super::rotations::{MEMBER_FILE, text_to_install};
 use super::settings::{CONFIG_DIR, DATA_DIR};
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::{explain, print_result};
@@ -70,7 +72,7 @@ pub fn install_member(
         }
         label.ensemble.check_texts()?;
         destination.check_member(&label, older)?;
-        destination.plan(read_folder(folder, &label)?, &label.ensemble)
+        destination.plan(folder, &label)
     };
     let changes = plan().context("nothing was changed")?;
     let (is_first, has_data) = (!destination.config.join(LABEL).exists(), destination.has_data()?);
@@ -217,7 +219,9 @@ impl Destination {
         }
     }
 
-    fn plan(&self, texts: BTreeMap<String, String>, roster: &Roster) -> anyhow::Result<Vec<FileChange>> {
+    /// Returns the changes that install `folder`, in their order.
+    fn plan(&self, folder: &Path, label: &MemberLabel) -> anyhow::Result<Vec<FileChange>> {
+        let (texts, roster) = (read_folder(folder, label)?, &label.ensemble);
         let originals = self.records.join("installed");
         let unit = self.units.iter().map(|units| (units.join(UNIT), UNIT.to_owned(), UNIT_TEXT.to_owned()));
         let limit = roster.memory.iter().map(|size| {
@@ -236,12 +240,18 @@ impl Destination {
         let removed = roster.removed_apps.iter().map(|app| format!("apps/{app}"));
         let removed =
             removed.map(|name| FileChange::plan_removal(name.clone(), self.config.join(name), &originals));
-        wanted.chain(removed.filter_map(Result::transpose)).collect()
+
+        let (name, target) = (MEMBER_FILE.to_owned(), self.config.join(MEMBER_FILE));
+        let next = match text_to_install(folder, &self.config, roster)? {
+            Some(text) => FileChange::plan(name, text, target, &originals).map(Some),
+            None => FileChange::plan_removal(name, target, &originals),
+        };
+        wanted.chain(removed.chain([next]).filter_map(Result::transpose)).collect()
     }
 }
 
-/// Returns the files of a machine's folder by name. Fails if the copy is incomplete.
-fn read_folder(folder: &Path, label: &MemberLabel) -> anyhow::Result<BTreeMap<String, String>> {
+/// Returns the names and texts of the files in a machine's folder, with the label first. Fails if the copy is incomplete.
+fn read_folder(folder: &Path, label: &MemberLabel) -> anyhow::Result<Vec<(String, String)>> {
     let mut names = Vec::from([LABEL, "zoo.cfg", "token", "users/super"].map(str::to_owned));
     // A folder that was copied over its predecessor still has the removed logins.
     let apps = logins_in(folder)?

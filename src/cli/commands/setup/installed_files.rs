@@ -13,6 +13,7 @@ use quorate_base::settings::keys;
 use super::files;
 use super::folders::CONFIG;
 use super::merge::{Merge, listed};
+use super::rotations::MEMBER_FILE;
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;
 
@@ -53,7 +54,7 @@ enum FileAction {
         merge: Merge,
         changed: BTreeSet<String>,
     },
-    /// Removes the login with this password.
+    /// Removes the file, which has this text.
     Remove(String),
 }
 
@@ -64,6 +65,8 @@ impl FileChange {
         let action = match (files::read_optional(&target)?, files::read_optional(&original)?) {
             (None, _) => FileAction::Create,
             (Some(found), _) if found == text => FileAction::Confirm,
+            // Only setup writes this file, so a difference from its original is no edit, but an interrupted run.
+            (Some(found), _) if name == MEMBER_FILE && !target.is_symlink() => FileAction::Replace(found),
             (Some(found), Some(last)) if name == CONFIG && !target.is_symlink() => {
                 plan_merge(&last, found, &text, &target)?
             }

@@ -18,6 +18,7 @@ mod installed_files;
 mod merge;
 mod next_steps;
 mod roster;
+mod rotations;
 mod settings;
 
 pub use args::{SetupArgs, parse_host};

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::folders::EnsembleFolders;
 use super::roster::Machine;
+use super::rotations::next_bundle;
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::{explain, print_result};
 
@@ -16,8 +17,14 @@ pub fn report(folders: &EnsembleFolders, apps: &[String], form: OutputFormat) ->
         let folder = folders.folder(member);
         json!({"id": member.id, "host": member.host, "voter": member.joined, "folder": folder.to_string_lossy()})
     });
-    let apps =
-        apps.iter().map(|app| json!({"name": app, "folder": credentials.bundle(app).to_string_lossy()}));
+    let rotating = folders.rotations.running(credentials)?;
+    let apps = apps.iter().map(|app| {
+        let mut bundles = json!({"name": app, "folder": credentials.bundle(app).to_string_lossy()});
+        if rotating.contains_key(app) {
+            bundles["nextFolder"] = json!(next_bundle(credentials, app).to_string_lossy());
+        }
+        bundles
+    });
     let result = json!({
         "ensemble": roster.name,
         "servers": roster.connect_string(),
@@ -48,11 +55,21 @@ pub fn print_membership_steps(folders: &EnsembleFolders, form: OutputFormat) -> 
         shell_word(&folders.credentials.dir)
     )?;
     print_copies(folders, &folders.roster.members, form)?;
-    Ok(explain!(
+    explain!(
         form,
         "\nGive the applications their bundles again, or the servers {}",
         folders.roster.connect_string()
-    )?)
+    )?;
+    print_next_bundles(folders, form)
+}
+
+/// Names the second bundle of each application whose rotation is running.
+pub fn print_next_bundles(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+    for app in folders.rotations.running(&folders.credentials)?.keys() {
+        let bundle = shell_word(&next_bundle(&folders.credentials, app));
+        explain!(form, "If {app} already uses its new password, give it {bundle} instead")?;
+    }
+    Ok(())
 }
 
 pub fn print_app_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
