@@ -17,6 +17,7 @@ use quorate_api::tenant::{
     RefusedClient, TenantChange, TenantMode, TenantQuota, TenantRemoval, TenantReport, TenantsReport,
 };
 use quorate_base::Address;
+use quorate_security::sasl::NEXT_FILE;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -40,6 +41,8 @@ pub struct TenantList {
     pub users: BTreeSet<String>,
     /// Those whom some member lacks, or knows with another password.
     pub uneven_users: BTreeSet<String>,
+    /// Those for whom some member has a next password.
+    pub rotating_users: BTreeSet<String>,
     /// The members that have not replied, each with the reason.
     pub silent: Vec<String>,
     /// As the members have reported it, before any change of this list.
@@ -55,6 +58,7 @@ struct MemberTenants {
     tenants: Vec<TenantReport>,
     /// The fingerprint of each user's login.
     logins: BTreeMap<String, String>,
+    rotating_users: Vec<String>,
 }
 
 impl TenantList {
@@ -90,6 +94,7 @@ impl TenantList {
         Ok(TenantList {
             uneven_users: users.iter().filter(is_uneven).cloned().collect(),
             users,
+            rotating_users: replies.iter().flat_map(|reply| reply.rotating_users.clone()).collect(),
             tenants: sum_refusals(replies),
             silent,
             reported: Isolation::from_reports(&overview),
@@ -105,7 +110,12 @@ impl TenantList {
 
     pub fn to_json(&self) -> Value {
         let tenants = Vec::from_iter(self.tenants.values());
-        json!({"tenants": tenants, "isolation": self.isolation().to_json(), "silent": self.silent})
+        let mut json =
+            json!({"tenants": tenants, "isolation": self.isolation().to_json(), "silent": self.silent});
+        if !self.rotating_users.is_empty() {
+            json["rotatingUsers"] = json!(self.rotating_users);
+        }
+        json
     }
 
     /// Adds or changes a tenant, also in this list.
@@ -134,9 +144,14 @@ async fn ask_tenants(port: &AdminPort, document: Value) -> anyhow::Result<Member
     let document: MemberDocument =
         serde_json::from_value(document).context("not an admin port of Quorate")?;
     ensure!(document.fence.is_some(), "tenants are off; set quorate.tenants=true, and restart the server");
-    let report: TenantsReport = serde_json::from_value(port.call(Method::GET, "tenants", Vec::new()).await?)?;
+    let TenantsReport { tenants, mut logins, rotations } =
+        serde_json::from_value(port.call(Method::GET, "tenants", Vec::new()).await?)?;
     ensure!(document.serving, "the server has no leader");
-    Ok(MemberTenants { port: port.clone(), document, tenants: report.tenants, logins: report.logins })
+
+    // A server before 0.6 takes this file for a user.
+    logins.remove(NEXT_FILE);
+    let rotating_users = rotations.unwrap_or_default().into_keys().collect();
+    Ok(MemberTenants { port: port.clone(), document, tenants, logins, rotating_users })
 }
 
 /// Surveys the ensemble. Without client ports, it finds the members from the admin ports.

@@ -20,11 +20,13 @@ use crate::terminal::output::{self, printable_json, say, with_commas};
     args_conflicts_with_subcommands = true,
     after_help = "\
 A session whose member is `none` has lost its connection and has not expired yet, or is connected to a sidecar or to
-Apache ZooKeeper. The command needs the same credential as the four-letter word cons.
+Apache ZooKeeper. During a rotation, `(old password)` marks the connections that its finish would close. The command needs the
+same credential as the four-letter word cons.
 
 Examples:
   quorate sessions --server zk1:2181
   quorate sessions --watching /config                only those with a watch on this node
+  quorate sessions | grep 'old password'
   quorate sessions --json | jq 'select(.ephemerals > 0)'"
 )]
 pub struct SessionsArgs {
@@ -89,7 +91,7 @@ fn row(session: &Session) -> [String; 9] {
         format!("{:#x}", session.id),
         session.member.clone(),
         if session.address.is_empty() { "-".to_owned() } else { session.address.clone() },
-        users_cell(&session.users),
+        users_cell(&session.users) + if session.old_password { " (old password)" } else { "" },
         format!("{} s", session.timeout_ms as f64 / 1_000.0),
         with_commas(session.ephemerals),
         with_commas(session.requests),

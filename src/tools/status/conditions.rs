@@ -9,6 +9,7 @@
 //! See also: the codes (`api::condition`), what a member knows (the server's `report::conditions`).
 
 pub(super) mod comparison;
+pub(super) mod logins;
 pub(super) mod older;
 mod reachability;
 #[cfg(test)]

@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 
 use super::overview::{EnsembleOverview, Row};
 use super::table::{address, size};
-use quorate_api::server_info::Role;
 
 /// The state of all fences of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -175,8 +174,7 @@ fn holes_and_unknown(overview: &EnsembleOverview) -> (Vec<Hole>, Vec<String>) {
         remedy: "let no tenant use that server, or stop it",
     }));
 
-    let is_alone = overview.rows.iter().all(|row| row.answer.info.role == Some(Role::Standalone));
-    if overview.ensemble.is_none() && !is_alone {
+    if overview.may_have_other_members() {
         unknown.push("the membership is unknown, so there may be servers that do not enforce".to_owned());
     }
     (holes, unknown)

@@ -116,6 +116,11 @@ impl EnsembleOverview {
         self.rows.iter().filter(|row| row.id.is_some() || self.ensemble.is_none())
     }
 
+    /// Returns whether the membership is unknown, and the servers are not standalone.
+    pub(super) fn may_have_other_members(&self) -> bool {
+        self.ensemble.is_none() && self.rows.iter().any(|row| row.answer.info.role != Some(Role::Standalone))
+    }
+
     /// Returns the leader; `None` if it is unknown, or if several members lead.
     pub fn leader(&self) -> Option<&Row> {
         let mut leaders = self.members().filter(|row| row.leads());

@@ -16,10 +16,11 @@ use quorate_base::{DiskCondition, MemberRole, ServerId};
 use serde_json::{Value, json};
 
 use super::conditions::comparison::problems;
-use super::conditions::{corrected_reason, next_step, of_ensemble, of_row, older};
+use super::conditions::{corrected_reason, logins, next_step, of_ensemble, of_row, older};
 use super::isolation::Isolation;
 use super::overview::{EnsembleOverview, Row};
 use super::presence::Presence;
+use super::rotation::Rotation;
 use quorate_api::date;
 use quorate_api::server_info::{Role, ServerInfo, ServerReply, UnavailableReason};
 use quorate_api::table;
@@ -57,6 +58,7 @@ pub fn text(survey: &EnsembleOverview) -> String {
         .into_iter()
         .chain(summary(survey))
         .chain(Isolation::of(survey).map(|isolation| isolation.summary()))
+        .chain(Rotation::of(survey).into_iter().flat_map(|rotation| rotation.lines()))
         .chain(conditions.iter().map(ToString::to_string))
         .chain(notes(survey))
         .chain(next_step(survey, &conditions).map(|step| format!("next step: {step}")));
@@ -267,18 +269,6 @@ fn dns_warning(info: &ServerInfo) -> Option<String> {
     Some(format!("cannot resolve the name of {} ({message}); check DNS", peers.join(", ")))
 }
 
-/// Returns a warning if another member has other users than this one.
-fn login_warning(survey: &EnsembleOverview, row: &Row) -> Option<String> {
-    let logins = |row: &Row| row.id.and(row.answer.info.report.as_ref()?.logins.clone());
-    let own = logins(row)?;
-    survey.rows.iter().filter_map(logins).any(|other| other != own).then(|| {
-        format!(
-            "has other logins than another member ({} in all), so some connections fail; give all members the same",
-            own.count
-        )
-    })
-}
-
 fn rejected_reload(info: &ServerInfo) -> Option<&String> {
     info.report.as_ref()?.rejected_reload.as_ref()
 }
@@ -340,7 +330,7 @@ pub fn json(survey: &EnsembleOverview) -> Value {
             "aclWarning": acl_warning(info),
             "dnsWarning": dns_warning(info),
             "growthWarning": growth_warning(info),
-            "loginWarning": login_warning(survey, row),
+            "loginWarning": logins::warning(survey, row),
             "listenWarning": info.listen_warning(),
             "rejectedReload": rejected_reload(info),
             "history": info.lineage(),
@@ -389,6 +379,9 @@ pub fn json(survey: &EnsembleOverview) -> Value {
     });
     if let Some(isolation) = Isolation::of(survey) {
         fields["isolation"] = isolation.to_json();
+    }
+    if let Some(rotation) = Rotation::of(survey) {
+        fields["rotation"] = rotation.to_json();
     }
     fields
 }

@@ -32,6 +32,9 @@ pub fn list(args: &SharedArgs) -> anyhow::Result<()> {
         say!("{}", table(&Vec::from_iter(lines)))?;
     }
     print_isolation(&list)?;
+    for user in &list.rotating_users {
+        say!("rotation: {} has a next password; see `quorate status`", printable(user))?;
+    }
     list.tenants.values().try_for_each(print_refused_clients)
 }
 

@@ -6,7 +6,7 @@ use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
 use quorate_api::server_info::Role;
 use quorate_base::{DiskCondition, ServerId};
 
-use super::{EnsembleCondition, name};
+use super::{EnsembleCondition, logins, name};
 use crate::status::isolation::Isolation;
 use crate::status::overview::{AddressSource, EnsembleOverview, Row};
 
@@ -98,16 +98,7 @@ pub(super) fn differences(overview: &EnsembleOverview) -> Vec<EnsembleCondition>
         }
     }
 
-    for (row, own, usual) in deviations(overview, |row| row.report()?.logins.as_ref()) {
-        let cause = format!(
-            "{} has other logins than another member ({} in all, and that one {}), so some connections fail",
-            name(row),
-            own.count,
-            usual.count
-        );
-        let condition = Condition::new(ConditionCode::LoginsDiffer, cause, "give all members the same users");
-        list.push(EnsembleCondition::targeting(&[row], condition));
-    }
+    list.extend(logins::differences(overview));
 
     let flaws = Isolation::of(overview).into_iter().flat_map(|isolation| isolation.conditions());
     list.extend(flaws.map(|(member, condition)| {
@@ -117,7 +108,7 @@ pub(super) fn differences(overview: &EnsembleOverview) -> Vec<EnsembleCondition>
 }
 
 /// Returns each member whose value is not the most common one, with both values.
-fn deviations<'a, T: Copy + Ord>(
+pub(super) fn deviations<'a, T: Copy + Ord>(
     overview: &'a EnsembleOverview,
     value: impl Fn(&'a Row) -> Option<T>,
 ) -> Vec<(&'a Row, T, T)> {

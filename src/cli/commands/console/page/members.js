@@ -38,7 +38,7 @@ function badge({ healthy, conditions }) {
   return at("Warning") > 0 ? [`Serving, ${plural(at("Warning"), "warning")}`, "warning"] : ["Healthy", "good"];
 }
 
-function showHealth(word, style, { summary, isolation, conditions, notes, nextStep }) {
+function showHealth(word, style, { summary, isolation, rotation, conditions, notes, nextStep }) {
   // A status that is written again would be read out again.
   if (byId("health").textContent !== word) byId("health").textContent = word;
   showTenants(isolation);
@@ -47,7 +47,7 @@ function showHealth(word, style, { summary, isolation, conditions, notes, nextSt
   fill(
     byId("verdict"),
     element("h1", { class: style }, word),
-    paragraphs("muted", [summary, isolation?.summary]),
+    paragraphs("muted", [summary, isolation?.summary, ...(rotation?.lines ?? [])]),
     conditions.flatMap(({ level, line }) => paragraphs(STYLES[level], [line])),
     paragraphs("muted", notes),
     paragraphs("", [nextStep && `Next step: ${nextStep}`]),

@@ -17,7 +17,7 @@ export const sessionLink = (id, text = id) => element("a", { href: `#sessions/${
 export const CLIENT_COLUMNS = [
   { title: "Session", style: "mono", cell: (session) => sessionLink(session.id) },
   { title: "Address", style: "mono", cell: (session) => session.address || null },
-  { title: "User", cell: (session) => userNames(session.users) },
+  { title: "User", cell: (session) => (session.old_password ? `${userNames(session.users)} (old password)` : userNames(session.users)) },
   { title: "Member", cell: (session) => session.member },
 ];
 
