@@ -12,10 +12,23 @@ pub trait Mechanism: std::fmt::Debug + Send + Sync {
         CredentialState::Wrong
     }
 
+    /// Returns the login that the text `USER:PASSWORD` stands for, valid or not; `None` if the mechanism has no passwords.
+    fn login_of(&self, _credential: &str) -> Option<Login> {
+        None
+    }
+
     /// Returns the number of users, and a hash of their names; `None` if the mechanism has no list of them.
     fn user_summary(&self) -> Option<(usize, String)> {
         None
     }
+}
+
+/// A user with one particular password.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Login {
+    pub user: String,
+    /// The SHA-256 of `USER:PASSWORD`.
+    pub fingerprint: [u8; 32],
 }
 
 /// What a user's name and password are worth.
@@ -24,7 +37,7 @@ pub enum CredentialState {
     Valid {
         user: String,
     },
-    /// They were valid earlier in the life of this process.
+    /// They were valid on this server earlier.
     Revoked,
     Wrong,
 }
@@ -33,6 +46,11 @@ pub enum CredentialState {
 pub trait Exchange: std::fmt::Debug + Send {
     /// Handles the client's next token.
     fn step(&mut self, token: &[u8]) -> SaslStep;
+
+    /// Returns the login whose password the last token has proven. After [`SaslStep::Failed`], that login is revoked.
+    fn proven_login(&self) -> Option<Login> {
+        None
+    }
 }
 
 /// The result of a client's token.

@@ -37,7 +37,7 @@ use self::context::ServerContext;
 use self::counts::SentCounts;
 use self::keeper::Dialect;
 use self::refusals::RefusalRewriter;
-use self::sasl::RevokedLogin;
+use self::sasl::LoginState;
 use self::waiting_reads::WaitingRead;
 use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSession};
 use super::sessions::lease::SessionLease;
@@ -46,7 +46,6 @@ use crate::proto::response::encode_notification;
 use crate::proto::{Id, notice};
 use crate::tree::{HINTS_MAX, Schemes};
 use crate::watch::{ClosedWatches, Overflow, Watcher};
-use quorate_base::sasl::Exchange;
 use quorate_base::{ConnId, Millis, Zxid};
 
 /// High watermark of unsent replies: no further read is answered above it. It may be exceeded by the size of one reply,
@@ -68,9 +67,7 @@ pub struct ConnectionCore {
     schemes: Option<Arc<Schemes>>,
     /// Whether the client has satisfied every required scheme.
     is_admitted: bool,
-    /// The SASL exchange in progress, if there is one.
-    exchange: Option<Box<dyn Exchange>>,
-    revoked_login: Option<Box<RevokedLogin>>,
+    login: LoginState,
     address: IpAddr,
     transport: Transport,
     state: ConnectionPhase,
@@ -152,8 +149,7 @@ impl ConnectionCore {
             auth_info,
             schemes: None,
             is_admitted,
-            exchange: None,
-            revoked_login: None,
+            login: LoginState::default(),
             address: peer,
             transport: Transport::Plain,
             state: ConnectionPhase::Handshake,
@@ -442,7 +438,7 @@ impl ConnectionCore {
             && self.in_loop == 0
             && self.waiting_reads.is_empty();
         if is_last || after == AfterReply::Close {
-            self.state = ConnectionPhase::Closed(CloseMode::Graceful);
+            self.state = ConnectionPhase::Closed(self.close_after_reply());
         }
     }
 

@@ -7,20 +7,17 @@
 //! See also: TLS, which encrypts connections (`tls`). ZooKeeper does not use the integrity and encryption of
 //! DIGEST-MD5.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 
-use super::{CredentialState, Exchange, Mechanism, SaslStep};
-use crate::jaas::LoginModule;
+use super::accepted_users::{AcceptedUsers, REVOKED_PER_USER_MAX};
+use super::{CredentialState, Exchange, Login, Mechanism, SaslStep, TenantUsers, Users, login_fingerprint};
 use crate::settings::Secret;
-use crate::{hex, is_same_secret, random_bytes};
-use quorate_base::text::without_bom;
+use crate::{hex, random_bytes};
 
 /// Number of random bytes in a nonce: 40 characters, as in Java.
 const NONCE_BYTES: usize = 30;
@@ -57,97 +54,6 @@ impl SaslService {
     }
 }
 
-/// Users and their passwords.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Users(BTreeMap<String, Secret>);
-
-impl Users {
-    /// Returns the users in the options `user_NAME` of all login modules of a section, or `None` if the section has no
-    /// module for users. As in ZooKeeper, the last password of a user takes effect.
-    pub fn of(section: &[LoginModule]) -> Option<Users> {
-        let modules = || section.iter().filter(|module| module.has_passwords());
-        modules().next()?;
-        let user = |(key, password): (&String, &Secret)| {
-            key.strip_prefix("user_").map(|name| (name.to_owned(), password.clone()))
-        };
-        Some(Users(modules().flat_map(|module| &module.options).filter_map(user).collect()))
-    }
-
-    /// Returns the users in a directory, as a Kubernetes Secret is mounted: a file for each, whose text is the
-    /// password.
-    pub fn in_dir(dir: &Path) -> io::Result<Users> {
-        let mut users = Users::default();
-        for entry in std::fs::read_dir(dir)? {
-            let entry = entry?;
-            let name = entry.file_name();
-            // Kubernetes stores each version of the files in a hidden directory such as `..data`.
-            let Some(name) = name.to_str().filter(|name| !name.starts_with("..")) else { continue };
-            let password = std::fs::read_to_string(entry.path()).map(without_bom)?;
-            users.add(name, Secret::new(password.trim_end_matches(['\r', '\n'])));
-        }
-        Ok(users)
-    }
-
-    /// Returns whether there is a user with this name.
-    pub fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name)
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &Secret)> {
-        self.0.iter().map(|(name, password)| (name.as_str(), password))
-    }
-
-    pub fn password(&self, name: &str) -> Option<&Secret> {
-        self.0.get(name)
-    }
-
-    pub fn remove(&mut self, name: &str) {
-        self.0.remove(name);
-    }
-
-    /// Adds a user, or replaces the password.
-    pub fn add(&mut self, name: &str, password: Secret) {
-        self.0.insert(name.to_owned(), password);
-    }
-}
-
-/// The users that a server accepts. An ordinary user hides a tenant's user of the same name.
-#[derive(Debug)]
-struct AcceptedUsers {
-    ordinary: Users,
-    tenants: Users,
-    /// The fingerprints of the logins that were valid before any change of the users.
-    earlier: BTreeSet<[u8; 32]>,
-}
-
-impl AcceptedUsers {
-    fn password(&self, user: &str) -> Option<&Secret> {
-        self.ordinary.0.get(user).or_else(|| self.tenants.0.get(user))
-    }
-
-    /// Returns the password with which a user can log in. An empty one is a template that was not filled in, and
-    /// everybody knows it.
-    fn usable_password(&self, user: &str) -> Option<&str> {
-        self.password(user).map(Secret::reveal).filter(|password| !password.is_empty())
-    }
-
-    /// Records the present logins, before the users change.
-    fn record_logins(&mut self) {
-        let names = self.ordinary.0.keys().chain(self.tenants.0.keys());
-        let logins =
-            Vec::from_iter(names.filter_map(|user| Some(fingerprint(user, self.usable_password(user)?))));
-        self.earlier.extend(logins);
-    }
-
-    /// Returns the users of tenants that can log in.
-    fn tenant_logins(&self) -> impl Iterator<Item = (&String, &Secret)> {
-        self.tenants
-            .0
-            .iter()
-            .filter(|(user, password)| !self.ordinary.has(user) && !password.reveal().is_empty())
-    }
-}
-
 /// The mechanism DIGEST-MD5 for servers.
 #[derive(Debug)]
 pub struct DigestMd5 {
@@ -157,86 +63,65 @@ pub struct DigestMd5 {
 
 impl DigestMd5 {
     pub fn new(scope: SaslService, users: Users) -> DigestMd5 {
-        let users = AcceptedUsers { ordinary: users, tenants: Users::default(), earlier: BTreeSet::new() };
-        DigestMd5 { scope, users: Arc::new(RwLock::new(users)) }
+        DigestMd5 { scope, users: Arc::new(RwLock::new(AcceptedUsers::new(users))) }
+    }
+
+    /// Returns the users. Changes wait until the result is dropped, and logins wait behind them.
+    pub fn accepted(&self) -> RwLockReadGuard<'_, AcceptedUsers> {
+        self.users.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the ordinary users.
     pub fn users(&self) -> Users {
-        self.users.read().unwrap_or_else(PoisonError::into_inner).ordinary.clone()
-    }
-
-    pub fn tenant_users(&self) -> Users {
-        self.users.read().unwrap_or_else(PoisonError::into_inner).tenants.clone()
+        self.accepted().ordinary().clone()
     }
 
     /// Replaces the ordinary users. Returns whether they differ from the previous ones.
     pub fn replace(&self, users: Users) -> bool {
-        let mut current = self.users.write().unwrap_or_else(PoisonError::into_inner);
-        let differ = current.ordinary != users;
-        current.record_logins();
-        current.ordinary = users;
+        let mut accepted = self.accepted_mut();
+        let differ = *accepted.ordinary() != users;
+        if differ {
+            accepted.replace_ordinary(users);
+        }
         differ
     }
 
-    /// Replaces the users of tenants. Returns those whose password is no longer valid, or `None` if nothing has changed.
-    pub fn replace_tenant_users(&self, users: Users) -> Option<Vec<String>> {
-        let mut current = self.users.write().unwrap_or_else(PoisonError::into_inner);
-        if current.tenants == users {
-            return None;
-        }
-        let revoked =
-            current.tenant_logins().filter(|(user, password)| users.0.get(*user) != Some(*password));
-        let revoked = revoked.map(|(user, _)| user.clone()).collect();
-        current.record_logins();
-        current.tenants = users;
-        Some(revoked)
+    pub fn replace_tenant_users(&self, users: TenantUsers) {
+        self.accepted_mut().replace_tenants(users);
     }
 
-    /// Returns the users of tenants that can log in, each with the SHA-256 of `USER:PASSWORD` in hex.
-    pub fn tenant_fingerprints(&self) -> BTreeMap<String, String> {
-        let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
-        let logins = users.tenant_logins();
-        logins.map(|(user, password)| (user.clone(), hex(&fingerprint(user, password.reveal())))).collect()
+    /// Adds the logins that an earlier process has stored: see [`AcceptedUsers::history_text`].
+    pub fn restore_history(&self, text: &str) {
+        self.accepted_mut().restore_history(text);
     }
 
-    pub fn has_user(&self, user: &str) -> bool {
-        self.users.read().unwrap_or_else(PoisonError::into_inner).password(user).is_some()
+    fn accepted_mut(&self) -> RwLockWriteGuard<'_, AcceptedUsers> {
+        self.users.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Mechanism for DigestMd5 {
     fn begin(&self) -> Box<dyn Exchange> {
-        Box::new(Server { scope: self.scope, users: Arc::clone(&self.users), nonce: None })
+        Box::new(Server { scope: self.scope, users: Arc::clone(&self.users), nonce: None, proven: None })
     }
 
     fn user_summary(&self) -> Option<(usize, String)> {
-        let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
-        let names =
-            BTreeSet::from_iter(users.ordinary.iter().chain(users.tenants.iter()).map(|(name, _)| name));
-        Some((names.len(), hex(&fingerprint(&Vec::from_iter(names).join("\n"), "")[..8])))
+        let users = self.accepted();
+        let names = Vec::from_iter(users.names());
+        Some((names.len(), hex(&login_fingerprint(&names.join("\n"), "")[..8])))
     }
 
     fn check_credential(&self, credential: &str) -> CredentialState {
-        let Some((user, password)) = credential.split_once(':') else { return CredentialState::Wrong };
-        let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
-        let expected = users.usable_password(user);
+        self.login_of(credential).map_or(CredentialState::Wrong, |login| self.accepted().check(&login))
+    }
 
-        // Hashes are compared, so that the time shows neither the password's length nor whether the user exists.
-        let [given, known] = [password, expected.unwrap_or_default()].map(|it| fingerprint(user, it));
-        if is_same_secret(&given, &known) && expected.is_some() {
-            CredentialState::Valid { user: user.to_owned() }
-        } else if users.earlier.contains(&given) {
-            CredentialState::Revoked
-        } else {
-            CredentialState::Wrong
-        }
+    fn login_of(&self, credential: &str) -> Option<Login> {
+        credential.split_once(':').map(|(user, password)| login(user, password))
     }
 }
 
-/// Returns the SHA-256 of `USER:PASSWORD`.
-fn fingerprint(user: &str, password: &str) -> [u8; 32] {
-    sha2::Sha256::digest(format!("{user}:{password}")).into()
+fn login(user: &str, password: &str) -> Login {
+    Login { user: user.to_owned(), fingerprint: login_fingerprint(user, password) }
 }
 
 /// The server's end of one exchange.
@@ -247,10 +132,12 @@ struct Server {
     users: Arc<RwLock<AcceptedUsers>>,
     /// The nonce of the pending challenge; `None` before the challenge and after the response.
     nonce: Option<String>,
+    proven: Option<Login>,
 }
 
 impl Exchange for Server {
     fn step(&mut self, token: &[u8]) -> SaslStep {
+        self.proven = None;
         let Some(nonce) = self.nonce.take() else {
             // The first token is ignored, since this mechanism has no initial response.
             let nonce = nonce();
@@ -284,21 +171,23 @@ impl Exchange for Server {
         };
 
         let users = self.users.read().unwrap_or_else(PoisonError::into_inner);
-        let password = users.usable_password(proof.user);
-
-        // Computed for an unknown user, too, so that the time does not show whether the user exists.
-        // Some clients, such as the library of our own tools, hash UTF-8 where the RFC asks for Latin-1.
-        let text = password.unwrap_or_default();
-        let is_proven = |encode: &Encode| proof.response("AUTHENTICATE:", text, *encode) == field("response");
-        let Some(encode) =
-            [latin_1_or_utf_8, utf_8].into_iter().find(is_proven).filter(|_| password.is_some())
+        let Some((password, encode)) =
+            proof.find_password::<2>(users.passwords(proof.user), field("response"))
         else {
+            let revoked = users.revoked_passwords(proof.user);
+            let revoked = proof.find_password::<REVOKED_PER_USER_MAX>(revoked, field("response"));
+            self.proven = revoked.map(|(password, _)| login(proof.user, password));
             return SaslStep::Failed("unknown user or wrong password");
         };
+        self.proven = Some(login(proof.user, password));
 
         // Prove to the client that this server knows the password, too.
-        let token = format!("rspauth={}", proof.response(":", text, encode));
+        let token = format!("rspauth={}", proof.response(":", password, encode));
         SaslStep::Done { token: Some(token.into_bytes()), user: proof.user.to_owned() }
+    }
+
+    fn proven_login(&self) -> Option<Login> {
+        self.proven.clone()
     }
 }
 
@@ -355,6 +244,25 @@ impl Client {
     }
 }
 
+/// Returns the token with which a server would confirm a client's `response`; `None` unless it was made with this login. The
+/// nonce is not checked, so this authenticates nobody.
+pub fn server_proof(response: &[u8], user: &str, password: &Secret) -> Option<Vec<u8>> {
+    let fields = fields(response)?;
+    let field = |name: &str| fields.get(name).map_or("", String::as_str);
+    let input = DigestInput {
+        user,
+        realm: field("realm"),
+        nonce: field("nonce"),
+        cnonce: field("cnonce"),
+        uri: field("digest-uri"),
+        authzid: fields.get("authzid").map(String::as_str),
+    };
+    let digest = |purpose, encode: Encode| input.response(purpose, password.reveal(), encode);
+    let encodings: [Encode; 2] = [latin_1_or_utf_8, utf_8];
+    let encode = encodings.into_iter().find(|it| digest("AUTHENTICATE:", *it) == field("response"))?;
+    Some(format!("rspauth={}", digest(":", encode)).into_bytes())
+}
+
 /// The inputs of the digests, which both ends compute.
 struct DigestInput<'a> {
     user: &'a str,
@@ -367,6 +275,23 @@ struct DigestInput<'a> {
 }
 
 impl DigestInput<'_> {
+    /// Returns the one of the first `N` passwords that gives the client's `response`, and its encoding. A failure always
+    /// takes `N` attempts, so that the time does not show whether the user exists.
+    fn find_password<'p, const N: usize>(
+        &self,
+        mut passwords: impl Iterator<Item = &'p str>,
+        response: &str,
+    ) -> Option<(&'p str, Encode)> {
+        (0..N).find_map(|_| {
+            let password = passwords.next();
+
+            // Some clients, such as the library of our own tools, hash UTF-8 where the RFC asks for Latin-1.
+            let text = password.unwrap_or_default();
+            let is_proven = |encode: &Encode| self.response("AUTHENTICATE:", text, *encode) == response;
+            password.zip([latin_1_or_utf_8, utf_8].into_iter().find(is_proven))
+        })
+    }
+
     /// Computes the response of RFC 2831, 2.1.2.1. `purpose` is `AUTHENTICATE:` for the client's, and `:` for the
     /// server's.
     fn response(&self, purpose: &str, password: &str, encode: Encode) -> String {
@@ -500,20 +425,6 @@ mod tests {
         users.add("bob", Secret::new(""));
         let client = Client::new(SaslService::Clients, "bob", Secret::new(""));
         assert!(exchange(&DigestMd5::new(SaslService::Clients, users), client).is_err());
-    }
-
-    #[test]
-    fn jaas_users_are_merged_from_digest_and_plain_login_modules() {
-        let text = "Server {
-            org.apache.zookeeper.server.auth.DigestLoginModule required user_bob=old user_eve=e;
-            org.apache.kafka.common.security.plain.PlainLoginModule required username=k password=k user_bob=new;
-            a.B optional user_mallory=m;
-        };";
-        let users = |text: &str| Users::of(&crate::jaas::section(text, "Server").expect("it is there"));
-        let expected =
-            [("bob", "new"), ("eve", "e")].map(|(user, password)| (user.to_owned(), Secret::new(password)));
-        assert_eq!(users(text), Some(Users(expected.into())));
-        assert_eq!(users("Server { a.B required user_mallory=m; };"), None);
     }
 
     #[test]

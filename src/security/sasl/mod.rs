@@ -5,16 +5,21 @@
 //!
 //! See also: the packets around the tokens (`replica`, `net`), files with users (`jaas`).
 
+mod accepted_users;
 mod digest_md5;
 #[cfg(feature = "kerberos")]
 mod gssapi;
+mod login_history;
 mod next_passwords;
+mod users;
 
-pub use digest_md5::{Client, DigestMd5, SaslService, Users};
+pub use accepted_users::AcceptedUsers;
+pub use digest_md5::{Client, DigestMd5, SaslService, server_proof};
 #[cfg(feature = "kerberos")]
 pub use gssapi::Gssapi;
 pub use next_passwords::{NEXT_FILE, NextPasswords, login_fingerprint};
-pub use quorate_base::sasl::{CredentialState, Exchange, Mechanism, SaslStep};
+pub use quorate_base::sasl::{CredentialState, Exchange, Login, Mechanism, SaslStep};
+pub use users::{TenantUsers, Users};
 
 /// How a Kerberos principal, `primary[/instance]@realm`, is mapped to an id.
 ///

@@ -3,6 +3,7 @@
 //! The start and `--check` report each unusable file, with the reason.
 //! See also: settings as text (`config`), handshakes (`security`), changed files (`credential_watcher`).
 
+use std::io::ErrorKind;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +17,9 @@ use quorate_base::settings::keys;
 use quorate_security::jaas::{self, JaasError, KERBEROS_MODULE};
 #[cfg(feature = "kerberos")]
 use quorate_security::sasl::Gssapi;
-use quorate_security::sasl::{DigestMd5, Mechanism, PrincipalMapping, SaslService, Users};
+use quorate_security::sasl::{
+    DigestMd5, Mechanism, NEXT_FILE, NextPasswords, PrincipalMapping, SaslService, TenantUsers, Users,
+};
 use quorate_security::{Secret, TlsContext, TlsError};
 
 /// TLS of every port, and SASL for clients.
@@ -35,7 +38,7 @@ pub struct Credentials {
     /// Accounts of SASL clients; `None` without a JAAS file.
     pub sasl: Option<Accounts>,
     /// The users in `quorate.tenantUsers`.
-    pub tenant_users: Users,
+    pub tenant_users: TenantUsers,
 }
 
 /// Accounts of clients that authenticate by SASL.
@@ -192,16 +195,31 @@ fn load_tenant_users(
     config: &Config,
     raw: &RawConfig,
     accounts: Option<&Accounts>,
-) -> Result<Users, Failure> {
+) -> Result<TenantUsers, Failure> {
     let Some(setting) = raw.setting(keys::TENANT_USERS).filter(|setting| !setting.value.is_empty()) else {
-        return Ok(Users::default());
+        return Ok(TenantUsers::default());
     };
     let (Some(sasl), Some(Accounts::Users(_))) = (&config.security.sasl, accounts) else {
         let expected = format!("{} to name users for DIGEST-MD5 too, or an empty directory", keys::JAAS_FILE);
         return Err(setting.problem(&expected).into());
     };
-    read_tenant_users(sasl)
-        .map_err(|reason| setting.problem(&format!("a directory with a file for each user; {reason}")).into())
+
+    // Unusable next passwords do not stop a start. The first reload warns of them.
+    let next = read_next_passwords(sasl).unwrap_or_default();
+    let present = read_tenant_users(sasl)
+        .map_err(|reason| setting.problem(&format!("a directory with a file for each user; {reason}")))?;
+    Ok(TenantUsers::new(present, next))
+}
+
+/// Reads the next passwords in `quorate.tenantUsers`; `None` without the file. Read them before the users: the finish of a
+/// rotation writes in the other order, so one of the two reads then has the new password.
+pub(crate) fn read_next_passwords(sasl: &config::Sasl) -> Result<Option<NextPasswords>, String> {
+    let Some(dir) = &sasl.tenant_users else { return Ok(None) };
+    match std::fs::read_to_string(dir.join(NEXT_FILE)) {
+        Ok(text) => NextPasswords::parse(&text).map(Some),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("cannot read {NEXT_FILE}: {error}")),
+    }
 }
 
 /// Reads `quorate.tenantUsers`, without the names that would administer. A missing directory has no users.
@@ -274,7 +292,7 @@ impl Authenticator {
     /// Creates the mechanism for these accounts.
     pub fn new(
         accounts: Accounts,
-        tenant_users: Users,
+        tenant_users: TenantUsers,
         mapping: PrincipalMapping,
     ) -> Result<Authenticator, Failure> {
         match accounts {

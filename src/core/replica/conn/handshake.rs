@@ -17,6 +17,7 @@ impl ConnectionCore {
                 if request.session == SessionId::NONE {
                     self.counts.on_request(Op::CreateSession.as_wire());
                 }
+                self.login.is_resumed = request.session != SessionId::NONE;
                 self.state = ConnectionPhase::AwaitingSession(Vec::new());
                 self.events.push(Event::ClientConnected(self.id, request));
             }
@@ -37,6 +38,7 @@ impl ConnectionCore {
             panic!("a session is granted only to a connection that has requested one");
         };
 
+        self.login.granted = self.granted();
         self.touch_reported_at = now; // opening or resuming the session has counted as activity
         self.last_operation.op = Op::CreateSession.as_wire();
         self.last_operation.xid = 0;

@@ -56,7 +56,7 @@ impl ConnectionCore {
         // As in ZooKeeper, an invalid body only fails its request, an unknown operation gets a reply and then ends the
         // connection, and an invalid auth or SASL packet ends it at once.
         let kind = match request {
-            Ok(request) => self.on_known(now, request, body)?,
+            Ok(request) => self.on_known(now, header.xid, request, body)?,
             Err(RequestError::Body { op: Op::Multi, source }) => broken_multi(&source, body),
             Err(RequestError::Body { .. }) => {
                 RequestKind::Local(LocalRequest::Error(ErrorCode::MarshallingError))
@@ -88,7 +88,7 @@ impl ConnectionCore {
     }
 
     /// Classifies a decoded request. Returns `None` if the request has ended the connection.
-    fn on_known(&mut self, now: Millis, request: Request, body: Bytes) -> Option<RequestKind> {
+    fn on_known(&mut self, now: Millis, xid: i32, request: Request, body: Bytes) -> Option<RequestKind> {
         Some(match request {
             Request::Create(_)
             | Request::Delete { .. }
@@ -105,7 +105,7 @@ impl ConnectionCore {
                 RequestKind::Write { op: request.op(), request, body: Bytes::new(), seen: None }
             }
             Request::Sync { path } => RequestKind::Sync(path),
-            Request::Sasl { token } => RequestKind::Local(self.on_sasl(now, &token)),
+            Request::Sasl { token } => RequestKind::Local(self.on_sasl(now, xid, &token)?),
             Request::Auth { scheme, auth } => {
                 RequestKind::Local(self.on_auth(now, scheme.as_deref(), auth.as_deref())?)
             }

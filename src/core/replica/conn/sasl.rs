@@ -4,6 +4,8 @@
 //! * an identity counts for every request read after the last token, and for none before;
 //! * a client that fails the exchange gets an error and is disconnected, unless the settings let it stay without an
 //!   identity;
+//! * a revoked password on a resumed session gets no reply, except from a relay. Any reply stops the Java client, and
+//!   Curator would then never report that its session is lost;
 //! * a `digest` credential is a login only where the password was encrypted, and the client could not work otherwise.
 //!
 //! See also: the content of the tokens (`security::sasl`).
@@ -12,16 +14,18 @@ use std::sync::Arc;
 
 use tracing::info;
 
-use super::{ConnectionCore, Transport};
+use super::{ConnectionCore, ConnectionPhase, Transport};
 use crate::proto::{ErrorCode, Id};
-use crate::replica::event::{AfterReply, NegotiatedSession};
+use crate::replica::event::{AfterReply, CloseMode, NegotiatedSession};
 use crate::replica::read::LocalRequest;
 use quorate_base::Millis;
-use quorate_base::sasl::{CredentialState, Mechanism, SaslStep};
+use quorate_base::sasl::{CredentialState, Exchange, Login, Mechanism, SaslStep};
 
 /// How many `digest` credentials of a connection are tried as logins. A wrong one does not end the connection, as a failed
 /// exchange does, so without a limit one handshake would allow thousands of guesses.
 const DIGEST_LOGINS_MAX: usize = 16;
+/// The delay before a failed `digest` login ends the connection. The Go client returns at once, and each return is a txn.
+const DIGEST_RETRY_DELAY: Millis = Millis(1_000);
 
 #[derive(Clone, Debug)]
 pub struct Sasl {
@@ -33,15 +37,31 @@ pub struct Sasl {
     pub keeps_failed: bool,
 }
 
-/// A `digest` credential that was a login until its user was removed or got a new password.
-pub struct RevokedLogin {
-    pub granted: NegotiatedSession,
-    pub credential: String,
+/// The logins that a client has tried on one connection.
+#[derive(Debug, Default)]
+pub(super) struct LoginState {
+    /// Whether the client has presented an existing session.
+    pub is_resumed: bool,
+    /// The session that was granted. The phase loses it when the connection closes.
+    pub granted: Option<NegotiatedSession>,
+    /// The SASL exchange in progress, if there is one.
+    exchange: Option<Box<dyn Exchange>>,
+    accepted: Vec<Login>,
+    revoked: Option<Box<RevokedLogin>>,
 }
 
-impl std::fmt::Debug for RevokedLogin {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RevokedLogin").field("granted", &self.granted).finish_non_exhaustive()
+/// A login that was valid until its user was removed or got a new password.
+#[derive(Debug)]
+enum RevokedLogin {
+    /// It has ended the connection.
+    Sasl(Login),
+    /// It does not count if another credential admits the client, since it may be meant for ACLs.
+    Digest(Login),
+}
+
+impl LoginState {
+    fn accept(&mut self, login: Option<Login>) {
+        self.accepted.extend(login.filter(|login| !self.accepted.contains(login)));
     }
 }
 
@@ -64,36 +84,43 @@ impl PartialEq for Sasl {
 impl Eq for Sasl {}
 
 impl ConnectionCore {
-    /// Handles a token of the client, and returns the reply.
-    pub(super) fn on_sasl(&mut self, now: Millis, token: &[u8]) -> LocalRequest {
+    /// Handles a token of the client, and returns the reply; `None` if the token has ended the connection.
+    pub(super) fn on_sasl(&mut self, now: Millis, xid: i32, token: &[u8]) -> Option<LocalRequest> {
         let service = Arc::clone(&self.service);
-        let answer = |token: Option<Vec<u8>>| LocalRequest::Sasl {
-            err: 0,
-            token: token.map(Into::into),
-            then: AfterReply::KeepOpen,
+        let answer = |token: Option<Vec<u8>>| {
+            Some(LocalRequest::Sasl { err: 0, token: token.map(Into::into), then: AfterReply::KeepOpen })
         };
 
         // To clients, a reply without a token means that the server has no SASL.
         let Some(sasl) = &service.settings.sasl else { return answer(None) };
 
-        let exchange = self.exchange.get_or_insert_with(|| sasl.mechanism.begin());
-        let reason = match exchange.step(token) {
-            SaslStep::Challenge(token) => return answer(Some(token)),
+        let mut exchange = self.login.exchange.take().unwrap_or_else(|| sasl.mechanism.begin());
+        let (reason, revoked) = match exchange.step(token) {
+            SaslStep::Challenge(token) => {
+                self.login.exchange = Some(exchange);
+                return answer(Some(token));
+            }
             SaslStep::Done { token, user } => match self.add_auth(sasl.identities_of(&user)) {
                 Ok(()) => {
-                    self.exchange = None;
+                    self.login.accept(exchange.proven_login());
                     return answer(token);
                 }
-                Err(_) => "too many identities",
+                Err(_) => ("too many identities", None),
             },
-            SaslStep::Failed(reason) => reason,
+            SaslStep::Failed(reason) => (reason, exchange.proven_login()),
         };
 
-        self.exchange = None;
         service.meters.auth_failures.add(1);
         if let Some(suppressed) = service.rejections.record(now) {
             let address = self.address;
             info!(conn = %self.id, from = %address, reason, suppressed, "client failed to authenticate by SASL");
+        }
+
+        // Only a relay logs in with a negative xid. It needs the reply, and may be back with a renewed bundle in time.
+        if let Some(login) = revoked.filter(|_| self.login.is_resumed && xid >= 0) {
+            self.login.revoked = Some(Box::new(RevokedLogin::Sasl(login)));
+            self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+            return None;
         }
 
         // With `allowSaslFailedClients` the client gets a successful reply, and continues without the identity.
@@ -105,7 +132,7 @@ impl ConnectionCore {
         // Otherwise the connection ends. ZooKeeper has a code of its own for the case that SASL is required.
         let code = if is_required { ErrorCode::SessionClosedRequireSaslAuth } else { ErrorCode::AuthFailed };
         self.start_draining();
-        LocalRequest::Sasl { err: code.as_wire(), token: None, then: AfterReply::Close }
+        Some(LocalRequest::Sasl { err: code.as_wire(), token: None, then: AfterReply::Close })
     }
 
     /// Returns the identities of the SASL user whose name and password are in a `digest` credential, if that is a login.
@@ -116,26 +143,52 @@ impl ConnectionCore {
         let sasl = self.service.settings.sasl.as_ref().filter(|_| may_log_in)?;
         let credential = std::str::from_utf8(credential).ok()?;
 
+        let login = sasl.mechanism.login_of(credential);
         match sasl.mechanism.check_credential(credential) {
-            CredentialState::Valid { user } => Some(sasl.identities_of(&user)),
+            CredentialState::Valid { user } => {
+                self.login.accept(login);
+                Some(sasl.identities_of(&user))
+            }
             CredentialState::Revoked => {
-                let (granted, credential) = (self.granted()?, credential.to_owned());
-                self.revoked_login = Some(Box::new(RevokedLogin { granted, credential }));
+                self.login.revoked = Some(Box::new(RevokedLogin::Digest(login?)));
                 None
             }
             CredentialState::Wrong => None,
         }
     }
 
-    /// Takes the revoked login that the client has tried, unless another credential has admitted it.
-    pub fn take_revoked_login(&mut self) -> Option<RevokedLogin> {
-        self.revoked_login.take().filter(|_| !self.is_admitted).map(|login| *login)
+    /// Returns the session for which the client has tried its logins, also after the connection has closed.
+    pub fn login_session(&self) -> Option<NegotiatedSession> {
+        self.login.granted
+    }
+
+    /// Returns the logins by password that have succeeded on this connection. None is ever removed.
+    pub fn logins(&self) -> &[Login] {
+        &self.login.accepted
+    }
+
+    /// Returns the revoked login that has kept the client out, if there is one.
+    pub fn revoked_login(&self) -> Option<&Login> {
+        match self.login.revoked.as_deref()? {
+            RevokedLogin::Sasl(login) => Some(login),
+            RevokedLogin::Digest(login) => Some(login).filter(|_| !self.is_admitted),
+        }
+    }
+
+    /// Returns how the connection ends after its last reply.
+    #[cold]
+    pub(super) fn close_after_reply(&self) -> CloseMode {
+        if self.has_failed_digest_login() {
+            CloseMode::Delayed(DIGEST_RETRY_DELAY)
+        } else {
+            CloseMode::Graceful
+        }
     }
 
     /// Records the refusal of a client that has tried to log in by `digest`. The credential itself is no failure, since a
     /// client of SASL may add one for its ACLs.
     pub(super) fn record_failed_digest_login(&self, now: Millis) {
-        if !self.is_sasl_enforced() || self.digest_count() == 0 {
+        if !self.has_failed_digest_login() {
             return;
         }
 
@@ -147,6 +200,10 @@ impl ConnectionCore {
             };
             info!(conn = %self.id, from = %self.address, reason, suppressed, "client failed to authenticate by digest");
         }
+    }
+
+    fn has_failed_digest_login(&self) -> bool {
+        !self.is_admitted && self.is_sasl_enforced() && self.digest_count() > 0
     }
 
     fn is_sasl_enforced(&self) -> bool {

@@ -46,7 +46,6 @@ use crate::report::member_document::admin_report;
 use crate::report::{conditions, metrics};
 use quorate_base::ServerId;
 use quorate_core::tree::tenant::is_within;
-use quorate_security::sasl::DigestMd5;
 
 /// Maximum number of connections, not counting file transfers. A further one replaces an older one.
 const CONNECTIONS_MAX: usize = 64;
@@ -70,8 +69,6 @@ pub struct AdminContext {
     pub token: Option<Arc<AdminToken>>,
     /// Whether a certificate that names a member replaces the token.
     pub trusts_members: bool,
-    /// The users of clients; `None` without DIGEST-MD5.
-    pub sasl_users: Option<Arc<DigestMd5>>,
     /// ZooKeeper's commands.
     pub commands: Arc<Commands>,
     /// The settings that can change at runtime.
@@ -490,7 +487,6 @@ mod tests {
             scope: AdminScope::Machine,
             token: Some(Arc::new(AdminToken::of("secret"))),
             trusts_members: false,
-            sasl_users: None,
             commands: Arc::new(Commands {
                 url: "/commands".to_owned(),
                 written: Vec::new(),

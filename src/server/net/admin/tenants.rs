@@ -62,7 +62,7 @@ pub(super) async fn answer(
 
     let name = request.uri().path().get(ROUTE.len() + 1..).unwrap_or_default().to_owned();
     let parse: fn(&[u8]) -> serde_json::Result<Order> = match (request.method(), name.is_empty()) {
-        (&Method::GET | &Method::HEAD, true) => return list(context, &clients).await,
+        (&Method::GET | &Method::HEAD, true) => return list(&clients).await,
         (&Method::PUT, false) => |body| serde_json::from_slice(body).map(Order::Change),
         (&Method::DELETE, false) => |body| serde_json::from_slice(body).map(Order::Remove),
         _ => return Err((StatusCode::METHOD_NOT_ALLOWED, "method not allowed".to_owned())),
@@ -95,7 +95,7 @@ fn check_writers(writers: &[String], schemes: &Schemes) -> Result<(), Refusal> {
     }
 }
 
-async fn list(context: &AdminContext, clients: &ClientPort) -> Result<Value, Refusal> {
+async fn list(clients: &ClientPort) -> Result<Value, Refusal> {
     if !clients.is_serving() {
         return Err(unavailable("this server has no leader; try another member"));
     }
@@ -103,10 +103,11 @@ async fn list(context: &AdminContext, clients: &ClientPort) -> Result<Value, Ref
 
     let (service, now) = (Arc::clone(&clients.server.service), (clients.server.now)());
     let tenants = tokio::task::spawn_blocking(move || service.tenant_reports(now)).await;
+    let users = clients.context.sasl_users.as_ref();
     Ok(json!(TenantsReport {
         tenants: tenants.map_err(|error| unavailable(error.to_string()))?,
-        logins: context.sasl_users.as_ref().map(|users| users.tenant_fingerprints()).unwrap_or_default(),
-        rotations: None,
+        logins: users.map(|users| users.accepted().tenant_fingerprints()).unwrap_or_default(),
+        rotations: Some(clients.user_rotations()),
     }))
 }
 

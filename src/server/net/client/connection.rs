@@ -38,7 +38,6 @@ use super::port::{ClientPort, ConnectionGuard};
 use crate::config::AcceptedTls;
 use crate::limits::request_budget::Reservation;
 use crate::limits::shared_parts::HeldParts;
-use crate::net::lock;
 use crate::net::stream::{AnyStream, Progress, read_up_to, writable_or_read};
 use crate::net::tls::HANDSHAKE;
 use quorate_base::Millis;
@@ -119,7 +118,7 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
         reservation: Reservation::default(),
         cork: Cork::default(),
         tap: None,
-        published_identities: 0,
+        published_count: 0,
     };
 
     let end = tokio::select! {
@@ -129,9 +128,7 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
 
     // However the connection has ended, its watches and its share of the limits must be released.
     let now = (clients.server.clock)();
-    if let Some(login) = connection.conn.take_revoked_login() {
-        lock(&clients.revoked_sessions).insert(now, login);
-    }
+    clients.record_logins(now, &connection.conn);
     connection.reservation = Reservation::default();
     connection.requests.disconnect(&mut connection.conn, now, &connection.admitted).await;
 
@@ -167,8 +164,8 @@ struct Connection {
     cork: Cork,
     /// `None` unless the traffic is being sampled.
     tap: Option<Box<Tap>>,
-    /// The number of identities that the client had when it was last published.
-    published_identities: usize,
+    /// The number of identities and logins that the client had when it was last published.
+    published_count: usize,
 }
 
 impl Connection {

@@ -17,6 +17,7 @@ use super::connection_stats::ConnectionStats;
 use super::mailbox::{Mailbox, MailboxFull};
 use crate::handle::ServerHandle;
 use crate::net::lock;
+use quorate_base::sasl::Login;
 use quorate_core::replica::event::ConnectionMessage;
 
 /// The shared state of a connection.
@@ -40,8 +41,8 @@ pub struct ConnectionEntry {
     pub queued: AtomicU32,
     pub connection_stats: ConnectionStats,
     pub(super) client: Mutex<Option<Arc<Client>>>,
-    /// Every user that has logged in by SASL. `client` has only the first few, shortened.
-    pub(super) sasl_users: Mutex<Vec<String>>,
+    /// Every login by password that has succeeded.
+    pub(super) logins: Mutex<Vec<Login>>,
 }
 
 impl ConnectionEntry {
@@ -58,7 +59,7 @@ impl ConnectionEntry {
             queued: AtomicU32::new(0),
             connection_stats: ConnectionStats::new((server.now)()),
             client: Mutex::default(),
-            sasl_users: Mutex::default(),
+            logins: Mutex::default(),
         }
     }
 

@@ -18,6 +18,7 @@ mod cork;
 pub mod ensemble_proxy;
 mod frame_writer;
 mod frames;
+mod logins;
 mod mailbox;
 mod revoked_sessions;
 

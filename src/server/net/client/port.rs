@@ -5,7 +5,7 @@
 //!
 //! See also: accepting (`accept`), the task of one connection (`connection`), its shared state (`entry`).
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -34,6 +34,7 @@ use crate::net::workers::Workers;
 use quorate_base::{ConnId, SessionId, Zxid};
 use quorate_core::replica::RELAY_WAIT;
 use quorate_core::replica::event::{CloseMode, ConnectionMessage, Event};
+use quorate_security::sasl::DigestMd5;
 
 /// The settings and queues that only connections need.
 pub struct ClientPortContext {
@@ -42,6 +43,8 @@ pub struct ClientPortContext {
     pub new_sessions: SessionRequest,
     /// How a client's certificate becomes an identity.
     pub x509: X509,
+    /// The users of clients; `None` without DIGEST-MD5.
+    pub sasl_users: Option<Arc<DigestMd5>>,
     pub inbox: mpsc::Sender<Event>,
     pub backpressure: Arc<Backpressure>,
     pub workers: Workers,
@@ -276,15 +279,6 @@ impl ClientPort {
     pub fn abort(&self, conn: ConnId) {
         if let Some(entry) = lock(&self.connections).get(&conn) {
             entry.abort.cancel();
-        }
-    }
-
-    /// Closes the connections on which one of `users` has logged in by SASL.
-    pub fn close_sasl_users(&self, users: &BTreeSet<String>) {
-        for (_, entry) in self.entries() {
-            if lock(&entry.sasl_users).iter().any(|user| users.contains(user)) {
-                entry.abort.cancel();
-            }
         }
     }
 

@@ -1,11 +1,12 @@
-//! Sessions whose `digest` login was revoked, and which may not resume on this server.
+//! Sessions whose login was revoked, and which may not resume on this server.
 //!
-//! A client of SASL gives up when its login fails, so its session expires. A `digest` credential is always acknowledged,
-//! so its client reconnects without end. A resume extends the session before any login, and would keep the locks of a
+//! A resume extends the session before any login. A client that reconnects without end would therefore keep the locks of a
 //! removed user for ever.
 //!
 //! Invariants:
 //! * only a password that was valid here causes a refusal, so a stranger cannot make a session expire;
+//! * the server on which a session has just worked does not refuse it for another client's password, so a leaked password
+//!   cannot do that either;
 //! * a refusal ends as soon as that password is valid again;
 //! * it only closes connections to this server, so a client that another server accepts keeps its session.
 //!
@@ -15,63 +16,126 @@ use std::collections::BTreeMap;
 
 use super::port::ClientPort;
 use crate::net::lock;
-use quorate_base::sasl::CredentialState;
+use quorate_base::sasl::Login;
 use quorate_base::{Millis, SessionId};
-use quorate_core::replica::conn::sasl::RevokedLogin;
+use quorate_core::replica::conn::ConnectionCore;
+use quorate_core::replica::event::NegotiatedSession;
 
 /// The length of a refusal, in timeouts of the session. The session expires only once all members refuse it, and an idle
 /// client stays a third of its timeout on each of them.
 const REFUSAL_TIMEOUTS: u64 = 10;
+/// How long the accepted logins of a closed connection are remembered, in timeouts. Its client returns within one.
+const ACCEPTED_TIMEOUTS: u64 = 2;
 
 #[derive(Default)]
 pub(super) struct RevokedSessions {
-    /// The revoked credential of each session, and the end of its refusal.
-    refusals: BTreeMap<SessionId, (String, Millis)>,
-    /// The number of refusals after those that had ended were last removed.
+    /// The outcome for the last connection of each session, and when it is forgotten.
+    outcomes: BTreeMap<SessionId, (LoginOutcome, Millis)>,
+    /// The number of outcomes after the forgotten ones were last removed.
     pruned_count: usize,
 }
 
+enum LoginOutcome {
+    Accepted(Vec<Login>),
+    Revoked(Login),
+}
+
 impl RevokedSessions {
-    pub(super) fn insert(&mut self, now: Millis, login: RevokedLogin) {
-        if self.refusals.len() > 2 * self.pruned_count {
-            self.refusals.retain(|_, (_, end)| now < *end);
-            self.pruned_count = self.refusals.len();
+    /// Records the logins of a connection that has ended.
+    fn record(
+        &mut self,
+        now: Millis,
+        granted: NegotiatedSession,
+        accepted: &[Login],
+        revoked: Option<&Login>,
+    ) {
+        let (outcome, timeouts) = match (revoked, self.outcome(now, granted.session)) {
+            // Somebody else has presented the session, and has proven nothing but a revoked password.
+            (Some(login), Some(LoginOutcome::Accepted(own)))
+                if accepted.is_empty() && !own.contains(login) =>
+            {
+                return;
+            }
+            (Some(login), _) => (LoginOutcome::Revoked(login.clone()), REFUSAL_TIMEOUTS),
+            (None, _) => (LoginOutcome::Accepted(accepted.to_vec()), ACCEPTED_TIMEOUTS),
+        };
+
+        if self.outcomes.len() > 2 * self.pruned_count {
+            self.outcomes.retain(|_, (_, end)| now < *end);
+            self.pruned_count = self.outcomes.len();
         }
-        let end = now + Millis(login.granted.timeout.0 * REFUSAL_TIMEOUTS);
-        self.refusals.insert(login.granted.session, (login.credential, end));
+        self.outcomes.insert(granted.session, (outcome, now + Millis(granted.timeout.0 * timeouts)));
     }
 
-    fn credential_of(&self, now: Millis, session: SessionId) -> Option<String> {
-        self.refusals.get(&session).filter(|(_, end)| now < *end).map(|(credential, _)| credential.clone())
+    fn outcome(&self, now: Millis, session: SessionId) -> Option<&LoginOutcome> {
+        self.outcomes.get(&session).filter(|(_, end)| now < *end).map(|(outcome, _)| outcome)
+    }
+
+    fn revoked_login(&self, now: Millis, session: SessionId) -> Option<Login> {
+        match self.outcome(now, session)? {
+            LoginOutcome::Revoked(login) => Some(login.clone()),
+            LoginOutcome::Accepted(_) => None,
+        }
     }
 }
 
 impl ClientPort {
+    /// Records the logins of a connection that has ended, if its session lives on.
+    pub(super) fn record_logins(&self, now: Millis, conn: &ConnectionCore) {
+        let (accepted, revoked) = (conn.logins(), conn.revoked_login());
+        if (revoked.is_some() || !accepted.is_empty())
+            && let Some(granted) = conn.login_session()
+            && self.has_session(granted.session)
+        {
+            lock(&self.revoked_sessions).record(now, granted, accepted, revoked);
+        }
+    }
+
     /// Returns whether a revoked login keeps a session from resuming here. Once it has expired, its client must learn that.
     pub(super) fn is_revoked(&self, session: SessionId) -> bool {
-        let service = &self.server.service;
-        let credential = lock(&self.revoked_sessions).credential_of((self.server.clock)(), session);
-        let Some((credential, sasl)) = credential.zip(service.settings.sasl.as_ref()) else { return false };
-        sasl.mechanism.check_credential(&credential) == CredentialState::Revoked
-            && service.tree.read(|tree| tree.sessions().contains_key(&session))
+        let login = lock(&self.revoked_sessions).revoked_login((self.server.clock)(), session);
+        let Some((login, users)) = login.zip(self.context.sasl_users.as_ref()) else { return false };
+        let is_valid = users.accepted().is_valid(&login);
+        !is_valid && self.has_session(session)
+    }
+
+    fn has_session(&self, session: SessionId) -> bool {
+        self.server.service.tree.read(|tree| tree.sessions().contains_key(&session))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_core::replica::event::NegotiatedSession;
+
+    fn login(password: u8) -> Login {
+        Login { user: "shop".to_owned(), fingerprint: [password; 32] }
+    }
+
+    fn granted(session: u64) -> NegotiatedSession {
+        NegotiatedSession { session: SessionId(session.cast_signed()), timeout: Millis(1_000) }
+    }
 
     #[test]
     fn refusals_end_and_do_not_accumulate() {
         let mut revoked = RevokedSessions::default();
         for second in 0..1_000_u64 {
-            let granted =
-                NegotiatedSession { session: SessionId(second.cast_signed()), timeout: Millis(1_000) };
-            revoked.insert(Millis(second * 1_000), RevokedLogin { granted, credential: "a:b".to_owned() });
+            revoked.record(Millis(second * 1_000), granted(second), &[], Some(&login(1)));
         }
-        assert!(revoked.refusals.len() < 30);
-        let is_refused_at = |ms| revoked.credential_of(Millis(ms), SessionId(999)).is_some();
+        assert!(revoked.outcomes.len() < 30);
+        let is_refused_at = |ms| revoked.revoked_login(Millis(ms), SessionId(999)).is_some();
         assert!(is_refused_at(1_008_999) && !is_refused_at(1_009_000));
+    }
+
+    #[test]
+    fn only_the_own_revoked_password_bars_a_session_that_has_just_worked() {
+        let is_barred = |accepted: &[Login], revoked: Login| {
+            let mut sessions = RevokedSessions::default();
+            sessions.record(Millis(0), granted(1), &[login(1)], None);
+            sessions.record(Millis(1), granted(1), accepted, Some(&revoked));
+            sessions.revoked_login(Millis(2), SessionId(1)).is_some()
+        };
+        assert!(is_barred(&[], login(1)) && !is_barred(&[], login(2)));
+        assert!(is_barred(&[login(1)], login(2)), "an application's own login behind a relay");
     }
 }

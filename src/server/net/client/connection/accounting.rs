@@ -99,15 +99,12 @@ impl Connection {
     /// Publishes the session and the users of the connection, if they have changed.
     #[inline]
     pub(super) fn publish_client(&mut self) {
-        // Identities are only ever added, so their number shows a change.
-        let identities = self.conn.identities();
-        let Some(granted) = self.conn.granted().filter(|_| identities.len() != self.published_identities)
-        else {
-            return;
-        };
-        self.published_identities = identities.len();
-        let logins = identities.iter().filter(|id| id.scheme == "sasl");
-        *lock(&self.admitted.entry.sasl_users) = logins.map(|id| id.id.to_string()).collect();
+        // Identities and logins are only ever added, so their number shows a change. A user's second password adds no identity.
+        let (identities, logins) = (self.conn.identities(), self.conn.logins());
+        let count = identities.len() + logins.len();
+        let Some(granted) = self.conn.granted().filter(|_| count != self.published_count) else { return };
+        self.published_count = count;
+        logins.clone_into(&mut lock(&self.admitted.entry.logins));
 
         let infos = acl::client_infos(identities).into_iter();
         let named = infos.filter(|info| info.scheme != "ip" && !info.user.is_empty()).take(USERS_MAX);

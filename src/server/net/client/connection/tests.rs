@@ -85,6 +85,7 @@ fn port_with(now: fn() -> Now) -> (Arc<ClientPort>, mpsc::Receiver<Event>) {
         stop: CancellationToken::new(),
     };
     let context = ClientPortContext {
+        sasl_users: None,
         limits: config.connections.clone(),
         new_sessions: SessionRequest::Global,
         x509: X509::default(),

@@ -1,0 +1,65 @@
+//! Compares the logins of the open connections with the passwords that are valid now.
+//!
+//! See also: changes of the users (`runtime::logins`), clients that return (`revoked_sessions`).
+
+use std::collections::BTreeMap;
+
+use quorate_api::report::RotationsReport;
+use quorate_api::tenant::UserRotation;
+
+use super::entry::ConnectionEntry;
+use super::port::ClientPort;
+use crate::net::lock;
+use quorate_security::sasl::NextPasswords;
+
+impl ClientPort {
+    /// Closes the connections of users for which none of their passwords is valid any more.
+    pub fn close_revoked(&self) {
+        let Some(users) = self.context.sasl_users.as_ref().filter(|users| users.accepted().has_revoked())
+        else {
+            return;
+        };
+        for (_, entry) in self.entries() {
+            if !users.accepted().keeps(&lock(&entry.logins)) {
+                entry.abort.cancel();
+            }
+        }
+    }
+
+    /// Returns whether the finish of a rotation would close this connection.
+    pub fn has_old_password(&self, entry: &ConnectionEntry) -> bool {
+        let users = self.context.sasl_users.as_ref();
+        users.is_some_and(|users| !users.accepted().with_old_password(&lock(&entry.logins)).is_empty())
+    }
+
+    /// Returns the rotations without their users; `None` without DIGEST-MD5.
+    pub fn rotations_report(&self) -> Option<RotationsReport> {
+        let (count, hash) = {
+            let users = self.context.sasl_users.as_ref()?.accepted();
+            (users.next_fingerprints().len(), users.tenants().next().map(NextPasswords::public_hash))
+        };
+        let Some(hash) = hash.filter(|_| count > 0) else { return Some(RotationsReport::default()) };
+
+        let old_count = self.entries().iter().filter(|(_, entry)| self.has_old_password(entry)).count();
+        Some(RotationsReport { count, hash, old_password_connections: old_count as u64 })
+    }
+
+    /// Returns the rotation of each user that has a next password.
+    pub fn user_rotations(&self) -> BTreeMap<String, UserRotation> {
+        let Some(users) = &self.context.sasl_users else { return BTreeMap::new() };
+        let entries = self.entries();
+
+        // One view of the users, so that no rotation is reported with the count of another moment.
+        let users = users.accepted();
+        let rotation = |(user, next_login)| (user, UserRotation { next_login, old_password_connections: 0 });
+        let mut rotations = BTreeMap::from_iter(users.next_fingerprints().into_iter().map(rotation));
+        for (_, entry) in entries {
+            for user in users.with_old_password(&lock(&entry.logins)) {
+                rotations
+                    .entry(user.to_owned())
+                    .and_modify(|rotation| rotation.old_password_connections += 1);
+            }
+        }
+        rotations
+    }
+}
