@@ -6,6 +6,8 @@
 //!
 //! See also: machines with users and a service (`tests/system/manual`).
 
+mod rotations;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader};

@@ -7,8 +7,10 @@ use super::args::{RotateArgs, SetArgs};
 use super::credentials::{logins_in, random_text, remove_bundle};
 use super::folders::{CONFIG, EnsembleFolders, Issuance};
 use super::merge::without_members;
-use super::next_steps::{print_app_steps, print_copies, report, shell_word};
-use super::rotations::next_bundle;
+use super::next_steps::{
+    print_app_steps, print_copies, print_rotation_end, print_rotation_steps, print_stop_step, report,
+    shell_word,
+};
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;
 
@@ -77,14 +79,6 @@ pub fn replace_password(mut folders: EnsembleFolders, user: &str, form: OutputFo
     Ok(explain!(form, "\n{last_step}")?)
 }
 
-/// Prints the step that comes before a member revokes the login of `app`.
-fn print_stop_step(app: &str, form: OutputFormat) -> anyhow::Result<()> {
-    Ok(explain!(
-        form,
-        "\nFirst stop the application {app}. Otherwise it may not notice that it loses its locks"
-    )?)
-}
-
 /// Starts, finishes or abandons a rotation. Each of these writes all folders, which completes an interrupted run.
 pub fn rotate_password(
     mut folders: EnsembleFolders,
@@ -112,61 +106,22 @@ pub fn rotate_password(
     folders.write(Issuance::Missing)?;
     report(&folders, std::slice::from_ref(app), form)?;
 
-    if args.finish || args.abandon {
-        let outcome = match next {
-            Some(_) if args.finish => format!("finished the rotation of {app}"),
-            Some(_) => format!("abandoned the rotation of {app}"),
-            None => format!("no rotation of {app} is running"),
-        };
-        print_rotation_end(&folders, app, &outcome, form)
-    } else {
-        let verb = if next.is_some() { "kept" } else { "wrote" };
-        explain!(form, "{verb} a new password for {app}; each member accepts both once it has its folder")?;
-        print_rotation_steps(&folders, app, form)
-    }
-}
-
-fn print_rotation_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
-    let (context, admin) = (&folders.roster.name, shell_word(&folders.credentials.dir));
-    print_installations(folders, form)?;
-    explain!(
-        form,
-        "\nCheck that every member accepts the new password:\n  quorate status --context {context}"
-    )?;
-    explain!(
-        form,
-        "\nThen give {} to the application, and restart its instances one by one. Behind a sidecar, only replace the \
-         sidecar's bundle",
-        shell_word(&next_bundle(&folders.credentials, app))
-    )?;
-    explain!(form, "\nCheck that every member replies, and that no connection has the old password:")?;
-    explain!(form, "  quorate status --context {context}\n  quorate sessions --context {context}")?;
-    Ok(explain!(
-        form,
-        "\nThen finish, and install the folders again:\n  quorate setup rotate-password {admin} {app} --finish"
-    )?)
-}
-
-fn print_rotation_end(
-    folders: &EnsembleFolders,
-    app: &str,
-    outcome: &str,
-    form: OutputFormat,
-) -> anyhow::Result<()> {
-    let (context, bundle) = (&folders.roster.name, shell_word(&folders.credentials.bundle(app)));
+    let outcome = match (args.finish || args.abandon, next) {
+        (false, next) => {
+            let verb = if next.is_some() { "kept" } else { "wrote" };
+            explain!(
+                form,
+                "{verb} a new password for {app}; each member accepts both once it has its folder"
+            )?;
+            return print_rotation_steps(&folders, app, form);
+        }
+        (true, Some(_)) if args.finish => "finished the rotation",
+        (true, Some(_)) => "abandoned the rotation",
+        (true, None) => "no rotation is running",
+    };
+    let bundle = shell_word(&folders.credentials.bundle(app));
     explain!(form, "{outcome}; each member accepts only the password in {bundle} once it has its folder")?;
-    explain!(form, "\nFirst check that every instance of the application has that password:")?;
-    explain!(form, "  quorate status --context {context}\n  quorate sessions --context {context}")?;
-    print_installations(folders, form)
-}
-
-/// Prints where the logins must go, including the servers that have no folder.
-fn print_installations(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
-    print_copies(folders, &folders.roster.members, form)?;
-    Ok(explain!(
-        form,
-        "\nIf you have standbys, give them a member's /etc/quorate/apps, with the hidden file .next last"
-    )?)
+    print_rotation_end(&folders, form)
 }
 
 /// Fails unless an application has a bundle, or a login in a machine's folder.

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::folders::EnsembleFolders;
 use super::roster::Machine;
-use super::rotations::next_bundle;
+use super::rotations::{ADMIN_FILE, next_bundle};
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::{explain, print_result};
 
@@ -79,6 +79,58 @@ pub fn print_app_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat)
         shell_word(&folders.credentials.bundle(app))
     )?;
     Ok(explain!(form, "  quorate tenant add {app} --writer sasl:{app} --context {}", folders.roster.name)?)
+}
+
+/// Prints the step that comes before a member revokes the login of `app`.
+pub fn print_stop_step(app: &str, form: OutputFormat) -> anyhow::Result<()> {
+    Ok(explain!(
+        form,
+        "\nFirst stop the application {app}. Otherwise it may not notice that it loses its locks"
+    )?)
+}
+
+/// Prints the steps from the start of a rotation to its finish.
+pub fn print_rotation_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
+    let (context, admin) = (&folders.roster.name, &folders.credentials.dir);
+    print_copies(folders, &folders.roster.members, form)?;
+    explain!(
+        form,
+        "\nIf you have standbys, copy {} into their administrator's folder, run `quorate setup renew` with that, and \
+         install their folders, too",
+        shell_word(&admin.join(ADMIN_FILE))
+    )?;
+    explain!(
+        form,
+        "\nCheck that every member accepts the new password:\n  quorate status --context {context}"
+    )?;
+    explain!(
+        form,
+        "\nThen give {} to the application, and restart its instances one by one. Behind a sidecar, only replace the \
+         sidecar's bundle",
+        shell_word(&next_bundle(&folders.credentials, app))
+    )?;
+    explain!(
+        form,
+        "\nWait until the first command counts no connection with the old password. The second names them:"
+    )?;
+    explain!(form, "  quorate status --context {context}\n  quorate sessions --context {context}")?;
+    Ok(explain!(
+        form,
+        "\nThen finish, and install the folders again:\n  quorate setup rotate-password {} {app} --finish",
+        shell_word(admin)
+    )?)
+}
+
+/// Prints the steps after a rotation is finished or abandoned.
+pub fn print_rotation_end(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+    let context = &folders.roster.name;
+    explain!(form, "\nFirst check that every instance of the application has that password:")?;
+    explain!(form, "  quorate status --context {context}\n  quorate sessions --context {context}")?;
+    print_copies(folders, &folders.roster.members, form)?;
+    Ok(explain!(
+        form,
+        "\nIf you have standbys, repeat this command with their administrator's folder, and install their folders, too"
+    )?)
 }
 
 /// Returns a path as one word of a shell's command.

@@ -23,7 +23,7 @@ use super::roster::Roster;
 /// [`NEXT_FILE`] in a machine's folder.
 pub const MEMBER_FILE: &str = "apps/.next";
 /// The same file in the administrator's folder, where a backup must not overlook it.
-const ADMIN_FILE: &str = "next-passwords";
+pub const ADMIN_FILE: &str = "next-passwords";
 
 /// The next passwords of an ensemble; `None` before its first rotation.
 #[derive(Default)]
