@@ -137,7 +137,7 @@ spec:
             nullable: true
             properties:
               conditions:
-                description: The conditions Ready, Isolated and AtQuota.
+                description: The conditions Ready, Isolated, AtQuota and Rotating.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -183,6 +183,22 @@ spec:
               path:
                 description: The tenant's path, once the tenant is admitted.
                 type: string
+              rotation:
+                description: The last rotation of the password that has reached the Secret. The condition Rotating says how far it has got.
+                nullable: true
+                properties:
+                  id:
+                    description: The value of the annotation quorate.dev/finish-rotation that finishes this rotation.
+                    type: string
+                  oldPasswordConnections:
+                    description: Connections that the finish would close. Absent while a member cannot say, and after the finish.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  request:
+                    description: The value of the annotation quorate.dev/rotate-password that needs no further rotation.
+                    type: string
+                type: object
               secretName:
                 description: Name of the Secret for the application.
                 type: string

@@ -77,6 +77,7 @@ named_enum! {
         SoleOperator,
         Paused,
         AtQuota,
+        Rotating,
     }
 }
 

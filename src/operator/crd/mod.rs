@@ -56,8 +56,8 @@ pub use storage::{Retention, RetentionSpec, StorageSpec, VolumeSpec, VolumeType}
 pub use store::{AzureSpec, BucketSpec, GcsSpec, StoreSpec};
 pub use tenancy::{TenantNamespace, TenantQuotaSpec, TenantsSpec};
 pub use tenant::{
-    CoordinationTenant, CoordinationTenantSpec, DataRetention, EnsembleReference, FenceMode, TenantStatus,
-    TenantUsage,
+    CoordinationTenant, CoordinationTenantSpec, DataRetention, EnsembleReference, FenceMode,
+    PasswordRotation, TenantStatus, TenantUsage,
 };
 pub use tls::{
     CertManagerIssuer, ClientAuth, ClientTls, IssuerSpec, IssuerType, QuorumTls, TlsSpec, TlsStatus,

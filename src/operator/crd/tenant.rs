@@ -151,13 +151,31 @@ pub struct TenantStatus {
     /// The usage at and below the path. It is updated about twice a minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<TenantUsage>,
+    /// The last rotation of the password that has reached the Secret. The condition Rotating says how far it has got.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rotation: Option<PasswordRotation>,
     /// Settings of the ensemble that may keep the application out.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// The conditions Ready, Isolated and AtQuota.
+    /// The conditions Ready, Isolated, AtQuota and Rotating.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+}
+
+/// A rotation of a tenant's password.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PasswordRotation {
+    /// The value of the annotation quorate.dev/rotate-password that needs no further rotation.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub request: String,
+    /// The value of the annotation quorate.dev/finish-rotation that finishes this rotation.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    /// Connections that the finish would close. Absent while a member cannot say, and after the finish.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub old_password_connections: Option<u64>,
 }
 
 /// The usage of a tenant, as its quota counts it.

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use super::admission::grant_advice;
 use super::observe::MemberAccess;
 use super::plan::{TenancyPlan, TenantAction, TenantPlan};
+use super::rotation::RotationPhase;
 use super::secrets::SecretWrite;
 use super::state::{FINALIZER, TenancyState};
 use super::status::{Readiness, ReadyReason, status};
@@ -97,16 +98,18 @@ impl TenantExecutor<'_> {
             if let (Some(error), TenantAction::WriteSecret(_) | TenantAction::RemoveFinalizer) =
                 (logins, action)
             {
-                return self.write_status(&tenant, &error.to_readiness(&tenant)).await;
+                return self.write_status(&tenant, &error.to_readiness(&tenant), &plan.rotation).await;
             }
             match self.execute(&mut tenant, action).await {
                 Ok(()) if *action == TenantAction::RemoveFinalizer => return Ok(()),
                 Ok(()) => {}
                 Err(error) if error.is_outdated() => return Err(error),
-                Err(error) => return self.write_status(&tenant, &error.to_readiness(&tenant)).await,
+                Err(error) => {
+                    return self.write_status(&tenant, &error.to_readiness(&tenant), &plan.rotation).await;
+                }
             }
         }
-        self.write_status(&tenant, &plan.readiness).await
+        self.write_status(&tenant, &plan.readiness, &plan.rotation).await
     }
 
     async fn execute(
@@ -144,8 +147,9 @@ impl TenantExecutor<'_> {
         &self,
         tenant: &CoordinationTenant,
         readiness: &Readiness,
+        rotation: &RotationPhase,
     ) -> Result<(), WriteError> {
-        let status = status(self.state, tenant, readiness, Timestamp::now().as_millisecond());
+        let status = status(self.state, tenant, readiness, rotation, Timestamp::now().as_millisecond());
         if tenant.status.as_ref() == Some(&status) {
             return Ok(());
         }
@@ -159,6 +163,9 @@ impl TenantExecutor<'_> {
         match &status.usage {
             Some(usage) => patch["status"]["usage"]["lastRefusalTime"] = json!(usage.last_refusal_time),
             None => patch["status"]["usage"] = Value::Null,
+        }
+        if let Some(rotation) = &status.rotation {
+            patch["status"]["rotation"]["oldPasswordConnections"] = json!(rotation.old_password_connections);
         }
         let written =
             self.api(tenant).patch_status(&tenant.name_any(), &params(), &Patch::Merge(patch)).await;

@@ -11,9 +11,11 @@
 mod admission;
 mod apply;
 mod controller;
+mod logins;
 pub(crate) mod metrics;
 mod observe;
 mod plan;
+mod rotation;
 mod secrets;
 mod state;
 mod status;

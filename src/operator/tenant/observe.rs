@@ -16,8 +16,8 @@ use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
 use kube::core::DeserializeGuard;
 
-use super::secrets;
 use super::state::{ClientEndpoints, EnsembleKey, MemberReplies, TenancyState, TenantListing};
+use super::{rotation, secrets};
 use crate::crd::{CoordinationEnsemble, CoordinationTenant};
 use crate::identity::GeneratedSecrets;
 use crate::object::{ObjectKey, ObjectKind};
@@ -127,6 +127,10 @@ async fn read_secret(
 ) -> Result<Option<Secret>, String> {
     let (reader, key) =
         (context.cache.reader(), ObjectKey { kind: ObjectKind::Secret, name: tenant.secret_name() });
+    // A finish must not rest on a cached password.
+    if rotation::is_in_progress(tenant) {
+        reader.forget(tenant.own_namespace(), &key);
+    }
     let object = reader.get(tenant.own_namespace(), &key).await.map_err(|error| error.to_string())?;
     let secret =
         object.map(|object| object.try_parse::<Secret>()).transpose().map_err(|error| error.to_string())?;
@@ -227,5 +231,15 @@ async fn query_members(view: &EnsembleView<'_>, access: &mut MemberAccess) -> Re
         }
         replies.in_sync.insert(pod, reply.ok());
     }
+    replies.absent = server_names(view).filter(|name| !replies.in_sync.contains_key(name)).collect();
     Ok(replies)
+}
+
+/// Returns the names of all servers that clients may reach now or after a restart, with repetitions.
+fn server_names(view: &EnsembleView<'_>) -> impl Iterator<Item = String> {
+    let members = view.members.members.keys().map(|id| match view.desired.locate(*id) {
+        Some((pool, ordinal)) => view.desired.pod_name(pool, ordinal),
+        None => format!("server {id}"),
+    });
+    members.chain(view.observed.pods.iter().map(|pod| pod.name.clone()))
 }

@@ -7,7 +7,7 @@
 //! * while a tenant or its ensemble uses unknown features, the tenant keeps its entry, and its Secret gets only new CAs;
 //! * logins and entries that no tenant claims are closed, but only if a listing would have shown their tenant.
 //!
-//! See also: the ensemble's rules (`admission`), the writes (`apply`).
+//! See also: the ensemble's rules (`admission`), new passwords (`rotation`), the writes (`apply`).
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,9 @@ use k8s_openapi::api::core::v1::Secret;
 use serde_json::json;
 
 use super::admission::{self, Allowance, Reservations};
-use super::secrets::{self, SecretWrite, Texts};
+use super::logins::{Logins, Passwords, is_accepted};
+use super::rotation::{self, RotationPhase};
+use super::secrets::{self, OLD_PASSWORD, SecretWrite};
 use super::state::{DEFAULT_ROOT, MemberReplies, TenancyState, is_open};
 use super::status::{Readiness, ReadyReason};
 use crate::api::tenant::{TenantChange, TenantMode, TenantRemoval, TenantReport, TenantSpec, TenantsReport};
@@ -39,6 +41,7 @@ pub struct TenantPlan<'a> {
     pub actions: Vec<TenantAction>,
     /// The condition `Ready` if all actions succeed.
     pub readiness: Readiness,
+    pub rotation: RotationPhase,
 }
 
 #[derive(PartialEq)]
@@ -53,14 +56,16 @@ pub enum TenantAction {
 struct Planner<'a> {
     state: &'a TenancyState,
     reservations: Reservations,
-    /// Passwords by user; `None` if their Secret is foreign.
-    logins: Option<Texts>,
+    /// `None` if their Secret is foreign.
+    logins: Option<Logins>,
     /// Users whose logins stay.
     claimed_users: BTreeSet<String>,
     /// Names of the entries that are not closed.
     claimed_entries: BTreeSet<String>,
     /// Actions for the current tenant.
     actions: Vec<TenantAction>,
+    /// The rotation of the current tenant.
+    rotation: RotationPhase,
 }
 
 impl TenancyPlan<'_> {
@@ -81,10 +86,11 @@ pub fn plan(state: &TenancyState) -> TenancyPlan<'_> {
     let mut planner = Planner {
         state,
         reservations: Reservations::of(state.entries()),
-        logins: secrets::logins(state),
+        logins: Logins::of(state),
         claimed_users: BTreeSet::new(),
         claimed_entries: BTreeSet::new(),
         actions: Vec::new(),
+        rotation: RotationPhase::Suspended,
     };
 
     for tenant in &state.listing.leaving {
@@ -109,7 +115,7 @@ pub fn plan(state: &TenancyState) -> TenancyPlan<'_> {
 
     let Planner { mut logins, claimed_users, claimed_entries, .. } = planner;
     if let Some(logins) = &mut logins {
-        logins.retain(|user, _| {
+        logins.retain(|user| {
             claimed_users.contains(user) || !state.listing.covers(&user.replacen('_', "/", 1))
         });
     }
@@ -118,7 +124,7 @@ pub fn plan(state: &TenancyState) -> TenancyPlan<'_> {
         is_listed && is_open(entry) && !claimed_entries.contains(&entry.name)
     });
     TenancyPlan {
-        users: logins.as_ref().and_then(|logins| secrets::users_write(state, logins)),
+        users: logins.as_ref().and_then(|logins| secrets::users_write(state, &logins.to_texts())),
         stale_pods: logins.map(|logins| stale_pods(state, &logins)).unwrap_or_default(),
         closures: unclaimed.map(closure).collect(),
         tenants,
@@ -133,7 +139,8 @@ impl<'a> Planner<'a> {
             let ready = || ReadyReason::LoginWorks.because("the login works on all members in sync");
             self.serve(tenant).err().unwrap_or_else(ready)
         };
-        TenantPlan { tenant, actions: std::mem::take(&mut self.actions), readiness }
+        let rotation = std::mem::replace(&mut self.rotation, RotationPhase::Suspended);
+        TenantPlan { tenant, actions: std::mem::take(&mut self.actions), readiness, rotation }
     }
 
     /// Plans a deletion. The tenant claims no login, which is therefore revoked whatever else has to wait.
@@ -178,12 +185,27 @@ impl<'a> Planner<'a> {
         let Some(logins) = &mut self.logins else {
             return Err(foreign_secret(&state.key.namespace, &state.key.users_name(), "rename that Secret"));
         };
-        if admitted.is_some() {
-            logins.entry(user.clone()).or_insert_with(|| secrets::password(state, tenant, secret));
+        let known = secret.and_then(secrets::known_passwords);
+        let mut passwords = match logins.passwords(&user) {
+            // The application's next password returns if the ensemble has lost only that.
+            Some(stored) => Some(
+                known
+                    .filter(|known| stored.next.is_none() && known.present == stored.present)
+                    .unwrap_or(stored),
+            ),
+            None => admitted.map(|_| {
+                known
+                    .unwrap_or_else(|| Passwords { present: secrets::new_password(state, &user), next: None })
+            }),
+        };
+        if let Some(passwords) = &mut passwords {
+            self.rotation = rotation::advance(state, tenant, passwords);
+            logins.insert(&user, passwords);
         }
-        let password = logins.get(&user).cloned();
-        let login = match (&state.members, admitted.zip(password.as_ref())) {
-            (Ok(members), Some((entry, password))) => check_login(members, entry, &user, password),
+
+        let handout = passwords.as_ref().map(|passwords| self.rotation.to_hand_out(passwords));
+        let login = match (&state.members, admitted.zip(handout)) {
+            (Ok(members), Some((entry, (password, _)))) => check_login(members, entry, &user, password),
             (Ok(_), None) => {
                 Err(ReadyReason::LoginPending.because("the tenant is admitted; its login is next"))
             }
@@ -194,10 +216,11 @@ impl<'a> Planner<'a> {
         // that has worked, neither a new CA nor the repair of the Secret waits for the members.
         let has_worked = secrets::is_handed_out(state, tenant)
             || (state.members.is_err() && tenant.serving_ensemble().as_ref() == Some(&state.key));
-        if let (Some(password), Some(endpoints)) = (&password, &state.endpoints) {
+        if let (Some((password, old)), Some(endpoints)) = (handout, &state.endpoints) {
             self.add_finalizer(tenant);
-            let write =
-                secrets::tenant_write(tenant, secret, &secrets::client_texts(tenant, endpoints, password));
+            let mut texts = secrets::client_texts(tenant, endpoints, password);
+            texts.extend(old.map(|old| (OLD_PASSWORD.to_owned(), old.to_owned())));
+            let write = secrets::tenant_write(tenant, secret, &texts);
             self.actions.extend(write.filter(|_| login.is_ok() || has_worked).map(TenantAction::WriteSecret));
         }
 
@@ -359,9 +382,8 @@ fn check_login(
     user: &str,
     password: &str,
 ) -> Result<(), Readiness> {
-    let fingerprint = secrets::fingerprint(user, password);
     let works = |report: &TenantsReport| {
-        report.logins.get(user) == Some(&fingerprint)
+        is_accepted(report, user, password)
             && report.tenants.iter().any(|known| known.name == entry.name && is_open(known))
     };
     let pending = members.in_sync.iter().filter(|(_, report)| !report.as_ref().is_some_and(works));
@@ -383,10 +405,9 @@ fn closure(entry: &TenantReport) -> (String, TenantChange) {
     (entry.name.clone(), TenantChange { spec, version: Some(entry.version), adopts_data: false })
 }
 
-fn stale_pods(state: &TenancyState, logins: &Texts) -> Vec<String> {
-    let wanted: Texts =
-        logins.iter().map(|(user, password)| (user.clone(), secrets::fingerprint(user, password))).collect();
+fn stale_pods(state: &TenancyState, logins: &Logins) -> Vec<String> {
     let members = state.members.iter().flat_map(|members| &members.in_sync);
-    let stale = members.filter(|(_, report)| report.as_ref().is_some_and(|report| report.logins != wanted));
+    let stale =
+        members.filter(|(_, report)| report.as_ref().is_some_and(|report| !logins.is_loaded_by(report)));
     stale.map(|(pod, _)| pod.clone()).collect()
 }

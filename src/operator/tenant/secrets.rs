@@ -15,17 +15,22 @@ use kube::{Resource as _, ResourceExt as _};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use super::logins::{Logins, Passwords};
 use super::state::{ClientEndpoints, TenancyState};
 use crate::crd::{CoordinationTenant, Retention};
 use crate::object::CustomMetadata;
 use crate::render::{ENSEMBLE, SERVICE_LABEL};
 use crate::security::bundle::{ClientBundle, TRUST_STORE};
 use crate::security::hex;
+use crate::security::sasl::login_fingerprint;
 
 /// Annotation: name and purpose of a Secret. Unlike an owner's uid, it survives the restore of a namespace.
 const PURPOSE: &str = "quorate.dev/purpose";
 /// Keys that exist only while the ensemble has TLS for clients.
 const TLS_KEYS: [&str; 4] = ["secureConnectString", "ca.crt", "truststore.password", TRUST_STORE];
+/// Key that exists only while `password` is the next password of a rotation. With it, a tenant's Secret restores both
+/// passwords in an ensemble that lacks them, which would otherwise finish the rotation.
+pub const OLD_PASSWORD: &str = "oldPassword";
 /// Suffixes of the Secrets that an ensemble has, or may get later.
 const ENSEMBLE_SECRETS: [&str; 7] =
     ["-identity", "-ca", "-tls", "-guest", "-backup", "-users", "-tenant-users"];
@@ -45,8 +50,8 @@ pub struct SecretWrite {
     pub trusted: Option<String>,
 }
 
-/// Returns the passwords by user; `None` if their Secret is foreign.
-pub fn logins(state: &TenancyState) -> Option<Texts> {
+/// Returns the data of the Secret with the logins; `None` if it is foreign.
+pub fn users_texts(state: &TenancyState) -> Option<Texts> {
     let Some(secret) = &state.users else { return Some(Texts::new()) };
     let uid = state.ensemble.as_ref().and_then(|ensemble| ensemble.uid());
     is_marked(secret, &users_purpose(state), uid).then(|| texts(secret))
@@ -57,18 +62,23 @@ pub fn belongs_to(secret: &Secret, tenant: &CoordinationTenant) -> bool {
     is_marked(secret, &tenant_purpose(tenant), tenant.uid())
 }
 
-/// Returns whether the tenant's Secret has the address of this ensemble, and the tenant's password there.
+/// Returns whether the tenant's Secret has the address of this ensemble, and one of the tenant's passwords there.
 pub fn is_handed_out(state: &TenancyState, tenant: &CoordinationTenant) -> bool {
     let user = tenant.user();
-    let password = state.users.as_ref().and_then(|users| users.data.as_ref()?.get(&user));
-    let (Some(Ok(own)), Some(endpoints), Some(password)) =
-        (state.secrets.get(&user), &state.endpoints, password)
+    let present = state.users.as_ref().and_then(|users| users.data.as_ref()?.get(&user));
+    let (Some(own), Some(endpoints), Some(present)) = (own_texts(state, tenant), &state.endpoints, present)
     else {
         return false;
     };
-    let (old, wanted) = (texts(own), client_texts(tenant, endpoints, &String::from_utf8_lossy(&password.0)));
-    belongs_to(own, tenant)
-        && ["connectString", "password"].iter().all(|key| old.get(*key) == wanted.get(*key))
+    let wanted = client_texts(tenant, endpoints, &String::from_utf8_lossy(&present.0));
+    let has = |key: &str| own.get(key) == wanted.get(key);
+    let next = || Logins::of(state)?.passwords(&user)?.next;
+    has("connectString") && (has("password") || next().is_some_and(|next| own.get("password") == Some(&next)))
+}
+
+/// Returns the password in the tenant's Secret.
+pub fn handed_out_password(state: &TenancyState, tenant: &CoordinationTenant) -> Option<String> {
+    own_texts(state, tenant)?.remove("password")
 }
 
 /// Returns whether a tenant names a Secret that its ensemble needs.
@@ -78,27 +88,33 @@ pub fn has_reserved_name(tenant: &CoordinationTenant) -> bool {
         && name.strip_prefix(&key.name).is_some_and(|suffix| ENSEMBLE_SECRETS.contains(&suffix))
 }
 
-/// Returns the password for a new login: the one that the application has, or else a new one. `own` is the tenant's
-/// Secret. If that has no owner, a deleted tenant may have left it, whose password must stay revoked.
-pub fn password(state: &TenancyState, tenant: &CoordinationTenant, own: Option<&Secret>) -> String {
-    let known =
-        own.filter(|secret| has_controller(secret)).and_then(|secret| texts(secret).remove("password"));
-    known
-        .filter(|text| text.len() == 2 * PASSWORD_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit()))
-        .unwrap_or_else(|| {
-            hex(&Sha256::digest([&state.seed[..], tenant.user().as_bytes()].concat())[..PASSWORD_BYTES])
-        })
+/// Returns the passwords that the application has. `own` is the tenant's Secret. If that has no owner, a deleted tenant
+/// may have left it, whose passwords must stay revoked.
+pub fn known_passwords(own: &Secret) -> Option<Passwords> {
+    let mut texts = has_controller(own).then(|| texts(own))?;
+    let is_generated =
+        |text: &String| text.len() == 2 * PASSWORD_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let password = texts.remove("password").filter(is_generated)?;
+    Some(match texts.remove(OLD_PASSWORD).filter(|old| is_generated(old) && *old != password) {
+        Some(old) => Passwords { present: old, next: Some(password) },
+        None => Passwords { present: password, next: None },
+    })
+}
+
+/// Returns a random password, which differs for each `purpose` and reconcile.
+pub fn new_password(state: &TenancyState, purpose: &str) -> String {
+    hex(&Sha256::digest([&state.seed[..], purpose.as_bytes()].concat())[..PASSWORD_BYTES])
 }
 
 /// Returns the fingerprint by which members report a login.
 pub fn fingerprint(user: &str, password: &str) -> String {
-    hex(&Sha256::digest(format!("{user}:{password}")))
+    hex(&login_fingerprint(user, password))
 }
 
 /// Returns the write after which exactly these logins exist, in a Secret that lives as long as the ensemble's volumes;
 /// `None` if they do, or if the Secret is foreign.
 pub fn users_write(state: &TenancyState, wanted: &Texts) -> Option<SecretWrite> {
-    let old = logins(state)?;
+    let old = users_texts(state)?;
     let mut is_current = old == *wanted;
     let mut metadata = metadata(state.users.as_ref(), &users_purpose(state));
     if let Some(ensemble) = &state.ensemble {
@@ -145,8 +161,10 @@ pub fn tenant_write(
     let old = own.map(texts).unwrap_or_default();
     let authorities = wanted.get("ca.crt");
     let trusted = authorities.filter(|_| old.get("ca.crt") != authorities || !old.contains_key(TRUST_STORE));
-    let outdated: Vec<&str> =
-        TLS_KEYS.into_iter().filter(|key| authorities.is_none() && old.contains_key(*key)).collect();
+    let unwanted = TLS_KEYS.into_iter().filter(|_| authorities.is_none());
+    let has_one_password = wanted.contains_key("password") && !wanted.contains_key(OLD_PASSWORD);
+    let unwanted = unwanted.chain(has_one_password.then_some(OLD_PASSWORD));
+    let outdated: Vec<&str> = unwanted.filter(|key| old.contains_key(*key)).collect();
     let has_texts = wanted.iter().all(|(key, text)| old.get(key) == Some(text));
     if has_texts && trusted.is_none() && outdated.is_empty() && own.is_some_and(has_controller) {
         return None;
@@ -186,6 +204,12 @@ pub fn client_texts(tenant: &CoordinationTenant, endpoints: &ClientEndpoints, pa
 pub fn texts(secret: &Secret) -> Texts {
     let data = secret.data.iter().flatten();
     data.map(|(key, bytes)| (key.clone(), String::from_utf8_lossy(&bytes.0).into_owned())).collect()
+}
+
+/// Returns the data of the tenant's Secret; `None` if it is missing, unreadable or foreign.
+fn own_texts(state: &TenancyState, tenant: &CoordinationTenant) -> Option<Texts> {
+    let own = state.secrets.get(&tenant.user())?.as_ref().ok()?;
+    belongs_to(own, tenant).then(|| texts(own))
 }
 
 fn users_purpose(state: &TenancyState) -> String {

@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 
 use crate::api::tenant::{TenantReport, TenantsReport};
-use crate::crd::{CoordinationEnsemble, CoordinationTenant};
+use crate::crd::{ConditionType, CoordinationEnsemble, CoordinationTenant};
 
 /// Finalizer of a tenant that may have an entry or a login.
 pub const FINALIZER: &str = "quorate.dev/tenant";
@@ -78,6 +79,8 @@ pub struct MemberReplies {
     pub entries: Vec<TenantReport>,
     /// The members in sync by pod name; `None` for one that gave no list.
     pub in_sync: BTreeMap<String, Option<TenantsReport>>,
+    /// All other members, and the pods that are joining or leaving: by pod name, or else by id.
+    pub absent: BTreeSet<String>,
     /// The servers that have the data but no fence.
     pub holes: Vec<String>,
 }
@@ -171,6 +174,11 @@ impl CoordinationTenant {
 
     pub(crate) fn secret_name(&self) -> String {
         self.spec.secret_name.clone().unwrap_or_else(|| format!("{}-zookeeper", self.name_any()))
+    }
+
+    /// Returns a condition of the tenant's last status.
+    pub(super) fn condition(&self, kind: ConditionType) -> Option<&Condition> {
+        self.status.as_ref()?.conditions.iter().find(|condition| condition.type_ == kind)
     }
 
     pub(super) fn has_finalizer(&self) -> bool {

@@ -8,6 +8,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
+use super::rotation::RotationPhase;
 use super::state::{TenancyState, is_open};
 use super::{secrets, usage};
 use crate::api::tenant::TenantMode;
@@ -53,10 +54,7 @@ impl ReadyReason {
 
     /// Returns whether the tenant's last status has this reason.
     pub fn is_reported_by(self, tenant: &CoordinationTenant) -> bool {
-        let mut conditions = tenant.status.iter().flat_map(|status| &status.conditions);
-        conditions.any(|condition| {
-            condition.type_ == ConditionType::Ready && condition.reason == format!("{self:?}")
-        })
+        tenant.condition(ConditionType::Ready).is_some_and(|ready| ready.reason == format!("{self:?}"))
     }
 }
 
@@ -65,6 +63,7 @@ pub fn status(
     state: &TenancyState,
     tenant: &CoordinationTenant,
     ready: &Readiness,
+    rotation: &RotationPhase,
     now_ms: i64,
 ) -> TenantStatus {
     let old = tenant.status.clone().unwrap_or_default();
@@ -95,6 +94,7 @@ pub fn status(
     if let Some(usage) = &usage {
         conditions.push(condition(ConditionType::AtQuota, usage::at_quota(state, tenant, usage)));
     }
+    conditions.extend(rotation.condition(tenant).map(|parts| condition(ConditionType::Rotating, parts)));
 
     TenantStatus {
         observed_generation: tenant.metadata.generation,
@@ -103,6 +103,7 @@ pub fn status(
         secret_name: tenant.secret_name(),
         ensemble: if is_served { state.key.to_string() } else { old.ensemble.clone() },
         usage,
+        rotation: rotation.record(tenant),
         warnings: match &state.ensemble {
             Some(ensemble) if ready.reason != ReadyReason::NamespaceNotAllowed => warnings(ensemble),
             Some(_) | None => Vec::new(),

@@ -3,6 +3,7 @@
 mod moves;
 mod plans;
 mod reconciles;
+mod rotations;
 mod unknown_features;
 mod usage;
 
@@ -19,9 +20,10 @@ use super::state::{
     ClientEndpoints, EnsembleKey, FINALIZER, MemberReplies, TenancyState, TenantListing, is_open,
 };
 use super::status::status;
-use crate::api::tenant::{TenantChange, TenantReport, TenantsReport};
+use crate::api::tenant::{TenantChange, TenantReport, TenantsReport, UserRotation};
 use crate::crd::{CoordinationEnsemble, CoordinationTenant};
 use crate::security::bundle::TRUST_STORE;
+use crate::security::sasl::{NEXT_FILE, NextPasswords};
 use crate::tests::mock::merge::merge;
 
 /// The ensemble `platform/main` with one member, and its tenants.
@@ -54,6 +56,21 @@ fn put_entry(entries: &mut Vec<TenantReport>, name: &str, change: &TenantChange)
 fn fingerprints(users: Option<&Secret>) -> Texts {
     let logins = users.map(secrets::texts).unwrap_or_default();
     logins.iter().map(|(user, password)| (user.clone(), secrets::fingerprint(user, password))).collect()
+}
+
+/// Returns the list of a member of this version that has loaded `users`, and has no connections.
+fn member_report(entries: &[TenantReport], users: Option<&Secret>) -> TenantsReport {
+    let (texts, mut logins) = (users.map(secrets::texts).unwrap_or_default(), fingerprints(users));
+    let file = logins.remove(NEXT_FILE).and_then(|_| NextPasswords::parse(&texts[NEXT_FILE]).ok());
+    let rotation = |(user, present): (&String, &String)| {
+        let next_login = secrets::fingerprint(user, file.as_ref()?.next_of(user, present)?.reveal());
+        Some((user.clone(), UserRotation { next_login, old_password_connections: 0 }))
+    };
+    TenantsReport {
+        tenants: entries.to_vec(),
+        logins,
+        rotations: Some(texts.iter().filter_map(rotation).collect()),
+    }
 }
 
 fn written(old: Option<&Secret>, write: &SecretWrite) -> Secret {
@@ -138,30 +155,41 @@ impl World {
 
     /// Executes one plan, and returns whether it wrote anything.
     fn step(&mut self) -> bool {
+        if let Ok(members) = &mut self.state.members {
+            let report = member_report(&self.entries, self.state.users.as_ref());
+            members.in_sync.insert("main-0".to_owned(), Some(report));
+        }
+        self.write(|| true)
+    }
+
+    /// Executes one plan with the members' replies as they are, and returns whether it had any write. `arrives` is called
+    /// for each write of a Secret or a status, in their order, and says whether it takes effect.
+    fn write(&mut self, mut arrives: impl FnMut() -> bool) -> bool {
         self.clock += 1000;
         self.state.seed[0] += 1;
         if let Ok(members) = &mut self.state.members {
-            let report = TenantsReport {
-                tenants: self.entries.clone(),
-                logins: fingerprints(self.state.users.as_ref()),
-                rotations: None,
-            };
             members.entries = self.entries.clone();
-            members.in_sync.insert("main-0".to_owned(), Some(report));
         }
 
         let state = self.state.clone();
         let plan = plan(&state);
         let mut has_written = plan.users.is_some() || !plan.closures.is_empty();
-        if let Some(write) = &plan.users {
+        let has_logins = plan.users.is_none() || arrives();
+        if let Some(write) = plan.users.as_ref().filter(|_| has_logins) {
             self.state.users = Some(written(state.users.as_ref(), write));
         }
         plan.closures.iter().for_each(|(name, change)| put_entry(&mut self.entries, name, change));
         for plan in &plan.tenants {
-            let status = Some(status(&state, plan.tenant, &plan.readiness, self.clock));
+            for action in &plan.actions {
+                if !matches!(action, TenantAction::WriteSecret(_)) || (has_logins && arrives()) {
+                    self.execute(&plan.tenant.owner(), action);
+                }
+            }
+            let status = Some(status(&state, plan.tenant, &plan.readiness, &plan.rotation, self.clock));
             has_written |= !plan.actions.is_empty() || status != plan.tenant.status;
-            self.tenant(&plan.tenant.owner()).unwrap().status = status;
-            plan.actions.iter().for_each(|action| self.execute(&plan.tenant.owner(), action));
+            if status != plan.tenant.status && arrives() {
+                self.tenant(&plan.tenant.owner()).unwrap().status = status;
+            }
         }
 
         for gone in

@@ -187,7 +187,7 @@ fn retained_data_returns_to_the_same_manifest_or_by_an_exact_grant() {
         let revoked = world.password("a_x");
         world.delete("a/x").settle();
         assert_eq!(world.apply(owner, fields).settle(), expected);
-        assert!(secrets::logins(&world.state).unwrap().values().all(|password| *password != revoked));
+        assert!(secrets::users_texts(&world.state).unwrap().values().all(|password| *password != revoked));
     }
 }
 
@@ -297,7 +297,7 @@ fn secret_appears_only_once_every_member_in_sync_has_the_login() {
 
     world.state.members = Ok(MemberReplies::default());
     world.step();
-    assert_eq!(world.password("a_x"), secrets::logins(&world.state).unwrap()["a_x"]);
+    assert_eq!(world.password("a_x"), secrets::users_texts(&world.state).unwrap()["a_x"]);
 }
 
 #[test]
@@ -333,5 +333,5 @@ fn logins_live_as_long_as_the_volumes() {
     ensemble.metadata.uid = Some("recreated".to_owned());
     world.state.ensemble = Some(ensemble);
     assert!(world.settle().starts_with("EnsembleUnavailable|a_x|"));
-    assert_eq!(world.password("a_x"), secrets::logins(&world.state).unwrap()["a_x"]);
+    assert_eq!(world.password("a_x"), secrets::users_texts(&world.state).unwrap()["a_x"]);
 }

@@ -16,6 +16,7 @@ use crate::runtime::controller::ReconcileContext;
 use crate::runtime::kube_clients::KubeClients;
 use crate::runtime::{http_server, reconcile};
 use crate::tenant::controller::{self, Outcome};
+use crate::tenant::rotation::{FINISH, START};
 use crate::tests::mock::{ApiStatus, Fault, Mock};
 use crate::tests::{ENSEMBLE, ensemble, operator};
 use crate::wait::until_async;
@@ -139,7 +140,8 @@ impl Cluster {
         let outcome = Box::pin(controller::reconcile(&self.context, &self.clients, &key)).await.unwrap();
         if self.mock.object(POD) != pod {
             let users = self.mock.object(USERS).map(|users| serde_json::from_value(users).unwrap());
-            self.member.lock().unwrap().logins = fingerprints(users.as_ref());
+            let mut member = self.member.lock().unwrap();
+            *member = member_report(&member.tenants, users.as_ref());
         }
         outcome
     }
@@ -176,7 +178,7 @@ async fn tenant_gets_ready_then_causes_no_write_until_its_deletion() {
     mock.heal();
     cluster.reconcile().await;
     assert_eq!(finalizers(), json!([]));
-    assert_eq!(*cluster.member.lock().unwrap(), TenantsReport::default());
+    assert_eq!(*cluster.member.lock().unwrap(), member_report(&[], None));
     mock.remove(TENANT);
     assert_eq!(cluster.reconcile().await, Outcome::Unused);
 }
@@ -322,4 +324,87 @@ async fn served_tenant_adopts_its_default_path_after_the_loss_of_its_entry() {
         cluster.reconcile().await;
         assert_eq!(reason(mock, &tenant), expected);
     }
+}
+
+impl Cluster {
+    /// Reconciles until a step of a rotation has had its effect. Returns the reason and message of `Rotating`.
+    async fn rotate(&self) -> String {
+        for _ in 0..4 {
+            self.reconcile().await;
+        }
+        let condition = &self.mock.object(TENANT).unwrap()["status"]["conditions"][3];
+        ["reason", "message"].map(|field| condition[field].as_str().unwrap()).join(": ")
+    }
+
+    /// Annotates the tenant as the message of `Rotating` says.
+    fn finish(&self, message: &str) {
+        let (_, id) = message.split_once(&format!("{FINISH}=")).unwrap();
+        edit(&self.mock, TENANT, &format!("metadata: {{annotations: {{{FINISH}: '{id}'}}}}"));
+    }
+
+    fn count_old_connections(&self, count: u64) {
+        let mut member = self.member.lock().unwrap();
+        member.rotations.as_mut().unwrap().get_mut("shop_app").unwrap().old_password_connections = count;
+    }
+}
+
+#[tokio::test]
+async fn rotation_waits_for_a_pod_that_is_down_and_clears_its_count() {
+    let cluster = Cluster::with_tenant().await;
+    let (mock, down) = (&cluster.mock, POD.replace("zk-0", "zk-1"));
+    let data = |path: &str| mock.object(path).unwrap()["data"].clone();
+    let count = || mock.object(TENANT).unwrap()["status"]["rotation"]["oldPasswordConnections"].clone();
+    let wait_for_pods = async |count: usize| {
+        let pods = async || cluster.context.cache.reader().pods("shop", crate::render::ENSEMBLE, "zk").await;
+        until_async("the cache has the pods", async || pods().await.unwrap().len() == count).await;
+    };
+    let (before, pod) = (data(SECRET), mock.object(POD).unwrap());
+    let metadata = json!({"labels": pod["metadata"]["labels"]});
+    mock.put(&down, json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": pod["spec"]}));
+    wait_for_pods(2).await;
+
+    edit(mock, TENANT, &format!("metadata: {{annotations: {{{START}: first}}}}"));
+    let status = cluster.rotate().await;
+    assert!(status.starts_with("Starting") && status.contains("zk-1 is down"), "{status}");
+    assert_eq!(data(SECRET), before);
+
+    mock.remove(&down);
+    wait_for_pods(1).await;
+    cluster.finish(&cluster.rotate().await);
+    cluster.count_old_connections(2);
+    assert!(cluster.rotate().await.starts_with("FinishHeldBack"));
+    assert_eq!((count(), &data(USERS)["shop_app"]), (json!(2), &before["password"]));
+
+    cluster.count_old_connections(0);
+    assert!(cluster.rotate().await.starts_with("Finished"));
+    assert_eq!((count(), data(USERS)), (Value::Null, json!({"shop_app": data(SECRET)["password"]})));
+    assert_ne!(data(SECRET)["password"], before["password"]);
+    assert_eq!(cluster.reconcile().await, Outcome::Settled);
+}
+
+#[tokio::test]
+async fn finish_does_not_trust_a_cached_secret() {
+    let cluster = Cluster::with_tenant().await;
+    let mock = &cluster.mock;
+    let old = mock.object(SECRET).unwrap()["data"]["password"].clone();
+    edit(mock, TENANT, &format!("metadata: {{annotations: {{{START}: first}}}}"));
+    cluster.finish(&cluster.rotate().await);
+
+    edit(mock, SECRET, &format!("data: {{password: {old}}}"));
+    cluster.reconcile().await;
+    assert_eq!(mock.object(USERS).unwrap()["data"]["shop_app"], old);
+}
+
+#[tokio::test]
+async fn crd_that_drops_the_record_holds_the_finish_back() {
+    let cluster = Cluster::with_tenant().await;
+    let mock = &cluster.mock;
+    mock.plant("patch", "coordinationtenants", Fault::Drop(vec!["/status/rotation".to_owned()]));
+    edit(mock, TENANT, &format!("metadata: {{annotations: {{{START}: first}}}}"));
+    cluster.finish(&cluster.rotate().await);
+    let status = cluster.rotate().await;
+    assert!(status.starts_with("FinishHeldBack") && status.contains("update the CRDs"), "{status}");
+
+    mock.heal();
+    assert!(cluster.rotate().await.starts_with("Finished"));
 }

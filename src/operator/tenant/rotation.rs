@@ -1,0 +1,283 @@
+//! Decides the next step in the rotation of a tenant's password.
+//!
+//! A rotation gives the members a next password, then hands it out in the tenant's Secret, and at its finish makes it the
+//! present one. The two Secrets show how far it has got. `status.rotation` only keeps an annotation from acting twice.
+//!
+//! Invariants:
+//! * the tenant's Secret gets the next password only once every member accepts it;
+//! * the status records a request once its password is handed out, and the rotation cannot finish before that;
+//! * a finish names the id of the next password, which nobody knows in advance, so no earlier annotation has it;
+//! * a finish needs the word of every member that it would close no connection.
+//!
+//! See also: where the passwords are stored (`logins`, `secrets`).
+
+use kube::ResourceExt as _;
+
+use super::logins::Passwords;
+use super::secrets::{self, fingerprint};
+use super::state::TenancyState;
+use crate::api::tenant::TenantsReport;
+use crate::crd::{ConditionStatus, ConditionType, CoordinationTenant, PasswordRotation};
+
+/// Annotation of a tenant: each new value starts a rotation.
+pub const START: &str = "quorate.dev/rotate-password";
+/// Annotation of a tenant: the id of the rotation to finish.
+pub const FINISH: &str = "quorate.dev/finish-rotation";
+/// Length of an id, in hex digits. Two rotations of a tenant have the same id once in four billion times.
+const ID_DIGITS: usize = 8;
+const FINISHED: &str = "Finished";
+const NOT_LOADED: &str = "has not loaded the change yet";
+
+/// How far a tenant's rotation has got.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RotationPhase {
+    /// The tenant is not served, so its rotation stays as it is.
+    Suspended,
+    /// No rotation was requested.
+    Idle,
+    /// The tenant's Secret keeps the present password, for these reasons.
+    Starting(Vec<String>),
+    /// The tenant's Secret is about to get the next password.
+    HandingOut,
+    /// The tenant's Secret has the next password.
+    Open {
+        id: String,
+        survey: Survey,
+    },
+    /// The next password has replaced the old one, which may still work for these reasons.
+    Finishing(Vec<String>),
+    Finished,
+    /// The password of the last rotation was lost or replaced before the finish.
+    Cancelled,
+}
+
+/// The replies of all members to one question about a user.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Survey {
+    /// The sum over the members that could say.
+    old_connections: u64,
+    /// A clause for each member that could not, with its remedy.
+    gaps: Vec<String>,
+}
+
+/// Takes the step that is due: `passwords` become those that the members should accept.
+pub fn advance(
+    state: &TenancyState,
+    tenant: &CoordinationTenant,
+    passwords: &mut Passwords,
+) -> RotationPhase {
+    let (user, record) = (tenant.user(), recorded(tenant));
+    if passwords.next.is_none() && has_new_request(tenant) {
+        if let Some(problem) = obstacle(state, tenant) {
+            return RotationPhase::Starting(vec![problem]);
+        }
+        passwords.next = Some(secrets::new_password(state, &format!("{user} next")));
+    }
+    let Some(next) = passwords.next.clone() else { return last_outcome(state, tenant, &passwords.present) };
+
+    let (id, logins) = (id_of(&user, &next), [&passwords.present, &next].map(|it| fingerprint(&user, it)));
+    let survey = Survey::of(state, tenant, |report| {
+        let rotations = report.rotations.as_ref().ok_or("is older than 0.6 (upgrade the ensemble)")?;
+        let rotation = rotations.get(&user).filter(|rotation| rotation.next_login == logins[1]);
+        let rotation = rotation.filter(|_| report.logins.get(&user) == Some(&logins[0]));
+        rotation.map(|rotation| rotation.old_password_connections).ok_or(NOT_LOADED)
+    });
+
+    // After a rollback of a member, only the present password works everywhere.
+    let mut reports = state.members.iter().flat_map(|members| members.in_sync.values().flatten());
+    if reports.any(|report| report.rotations.is_none()) {
+        return RotationPhase::Starting(survey.gaps);
+    }
+
+    let handed_out = secrets::handed_out_password(state, tenant);
+    if handed_out.as_ref() != Some(&next) {
+        // The repair of a Secret that has had the next password waits for no member.
+        let is_repair = record.id == id && handed_out.as_ref() != Some(&passwords.present);
+        let is_due = is_repair || survey.gaps.is_empty();
+        return if is_due { RotationPhase::HandingOut } else { RotationPhase::Starting(survey.gaps) };
+    }
+
+    if annotation(tenant, FINISH) == Some(&id) && is_recorded(tenant, &id) && survey == Survey::default() {
+        *passwords = Passwords { present: next, next: None };
+        return last_outcome(state, tenant, &passwords.present);
+    }
+    RotationPhase::Open { id, survey }
+}
+
+/// Returns whether the tenant's last status shows a rotation in progress.
+pub fn is_in_progress(tenant: &CoordinationTenant) -> bool {
+    tenant.condition(ConditionType::Rotating).is_some_and(|old| old.status != ConditionStatus::False)
+}
+
+impl RotationPhase {
+    /// Returns the password for the tenant's Secret, and the old one if that still works.
+    pub fn to_hand_out<'a>(&self, passwords: &'a Passwords) -> (&'a str, Option<&'a str>) {
+        match (&passwords.next, matches!(self, RotationPhase::HandingOut | RotationPhase::Open { .. })) {
+            (Some(next), true) => (next, Some(&passwords.present)),
+            _ => (&passwords.present, None),
+        }
+    }
+
+    /// Returns `status.rotation`.
+    pub fn record(&self, tenant: &CoordinationTenant) -> Option<PasswordRotation> {
+        let mut record = PasswordRotation { old_password_connections: None, ..recorded(tenant) };
+        let mut is_answered = tenant.serving_ensemble().is_none();
+        if let RotationPhase::Open { id, survey } = self {
+            record.id.clone_from(id);
+            record.old_password_connections = survey.gaps.is_empty().then_some(survey.old_connections);
+            is_answered = true;
+        }
+
+        // Neither the manifest of a new or restored tenant nor a second request in mid-rotation starts a rotation.
+        if let Some(request) = annotation(tenant, START).filter(|_| is_answered) {
+            record.request.clone_from(request);
+        }
+        (record != PasswordRotation::default()).then_some(record)
+    }
+
+    /// Returns status, reason and message of the condition `Rotating`; `None` if there is no rotation to report.
+    pub fn condition(&self, tenant: &CoordinationTenant) -> Option<(ConditionStatus, &'static str, String)> {
+        let ongoing = |reason, message| Some((ConditionStatus::True, reason, message));
+        match self {
+            RotationPhase::Suspended if is_in_progress(tenant) || has_new_request(tenant) => {
+                let message = "the rotation waits for the tenant; see the condition Ready";
+                Some((ConditionStatus::Unknown, "Suspended", message.to_owned()))
+            }
+            RotationPhase::Suspended => match tenant.condition(ConditionType::Rotating)? {
+                old if old.reason == FINISHED => RotationPhase::Finished.condition(tenant),
+                _ => RotationPhase::Cancelled.condition(tenant),
+            },
+            RotationPhase::Idle => None,
+            RotationPhase::Starting(gaps) => ongoing(
+                "Starting",
+                format!(
+                    "the Secret gets the next password once every member accepts it: {}",
+                    gaps.join("; ")
+                ),
+            ),
+            RotationPhase::HandingOut => {
+                ongoing("Starting", "the Secret is about to get the next password".to_owned())
+            }
+            RotationPhase::Open { id, survey } => {
+                let is_held = annotation(tenant, FINISH) == Some(id);
+                let reason = if is_held { "FinishHeldBack" } else { "WaitingForFinish" };
+                ongoing(reason, survey.advice(tenant, id))
+            }
+            RotationPhase::Finishing(gaps) => {
+                ongoing("Finishing", format!("the old password may still work: {}", gaps.join("; ")))
+            }
+            RotationPhase::Finished => {
+                Some((ConditionStatus::False, FINISHED, "no member accepts the old password".to_owned()))
+            }
+            RotationPhase::Cancelled => Some((
+                ConditionStatus::False,
+                "Cancelled",
+                format!(
+                    "the next password was lost or replaced before the finish; restart the applications that have read it, \
+                     and give {START} a new value"
+                ),
+            )),
+        }
+    }
+}
+
+impl Survey {
+    /// Asks every member. `ask` returns a member's connections with the old password, or why it cannot say.
+    fn of(
+        state: &TenancyState,
+        tenant: &CoordinationTenant,
+        ask: impl Fn(&TenantsReport) -> Result<u64, &'static str>,
+    ) -> Survey {
+        let mut survey = Survey { old_connections: 0, gaps: Vec::from_iter(obstacle(state, tenant)) };
+        let Ok(members) = &state.members else { return survey };
+
+        for (pod, report) in &members.in_sync {
+            match report.as_ref().ok_or("does not reply (check its log)").and_then(&ask) {
+                Ok(count) => survey.old_connections = survey.old_connections.saturating_add(count),
+                Err(why) => survey.gaps.push(format!("{pod} {why}")),
+            }
+        }
+        let absent = members.absent.iter();
+        survey.gaps.extend(absent.map(|member| format!("{member} is down or not in sync (bring it back)")));
+        survey
+    }
+
+    /// Returns what stands between an open rotation and its finish, and what to do.
+    fn advice(&self, tenant: &CoordinationTenant, id: &str) -> String {
+        let bound = if self.gaps.is_empty() { "" } else { "at least " };
+        let mut clauses = vec![format!("connections with the old password: {bound}{}", self.old_connections)];
+        clauses.extend(self.gaps.iter().cloned());
+        if self.old_connections > 0 {
+            clauses.push(format!(
+                "restart the applications that read the Secret only once (`kubectl quorate sessions {} -n {}` names them)",
+                tenant.spec.ensemble.name,
+                tenant.ensemble_key().namespace
+            ));
+        }
+
+        if annotation(tenant, FINISH).is_none_or(|named| named != id) {
+            clauses.push(format!(
+                "to finish, run: kubectl annotate -n {} cten/{} --overwrite {FINISH}={id}",
+                tenant.own_namespace(),
+                tenant.name_any()
+            ));
+        } else if is_recorded(tenant, id) {
+            clauses.push("the finish follows once every member counts none".to_owned());
+        } else {
+            clauses.push(
+                "the finish waits for status.rotation (if that stays empty, update the CRDs)".to_owned(),
+            );
+        }
+        clauses.join("; ")
+    }
+}
+
+/// Returns the phase of a tenant without a next password.
+fn last_outcome(state: &TenancyState, tenant: &CoordinationTenant, present: &str) -> RotationPhase {
+    let (user, id) = (tenant.user(), recorded(tenant).id);
+    if id.is_empty() {
+        return RotationPhase::Idle;
+    }
+    // A member that goes down later does not bring the old password back.
+    if tenant.condition(ConditionType::Rotating).is_some_and(|old| old.reason == FINISHED) {
+        return RotationPhase::Finished;
+    }
+    if id != id_of(&user, present) {
+        return RotationPhase::Cancelled;
+    }
+
+    let login = fingerprint(&user, present);
+    let has_login = |report: &TenantsReport| report.logins.get(&user) == Some(&login);
+    let gaps = Survey::of(state, tenant, |report| has_login(report).then_some(0).ok_or(NOT_LOADED)).gaps;
+    if gaps.is_empty() { RotationPhase::Finished } else { RotationPhase::Finishing(gaps) }
+}
+
+/// Returns why this ensemble's members cannot speak for the tenant's connections.
+fn obstacle(state: &TenancyState, tenant: &CoordinationTenant) -> Option<String> {
+    let moving = || tenant.old_ensemble().map(|old| format!("the tenant is still moving from {old}"));
+    state.members.as_ref().err().cloned().or_else(moving)
+}
+
+/// Returns whether the annotation asks for a rotation that the status has not recorded.
+fn has_new_request(tenant: &CoordinationTenant) -> bool {
+    tenant.serving_ensemble().is_some()
+        && annotation(tenant, START).is_some_and(|request| *request != recorded(tenant).request)
+}
+
+/// Returns whether the rotation `id` can finish without the annotation starting another.
+fn is_recorded(tenant: &CoordinationTenant, id: &str) -> bool {
+    recorded(tenant).id == id && !has_new_request(tenant)
+}
+
+fn recorded(tenant: &CoordinationTenant) -> PasswordRotation {
+    tenant.status.as_ref().and_then(|status| status.rotation.clone()).unwrap_or_default()
+}
+
+fn annotation<'a>(tenant: &'a CoordinationTenant, name: &str) -> Option<&'a String> {
+    tenant.annotations().get(name).filter(|value| !value.is_empty())
+}
+
+/// Returns the id of the rotation to `next`. It is too short to tell anything about a random password.
+fn id_of(user: &str, next: &str) -> String {
+    fingerprint(user, next)[..ID_DIGITS].to_owned()
+}
