@@ -10,8 +10,8 @@ use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, curator, drift, edits,
     faults, hardening, injection, issuers, losses, manifests, monitoring, operator_faults, outages, plugin,
     quick_start, recovery, refusals, restores, rollouts, rules, sidecars, sizes, standbys, tenant_curator,
-    tenant_moves, tenants, tls, velero, versions, volume_restores, volumes, zookeeper_chart,
-    zookeeper_failures,
+    tenant_moves, tenant_passwords, tenants, tls, velero, versions, volume_restores, volumes,
+    zookeeper_chart, zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -196,6 +196,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "sidecar-latch", Exclusive, needs [CuratorImage] => curator::latch(namespace, report);
         /// The same for a tenant in another namespace, of an ensemble that requires TLS and SASL.
         "tenant-sidecar", Exclusive, needs [CuratorImage] => curator::tenant_latch(namespace, report);
+        /// A tenant's password is rotated at the kubelet's default sync period. An application behind a sidecar notices nothing,
+        /// and a direct client holds the finish back until its restart.
+        "tenant-password", Exclusive, needs [CuratorImage] => tenant_passwords::rotation(namespace, report);
         /// Fifty pods with sidecars start at once and terminate; reads on loopback are compared with reads through the Service.
         "sidecars-many", Exclusive => sidecars::mass_start(namespace, report);
         /// An application's StatefulSet with a member in each pod starts, is rolled out again, and loses no data.
@@ -213,7 +216,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// gives.
         "no-secret", Limited => restores::without_secret(namespace, report);
         /// The manual's steps for Velero restore one backup of a secured ensemble twice. Each time, zxids are higher than before,
-        /// and a client with a later session learns that it has expired.
+        /// a stopped application gets its lock again, and a client with a later session learns that it has expired.
         "velero", Limited => velero::restored_twice(namespace, report);
         /// An ensemble is deleted with its data; a new one is restored from its backup in S3, and expires the old clients'
         /// sessions.

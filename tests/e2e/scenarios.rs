@@ -34,6 +34,7 @@ pub mod sizes;
 pub mod standbys;
 pub mod tenant_curator;
 pub mod tenant_moves;
+pub mod tenant_passwords;
 pub mod tenants;
 pub mod tls;
 pub mod velero;
