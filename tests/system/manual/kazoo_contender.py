@@ -36,9 +36,9 @@ def on_state(state):
 
 
 def contend(path):
-    lock = client.Lock(path)
     while is_wanted(path):
-        losses_before = losses
+        # A lock creates its parents only once, and a restore may remove them.
+        lock, losses_before = client.Lock(path), losses
         try:
             if not lock.acquire():
                 continue
