@@ -185,19 +185,9 @@ impl<'a> Planner<'a> {
         let Some(logins) = &mut self.logins else {
             return Err(foreign_secret(&state.key.namespace, &state.key.users_name(), "rename that Secret"));
         };
-        let known = secret.and_then(secrets::known_passwords);
-        let mut passwords = match logins.passwords(&user) {
-            // The application's next password returns if the ensemble has lost only that.
-            Some(stored) => Some(
-                known
-                    .filter(|known| stored.next.is_none() && known.present == stored.present)
-                    .unwrap_or(stored),
-            ),
-            None => admitted.map(|_| {
-                known
-                    .unwrap_or_else(|| Passwords { present: secrets::new_password(state, &user), next: None })
-            }),
-        };
+        let stored = logins.passwords(&user);
+        let may_log_in = stored.is_some() || admitted.is_some();
+        let mut passwords = may_log_in.then(|| current_passwords(state, tenant, stored, secret));
         if let Some(passwords) = &mut passwords {
             self.rotation = rotation::advance(state, tenant, passwords);
             logins.insert(&user, passwords);
@@ -362,6 +352,24 @@ fn own_secret<'a>(
             Err(foreign_secret(tenant.own_namespace(), &tenant.secret_name(), "set another spec.secretName"))
         }
     }
+}
+
+/// Returns a tenant's passwords: those `stored` in the ensemble. Its Secret `own` restores what the ensemble has lost.
+fn current_passwords(
+    state: &TenancyState,
+    tenant: &CoordinationTenant,
+    stored: Option<Passwords>,
+    own: Option<&Secret>,
+) -> Passwords {
+    let known = own.and_then(secrets::known_passwords);
+    let Some(stored) = stored else {
+        let new = || Passwords { present: secrets::new_password(state, &tenant.user()), next: None };
+        return known.unwrap_or_else(new);
+    };
+
+    // Outside of a rotation, an edit of the tenant's Secret must not add a password.
+    let has_lost_next = stored.next.is_none() && rotation::is_in_progress(tenant);
+    known.filter(|known| has_lost_next && known.present == stored.present).unwrap_or(stored)
 }
 
 fn foreign_secret(namespace: &str, name: &str, remedy: &str) -> Readiness {

@@ -386,11 +386,16 @@ fn rollback_of_a_member_puts_the_old_password_back_into_the_secret() {
 fn rotation_that_the_operator_of_0_5_has_dropped_does_not_start_again() {
     // That operator removes the file, hands out the key of the user, and keeps the keys and fields that it does not know.
     let (mut scene, [old, next]) = Scene::rotating();
+    let copy = scene.world.secret("a_x").clone();
     scene.users().remove(NEXT_FILE);
     let present = scene.users()["a_x"].clone();
     scene.world.secret("a_x").data.as_mut().unwrap().insert("password".to_owned(), present);
 
     assert_eq!(scene.finish("a/x").settle(), "Cancelled");
+
+    // Nor does a copy of the Secret from that rotation resume it.
+    *scene.world.secret("a_x") = copy;
+    assert_eq!(scene.settle(), "Cancelled");
     assert_eq!([scene.accepting(&old), scene.accepting(&next)], [3, 0]);
     assert_eq!(scene.annotate("a/x", START, "second").settle(), "WaitingForFinish");
 }
