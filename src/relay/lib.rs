@@ -18,6 +18,7 @@ mod sessions;
 #[cfg(test)]
 mod tests;
 mod tracker;
+mod trial;
 mod watches;
 
 pub use connection::Connection;
@@ -25,3 +26,4 @@ pub use members::{Bundle, Members, TlsChange};
 pub use messages::{CloseReason, Input, Link, Output};
 pub use reachability::{Check, PortMode, Reachability};
 pub use sessions::Sessions;
+pub use trial::{Trial, Verdict};

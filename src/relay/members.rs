@@ -27,7 +27,7 @@ type Column = fn(&Member) -> Option<&Address>;
 const COLUMNS: [Column; 2] = [|it| it.secure_client.as_ref(), |it| it.client.as_ref()];
 
 /// The known addresses of an ensemble.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Members {
     bundle: Bundle,
     /// The membership that was read last.
@@ -93,7 +93,7 @@ impl Members {
     }
 
     /// Returns the members' addresses at the port that the bundle means.
-    fn learned(&self) -> Vec<Address> {
+    pub(crate) fn learned(&self) -> Vec<Address> {
         let ports: Vec<u16> = self.bundle.addresses.iter().map(|address| address.port).collect();
 
         // The bundle shows which port of a line is meant. On Kubernetes, the lines do not have the one with TLS.

@@ -6,9 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::warn;
 
+use super::renewal;
 use super::state::Relay;
 use quorate_client::connect_string::ConnectString;
 use quorate_client::transport::{Transport, first_line};
@@ -82,6 +84,7 @@ impl BundleFiles {
 /// Applies each change of the bundle that has lasted for two reads, since its files may be replaced one by one.
 pub async fn follow(relay: Arc<Relay>, directory: PathBuf, files: BundleFiles) {
     let (mut handled, mut previous) = (Ok(files.clone()), Ok(files));
+    let mut trial = JoinSet::new();
     loop {
         sleep(READ_INTERVAL).await;
 
@@ -94,7 +97,12 @@ pub async fn follow(relay: Arc<Relay>, directory: PathBuf, files: BundleFiles) {
 
         handled = read.clone();
         match read.and_then(|files| files.parse(&directory)) {
-            Ok((bundle, transport)) => relay.state().renew(bundle, transport),
+            Ok((bundle, transport)) => {
+                // This ends the probes with the last bundle, whose verdicts must not count for this one.
+                trial.shutdown().await;
+                relay.state().renew(bundle, transport);
+                trial.spawn(renewal::try_bundle(Arc::clone(&relay)));
+            }
             Err(error) => warn!(error, "cannot read the changed bundle; keeping the previous one"),
         }
     }

@@ -73,7 +73,7 @@ pub async fn run(relay: Arc<Relay>, port_mode: watch::Sender<PortMode>) {
 pub async fn resolve_names(relay: Arc<Relay>) {
     let (mut known, mut due) = (BTreeSet::new(), Instant::now());
     loop {
-        let addresses = relay.state().members.addresses();
+        let addresses = relay.state().bundles.in_use().members.addresses();
         if addresses != known || Instant::now() >= due {
             // A lookup that hangs goes on, and the resolver stores its answer.
             let lookups = JoinSet::from_iter(addresses.iter().cloned().map(|address| {
@@ -89,7 +89,8 @@ pub async fn resolve_names(relay: Arc<Relay>) {
 }
 
 async fn check_members(relay: Arc<Relay>, check: Check) {
-    let addresses = relay.state().candidates(None);
+    let route = relay.state().bundles.in_use().clone();
+    let addresses = relay.state().candidates(&route, None);
     let limit = if check == Check::Quick { QUICK_LIMIT } else { PATIENT_LIMIT };
     let attempts =
         addresses.into_iter().map(|address| {
@@ -136,8 +137,9 @@ async fn check_server(
     let stream = stream.map_err(|error| dial::reason(&error))?;
     relay.state().reachability.on_connected(began.elapsed().into());
 
-    let transport = relay.state().transport.clone();
-    let (stream, mut reply) = (encrypt(&transport, stream, host, PATIENT_LIMIT).await?, Vec::new());
+    let transport = relay.state().bundles.in_use().transport.clone();
+    let stream = encrypt(&transport, stream, host, PATIENT_LIMIT).await.map_err(|error| error.to_string())?;
+    let mut reply = Vec::new();
     let sent = timeout(PATIENT_LIMIT, words::send(stream, b"srvr", REPLY_BYTES_MAX, &mut reply)).await;
 
     if reply.is_empty() {

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -22,6 +23,7 @@ use tracing::{info, warn};
 
 use super::dialer::{self, MemberLink, MemberSearch};
 use super::framed::Framed;
+use super::link_login::FrameUse;
 use super::state::Relay;
 use crate::clock;
 use quorate_api::http::AnyStream;
@@ -79,7 +81,7 @@ async fn serve_session(relay: Arc<Relay>, stream: TcpStream, request: ConnectReq
         let mut state = relay.state();
         let (id, abort) = state.add_connection();
         state.assign_session(id, request.session, &request.password);
-        (id, abort, Connection::new(request, state.members.bundle()))
+        (id, abort, Connection::new(request, state.bundles.in_use().members.bundle()))
     };
     let application = Framed::new(Box::new(stream));
     let mut task = ConnectionTask { relay, id, core, application, current: None, next: None, dial: None };
@@ -117,7 +119,8 @@ async fn read_opening(relay: &Arc<Relay>, stream: &mut TcpStream) -> io::Result<
 
 /// Copies the reply of the first member that has one. A member that is frozen, or at its limit of connections, has none.
 async fn forward_word(relay: &Arc<Relay>, word: [u8; 4], application: &mut TcpStream) -> io::Result<()> {
-    let (mut search, mut replies) = (MemberSearch::new(relay, None), JoinSet::new());
+    let route = relay.state().bundles.in_use().clone();
+    let (mut search, mut replies) = (MemberSearch::new(relay, route, None), JoinSet::new());
     let mut delay = Duration::ZERO;
     loop {
         let next_member = async {
@@ -190,13 +193,13 @@ impl ConnectionTask {
         while let Some(output) = self.core.pop_output() {
             match output {
                 Output::Dial(request) => (self.next, self.dial) = (None, Some(self.dial(request))),
-                Output::Send(link, frame) => self.link(link).into_iter().for_each(|link| link.push(&frame)),
+                Output::Send(link, frame) => self.send(link, frame),
                 Output::Switch => self.current = self.next.take(),
                 Output::Reply(frame) => {
                     self.relay.stats.packets_sent.add(1);
                     self.application.push(&frame);
                 }
-                Output::Membership(text) => self.relay.state().members.on_membership(&text),
+                Output::Membership(text) => self.relay.state().bundles.on_membership(&text),
                 Output::Moved(took) => {
                     self.relay.stats.move_time.observe(took.0);
                     let member = self.current.as_ref().map(|link| link.address.to_string());
@@ -206,6 +209,39 @@ impl ConnectionTask {
             }
         }
         None
+    }
+
+    /// Queues a request, after the start of a login if the link has an old password. So the relay adds requests only to
+    /// those that it sends anyway, and the application's pings repeat the check.
+    fn send(&mut self, link: Link, frame: Bytes) {
+        let link = if link == Link::Current { &mut self.current } else { &mut self.next };
+        let Some(MemberLink { address, frames, login }) = link else { return };
+
+        let bundles = &self.relay.state().bundles;
+        if let Some(password) = bundles.proven_password(address) {
+            login.repeat(password);
+        }
+        login.on_request(frame, bundles.passwords());
+        login.drain_requests().for_each(|frame| frames.push(&frame));
+    }
+
+    /// Takes the next frame of a link that is for the state machine, or the link's end.
+    fn pop_input(&mut self, link: Link) -> Option<Input> {
+        let member = if link == Link::Current { &mut self.current } else { &mut self.next };
+        let MemberLink { address, frames, login } = member.as_mut()?;
+        loop {
+            let Ok(frame) = frames.pop().transpose()? else { return Some(Input::Ended(link)) };
+            let bundles = &mut self.relay.state().bundles;
+            match login.on_frame(frame, bundles.passwords()) {
+                FrameUse::Forward(frame) => return Some(Input::Reply(link, frame)),
+                FrameUse::Consumed => login.drain_requests().for_each(|frame| frames.push(&frame)),
+                FrameUse::LoginFailed => {
+                    warn!(conn = %self.id, member = %address, "the member refuses the new password; closing the link");
+                    bundles.trial.restart(clock::mono());
+                    return Some(Input::Ended(link));
+                }
+            }
+        }
     }
 
     fn link(&mut self, link: Link) -> Option<&mut Framed> {
@@ -224,7 +260,7 @@ impl ConnectionTask {
                 return None;
             }
             // The application tries again by itself, and then knows that it is not connected.
-            let opened = MemberSearch::new(&relay, None).open(&request).await;
+            let opened = dialer::open(&relay, &request, None).await;
             opened.inspect_err(|error| relay.on_dial_failure(error)).ok()
         })
     }
@@ -248,12 +284,8 @@ impl ConnectionTask {
     fn poll_input(&mut self, context: &mut Context<'_>) -> Poll<Option<Input>> {
         loop {
             // All frames that have arrived are handled first, so that their outputs share a write.
-            for link in [Link::Current, Link::Next] {
-                match self.link(link).map(Framed::pop) {
-                    Some(Ok(Some(frame))) => return Poll::Ready(Some(Input::Reply(link, frame))),
-                    Some(Err(_)) => return Poll::Ready(Some(Input::Ended(link))),
-                    Some(Ok(None)) | None => {}
-                }
+            if let Some(input) = self.pop_input(Link::Current).or_else(|| self.pop_input(Link::Next)) {
+                return Poll::Ready(Some(input));
             }
             if let Some(frame) = self.application.pop().transpose() {
                 self.relay.stats.packets_received.add(1);
@@ -274,7 +306,8 @@ impl ConnectionTask {
                     Some(Poll::Pending) | None => {}
                 }
             }
-            if self.core.can_read() && self.link(Link::Current).is_none_or(|frames| frames.has_room()) {
+            let has_room = |link: &MemberLink| link.frames.has_room() && !link.login.is_holding();
+            if self.core.can_read() && self.current.as_ref().is_none_or(has_room) {
                 match self.application.poll_receive(context) {
                     Poll::Ready(Ok(())) => has_received = true,
                     Poll::Ready(Err(_)) => return Poll::Ready(None),

@@ -13,6 +13,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::framed::Framed;
+use super::link_login::{LinkLogin, OWN_XID};
+use super::renewal::Route;
 use super::state::Relay;
 use crate::clock;
 use crate::net::dial::{self, human_duration};
@@ -21,6 +23,7 @@ use quorate_base::{Address, Millis, SessionId};
 use quorate_client::handshake::{Handshake, HandshakeStep, LoginError, SessionState};
 use quorate_client::transport::Transport;
 use quorate_core::proto::{ConnectRequest, ConnectResponse, Request};
+use quorate_relay::Verdict;
 use quorate_security::{HandshakeError, HandshakeFault};
 
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
@@ -40,8 +43,6 @@ const PROBE_PAUSE: Duration = Duration::from_secs(2);
 /// Session timeouts of a probe. The short one is for a refused login, whose session lasts until it expires.
 const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(4);
 const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(32);
-/// Any number would do, since no other request is pending.
-const OWN_XID: i32 = -33;
 /// The reason for a connection that has ended before any reply.
 pub const CLOSED_AT_ONCE: &str = "the server closed the connection at once: maxClientCnxns may be reached";
 
@@ -49,29 +50,48 @@ pub const CLOSED_AT_ONCE: &str = "the server closed the connection at once: maxC
 pub struct MemberLink {
     pub address: Address,
     pub frames: Framed,
+    pub login: LinkLogin,
+}
+
+/// Why a connection to a member has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ConnectError {
+    /// One side refuses the other's certificate.
+    #[error("{0}")]
+    Certificate(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+/// Why a search has found no member.
+struct SearchFailure {
+    /// The reason for each address.
+    reasons: String,
+    /// The granted timeout, if a member has granted the session and then refused the login.
+    refused_timeout: Option<Millis>,
 }
 
 /// Connections to the members, in the order in which they are established.
 pub struct MemberSearch {
     relay: Arc<Relay>,
-    transport: Transport,
+    route: Route,
     tcp_limit: Duration,
     tls_limit: Duration,
     addresses: std::vec::IntoIter<Address>,
-    attempts: JoinSet<Result<(Address, AnyStream), String>>,
+    attempts: JoinSet<Result<(Address, AnyStream), ConnectError>>,
     failures: Vec<String>,
 }
 
 impl MemberSearch {
-    pub fn new(relay: &Arc<Relay>, avoided: Option<&Address>) -> MemberSearch {
+    pub fn new(relay: &Arc<Relay>, route: Route, avoided: Option<&Address>) -> MemberSearch {
         let mut state = relay.state();
         let limit = CONNECT_LIMIT.max(state.reachability.step_limit().as_duration());
         MemberSearch {
             relay: Arc::clone(relay),
-            transport: state.transport.clone(),
             tcp_limit: if avoided.is_some() { MOVE_TCP_LIMIT } else { limit },
             tls_limit: limit,
-            addresses: state.candidates(avoided).into_iter(),
+            addresses: state.candidates(&route, avoided).into_iter(),
+            route,
             attempts: JoinSet::new(),
             failures: Vec::new(),
         }
@@ -83,7 +103,7 @@ impl MemberSearch {
             if let Some(address) = self.addresses.next() {
                 self.attempts.spawn(connect(
                     Arc::clone(&self.relay),
-                    self.transport.clone(),
+                    self.route.transport.clone(),
                     address,
                     self.tcp_limit,
                     self.tls_limit,
@@ -93,14 +113,17 @@ impl MemberSearch {
             }
             match timeout(ATTEMPT_DELAY, self.attempts.join_next()).await {
                 Ok(Some(Ok(Ok(connected)))) => return Some(connected),
-                Ok(Some(Ok(Err(reason)))) => self.failures.push(reason),
+                Ok(Some(Ok(Err(error)))) => self.failures.push(error.to_string()),
                 Ok(Some(Err(_)) | None) | Err(_) => {}
             }
         }
     }
 
-    /// Sends a connect request to one member after the other. The error has the reason for each.
-    pub async fn open(mut self, request: &ConnectRequest) -> Result<(MemberLink, ConnectResponse), String> {
+    /// Sends a connect request to one member after the other.
+    async fn open(
+        mut self,
+        request: &ConnectRequest,
+    ) -> Result<(MemberLink, ConnectResponse), SearchFailure> {
         let requested = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
         let limit = (requested / 3).clamp(HANDSHAKE_LIMIT_MIN, HANDSHAKE_LIMIT_MAX);
 
@@ -108,35 +131,68 @@ impl MemberSearch {
         let mut refused_timeout = None;
         while let Some((address, stream)) = self.next().await {
             let mut frames = Framed::new(stream);
-            let reason = match timeout(limit, handshake(&mut frames, request, &self.transport)).await {
+            let reason = match timeout(limit, handshake(&mut frames, request, &self.route.transport)).await {
                 Ok(Ok((response, Ok(())))) => {
                     if !response.is_refusal() {
                         self.relay.state().on_logged_in();
                     }
-                    return Ok((MemberLink { address, frames }, response));
+                    let (user, password) = self.route.login();
+                    return Ok((
+                        MemberLink { address, frames, login: LinkLogin::new(user, password) },
+                        response,
+                    ));
                 }
-                // Every other member would open a session, too, which then lasts for its timeout.
-                Ok(Ok((_, Err(reason)))) if request.session == SessionId::NONE => {
-                    self.relay.state().is_login_refused = true;
-                    return Err(format!("{address}: cannot log in: {reason}"));
-                }
-                // Members get a new password one by one.
                 Ok(Ok((response, Err(reason)))) => {
-                    refused_timeout = u64::try_from(response.timeout_ms).ok().map(Millis);
+                    refused_timeout = Some(Millis(response.timeout_ms.unsigned_abs().into()));
                     format!("cannot log in: {reason}")
                 }
                 Ok(Err(reason)) => reason,
                 Err(_) => format!("no session within {}", human_duration(limit)),
             };
             self.failures.push(format!("{address}: {reason}"));
-        }
 
-        self.relay.state().is_login_refused = refused_timeout.is_some();
-        if let Some(timeout) = refused_timeout {
-            self.relay.state().sessions.bar(clock::mono(), request.session, timeout);
+            // Members get a new password one by one, so a resume goes on. But every other member would open a new
+            // session, too, which then lasts for its timeout.
+            if refused_timeout.is_some() && request.session == SessionId::NONE {
+                break;
+            }
         }
-        Err(self.failures.join("; "))
+        Err(SearchFailure { reasons: self.failures.join("; "), refused_timeout })
     }
+}
+
+/// Opens a link with the bundle that is in use, or else with a renewed one. The error has the reason for each member.
+pub async fn open(
+    relay: &Arc<Relay>,
+    request: &ConnectRequest,
+    avoided: Option<&Address>,
+) -> Result<(MemberLink, ConnectResponse), String> {
+    let (in_use, pending) = {
+        let bundles = &relay.state().bundles;
+        (bundles.in_use().clone(), bundles.pending())
+    };
+    let failure = match MemberSearch::new(relay, in_use, avoided).open(request).await {
+        Ok(opened) => return Ok(opened),
+        Err(failure) => failure,
+    };
+
+    // The members may have changed since they were probed.
+    if let Some((route, number)) = pending
+        && let Ok((link, response)) = MemberSearch::new(relay, route, avoided).open(request).await
+    {
+        // A refusal of the session comes before the login. And if the previous bundle has only met an election, it stays.
+        if failure.refused_timeout.is_some() && !response.is_refusal() {
+            relay.state().bundles.adopt(number);
+        }
+        return Ok((link, response));
+    }
+
+    let mut state = relay.state();
+    state.is_login_refused = failure.refused_timeout.is_some();
+    if let Some(timeout) = failure.refused_timeout.filter(|_| request.session != SessionId::NONE) {
+        state.sessions.bar(clock::mono(), request.session, timeout);
+    }
+    Err(failure.reasons)
 }
 
 /// Opens a link for a move away from `avoided`; `None` if no member accepts it for [`SEARCH_LIMIT`].
@@ -147,7 +203,7 @@ pub async fn open_another(
 ) -> Option<(MemberLink, ConnectResponse)> {
     let deadline = Instant::now() + SEARCH_LIMIT;
     while Instant::now() < deadline {
-        match MemberSearch::new(&relay, Some(&avoided)).open(&request).await {
+        match open(&relay, &request, Some(&avoided)).await {
             Ok(opened) => return Some(opened),
             Err(error) => relay.on_dial_failure(&error),
         }
@@ -164,11 +220,8 @@ pub async fn probe(relay: Arc<Relay>) {
         if relay.state().dial_failure.is_some() {
             let (request, began) =
                 (SessionState::new(session_timeout).to_request(Some(false)), Instant::now());
-            match MemberSearch::new(&relay, None).open(&request).await {
-                Ok((MemberLink { mut frames, .. }, _)) => {
-                    frames.push(&Request::CloseSession.to_frame(OWN_XID));
-                    drop(timeout(CONNECT_LIMIT, frames.exchange()).await); // otherwise the session expires
-                }
+            match open(&relay, &request, None).await {
+                Ok((link, _)) => close_session(link.frames).await,
                 Err(error) => relay.on_dial_failure(&error),
             }
 
@@ -181,23 +234,56 @@ pub async fn probe(relay: Arc<Relay>) {
     }
 }
 
+/// Logs in at one address, with a session of its own.
+pub async fn try_login(relay: &Arc<Relay>, transport: Transport, address: Address) -> Verdict {
+    let limit = CONNECT_LIMIT.max(relay.state().reachability.step_limit().as_duration());
+    let connected = connect(Arc::clone(relay), transport.clone(), address.clone(), limit, limit).await;
+    let mut frames = match connected {
+        Ok((_, stream)) => Framed::new(stream),
+        Err(ConnectError::Certificate(reason)) => return Verdict::Refused(reason),
+        Err(ConnectError::Other(reason)) => return Verdict::Unreachable(reason),
+    };
+
+    let request = SessionState::new(limit).to_request(Some(false));
+    let reason = match timeout(limit, handshake(&mut frames, &request, &transport)).await {
+        Ok(Ok((response, Ok(())))) if response.is_refusal() => "the server refuses sessions".to_owned(),
+        Ok(Ok((_, Ok(())))) => {
+            close_session(frames).await;
+            return Verdict::Accepted;
+        }
+        Ok(Ok((_, Err(reason)))) => return Verdict::Refused(format!("{address}: cannot log in: {reason}")),
+        Ok(Err(reason)) => reason,
+        Err(_) => format!("no session within {}", human_duration(limit)),
+    };
+    Verdict::Unreachable(format!("{address}: {reason}"))
+}
+
+async fn close_session(mut frames: Framed) {
+    frames.push(&Request::CloseSession.to_frame(OWN_XID));
+    drop(timeout(CONNECT_LIMIT, frames.exchange()).await); // otherwise the session expires
+}
+
 async fn connect(
     relay: Arc<Relay>,
     transport: Transport,
     address: Address,
     tcp_limit: Duration,
     tls_limit: Duration,
-) -> Result<(Address, AnyStream), String> {
+) -> Result<(Address, AnyStream), ConnectError> {
     let began = Instant::now();
-    let stream = dial::connect(&relay.resolver, std::slice::from_ref(&address), &[], tcp_limit).await?;
+    let stream = dial::connect(&relay.resolver, std::slice::from_ref(&address), &[], tcp_limit).await;
+    let stream = stream.map_err(ConnectError::Other)?;
     if stream.peer_addr().is_ok_and(|peer| peer == relay.listen) {
-        return Err(format!("{address}: that is this sidecar"));
+        return Err(ConnectError::Other(format!("{address}: that is this sidecar")));
     }
     relay.state().reachability.on_connected(began.elapsed().into());
 
     match encrypt(&transport, stream, &address.host, tls_limit).await {
         Ok(stream) => Ok((address, stream)),
-        Err(reason) => Err(format!("{address}: {reason}")),
+        Err(ConnectError::Certificate(reason)) => {
+            Err(ConnectError::Certificate(format!("{address}: {reason}")))
+        }
+        Err(ConnectError::Other(reason)) => Err(ConnectError::Other(format!("{address}: {reason}"))),
     }
 }
 
@@ -207,15 +293,17 @@ pub async fn encrypt(
     stream: TcpStream,
     host: &str,
     limit: Duration,
-) -> Result<AnyStream, String> {
+) -> Result<AnyStream, ConnectError> {
     drop(stream.set_nodelay(true)); // a closed socket fails later
     let encrypted = timeout(limit, transport.encrypt(stream, host)).await;
-    let encrypted = encrypted.map_err(|_| format!("no TLS handshake within {}", human_duration(limit)))?;
+    let encrypted = encrypted
+        .map_err(|_| ConnectError::Other(format!("no TLS handshake within {}", human_duration(limit))))?;
     encrypted.map_err(|error| match error.downcast_ref().map(HandshakeError::fault) {
-        Some(HandshakeFault::Other) => {
-            format!("TLS: {error:#}: maxClientCnxns may be reached, or the port has no TLS")
-        }
-        Some(HandshakeFault::Certificate | HandshakeFault::NotTls) | None => format!("TLS: {error:#}"),
+        Some(HandshakeFault::Other) => ConnectError::Other(format!(
+            "TLS: {error:#}: maxClientCnxns may be reached, or the port has no TLS"
+        )),
+        Some(HandshakeFault::Certificate) => ConnectError::Certificate(format!("TLS: {error:#}")),
+        Some(HandshakeFault::NotTls) | None => ConnectError::Other(format!("TLS: {error:#}")),
     })
 }
 

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use super::renewal::REMEDY;
 use super::state::Relay;
 use crate::net::incoming::{self, Handshakes};
 
@@ -42,12 +43,19 @@ pub async fn serve(relay: Arc<Relay>, listener: TcpListener, stop: CancellationT
 
 fn reply(relay: &Relay, path: &str) -> Response<String> {
     let state = relay.state();
+    // A bundle that does not work fails no probe: the open links and the previous bundle may serve for weeks.
+    let bundle_line = || {
+        let line = |reason| format!("the renewed bundle does not work: {reason}; {REMEDY}\n");
+        state.bundle_failure().map(line).unwrap_or_default()
+    };
     let (status, text) = match (path, state.unready_reason()) {
         ("/metrics", _) => (StatusCode::OK, relay.stats.to_prometheus(state.gauges())),
-        ("/readyz", Some(reason)) => {
-            (StatusCode::SERVICE_UNAVAILABLE, format!("cannot reach the ensemble: {reason}\n"))
-        }
-        ("/readyz" | "/startupz" | "/livez", _) => (StatusCode::OK, "ok\n".to_owned()),
+        ("/readyz", Some(reason)) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!("cannot reach the ensemble: {reason}\n{}", bundle_line()),
+        ),
+        ("/readyz", None) => (StatusCode::OK, format!("ok\n{}", bundle_line())),
+        ("/startupz" | "/livez", _) => (StatusCode::OK, "ok\n".to_owned()),
         _ => (StatusCode::NOT_FOUND, "not found; try /metrics, /readyz, /startupz or /livez\n".to_owned()),
     };
     let response =

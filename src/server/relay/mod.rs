@@ -12,7 +12,9 @@ mod connection;
 mod dialer;
 mod framed;
 mod http;
+mod link_login;
 mod listener;
+mod renewal;
 mod state;
 
 use std::io;

@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use super::renewal::{Bundles, Route};
 use crate::clock;
 use crate::net::lock;
 use crate::net::resolver::Resolver;
@@ -14,7 +15,7 @@ use crate::report::metrics::relay::{RelayGauges, RelayStats};
 use quorate_base::rng::Rng;
 use quorate_base::{Address, ConnId, LogThrottle, SessionId};
 use quorate_client::transport::Transport;
-use quorate_relay::{Bundle, Members, Reachability, Sessions, TlsChange};
+use quorate_relay::{Bundle, Reachability, Sessions};
 
 pub struct Relay {
     pub listen: SocketAddr,
@@ -26,9 +27,7 @@ pub struct Relay {
 }
 
 pub struct RelayState {
-    pub members: Members,
-    /// TLS and the login.
-    pub transport: Transport,
+    pub bundles: Bundles,
     /// Why the last search has found no member; `None` if it has found one.
     pub dial_failure: Option<String>,
     /// Whether that search has failed because a member refused the login.
@@ -44,8 +43,7 @@ pub struct RelayState {
 impl Relay {
     pub fn new(bundle: Bundle, transport: Transport, listen: SocketAddr) -> Relay {
         let state = RelayState {
-            members: Members::new(bundle),
-            transport,
+            bundles: Bundles::new(bundle, transport),
             dial_failure: Some("the first attempt has not ended".to_owned()),
             is_login_refused: false,
             reachability: Reachability::default(),
@@ -114,23 +112,30 @@ impl RelayState {
         self.outage().or(self.dial_failure.as_deref())
     }
 
+    /// Returns why the renewed bundle does not work; `None` if it is not known to fail.
+    pub fn bundle_failure(&self) -> Option<String> {
+        self.bundles.trial.failure(clock::mono())
+    }
+
     pub fn gauges(&self) -> RelayGauges {
         RelayGauges {
             connection_count: self.connection_count(),
             is_connected: self.unready_reason().is_none(),
             is_login_refused: self.is_login_refused,
+            is_bundle_refused: self.bundle_failure().is_some(),
         }
     }
 
-    pub fn candidates(&mut self, avoided: Option<&Address>) -> Vec<Address> {
-        self.members.candidates(&mut self.rng, avoided)
+    /// Returns the addresses in the order in which to try them. A member that lacks the renewed password comes late.
+    pub fn candidates(&mut self, route: &Route, avoided: Option<&Address>) -> Vec<Address> {
+        let mut addresses = route.members.candidates(&mut self.rng, avoided);
+        addresses.sort_by_key(|it| (Some(it) == avoided, self.bundles.trial.is_refused_at(it)));
+        addresses
     }
 
     pub fn renew(&mut self, bundle: Bundle, transport: Transport) {
-        let is_switched = transport.has_tls() != self.transport.has_tls();
-        self.transport = transport;
         self.sessions.lift_bars();
-        if self.members.renew(bundle, if is_switched { TlsChange::Switched } else { TlsChange::Unchanged }) {
+        if self.bundles.renew(bundle, transport) {
             return info!("bundle renewed");
         }
         let connections = self.connections.len();

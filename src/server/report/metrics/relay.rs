@@ -23,6 +23,8 @@ pub struct RelayGauges {
     /// Whether its last login has worked, and a member still serves.
     pub is_connected: bool,
     pub is_login_refused: bool,
+    /// Whether a renewed bundle does not work.
+    pub is_bundle_refused: bool,
 }
 
 /// The gauge that is 1 while a sidecar has its ensemble. Alerts tell a guest from a member by it.
@@ -40,6 +42,7 @@ impl RelayStats {
             Metric::gauge("num_alive_connections", gauges.connection_count as u64),
             Metric::gauge(CONNECTED, gauges.is_connected.into()),
             Metric::gauge("quorate_sidecar_login_refused", gauges.is_login_refused.into()),
+            Metric::gauge("quorate_sidecar_bundle_refused", gauges.is_bundle_refused.into()),
             Metric::counter("packets_received", self.packets_received.count()),
             Metric::counter("packets_sent", self.packets_sent.count()),
             Metric::advanced("quorate_move_time", &self.move_time),
