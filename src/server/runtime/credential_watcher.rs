@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -63,22 +64,23 @@ impl CredentialWatcher {
         }
     }
 
-    /// Checks the files each second until `stop`.
-    pub async fn run(mut self, stop: CancellationToken) {
+    /// Checks the files each second until `stop`, and notifies `checked` after each check.
+    pub async fn run(mut self, checked: Arc<Notify>, stop: CancellationToken) {
         let check = async {
             loop {
                 sleep(CHECK_INTERVAL).await;
                 // The watcher moves to a blocking thread and back, since reading a file may hang.
-                let checked = spawn_blocking(move || {
+                let checking = spawn_blocking(move || {
                     self.check();
                     self
                 });
-                match checked.await {
+                match checking.await {
                     Ok(watcher) => self = watcher,
                     Err(error) => {
                         return warn!(%error, "credential watcher stopped; changed credentials are ignored until a restart");
                     }
                 }
+                checked.notify_one();
             }
         };
         stop.run_until_cancelled(check).await;

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::Signal;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
@@ -45,6 +45,7 @@ use crate::runtime::event_loop::EventLoop;
 use crate::runtime::housekeeper::Housekeeper;
 use crate::runtime::inbox::Inbox;
 use crate::runtime::listeners::{self, BoundPorts, Listeners};
+use crate::runtime::login_file::LoginFile;
 use crate::runtime::peer_transports::PeerTransports;
 use crate::runtime::reload::Reload;
 use crate::runtime::stop::{self, SHUTDOWN_TIMEOUT, TASK_ENDS};
@@ -66,6 +67,7 @@ use quorate_base::{EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
 use quorate_core::replica::event::Event;
 use quorate_core::replica::{Replica, Settings};
 use quorate_core::tree::Tree;
+use quorate_security::sasl::DigestMd5;
 use quorate_storage::Layout;
 
 /// Capacity of each queue of the event loop's inbox. When it is full, connections or links wait, which gives
@@ -102,6 +104,7 @@ pub fn serve(args: &ServerArgs, loaded: LoadedConfig, host: Host) -> Result<(), 
         resolver: Resolver::default(),
         addresses: Arc::default(),
         authenticator,
+        credentials_checked: Arc::default(),
         proxy: None,
         attempts: None,
         has_left_ensemble: false,
@@ -135,6 +138,8 @@ struct Startup {
     addresses: Arc<ListenAddresses>,
     /// SASL for clients; `None` if it is not configured.
     authenticator: Option<Authenticator>,
+    /// Notified after each check of the files with credentials.
+    credentials_checked: Arc<Notify>,
     /// The proxy on the client port of a guest; `None` for other servers.
     proxy: Option<Arc<EnsembleProxy>>,
     /// Counts the attempts of a guest to load the data; `None` for other servers.
@@ -163,7 +168,7 @@ impl Startup {
             self.authenticator.clone(),
             Arc::clone(&health),
         );
-        self.tasks.spawn(watcher.run(self.shutdown.clone()));
+        self.tasks.spawn(watcher.run(Arc::clone(&self.credentials_checked), self.shutdown.clone()));
         let has_own_process = reload_signal.is_some();
         self.tasks.spawn(reload.run(reload_signal, self.shutdown.clone()));
         self.tasks.spawn(memory::trim_periodically(Arc::clone(&health), self.shutdown.clone()));
@@ -262,7 +267,16 @@ impl Startup {
             opened.store.begin_member()?;
         }
         config_pointer::write(&self.loaded);
+        if let Some(users) = self.sasl_users() {
+            let file = LoginFile::load(&self.loaded.config.data_dir, users);
+            let task = file.run(Arc::clone(&self.credentials_checked));
+            self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(task));
+        }
         self.build(opened, identity, health, ports).await.map(Some)
+    }
+
+    fn sasl_users(&self) -> Option<Arc<DigestMd5>> {
+        self.authenticator.as_ref()?.users.clone()
     }
 
     fn layout(&self) -> Layout {
@@ -415,7 +429,7 @@ impl Startup {
             limits: config.connections.clone(),
             new_sessions,
             x509: config.security.x509.clone(),
-            sasl_users: self.authenticator.as_ref().and_then(|authenticator| authenticator.users.clone()),
+            sasl_users: self.sasl_users(),
             inbox,
             backpressure: Arc::clone(backpressure),
             workers: Workers::new(self.overflow.clone()),

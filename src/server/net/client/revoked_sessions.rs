@@ -46,7 +46,7 @@ impl RevokedSessions {
         &mut self,
         now: Millis,
         granted: NegotiatedSession,
-        accepted: &[Login],
+        accepted: Vec<Login>,
         revoked: Option<&Login>,
     ) {
         let (outcome, timeouts) = match (revoked, self.outcome(now, granted.session)) {
@@ -57,7 +57,7 @@ impl RevokedSessions {
                 return;
             }
             (Some(login), _) => (LoginOutcome::Revoked(login.clone()), REFUSAL_TIMEOUTS),
-            (None, _) => (LoginOutcome::Accepted(accepted.to_vec()), ACCEPTED_TIMEOUTS),
+            (None, _) => (LoginOutcome::Accepted(accepted), ACCEPTED_TIMEOUTS),
         };
 
         if self.outcomes.len() > 2 * self.pruned_count {
@@ -85,9 +85,15 @@ impl ClientPort {
         let (accepted, revoked) = (conn.logins(), conn.revoked_login());
         if (revoked.is_some() || !accepted.is_empty())
             && let Some(granted) = conn.login_session()
+            && let Some(users) = &self.context.sasl_users
             && self.has_session(granted.session)
         {
-            lock(&self.revoked_sessions).record(now, granted, accepted, revoked);
+            // A client that has logged in again with the next password no longer uses the old one.
+            let is_valid = |login: &Login| users.accepted().is_valid(login);
+            let has_valid = |user: &str| accepted.iter().any(|login| login.user == user && is_valid(login));
+            let own =
+                accepted.iter().filter(|login| is_valid(login) || !has_valid(&login.user)).cloned().collect();
+            lock(&self.revoked_sessions).record(now, granted, own, revoked);
         }
     }
 
@@ -120,7 +126,7 @@ mod tests {
     fn refusals_end_and_do_not_accumulate() {
         let mut revoked = RevokedSessions::default();
         for second in 0..1_000_u64 {
-            revoked.record(Millis(second * 1_000), granted(second), &[], Some(&login(1)));
+            revoked.record(Millis(second * 1_000), granted(second), Vec::new(), Some(&login(1)));
         }
         assert!(revoked.outcomes.len() < 30);
         let is_refused_at = |ms| revoked.revoked_login(Millis(ms), SessionId(999)).is_some();
@@ -131,8 +137,8 @@ mod tests {
     fn only_the_own_revoked_password_bars_a_session_that_has_just_worked() {
         let is_barred = |accepted: &[Login], revoked: Login| {
             let mut sessions = RevokedSessions::default();
-            sessions.record(Millis(0), granted(1), &[login(1)], None);
-            sessions.record(Millis(1), granted(1), accepted, Some(&revoked));
+            sessions.record(Millis(0), granted(1), vec![login(1)], None);
+            sessions.record(Millis(1), granted(1), accepted.to_vec(), Some(&revoked));
             sessions.revoked_login(Millis(2), SessionId(1)).is_some()
         };
         assert!(is_barred(&[], login(1)) && !is_barred(&[], login(2)));
