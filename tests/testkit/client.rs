@@ -220,8 +220,14 @@ impl Client {
 
     /// Sends a SASL token. Returns the error code, and the server's token unless it is null.
     pub fn sasl(&mut self, token: &[u8]) -> (i32, Option<Vec<u8>>) {
-        let (err, reply) = self.request(102, &buffer(token));
-        (err, (reply[..4] != (-1i32).to_be_bytes()).then(|| reply[4..].to_vec()))
+        self.try_sasl(self.xid + 1, token).unwrap()
+    }
+
+    /// Like `sasl`, with this xid, for a server that may close the connection without a reply.
+    pub fn try_sasl(&mut self, xid: i32, token: &[u8]) -> std::io::Result<(i32, Option<Vec<u8>>)> {
+        self.xid = xid - 1;
+        let (err, reply) = self.try_request(102, &buffer(token))?;
+        Ok((err, (reply[..4] != (-1i32).to_be_bytes()).then(|| reply[4..].to_vec())))
     }
 
     /// Waits until this server has applied everything that the leader had committed.

@@ -2,6 +2,10 @@
 //!
 //! See also: real clients (`tests/system/clients`).
 
+use std::time::{Duration, Instant};
+
+use quorate::security::Secret;
+use quorate::security::sasl::{NEXT_FILE, NextPasswords};
 use quorate::tree::acl::digest_id;
 
 use crate::testkit::client::Client;
@@ -24,6 +28,7 @@ struct Site {
     plain: u16,
     tls: Tunnel,
     dir: Dir,
+    config: String,
 }
 
 impl Site {
@@ -47,7 +52,7 @@ impl Site {
             path = dir.path("").display()
         );
         let server = Server::start(&dir, &config, &[]);
-        let site = Site { server, plain, tls: keys.tunnel(secure, None), dir };
+        let site = Site { server, plain, tls: keys.tunnel(secure, None), dir, config };
 
         let mut owner = Client::connect(site.plain);
         assert_eq!(authenticate(&mut owner, "shop", "pass:word"), 0);
@@ -174,4 +179,46 @@ fn refused_session_resumes_once_its_login_is_back() {
 
     std::fs::rename(site.dir.path("away"), site.dir.path("apps")).unwrap();
     resume_until(site.tls.port, &shop, Some(Ok(Vec::new())));
+}
+
+#[test]
+fn password_that_was_replaced_during_a_restart_bars_its_session() {
+    let mut site = Site::start(ENFORCED);
+    let shop = connect_as(site.tls.port, &[SHOP]);
+    until("the logins are stored", || site.dir.path("data/quorate-logins").exists());
+    site.server.kill();
+    site.dir.write("apps/shop", "new");
+    site.server = Server::start(&site.dir, &site.config, &[]);
+
+    // The client learns of the end only after a pause, which limits its attempts.
+    let mut resumed = Client::reconnect(site.tls.port, shop.session, &shop.password);
+    assert_eq!(resumed.authenticate("digest", SHOP).unwrap(), 0);
+    let began = Instant::now();
+    assert!(resumed.data("/") == Err(LOGIN_REQUIRED) && resumed.is_closed());
+    assert!(began.elapsed() >= Duration::from_secs(1));
+
+    assert_eq!(resume_as_shop(site.tls.port, &shop), None);
+}
+
+#[test]
+fn old_digest_credential_beside_the_next_password_costs_no_session() {
+    let mut site = Site::start(ENFORCED);
+    let mut next = NextPasswords::new(Secret::new("random"));
+    next.insert("shop", "pass:word", Secret::new("new"));
+    site.dir.write(&format!("apps/{NEXT_FILE}"), &next.to_text());
+    site.server.wait_for("tenant users replaced");
+    let [mut old, mut new] = [SHOP, "shop:new"].map(|credential| connect_as(site.tls.port, &[credential]));
+    assert!(old.data("/of-sasl").is_ok() && new.data("/of-sasl").is_ok());
+    assert_eq!(new.data("/of-digest"), Err(NO_AUTH));
+
+    site.dir.write("apps/shop", "new");
+    assert!(old.is_closed() && new.data("/of-sasl").is_ok());
+
+    // A sidecar logs in by SASL, and then repeats the credentials of its application.
+    for _ in 0..3 {
+        let mut moved = Client::reconnect(site.tls.port, old.session, &old.password);
+        assert_eq!(authenticate(&mut moved, "shop", "new"), 0);
+        assert_eq!(moved.authenticate("digest", SHOP).unwrap(), 0);
+        assert!(moved.data("/of-digest").is_ok());
+    }
 }

@@ -1,0 +1,167 @@
+//! What a server does with clients of SASL when a tenant's password is rotated or revoked.
+//!
+//! See also: clients without SASL (`tls::digest_logins`), real clients (`tests/system/manual/test_revocation.py`).
+
+use quorate::security::sasl::{self, NEXT_FILE, NextPasswords, SaslService, login_fingerprint};
+use quorate::security::{Secret, hex};
+use quorate_api::inspection::Session;
+use serde_json::{Value, json};
+
+use crate::testkit::client::{Client, http};
+use crate::testkit::process::{Dir, Server, free_port};
+use crate::testkit::wait::until;
+
+const ENFORCED: &str = "enforce.auth.enabled=true\nenforce.auth.schemes=sasl\n";
+const LOGIN_REQUIRED: i32 = -124;
+/// The xids with which a library and a sidecar of 0.5 log in.
+const LIBRARY: i32 = 1;
+const SIDECAR: i32 = -33;
+
+/// A server whose tenant's user `shop` has the password `old`.
+struct Site {
+    server: Server,
+    port: u16,
+    admin: u16,
+    dir: Dir,
+}
+
+impl Site {
+    fn start(more: &str, next_text: Option<&str>) -> Site {
+        let (dir, port, admin) = (Dir::new(), free_port(), free_port());
+        for folder in ["users", "apps"] {
+            std::fs::create_dir(dir.path(folder)).unwrap();
+        }
+        dir.write("apps/shop", "old");
+        dir.write("secret", "secret");
+        next_text.into_iter().for_each(|text| dir.write(&format!("apps/{NEXT_FILE}"), text));
+
+        let config = format!(
+            "dataDir={}\nclientPort={port}\nadmin.serverPort={admin}\nadmin.serverAddress=127.0.0.1\n\
+             java.security.auth.login.config={path}users\nquorate.superPasswordFile={path}secret\n\
+             quorate.tenants=true\nquorate.tenantUsers={path}apps\n{more}",
+            dir.data(),
+            path = dir.path("").display()
+        );
+        let site =
+            Site { server: Server::start(&dir, &config, &["next passwords refused"]), port, admin, dir };
+        until("the server is ready", || http(admin, "GET /readyz", "").0 == 200);
+        site
+    }
+
+    fn report(&self, path: &str) -> Value {
+        let (_, text) = http(self.admin, &format!("GET {path}"), "Authorization: digest super:secret\r\n");
+        serde_json::from_str(&text).unwrap()
+    }
+
+    fn connect(&self, password: &str) -> Client {
+        let mut client = Client::connect(self.port);
+        assert_eq!(log_in(&mut client, LIBRARY, password), Some(0));
+        client
+    }
+
+    /// Resumes a session and logs in. Returns `None` if the server closes the connection without a reply.
+    fn resume(&self, client: &Client, xid: i32, password: &str) -> Option<i32> {
+        log_in(&mut Client::try_reconnect(self.port, client.session, &client.password).ok()?, xid, password)
+    }
+
+    fn is_barred(&self, client: &Client) -> bool {
+        Client::try_reconnect(self.port, client.session, &client.password).is_err()
+    }
+}
+
+/// Returns the error code of the last reply; `None` if the server closes the connection instead.
+fn log_in(client: &mut Client, xid: i32, password: &str) -> Option<i32> {
+    let mut exchange = sasl::Client::new(SaslService::Clients, "shop", Secret::new(password));
+    let challenge = client.try_sasl(xid, b"").ok()?.1.unwrap();
+    let (err, proof) = client.try_sasl(xid, &exchange.step(&challenge).unwrap().unwrap()).ok()?;
+    proof.filter(|_| err == 0).inspect(|proof| assert_eq!(exchange.step(proof), Ok(None)));
+    Some(err)
+}
+
+fn rotation() -> NextPasswords {
+    let mut next = NextPasswords::new(Secret::new("random"));
+    next.insert("shop", "old", Secret::new("new"));
+    next
+}
+
+#[test]
+fn finish_of_a_rotation_closes_only_the_reported_connections() {
+    let site = Site::start(ENFORCED, Some(&rotation().to_text()));
+    let [mut old, mut renewed, mut new] = ["old", "old", "new"].map(|password| site.connect(password));
+    let open =
+        |count: u64| json!({"count": 1, "hash": rotation().public_hash(), "oldPasswordConnections": count});
+    assert_eq!(site.report("/v1/member")["rotations"], open(2));
+
+    assert_eq!(log_in(&mut renewed, SIDECAR, "new"), Some(0));
+    assert_eq!(site.report("/v1/member")["rotations"], open(1));
+    let (tenants, [present, next]) =
+        (site.report("/v1/tenants"), ["old", "new"].map(|it| hex(&login_fingerprint("shop", it))));
+    assert_eq!(tenants["logins"], json!({"shop": present}));
+    assert_eq!(tenants["rotations"], json!({"shop": {"nextLogin": next, "oldPasswordConnections": 1}}));
+    let sessions: Vec<Session> =
+        serde_json::from_value(site.report("/commands/sessions")["result"].take()).unwrap();
+    assert_eq!(Vec::from_iter(sessions.iter().filter(|it| it.old_password).map(|it| it.id)), [old.session]);
+
+    site.dir.write("apps/shop", "new");
+    assert!(old.is_closed() && renewed.data("/").is_ok() && new.data("/").is_ok());
+    assert_eq!(
+        site.report("/v1/member")["rotations"],
+        json!({"count": 0, "hash": "", "oldPasswordConnections": 0})
+    );
+    assert_eq!(site.report("/v1/tenants")["rotations"], json!({}));
+    assert_eq!(site.resume(&old, LIBRARY, "old"), None);
+}
+
+#[test]
+fn malformed_next_passwords_stop_neither_a_start_nor_a_revocation() {
+    let mut site = Site::start(ENFORCED, Some("random\nshop"));
+    site.server.wait_for("next passwords refused");
+    let mut shop = site.connect("old");
+    site.dir.remove("apps/shop");
+    assert!(shop.is_closed());
+}
+
+#[test]
+fn revoked_password_bars_its_resumed_session_without_a_reply() {
+    // The Java client also stops at the empty reply that a failed client gets here.
+    for settings in [ENFORCED, "allowSaslFailedClients=true\n"] {
+        let site = Site::start(settings, None);
+        let mut shop = site.connect("old");
+        site.dir.write("apps/shop", "new");
+        assert!(shop.is_closed());
+
+        assert_eq!(site.resume(&shop, LIBRARY, "old"), None);
+        until("the session is barred", || site.is_barred(&shop));
+        site.dir.write("apps/shop", "old");
+        until("the password is back", || site.resume(&shop, LIBRARY, "old") == Some(0));
+    }
+}
+
+#[test]
+fn new_sessions_sidecars_and_strangers_get_a_reply_and_bar_nothing() {
+    let site = Site::start(ENFORCED, None);
+    let mut lagging = site.connect("old");
+    site.dir.write("apps/shop", "new");
+    assert!(lagging.is_closed());
+    assert_eq!(log_in(&mut Client::connect(site.port), LIBRARY, "old"), Some(LOGIN_REQUIRED));
+
+    for _ in 0..3 {
+        assert_eq!(site.resume(&lagging, SIDECAR, "old"), Some(LOGIN_REQUIRED));
+        assert_eq!(site.resume(&lagging, LIBRARY, "guess"), Some(LOGIN_REQUIRED));
+    }
+    assert_eq!(site.resume(&lagging, SIDECAR, "new"), Some(0));
+}
+
+#[test]
+fn old_password_does_not_bar_a_session_that_has_the_new_one() {
+    let site = Site::start(ENFORCED, Some(&rotation().to_text()));
+    let [mut old, mut renewed, new] = ["old", "old", "new"].map(|password| site.connect(password));
+    assert_eq!(log_in(&mut renewed, SIDECAR, "new"), Some(0));
+    site.dir.write("apps/shop", "new");
+    assert!(old.is_closed());
+
+    for client in [renewed, new] {
+        assert_eq!([(); 3].map(|()| site.resume(&client, LIBRARY, "old")), [None; 3]);
+        until("the client is back", || site.resume(&client, LIBRARY, "new") == Some(0));
+    }
+}
