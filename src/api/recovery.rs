@@ -12,7 +12,7 @@ use std::fmt;
 
 use quorate_base::recovery::best_remains;
 use quorate_base::{
-    DiskCondition, DiskSummary, EnsembleConfig, Epoch, LineageId, MemberRole, ServerId, Zxid,
+    DiskCondition, DiskSummary, EnsembleConfig, Epoch, LineageId, MemberRole, Millis, ServerId, Zxid,
 };
 
 use crate::table;
@@ -25,6 +25,33 @@ pub enum Mode {
     Apply,
     /// Like `Apply`, but the administrator has confirmed in advance.
     Confirmed,
+}
+
+/// What a recovery does with the sessions on the disk that it keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sessions {
+    /// They continue. A client does not notice if the txn that gave it a lock is lost.
+    Keep,
+    /// They end, and their ephemeral nodes are deleted.
+    End,
+}
+
+/// The remedy for a command that cannot end the sessions.
+pub const STOP_APPLICATIONS: &str = "stop the applications first";
+
+/// Returns the warning of a command that may lose writes, and keeps the sessions.
+pub fn kept_sessions_warning(remedy: &str) -> String {
+    format!("the sessions continue, so a lock can get two holders; {remedy}")
+}
+
+/// Returns the step that precedes the start of a member whose sessions have ended. Their locks are free at once, whereas
+/// an expiry would have left each holder its session timeout to give up.
+pub fn wait_step(session_timeout_max: Millis) -> String {
+    format!(
+        "Unless the applications are stopped, wait for the longest session timeout, so that they give up their locks:\n\n     \
+         sleep {}",
+        session_timeout_max.as_duration().as_millis().div_ceil(1_000)
+    )
 }
 
 /// What one disk holds.

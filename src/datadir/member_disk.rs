@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_base::{
-    Branch, DiskCondition, EnsembleConfig, Epoch, LineageId, Origin, Recovered, SourceRecord, Zxid,
+    Branch, DiskCondition, EnsembleConfig, Epoch, LineageId, Millis, Origin, Recovered, SourceRecord, Zxid,
 };
 use quorate_core::replica::Settings;
 use quorate_core::replica::membership::{EffectiveMembership, MembershipSource};
@@ -24,7 +24,7 @@ use quorate_zab::{Reconfig, Standing};
 
 use crate::snapshot::replay;
 use quorate_api::date::compact;
-use quorate_api::recovery::DiskEvidence;
+use quorate_api::recovery::{DiskEvidence, Sessions};
 
 /// The directories of a server.
 #[derive(Clone, Debug)]
@@ -79,6 +79,10 @@ pub struct StoppedMember<F> {
     pub accepted: Epoch,
     /// The last txn that a damaged disk is known to have had; otherwise 0.
     pub reached: Zxid,
+    /// Whether its tree has sessions.
+    pub has_sessions: bool,
+    /// The longest session timeout that its configuration allows.
+    pub session_timeout_max: Millis,
     /// What is damaged or missing.
     pub damage: Vec<String>,
     /// Empty if the variables of a container configure it.
@@ -113,7 +117,7 @@ pub trait MemberFiles {
     type Error: std::error::Error + Send + Sync + 'static;
 
     /// Replaces the history with one snapshot of all that is usable of it, in this epoch or a later one.
-    fn begin_epoch(&self, epoch: Epoch) -> Result<(), Self::Error>;
+    fn begin_epoch(&self, epoch: Epoch, sessions: Sessions) -> Result<(), Self::Error>;
 
     fn store_membership(&self, members: &EnsembleConfig) -> Result<(), Self::Error>;
 
@@ -227,6 +231,8 @@ impl MemberDisk {
             disk,
             accepted: epochs.accepted.max(membership.lost.unwrap_or_default().epoch()),
             reached,
+            has_sessions: !tree.sessions().is_empty(),
+            session_timeout_max: settings.timeouts.max,
             damage: damage.map(|damage| damage.to_string()).into_iter().chain(lost).collect(),
             config_file: config_file.to_owned(),
             missing_lines: lines.into_iter().filter(|(is_set, _)| !is_set).map(|(_, line)| line).collect(),
@@ -242,18 +248,24 @@ impl MemberDisk {
 
     /// Replaces the history with one snapshot of all that is usable of it, as a new and complete history in this epoch or a later
     /// one. A standby leaves its source.
-    pub fn begin_epoch(&self, epoch: Epoch) -> Result<Restored, Error> {
+    pub fn begin_epoch(&self, epoch: Epoch, sessions: Sessions) -> Result<Restored, Error> {
         let (disk, layout) = (&*self.disk, &self.layout);
         let (found, _) = read_remains(disk, layout, &Options::default(), &Tree::contents())?;
         let is_standby = self.is_standby();
         let is_faithful = found.state.condition != DiskCondition::WrongTree && found.snapshot.is_some();
         let (lineage, epoch_min) = (found.state.lineage, epoch);
-        let tree = replay(found);
+        let mut tree = replay(found);
 
         // A tree that may be wrong continues no other disk, whose files must therefore be kept.
         let is_faithful = is_faithful && !tree.may_be_wrong();
         let predecessor = lineage.filter(|_| is_faithful).map(|lineage| lineage.id);
         let origin = Origin::Recovery(Branch { predecessor, zxid: tree.zxid() });
+
+        // No txn records this. The other members get it with the snapshot, also those that have the same last txn.
+        if sessions == Sessions::End {
+            tree.repair_sessions();
+            tree.end_sessions(tree.zxid());
+        }
 
         let image = tree.image();
         let digest = image.digest();
@@ -313,8 +325,8 @@ impl ReadFiles {
 impl MemberFiles for ReadFiles {
     type Error = Error;
 
-    fn begin_epoch(&self, epoch: Epoch) -> Result<(), Error> {
-        let restored = self.member.begin_epoch(epoch)?;
+    fn begin_epoch(&self, epoch: Epoch, sessions: Sessions) -> Result<(), Error> {
+        let restored = self.member.begin_epoch(epoch, sessions)?;
         self.leave_source(restored.zxid.epoch())
     }
 

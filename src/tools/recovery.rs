@@ -13,7 +13,10 @@ use quorate_datadir::member_disk::{MemberFiles, StoppedMember};
 use serde_json::Value;
 
 use crate::environment::Console;
-use quorate_api::recovery::{DiskEvidence, Mode, choose, describe, next_members, possible_loss};
+use quorate_api::recovery::{
+    DiskEvidence, Mode, STOP_APPLICATIONS, Sessions, choose, describe, kept_sessions_warning, next_members,
+    possible_loss, wait_step,
+};
 use quorate_api::report::{MemberDocument, parse_zxid};
 
 /// A member that still runs.
@@ -65,6 +68,7 @@ impl RunningMember {
 pub fn recover(
     stopped: &[StoppedMember<impl MemberFiles>],
     running: &[RunningMember],
+    sessions: Sessions,
     mode: Mode,
     console: &dyn Console,
 ) -> anyhow::Result<()> {
@@ -79,8 +83,7 @@ pub fn recover(
 
     // A second run must not begin yet another epoch. It only repeats the steps that are left to the administrator.
     if let Some(done) = stopped.iter().find(|member| is_recovered(&member.disk, &disks)) {
-        console.print(&next_steps(done, done.disk.members.clone()))?;
-        bail!("server {} is recovered already: take these steps", done.disk.id);
+        return repeat_steps(done, console);
     }
 
     let best = choose(&disks).map_err(|reason| anyhow!("not recovered: {reason}"))?;
@@ -108,7 +111,7 @@ pub fn recover(
     let are_all_left = best.members.voters().all(|voter| disks.iter().any(|disk| disk.id == voter.id));
     let is_static = !kept.missing_lines.is_empty();
     if !best.condition.is_complete() && (is_only_voter || is_static) || is_static && are_all_left {
-        return accept(kept, epoch, mode, console);
+        return accept(kept, epoch, sessions, mode, console);
     }
 
     let (file, lines) = (kept.settings_place(), kept.missing_lines.join(" and "));
@@ -120,6 +123,7 @@ pub fn recover(
     console.print(&format!(
         "Server {id} becomes the only voter. Keep the lost members stopped until it runs: together they could elect a leader."
     ))?;
+    announce_sessions(kept, sessions, console)?;
     if mode == Mode::DryRun {
         return Ok(());
     }
@@ -134,7 +138,7 @@ pub fn recover(
 
     // The epoch comes first. With the new membership alone, the member would lead in an epoch that the lost ones may
     // have used.
-    kept.files.begin_epoch(epoch)?;
+    kept.files.begin_epoch(epoch, sessions)?;
     kept.files.store_membership(&members)?;
     console.print(&format!(
         "server {id} continues in epoch {epoch}; its old files are kept in version-2, as replaced-N.*"
@@ -144,7 +148,22 @@ pub fn recover(
         files.retire(epoch)?;
         console.print(&format!("the data of server {} is set aside in {}/stale-*", disk.id, disk.place))?;
     }
+    print_wait_step(kept, sessions, console)?;
     console.print(&next_steps(kept, members))
+}
+
+/// Prints the steps that are left after an earlier run, and fails.
+fn repeat_steps(done: &StoppedMember<impl MemberFiles>, console: &dyn Console) -> anyhow::Result<()> {
+    // A txn after the snapshot shows that the member has served since. Then it is too late for either advice.
+    match (&done.disk.time, done.has_sessions) {
+        (Some(_), _) => {}
+        (None, true) => {
+            console.warn(&kept_sessions_warning(&format!("a second run ends none, so {STOP_APPLICATIONS}")))
+        }
+        (None, false) => print_wait_step(done, Sessions::End, console)?,
+    }
+    console.print(&next_steps(done, done.disk.members.clone()))?;
+    bail!("server {} is recovered already: take these steps", done.disk.id)
 }
 
 /// Returns whether an earlier run has made this disk the only voter, and no other disk is in a later epoch.
@@ -160,6 +179,7 @@ fn is_recovered(disk: &DiskEvidence, all: &[DiskEvidence]) -> bool {
 fn accept(
     kept: &StoppedMember<impl MemberFiles>,
     epoch: Epoch,
+    sessions: Sessions,
     mode: Mode,
     console: &dyn Console,
 ) -> anyhow::Result<()> {
@@ -167,17 +187,19 @@ fn accept(
     console.print(&format!(
         "The data of {name} up to {last} is accepted as it is, as a new lineage. The membership does not change."
     ))?;
+    announce_sessions(kept, sessions, console)?;
     if mode == Mode::DryRun {
         return Ok(());
     }
     confirm(&format!("To continue, type {id}:"), *id, mode, console)?;
 
-    kept.files.begin_epoch(epoch)?;
+    kept.files.begin_epoch(epoch, sessions)?;
     kept.files.keep_membership()?;
     console.print(&format!(
         "{name} continues in epoch {epoch}; its old files are kept in version-2, as replaced-N.*"
     ))?;
 
+    print_wait_step(kept, sessions, console)?;
     let start = format!("\nStart it:\n\n     {}", kept.start_command());
     if members.voters().all(|voter| voter.id == *id) {
         return console.print(&start);
@@ -186,6 +208,33 @@ fn accept(
         "{start}\n\nThe ensemble recovers by itself once every voter runs, if need be with an empty disk. The others then get \
          the data of this one."
     ))
+}
+
+/// Says what happens to the sessions, while the administrator can still change that.
+fn announce_sessions(
+    kept: &StoppedMember<impl MemberFiles>,
+    sessions: Sessions,
+    console: &dyn Console,
+) -> anyhow::Result<()> {
+    match sessions {
+        Sessions::End => console.print("All sessions end, and their ephemeral nodes are deleted.")?,
+        Sessions::Keep if kept.has_sessions => {
+            console.warn(&kept_sessions_warning(&format!("add --end-sessions, or {STOP_APPLICATIONS}")));
+        }
+        Sessions::Keep => {}
+    }
+    Ok(())
+}
+
+fn print_wait_step(
+    kept: &StoppedMember<impl MemberFiles>,
+    sessions: Sessions,
+    console: &dyn Console,
+) -> anyhow::Result<()> {
+    match sessions {
+        Sessions::End => console.print(&format!("\n{}", wait_step(kept.session_timeout_max))),
+        Sessions::Keep => Ok(()),
+    }
 }
 
 fn confirm(prompt: &str, id: ServerId, mode: Mode, console: &dyn Console) -> anyhow::Result<()> {

@@ -530,8 +530,9 @@ fn restore_keeps_the_digest_and_closes_sessions_only_on_request() {
             .to_owned()
     };
     let restore = |flags: &str| {
-        let restored = files.run(&format!("snapshot restore tree --data-dir data{flags}")).expect_success();
-        restored.split(' ').next().unwrap().to_owned()
+        let restored = files.run(&format!("snapshot restore tree --data-dir data{flags}"));
+        assert_eq!(restored.stderr.contains("two holders"), flags.is_empty(), "{}", restored.stderr);
+        restored.expect_success().split(' ').next().unwrap().to_owned()
     };
 
     assert_eq!(digest(&restore("")), digest("tree"));

@@ -129,6 +129,92 @@ fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
     }
 }
 
+/// Returns three stopped members with the same last txn, and the client that has the ephemeral node `/lock` there.
+fn stopped_with_lock() -> (Disks, Client) {
+    let ensemble = Disks::new(3, DYNAMIC);
+    let mut servers = ensemble.start(&[1, 2, 3]);
+    let mut clients = [1, 2, 3].map(|id| ensemble.client(id));
+    assert_eq!((clients[0].create("/kept", b"1"), clients[0].create_ephemeral("/lock")), (0, 0));
+    clients.iter_mut().for_each(|client| client.sync("/"));
+    servers.iter_mut().for_each(|server| assert!(server.stop().success()));
+
+    let last_zxids = [1, 2, 3].map(|id| {
+        let result = recover(&[&ensemble.file(id), "--dry-run", "--json"], "").expect_success();
+        serde_json::from_str::<serde_json::Value>(&result).unwrap()["disks"][0]["lastZxid"].take()
+    });
+    assert!(last_zxids.iter().all(|zxid| zxid.is_string() && *zxid == last_zxids[0]), "{last_zxids:?}");
+    let [holder, ..] = clients;
+    (ensemble, holder)
+}
+
+/// Starts the members 1 and 2, and checks that neither has the session of `holder` or its lock.
+fn assert_session_has_ended(ensemble: &Disks, holder: &Client) {
+    let _servers = ensemble.start(&[1, 2]);
+    for id in [1, 2] {
+        let resumed = Client::reconnect(ensemble.0.peers[id - 1].client, holder.session, &holder.password);
+        assert_eq!(resumed.session, 0, "server {id} has the session");
+        let mut client = ensemble.client(id);
+        assert_eq!(
+            (client.data("/kept"), client.data("/lock")),
+            (Ok(b"1".to_vec()), Err(-101)),
+            "server {id}"
+        );
+    }
+}
+
+#[test]
+fn end_sessions_reaches_a_peer_at_the_same_zxid_by_a_snapshot() {
+    let (ensemble, holder) = stopped_with_lock();
+    let arguments = [&ensemble.file(1), "--end-sessions", "--yes"];
+    let first = recover(&arguments, "");
+    assert!(!first.stderr.contains("two holders"), "{}", first.stderr);
+    assert!(first.expect_success().contains("\n     sleep 40\n"));
+
+    let files = ensemble.dir(1).names("data/version-2");
+    let second = recover(&arguments, "");
+    assert!(second.stdout.contains("\n     sleep 40\n"), "{}", second.stdout);
+    assert!(second.expect_failure(1).contains("recovered already"));
+    assert_eq!(ensemble.dir(1).names("data/version-2"), files);
+    assert!(files.contains(&"replaced-1.log.100000001".to_owned()), "{files:?}");
+
+    assert_session_has_ended(&ensemble, &holder);
+}
+
+#[test]
+fn interrupted_recovery_with_end_sessions_can_be_repeated() {
+    let (ensemble, holder) = stopped_with_lock();
+    let (dir, arguments) = (ensemble.dir(1), [&ensemble.file(1), "--end-sessions", "--yes"]);
+    let [data, before] = ["data", "before"].map(|name| dir.path(name));
+    assert!(Command::new("cp").arg("-a").args([&data, &before]).status().unwrap().success());
+    recover(&arguments, "").expect_success();
+
+    // The new snapshot is the first change, so an interruption can leave it beside the old logs.
+    let snapshot = dir.names("data/version-2").into_iter().find(|name| name.starts_with("snapshot."));
+    let snapshot = format!("version-2/{}", snapshot.unwrap());
+    std::fs::rename(data.join(&snapshot), before.join(&snapshot)).unwrap();
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(before, data).unwrap();
+
+    recover(&arguments, "").expect_success();
+    assert!(dir.path("data/version-2/replaced-1.log.100000001").exists());
+    assert_session_has_ended(&ensemble, &holder);
+}
+
+#[test]
+fn recover_keeps_the_sessions_by_default_and_warns_before_it_asks() {
+    let (ensemble, holder) = stopped_with_lock();
+    let file = ensemble.file(1);
+    let stderr = recover(&[&file], "no\n").expect_failure(1);
+    assert!(stderr.contains("a lock can get two holders; add --end-sessions"), "{stderr}");
+    assert!(!recover(&[&file], "1\n").expect_success().contains("sleep"));
+    let stderr = recover(&[&file, "--end-sessions"], "1\n").expect_failure(1);
+    assert!(stderr.contains("a second run ends none"), "{stderr}");
+
+    let _server = ensemble.start(&[1]);
+    let mut resumed = Client::reconnect(ensemble.0.peers[0].client, holder.session, &holder.password);
+    assert!(resumed.session == holder.session && resumed.data("/lock").is_ok());
+}
+
 #[test]
 fn recover_picks_the_newer_disk_whether_or_not_its_server_runs() {
     let ensemble = Disks::new(4, DYNAMIC);
@@ -218,6 +304,7 @@ fn damage_txn(dir: &Dir, node: &str) {
 fn recover_accepts_a_damaged_disk_without_reconfig_and_the_ensemble_continues() {
     let ensemble = Disks::new(3, "preAllocSize=64\n");
     let servers = ensemble.start(&[1, 2, 3]);
+    assert_eq!(ensemble.client(1).create_ephemeral("/lock"), 0);
     ["/first", "/kept", "/lost"].iter().for_each(|node| ensemble.create(node, &[1, 2, 3]));
     drop(servers);
     for (id, node) in [(1, "/lost"), (2, "/kept"), (3, "/first")] {
@@ -228,12 +315,13 @@ fn recover_accepts_a_damaged_disk_without_reconfig_and_the_ensemble_continues() 
     let advice = ProgramOutput::new(check).expect_failure(22);
     assert!(advice.contains("just start") && !advice.contains("log cut"), "{advice}");
 
-    let text = recover(&[&ensemble.file(1), &ensemble.file(2)], "1\n").expect_success();
+    let text = recover(&[&ensemble.file(1), &ensemble.file(2), "--end-sessions"], "1\n").expect_success();
     assert!(text.contains("damaged") && text.contains("recovers by itself once every voter runs"), "{text}");
     let _servers = ensemble.start(&[1, 2, 3]);
     for id in 1..=3 {
         let mut client = ensemble.client(id);
         assert!(client.data("/kept").is_ok() && client.data("/lost").is_err());
+        assert_eq!(client.data("/lock"), Err(-101));
     }
     assert!(ensemble.dir(3).path("data/damaged-1/log.100000001").exists());
 }

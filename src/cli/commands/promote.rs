@@ -55,7 +55,8 @@ pub struct PromoteArgs {
     /// Promote the standbys although clients use the followed ensemble. What these write from now on is missing in the new one.
     #[arg(long)]
     abandon_clients: bool,
-    /// Promote a majority of the standbys without the followed ensemble, which is lost. Its last writes may be missing.
+    /// Promote a majority of the standbys without the followed ensemble, which is lost. Its last writes may be missing,
+    /// while the sessions continue, so stop the applications first.
     #[arg(long)]
     force: bool,
     /// Use TLS on the admin ports only, and trust the certificate authorities in this PEM file.

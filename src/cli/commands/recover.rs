@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
+use quorate_api::recovery::Sessions;
 use quorate_server::config_pointer::ConfigSource;
 use quorate_server::recovery::read_member;
 use quorate_tools::admin_address::Admin;
@@ -37,6 +38,8 @@ Asks the other members, and refuses if one of them has a leader. Shows what each
 and asks for a confirmation. Then the member with the latest data is the only voter, and the others start with empty disks.
 No file is deleted.
 
+Pass --end-sessions unless the applications are stopped: a client that keeps its session does not notice a lost lock.
+
 If that disk is damaged or has a wrong tree, what is usable of it is accepted as a new lineage. This also works for a
 standalone server, and without reconfigEnabled=true: the membership then stays as it is.
 
@@ -44,9 +47,9 @@ standalone server, and without reconfigEnabled=true: the membership then stays a
 --context supplies only TLS.
 
 Examples:
-  quorate recover /etc/zookeeper/zoo.cfg --dry-run
-  quorate recover /etc/zookeeper/zoo.cfg
-  quorate recover --container                        with the variables and volumes of the stopped container")]
+  quorate recover /etc/zookeeper/zoo.cfg --end-sessions --dry-run
+  quorate recover /etc/zookeeper/zoo.cfg --end-sessions
+  quorate recover --container --end-sessions    with the variables and volumes of the stopped container")]
 pub struct RecoverArgs {
     /// Configuration files of the stopped members whose disks are on this machine.
     #[arg(value_name = "FILE", required_unless_present = "container")]
@@ -54,6 +57,9 @@ pub struct RecoverArgs {
     /// Take the member from the variables and volumes of this container, as the server does.
     #[arg(long, conflicts_with = "files")]
     container: bool,
+    /// End all sessions, and delete their ephemeral nodes.
+    #[arg(long)]
+    end_sessions: bool,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
@@ -124,7 +130,8 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     }
 
     let activity = Cell::new(args.confirm.yes.then(|| Activity::start("recovering")));
-    recover(&stopped, &running, args.confirm.mode(), &RecoveryConsole { out, activity })?;
+    let sessions = if args.end_sessions { Sessions::End } else { Sessions::Keep };
+    recover(&stopped, &running, sessions, args.confirm.mode(), &RecoveryConsole { out, activity })?;
 
     let disks = stopped.iter().map(|member| &member.disk).map(|disk| {
         json!({"id": disk.id.0, "condition": disk.condition.to_string(), "lastZxid": disk.last.to_string()})

@@ -15,8 +15,10 @@ use tokio::time::timeout;
 use super::Print;
 use super::cluster::Cluster;
 use super::confirm::ConfirmFlags;
-use super::output::Output;
-use crate::api::recovery::{DiskEvidence, RecoveryOrder, choose, describe, possible_loss};
+use super::output::{Output, print_stderr};
+use crate::api::recovery::{
+    DiskEvidence, RecoveryOrder, STOP_APPLICATIONS, choose, describe, kept_sessions_warning, possible_loss,
+};
 use crate::base::DiskCondition;
 use crate::base::Zxid;
 use crate::base::recovery::next_epoch;
@@ -66,6 +68,7 @@ pub(super) async fn run(
     let seen = i64::from_str_radix(status.highest_zxid_seen.trim_start_matches("0x"), 16).unwrap_or(0);
     let seen = all.iter().map(|disk| disk.last).fold(Zxid(seen), Zxid::max);
     print(&format!("{}\n", possible_loss(&disks, best, seen)))?;
+    print_stderr(&format!("quorate: {}\n", kept_sessions_warning(STOP_APPLICATIONS)));
 
     let pod = &best.place;
     let kept = reports.iter().find(|(_, report)| report.id == best.id && report.can_recover);

@@ -111,7 +111,8 @@ pub(super) fn failure(view: &EnsembleView<'_>) -> Option<Reason> {
 pub(super) fn adoption(view: &EnsembleView<'_>, pod: &PodSummary) -> Option<String> {
     let id = pod.foreign_id().filter(|_| view.is_bootstrapping())?;
     Some(format!(
-        "the disk of pod {} has the data of an ensemble whose Secret is missing. To continue with the data on these disks: \
+        "the disk of pod {} has the data of an ensemble whose Secret is missing. To continue with the data on these disks, \
+         stop the applications, and run: \
          kubectl annotate -n {} ens/{} quorate.dev/copy-of={id}",
         pod.name, view.desired.namespace, view.desired.name
     ))

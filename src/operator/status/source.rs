@@ -61,7 +61,10 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
         // A forced promotion needs data. If the members never got any, their settings are probably wrong.
         let name = &view.desired.name;
         text += &match view.reports.values().any(|report| report.last_zxid > Zxid::ZERO) {
-            true => format!(". If that ensemble is lost for good, promote the members with `kubectl quorate promote {name} --force`"),
+            true => format!(
+                ". If that ensemble is lost for good, stop the applications, and promote the members with `kubectl quorate \
+                 promote {name} --force`"
+            ),
             false => ". The members have no data yet: check bootstrap.follow, and that membership.myidOffset gives them other ids than \
                       the followed servers have"
                 .to_owned(),

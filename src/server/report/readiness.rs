@@ -169,8 +169,8 @@ impl StatusReport {
             Explanation::new(
                 format!("standby without its source: {errors}"),
                 ". ",
-                "Start the followed ensemble, or correct quorate.follow. If that ensemble is lost for good, run `quorate \
-                 promote --force`",
+                "Start the followed ensemble, or correct quorate.follow. If that ensemble is lost for good, stop the \
+                 applications, and run `quorate promote --force`",
             )
         })
     }

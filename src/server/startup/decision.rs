@@ -22,7 +22,7 @@ use crate::startup::log_volume::{self, LogChange};
 use crate::startup::membership::{disk_of, layout_of};
 use crate::startup::settings;
 use quorate_api::exit_message::FOREIGN_DISK;
-use quorate_api::recovery::RecoveryOrder;
+use quorate_api::recovery::{RecoveryOrder, Sessions};
 use quorate_base::text::without_bom;
 use quorate_base::{EnsembleConfig, Epoch, ServerId, SourceRecord};
 use quorate_storage::undo_restore::refuse_unfinished;
@@ -179,7 +179,7 @@ impl DiskPlan {
             }
             DiskChange::Keep { former_id, recovery, log } => {
                 if let Some(epoch) = recovery {
-                    let first = disk_of(layout).begin_epoch(epoch)?.zxid;
+                    let first = disk_of(layout).begin_epoch(epoch, Sessions::Keep)?.zxid;
                     tracing::warn!(%first, "recovery: this disk continues in a new epoch");
                 } else if let Some(from) = &former_id {
                     tracing::info!(from, to = identity.ensemble_id, "copied disk: ensemble id replaced");

@@ -26,7 +26,7 @@ use super::stopped_server;
 use crate::admin_port::AdminPort;
 use crate::environment::Console;
 use crate::peers::{KnownPeers, Peers};
-use quorate_api::recovery::Mode;
+use quorate_api::recovery::{Mode, STOP_APPLICATIONS, kept_sessions_warning};
 use quorate_api::report::STANDBY_RESTORE;
 use quorate_client::transport::Transport;
 use quorate_datadir::member_disk::{MemberDisk, RestoreOptions, SavedTree};
@@ -173,6 +173,7 @@ impl Backup {
     ) -> anyhow::Result<RestoreOutcome> {
         // Frees the tree, since the whole file may be read into memory below.
         let (holds, epoch) = (loaded.contents(), loaded.last_zxid().epoch());
+        let has_sessions = !loaded.tree.sessions().is_empty();
         let repaired = loaded.into_repaired();
 
         let mut is_quorate = false;
@@ -217,6 +218,11 @@ impl Backup {
             console.warn("Apache ZooKeeper cannot check the credential without a restore");
         }
 
+        if has_sessions {
+            console.warn(&kept_sessions_warning(&format!(
+                "{STOP_APPLICATIONS}, or stop the server and restore with --config and --end-sessions"
+            )));
+        }
         confirm(port, &holds).await?;
         if mode == Mode::DryRun {
             console.print(&format!("ready: {} would hold {holds}", port.host))?;

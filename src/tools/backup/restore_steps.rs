@@ -3,6 +3,7 @@
 //! Invariants:
 //! * every member gets the same epoch, above every earlier one: the backup wins each election against an old tree;
 //! * every member ends the backup's sessions: a client that kept its own would not notice which locks it has lost;
+//! * no member starts before the holders of those sessions' locks have had the time to give up;
 //! * a command contains a data directory only if the member itself reported it.
 //!
 //! See also: performing the steps (`restore`).
@@ -12,7 +13,7 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use quorate_base::{Address, EnsembleConfig, Epoch, MemberRole, Zxid};
+use quorate_base::{Address, EnsembleConfig, Epoch, MemberRole, Millis, Zxid};
 use quorate_storage::restore::epoch_after;
 use serde_json::Value;
 
@@ -21,7 +22,11 @@ use crate::admin_address::Admin;
 use crate::admin_port::AdminPort;
 use crate::discovery::survey::survey;
 use crate::environment::Console;
+use quorate_api::recovery::wait_step;
 use quorate_api::server_info::{ServerReply, UnavailableReason};
+
+/// The default of `maxSessionTimeout` with the default tick, for members that do not report theirs.
+const SESSION_TIMEOUT_MAX: Millis = Millis(40_000);
 
 /// An ensemble, as reported by some of its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,6 +37,8 @@ pub struct RestoreSteps {
     observers: BTreeMap<i64, String>,
     /// The highest epoch reported by a member.
     epoch: Epoch,
+    /// The highest `maxSessionTimeout` reported by a member.
+    session_timeout_max: Option<Millis>,
 }
 
 /// One voter.
@@ -115,6 +122,8 @@ impl RestoreSteps {
     fn learn(&mut self, stats: &Value, view: &Value, own: &Value) {
         let zxid = stats["server_stats"]["last_processed_zxid"].as_i64().map_or(Zxid::ZERO, Zxid);
         self.epoch = self.epoch.max(zxid.epoch());
+        self.session_timeout_max =
+            self.session_timeout_max.max(own["max_session_timeout"].as_u64().map(Millis));
 
         for (id, voter) in view["current_config"].as_object().into_iter().flatten() {
             let Ok(id) = id.parse() else { continue };
@@ -177,9 +186,13 @@ impl RestoreSteps {
         text += "\n   Every host must print the same line `lineage:`. On a new disk, first create the directories for the\n   \
                  server's user, and write the member's id into the file myid of the data directory.\n   \
                  All sessions end, so that no client relies on a lock that the backup lacks.\n   \
-                 The old data is kept, and `quorate snapshot restore --undo` brings it back.\n\n\
-                 4. Start every member. Observers need no restore: they sync from the leader.\n\n     \
-                 sudo systemctl start quorate\n";
+                 The old data is kept, and `quorate snapshot restore --undo` brings it back.\n";
+        text += &format!(
+            "\n4. {}\n\n\
+             5. Start every member. Observers need no restore: they sync from the leader.\n\n     \
+             sudo systemctl start quorate\n",
+            wait_step(self.session_timeout_max.unwrap_or(SESSION_TIMEOUT_MAX))
+        );
 
         let clients: Vec<&str> =
             self.members.values().filter_map(|member| member.client.as_deref()).collect();
@@ -188,7 +201,7 @@ impl RestoreSteps {
             false => format!("shell --server {} ls /", clients.join(",")),
         };
         text + &format!(
-            "\n5. Check the result, with your options for TLS and the user, if any:\n\n     quorate {check}\n"
+            "\n6. Check the result, with your options for TLS and the user, if any:\n\n     quorate {check}\n"
         )
     }
 
@@ -247,6 +260,9 @@ mod tests {
             |id: i64, data: &str, log: &str| json!({"server_id": id, "data_dir": data, "data_log_dir": log});
         ensemble.learn(&stats, &view, &own(1, "/data/version-2", "/data/version-2"));
         ensemble.learn(&stats, &view, &own(2, "/it's/version-2", "/log/version-2"));
+        for timeout_ms in [60_500, 10_000] {
+            ensemble.learn(&stats, &view, &json!({"max_session_timeout": timeout_ms}));
+        }
         let steps = ensemble.steps(Path::new("/copy"), Epoch(3));
         for part in [
             "Stop every member, including observers: 1 on a, 2 on b, 3 on [::1].\n",
@@ -255,6 +271,7 @@ mod tests {
             "\n     sudo quorate snapshot restore restore-1000/copy --end-sessions --epoch 1000 --config zoo.cfg  # 3 on [::1]\n",
             "\n     ssh ::1 mkdir -p -m 700 restore-1000 && scp -r /copy '[::1]:restore-1000/'\n",
             "\n   zoo.cfg: the configuration file of that member.",
+            "\n     sleep 61\n\n5. Start every member.",
             "\n     quorate shell --server a:2181,b:2181,[::1]:2181 ls /\n",
         ] {
             assert!(steps.contains(part), "{part}: {steps}");

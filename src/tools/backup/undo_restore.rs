@@ -51,6 +51,11 @@ impl RestoreUndo {
         self.tree.is_none()
     }
 
+    /// Returns whether sessions may come back with the old data.
+    pub fn may_have_sessions(&self) -> bool {
+        self.tree.as_ref().is_none_or(|tree| !tree.sessions().is_empty())
+    }
+
     pub fn apply(self) -> Result<(), Error> {
         let Some(tree) = self.tree.filter(|_| !self.request.has_peers) else {
             return exchange(&FileSystem, &self.layout, self.request.copy, &Tree::contents());

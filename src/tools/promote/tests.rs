@@ -123,7 +123,7 @@ impl Console for World {
     }
 
     fn warn(&self, line: &str) {
-        panic!("{line}");
+        assert!(line.starts_with("the sessions continue"), "{line}");
     }
 
     fn read_line(&self) -> std::io::Result<String> {

@@ -9,7 +9,7 @@
 
 use std::path::Path;
 
-use quorate_api::recovery::Mode;
+use quorate_api::recovery::{Mode, Sessions};
 use quorate_base::{Epoch, ServerId};
 use quorate_core::tree::Tree;
 use quorate_datadir::member_disk::{RestoreOptions, SavedTree};
@@ -41,7 +41,7 @@ impl World {
             server.member_disk().read(&settings, &Options::default(), Path::new("zoo.cfg"), now_seconds)
         };
         let stopped = slots.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-        recover(&stopped, &[], Mode::Apply, &Administrator::new(self, &[]))
+        recover(&stopped, &[], Sessions::Keep, Mode::Apply, &Administrator::new(self, &[]))
     }
 
     /// Stops a server, and runs `quorate snapshot restore` with this backup.

@@ -182,7 +182,7 @@ def needs_recovery(servers):
     def outcome():
         if are_serving(servers):
             return "serving"
-        return all("run `quorate recover`" in server.readiness() for server in servers) and "waiting"
+        return all("run `quorate recover" in server.readiness() for server in servers) and "waiting"
 
     return until(f"{servers} serve, or name quorate recover in /readyz", outcome) == "waiting"
 

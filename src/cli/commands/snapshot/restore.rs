@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use quorate_api::exit_message;
+use quorate_api::recovery::{STOP_APPLICATIONS, kept_sessions_warning};
 use quorate_api::report::{RestoreReport, STANDBY_RESTORE};
 use quorate_base::Epoch;
 use quorate_datadir::member_disk::RestoreOptions;
@@ -42,7 +43,7 @@ pub struct RestoreArgs {
     #[arg(value_name = "FILE", required_unless_present = "undo")]
     file: Option<PathBuf>,
     /// Bring back the data from before the last restore of a stopped server, or that of its files `replaced-N.*`. The
-    /// present data is kept.
+    /// present data is kept. The old sessions come back, so stop the applications first.
     #[arg(long, value_name = "N", require_equals = true, requires = "stopped")]
     #[arg(conflicts_with_all = ["file", "epoch", "min_epoch", "end_sessions", "report", "server", "admin"])]
     undo: Option<Option<u32>>,
@@ -149,6 +150,11 @@ fn restore_stopped(args: &RestoreArgs, file: &Path, out: &Transcript) -> anyhow:
     }
 
     warn_of_root_owner([&layout.data_dir, &layout.log_dir], out);
+    if !args.end_sessions && !loaded.tree.sessions().is_empty() {
+        out.warn(&kept_sessions_warning(&format!(
+            "restore every member with --end-sessions, or {STOP_APPLICATIONS}"
+        )));
+    }
 
     let mut result = announce(&loaded, args.confirm, out);
     result["epoch"] = json!(epoch.0);

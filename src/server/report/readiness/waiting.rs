@@ -27,9 +27,9 @@ pub(super) fn explain(waiting: &Waiting, id: ServerId, network_remedy: Option<&s
             let cause = format!(
                 "not following: the followed ensemble {how}, so this standby keeps its data (last zxid {last})"
             );
-            let remedy = "If that ensemble has lost its data, stop it, and run `quorate promote --force`. If quorate.follow or \
-                          its disks were wrong, correct that, and restart this server. To follow it as it is, name an empty \
-                          dataDir and dataLogDir, and keep these";
+            let remedy = "If that ensemble has lost its data, stop it and the applications, and run `quorate promote \
+                          --force`. If quorate.follow or its disks were wrong, correct that, and restart this server. To \
+                          follow it as it is, name an empty dataDir and dataLogDir, and keep these";
             blocked(ConditionCode::SourceLost, Explanation::new(cause, ". ", remedy))
         }
         Waiting::IdConflict(id) => {
@@ -46,7 +46,7 @@ pub(super) fn explain(waiting: &Waiting, id: ServerId, network_remedy: Option<&s
         Waiting::OnlyCopyDamaged => {
             let (cause, remedy) = (
                 "this disk is damaged, and has the only copy",
-                "stop this server, and run `quorate recover`",
+                "stop this server, and run `quorate recover --end-sessions`",
             );
             blocked(ConditionCode::DisksIncomplete, Explanation::new(cause, ": ", remedy))
         }
@@ -140,13 +140,13 @@ fn explain_recovery(own: OwnDisk, awaited: &Awaited, network_remedy: Option<&str
         Awaited::Command { best, disks } => (
             format!("no voter has a complete disk with the latest txns ({})", describe(disks)),
             format!(
-                "Correct the cause in the logs, or accept the data that is left: stop server {best}, and run `quorate recover` \
-                 with its zoo.cfg or --container, and with the others in --admin"
+                "Correct the cause in the logs, or accept the data that is left: stop server {best}, and run \
+                 `quorate recover --end-sessions` with its zoo.cfg or --container, and with the others in --admin"
             ),
         ),
         Awaited::Data => (
             "no disk has data".to_owned(),
-            "Correct dataDir and dataLogDir, or run `quorate snapshot restore`".to_owned(),
+            "Correct dataDir and dataLogDir, or run `quorate snapshot restore --end-sessions`".to_owned(),
         ),
     };
     blocked(ConditionCode::DisksIncomplete, Explanation::new(format!("{own}: {rest}"), ". ", remedy))
@@ -187,7 +187,7 @@ mod tests {
         let Reason { kind, code, explanation } = explain(&awaiting(Awaited::Data), ServerId(1), None);
         let (cause, remedy) = (
             "too few disks are complete for a quorum: no disk has data",
-            "orrect dataDir and dataLogDir, or run `quorate snapshot restore`",
+            "orrect dataDir and dataLogDir, or run `quorate snapshot restore --end-sessions`",
         );
         assert_eq!((kind, explanation.to_string()), (ReasonCode::Blocked, format!("{cause}. C{remedy}")));
         assert_eq!(explanation.to_condition(code).to_string(), format!("{cause}; c{remedy}"));

@@ -40,7 +40,8 @@ const RESTORED_BYTES_MAX: usize = 4 << 30;
 const ON_A_MEMBER: &str = "a single member cannot be restored, since the ensemble would lose acknowledged writes; to \
                            restore the whole ensemble, stop every member, run `quorate snapshot restore FILE --config zoo.cfg \
                            --end-sessions --epoch N` (in a container, --container instead of --config) \
-                           on each of them with one N for all, and start them again; `quorate snapshot restore \
+                           on each of them with one N for all, wait for the longest session timeout, and start \
+                           them again; `quorate snapshot restore \
                            FILE --admin HOST:PORT` prints these steps with the members' directories and N";
 
 /// Writes a snapshot and replies with it, or without it if the query has `streaming=false`. The error says why it could
