@@ -8,29 +8,29 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use zookeeper_client::{Acls, Client, CreateMode};
+use zookeeper_client::Client;
 
 use crate::scenarios::chaos;
 use crate::scenarios::losses::GATEWAY;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
-use crate::support::checker::Checker;
+use crate::support::checker::{Checker, connect, take_lock};
 use crate::support::cluster::{condition, ensemble, json, kube, kubectl, pods, run, settled, until, wait};
 use crate::support::report::Report;
 
 const LOST_NODES: [&str; 2] = ["node-2", "node-3"];
+/// The default of `maxSessionTimeout`.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Runs the scenario.
 pub async fn two_disks_lost(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    ensemble(
-        namespace,
-        &format!("{{replicas: 3, {DEFAULT_STORAGE}, config: {{maxSessionTimeout: 300000}}}}"),
-    )
-    .await?;
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
     let address = address(namespace).await?;
     let stats = Checker::start(&address).await?.end().await?;
-    let client = Client::connector().with_session_timeout(Duration::from_secs(300)).connect(&address).await?;
-    client.create("/mine", b"", &CreateMode::Ephemeral.with_acls(Acls::anyone_all())).await?;
+    // Like an application that stops while no member serves, this one cannot close its session.
+    let connector = Client::connector().with_session_timeout(SESSION_TIMEOUT).with_detached();
+    let application = connector.connect(&address).await?;
+    take_lock(&application, SESSION_TIMEOUT).await?;
     let refusal = recover(namespace, "main\n").await.err().context("a healthy ensemble was recovered")?;
     ensure!(refusal.to_string().contains("the quorum is not lost"), "{refusal}");
     let all = pods(namespace).await?;
@@ -47,6 +47,9 @@ pub async fn two_disks_lost(namespace: &str, report: &Report) -> anyhow::Result<
     for node in LOST_NODES {
         chaos::cut_power(node).await?;
     }
+
+    // The manual's first step.
+    drop(application);
     let recovered = without_nodes(namespace, kept, report).await;
     let deleted = kubectl(namespace, &["delete", &format!("pvc/data-{replaced}"), "--wait=false"]).await;
     for node in LOST_NODES {
@@ -60,11 +63,7 @@ pub async fn two_disks_lost(namespace: &str, report: &Report) -> anyhow::Result<
     let log = kubectl(namespace, &["logs", late]).await?;
     ensure!(log.contains("data set aside: the ensemble was recovered"), "{late} has kept its data: {log}");
     stats.verify(&address).await?;
-    let mine = until("the old client continues", CHANGE_TIMEOUT, || async {
-        Ok(client.check_stat("/mine").await.ok())
-    })
-    .await?;
-    ensure!(mine.is_some(), "the session of the old client was lost");
+    take_lock(&connect(&address).await?, 3 * SESSION_TIMEOUT).await.context("the restarted application")?;
     ensure!(condition(namespace, "DataLossPossible").await?.0 == "True", "the condition has gone by itself");
     kubectl(namespace, &["annotate", "ens/main", "quorate.dev/recover-"]).await?;
     until("the condition goes", CHANGE_TIMEOUT, || async {
@@ -78,12 +77,14 @@ pub async fn two_disks_lost(namespace: &str, report: &Report) -> anyhow::Result<
 async fn without_nodes(namespace: &str, kept: &str, report: &Report) -> anyhow::Result<()> {
     let status = || async { Ok::<_, anyhow::Error>(json(namespace, &["ens/main"]).await?["status"].take()) };
     until("the status names the command", CHANGE_TIMEOUT, || async {
-        Ok(status().await?.to_string().contains("kubectl quorate recover main").then_some(()))
+        let advice = "stop the applications, and run `kubectl quorate recover main`";
+        Ok(status().await?.to_string().contains(advice).then_some(()))
     })
     .await?;
     let epoch = status().await?["highestEpochSeen"].as_i64().context("the status has no epoch")?;
     let refusal = recover(namespace, "yes\n").await.err().context("recovered without the confirmation")?;
     ensure!(refusal.to_string().contains("expected you to type main"), "{refusal}");
+    ensure!(refusal.to_string().contains("stop the applications first"), "no warning: {refusal}");
     let begun = Instant::now();
     let text = recover(namespace, "main\n").await?;
     report

@@ -15,6 +15,7 @@ use zookeeper_client::{Acls, Client, CreateMode, Error, SaslOptions, TlsOptions}
 
 use crate::scenarios::plugin::plugin;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT};
+use crate::support::checker::take_lock;
 use crate::support::cluster::{
     apply, delete_namespace, ensemble, json, patch, service_ip, settled, until, wait,
 };
@@ -24,6 +25,8 @@ use crate::support::report::Report;
 const SECURED: &str = "tls: {client: Required}, auth: {clientSasl: Required}";
 /// Clients outlive the time without an ensemble.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(1_200);
+/// The session timeout of the application with the lock.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The same backup is restored twice, each time after further writes in a later epoch.
@@ -32,28 +35,33 @@ pub async fn restored_twice(namespace: &str, report: &Report) -> anyhow::Result<
     let guide = Guide::open("docs/kubernetes/disasters.md", namespace).await?;
     guide.add_program("tests/e2e/velero")?;
 
-    let holder = tenant.connect().await?;
-    create(&holder, "/kept", CreateMode::Persistent).await?;
-    create(&holder, "/lock", CreateMode::Ephemeral).await?;
+    let mut application = tenant.connect(LOCK_TIMEOUT).await?;
+    create(&application, "/kept").await?;
+    take_lock(&application, LOCK_TIMEOUT).await?;
     guide.shell("velero backup create nightly").await?;
 
     for _ in 0..2 {
         plugin(namespace, "transfer main").await?;
         settled(namespace, CHANGE_TIMEOUT).await?;
-        let old = tenant.connect().await?;
-        let before = create(&old, "/lost", CreateMode::Persistent).await?;
+        let old = tenant.connect(SESSION_TIMEOUT).await?;
+        let before = create(&old, "/lost").await?;
 
+        // The manual's first step. `old` holds no lock, and shows what a client learns that was not stopped.
+        drop(application);
         let deleted = Instant::now();
         delete_namespace(namespace, CHANGE_TIMEOUT).await?;
         guide.follow("Velero").await?;
         let status = json(namespace, &["ens/main"]).await?["status"].take();
         ensure!(status["votingMembers"] == 3, "ready with {} voters", status["votingMembers"]);
 
-        let new = tenant.connect().await?;
-        let after = create(&new, "/new", CreateMode::Persistent).await?;
+        application = tenant.connect(LOCK_TIMEOUT).await?;
+        let after = create(&application, "/new").await?;
         report.log(format!("zxid {before:#x}, and {after:#x} after {} s", deleted.elapsed().as_secs()));
         ensure!(after > before, "the zxids went back from {before:#x} to {after:#x}");
-        let mut children = new.list_children("/").await?;
+
+        // The session in the backup has the lock until it expires.
+        take_lock(&application, 3 * LOCK_TIMEOUT).await.context("the restarted application")?;
+        let mut children = application.list_children("/").await?;
         children.sort();
         ensure!(children == ["kept", "lock", "new"], "the restored ensemble has {children:?}");
 
@@ -61,7 +69,6 @@ pub async fn restored_twice(namespace: &str, report: &Report) -> anyhow::Result<
         ensure!(refusal == Err(Error::SessionExpired), "the session after the backup gets {refusal:?}");
         // The client would end its session by itself only after the timeout.
         ensure!(deleted.elapsed() < SESSION_TIMEOUT, "no server has replied to the old client");
-        reply(&holder).await?.context("the session in the backup does not continue")?;
 
         settled(namespace, ROLLOUT_TIMEOUT).await?;
         wait(namespace, "coordinationtenant/app", "condition=Ready", CHANGE_TIMEOUT).await?;
@@ -109,10 +116,10 @@ impl Tenant {
     }
 
     /// Opens a new session. Retries, since a member may still have the certificate without the address.
-    async fn connect(&self) -> anyhow::Result<Client> {
+    async fn connect(&self, session_timeout: Duration) -> anyhow::Result<Client> {
         until("the tenant logs in", CHANGE_TIMEOUT, || async {
             let connector = Client::connector()
-                .with_session_timeout(SESSION_TIMEOUT)
+                .with_session_timeout(session_timeout)
                 .with_connection_timeout(CONNECT_TIMEOUT)
                 .with_tls(TlsOptions::new().with_pem_ca(&self.ca)?)
                 .with_sasl(SaslOptions::digest_md5(self.user.clone(), self.password.clone()));
@@ -124,9 +131,10 @@ impl Tenant {
 }
 
 /// Creates a node unless it exists, and returns the zxid of its creation. Retries after a lost connection.
-async fn create(client: &Client, path: &str, mode: CreateMode) -> anyhow::Result<i64> {
+async fn create(client: &Client, path: &str) -> anyhow::Result<i64> {
     until(&format!("{path} is created"), CHANGE_TIMEOUT, || async {
-        let stat = match client.create(path, b"", &mode.with_acls(Acls::anyone_all())).await {
+        let stat = match client.create(path, b"", &CreateMode::Persistent.with_acls(Acls::anyone_all())).await
+        {
             Ok((stat, _)) => Some(stat),
             Err(Error::NodeExists) => client.check_stat(path).await?,
             Err(Error::ConnectionLoss) => None,

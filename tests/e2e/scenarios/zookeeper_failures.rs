@@ -6,15 +6,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use tokio::time::sleep;
+use zookeeper_client::Client;
 
 use crate::scenarios::CHANGE_TIMEOUT;
 use crate::scenarios::zookeeper_chart::{APACHE_CHART, CHART, upgrade, voters, wait_for_members};
-use crate::support::checker::{Checker, connect};
+use crate::support::checker::{Checker, connect, take_lock};
 use crate::support::cluster::{POLL_INTERVAL, apply, client_address, kubectl, run, until, wait};
 use crate::support::report::{Disruption, Report};
 
 /// Longer than the kubelets of the test cluster take to update a ConfigMap.
 const CONFIG_MAP_DELAY: Duration = Duration::from_secs(20);
+/// The default of `maxSessionTimeout`.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
 /// Values of a StatefulSet that the API server refuses, with one member.
 const REFUSED: &str = "--set=replicaCount=1,resources.requests.memory=1Gi,resources.limits.memory=512Mi";
 /// A pod that never becomes ready, so that `--wait` fails after the StatefulSet has changed.
@@ -79,17 +82,24 @@ pub async fn recovered(namespace: &str) -> anyhow::Result<()> {
     let shell = ["exec", "zk-zookeeper-1", "--", "/proc/1/exe", "shell", "create", "/kept"];
     kubectl(namespace, &shell).await?;
 
+    // The application is stopped first, but without closing its session, as while no member serves.
+    let connector = Client::connector().with_session_timeout(SESSION_TIMEOUT).with_detached();
+    take_lock(&connector.connect(&address).await?, SESSION_TIMEOUT).await?;
+
     upgrade(namespace, "zk", CHART, &["--set=diagnosticMode.enabled=true"]).await?;
     kubectl(namespace, &["delete", "pvc", "data-zk-zookeeper-0", "data-zk-zookeeper-2", "--wait=false"])
         .await?;
     restart_all(namespace).await?;
     let recover = ["-n", namespace, "exec", "-i", "zk-zookeeper-1", "--", "/proc/1/exe", "recover"];
-    run("kubectl", &[&recover[..], &["/etc/quorate/config/complete.cfg"]].concat(), "2\n").await?;
+    run("kubectl", &[&recover[..], &["/etc/quorate/config/complete.cfg", "--end-sessions"]].concat(), "2\n")
+        .await?;
 
     upgrade(namespace, "zk", CHART, &["--set=diagnosticMode.enabled=false"]).await?;
     restart_all(namespace).await?;
     wait_for_members(namespace, "zk-zookeeper", 3).await?;
-    connect(&address).await?.get_data("/kept").await.context("cannot read the node of the recovered disk")?;
+    let application = connect(&address).await?;
+    application.get_data("/kept").await.context("cannot read the node of the recovered disk")?;
+    ensure!(application.check_stat("/lock").await?.is_none(), "the stopped application still has its lock");
     run("helm", &["test", "zk", "-n", namespace], "").await?;
     expect_membership_guards(namespace).await
 }

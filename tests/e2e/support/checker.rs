@@ -20,6 +20,8 @@ use tokio::time::{Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use zookeeper_client::{Acls, Client, CreateMode, Error, TlsOptions};
 
+use crate::support::cluster::until;
+
 const WRITERS: usize = 8;
 const EPHEMERALS: usize = 2;
 const WATCHERS: usize = 2;
@@ -252,6 +254,18 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 /// Connects to `address` without TLS.
 pub async fn connect(address: &str) -> anyhow::Result<Client> {
     Endpoint::plain(address).connect().await
+}
+
+/// Creates the ephemeral node `/lock` as soon as no other session has it, which must be within `limit`.
+pub async fn take_lock(client: &Client, limit: Duration) -> anyhow::Result<()> {
+    let ephemeral = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
+    until("the lock is free", limit, || async {
+        // The owner decides, since a create whose reply was lost may have succeeded.
+        drop(client.create("/lock", b"", &ephemeral).await);
+        let stat = client.check_stat("/lock").await.ok().flatten();
+        Ok(stat.filter(|stat| stat.ephemeral_owner == client.session_id().0).map(drop))
+    })
+    .await
 }
 
 fn write_ticks() -> Interval {
