@@ -334,6 +334,17 @@ groups:
       summary: The sidecar {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} cannot reach its ensemble
       description: Its application has no session. The sidecar's log and its /readyz have the reason for each member.
       runbook: docs/operate/troubleshooting.md#my-client-cannot-connect
+  - alert: QuorateSidecarBundleRefused
+    # A sidecar without its ensemble has one of the alerts above.
+    expr: >-
+      {__name__=~"(sidecar_)?quorate_sidecar_bundle_refused"} == 1
+      unless on (job, instance) {__name__=~"(sidecar_)?quorate_sidecar_connected"} == 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: The renewed bundle of the sidecar {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} does not work
+      description: Its application may lose its sessions when the sidecar restarts, or the old password ends. The sidecar's log and its /readyz name the members that refuse the bundle.
+      runbook: docs/kubernetes/sidecars.md#a-new-password-or-bundle
 
   # What only the operator knows about an ensemble.
   - alert: QuorateStalled

@@ -463,6 +463,23 @@ tests:
     exp_samples:
     - {labels: '{alertname="QuorateSidecarDisconnected"}', value: 4}
 
+- name: renewed bundles that do not work, in sidecars with and without their ensemble
+  interval: 1m
+  input_series:
+  - {series: 'quorate_sidecar_connected{job="sidecars", instance="app1"}', values: '1x20'}
+  - {series: 'quorate_sidecar_bundle_refused{job="sidecars", instance="app1"}', values: '0 1x20'}
+  - {series: 'sidecar_quorate_sidecar_connected{job="q/quorate-tenant-sidecars", namespace="shop", tenant="cart", instance="ip7"}', values: '1x20'}
+  - {series: 'sidecar_quorate_sidecar_bundle_refused{job="q/quorate-tenant-sidecars", namespace="shop", tenant="cart", instance="ip7"}', values: '0 1x20'}
+  - {series: 'quorate_sidecar_connected{job="sidecars", instance="app2"}', values: '1 1 1 1 1 0x20'}
+  - {series: 'quorate_sidecar_bundle_refused{job="sidecars", instance="app2"}', values: '0 1x20'}
+  promql_expr_test:
+  - {eval_time: 5m, expr: 'ALERTS{alertstate="firing"}'}
+  - eval_time: 15m
+    expr: count by (alertname) (ALERTS)
+    exp_samples:
+    - {labels: '{alertname="QuorateSidecarBundleRefused"}', value: 2}
+    - {labels: '{alertname="QuorateSidecarDisconnected"}', value: 1}
+
 - name: a sidecar with a copy that has ended is no member either
   interval: 1m
   input_series:
