@@ -32,10 +32,16 @@ struct Cluster {
     context: ReconcileContext,
     clients: KubeClients,
     member: Arc<Mutex<TenantsReport>>,
+    /// The `server.N` lines that the member reports besides its own.
+    peers: Arc<Mutex<&'static str>>,
     _server: JoinSet<()>,
 }
 
-async fn reply(member: &Mutex<TenantsReport>, request: Request<Incoming>) -> Response<Full<Bytes>> {
+async fn reply(
+    member: &Mutex<TenantsReport>,
+    peers: &str,
+    request: Request<Incoming>,
+) -> Response<Full<Bytes>> {
     let (head, body) = request.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
     let mut member = member.lock().unwrap();
@@ -43,6 +49,7 @@ async fn reply(member: &Mutex<TenantsReport>, request: Request<Incoming>) -> Res
         (_, "member") => {
             let mut report: Value = serde_json::from_str(SAMPLE).unwrap();
             (report["ensembleId"], report["fence"]) = (Value::Null, json!({}));
+            report["config"]["content"] = json!(format!("server.1=a:2888:3888:participant;2181\n{peers}"));
             (200, report)
         }
         _ if !head.headers.contains_key("authorization") => (401, json!({})),
@@ -114,14 +121,16 @@ impl Cluster {
         .await;
 
         let (member, mut server) = (Arc::new(Mutex::default()), JoinSet::new());
-        let shared = member.clone();
+        let peers = Arc::new(Mutex::new(""));
+        let shared = (member.clone(), peers.clone());
         server.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let _ = http_server::serve(stream, |request| reply(&shared, request)).await;
+                let peers = *shared.1.lock().unwrap();
+                let _ = http_server::serve(stream, |request| reply(&shared.0, peers, request)).await;
             }
         });
         let clients = KubeClients::new(&mock.config()).unwrap();
-        Cluster { mock, context, clients, member, _server: server }
+        Cluster { mock, context, clients, member, peers, _server: server }
     }
 
     async fn with_tenant() -> Cluster {
@@ -349,7 +358,7 @@ impl Cluster {
 }
 
 #[tokio::test]
-async fn rotation_waits_for_a_pod_that_is_down_and_clears_its_count() {
+async fn rotation_waits_for_every_pod_and_member_and_clears_its_count() {
     let cluster = Cluster::with_tenant().await;
     let (mock, down) = (&cluster.mock, POD.replace("zk-0", "zk-1"));
     let data = |path: &str| mock.object(path).unwrap()["data"].clone();
@@ -370,6 +379,13 @@ async fn rotation_waits_for_a_pod_that_is_down_and_clears_its_count() {
 
     mock.remove(&down);
     wait_for_pods(1).await;
+    *cluster.peers.lock().unwrap() =
+        "server.3=c:2888:3888:observer;2181\nserver.200=d:2888:3888:observer;2181";
+    let status = cluster.rotate().await;
+    assert!(status.contains("zk-2 is down") && status.contains("server 200 is down"), "{status}");
+    assert_eq!(data(SECRET), before);
+
+    *cluster.peers.lock().unwrap() = "";
     cluster.finish(&cluster.rotate().await);
     cluster.count_old_connections(2);
     assert!(cluster.rotate().await.starts_with("FinishHeldBack"));
