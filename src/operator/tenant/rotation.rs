@@ -29,7 +29,6 @@ const FINISHED: &str = "Finished";
 const NOT_LOADED: &str = "has not loaded the change yet";
 
 /// How far a tenant's rotation has got.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RotationPhase {
     /// The tenant is not served, so its rotation stays as it is.
     Suspended,
@@ -40,19 +39,16 @@ pub enum RotationPhase {
     /// The tenant's Secret is about to get the next password.
     HandingOut,
     /// The tenant's Secret has the next password.
-    Open {
-        id: String,
-        survey: Survey,
-    },
+    Open { id: String, survey: Survey },
     /// The next password has replaced the old one, which may still work for these reasons.
     Finishing(Vec<String>),
+    /// Every member has confirmed that.
     Finished,
     /// The password of the last rotation was lost or replaced before the finish.
     Cancelled,
 }
 
 /// The replies of all members to one question about a user.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Survey {
     /// The sum over the members that could say.
     old_connections: u64,
@@ -75,11 +71,12 @@ pub fn advance(
     }
     let Some(next) = passwords.next.clone() else { return last_outcome(state, tenant, &passwords.present) };
 
-    let (id, logins) = (id_of(&user, &next), [&passwords.present, &next].map(|it| fingerprint(&user, it)));
+    let id = id_of(&user, &next);
+    let (present_login, next_login) = (fingerprint(&user, &passwords.present), fingerprint(&user, &next));
     let survey = Survey::of(state, tenant, |report| {
         let rotations = report.rotations.as_ref().ok_or("is older than 0.6 (upgrade the ensemble)")?;
-        let rotation = rotations.get(&user).filter(|rotation| rotation.next_login == logins[1]);
-        let rotation = rotation.filter(|_| report.logins.get(&user) == Some(&logins[0]));
+        let rotation = rotations.get(&user).filter(|rotation| rotation.next_login == next_login);
+        let rotation = rotation.filter(|_| report.logins.get(&user) == Some(&present_login));
         rotation.map(|rotation| rotation.old_password_connections).ok_or(NOT_LOADED)
     });
 
@@ -97,7 +94,8 @@ pub fn advance(
         return if is_due { RotationPhase::HandingOut } else { RotationPhase::Starting(survey.gaps) };
     }
 
-    if annotation(tenant, FINISH) == Some(&id) && is_recorded(tenant, &id) && survey == Survey::default() {
+    let is_old_unused = survey.gaps.is_empty() && survey.old_connections == 0;
+    if annotation(tenant, FINISH) == Some(&id) && is_recorded(tenant, &id) && is_old_unused {
         *passwords = Passwords { present: next, next: None };
         return last_outcome(state, tenant, &passwords.present);
     }
