@@ -13,6 +13,11 @@ use std::fmt;
 use quorate_base::ServerId;
 use serde::{Deserialize, Serialize};
 
+/// The remedy for a server that follows without being a member. New passwords alone do not keep it out: it has the key of
+/// a member, and checks its clients' logins itself.
+pub const SHUT_OUT: &str = "unless you are adding that server, stop it. Unless you wipe its machine, shut that out with a \
+                            firewall or new authorities, and then change all passwords";
+
 /// Something that an administrator should know, with its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -159,6 +164,8 @@ codes! {
     LoginsDiffer: Warning,
     /// Something lets a client past the fences of the tenants.
     NotIsolated: Warning,
+    /// A server gets all data, and is neither a member, a standby nor a sidecar.
+    NonMemberFollows: Warning,
     AclsLost: Warning,
     /// Clients still use the ensemble that this one has replaced.
     SourceInUse: Warning,

@@ -153,3 +153,9 @@ pub struct FenceReport {
     /// The largest tree for its memory limit, or without one for its machine; `None` if that is unknown.
     pub capacity_bytes: Option<u64>,
 }
+
+impl FenceReport {
+    /// The first word of an entry in `outsiders`, as every release writes it.
+    pub const STANDBY: &str = "standby";
+    pub const SIDECAR: &str = "sidecar";
+}

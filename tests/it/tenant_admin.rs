@@ -7,10 +7,15 @@ use serde_json::{Value, json};
 use crate::testkit::client::{Client, http, query};
 use crate::testkit::ensemble::authenticate;
 use crate::testkit::keys::TestCertificates;
-use crate::testkit::process::{Dir, Server, free_port, run_until_exit};
+use crate::testkit::process::{Dir, Server, free_port, program, run_until_exit};
 use crate::testkit::wait::until;
 
 const ON: &str = "quorate.tenants=true\n";
+const LIMITS: &str = "tickTime=2000\ninitLimit=10\nsyncLimit=5\n";
+const ALL_WORDS: &str = "4lw.commands.whitelist=*\n";
+/// The four-letter words without an argument.
+const WORDS: &str =
+    "conf cons crst dirs dump envi gtmk hash isro memb mntr ruok srst srvr stat wchc wchp wchs";
 const TOKEN: &str = "Bearer secret";
 const SUPER: &str = "digest super:secret";
 const NO_NODE: i32 = -101;
@@ -56,6 +61,33 @@ impl Site {
         server.wait_until_serving();
         until("the server is ready", || self.get("/readyz", "ip").0 == 200);
         server
+    }
+
+    /// Starts an ensemble of one. Returns its member, and the settings with which a standby follows it.
+    fn start_alone(&self, more: &str) -> (Server, String) {
+        let quorum = free_port();
+        self.dir.write("data/myid", "1");
+        let member = format!("standaloneEnabled=false\nserver.1=127.0.0.1:{quorum}:{}\n", free_port());
+        let follow =
+            format!("quorate.follow=127.0.0.1:{quorum}\nquorate.follow.clients=127.0.0.1:{}\n", self.port);
+        (self.start(&format!("{LIMITS}{member}{more}")), format!("{LIMITS}{follow}"))
+    }
+
+    /// Returns each request that needs no administrator, with its reply. Those that take a session get `session`.
+    fn open_replies(&self, session: i64) -> Vec<(String, String)> {
+        // The server lists its commands, so that a new one is checked, too.
+        let list = self.get("/commands", "ip").1;
+        let commands = list.split('"').filter(|part| part.starts_with("/commands/"));
+        let commands = commands.map(|path| format!("{path}?path=/lock-0&ms=1&ids={session:#x}"));
+        let routes = ["/v1/member", "/v1/config", "/v1/tenants", "/readyz"].map(str::to_owned);
+        let paths = Vec::from_iter(commands.chain(routes));
+
+        let mut replies =
+            Vec::from_iter(WORDS.split(' ').map(|word| (word.to_owned(), query(self.port, word))));
+        for credential in ["ip", "digest bob:b"] {
+            replies.extend(paths.iter().map(|path| (path.clone(), self.get(path, credential).1)));
+        }
+        replies
     }
 
     fn request(&self, line: &str, credential: &str, body: &str) -> (u16, String) {
@@ -286,53 +318,113 @@ fn session_id_cannot_be_derived_from_a_neighbour_or_a_restart() {
 
 #[test]
 fn reports_show_a_session_id_only_to_administrators() {
-    let (site, metrics) = (Site::new(), free_port());
-    site.dir.write("users/bob", "b");
-    let _server = site.start(&format!(
-        "{ON}4lw.commands.whitelist=srvr,mntr,ruok\nmetricsProvider.httpPort={metrics}\n\
+    let (source, metrics) = (Site::new(), free_port());
+    source.dir.write("users/bob", "b");
+    let (_source, follow) = source.start_alone(&format!(
+        "{ON}{ALL_WORDS}metricsProvider.httpPort={metrics}\n\
          metricsProvider.className=org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n"
     ));
-    assert_eq!(site.put("a", "/a", None), 200);
-    let mut alice = site.login("alice", "a");
-    assert_eq!(alice.create_ephemeral("/a/lock"), 0);
-    alice.watch("/a/lock");
-    let forms = [format!("{:x}", alice.session), alice.session.to_string()];
-    let shows_id = |text: &str| forms.iter().any(|form| text.contains(form));
+    assert_eq!(source.put("a", "/a", None), 200);
+    let standby = Site::new();
+    standby.dir.write("data/myid", "100");
+    let _standby = standby.start(&format!("{ON}{ALL_WORDS}{follow}"));
 
-    // The server lists its commands, so that a new one is checked, too.
-    let list = site.get("/commands", "ip").1;
-    let commands = list.split('"').filter(|part| part.starts_with("/commands/"));
-    let paths = Vec::from_iter(commands.chain(["/v1/member", "/v1/config", "/v1/tenants", "/readyz"]));
-    assert!(paths.len() > 40 && shows_id(&site.get("/commands/sessions", TOKEN).1));
-    for credential in ["ip", "digest bob:b"] {
-        for path in &paths {
-            assert!(!shows_id(&site.get(path, credential).1), "{path} for {credential}");
-        }
+    // The sidecar lacks the setting, and knows of tenants only from its tree.
+    let sidecar = Site::new();
+    let guest = format!("{LIMITS}{ALL_WORDS}quorate.guestOf=127.0.0.1:{}\n", source.port);
+    let _sidecar = Server::start(&sidecar.dir, &(sidecar.bare_config() + &guest), &["tenants"]);
+    until("the sidecar has a copy", || query(sidecar.port, "srvr").contains("Mode: observer"));
+
+    let sites = [&source, &source, &standby, &sidecar];
+    let mut clients = sites.map(|site| Client::connect(site.port));
+    for (number, client) in clients.iter_mut().enumerate() {
+        assert_eq!(client.create_ephemeral(&format!("/lock-{number}")), 0);
+        client.watch(&format!("/lock-{number}"));
     }
+    clients.iter_mut().for_each(|client| client.sync("/"));
+    let ids = clients.each_ref().map(|client| client.session);
 
-    for word in ["srvr", "mntr", "ruok", "isro", "stat", "cons", "dump", "wchc", "wchp"] {
-        assert!(!shows_id(&query(site.port, word)), "{word}");
+    for site in &sites[1..] {
+        for (request, reply) in site.open_replies(ids[0]) {
+            assert!(!ids.iter().any(|id| shows_id(&reply, *id)), "{request}: {reply}");
+        }
+        assert!(query(site.port, "cons").contains(",sid=0x0,lop="));
+        assert!(query(site.port, "dump").contains("0x0:\n\t/lock-3\n"));
     }
     let (status, text) = http(metrics, "GET /metrics", "");
-    assert!(status == 200 && !shows_id(&text));
-    assert_eq!(site.login("bob", "b").data("/a/lock"), Err(NO_AUTH));
+    assert!(status == 200 && !ids.iter().any(|id| shows_id(&text, *id)));
+
+    // No entry is lost with its id.
+    assert_eq!(query(source.port, "wchc").matches("0x0\n\t/lock-").count(), 2);
+    let count = |site: &Site, command: &str, pointer: &str| {
+        let reply: Value = serde_json::from_str(&site.get(&format!("/commands/{command}"), "ip").1).unwrap();
+        reply.pointer(pointer).and_then(Value::as_array).map(Vec::len)
+    };
+    assert_eq!(count(&source, "dump", "/session_id_to_ephemeral_paths/0"), Some(4));
+    assert_eq!(count(&source, "wchc", "/session_id_to_watched_paths/0"), Some(2));
+    assert!(count(&standby, "standby", "/sessions_elsewhere") >= Some(3));
+
+    for (command, credential) in
+        ["cons", "dump", "wchc", "wchp", "sessions"].into_iter().zip([TOKEN, SUPER].repeat(3))
+    {
+        assert!(shows_id(&source.get(&format!("/commands/{command}"), credential).1, ids[0]), "{command}");
+    }
+    assert!(shows_id(&standby.get("/commands/standby", TOKEN).1, ids[2]));
+
+    let admin = format!("127.0.0.1:{}", source.admin);
+    let sessions = |more: &[&str]| run_tool(&[&["sessions", "--admin", &admin], more].concat());
+    let (status, text) = sessions(&[]);
+    assert!(status == Some(1) && text.contains("only an administrator sees the ids"), "{text}");
+    source.dir.write("auth", TOKEN);
+    let (_, text) = sessions(&["--auth-file", &source.dir.path("auth").display().to_string()]);
+    assert!(ids.iter().all(|id| shows_id(&text, *id)), "{text}");
+}
+
+/// Returns the exit status and all output of a command.
+fn run_tool(arguments: &[&str]) -> (Option<i32>, String) {
+    let output = program().args(arguments).output().unwrap();
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+fn shows_id(text: &str, session: i64) -> bool {
+    text.contains(&format!("{session:x}")) || text.contains(&session.to_string())
+}
+
+#[test]
+fn server_outside_the_membership_is_reported_without_tenants() {
+    let (source, standby, outsider) = (Site::new(), Site::new(), Site::new());
+    let joinable = "reconfigEnabled=true\n";
+    let (_source, follow) = source.start_alone(joinable);
+    standby.dir.write("data/myid", "100");
+    let _standby = standby.start(&follow);
+    let status = || run_tool(&["status", &format!("127.0.0.1:{}", source.port), "--strict"]);
+    assert!(!status().1.contains("NonMemberFollows"));
+
+    let report: Value = serde_json::from_str(&source.get("/v1/member", "ip").1).unwrap();
+    let member = report["config"]["content"].as_str().unwrap();
+    outsider.dir.write("data/myid", "2");
+    let own = format!("server.2=127.0.0.1:{}:{}", free_port(), free_port());
+    let config = format!("{}{LIMITS}{joinable}{member}\n{own}\n", outsider.bare_config());
+    let _outsider = Server::start(&outsider.dir, &config, &["2 participants tolerate", "this disk is empty"]);
+
+    // It may be about to be added, so it is no warning yet.
+    let (code, text) = status();
+    let line = text.lines().find(|line| line.starts_with("note NonMemberFollows")).expect(&text);
+    assert!(
+        line.contains("server 2 at 127.0.0.1")
+            && line.contains("firewall or new authorities, and then")
+            && code == Some(0),
+        "{text}"
+    );
 }
 
 #[test]
 fn standby_without_tenants_refuses_the_clients_of_a_source_with_them() {
-    let limits = "tickTime=2000\ninitLimit=10\nsyncLimit=5\n";
     let (source, standby) = (Site::new(), Site::new());
-    let quorum = free_port();
-    source.dir.write("data/myid", "1");
-    let member = format!("standaloneEnabled=false\nserver.1=127.0.0.1:{quorum}:{}\n", free_port());
-    let _source = source.start(&format!("{ON}{limits}{member}"));
+    let (_source, follow) = source.start_alone(ON);
     assert_eq!(source.put("a", "/a", None), 200);
 
     standby.dir.write("data/myid", "100");
-    let follow = format!(
-        "{limits}quorate.follow=127.0.0.1:{quorum}\nquorate.follow.clients=127.0.0.1:{}\n",
-        source.port
-    );
     let mut server = standby.spawn(&follow);
     server.wait_for("the followed ensemble has tenants");
     assert_eq!(standby.get("/readyz", "ip").0, 503);

@@ -21,7 +21,7 @@ use crate::terminal::output::{self, printable_json, say, with_commas};
     after_help = "\
 A session whose member is `none` has lost its connection and has not expired yet, or is connected to a sidecar or to
 Apache ZooKeeper. During a rotation, `(old password)` marks the connections that its finish would close. The command needs the
-same credential as the four-letter word cons.
+same credential as the four-letter word cons, and with tenants an administrator's.
 
 Examples:
   quorate sessions --server zk1:2181

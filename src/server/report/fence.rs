@@ -1,7 +1,8 @@
-//! What reports may show of the paths of tenants.
+//! What reports may show of the paths and the sessions of tenants.
 //!
 //! See also: the check itself (`tree::tenant`), who administers (`admin::commands::authorization`).
 
+use quorate_base::SessionId;
 use quorate_core::replica::ServerContext;
 use quorate_core::replica::prepare::Switch;
 use quorate_core::tree::near_limits::NearLimit;
@@ -21,6 +22,36 @@ impl Audience {
             || !is_enabled(service)
             || service.tree.read(|tree| tree.tenants().admits(path, Access::Read, &[]))
     }
+
+    /// Returns whether this reader sees the ids of sessions. Locks the tree.
+    pub fn session_ids(self, service: &ServerContext) -> SessionIds {
+        match self {
+            Audience::Everybody if has_tenants(service) => SessionIds::Hidden,
+            Audience::Everybody | Audience::Administrator => SessionIds::Shown,
+        }
+    }
+}
+
+/// Whether a report has the ids of sessions. Whoever knows one can end that session, and with it its locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SessionIds {
+    Shown,
+    Hidden,
+}
+
+impl SessionIds {
+    /// Returns the number that stands for `session` in the report.
+    pub fn number(self, session: SessionId) -> i64 {
+        match self {
+            SessionIds::Shown => session.0,
+            SessionIds::Hidden => SessionId::NONE.0,
+        }
+    }
+}
+
+/// Returns whether tenants are on, or the tree has some, as that of a standby or a sidecar may without the setting.
+pub fn has_tenants(service: &ServerContext) -> bool {
+    is_enabled(service) || is_missing(service)
 }
 
 /// Returns whether `quorate.tenants` is set.

@@ -14,6 +14,7 @@ use quorate_api::report::{
 };
 
 use super::exposure::{machine_capacity_bytes, quorum_port_warning, root_warning};
+use super::outsiders::outsiders;
 use super::status_report::{OldEnsemble, StatusReport};
 use super::{conditions, fence};
 use crate::exit::PortKind;
@@ -28,7 +29,7 @@ use quorate_api::date::compact;
 use quorate_api::tenant::{FenceReport, TenantMode, TenantQuota};
 use quorate_base::{DiskCondition, Lineage, MemberRole, Origin, ServerId};
 use quorate_zab::effects::ServerState;
-use quorate_zab::{LearnerProgress, RefusedMember, STANDBY_ID_OFFSET};
+use quorate_zab::RefusedMember;
 
 /// Returns the document of `GET /v1/member`.
 pub fn admin_report(context: &AdminContext, report: &StatusReport, clients: &ClientPort) -> MemberDocument {
@@ -99,7 +100,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         memory: memory_report(report),
         growth_warning: replica.memory.lacks_limit.then(|| UNLIMITED_GROWTH.to_owned()),
         logins: logins_report(&clients.server),
-        rotations: None,
+        rotations: clients.rotations_report(),
         source: source_report(report),
         near_limits: report.near_limits.iter().map(crate::monitors::limit_monitor::describe).collect(),
         standby: zab.standby.as_ref().map(|standby| StandbyMembership {
@@ -156,21 +157,6 @@ fn logins_report(server: &ServerHandle) -> Option<LoginsReport> {
 }
 
 fn fence_report(report: &StatusReport, server: &ServerHandle) -> FenceReport {
-    let describe = |learner: &LearnerProgress| {
-        let kind = match learner.id.0 {
-            id @ STANDBY_ID_OFFSET.. => format!("standby {}", id - STANDBY_ID_OFFSET),
-            id @ 0.. => format!("server {id}"),
-            _ if learner.quorate => "sidecar".to_owned(),
-            _ => "observer".to_owned(),
-        };
-        match report.links.get(&learner.link).and_then(|link| link.from) {
-            Some(address) => format!("{kind} at {}", address.ip().to_canonical()),
-            None => kind,
-        }
-    };
-    let is_outsider = |learner: &&LearnerProgress| !report.replica.ensemble.members.contains_key(&learner.id);
-    let outsiders = report.replica.zab.peers.iter().filter(is_outsider).map(describe).collect();
-
     let service = &server.service;
     let has_quorum_port = !service.is_guest && !matches!(report.replica.zab.status, ServerState::Standalone);
     let open_port = quorum_port_warning(&server.tls).filter(|_| has_quorum_port);
@@ -181,7 +167,7 @@ fn fence_report(report: &StatusReport, server: &ServerHandle) -> FenceReport {
     service.tree.read(|tree| FenceReport {
         tenants: tree.tenants().specs().count(),
         reporting: tree.tenants().specs().filter(|(_, spec)| spec.mode == TenantMode::Report).count(),
-        outsiders,
+        outsiders: outsiders(report).map(|outsider| outsider.to_string()).collect(),
         warnings: open_port.into_iter().chain(open_root).collect(),
         quota_bytes: TenantQuota::total_bytes(tree.tenants().specs().map(|(_, spec)| spec.quota)),
         capacity_bytes,

@@ -10,6 +10,7 @@ pub(crate) mod exposure;
 pub mod fence;
 pub mod member_document;
 pub mod metrics;
+mod outsiders;
 pub(crate) mod readiness;
 pub mod stats;
 pub mod status_report;

@@ -55,6 +55,11 @@ impl Members {
 
         // Every member lists each session, but only one has its connection. After a move, the newer connection counts.
         let mut sessions: Vec<Session> = items.into_iter().flatten().collect();
+        ensure!(
+            sessions.iter().all(|session| session.id != 0),
+            "with tenants, only an administrator sees the ids of sessions; pass the admin token or the password of \
+             super with --auth-file"
+        );
         sessions.sort_by_key(|session| session.connected_ms);
         let mut sessions: BTreeMap<i64, Session> =
             sessions.into_iter().map(|session| (session.id, session)).collect();

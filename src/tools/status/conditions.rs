@@ -280,10 +280,10 @@ impl EnsembleCondition {
     }
 
     fn reported(overview: &EnsembleOverview, row: &Row, condition: Condition) -> EnsembleCondition {
-        use ConditionCode::{DnsFails, LeaderChanges, PeerUnreachable, QuorumPortClosed};
+        use ConditionCode::{DnsFails, LeaderChanges, NonMemberFollows, PeerUnreachable, QuorumPortClosed};
         let target = match condition.code {
-            // The first is no fault of its reporter. The others name their server, with a port other than that of clients.
-            LeaderChanges | PeerUnreachable | QuorumPortClosed => None,
+            // The first two are no fault of their reporter. The others name their server, with another port than that of clients.
+            LeaderChanges | NonMemberFollows | PeerUnreachable | QuorumPortClosed => None,
             // The resolver that fails is the reporter's.
             DnsFails => Some(row),
             _ => overview.row(condition.peer).or(Some(row)),
@@ -306,6 +306,10 @@ impl EnsembleCondition {
             | (CertificateExpired, CertificateExpired)
             | (ClientsRejected, ClientsRejected)
             | (NotIsolated, NotIsolated) => is_same_member,
+            // With tenants, that server is a hole from the first moment.
+            (NotIsolated, NonMemberFollows) => {
+                !self.is_note() && self.condition.remedy == report.condition.remedy
+            }
             // Without a leader, only the member knows how to replace its tree.
             (WrongTree, WrongTree) => overview.has_quorum(),
             (TwoLeaders, TwoLeaders)

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
+use quorate_api::condition::{Condition, ConditionCode, ConditionLevel, SHUT_OUT};
 use quorate_api::tenant::FenceReport;
 use quorate_base::ServerId;
 use quorate_base::text::printable;
@@ -130,6 +130,11 @@ fn fences(overview: &EnsembleOverview) -> impl Iterator<Item = &FenceReport> {
         .filter_map(|row| row.answer.info.report.as_ref()?.fence.as_ref())
 }
 
+/// Returns the servers that hold all data outside the membership, as the members describe them.
+pub(super) fn outsiders(overview: &EnsembleOverview) -> BTreeSet<&String> {
+    fences(overview).flat_map(|fence| &fence.outsiders).collect()
+}
+
 /// Returns each warning of the servers once, and names the servers unless all have it.
 fn exposures(overview: &EnsembleOverview) -> Vec<String> {
     let mut servers: BTreeMap<&String, Vec<String>> = BTreeMap::new();
@@ -167,11 +172,11 @@ fn holes_and_unknown(overview: &EnsembleOverview) -> (Vec<Hole>, Vec<String>) {
         }
     }
 
-    let outsiders: BTreeSet<&String> = fences(overview).flat_map(|fence| &fence.outsiders).collect();
-    holes.extend(outsiders.into_iter().map(|outsider| Hole {
-        member: None,
-        text: format!("{outsider} holds all data"),
-        remedy: "let no tenant use that server, or stop it",
+    holes.extend(outsiders(overview).into_iter().map(|outsider| {
+        let is_meant =
+            [FenceReport::STANDBY, FenceReport::SIDECAR].iter().any(|kind| outsider.starts_with(kind));
+        let remedy = if is_meant { "let no tenant use that server, or stop it" } else { SHUT_OUT };
+        Hole { member: None, text: format!("{outsider} holds all data"), remedy }
     }));
 
     if overview.may_have_other_members() {
@@ -276,6 +281,18 @@ mod tests {
         let json = Isolation::from_reports(&overview).to_json();
         assert_eq!((&json["isolated"], &json["warnings"][0]), (&json!(true), &json!("at a:2181: port")));
         assert!(json["warnings"][2].to_string().contains("a tree of 8 B"), "{json}");
+    }
+
+    #[test]
+    fn only_a_server_that_is_no_standby_or_sidecar_is_to_be_shut_out() {
+        let outsiders =
+            ["observer at d", "server 4 at d", "sidecar at d", "standby 4 at d"].map(str::to_owned);
+        let overview = with_fence(&FenceReport { outsiders: outsiders.into(), ..Default::default() });
+        let holes = Isolation::from_reports(&overview).holes;
+        assert_eq!(
+            Vec::from_iter(holes.iter().map(|hole| hole.remedy == SHUT_OUT)),
+            [true, true, false, false]
+        );
     }
 
     #[test]

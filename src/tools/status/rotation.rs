@@ -7,10 +7,12 @@
 //! See also: members whose users differ (`conditions::logins`).
 
 use quorate_api::report::RotationsReport;
+use quorate_api::tenant::FenceReport;
 use quorate_base::text::printable;
 use serde_json::{Value, json};
 
 use super::conditions::name;
+use super::isolation::outsiders;
 use super::overview::{EnsembleOverview, Row};
 
 /// The state of the rotations of an ensemble.
@@ -22,6 +24,8 @@ pub struct Rotation {
     counted: u64,
     /// A sentence for each member that does not accept those next passwords, or has not told.
     unconfirmed: Vec<String>,
+    /// The standbys that follow these members. They read the passwords from their own files.
+    standbys: Vec<String>,
 }
 
 impl Rotation {
@@ -38,8 +42,12 @@ impl Rotation {
             unconfirmed.push("the membership is unknown, so there may be other members".to_owned());
         }
 
+        let is_unasked =
+            |outsider: &&String| outsider.starts_with(FenceReport::STANDBY) && overview.source.is_empty();
+        let standbys = outsiders(overview).into_iter().filter(is_unasked).cloned().collect();
+
         let counts = overview.members().filter_map(rotations).map(|report| report.old_password_connections);
-        Some(Rotation { users: usual.count, counted: counts.sum(), unconfirmed })
+        Some(Rotation { users: usual.count, counted: counts.sum(), unconfirmed, standbys })
     }
 
     pub fn lines(&self) -> Vec<String> {
@@ -54,7 +62,10 @@ impl Rotation {
             "{} next {passwords}, {verdict} by every member; connections with an old password: {connections}",
             self.users
         );
-        let lines = std::iter::once(&summary).chain(&self.unconfirmed);
+        let standbys = (!self.standbys.is_empty()).then(|| {
+            format!("this leaves out {}; check the standbys in the same way", self.standbys.join(", "))
+        });
+        let lines = std::iter::once(&summary).chain(&self.unconfirmed).chain(&standbys);
         lines.map(|line| format!("rotation: {}", printable(line))).collect()
     }
 
@@ -145,6 +156,14 @@ pub(super) mod tests {
             assert!(member.starts_with(&format!("rotation: {sentence}")), "{member}");
             assert_eq!(rotation.to_json()["oldPasswordConnections"], Value::Null);
         }
+    }
+
+    #[test]
+    fn source_names_the_standbys_that_it_cannot_count() {
+        let mut overview = rotating(0);
+        report(&mut overview, 2).fence.get_or_insert_default().outsiders =
+            vec!["sidecar at d".to_owned(), "standby 7 at e".to_owned()];
+        assert!(Rotation::of(&overview).unwrap().lines()[1].contains("leaves out standby 7 at e;"));
     }
 
     #[test]

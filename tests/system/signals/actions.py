@@ -17,8 +17,8 @@ from kazoo.handlers.threading import KazooTimeoutError
 
 from system.kit.clock import until
 from system.kit.limits import MIB, filled
-from system.kit.programs import JAVA, install_shell
-from system.manual.production import CONFIG, DATA
+from system.kit.programs import JAVA, QUORATE, install_shell
+from system.manual.production import CONFIG, DATA, systemctl
 from system.signals.stage import ALL, APP, DISK_FAULT, Stage, Write, repeating
 
 LARGE_BUFFER = f"jute.maxbuffer={4 * MIB}"
@@ -112,6 +112,24 @@ def silent_machine(stage: Stage, member: int):
         stage.services[member].stop(signal.SIGKILL)
         yield
     stage.services[member].start()
+
+
+def removed_member(stage: Stage):
+    """Adds a fourth member, removes it again, and forgets to stop it."""
+    host = stage.network.add_host("zk4")
+    stage.quorate("setup add-member prod/admin zk4")
+    host.run(f"install {QUORATE} /usr/bin/quorate")
+    stage.install_folder(host)
+    stage.quorate("member add 4 zk4")
+    systemctl("start", host)
+    stage.quorate("member promote 4")
+    stage.quorate("member remove 4 --yes")
+
+    # For five minutes, the members take it for a removal in progress.
+    time.sleep(280)
+    assert not any("NonMemberFollows" in line for it in stage.services.values() for _, line in it.lines)
+    yield
+    systemctl("stop", host)
 
 
 def closed_port(stage: Stage, member: int, port: int):

@@ -35,6 +35,8 @@ class Situation:
     # A further part of the text of `status`.
     says: str = ""
     exit_status: int = 0
+    # Whether the tenants are not isolated.
+    has_hole: bool = False
     # What the application experiences. So do new clients, except that those of `closed` get no reply.
     write: Write = Write.SUCCEEDS
     closed: str = ""
@@ -87,6 +89,10 @@ SITUATIONS = [
     # A scrape may meet one of the elections.
     Situation("flapping_leader", (actions.frozen_leaders,), "LeaderChanges", "pause",
               "Warning QuorumLost MemberNotServing", effects="NotReachableFromHere 123", restarts="123"),
+
+    Situation("removed_member_runs", (actions.removed_member,), "NotIsolated", "firewall or new authorities",
+              "Warning", logged="NonMemberFollows 4", effects="MemberDown 4",
+              says=ALL_UP, has_hole=True),
 
     # The network.
     Situation("quorum_port", (actions.closed_port, 3, 2888), "QuorumPortClosed 3", "2888", "Warning",

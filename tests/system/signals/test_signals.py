@@ -150,7 +150,7 @@ class Judge:
                 f"the text lacks '{situation.says}'": situation.says in text,
                 "the text denies the quorum": "no quorum" not in text
                 or situation.write is Write.GETS_NO_REPLY,
-                "the text has a hole": "not isolated" not in text,
+                "the text has a hole": ("not isolated" in text) == situation.has_hole,
                 "only a fault has a next step": last_line.startswith("next step: ") == self.is_fault,
                 "the first remedy is not that of the cause": bool(advice) or not self.cause,
                 f"the next step lacks '{situation.step}'": bool(re.search(situation.step, step)),
@@ -202,7 +202,7 @@ class Judge:
                 f"after {sample.began - self.watch.began:.0f} s: {document['problems']} {sample.conditions}"
             )
             holes = (document.get("isolation") or {}).get("holes")
-            self.expect(not holes, "status reports a hole", holes)
+            self.expect(self.situation.has_hole or not holes, "status reports a hole", holes)
             self.expect(document["healthy"] == (sample.exit_status == 0), "healthy is not the exit status")
             has_advice = document["problems"] or document["nextStep"]
             self.expect(not (document["healthy"] and has_advice), "a healthy status has problems", detail)

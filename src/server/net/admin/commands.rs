@@ -189,9 +189,9 @@ impl Commands {
         {
             return refusal;
         }
-        let audience = clients.as_ref().map_or(Audience::Everybody, |clients| {
-            authorization::audience(command.access, command.request.headers(), command.from, clients)
-        });
+        let audience = clients
+            .as_ref()
+            .map_or(Audience::Everybody, |clients| authorization::audience_of(&command, &clients.server));
         self.open(name, command.request.uri().query(), audience, clients).await
     }
 
@@ -224,7 +224,7 @@ impl Commands {
                 return outcome_in_json(name, answers::set_trace_mask(&clients.server, query));
             }
             "session_records" | "sessions" | "traffic" | "watchers" if clients.is_serving() => {
-                return self.inspection.answer(name, query, &clients).await;
+                return self.inspection.answer(name, query, audience, &clients).await;
             }
             "session_records" | "sessions" | "traffic" | "watchers" => return not_serving(),
             _ => {}
@@ -241,7 +241,7 @@ impl Commands {
             "zabstate" => return success(name, answers::zabstate(&report)),
             // A standby has its data even if its source is lost.
             "standby" => {
-                let state = promotion::standby(self.standby_settings.as_ref(), &report, &clients);
+                let state = promotion::standby(self.standby_settings.as_ref(), &report, audience, &clients);
                 return outcome_in_json(name, state);
             }
             _ => {}
@@ -269,7 +269,7 @@ impl Commands {
                 clients.reset_connections();
                 Ok(json!({}))
             }
-            "connections" => Ok(answers::connections(clients, Detail::Full)),
+            "connections" => Ok(answers::connections(clients, Detail::Full, audience)),
             "dirs" => Ok(answers::dirs(four_letter)),
             "dump" => answers::dump(clients, clients.server.loop_handle.expiries().await, audience),
             "hash" => Ok(answers::hash(report)),

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * a list that would exceed its limit is refused, and never cut off;
-//! * only administrators see the paths behind a fence;
+//! * only administrators see the paths behind a fence. Before a list shows a session, `SessionIds` must number it;
 //! * nothing is kept between two requests.
 //!
 //! See also: the texts (`four_letter`) and the JSON (`commands`).

@@ -1,7 +1,7 @@
 //! Four-letter words: commands in the first four bytes of a connection.
 //!
 //! Invariants:
-//! * a reply is identical to ZooKeeper's, except for the version. Only `memb` is Quorate's own;
+//! * a reply is identical to ZooKeeper's, except for the version and for what tenants hide. Only `memb` is Quorate's own;
 //! * the reply to a word that is not allowed says so.
 //!
 //! See also: reading the word and writing its reply (`connection`), the lists themselves (`connection_lists`).

@@ -11,6 +11,7 @@ use crate::net::election::NO_DIAL_BACK;
 use crate::net::peer_monitor::{Outage, PeerPort, PeerStatus};
 use crate::net::quorum::LinkFault;
 use crate::net::resolver::Resolver;
+use crate::report::outsiders::outsiders;
 use crate::report::readiness::{DRAINING, Reason, names};
 use crate::report::status_report::{OldEnsemble, StatusReport};
 use crate::startup::limits::is_nearly_out_of_files;
@@ -35,6 +36,7 @@ pub(super) fn conditions(report: &StatusReport, clients: &ClientPort) -> Vec<Con
         clients.is_draining().then(|| Condition::new(ConditionCode::Draining, DRAINING, "restart it")),
     );
     conditions.extend(of_data(report));
+    conditions.extend(outsiders(report).filter_map(|outsider| outsider.condition()));
     conditions.extend(source_differences(report));
     conditions.extend(report.source.old_ensemble.iter().flat_map(of_old_ensemble));
     conditions

@@ -12,8 +12,8 @@ use crate::net::dial::human_duration;
 const STEP_MAX: Millis = Millis(3_000);
 /// How long an election, a synchronization or the start of the other members may take.
 const SETTLING_TIME: Millis = Millis(10_000);
-/// How long the restart after a drain may be due.
-const RESTART_TIME: Millis = Millis(300_000);
+/// How long an administrator's next step may be due: the restart after a drain, or the stop of a removed member.
+const NEXT_STEP_TIME: Millis = Millis(300_000);
 
 /// A code, and the peer that it is about. Several conditions may share one, such as for two large nodes.
 type Key = (ConditionCode, Option<i64>);
@@ -139,8 +139,8 @@ fn delay(code: &ConditionCode) -> Millis {
 
     if SETTLING.contains(code) {
         SETTLING_TIME
-    } else if *code == Code::Draining {
-        RESTART_TIME
+    } else if matches!(code, Code::Draining | Code::NonMemberFollows) {
+        NEXT_STEP_TIME
     } else if CONFIRMED.contains(code) {
         Millis(1)
     } else {
@@ -191,6 +191,16 @@ mod tests {
 
         let logged = (0..11).flat_map(|_| tracker.record(SECOND, electing(), Vec::new())).count();
         assert_eq!((logged, levels(&tracker)), (1, vec![ConditionLevel::Outage]));
+    }
+
+    #[test]
+    fn removed_member_is_a_note_for_five_minutes() {
+        let mut tracker = ConditionTracker::default();
+        let mut record =
+            || tracker.record(SECOND, Some(vec![condition(ConditionCode::NonMemberFollows)]), Vec::new());
+        assert!((0..300).all(|_| record().is_empty()));
+        assert_eq!(record().len(), 1);
+        assert_eq!(levels(&tracker), [ConditionLevel::Warning]);
     }
 
     #[test]

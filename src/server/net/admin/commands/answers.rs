@@ -5,7 +5,7 @@
 //!
 //! See also: choosing the command, and the status code (`commands`).
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::{Map, Value, json};
@@ -18,7 +18,7 @@ use crate::net::client::four_letter::config::FourLetterConfig;
 use crate::net::client::port::ClientPort;
 use crate::net::quorum::link_stats::LinkStats;
 use crate::report::environment::{self, VERSION};
-use crate::report::fence::Audience;
+use crate::report::fence::{Audience, SessionIds};
 use crate::report::metrics;
 use crate::report::status_report::{Expiries, StatusReport};
 use quorate_base::{Address, EnsembleConfig, Member, MemberRole, Now, SessionId};
@@ -53,7 +53,7 @@ pub(super) fn set_trace_mask(server: &ServerHandle, query: Option<&str>) -> Comm
     Ok(json!({"tracemask": number}))
 }
 
-fn connection(connection: &ConnectionInfo, detail: Detail) -> Value {
+fn connection(connection: &ConnectionInfo, detail: Detail, ids: SessionIds) -> Value {
     let activity = &connection.activity;
     let mut fields = json!({
         "remote_socket_address": connection.from.to_string(),
@@ -73,7 +73,7 @@ fn connection(connection: &ConnectionInfo, detail: Detail) -> Value {
         ConnectionKind::New | ConnectionKind::Word => (0, 0),
     };
     for (key, value) in [
-        ("session_id", json!(session.map_or(0, |session| session.0))),
+        ("session_id", json!(session.map_or(0, |session| ids.number(session)))),
         ("last_operation", json!(session.map(|_| activity.operation()))),
         ("established", json!(connection.since.wall_ms)),
         ("session_timeout", json!(timeout)),
@@ -90,11 +90,14 @@ fn connection(connection: &ConnectionInfo, detail: Detail) -> Value {
     fields
 }
 
-pub(super) fn connections(clients: &ClientPort, detail: Detail) -> Value {
+pub(super) fn connections(clients: &ClientPort, detail: Detail, audience: Audience) -> Value {
+    let ids = audience.session_ids(&clients.server.service);
+
     // ZooKeeper divides them by port, so TLS on a unified `clientPort` is in the first list.
     let (secure, standard): (Vec<_>, Vec<_>) =
         connection_lists::connections(clients).into_iter().partition(|info| info.is_on_secure_port);
-    let list = |infos: Vec<ConnectionInfo>| Vec::from_iter(infos.iter().map(|info| connection(info, detail)));
+    let list =
+        |infos: Vec<ConnectionInfo>| Vec::from_iter(infos.iter().map(|info| connection(info, detail, ids)));
     json!({"connections": list(standard), "secure_connections": list(secure)})
 }
 
@@ -104,17 +107,31 @@ pub(super) fn dirs(four_letter: &FourLetterConfig) -> Value {
 }
 
 pub(super) fn dump(clients: &ClientPort, expiries: Option<Expiries>, audience: Audience) -> CommandResult {
-    let ids = |sessions: Vec<SessionId>| sessions.into_iter().map(|session| session.0).collect::<Vec<i64>>();
+    let ids = audience.session_ids(&clients.server.service);
     let expiries = expiries.unwrap_or_default().into_iter();
     let expiries: Map<String, Value> =
-        expiries.map(|(at, sessions)| (at.0.to_string(), json!(ids(sessions)))).collect();
+        expiries.map(|(at, sessions)| (at.0.to_string(), numbers(sessions, ids))).collect();
     let ephemerals = connection_lists::ephemerals(clients, audience).map_err(|error| error.to_string())?;
-    let ephemerals: Map<String, Value> =
-        ephemerals.into_iter().map(|(session, paths)| (session.0.to_string(), json!(paths))).collect();
     Ok(json!({
         "expiry_time_to_session_ids": expiries,
-        "session_id_to_ephemeral_paths": ephemerals,
+        "session_id_to_ephemeral_paths": paths_by_session(ephemerals, ids),
     }))
+}
+
+pub(super) fn numbers(sessions: impl IntoIterator<Item = SessionId>, ids: SessionIds) -> Value {
+    sessions.into_iter().map(|session| ids.number(session)).collect()
+}
+
+/// Returns an object with the paths of each session. Hidden sessions share one key, which has the paths of all.
+fn paths_by_session(listed: BTreeMap<SessionId, Vec<impl ToString>>, ids: SessionIds) -> Value {
+    let mut object: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (session, paths) in listed {
+        object
+            .entry(ids.number(session).to_string())
+            .or_default()
+            .extend(paths.iter().map(ToString::to_string));
+    }
+    json!(object)
 }
 
 pub(super) fn hash(report: &StatusReport) -> Value {
@@ -233,7 +250,8 @@ pub(super) fn server_stats(report: &StatusReport, clients: &ClientPort) -> Value
 }
 
 pub(super) fn stats(report: &StatusReport, clients: &ClientPort) -> Value {
-    let (mut stats, mut connections) = (server_stats(report, clients), connections(clients, Detail::Brief));
+    let (mut stats, mut connections) =
+        (server_stats(report, clients), connections(clients, Detail::Brief, Audience::Everybody));
     for list in ["connections", "secure_connections"] {
         stats[list] = connections[list].take();
     }
@@ -270,17 +288,15 @@ pub(super) fn watch_summary(server: &ServerHandle) -> Value {
 pub(super) fn watches(clients: &ClientPort, audience: Audience) -> CommandResult {
     let listed =
         connection_lists::watched_by_session(clients, audience).map_err(|error| error.to_string())?;
-    let texts = |paths: Vec<Arc<str>>| paths.iter().map(ToString::to_string).collect::<Vec<String>>();
-    let listed: Map<String, Value> =
-        listed.into_iter().map(|(session, paths)| (session.0.to_string(), json!(texts(paths)))).collect();
-    Ok(json!({ "session_id_to_watched_paths": listed }))
+    let ids = audience.session_ids(&clients.server.service);
+    Ok(json!({ "session_id_to_watched_paths": paths_by_session(listed, ids) }))
 }
 
 pub(super) fn watches_by_path(clients: &ClientPort, audience: Audience) -> CommandResult {
     let listed = connection_lists::watched_by_path(clients, audience).map_err(|error| error.to_string())?;
-    let ids = |sessions: Vec<SessionId>| sessions.into_iter().map(|session| session.0).collect::<Vec<i64>>();
+    let ids = audience.session_ids(&clients.server.service);
     let listed: Map<String, Value> =
-        listed.into_iter().map(|(path, sessions)| (path.to_string(), json!(ids(sessions)))).collect();
+        listed.into_iter().map(|(path, sessions)| (path.to_string(), numbers(sessions, ids))).collect();
     Ok(json!({ "path_to_session_ids": listed }))
 }
 

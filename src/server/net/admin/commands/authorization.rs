@@ -120,7 +120,7 @@ impl Commands {
             "history_file" | "history_files" if self.limits.snapshot.is_none() => {
                 switched_off(name, "admin.snapshot.enabled")
             }
-            _ => self.inspection.answer(name, request.uri().query(), &clients).await,
+            _ => self.inspection.answer(name, request.uri().query(), Audience::Administrator, &clients).await,
         }
     }
 
@@ -189,12 +189,12 @@ pub(super) fn check_word(
     server: &ServerHandle,
 ) -> Option<HttpResponse> {
     // The caller chooses the path of these two, so even their numbers would show what is behind a fence.
-    let has_tenants = fence::is_enabled(&server.service);
-    if has_tenants && ["traffic", "watchers"].contains(&command.name) {
+    if fence::has_tenants(&server.service) && ["traffic", "watchers"].contains(&command.name) {
         return authorize(command, server).err().map(|refusal| refuse(command, refusal, server));
     }
 
-    if (command.access == Access::Local && !has_tenants) || server.four_letter.allows(word) {
+    let is_trusted = command.access == Access::Local && !fence::is_enabled(&server.service);
+    if is_trusted || server.four_letter.allows(word) {
         return None;
     }
     let (status, error) = authorize(command, server).err()?;
@@ -238,6 +238,11 @@ pub(in crate::net::admin) fn audience(
 ) -> Audience {
     check_administrator(access, headers, from, &clients.server)
         .map_or(Audience::Everybody, |()| Audience::Administrator)
+}
+
+/// Returns the reader of a command's reply. Whoever may use the guarded commands administers.
+pub(super) fn audience_of(command: &CommandRequest<'_>, server: &ServerHandle) -> Audience {
+    authorize(command, server).map_or(Audience::Everybody, |()| Audience::Administrator)
 }
 
 /// Returns whether a request has the password of `super`.

@@ -26,6 +26,7 @@ use crate::monitors::session_recorder;
 use crate::net::client::entry::ConnectionEntry;
 use crate::net::client::port::ClientPort;
 use crate::net::client::traffic::add_watches;
+use crate::report::fence::{Audience, SessionIds};
 use quorate_base::{ConnId, ServerId, SessionId, Zxid};
 use quorate_core::proto::request::WatcherKind;
 use quorate_core::replica::Event;
@@ -78,13 +79,14 @@ impl Inspection {
         &self,
         name: &str,
         query: Option<&str>,
+        audience: Audience,
         clients: &Arc<ClientPort>,
     ) -> HttpResponse {
         let parameters = Parameters(query);
         let reply = match name {
             "history_file" => self.file(parameters, &clients.server),
             _ => self
-                .result(name, parameters, clients)
+                .result(name, parameters, audience.session_ids(&clients.server.service), clients)
                 .await
                 .map(|result| success(name, json!({"result": result}))),
         };
@@ -95,12 +97,15 @@ impl Inspection {
         &self,
         name: &str,
         parameters: Parameters<'_>,
+        ids: SessionIds,
         clients: &Arc<ClientPort>,
     ) -> Outcome<Value> {
         match name {
             "traffic" => traffic(parameters, clients).await,
-            "sessions" => Ok(json!(self.sessions(clients))),
+            "sessions" => Ok(json!(self.sessions(ids, clients))),
             "watchers" => Ok(json!(self.watchers(&parameters.required::<String>("path")?, clients))),
+            // A record would confirm the id that was asked for.
+            "session_records" if ids == SessionIds::Hidden => Ok(json!([])),
             "session_records" => {
                 let ids: BTreeSet<i64> =
                     parameters.required::<String>("ids")?.split(',').filter_map(parse_id).collect();
@@ -162,7 +167,7 @@ impl Inspection {
     }
 
     /// Returns the sessions of the ensemble, and the local ones of this server.
-    fn sessions(&self, clients: &ClientPort) -> Vec<Session> {
+    fn sessions(&self, ids: SessionIds, clients: &ClientPort) -> Vec<Session> {
         let tree = &clients.server.service.tree;
         let absent = |(id, timeout_ms): (&SessionId, &i32)| Session {
             id: id.0,
@@ -173,20 +178,21 @@ impl Inspection {
 
         // Every global session is in the tree. A connection to this server replaces its entry by one with the details.
         let all = tree.read(|tree| tree.sessions().clone());
-        let connected = clients
-            .entries()
-            .into_iter()
-            .filter_map(|(conn, entry)| self.session(conn, &entry, &clients.server));
+        let connected =
+            clients.entries().into_iter().filter_map(|(conn, entry)| self.session(conn, &entry, clients));
         let mut sessions: BTreeMap<i64, Session> =
             all.iter().map(absent).chain(connected).map(|session| (session.id, session)).collect();
 
         for (owner, count) in tree.read(|tree| tree.ephemeral_owners().collect::<Vec<_>>()) {
             sessions.entry(owner.0).and_modify(|session| session.ephemerals = count as u64);
         }
-        sessions.into_values().collect()
+        sessions
+            .into_values()
+            .map(|session| Session { id: ids.number(SessionId(session.id)), ..session })
+            .collect()
     }
 
-    fn session(&self, conn: ConnId, entry: &ConnectionEntry, server: &ServerHandle) -> Option<Session> {
+    fn session(&self, conn: ConnId, entry: &ConnectionEntry, clients: &ClientPort) -> Option<Session> {
         let client = entry.client()?;
         Some(Session {
             id: client.session,
@@ -197,8 +203,8 @@ impl Inspection {
             connected_ms: Some(entry.connection_stats.accepted_at.wall_ms),
             requests: entry.received.load(Relaxed),
             ephemerals: 0,
-            watches: Some(server.service.watches.usage(conn).count),
-            old_password: false,
+            watches: Some(clients.server.service.watches.usage(conn).count),
+            old_password: clients.has_old_password(entry),
         })
     }
 
@@ -214,7 +220,7 @@ impl Inspection {
                         .any(|above| watches.has(&watcher, above, WatcherKind::PersistentRecursive))
             })
         });
-        watching.filter_map(|(conn, entry)| self.session(conn, &entry, &clients.server)).collect()
+        watching.filter_map(|(conn, entry)| self.session(conn, &entry, clients)).collect()
     }
 }
 

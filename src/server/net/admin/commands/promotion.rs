@@ -15,11 +15,12 @@ use serde_json::json;
 use tokio::time::sleep;
 use tracing::info;
 
-use super::answers::CommandResult;
+use super::answers::{CommandResult, numbers};
 use super::{HttpResponse, NOT_SERVING, parameter, refused, success};
 use crate::config::{Config, ServerMode};
 use crate::handle::ServerHandle;
 use crate::net::client::port::ClientPort;
+use crate::report::fence::Audience;
 use crate::report::status_report::StatusReport;
 use crate::source::probe::{SourceState, connect, in_parallel, source_membership, state_of, states_of};
 use quorate_base::{Address, Member, ServerId, SessionId, Zxid};
@@ -70,14 +71,14 @@ pub fn standby_settings(config: &Config) -> Option<StandbyReport> {
 pub(super) fn standby(
     settings: Option<&StandbyReport>,
     report: &StatusReport,
+    audience: Audience,
     clients: &ClientPort,
 ) -> CommandResult {
     let (zab, standby) = (&report.replica.zab, report.replica.zab.standby.as_ref());
     let settings = settings.filter(|_| standby.is_some() || zab.is_promoted);
     let settings = settings.cloned().ok_or(PromotionError::NoStandby.to_string())?;
 
-    let (connected, elsewhere) = sessions(clients);
-    Ok(json!(StandbyReport {
+    let mut reply = json!(StandbyReport {
         id: report.id.0,
         phase: match standby {
             Some(standby) if standby.has_joined => StandbyPhase::Joined,
@@ -93,10 +94,14 @@ pub(super) fn standby(
         last_proposed: standby.map_or(0, |standby| standby.last_proposed.0),
         age_ms: standby.and_then(|standby| standby.age).map(|age| age.0),
         differences: report.source.all_differences(),
-        sessions_here: connected.iter().map(|session| session.0).collect(),
-        sessions_elsewhere: elsewhere.iter().map(|session| session.0).collect(),
         ..settings
-    }))
+    });
+
+    // The sets of the report would have all hidden sessions as one.
+    let (ids, (connected, elsewhere)) = (audience.session_ids(&clients.server.service), sessions(clients));
+    reply["sessions_here"] = numbers(connected, ids);
+    reply["sessions_elsewhere"] = numbers(elsewhere, ids);
+    Ok(reply)
 }
 
 /// Returns the sessions that are connected to this server, and all others.

@@ -5,37 +5,46 @@ use std::fmt::{Display, Write as _};
 
 use crate::net::client::connection_lists::{self, ConnectionInfo, Detail, ListTooLong};
 use crate::net::client::port::ClientPort;
-use crate::report::fence::Audience;
+use crate::report::fence::{Audience, SessionIds};
 use crate::report::status_report::Expiries;
 use quorate_api::date;
-use quorate_base::{Millis, Now};
+use quorate_base::{Millis, Now, SessionId};
 
 const TAKES: &str = "writing to a string cannot fail";
 
 /// Returns one line for each connection.
 pub fn connections(clients: &ClientPort, detail: Detail) -> String {
-    let mut text = String::new();
+    let (mut text, ids) = (String::new(), session_ids(clients));
     for connection in connection_lists::connections(clients) {
         let ConnectionInfo { from, queued, received, sent, activity, .. } = connection;
         let interest = connection.interest();
         write!(text, " /{from}[{interest:x}](queued={queued},recved={received},sent={sent}").expect(TAKES);
         if let (Detail::Full, Some(_)) = (detail, activity.session()) {
-            write_session(&mut text, &connection);
+            write_session(&mut text, &connection, ids);
         }
         text.push_str(")\n");
     }
     text
 }
 
-fn write_session(text: &mut String, connection: &ConnectionInfo) {
+/// Returns what four-letter words, which have no login, show of the ids of sessions.
+fn session_ids(clients: &ClientPort) -> SessionIds {
+    Audience::Everybody.session_ids(&clients.server.service)
+}
+
+fn hex(session: SessionId, ids: SessionIds) -> String {
+    format!("0x{:x}", ids.number(session))
+}
+
+fn write_session(text: &mut String, connection: &ConnectionInfo, ids: SessionIds) {
     let activity = &connection.activity;
     let crate::net::client::connection_stats::ConnectionKind::Session(granted) = activity.kind else {
         return;
     };
 
-    let (session, timeout) = (granted.session.0, granted.timeout.0);
+    let (session, timeout) = (hex(granted.session, ids), granted.timeout.0);
     let (operation, since) = (activity.operation(), connection.since.wall_ms);
-    write!(text, ",sid=0x{session:x},lop={operation},est={since},to={timeout}").expect(TAKES);
+    write!(text, ",sid={session},lop={operation},est={since},to={timeout}").expect(TAKES);
 
     // As in ZooKeeper, the negative xids of pings and watches are left out.
     if let Some(latest) = activity.latest.filter(|latest| latest.xid >= 0) {
@@ -59,21 +68,21 @@ fn write_session(text: &mut String, connection: &ConnectionInfo) {
 /// Returns the text of `dump`: sessions, ephemeral nodes, connections. `expiries` is `None` if another server's clock
 /// decides.
 pub fn dump(clients: &ClientPort, expiries: Option<Expiries>, now: Now) -> String {
-    let mut text = "SessionTracker dump:\n".to_owned();
+    let (mut text, ids) = ("SessionTracker dump:\n".to_owned(), session_ids(clients));
 
     // Only the server that expires sessions knows when. Any other one lists their timeouts, as in ZooKeeper.
     match expiries {
         Some(expiries) => {
-            let sets = expiries.into_iter().map(|(at, sessions)| {
-                (at, sessions.into_iter().map(|session| format!("0x{:x}", session.0)).collect())
-            });
+            let sets = expiries
+                .into_iter()
+                .map(|(at, sessions)| (at, sessions.into_iter().map(|session| hex(session, ids)).collect()));
             text.push_str(&expiry_sets("Session", sets.collect(), now));
         }
         None => {
             let sessions = clients.server.service.tree.read(|tree| tree.sessions().clone());
             writeln!(text, "Global Sessions({}):", sessions.len()).expect(TAKES);
             for (session, timeout) in sessions {
-                writeln!(text, "0x{:x}\t{timeout}ms", session.0).expect(TAKES);
+                writeln!(text, "{}\t{timeout}ms", hex(session, ids)).expect(TAKES);
             }
         }
     }
@@ -83,7 +92,7 @@ pub fn dump(clients: &ClientPort, expiries: Option<Expiries>, now: Now) -> Strin
         Ok(ephemerals) => {
             writeln!(text, "Sessions with Ephemerals ({}):", ephemerals.len()).expect(TAKES);
             for (session, paths) in ephemerals {
-                write_list(&mut text, &format!("0x{:x}:", session.0), &paths);
+                write_list(&mut text, &format!("{}:", hex(session, ids)), &paths);
             }
         }
         Err(error @ ListTooLong) => writeln!(text, "{error}").expect(TAKES),
@@ -92,8 +101,8 @@ pub fn dump(clients: &ClientPort, expiries: Option<Expiries>, now: Now) -> Strin
     text.push_str("Connections dump:\n");
     let mut sets: BTreeMap<Millis, Vec<String>> = BTreeMap::new();
     for connection in connection_lists::connections(clients) {
-        let session = connection.activity.session().map_or(0, |session| session.0);
-        let line = format!("ip: /{} sessionId: 0x{session:x}", connection.from);
+        let session = hex(connection.activity.session().unwrap_or(SessionId::NONE), ids);
+        let line = format!("ip: /{} sessionId: {session}", connection.from);
         sets.entry(connection.expiry()).or_default().push(line);
     }
     text + &expiry_sets("Connections", sets, now)
@@ -120,18 +129,18 @@ fn write_list(text: &mut String, title: &str, entries: &[impl Display]) {
 
 /// Returns the reply to `wchc`: the watched paths of each session.
 pub fn watches_by_session(clients: &ClientPort) -> Result<String, ListTooLong> {
-    let mut text = String::new();
+    let (mut text, ids) = (String::new(), session_ids(clients));
     for (session, paths) in connection_lists::watched_by_session(clients, Audience::Everybody)? {
-        write_list(&mut text, &format!("0x{:x}", session.0), &paths);
+        write_list(&mut text, &hex(session, ids), &paths);
     }
     Ok(text)
 }
 
 /// Returns the reply to `wchp`: the sessions that watch each path.
 pub fn watches_by_path(clients: &ClientPort) -> Result<String, ListTooLong> {
-    let mut text = String::new();
+    let (mut text, ids) = (String::new(), session_ids(clients));
     for (path, sessions) in connection_lists::watched_by_path(clients, Audience::Everybody)? {
-        let sessions: Vec<String> = sessions.iter().map(|session| format!("0x{:x}", session.0)).collect();
+        let sessions: Vec<String> = sessions.into_iter().map(|session| hex(session, ids)).collect();
         write_list(&mut text, &path, &sessions);
     }
     Ok(text)
