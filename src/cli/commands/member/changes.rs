@@ -103,7 +103,11 @@ pub async fn remove(ensemble: &LiveEnsemble, id: ServerId, confirm: ConfirmArgs)
     ensure!(view.members.version == version, "nothing was changed: the membership has changed meanwhile");
     view.plan_removal(id).context("nothing was changed")?;
     let view = ensemble.commit(&view.members, Reconfig::Remove(id)).await?;
-    changed(format!("removed server {id}; stop it on {hosts}, and keep it from starting again"), view)
+    let text = format!(
+        "removed server {id}; stop it on {hosts}, and keep it from starting again. Unless you wipe that machine, shut it \
+         out with a firewall or new authorities, and then change all passwords"
+    );
+    changed(text, view)
 }
 
 pub async fn transfer(ensemble: &LiveEnsemble, to: Option<ServerId>) -> anyhow::Result<Outcome> {

@@ -15,6 +15,7 @@ use super::merge::listed;
 use super::next_steps::{
     print_app_steps, print_copies, print_membership_steps, print_next_bundles, report, shell_word,
 };
+use super::removed_machine::print_shut_out_steps;
 use super::roster::{Machine, Roster};
 use super::settings::{initial_settings, initial_settings_of_0_4};
 use crate::commands::data_dirs::OutputFormat;
@@ -221,9 +222,5 @@ fn remove_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -
     )?;
     explain!(form, "\nStop it on {host}:\n  sudo systemctl disable --now quorate")?;
     print_membership_steps(&folders, form)?;
-    let folder = shell_word(&folders.folder(&member));
-    Ok(explain!(
-        form,
-        "\n{host} and {folder} still have all passwords; `quorate setup new-password` replaces them"
-    )?)
+    print_shut_out_steps(&folders, &member, form)
 }

@@ -17,6 +17,7 @@ mod install;
 mod installed_files;
 mod merge;
 mod next_steps;
+mod removed_machine;
 mod roster;
 mod rotations;
 mod settings;
