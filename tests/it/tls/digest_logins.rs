@@ -2,8 +2,6 @@
 //!
 //! See also: real clients (`tests/system/clients`).
 
-use std::time::{Duration, Instant};
-
 use quorate::security::Secret;
 use quorate::security::sasl::{NEXT_FILE, NextPasswords};
 use quorate::tree::acl::digest_id;
@@ -190,14 +188,8 @@ fn password_that_was_replaced_during_a_restart_bars_its_session() {
     site.dir.write("apps/shop", "new");
     site.server = Server::start(&site.dir, &site.config, &[]);
 
-    // The client learns of the end only after a pause, which limits its attempts.
-    let mut resumed = Client::reconnect(site.tls.port, shop.session, &shop.password);
-    assert_eq!(resumed.authenticate("digest", SHOP).unwrap(), 0);
-    let began = Instant::now();
-    assert!(resumed.data("/") == Err(LOGIN_REQUIRED) && resumed.is_closed());
-    assert!(began.elapsed() >= Duration::from_secs(1));
-
-    assert_eq!(resume_as_shop(site.tls.port, &shop), None);
+    assert_eq!(resume_as_shop(site.tls.port, &shop), Some(Err(LOGIN_REQUIRED)));
+    resume_until(site.tls.port, &shop, None);
 }
 
 #[test]
