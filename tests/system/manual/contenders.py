@@ -47,7 +47,7 @@ class Event(NamedTuple):
 
     milliseconds: str
     contender: str
-    kind: Literal["state", "acquired", "released", "wrote", "failed", "stopped"]
+    kind: Literal["state", "acquired", "released", "wrote", "failed", "closed", "stopped"]
     # The state, the path of the lock's node, or the error.
     value: str = ""
 
@@ -262,6 +262,10 @@ class Contender:
 
     def is_connected(self) -> bool:
         return self.name in self.judge.holders()[1]
+
+    def is_closed(self) -> bool:
+        """Returns whether kazoo has ended for good, as after a login that fails or loses its connection."""
+        return bool(self.events("closed"))
 
     def events(self, kind) -> list[str]:
         """Returns the values of one kind of `Event` since the last start, such as the `failed` writes."""

@@ -7,7 +7,7 @@ import threading
 import time
 from pathlib import Path
 
-from kazoo.client import KazooClient, KazooState
+from kazoo.client import KazooClient, KazooState, KeeperState
 from kazoo.exceptions import KazooException
 
 name, journal_file, servers, session_seconds = sys.argv[1:]
@@ -31,6 +31,8 @@ def on_state(state):
     global losses
     with monitor:
         record(f"state {state}")
+        if client.client_state == KeeperState.AUTH_FAILED:
+            record("closed")
         losses += state == KazooState.LOST
         monitor.notify_all()
 

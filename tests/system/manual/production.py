@@ -59,8 +59,15 @@ class Production:
         guide.run_as_shown("create /hello world")
 
         if has_application:
-            self._application = self._start_application("prod/admin/apps/shop")
-            self.session = self._query_application()[0]
+            self.start_application()
+
+    def start_application(self):
+        self._application = self._start_application("prod/admin/apps/shop")
+        self.session = self._query_application()[0]
+
+    def stop_application(self):
+        self._application.kill()
+        self._application.wait()
 
     def name(self, host):
         """Returns what the ensemble calls a host."""
@@ -77,6 +84,22 @@ class Production:
             host.run(f"cp -r {self.desk.directory}/*/{self.name(host)} {host}")
             self._guide.run("install zk1", on=host, own={"zk1": host.name})
             host.run(f"rm -r {host}")
+
+    def start_standbys(self):
+        """Starts three standbys, whose folders are in `standby`, and returns their hosts."""
+        guide, standbys = Guide("../migrate/new-servers", self.desk), self.network.new
+        guide.run("standby/")
+        file = self.desk.path("standby/admin/ensemble.json")
+        ensemble = json.loads(file.read_text()) | {"name": "standby", "lastMemberId": 102}
+        for index, member in enumerate(ensemble["members"]):
+            member.update(id=100 + index, host=standbys[index].address)
+        file.write_text(json.dumps(ensemble))
+
+        guide.run("renew standby/admin")
+        guide.run("zk3:2281")
+        for host in standbys:
+            self.set_up(host)
+        return standbys
 
     def wait_for_members(self):
         count = len(self.members)
@@ -117,13 +140,13 @@ class Production:
         assert session == holder == self.session
         return int(lost)
 
-    def expect_new_session(self, holder):
-        """Checks that the application has lost its session and writes, and that `holder` has its lock."""
-        session, found, lost = self._query_application()
+    def expect_new_session(self):
+        """Checks that the application has lost its session and its lock. Returns its lost writes."""
+        session, holder, lost = self._query_application()
         assert session != self.session, "the application has kept its session"
-        assert found == holder
-        assert int(lost) > 0, "the later writes are still there"
+        assert holder == "0x0"
         self.session = session
+        return int(lost)
 
     def lock_again(self):
         assert self._query_application("lock") == [self.session, self.session, "0"]

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from system.backups.seaweed import Seaweed
-from system.kit.client import srvr
+from system.kit.client import Client, srvr
 from system.kit.clock import until
 from system.kit.network import ROUTER
 from system.kit.writer import Writer, assert_served, root_paths, write
@@ -146,10 +146,12 @@ def test_promote_by_force_after_the_source_is_lost(network):
 def test_back_up_and_restore_a_standalone_server(network):
     desk, host = network.desk, start_standalone(network)
     kept = write(host, "kept")
-    desk.run(save(), "tree.gz holds")
+    with Client(host):
+        desk.run(save(), "tree.gz holds")
     later = write(host, "later")
     desk.run(
         command("migrate/own-configuration", "restore tree.gz --admin zk1:8080 --auth-file super"),
+        "two holders; stop the applications first, or stop the server",
         "its clients reconnect",
     )
     assert_served([host], kept)
@@ -239,7 +241,7 @@ def test_restore_copies_of_running_directories(network):
     for host in hosts:
         host.run(f"mv {host.data_dir}/version-2 old && mv copy {host.data_dir}/version-2")
         host.start()
-    advice = network.desk.run_until("quorate status zk1,zk2,zk3", "and run `quorate recover`", status=1)
+    advice = network.desk.run_until("quorate status zk1,zk2,zk3", "and run `quorate recover", status=1)
 
     number = re.search(r"stop server (\d)", advice)[1]
     named = hosts[int(number) - 1]
@@ -249,7 +251,7 @@ def test_restore_copies_of_running_directories(network):
     def step(end):
         return as_migrated(command("operate/backup", end)).removeprefix("sudo ")
 
-    named.run(step("recover /etc/quorate/zoo.cfg"), typed=number + "\n")
+    named.run(step("zoo.cfg --end-sessions"), typed=number + "\n")
     named.run(step("--force --config /etc/quorate/zoo.cfg"))
     named.run(step(">epoch"))
     for host in hosts:
@@ -287,7 +289,7 @@ def test_recover_from_one_disk(network):
         as_migrated(command("operate/failures", "--dry-run")),
         "server 2 at zk2:2181 does not reply: connection refused",
     )
-    steps = kept.run(as_migrated(command("operate/failures", "zoo.cfg")), typed="1\n")
+    steps = kept.run(as_migrated(command("operate/failures", "--end-sessions")), typed="1\n")
 
     kept.start(*printed(steps, "quorate server"))
     serve([kept])

@@ -35,7 +35,7 @@ def test_restored_copies_continue_above_all_earlier_zxids(network):
     put_in_place(prod, "torn")
     first = prod.members[0]
     guide.run("--force --config " + CONFIG, "quorate recover", on=first, status=22)
-    steps = guide.run("recover " + CONFIG, on=first, typed="1\n")
+    steps = guide.run(CONFIG + " --end-sessions", on=first, typed="1\n")
     restore(prod, guide)
     prod.desk.run_until("quorate status | grep -c 'observer.*serves'", "2")
     (reconfig,) = printed(steps, "reconfig")

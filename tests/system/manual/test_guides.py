@@ -1,8 +1,6 @@
 """The guides of `docs/operate`, one after another, on the one ensemble of `install.md`."""
 
-import contextlib
 import datetime
-import json
 import re
 
 import pytest
@@ -21,7 +19,7 @@ pytestmark = pytest.mark.ci
 # Patterns of `PAGE: COMMAND` for the commands that this case leaves to others.
 RUN_ELSEWHERE = {
     "backup: .*(recover|copy.gz|>epoch)": "test_copies.py",
-    "members: .*rebuild": "test_setup.py",
+    "members: .*(rebuild|iptables|prod.old)": "test_removed_machine.py, and tests/it/setup.rs",
     "(upgrading|troubleshooting): (helm|kubectl|quorate crds)": "they are for Kubernetes",
 }
 
@@ -31,6 +29,7 @@ def test_all_guides_on_one_secured_ensemble(network):
     for page, take_steps in (
         ("install", check_installation),
         ("applications", change_applications),
+        ("applications", rotate_password),
         ("members", add_member),
         ("members", remove_member),
         ("monitoring", monitor),
@@ -76,6 +75,24 @@ def change_applications(prod, guide):
     for host in prod.members:
         desk.run_until(as_application("billing", f"ls / --server {host}:2281/billing"))
     desk.run(as_application("billing", "get /shop/hello --server zk1:2281"), "Insufficient perm", status=1)
+
+
+def rotate_password(prod, guide):
+    desk = prod.desk
+    guide.run("rotate-password prod/admin billing")
+    prod.install_folders()
+    client = desk.spawn("exec env " + as_application("billing", "lock /job -- sleep 600"))
+    desk.run_until("quorate status", "accepted by every member; connections with an old password: 1")
+    guide.run_as_shown("quorate status")
+    guide.run("'old password'", "sasl:billing")
+    client.terminate()
+    desk.run_until("quorate status", "connections with an old password: 0")
+
+    new = desk.path("prod/admin/next/billing/password").read_text()
+    guide.run("--finish")
+    prod.install_folders()
+    assert [host.path("/etc/quorate/apps/billing").read_text() for host in prod.members] == [new] * 3
+    guide.run("--abandon", "found no rotation")
 
 
 def add_member(prod, guide):
@@ -322,20 +339,21 @@ def restore(prod, guide):
     assert len({re.search("lineage: .*", output)[0] for output in outputs}) == 1, outputs
     systemctl("start", *prod.members)
     old_session = prod.session
-    prod.expect_new_session(holder="0x0")
+    assert prod.expect_new_session() > 0, "the later writes are still there"
     prod.desk.run("quorate get /shop/hello", "world")
 
     prod.desk.run("quorate set /shop/hello restored")
+    prod.stop_application()
     systemctl("stop", *prod.members)
     for host in prod.members:
-        guide.run("--undo", "got back", on=host)
+        guide.run("--undo", "got back", "stop the applications first", on=host)
     systemctl("start", *prod.members)
     prod.desk.run_until("quorate get /shop/hello", "world")
 
     # The old data has the old session, which keeps its lock until it expires.
-    prod.expect_new_session(holder=old_session)
+    prod.desk.run("quorate ls -l /shop/locks/job", old_session)
     prod.desk.run(f"quorate sessions close {old_session} --yes")
-    prod.lock_again()
+    prod.start_application()
 
 
 def recover(prod, guide):
@@ -348,7 +366,7 @@ def recover(prod, guide):
 
     systemctl("stop", kept)
     guide.run("--dry-run", f"{lost[0]}:2281 does not reply", on=kept)
-    steps = guide.run(CONFIG, on=kept, typed=kept.name[-1] + "\n")
+    steps = guide.run("--end-sessions", on=kept, typed=kept.name[-1] + "\n")
     systemctl("start", kept)
     prod.desk.run_until("quorate status", "1 of 1 voters up")
 
@@ -357,20 +375,12 @@ def recover(prod, guide):
     prod.desk.run_until("quorate status | grep -c 'observer.*serves'", "2")
     (reconfig,) = printed(steps, "reconfig")
     prod.desk.run("quorate shell", typed=reconfig + "\n")
+    assert prod.expect_new_session() == 0
+    prod.lock_again()
 
 
 def follow(prod, guide):
-    desk, standbys = prod.desk, prod.network.new
-    guide.run("standby/")
-    with edited_json(desk.path("standby/admin/ensemble.json")) as ensemble:
-        ensemble.update(name="standby", lastMemberId=102)
-        for index, member in enumerate(ensemble["members"]):
-            member.update(id=100 + index, host=standbys[index].address)
-    guide.run("renew standby/admin")
-    guide.run("zk3:2281")
-    for host in standbys:
-        prod.set_up(host)
-
+    desk, standbys = prod.desk, prod.start_standbys()
     guide.run("install standby/admin")
     desk.run_until("quorate status", "3 of 3 running, 3 serving")
     assert "not known to enforce" not in desk.run("quorate status")
@@ -380,13 +390,6 @@ def follow(prod, guide):
     # The old servers serve the application until it has moved.
     assert prod.lost_writes() == 0
     prod.move(standbys, "standby/admin/apps/shop")
-
-
-@contextlib.contextmanager
-def edited_json(file):
-    value = json.loads(file.read_text())
-    yield value
-    file.write_text(json.dumps(value))
 
 
 def as_application(name, arguments):
