@@ -74,7 +74,7 @@ fn both_passwords_work_until_the_finish_and_each_step_can_be_repeated() {
     assert!(work.run(&format!("{START} --json")).contains(r#""nextFolder":"prod/admin/next/shop""#));
     work.assert_installs(&[&old, &new], START);
 
-    for outcome in ["finished the rotation", "no rotation is running"] {
+    for outcome in ["finished the rotation", "found no rotation"] {
         assert!(work.run(FINISH).starts_with(outcome));
         work.assert_installs(&[&new], FINISH);
         assert!(work.read("prod/admin/apps/shop/jaas.conf").contains(&new));

@@ -117,10 +117,13 @@ pub fn rotate_password(
         }
         (true, Some(_)) if args.finish => "finished the rotation",
         (true, Some(_)) => "abandoned the rotation",
-        (true, None) => "no rotation is running",
+        (true, None) => "found no rotation",
     };
     let bundle = shell_word(&folders.credentials.bundle(app));
-    explain!(form, "{outcome}; each member accepts only the password in {bundle} once it has its folder")?;
+    explain!(
+        form,
+        "{outcome} of {app}; each member accepts only the password in {bundle} once it has its folder"
+    )?;
     print_rotation_end(&folders, form)
 }
 
