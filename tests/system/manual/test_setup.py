@@ -57,8 +57,9 @@ def test_killed_install_leaves_a_member_that_can_start(network):
     host.path("/usr/bin/quorate").symlink_to(QUORATE)
     host.run("quorate setup new prod zk1 zk2 zk3 --app shop && sudo quorate setup install prod/zk1")
 
-    # The limit kills it while it writes its first file, the password of shop.
-    host.attempt("ulimit -c 0; ulimit -f 0; sudo quorate setup install prod/zk1")
+    # The limit kills it while it writes the only large file, the password of shop.
+    host.write("prod/zk1/apps/shop", "x" * 100_000)
+    host.attempt("ulimit -c 0; ulimit -f 50; sudo quorate setup install prod/zk1")
     assert len(list(host.path("/etc/quorate/apps").iterdir())) == 2
     host.run("sudo -u quorate quorate server --check /etc/quorate/zoo.cfg")
 
