@@ -106,7 +106,9 @@ impl LoopRequests {
         for event in events.drain(..) {
             match &event {
                 Event::ClientConnected(_, request) => {
-                    if clients.is_revoked(request.session)
+                    // The server's own connection resumes a barred session, to close it for an administrator.
+                    let is_super = conn.identities().iter().any(|id| id.scheme == "super");
+                    if (!is_super && clients.is_revoked(request.session))
                         || !admitted.has_memory_for(request.session, conn.identities())
                         || !clients.try_admit_session(request.session)
                     {
