@@ -2,7 +2,7 @@
 
 import pytest
 
-from system.kit.clock import LIMIT_SECONDS
+from system.kit.clock import until
 from system.kit.programs import QUORATE, TESTS
 from system.manual.production import Guide, Production, systemctl
 from system.manual.reader import SUDO
@@ -75,12 +75,12 @@ def test_session_of_a_removed_login_can_be_closed_by_its_user(network):
     host.run("quorate tenant add shop --writer sasl:shop")
 
     as_shop = "QUORATE_CONTEXTS_FILE=prod/admin/apps/shop/contexts.json"
-    holder = host.spawn(f"{as_shop} quorate lock /job --session-timeout 40s -- sleep 600")
+    host.spawn(f"{as_shop} quorate lock /job --session-timeout 40s -- sleep 600")
     host.run_until("quorate ls /shop/job", "lock-")
 
-    # The holder resumes its session, fails to log in, and gives up.
+    # The holder resumes its session, and fails to log in. The member then bars that session.
     host.run("rm /etc/quorate/apps/shop")
-    holder.wait(LIMIT_SECONDS)
+    until("the login fails", lambda: "failed to authenticate" in host.output())
     host.run("quorate sessions close --user sasl:shop --yes", "closed 1 of 1")
     host.run("quorate ls /shop/job", "[]")
 
