@@ -137,6 +137,7 @@ impl MemberSearch {
                         self.relay.state().on_logged_in();
                     }
                     let (user, password) = self.route.login();
+                    self.relay.state().bundles.on_link(&address, &password);
                     return Ok((
                         MemberLink { address, frames, login: LinkLogin::new(user, password) },
                         response,
@@ -235,13 +236,17 @@ pub async fn probe(relay: Arc<Relay>) {
 }
 
 /// Logs in at one address, with a session of its own.
-pub async fn try_login(relay: &Arc<Relay>, transport: Transport, address: Address) -> Verdict {
+pub async fn try_login(relay: &Arc<Relay>, route: Route, address: Address) -> Verdict {
+    let Route { members, transport } = route;
     let limit = CONNECT_LIMIT.max(relay.state().reachability.step_limit().as_duration());
     let connected = connect(Arc::clone(relay), transport.clone(), address.clone(), limit, limit).await;
     let mut frames = match connected {
         Ok((_, stream)) => Framed::new(stream),
-        Err(ConnectError::Certificate(reason)) => return Verdict::Refused(reason),
-        Err(ConnectError::Other(reason)) => return Verdict::Unreachable(reason),
+        // A certificate need not have the name that the membership has, so only the bundle's addresses count.
+        Err(ConnectError::Certificate(reason)) if members.bundle().addresses.contains(&address) => {
+            return Verdict::Refused(reason);
+        }
+        Err(error) => return Verdict::Unreachable(error.to_string()),
     };
 
     let request = SessionState::new(limit).to_request(Some(false));

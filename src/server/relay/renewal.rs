@@ -87,6 +87,13 @@ impl Bundles {
         self.passwords.last().filter(|_| self.trial.can_repeat_login(address))
     }
 
+    /// Handles a link that has logged in with this password.
+    pub fn on_link(&mut self, address: &Address, password: &Secret) {
+        if self.passwords.last() != Some(password) {
+            self.trial.on_old_link(clock::mono(), address);
+        }
+    }
+
     pub fn on_membership(&mut self, text: &str) {
         let routes = self.previous.iter_mut().chain([&mut self.newest]);
         routes.for_each(|route| route.members.on_membership(text));
@@ -124,7 +131,7 @@ pub async fn try_bundle(relay: Arc<Relay>) {
         {
             let (now, bundles) = (clock::mono(), &mut relay.state().bundles);
             for address in bundles.trial.begin_probes(now, &bundles.newest.members) {
-                probes.spawn(probe(Arc::clone(&relay), bundles.newest.transport.clone(), address));
+                probes.spawn(probe(Arc::clone(&relay), bundles.newest.clone(), address));
             }
             if bundles.trial.has_passed() {
                 bundles.adopt(bundles.renewal_count);
@@ -142,7 +149,7 @@ pub async fn try_bundle(relay: Arc<Relay>) {
     }
 }
 
-async fn probe(relay: Arc<Relay>, transport: Transport, address: Address) {
-    let verdict = dialer::try_login(&relay, transport, address.clone()).await;
+async fn probe(relay: Arc<Relay>, route: Route, address: Address) {
+    let verdict = dialer::try_login(&relay, route, address.clone()).await;
     relay.state().bundles.trial.end_probe(clock::mono(), &address, verdict);
 }

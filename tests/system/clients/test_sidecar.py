@@ -222,15 +222,16 @@ def test_session_outlives_a_password_that_the_sidecar_gets_first(members, relay)
     client.disconnect()
     members.quorate(f"setup new-password prod/admin {APP}")
     relay.give(members.bundle(APP))
-    until("the bundle is read", lambda: "bundle renewed" in relay.output())
-    assert not _connect(relay, client)
-    gauges = "quorate_sidecar_connected", "quorate_sidecar_login_refused"
-    assert [relay.metric(it) for it in gauges] == [0, 1]
+    gauges = [f"quorate_sidecar_{it}" for it in ("connected", "login_refused", "bundle_refused")]
+    until("the gauges show the bundle", lambda: [relay.metric(it) for it in gauges] == [1, 0, 1])
+    client = Client(relay, resume=client)
+    assert client.create(f"/{APP}/with-the-old-password") == OK
 
     for member in members.members:
         members.install_folder(member)
+    until("the old password is revoked", lambda: _is_closed(client))
     assert until("the session is resumed", lambda: _connect(relay, client), 20).timeout_ms > 0
-    until("the gauges show the login", lambda: [relay.metric(it) for it in gauges] == [1, 0])
+    until("the gauges show the login", lambda: [relay.metric(it) for it in gauges] == [1, 0, 0])
 
 
 def test_removed_member_gives_a_new_connection_no_notice(members):
