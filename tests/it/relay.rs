@@ -1,4 +1,4 @@
-//! `quorate sidecar --bundle` while its password is rotated.
+//! `quorate sidecar --bundle` while its bundle is renewed.
 //!
 //! See also: ensembles, real clients and faults (`tests/system/clients/test_sidecar_passwords.py`).
 
@@ -13,6 +13,7 @@ use crate::testkit::process::{Dir, Server, free_port, program};
 use crate::testkit::wait::until;
 
 const WARNING: &str = "the renewed bundle does not work";
+const UNREADABLE: &str = "cannot read the changed bundle";
 
 /// Starts a server that requires SASL, where `shop` has the password `old`.
 fn start_server(dir: &Dir, port: u16) -> Server {
@@ -41,7 +42,8 @@ fn start_sidecar(dir: &Dir, member: u16, port: u16, probes: u16) -> Server {
     let mut command = program();
     command.args(["sidecar", "--bundle"]).arg(dir.path("bundle"));
     command.args([format!("--listen=127.0.0.1:{port}"), format!("--probe-port={probes}")]);
-    let mut sidecar = Server::run(command.stdout(Stdio::null()).stderr(Stdio::piped()), &[WARNING]);
+    let mut sidecar =
+        Server::run(command.stdout(Stdio::null()).stderr(Stdio::piped()), &[WARNING, UNREADABLE]);
     sidecar.wait_for("connect the application to");
     sidecar
 }
@@ -84,5 +86,20 @@ fn rotation_with_a_premature_bundle_closes_no_connection() {
     let mut resumed = Client::reconnect(port, before.session, &before.password);
     assert_eq!(authenticate(&mut resumed, "shop", "old"), 0);
     assert_eq!(resumed.set("/node", b""), 0);
+    assert!(sidecar.stop().success() && server.stop().success());
+}
+
+#[test]
+fn unreadable_bundle_is_reported_until_it_is_replaced() {
+    let (dir, [member, port, probes]) = (Dir::new(), [(); 3].map(|()| free_port()));
+    let mut server = start_server(&dir, member);
+    let mut sidecar = start_sidecar(&dir, member, port, probes);
+    let readiness = || http(probes, "GET /readyz", "").1;
+
+    dir.remove("bundle/password");
+    until("the file is named", || readiness().contains("password is missing or empty"));
+    assert_eq!(Client::connect(port).create("/node", b""), 0);
+    dir.write("bundle/password", "old");
+    until("the report ends", || !readiness().contains(WARNING));
     assert!(sidecar.stop().success() && server.stop().success());
 }

@@ -343,7 +343,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: The renewed bundle of the sidecar {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} does not work
-      description: Its application may lose its sessions when the sidecar restarts, or the old password ends. The sidecar's log and its /readyz name the members that refuse the bundle.
+      description: Its application may lose its sessions when the sidecar restarts, or the old password ends. The sidecar's log and its /readyz have the reason.
       runbook: docs/kubernetes/sidecars.md#a-new-password-or-bundle
 
   # What only the operator knows about an ensemble.

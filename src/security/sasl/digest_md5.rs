@@ -257,10 +257,9 @@ pub fn server_proof(response: &[u8], user: &str, password: &Secret) -> Option<Ve
         uri: field("digest-uri"),
         authzid: fields.get("authzid").map(String::as_str),
     };
-    let digest = |purpose, encode: Encode| input.response(purpose, password.reveal(), encode);
-    let encodings: [Encode; 2] = [latin_1_or_utf_8, utf_8];
-    let encode = encodings.into_iter().find(|it| digest("AUTHENTICATE:", *it) == field("response"))?;
-    Some(format!("rspauth={}", digest(":", encode)).into_bytes())
+    let (password, encode) =
+        input.find_password::<1>(std::iter::once(password.reveal()), field("response"))?;
+    Some(format!("rspauth={}", input.response(":", password, encode)).into_bytes())
 }
 
 /// The inputs of the digests, which both ends compute.

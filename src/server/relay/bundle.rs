@@ -103,7 +103,10 @@ pub async fn follow(relay: Arc<Relay>, directory: PathBuf, files: BundleFiles) {
                 relay.state().renew(bundle, transport);
                 trial.spawn(renewal::try_bundle(Arc::clone(&relay)));
             }
-            Err(error) => warn!(error, "cannot read the changed bundle; keeping the previous one"),
+            Err(error) => {
+                warn!(error, "cannot read the changed bundle; keeping the previous one");
+                relay.state().read_failure = Some(error);
+            }
         }
     }
 }

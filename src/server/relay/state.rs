@@ -28,6 +28,8 @@ pub struct Relay {
 
 pub struct RelayState {
     pub bundles: Bundles,
+    /// Why the files of the bundle cannot be used; `None` if they were read.
+    pub read_failure: Option<String>,
     /// Why the last search has found no member; `None` if it has found one.
     pub dial_failure: Option<String>,
     /// Whether that search has failed because a member refused the login.
@@ -44,6 +46,7 @@ impl Relay {
     pub fn new(bundle: Bundle, transport: Transport, listen: SocketAddr) -> Relay {
         let state = RelayState {
             bundles: Bundles::new(bundle, transport),
+            read_failure: None,
             dial_failure: Some("the first attempt has not ended".to_owned()),
             is_login_refused: false,
             reachability: Reachability::default(),
@@ -114,7 +117,7 @@ impl RelayState {
 
     /// Returns why the renewed bundle does not work; `None` if it is not known to fail.
     pub fn bundle_failure(&self) -> Option<String> {
-        self.bundles.trial.failure(clock::mono())
+        self.read_failure.clone().or_else(|| self.bundles.trial.failure(clock::mono()))
     }
 
     pub fn gauges(&self) -> RelayGauges {
@@ -134,6 +137,7 @@ impl RelayState {
     }
 
     pub fn renew(&mut self, bundle: Bundle, transport: Transport) {
+        self.read_failure = None;
         self.sessions.lift_bars();
         if self.bundles.renew(bundle, transport) {
             return info!("bundle renewed");
