@@ -170,6 +170,10 @@ def recover(prod, applications, command):
     systemctl("stop", kept)
     prod.desk.run_until("quorate status", "2 of 3 voters up", "leads")
     applications.change_locks()
+
+    # Both are lost at once, so that no client moves from one to the other.
+    for host in lost:
+        host.run("kill -STOP $(cat /var/lib/server.pid)")
     for host in lost:
         host.kill()
 
