@@ -84,6 +84,18 @@ fn both_passwords_work_until_the_finish_and_each_step_can_be_repeated() {
 }
 
 #[test]
+fn each_end_prints_the_check_for_the_password_that_it_revokes() {
+    let (work, ..) = Workspace::with_rotation();
+    let steps = work.run(ABANDON);
+    assert!(steps.contains("mark each of its connections with (old password)"), "{steps}");
+    assert!(!steps.contains("quorate status"), "{steps}");
+
+    work.run(START);
+    let steps = work.run(FINISH);
+    assert!(steps.contains("counts no connection of shop with an old password"), "{steps}");
+}
+
+#[test]
 fn applications_rotate_independently() {
     let (work, _, new) = Workspace::with_rotation();
     work.run("setup add-app prod/admin mail");

@@ -124,7 +124,7 @@ pub fn rotate_password(
         form,
         "{outcome} of {app}; each member accepts only the password in {bundle} once it has its folder"
     )?;
-    print_rotation_end(&folders, form)
+    print_rotation_end(&folders, args, form)
 }
 
 /// Fails unless an application has a bundle, or a login in a machine's folder.

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 
+use super::args::RotateArgs;
 use super::folders::EnsembleFolders;
 use super::roster::Machine;
 use super::rotations::{ADMIN_FILE, next_bundle};
@@ -122,10 +123,23 @@ pub fn print_rotation_steps(folders: &EnsembleFolders, app: &str, form: OutputFo
 }
 
 /// Prints the steps after a rotation is finished or abandoned.
-pub fn print_rotation_end(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
-    let context = &folders.roster.name;
-    explain!(form, "\nFirst check that every instance of the application has that password:")?;
-    explain!(form, "  quorate status --context {context}\n  quorate sessions --context {context}")?;
+pub fn print_rotation_end(
+    folders: &EnsembleFolders,
+    args: &RotateArgs,
+    form: OutputFormat,
+) -> anyhow::Result<()> {
+    let (context, app) = (&folders.roster.name, &args.name);
+    if args.abandon {
+        // The count of `status` would mislead here: 0 means that every connection has the password that is about to go.
+        explain!(
+            form,
+            "\nFirst give that bundle to every instance and sidecar of {app}, and restart them. This command must then mark \
+             each of its connections with (old password):\n  quorate sessions --context {context}"
+        )?;
+    } else {
+        explain!(form, "\nFirst check that the status counts no connection of {app} with an old password:")?;
+        explain!(form, "  quorate status --context {context}\n  quorate sessions --context {context}")?;
+    }
     print_copies(folders, &folders.roster.members, form)?;
     Ok(explain!(
         form,
