@@ -172,20 +172,26 @@ pub async fn open(
         let bundles = &relay.state().bundles;
         (bundles.in_use().clone(), bundles.pending())
     };
-    let failure = match MemberSearch::new(relay, in_use, avoided).open(request).await {
+    let mut failure = match MemberSearch::new(relay, in_use, avoided).open(request).await {
         Ok(opened) => return Ok(opened),
         Err(failure) => failure,
     };
 
     // The members may have changed since they were probed.
-    if let Some((route, number)) = pending
-        && let Ok((link, response)) = MemberSearch::new(relay, route, avoided).open(request).await
-    {
-        // A refusal of the session comes before the login. And if the previous bundle has only met an election, it stays.
-        if failure.refused_timeout.is_some() && !response.is_refusal() {
-            relay.state().bundles.adopt(number);
+    if let Some((route, number)) = pending {
+        match MemberSearch::new(relay, route, avoided).open(request).await {
+            Ok((link, response)) => {
+                // A refusal of the session comes before the login. And if the previous bundle has only met an election,
+                // it stays.
+                if failure.refused_timeout.is_some() && !response.is_refusal() {
+                    relay.state().bundles.adopt(number);
+                }
+                return Ok((link, response));
+            }
+            // That resume has extended the session, whichever bundle it came from.
+            Err(renewed) if renewed.refused_timeout.is_some() => failure = renewed,
+            Err(_) => {}
         }
-        return Ok((link, response));
     }
 
     let mut state = relay.state();

@@ -247,3 +247,22 @@ def test_link_through_a_load_balancer_waits_for_its_member(site):
     change_password(servers[1])
     until("the bundle works", lambda: "the renewed bundle works" in relay.output())
     assert not within(1, lambda: client.set("/node", b"") != OK)
+
+
+def test_refused_renewed_bundle_keeps_no_session_alive(site, members, relay):
+    client = KazooClient(relay.endpoint, timeout=10, connection_retry={"max_tries": -1, "max_delay": 1})
+    site.callback(client.stop)
+    client.start()
+    client.create(f"/{APP}/alive", ephemeral=True)
+
+    # The previous bundle now fails at TLS, and only the renewed one gets as far as the login.
+    members.desk.run("mv prod old && quorate setup rebuild prod old/zk1 && quorate setup install prod/admin")
+    revoked = shutil.copytree(members.bundle(APP), site.directory / "revoked")
+    members.quorate(f"setup new-password prod/admin {APP}")
+    for member in members.members:
+        members.install_folder(member)
+    relay.give(revoked)
+
+    until("the sidecar reports the refusal", lambda: relay.metric("quorate_sidecar_login_refused"))
+    until("the session expires", lambda: "alive" not in members.desk.attempt(f"quorate ls /{APP}")[1])
+    assert "alive" not in members.read(f"ls /{APP}")
