@@ -117,7 +117,7 @@ impl ConnectionCore {
         }
 
         // Only a relay logs in with a negative xid. It needs the reply, and may be back with a renewed bundle in time.
-        if let Some(login) = revoked.filter(|_| self.login.is_resumed && xid >= 0) {
+        if let Some(login) = revoked.filter(|_| xid >= 0 && self.has_resumed_global_session()) {
             self.login.revoked = Some(Box::new(RevokedLogin::Sasl(login)));
             self.state = ConnectionPhase::Closed(CloseMode::Immediate);
             return None;
@@ -200,6 +200,12 @@ impl ConnectionCore {
             };
             info!(conn = %self.id, from = %self.address, reason, suppressed, "client failed to authenticate by digest");
         }
+    }
+
+    /// Returns whether the connection continues a session that may hold locks. A local one cannot, and is never barred.
+    fn has_resumed_global_session(&self) -> bool {
+        let resumed = self.login.granted.filter(|_| self.login.is_resumed);
+        resumed.is_some_and(|it| self.service.tree.read(|tree| tree.sessions().contains_key(&it.session)))
     }
 
     fn has_failed_digest_login(&self) -> bool {
