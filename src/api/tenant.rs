@@ -98,6 +98,8 @@ pub struct UserRotation {
     pub next_login: String,
     /// Number of connections to this member that the end of the rotation would close.
     pub old_password_connections: u64,
+    /// Whether a client with the old password may be about to reconnect, so that no member counts it.
+    pub awaits_clients: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

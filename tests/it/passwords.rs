@@ -33,6 +33,7 @@ impl Site {
         }
         dir.write("apps/shop", "old");
         dir.write("secret", "secret");
+        dir.write("data/myid", "1");
         next_text.into_iter().for_each(|text| dir.write(&format!("apps/{NEXT_FILE}"), text));
 
         let config = format!(
@@ -97,7 +98,8 @@ fn finish_of_a_rotation_closes_only_the_reported_connections() {
     let (tenants, [present, next]) =
         (site.report("/v1/tenants"), ["old", "new"].map(|it| hex(&login_fingerprint("shop", it))));
     assert_eq!(tenants["logins"], json!({"shop": present}));
-    assert_eq!(tenants["rotations"], json!({"shop": {"nextLogin": next, "oldPasswordConnections": 1}}));
+    let just_started = json!({"nextLogin": next, "oldPasswordConnections": 1, "awaitsClients": true});
+    assert_eq!(tenants["rotations"], json!({"shop": just_started}));
     let sessions: Vec<Session> =
         serde_json::from_value(site.report("/commands/sessions")["result"].take()).unwrap();
     assert_eq!(Vec::from_iter(sessions.iter().filter(|it| it.old_password).map(|it| it.id)), [old.session]);
@@ -110,6 +112,33 @@ fn finish_of_a_rotation_closes_only_the_reported_connections() {
     );
     assert_eq!(site.report("/v1/tenants")["rotations"], json!({}));
     assert_eq!(site.resume(&old, LIBRARY, "old"), None);
+}
+
+#[test]
+fn member_awaits_a_client_that_has_left_with_the_old_password() {
+    let site = Site::start(&format!("{ENFORCED}tickTime=100\n"), Some(&rotation().to_text()));
+    let shop = || site.report("/v1/tenants")["rotations"]["shop"].take();
+    until("the clients of an earlier process have had their time", || shop()["awaitsClients"] == false);
+
+    // On a busy machine, the session may expire between two reports.
+    until("a client that has left is awaited", || {
+        drop(site.connect("old"));
+        let report = shop();
+        report["oldPasswordConnections"] == 0 && report["awaitsClients"] == true
+    });
+    until("its session has expired", || shop()["awaitsClients"] == false);
+}
+
+#[test]
+fn revoked_password_on_a_local_session_gets_a_reply() {
+    // A standalone server has no local sessions.
+    let member = format!("standaloneEnabled=false\nserver.1=127.0.0.1:{}:{}\n", free_port(), free_port());
+    let limits = "initLimit=10\nsyncLimit=5\n";
+    let site = Site::start(&format!("{ENFORCED}{member}{limits}localSessionsEnabled=true\n"), None);
+    let mut shop = site.connect("old");
+    site.dir.write("apps/shop", "new");
+    assert!(shop.is_closed());
+    assert_eq!(site.resume(&shop, LIBRARY, "old"), Some(LOGIN_REQUIRED));
 }
 
 #[test]

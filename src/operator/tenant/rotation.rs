@@ -16,7 +16,7 @@ use kube::ResourceExt as _;
 use super::logins::Passwords;
 use super::secrets::{self, fingerprint};
 use super::state::TenancyState;
-use crate::api::tenant::TenantsReport;
+use crate::api::tenant::{TenantsReport, UserRotation};
 use crate::crd::{ConditionStatus, ConditionType, CoordinationTenant, PasswordRotation};
 
 /// Annotation of a tenant: each new value starts a rotation.
@@ -26,6 +26,8 @@ pub const FINISH: &str = "quorate.dev/finish-rotation";
 /// Length of an id, in hex digits. Two rotations of a tenant have the same id once in four billion times.
 const ID_DIGITS: usize = 8;
 const FINISHED: &str = "Finished";
+const AWAITS_CLIENTS: &str =
+    "waits for clients that may still reconnect (that takes up to two session timeouts)";
 const NOT_LOADED: &str = "has not loaded the change yet";
 
 /// How far a tenant's rotation has got.
@@ -73,27 +75,32 @@ pub fn advance(
 
     let id = id_of(&user, &next);
     let (present_login, next_login) = (fingerprint(&user, &passwords.present), fingerprint(&user, &next));
-    let survey = Survey::of(state, tenant, |report| {
+    let loaded = |report: &TenantsReport| {
         let rotations = report.rotations.as_ref().ok_or("is older than 0.6 (upgrade the ensemble)")?;
         let rotation = rotations.get(&user).filter(|rotation| rotation.next_login == next_login);
-        let rotation = rotation.filter(|_| report.logins.get(&user) == Some(&present_login));
-        rotation.map(|rotation| rotation.old_password_connections).ok_or(NOT_LOADED)
-    });
+        rotation.filter(|_| report.logins.get(&user) == Some(&present_login)).cloned().ok_or(NOT_LOADED)
+    };
+    let gaps = Survey::of(state, tenant, |report| loaded(report).map(|_| 0)).gaps;
 
     // After a rollback of a member, only the present password works everywhere.
     let mut reports = state.members.iter().flat_map(|members| members.in_sync.values().flatten());
     if reports.any(|report| report.rotations.is_none()) {
-        return RotationPhase::Starting(survey.gaps);
+        return RotationPhase::Starting(gaps);
     }
 
     let handed_out = secrets::handed_out_password(state, tenant);
     if handed_out.as_ref() != Some(&next) {
         // The repair of a Secret that has had the next password waits for no member.
         let is_repair = record.id == id && handed_out.as_ref() != Some(&passwords.present);
-        let is_due = is_repair || survey.gaps.is_empty();
-        return if is_due { RotationPhase::HandingOut } else { RotationPhase::Starting(survey.gaps) };
+        let is_due = is_repair || gaps.is_empty();
+        return if is_due { RotationPhase::HandingOut } else { RotationPhase::Starting(gaps) };
     }
 
+    // A reconcile follows each restart and election at once, which is before the clients are back.
+    let survey = Survey::of(state, tenant, |report| match loaded(report)? {
+        UserRotation { old_password_connections: 0, awaits_clients: true, .. } => Err(AWAITS_CLIENTS),
+        rotation => Ok(rotation.old_password_connections),
+    });
     let is_old_unused = survey.gaps.is_empty() && survey.old_connections == 0;
     if annotation(tenant, FINISH) == Some(&id) && is_recorded(tenant, &id) && is_old_unused {
         *passwords = Passwords { present: next, next: None };

@@ -64,7 +64,7 @@ fn member_report(entries: &[TenantReport], users: Option<&Secret>) -> TenantsRep
     let file = logins.remove(NEXT_FILE).and_then(|_| NextPasswords::parse(&texts[NEXT_FILE]).ok());
     let rotation = |(user, present): (&String, &String)| {
         let next_login = secrets::fingerprint(user, file.as_ref()?.next_of(user, present)?.reveal());
-        Some((user.clone(), UserRotation { next_login, old_password_connections: 0 }))
+        Some((user.clone(), UserRotation { next_login, ..UserRotation::default() }))
     };
     TenantsReport {
         tenants: entries.to_vec(),

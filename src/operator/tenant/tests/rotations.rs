@@ -18,6 +18,8 @@ enum Health {
     /// In sync, but its admin port does not reply.
     Silent,
     Down,
+    /// In sync, but its clients have not had the time to return.
+    Restarted,
     /// In sync, with version 0.5.
     Older,
 }
@@ -43,6 +45,7 @@ impl Member {
         let mut report = member_report(entries, self.loaded.as_ref());
         for rotation in report.rotations.iter_mut().flat_map(BTreeMap::values_mut) {
             rotation.old_password_connections = self.old_connections;
+            rotation.awaits_clients = self.health == Health::Restarted;
         }
         if self.health == Health::Older {
             (report.logins, report.rotations) = (fingerprints(self.loaded.as_ref()), None);
@@ -263,6 +266,19 @@ fn finish_waits_for_connections_and_for_members_that_cannot_say() {
         assert_eq!(scene.settle(), "Finished");
         assert_eq!([scene.accepting(&old), scene.accepting(&next)], [0, 3]);
     }
+}
+
+#[test]
+fn restart_of_the_members_delays_the_finish_but_not_the_start() {
+    let mut scene = Scene::new();
+    scene.members.iter_mut().for_each(|member| member.health = Health::Restarted);
+    assert_eq!(scene.annotate("a/x", START, "first").settle(), "WaitingForFinish");
+    assert_eq!(scene.finish("a/x").settle(), "FinishHeldBack");
+    scene.assert_says("main-0 waits for clients that may still reconnect");
+    assert_eq!(scene.status("a/x")["rotation"]["oldPasswordConnections"], Value::Null);
+
+    scene.members.iter_mut().for_each(|member| member.health = Health::InSync);
+    assert_eq!(scene.settle(), "Finished");
 }
 
 #[test]

@@ -47,11 +47,17 @@ impl ClientPort {
     /// Returns the rotation of each user that has a next password.
     pub fn user_rotations(&self) -> BTreeMap<String, UserRotation> {
         let Some(users) = &self.context.sasl_users else { return BTreeMap::new() };
-        let entries = self.entries();
+        let (entries, departed) = (self.entries(), self.logins_of_departed());
+
+        // The clients of an earlier process, or of the time before an outage, have one session timeout to return.
+        let timeout_max = self.server.four_letter.session_timeout_max().as_duration();
+        let awaits_clients = self.time_since_opening().is_none_or(|time| time < timeout_max);
 
         // One view of the users, so that no rotation is reported with the count of another moment.
         let users = users.accepted();
-        let rotation = |(user, next_login)| (user, UserRotation { next_login, old_password_connections: 0 });
+        let rotation = |(user, next_login)| {
+            (user, UserRotation { next_login, old_password_connections: 0, awaits_clients })
+        };
         let mut rotations = BTreeMap::from_iter(users.next_fingerprints().into_iter().map(rotation));
         for (_, entry) in entries {
             for user in users.with_old_password(&lock(&entry.logins)) {
@@ -59,6 +65,9 @@ impl ClientPort {
                     .entry(user.to_owned())
                     .and_modify(|rotation| rotation.old_password_connections += 1);
             }
+        }
+        for user in departed.iter().flat_map(|logins| users.with_old_password(logins)) {
+            rotations.entry(user.to_owned()).and_modify(|rotation| rotation.awaits_clients = true);
         }
         rotations
     }

@@ -61,6 +61,8 @@ pub struct ClientPort {
     pub traffic: TrafficProbes,
     pub recorder: SessionRecorder,
     is_serving: AtomicBool,
+    /// When the port last began to serve; `None` if it never has.
+    opened_at: Mutex<Option<Instant>>,
     /// When the port last stopped serving; `None` if it never has.
     closed_at: Mutex<Option<Instant>>,
     is_draining: AtomicBool,
@@ -112,6 +114,7 @@ impl ClientPort {
             traffic: TrafficProbes::default(),
             recorder: SessionRecorder::default(),
             is_serving: AtomicBool::new(false),
+            opened_at: Mutex::default(),
             closed_at: Mutex::default(),
             is_draining: AtomicBool::new(false),
             drains: AtomicU64::new(0),
@@ -152,7 +155,9 @@ impl ClientPort {
     }
 
     pub fn serve(&self) {
-        self.is_serving.store(true, Relaxed);
+        if !self.is_serving.swap(true, Relaxed) {
+            *lock(&self.opened_at) = Some(Instant::now());
+        }
     }
 
     /// Closes every connection after its last reply. Until `serve` is called, new connections get replies to
@@ -324,6 +329,11 @@ impl ClientPort {
 
     pub fn is_serving(&self) -> bool {
         self.is_serving.load(Relaxed)
+    }
+
+    /// Returns the time since the port last began to serve; `None` if it never has.
+    pub(super) fn time_since_opening(&self) -> Option<Duration> {
+        lock(&self.opened_at).map(|opened_at| opened_at.elapsed())
     }
 
     /// Returns the time since the port last stopped serving; `None` if it never has.

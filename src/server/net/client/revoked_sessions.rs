@@ -105,6 +105,22 @@ impl ClientPort {
         !is_valid && self.has_session(session)
     }
 
+    /// Returns the accepted logins of each connection that has ended lately, and whose session lives on.
+    pub(super) fn logins_of_departed(&self) -> Vec<Vec<Login>> {
+        let now = (self.server.clock)();
+        let departed = Vec::from_iter(lock(&self.revoked_sessions).outcomes.iter().filter_map(
+            |(session, (outcome, end))| match outcome {
+                LoginOutcome::Accepted(logins) if now < *end => Some((*session, logins.clone())),
+                LoginOutcome::Accepted(_) | LoginOutcome::Revoked(_) => None,
+            },
+        ));
+        departed
+            .into_iter()
+            .filter(|(session, _)| self.has_session(*session))
+            .map(|(_, logins)| logins)
+            .collect()
+    }
+
     fn has_session(&self, session: SessionId) -> bool {
         self.server.service.tree.read(|tree| tree.sessions().contains_key(&session))
     }

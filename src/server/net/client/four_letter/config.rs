@@ -8,6 +8,7 @@ use crate::config::{Config, ServerMode};
 use crate::net::lock;
 use crate::report::status_report::StatusReport;
 use quorate_api::report::MEMBER_WORD;
+use quorate_base::Millis;
 use quorate_base::settings::keys;
 use quorate_base::{Address, EnsembleConfig, Member, MemberRole};
 
@@ -43,6 +44,10 @@ impl FourLetterConfig {
     /// Returns the client ports of the ensemble that this server follows or has followed.
     pub fn source_clients(&self) -> Vec<Address> {
         lock(&self.config).source_clients.clone()
+    }
+
+    pub fn session_timeout_max(&self) -> Millis {
+        lock(&self.config).session_timeout_max
     }
 
     pub fn unknown_tls_keys(&self) -> Vec<String> {
