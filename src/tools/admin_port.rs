@@ -396,6 +396,16 @@ async fn json_of(reply: Reply) -> anyhow::Result<Value> {
     serde_json::from_slice(&body).context("the response is not JSON: is this the admin port?")
 }
 
+/// Fails if a server has hidden the ids of sessions in its reply.
+pub(crate) fn check_session_ids<'a>(mut ids: impl Iterator<Item = &'a i64>) -> anyhow::Result<()> {
+    ensure!(
+        ids.all(|id| *id != 0),
+        "with tenants, only an administrator sees the ids of sessions; pass the admin token or the password of super with \
+         --auth-file"
+    );
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

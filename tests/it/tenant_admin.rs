@@ -371,6 +371,9 @@ fn reports_show_a_session_id_only_to_administrators() {
     }
     assert!(shows_id(&standby.get("/commands/standby", TOKEN).1, ids[2]));
 
+    let (_, text) = run_tool(&["promote", "--dry-run", "--admin", &format!("127.0.0.1:{}", standby.admin)]);
+    assert!(text.contains("only an administrator sees the ids"), "{text}");
+
     let admin = format!("127.0.0.1:{}", source.admin);
     let sessions = |more: &[&str]| run_tool(&[&["sessions", "--admin", &admin], more].concat());
     let (status, text) = sessions(&[]);

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use super::Traffic;
 use crate::admin_port::AdminPort;
+use crate::admin_port::check_session_ids;
 use crate::discovery::{Members, Replies};
 use quorate_api::http::encode_parameter;
 use quorate_api::inspection::{Session, SessionRecord};
@@ -55,11 +56,7 @@ impl Members {
 
         // Every member lists each session, but only one has its connection. After a move, the newer connection counts.
         let mut sessions: Vec<Session> = items.into_iter().flatten().collect();
-        ensure!(
-            sessions.iter().all(|session| session.id != 0),
-            "with tenants, only an administrator sees the ids of sessions; pass the admin token or the password of \
-             super with --auth-file"
-        );
+        check_session_ids(sessions.iter().map(|session| &session.id))?;
         sessions.sort_by_key(|session| session.connected_ms);
         let mut sessions: BTreeMap<i64, Session> =
             sessions.into_iter().map(|session| (session.id, session)).collect();

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use zookeeper_client::{Acls, Client, Connector, CreateMode, EnsembleUpdate, Error, Permission};
 
 use super::network::{Network, RequestError, SourceSession, StandbyPort};
-use crate::admin_port::{AdminPort, Credential};
+use crate::admin_port::{AdminPort, Credential, check_session_ids};
 use crate::discovery::query::{self, AdminPortChoice};
 use crate::discovery::survey::{all_of, ask_members};
 use crate::environment::Console;
@@ -95,7 +95,10 @@ impl StandbyPort for RemoteStandby {
 
     async fn report(&self) -> anyhow::Result<StandbyReport> {
         let reply = self.port.order(Method::GET, "standby").await?;
-        serde_json::from_value(reply).with_context(|| format!("{} sent an unexpected reply", self.host()))
+        let report: StandbyReport = serde_json::from_value(reply)
+            .with_context(|| format!("{} sent an unexpected reply", self.host()))?;
+        check_session_ids(report.sessions_here.iter().chain(&report.sessions_elsewhere))?;
+        Ok(report)
     }
 
     async fn send(&self, step: &PromotionStep) -> anyhow::Result<()> {

@@ -38,6 +38,15 @@ impl Rotation {
 
         let describe = |row| Some(format!("{} {}", name(row), objection(row, usual)?));
         let mut unconfirmed = Vec::from_iter(overview.members().filter_map(describe));
+
+        // The same files remain if a finish has missed a machine, which then still accepts the old password.
+        if overview.source.is_empty() && overview.members().any(has_no_rotation) {
+            let holders = Vec::from_iter(overview.members().filter(|row| rotations(row).is_some()).map(name));
+            unconfirmed.push(format!(
+                "if you have finished or abandoned the rotation, install the folder of {}",
+                holders.join(", ")
+            ));
+        }
         if overview.may_have_other_members() {
             unconfirmed.push("the membership is unknown, so there may be other members".to_owned());
         }
@@ -90,11 +99,16 @@ pub(super) fn rotations(row: &Row) -> Option<&RotationsReport> {
     row.report()?.rotations.as_ref().filter(|report| report.count > 0)
 }
 
+/// Returns whether a server could have a next password, and reports none.
+fn has_no_rotation(row: &Row) -> bool {
+    rotations(row).is_none() && row.report().is_some_and(|report| report.conditions.is_some())
+}
+
 /// Returns why a server is not known to accept the next passwords of `usual`.
 fn objection(row: &Row, usual: &RotationsReport) -> Option<&'static str> {
     match (rotations(row), row.report()) {
         (Some(own), _) => (own.hash != usual.hash).then_some("has other next passwords"),
-        (None, Some(report)) if report.conditions.is_some() => Some("has no next password"),
+        (None, Some(_)) if has_no_rotation(row) => Some("has no next password"),
         (None, Some(_)) => Some("is older than 0.6, and accepts no next password"),
         (None, None) => Some("has sent no report"),
     }
@@ -151,11 +165,19 @@ pub(super) mod tests {
             let mut overview = rotating(0);
             change(&mut overview);
             let rotation = Rotation::of(&overview).unwrap();
-            let [summary, member] = &rotation.lines()[..] else { panic!("{rotation:?}") };
+            let [summary, member, ..] = &rotation.lines()[..] else { panic!("{rotation:?}") };
             assert!(summary.contains("not confirmed") && summary.ends_with(": unknown"), "{summary}");
             assert!(member.starts_with(&format!("rotation: {sentence}")), "{member}");
             assert_eq!(rotation.to_json()["oldPasswordConnections"], Value::Null);
         }
+    }
+
+    #[test]
+    fn member_that_has_missed_the_finish_is_named() {
+        let mut overview = rotating(0);
+        (0..2).for_each(|index| report(&mut overview, index).rotations = Some(RotationsReport::default()));
+        let last = Rotation::of(&overview).unwrap().lines().pop().unwrap();
+        assert!(last.ends_with("the rotation, install the folder of server 3 at c:2181"), "{last}");
     }
 
     #[test]
