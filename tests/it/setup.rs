@@ -184,6 +184,18 @@ fn bad_arguments_write_nothing() {
 }
 
 #[test]
+fn install_takes_leftovers_of_a_wiped_server_for_no_data() {
+    let work = Workspace::with_ensemble();
+    for name in
+        ["quorate.lock", "quorate-logins", "quorate-logins.tmp", "quorate-running", "quorate-sessions.old"]
+    {
+        work.write(&format!("m/var/lib/quorate/{name}"), "left");
+    }
+    assert!(!work.run(INSTALL).contains("has data"));
+    assert_eq!(work.read("m/var/lib/quorate/myid"), "1\n");
+}
+
+#[test]
 fn install_refuses_foreign_files_data_and_damaged_folders() {
     for (file, text, reason) in [
         (CONFIG, format!("{PACKAGED_CONFIG}snapCount=10\n").as_str(), "zoo.cfg is not from quorate setup"),

@@ -8,9 +8,10 @@ use super::credentials::{logins_in, random_text, remove_bundle};
 use super::folders::{CONFIG, EnsembleFolders, Issuance};
 use super::merge::without_members;
 use super::next_steps::{
-    print_app_steps, print_copies, print_rotation_end, print_rotation_steps, print_stop_step, report,
-    shell_word,
+    print_app_steps, print_copies, print_revocation_check, print_rotation_end, print_rotation_steps,
+    print_stop_step, report, shell_word,
 };
+use super::standbys;
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;
 
@@ -46,6 +47,8 @@ pub fn remove_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -
     explain!(form, "removed the login of {app}; each member closes its connections once it has its folder")?;
     print_stop_step(app, form)?;
     print_copies(&folders, &folders.roster.members, form)?;
+    standbys::print_repeat_step("remove-app", app, form)?;
+    print_revocation_check(&folders, form)?;
     Ok(explain!(
         form,
         "\nIts data stays behind its fence. To delete that, too:\n  quorate tenant remove {app} --delete-data --context {}",
@@ -67,16 +70,21 @@ pub fn replace_password(mut folders: EnsembleFolders, user: &str, form: OutputFo
     explain!(form, "wrote a new password for {user}; each member accepts only that once it has its folder")?;
     app.iter().try_for_each(|app| print_stop_step(app, form))?;
     print_copies(&folders, &folders.roster.members, form)?;
-    let last_step = match app {
-        Some(app) => {
-            format!("Give {} to the application, and start it", shell_word(&folders.credentials.bundle(&app)))
-        }
-        None => format!(
-            "The admin token is new, too. Your context needs no change; update any copy of {}, as for backups",
-            shell_word(&folders.credentials.dir.join("auth"))
-        ),
-    };
-    Ok(explain!(form, "\n{last_step}")?)
+    let secrets: &[&str] = if app.is_some() { &["apps"] } else { &["super-password", "token"] };
+    standbys::print_copy_step(&folders, secrets, form)?;
+    print_revocation_check(&folders, form)?;
+
+    if let Some(app) = app {
+        let bundle = shell_word(&folders.credentials.bundle(&app));
+        return Ok(explain!(form, "\nGive {bundle} to the application, and start it")?);
+    }
+    explain!(form, "\nWhoever is logged in as super stays so. Close those sessions, if there are any:")?;
+    standbys::print_for_both(&folders, "sessions close --user super", form)?;
+    Ok(explain!(
+        form,
+        "\nThe admin token is new, too. Your context needs no change; update any copy of {}, as for backups",
+        shell_word(&folders.credentials.dir.join("auth"))
+    )?)
 }
 
 /// Starts, finishes or abandons a rotation. Each of these writes all folders, which completes an interrupted run.

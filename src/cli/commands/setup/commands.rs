@@ -18,6 +18,7 @@ use super::next_steps::{
 use super::removed_machine::print_shut_out_steps;
 use super::roster::{Machine, Roster};
 use super::settings::{initial_settings, initial_settings_of_0_4};
+use super::standbys;
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;
 
@@ -160,6 +161,7 @@ fn rebuild(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<(
              and the new one, and restart it. Then install all machines' folders, without a pause between them."
         )?;
         print_next_bundles(&folders, form)?;
+        standbys::print_copy_step(&folders, &["ca.crt", "ca.key", "members-ca.crt", "members-ca.key"], form)?;
     }
     print_copies(&folders, &folders.roster.members, form)
 }

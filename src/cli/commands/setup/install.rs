@@ -36,6 +36,9 @@ const UNIT_TEXT: &str = include_str!("quorate.service");
 /// The user and the program that the unit names.
 const USER: &str = "quorate";
 const PROGRAM: &str = "/usr/bin/quorate";
+/// The names in a data directory that are no sign of nodes or votes, also with the ending `.tmp` or `.old`.
+const NOT_DATA: [&str; 6] =
+    ["myid", "lost+found", "quorate.lock", "quorate-logins", "quorate-running", "quorate-sessions"];
 
 /// What happens to a folder whose counter is below the installed one.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -180,7 +183,9 @@ impl Destination {
     }
 
     fn has_data(&self) -> anyhow::Result<bool> {
-        Ok(files::list(&self.data)?.iter().any(|name| name != "myid" && name != "lost+found"))
+        let is_data =
+            |name: &String| !NOT_DATA.contains(&name.trim_end_matches(".tmp").trim_end_matches(".old"));
+        Ok(files::list(&self.data)?.iter().any(is_data))
     }
 
     /// Fails if the machine has the configuration or the data of another server, or a newer folder.

@@ -21,6 +21,7 @@ mod removed_machine;
 mod roster;
 mod rotations;
 mod settings;
+mod standbys;
 
 pub use args::{SetupArgs, parse_host};
 pub use commands::run;

@@ -8,6 +8,7 @@ use super::args::RotateArgs;
 use super::folders::EnsembleFolders;
 use super::roster::Machine;
 use super::rotations::{ADMIN_FILE, next_bundle};
+use super::standbys;
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::{explain, print_result};
 
@@ -90,20 +91,22 @@ pub fn print_stop_step(app: &str, form: OutputFormat) -> anyhow::Result<()> {
     )?)
 }
 
+/// Prints the check that finds a machine which still accepts a revoked password or token.
+pub fn print_revocation_check(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+    explain!(form, "\nCheck that you have missed no machine. This must not warn of a login or a member:")?;
+    standbys::print_for_both(folders, "tenant list", form)
+}
+
 /// Prints the steps from the start of a rotation to its finish.
 pub fn print_rotation_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
     let (context, admin) = (&folders.roster.name, &folders.credentials.dir);
     print_copies(folders, &folders.roster.members, form)?;
+    standbys::print_copy_step(folders, &[ADMIN_FILE], form)?;
     explain!(
         form,
-        "\nIf you have standbys, copy {} into their administrator's folder, run `quorate setup renew` with that, and \
-         install their folders, too",
-        shell_word(&admin.join(ADMIN_FILE))
+        "\nCheck that every member accepts the new password. Otherwise a lock can get two holders:"
     )?;
-    explain!(
-        form,
-        "\nCheck that every member accepts the new password:\n  quorate status --context {context}"
-    )?;
+    standbys::print_for_both(folders, "status", form)?;
     explain!(
         form,
         "\nThen give {} to the application, and restart its instances one by one. Behind a sidecar, only replace the \
@@ -141,10 +144,8 @@ pub fn print_rotation_end(
         explain!(form, "  quorate status --context {context}\n  quorate sessions --context {context}")?;
     }
     print_copies(folders, &folders.roster.members, form)?;
-    Ok(explain!(
-        form,
-        "\nIf you have standbys, repeat this command with their administrator's folder, and install their folders, too"
-    )?)
+    let flag = if args.abandon { "--abandon" } else { "--finish" };
+    standbys::print_repeat_step("rotate-password", &format!("{app} {flag}"), form)
 }
 
 /// Returns a path as one word of a shell's command.

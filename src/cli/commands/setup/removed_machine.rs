@@ -22,7 +22,7 @@ pub fn print_shut_out_steps(
         shell_word(&folders.folder(removed))
     )?;
 
-    explain!(form, "\n1. Shut it out with a lasting firewall rule on every member, such as:")?;
+    explain!(form, "\n1. Shut it out with a lasting firewall rule on every member and standby, such as:")?;
     let program = if host.contains(':') { "ip6tables" } else { "iptables" };
     explain!(form, "  sudo {program} --insert INPUT --source {host} --jump DROP")?;
     if folders.roster.secure {
