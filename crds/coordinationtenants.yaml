@@ -198,6 +198,11 @@ spec:
                   request:
                     description: The value of the annotation quorate.dev/rotate-password that needs no further rotation.
                     type: string
+                  secretChangeTime:
+                    description: When the Secret got the next password. The finish waits for two minutes, so that every mounted copy has it.
+                    format: date-time
+                    nullable: true
+                    type: string
                 type: object
               secretName:
                 description: Name of the Secret for the application.

@@ -173,6 +173,9 @@ pub struct PasswordRotation {
     /// The value of the annotation quorate.dev/finish-rotation that finishes this rotation.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub id: String,
+    /// When the Secret got the next password. The finish waits for two minutes, so that every mounted copy has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secret_change_time: Option<Time>,
     /// Connections that the finish would close. Absent while a member cannot say, and after the finish.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub old_password_connections: Option<u64>,

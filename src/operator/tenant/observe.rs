@@ -87,6 +87,7 @@ pub async fn observe(
         endpoints: None,
         members: Err("tenants are off".to_owned()),
         seed: crate::security::random_bytes(),
+        now_ms: k8s_openapi::jiff::Timestamp::now().as_millisecond(),
     };
 
     // An operator that watches both namespaces may serve these tenants, so only those without a status get one, and

@@ -7,10 +7,12 @@
 //! * the tenant's Secret gets the next password only once every member accepts it;
 //! * the status records a request once its password is handed out, and the rotation cannot finish before that;
 //! * a finish names the id of the next password, which nobody knows in advance, so no earlier annotation has it;
-//! * a finish needs the word of every member that it would close no connection.
+//! * a finish needs the word of every member that it would close no connection, and waits for the Secret's mounts.
 //!
 //! See also: where the passwords are stored (`logins`, `secrets`).
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use super::logins::Passwords;
@@ -25,6 +27,9 @@ pub const START: &str = "quorate.dev/rotate-password";
 pub const FINISH: &str = "quorate.dev/finish-rotation";
 /// Length of an id, in hex digits. Two rotations of a tenant have the same id once in four billion times.
 const ID_DIGITS: usize = 8;
+/// How long a kubelet may take to update a mounted Secret, with its default sync period. Until then, a sidecar without a
+/// connection has the old password, and no member can count it.
+const MOUNT_DELAY_MS: i64 = 120_000;
 const FINISHED: &str = "Finished";
 const AWAITS_CLIENTS: &str =
     "waits for clients that may still reconnect (that takes up to two session timeouts)";
@@ -102,7 +107,10 @@ pub fn advance(
         rotation => Ok(rotation.old_password_connections),
     });
     let is_old_unused = survey.gaps.is_empty() && survey.old_connections == 0;
-    if annotation(tenant, FINISH) == Some(&id) && is_recorded(tenant, &id) && is_old_unused {
+    let is_mounted = record
+        .secret_change_time
+        .is_some_and(|time| state.now_ms - time.0.as_millisecond() >= MOUNT_DELAY_MS);
+    if annotation(tenant, FINISH) == Some(&id) && is_recorded(tenant, &id) && is_mounted && is_old_unused {
         *passwords = Passwords { present: next, next: None };
         return last_outcome(state, tenant, &passwords.present);
     }
@@ -124,10 +132,13 @@ impl RotationPhase {
     }
 
     /// Returns `status.rotation`.
-    pub fn record(&self, tenant: &CoordinationTenant) -> Option<PasswordRotation> {
+    pub fn record(&self, tenant: &CoordinationTenant, now_ms: i64) -> Option<PasswordRotation> {
         let mut record = PasswordRotation { old_password_connections: None, ..recorded(tenant) };
         let mut is_answered = tenant.serving_ensemble().is_none();
         if let RotationPhase::Open { id, survey } = self {
+            let known = record.secret_change_time.filter(|_| record.id == *id);
+            record.secret_change_time =
+                known.or_else(|| Timestamp::from_second(now_ms / 1000).ok().map(Time));
             record.id.clone_from(id);
             record.old_password_connections = survey.gaps.is_empty().then_some(survey.old_connections);
             is_answered = true;
@@ -227,7 +238,7 @@ impl Survey {
                 tenant.name_any()
             ));
         } else if is_recorded(tenant, id) {
-            clauses.push("the finish follows once every member counts none".to_owned());
+            clauses.push("the finish follows once every member counts none, and the Secret has had the next password for two minutes".to_owned());
         } else {
             clauses.push(
                 "the finish waits for status.rotation (if that stays empty, update the CRDs)".to_owned(),

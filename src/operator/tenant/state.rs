@@ -47,6 +47,8 @@ pub struct TenancyState {
     pub members: Result<MemberReplies, String>,
     /// Random bytes from which new passwords are derived.
     pub seed: [u8; 32],
+    /// The time of the observation, in ms since 1970.
+    pub now_ms: i64,
 }
 
 /// The result of listing the tenants of an ensemble.

@@ -103,7 +103,7 @@ pub fn status(
         secret_name: tenant.secret_name(),
         ensemble: if is_served { state.key.to_string() } else { old.ensemble.clone() },
         usage,
-        rotation: rotation.record(tenant),
+        rotation: rotation.record(tenant, now_ms),
         warnings: match &state.ensemble {
             Some(ensemble) if ready.reason != ReadyReason::NamespaceNotAllowed => warnings(ensemble),
             Some(_) | None => Vec::new(),

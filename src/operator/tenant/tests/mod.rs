@@ -101,6 +101,7 @@ impl World {
             endpoints: Some(ClientEndpoints { plain, secure, trusted: "CA".to_owned() }),
             members: Ok(MemberReplies::default()),
             seed: [0; 32],
+            now_ms: 0,
         };
         World { state, entries: Vec::new(), clock: 0 }
     }
@@ -167,6 +168,7 @@ impl World {
     fn write(&mut self, mut arrives: impl FnMut() -> bool) -> bool {
         self.clock += 1000;
         self.state.seed[0] += 1;
+        self.state.now_ms = self.clock;
         if let Ok(members) = &mut self.state.members {
             members.entries = self.entries.clone();
         }

@@ -351,6 +351,11 @@ impl Cluster {
         edit(&self.mock, TENANT, &format!("metadata: {{annotations: {{{FINISH}: '{id}'}}}}"));
     }
 
+    /// Lets the time pass in which the kubelets update their mounts.
+    fn backdate_secret_change(&self) {
+        edit(&self.mock, TENANT, "status: {rotation: {secretChangeTime: '2020-01-01T00:00:00Z'}}");
+    }
+
     fn count_old_connections(&self, count: u64) {
         let mut member = self.member.lock().unwrap();
         member.rotations.as_mut().unwrap().get_mut("shop_app").unwrap().old_password_connections = count;
@@ -387,6 +392,7 @@ async fn rotation_waits_for_every_pod_and_member_and_clears_its_count() {
 
     *cluster.peers.lock().unwrap() = "";
     cluster.finish(&cluster.rotate().await);
+    cluster.backdate_secret_change();
     cluster.count_old_connections(2);
     assert!(cluster.rotate().await.starts_with("FinishHeldBack"));
     assert_eq!((count(), &data(USERS)["shop_app"]), (json!(2), &before["password"]));
@@ -405,6 +411,7 @@ async fn finish_does_not_trust_a_cached_secret() {
     let old = mock.object(SECRET).unwrap()["data"]["password"].clone();
     edit(mock, TENANT, &format!("metadata: {{annotations: {{{START}: first}}}}"));
     cluster.finish(&cluster.rotate().await);
+    cluster.backdate_secret_change();
 
     edit(mock, SECRET, &format!("data: {{password: {old}}}"));
     cluster.reconcile().await;
@@ -422,5 +429,7 @@ async fn crd_that_drops_the_record_holds_the_finish_back() {
     assert!(status.starts_with("FinishHeldBack") && status.contains("update the CRDs"), "{status}");
 
     mock.heal();
+    cluster.rotate().await;
+    cluster.backdate_secret_change();
     assert!(cluster.rotate().await.starts_with("Finished"));
 }

@@ -38,6 +38,8 @@ struct Scene {
     members: [Member; 3],
     /// The passwords that each tenant's Secret has had, by user.
     history: BTreeMap<String, Vec<String>>,
+    /// The time between two reconciles. By default, every mount of a Secret is updated meanwhile.
+    pause_ms: i64,
 }
 
 impl Member {
@@ -62,8 +64,12 @@ impl Member {
 
 impl Scene {
     fn new() -> Scene {
-        let mut scene =
-            Scene { world: World::new("{name: a}"), members: Default::default(), history: BTreeMap::new() };
+        let mut scene = Scene {
+            world: World::new("{name: a}"),
+            members: Default::default(),
+            history: BTreeMap::new(),
+            pause_ms: 120_000,
+        };
         scene.world.apply("a/x", "").apply("a/y", "");
         assert_eq!(scene.settle(), "");
         scene
@@ -132,6 +138,8 @@ impl Scene {
             }
         }
 
+        self.world.clock += self.pause_ms;
+        self.world.state.now_ms = self.world.clock;
         let stale = plan(&self.world.state).stale_pods;
         let has_written = self.world.write(arrives);
         self.check_secrets_and_statuses();
@@ -279,6 +287,20 @@ fn restart_of_the_members_delays_the_finish_but_not_the_start() {
 
     scene.members.iter_mut().for_each(|member| member.health = Health::InSync);
     assert_eq!(scene.settle(), "Finished");
+}
+
+#[test]
+fn each_finish_waits_for_the_mounts_of_idle_sidecars() {
+    let mut scene = Scene { pause_ms: 0, ..Scene::new() };
+    for request in ["first", "second"] {
+        assert_eq!(scene.annotate("a/x", START, request).settle(), "WaitingForFinish");
+        scene.world.clock += 90_000;
+        assert_eq!(scene.finish("a/x").settle(), "FinishHeldBack");
+        scene.assert_says("for two minutes");
+
+        scene.world.clock += 30_000;
+        assert_eq!(scene.settle(), "Finished");
+    }
 }
 
 #[test]
