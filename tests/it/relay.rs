@@ -12,6 +12,7 @@ use crate::testkit::ensemble::authenticate;
 use crate::testkit::process::{Dir, Server, free_port, program};
 use crate::testkit::wait::until;
 
+const OWN_LOGIN: &str = "the application also logs in itself";
 const WARNING: &str = "the renewed bundle does not work";
 const UNREADABLE: &str = "cannot read the changed bundle";
 
@@ -43,7 +44,7 @@ fn start_sidecar(dir: &Dir, member: u16, port: u16, probes: u16) -> Server {
     command.args(["sidecar", "--bundle"]).arg(dir.path("bundle"));
     command.args([format!("--listen=127.0.0.1:{port}"), format!("--probe-port={probes}")]);
     let mut sidecar =
-        Server::run(command.stdout(Stdio::null()).stderr(Stdio::piped()), &[WARNING, UNREADABLE]);
+        Server::run(command.stdout(Stdio::null()).stderr(Stdio::piped()), &[WARNING, OWN_LOGIN, UNREADABLE]);
     sidecar.wait_for("connect the application to");
     sidecar
 }
@@ -86,6 +87,7 @@ fn rotation_with_a_premature_bundle_closes_no_connection() {
     let mut resumed = Client::reconnect(port, before.session, &before.password);
     assert_eq!(authenticate(&mut resumed, "shop", "old"), 0);
     assert_eq!(resumed.set("/node", b""), 0);
+    sidecar.wait_for(OWN_LOGIN);
     assert!(sidecar.stop().success() && server.stop().success());
 }
 

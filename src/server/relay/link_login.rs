@@ -8,6 +8,7 @@
 //! See also: when a login may be repeated (`quorate_relay::Trial`).
 
 use bytes::Bytes;
+use tracing::warn;
 
 use quorate_base::wire::{Reader, Writer};
 use quorate_core::proto::request::RequestHeader;
@@ -26,6 +27,8 @@ pub struct LinkLogin {
     user: String,
     /// The password that the member has accepted last.
     password: Secret,
+    /// The password with which the application has logged in itself, if the bundle has had it.
+    application_password: Option<Secret>,
     exchange: SaslPhase,
     /// A SASL request of the application that waits for the relay's own exchange, and all requests after it.
     held: Vec<Bytes>,
@@ -58,7 +61,14 @@ pub enum FrameUse {
 impl LinkLogin {
     /// Begins after the member has accepted this login.
     pub fn new(user: String, password: Secret) -> LinkLogin {
-        LinkLogin { user, password, exchange: SaslPhase::Idle, held: Vec::new(), requests: Vec::new() }
+        LinkLogin {
+            user,
+            password,
+            application_password: None,
+            exchange: SaslPhase::Idle,
+            held: Vec::new(),
+            requests: Vec::new(),
+        }
     }
 
     /// Logs in again, unless the link has this password, or an exchange is in progress.
@@ -92,9 +102,13 @@ impl LinkLogin {
             // An application reads its password once, and would be refused after a rotation. Whoever reaches the relay
             // has its login anyway, so the member gets the link's password instead.
             SaslPhase::AwaitingResponse(challenge) => {
-                if let Some(proof) = known.iter().find_map(|it| server_proof(&token, &self.user, it))
+                let proven =
+                    |password: &Secret| Some((password.clone(), server_proof(&token, &self.user, password)?));
+                if let Some((password, proof)) = known.iter().find_map(proven)
                     && let Ok(Some(response)) = self.client(&self.password).step(&challenge)
                 {
+                    self.application_password = Some(password);
+                    self.warn_of_old_password();
                     self.exchange = SaslPhase::AwaitingProof(xid, Some(proof));
                     return self.send_token(xid, response);
                 }
@@ -124,7 +138,10 @@ impl LinkLogin {
                         self.exchange = SaslPhase::Own(client, password);
                         self.send_token(OWN_XID, response);
                     }
-                    Some(Ok(None)) => self.password = password,
+                    Some(Ok(None)) => {
+                        self.password = password;
+                        self.warn_of_old_password();
+                    }
                     Some(Err(_)) | None => return FrameUse::LoginFailed,
                 }
                 std::mem::take(&mut self.held).into_iter().for_each(|frame| self.on_request(frame, known));
@@ -142,6 +159,16 @@ impl LinkLogin {
             | (SaslPhase::Idle | SaslPhase::AwaitingResponse(_) | SaslPhase::AwaitingProof(..), _) => {}
         }
         FrameUse::Forward(frame)
+    }
+
+    /// Warns if the application's own login only works through this process. No member can count it.
+    fn warn_of_old_password(&self) {
+        if self.application_password.as_ref().is_some_and(|own| *own != self.password) {
+            warn!(
+                "the application also logs in itself, with another password, which fails once this sidecar restarts; \
+                 remove the application's login, or restart it with the new password"
+            );
+        }
     }
 
     fn client(&self, password: &Secret) -> Client {
