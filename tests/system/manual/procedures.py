@@ -107,6 +107,13 @@ def printed(output, start):
     return re.findall(rf"^ +({re.escape(start)}.*)$", output, re.MULTILINE)
 
 
+def change_standbys(desk, output):
+    """Runs the commands that `quorate setup` has printed for the standbys' folder."""
+    (step,) = (part for part in output.split("\n\n") if "If you have standbys" in part)
+    for command in printed(step, ""):
+        desk.run(command)
+
+
 def stop_for_good(hosts, output):
     """Takes the steps that a promotion has printed."""
     (stop,), (rename,) = printed(output, "systemctl"), printed(output, "mv ")

@@ -12,6 +12,7 @@ import pytest
 from system.kit.clock import until, within
 from system.kit.programs import LAST_RELEASE, QUORATE, released
 from system.manual.contenders import LIBRARIES, Judge, Route
+from system.manual.procedures import change_standbys
 from system.manual.production import Guide, Production, systemctl
 
 START = "rotate-password prod/admin billing"
@@ -33,9 +34,10 @@ class Administrator:
         return self._guide.run(end, *parts, own={"billing": "shop"})
 
     def start_rotation(self, hosts=None):
-        self.run(START)
+        steps = self.run(START)
         self.desk.run(f"cp -r {NEXT_BUNDLE} new")
         self.prod.install_folders(hosts)
+        return steps
 
     def wait_for_count(self, count):
         """Waits until the status confirms every member, and counts so many old connections."""
@@ -214,6 +216,11 @@ def test_old_password_works_after_a_rollback_in_the_middle(admin):
     admin.start_rotation()
     admin.wait_for_count(2)
 
+    # An instance that has the next password gets the old one back first, as `upgrading.md` says.
+    for bundle, count in (NEXT_BUNDLE, 1), (BUNDLE, 2):
+        rival.copy_bundle(bundle)
+        rival.restart()
+        admin.wait_for_count(count)
     replace_program(earlier)
     admin.wait_for_logins(accepted=["old"], refused=["new"])
     admin.desk.run(f"{earlier} setup renew prod/admin")
@@ -282,14 +289,13 @@ def test_standbys_rotate_with_their_source(admin):
     status = "QUORATE_CONTEXTS_FILE=standby/admin/contexts.json quorate status"
     addresses = [host.address for host in standbys]
 
-    admin.start_rotation()
+    steps = admin.start_rotation()
     desk.run_until(status, "not confirmed by every member")
-    desk.run("cp prod/admin/next-passwords standby/admin && quorate setup renew standby/admin")
+    change_standbys(desk, steps)
     prod.install_folders(standbys)
     desk.run_until(status, "accepted by every member")
     admin.wait_for_logins(accepted=["old", "new"], hosts=addresses)
 
-    admin.run("--finish")
-    desk.run("quorate setup rotate-password standby/admin shop --finish")
+    change_standbys(desk, admin.run("--finish"))
     prod.install_folders([*prod.members, *standbys])
     admin.wait_for_logins(accepted=["new"], refused=["old"], hosts=addresses)
