@@ -79,7 +79,7 @@ pub fn replace_password(mut folders: EnsembleFolders, user: &str, form: OutputFo
         return Ok(explain!(form, "\nGive {bundle} to the application, and start it")?);
     }
     explain!(form, "\nWhoever is logged in as super stays so. Close those sessions, if there are any:")?;
-    standbys::print_for_both(&folders, "sessions close --user super", form)?;
+    standbys::print_for_both(&folders, &["sessions close --user super"], form)?;
     Ok(explain!(
         form,
         "\nThe admin token is new, too. Your context needs no change; update any copy of {}, as for backups",

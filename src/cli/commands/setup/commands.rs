@@ -162,6 +162,7 @@ fn rebuild(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<(
         )?;
         print_next_bundles(&folders, form)?;
         standbys::print_copy_step(&folders, &["ca.crt", "ca.key", "members-ca.crt", "members-ca.key"], form)?;
+        explain!(form, "Their applications, too, need the new bundles before you install")?;
     }
     print_copies(&folders, &folders.roster.members, form)
 }

@@ -93,20 +93,24 @@ pub fn print_stop_step(app: &str, form: OutputFormat) -> anyhow::Result<()> {
 
 /// Prints the check that finds a machine which still accepts a revoked password or token.
 pub fn print_revocation_check(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+    // With --insecure there are no tenants, so the command would fail.
+    if !folders.roster.secure {
+        return Ok(());
+    }
     explain!(form, "\nCheck that you have missed no machine. This must not warn of a login or a member:")?;
-    standbys::print_for_both(folders, "tenant list", form)
+    standbys::print_for_both(folders, &["tenant list"], form)
 }
 
 /// Prints the steps from the start of a rotation to its finish.
 pub fn print_rotation_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
-    let (context, admin) = (&folders.roster.name, &folders.credentials.dir);
+    let admin = &folders.credentials.dir;
     print_copies(folders, &folders.roster.members, form)?;
     standbys::print_copy_step(folders, &[ADMIN_FILE], form)?;
     explain!(
         form,
         "\nCheck that every member accepts the new password. Otherwise a lock can get two holders:"
     )?;
-    standbys::print_for_both(folders, "status", form)?;
+    standbys::print_for_both(folders, &["status"], form)?;
     explain!(
         form,
         "\nThen give {} to the application, and restart its instances one by one. Behind a sidecar, only replace the \
@@ -117,7 +121,7 @@ pub fn print_rotation_steps(folders: &EnsembleFolders, app: &str, form: OutputFo
         form,
         "\nWait until the first command counts no connection with the old password. The second names them:"
     )?;
-    explain!(form, "  quorate status --context {context}\n  quorate sessions --context {context}")?;
+    standbys::print_for_both(folders, &["status", "sessions"], form)?;
     Ok(explain!(
         form,
         "\nThen finish, and install the folders again:\n  quorate setup rotate-password {} {app} --finish",
@@ -131,17 +135,18 @@ pub fn print_rotation_end(
     args: &RotateArgs,
     form: OutputFormat,
 ) -> anyhow::Result<()> {
-    let (context, app) = (&folders.roster.name, &args.name);
+    let app = &args.name;
     if args.abandon {
         // The count of `status` would mislead here: 0 means that every connection has the password that is about to go.
         explain!(
             form,
             "\nFirst give that bundle to every instance and sidecar of {app}, and restart them. This command must then mark \
-             each of its connections with (old password):\n  quorate sessions --context {context}"
+             each of its connections with (old password):"
         )?;
+        standbys::print_for_both(folders, &["sessions"], form)?;
     } else {
         explain!(form, "\nFirst check that the status counts no connection of {app} with an old password:")?;
-        explain!(form, "  quorate status --context {context}\n  quorate sessions --context {context}")?;
+        standbys::print_for_both(folders, &["status", "sessions"], form)?;
     }
     print_copies(folders, &folders.roster.members, form)?;
     let flag = if args.abandon { "--abandon" } else { "--finish" };

@@ -30,11 +30,18 @@ fn print_step(commands: &str, form: OutputFormat) -> anyhow::Result<()> {
     )?)
 }
 
-/// Prints a command of `quorate` for the members, and again for the standbys, which the members do not report on.
-pub fn print_for_both(folders: &EnsembleFolders, command: &str, form: OutputFormat) -> anyhow::Result<()> {
-    explain!(form, "  quorate {command} --context {}", folders.roster.name)?;
-    Ok(explain!(
-        form,
-        "With standbys, also:\n  QUORATE_CONTEXTS_FILE={ADMIN}/contexts.json quorate {command}"
-    )?)
+/// Prints commands of `quorate` for the members, and again for the standbys, which the members do not report on.
+pub fn print_for_both(
+    folders: &EnsembleFolders,
+    commands: &[&str],
+    form: OutputFormat,
+) -> anyhow::Result<()> {
+    for command in commands {
+        explain!(form, "  quorate {command} --context {}", folders.roster.name)?;
+    }
+    explain!(form, "With standbys, also:")?;
+    for command in commands {
+        explain!(form, "  QUORATE_CONTEXTS_FILE={ADMIN}/contexts.json quorate {command}")?;
+    }
+    Ok(())
 }
