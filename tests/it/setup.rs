@@ -184,14 +184,6 @@ fn bad_arguments_write_nothing() {
 }
 
 #[test]
-fn new_password_prints_the_tenant_check_only_if_secure() {
-    let work = Workspace::with_ensemble();
-    work.run("setup new open zk1 zk2 zk3 --insecure");
-    assert!(work.run("setup new-password prod/admin super").contains("tenant list"));
-    assert!(!work.run("setup new-password open/admin super").contains("tenant list"));
-}
-
-#[test]
 fn install_takes_leftovers_of_a_wiped_server_for_no_data() {
     let work = Workspace::with_ensemble();
     for name in

@@ -300,3 +300,11 @@ fn released_folders_rotate() {
         }
     }
 }
+
+#[test]
+fn new_password_prints_the_tenant_check_only_if_secure() {
+    let work = Workspace::with_ensemble();
+    work.run("setup new open zk1 zk2 zk3 --insecure");
+    assert!(work.run("setup new-password prod/admin super").contains("tenant list"));
+    assert!(!work.run("setup new-password open/admin super").contains("tenant list"));
+}
