@@ -225,7 +225,8 @@ impl Survey {
         clauses.extend(self.gaps.iter().cloned());
         if self.old_connections > 0 {
             clauses.push(format!(
-                "restart the applications that read the Secret only once (`kubectl quorate sessions {} -n {}` names them)",
+                "restart the applications that read the Secret only once, or wait for their sidecars (`kubectl quorate \
+                 sessions {} -n {}` names them)",
                 tenant.spec.ensemble.name,
                 tenant.ensemble_key().namespace
             ));
