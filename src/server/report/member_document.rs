@@ -28,8 +28,8 @@ use crate::net::tls::PortTls;
 use quorate_api::date::compact;
 use quorate_api::tenant::{FenceReport, TenantMode, TenantQuota};
 use quorate_base::{DiskCondition, Lineage, MemberRole, Origin, ServerId};
-use quorate_zab::effects::ServerState;
 use quorate_zab::RefusedMember;
+use quorate_zab::effects::ServerState;
 
 /// Returns the document of `GET /v1/member`.
 pub fn admin_report(context: &AdminContext, report: &StatusReport, clients: &ClientPort) -> MemberDocument {
