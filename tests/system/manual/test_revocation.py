@@ -84,6 +84,8 @@ def test_holder_with_a_revoked_password_gets_lost(network, command):
     if command == "remove-app":
         prod.desk.run("quorate setup add-app prod/admin shop")
         prod.install_folders()
+        reloaded = re.compile(r"revoked=\S*shop.*tenant users replaced", re.DOTALL)
+        until("all have the new login", lambda: all(reloaded.search(it.output()) for it in prod.members))
     for library in LIBRARIES:
         judge.start(library).take("job")
 
