@@ -107,7 +107,7 @@ pub struct ReconcileContext {
     /// Values for omitted fields of a spec.
     pub defaults: Defaults,
     /// The lease, which the active operator holds.
-    pub lease: OperatorLease,
+    pub lease: Arc<OperatorLease>,
     pub recorder: Recorder,
     /// Probes and metrics.
     pub health: Health,
@@ -222,7 +222,7 @@ async fn run_operator(args: OperatorArgs) -> anyhow::Result<ExitReason> {
     }
     tracing::info!(%identity, "lease acquired");
 
-    let end = run_with_lease(context, stop).await;
+    let end = run_with_lease(context, config, stop).await;
     tasks.shutdown().await;
     Ok(end)
 }
@@ -232,7 +232,15 @@ fn lease_namespace(args: &OperatorArgs, config: &kube::Config) -> String {
 }
 
 /// Reconciles ensembles for as long as the lease is held, and releases it at the end. Returns the reason for the end.
-async fn run_with_lease(context: Arc<ReconcileContext>, stop: CancellationToken) -> ExitReason {
+async fn run_with_lease(
+    context: Arc<ReconcileContext>,
+    config: kube::Config,
+    stop: CancellationToken,
+) -> ExitReason {
+    let renewals_end = CancellationToken::new().drop_guard();
+    let renewals = Arc::clone(&context.lease).spawn_renewals(config, renewals_end.token().clone());
+    let mut renewals = std::pin::pin!(renewals);
+
     context.health.set_active();
     let controller = controller(context.clone(), stop.clone());
     let mut controller = std::pin::pin!(controller.fuse());
@@ -242,7 +250,7 @@ async fn run_with_lease(context: Arc<ReconcileContext>, stop: CancellationToken)
 
     tokio::select! {
         () = &mut controller => {}
-        loss = context.lease.renew_until_lost(&context.client) => return ExitReason::LeaseLost(loss),
+        Some(loss) = &mut renewals => return ExitReason::LeaseLost(loss),
         () = terminated() => {}
     };
     stop.cancel();
@@ -251,10 +259,12 @@ async fn run_with_lease(context: Arc<ReconcileContext>, stop: CancellationToken)
     // Running reconciles may end while the lease is still renewed; no new one starts. Only then may another operator take over.
     tokio::select! {
         () = &mut controller => {}
-        loss = context.lease.renew_until_lost(&context.client) => return ExitReason::LeaseLost(loss),
+        Some(loss) = &mut renewals => return ExitReason::LeaseLost(loss),
         () = tokio::time::sleep(GRACE) => {}
     }
 
+    drop(renewals_end);
+    renewals.await;
     context.lease.release(&context.client).await;
     ExitReason::Shutdown
 }
@@ -384,7 +394,7 @@ impl ReconcileContext {
     ) -> ReconcileContext {
         let recorder = Recorder::new(clients.calls.clone(), reporter);
         let cache = Cache::start(&clients);
-        let client = clients.calls.clone();
+        let (client, lease) = (clients.calls.clone(), Arc::new(lease));
         let (memos, turn) = (Mutex::default(), Mutex::default());
         ReconcileContext { client, clients, cache, defaults, lease, recorder, health, memos, turn }
     }
@@ -482,7 +492,8 @@ mod tests {
         let mock = Mock::start().await;
         let mut context = operator(&mock).await;
         let quick = lease::Times { renew: Duration::from_millis(50), ..lease::TIMES };
-        context.lease = OperatorLease::new("quorate-system".to_owned(), "operator-1".to_owned(), quick);
+        context.lease =
+            Arc::new(OperatorLease::new("quorate-system".to_owned(), "operator-1".to_owned(), quick));
         context.lease.acquire(&context.client).await;
         ensemble(&mock, json!({}));
         mock.plant("*", "/namespaces/shop/", Fault::Hang);
@@ -493,7 +504,7 @@ mod tests {
             let lease = "/apis/coordination.k8s.io/v1/namespaces/quorate-system/leases/quorate-operator";
             mock.put(lease, json!({"spec": {"holderIdentity": "operator-2"}}));
         };
-        let act = run_with_lease(Arc::new(context), CancellationToken::new());
+        let act = run_with_lease(Arc::new(context), mock.config(), CancellationToken::new());
         let (end, ()) = tokio::join!(tokio::time::timeout(TIMEOUT, act), thief);
         assert_eq!(end, Ok(ExitReason::LeaseLost(Loss::Taken("operator-2".to_owned()))));
     }
@@ -519,7 +530,7 @@ mod tests {
             mock.object("/apis/apps/v1/namespaces/shop/statefulsets/zk").is_some()
         });
         tokio::select! {
-            end = run_with_lease(context.clone(), CancellationToken::new()) => panic!("the operator ends: {end:?}"),
+            end = run_with_lease(context.clone(), mock.config(), CancellationToken::new()) => panic!("the operator ends: {end:?}"),
             () = made => {}
         }
 

@@ -3,29 +3,35 @@
 //! Invariants:
 //! * this operator stops, by its own clock, before another one takes over by its clock;
 //! * every call has its own timeout, which ends before the lease does;
+//! * renewals have their own thread and connection, so that no reconcile delays them;
 //! * the lease is read again before every disruption.
 //!
 //! See also: the tasks of the active operator (`controller`).
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use k8s_openapi::jiff::Timestamp;
-use kube::Client;
 use kube::api::{Api, PostParams};
-use tokio::time::{Instant, sleep, timeout};
+use kube::{Client, Config};
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::kube_clients::KubeClients;
 
 /// Name of the lease.
 const NAME: &str = "quorate-operator";
 
-/// The times in production.
+/// The times in production. A holder outlasts calls of 4 s, since two of them fit before the deadline. Operators before 0.6
+/// take over after 15 s, whatever the lease says.
 pub const TIMES: Times = Times {
     duration: Duration::from_secs(15),
-    renew: Duration::from_secs(4),
+    renew: Duration::from_secs(2),
     deadline: Duration::from_secs(10),
-    call: Duration::from_secs(3),
+    call: Duration::from_secs(5),
 };
 
 /// The times of a lease.
@@ -33,11 +39,11 @@ pub const TIMES: Times = Times {
 pub struct Times {
     /// Time without a renewal after which another operator takes over.
     pub duration: Duration,
-    /// Interval of the holder's renewals. Standbys check twice as often.
+    /// Interval of the holder's renewals, and of the standbys' checks.
     pub renew: Duration,
     /// Time without a renewal after which the holder stops. Shorter than `duration`, so that it stops before others take over.
     pub deadline: Duration,
-    /// Timeout of one call: short, so that several renewals are tried before `deadline`.
+    /// Timeout of one call: short enough for a second attempt before `deadline`.
     pub call: Duration,
 }
 
@@ -46,8 +52,25 @@ pub struct OperatorLease {
     namespace: String,
     holder: String,
     times: Times,
-    /// Time at which the last successful renewal was sent; `None` without the lease.
-    renewed: Mutex<Option<Instant>>,
+    /// `None` without the lease.
+    renewed: Mutex<Option<Renewal>>,
+}
+
+/// The last successful write of the lease.
+struct Renewal {
+    /// When it was sent. The deadline counts from then, since others count from its arrival, which comes later.
+    sent: Instant,
+    /// The result, whose version lets the next renewal do without a read.
+    lease: Lease,
+}
+
+/// The failure of one call to the API server.
+#[derive(Debug, thiserror::Error)]
+enum CallError {
+    #[error("no reply within {0:?}")]
+    Timeout(Duration),
+    #[error(transparent)]
+    Kube(#[from] kube::Error),
 }
 
 /// The error of an operator without the lease.
@@ -67,6 +90,8 @@ pub enum Loss {
     /// The renewals failed, so that another operator takes over soon.
     #[error("the lease could not be renewed for {0:?}")]
     Expired(Duration),
+    #[error("cannot renew the lease: {0}")]
+    NoRenewals(String),
 }
 
 /// Returns the name of the active operator. The error explains why there is none.
@@ -103,13 +128,12 @@ impl OperatorLease {
     /// Reports whether this operator is active: its last renewal is younger than the deadline. The clock decides, so that a
     /// process that was frozen does not continue after another operator has taken over.
     pub fn holds(&self) -> bool {
-        self.time_left().is_some_and(|left| !left.is_zero())
+        self.renewal().as_ref().is_some_and(|renewal| renewal.sent.elapsed() < self.times.deadline)
     }
 
     /// Reads the lease again. Fails unless this operator holds it.
     pub async fn verify(&self, client: &Client) -> Result<(), NotHeld> {
-        let lease = timeout(self.times.call, self.api(client).get(NAME)).await;
-        let lease = lease.map_err(|_| NotHeld)?.map_err(|_| NotHeld)?;
+        let lease = self.call(self.api(client).get(NAME)).await.map_err(|_| NotHeld)?;
         let holder = lease.spec.and_then(|spec| spec.holder_identity);
         if holder.as_ref() == Some(&self.holder) && self.holds() { Ok(()) } else { Err(NotHeld) }
     }
@@ -121,56 +145,68 @@ impl OperatorLease {
         let mut last_version: Option<(Option<String>, Instant)> = None;
 
         loop {
-            let begun = Instant::now();
-            match timeout(self.times.call, self.try_take(client, &mut last_version)).await {
-                Ok(Ok(true)) => return self.set_renewed(Some(begun)),
-                Ok(Ok(false)) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "cannot acquire the lease; retrying"),
-                Err(_) => {
-                    tracing::warn!(limit = ?self.times.call, "cannot acquire the lease: no reply; retrying")
-                }
+            match self.try_take(client, &mut last_version).await {
+                Ok(()) if self.holds() => return,
+                Ok(()) => {}
+                Err(error) => tracing::warn!(%error, "cannot acquire the lease; retrying"),
             }
-            sleep(self.times.renew / 2).await;
+            sleep(self.times.renew).await;
+        }
+    }
+
+    /// Renews the lease on a thread and a connection of its own. Returns `None` once `stop` has ended the renewals.
+    pub fn spawn_renewals(
+        self: Arc<Self>,
+        config: Config,
+        stop: CancellationToken,
+    ) -> impl Future<Output = Option<Loss>> {
+        let thread = spawn_blocking(move || -> anyhow::Result<Option<Loss>> {
+            tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+                let client = KubeClients::new(&config)?.calls;
+                Ok(stop.run_until_cancelled(self.renew_until_lost(&client)).await)
+            })
+        });
+        async {
+            let ended = thread.await.unwrap_or_else(|panic| Err(panic.into()));
+            ended.unwrap_or_else(|error| Some(Loss::NoRenewals(format!("{error:#}"))))
         }
     }
 
     /// Renews the lease until the renewals fail for too long, or another operator has taken it.
-    pub async fn renew_until_lost(&self, client: &Client) -> Loss {
-        let mut pause = self.times.renew;
+    async fn renew_until_lost(&self, client: &Client) -> Loss {
+        let api = self.api(client);
         let loss = loop {
-            // The sleep ends at the deadline at the latest, so that the loss is reported on time.
-            sleep(pause.min(self.time_left().unwrap_or_default())).await;
-            let left = self.time_left().unwrap_or_default();
-            if left.is_zero() {
+            let Some((sent, lease)) = self.renewal().as_ref().map(|it| (it.sent, it.lease.clone())) else {
                 break Loss::Expired(self.times.deadline);
-            }
-
-            // The deadline counts from before the call, since others count from the write, which comes later.
-            let begun = Instant::now();
-            // After a failure the next attempt comes sooner, so that several fit before the deadline.
-            pause = self.times.renew / 4;
-            match timeout(self.times.call.min(left), self.renew(client)).await {
-                Ok(Ok(None)) => {
-                    self.set_renewed(Some(begun));
-                    pause = self.times.renew;
+            };
+            let attempts = async {
+                sleep_until(sent + self.times.renew).await;
+                loop {
+                    match self.renew(&api, lease.clone()).await {
+                        Ok(outcome) => return outcome,
+                        Err(error) => tracing::warn!(%error, "cannot renew the lease; retrying"),
+                    }
+                    sleep(self.times.renew / 4).await;
                 }
-                Ok(Ok(Some(loss))) => break loss,
-                Ok(Err(error)) => tracing::warn!(%error, "cannot renew the lease; retrying"),
-                Err(_) => tracing::warn!("cannot renew the lease: no reply; retrying"),
+            };
+
+            // The deadline comes first, so that a process that was frozen writes nothing more.
+            tokio::select! {
+                biased;
+                () = sleep_until(sent + self.times.deadline) => break Loss::Expired(self.times.deadline),
+                outcome = attempts => if let Some(loss) = outcome { break loss },
             }
         };
 
-        self.set_renewed(None);
+        *self.renewal() = None;
         loss
     }
 
     /// Releases the lease, so that another operator takes over without waiting for its end.
     pub async fn release(&self, client: &Client) {
-        self.set_renewed(None);
-        match timeout(self.times.call, self.give_back(client)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::info!(%error, "cannot release the lease; leaving it to expire"),
-            Err(_) => tracing::info!("cannot release the lease: no reply; leaving it to expire"),
+        *self.renewal() = None;
+        if let Err(error) = self.call(self.give_back(client)).await {
+            tracing::info!(%error, "cannot release the lease; leaving it to expire");
         }
     }
 
@@ -185,32 +221,24 @@ impl OperatorLease {
         Ok(())
     }
 
-    fn set_renewed(&self, at: Option<Instant>) {
-        *self.renewed.lock().unwrap_or_else(PoisonError::into_inner) = at;
+    fn renewal(&self) -> MutexGuard<'_, Option<Renewal>> {
+        self.renewed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the time until the deadline; `None` without the lease.
-    fn time_left(&self) -> Option<Duration> {
-        let renewed = *self.renewed.lock().unwrap_or_else(PoisonError::into_inner);
-        renewed.map(|at| self.times.deadline.saturating_sub(at.elapsed()))
+    async fn call<T>(&self, call: impl Future<Output = kube::Result<T>>) -> Result<T, CallError> {
+        Ok(timeout(self.times.call, call).await.map_err(|_| CallError::Timeout(self.times.call))??)
     }
 
-    /// Creates or takes over the lease. Returns whether this operator holds it now. `last_version` is the version of the lease
-    /// that was seen last, with the time at which it was first seen.
+    /// Creates the lease, or takes it over if it is free or has expired. `last_version` is the version of the lease that was
+    /// seen last, with the time at which it was first seen.
     async fn try_take(
         &self,
         client: &Client,
         last_version: &mut Option<(Option<String>, Instant)>,
-    ) -> Result<bool, kube::Error> {
+    ) -> Result<(), CallError> {
         let api = self.api(client);
-
-        // If two operators create the lease at once, the API server accepts only one.
-        let Some(lease) = api.get_opt(NAME).await? else {
-            return match api.create(&PostParams::default(), &self.lease(None)).await {
-                Ok(_) => Ok(true),
-                Err(kube::Error::Api(status)) if status.is_already_exists() => Ok(false),
-                Err(error) => Err(error),
-            };
+        let Some(lease) = self.call(api.get_opt(NAME)).await? else {
+            return self.write(&api, None).await.map(drop);
         };
 
         let holder = lease.spec.as_ref().and_then(|spec| spec.holder_identity.clone()).unwrap_or_default();
@@ -225,27 +253,47 @@ impl OperatorLease {
             }
         };
 
-        // The write carries the version that was read, so only one of several standbys succeeds.
-        if is_free || is_over { self.write(&api, lease).await } else { Ok(false) }
+        if is_free || is_over {
+            self.write(&api, Some(lease)).await?;
+        }
+        Ok(())
     }
 
-    /// Renews the lease, or returns the reason for its loss. A conflict is an error: the next attempt reads the new holder.
-    async fn renew(&self, client: &Client) -> Result<Option<Loss>, kube::Error> {
-        let api = self.api(client);
-        let Some(lease) = api.get_opt(NAME).await? else { return Ok(Some(Loss::Deleted)) };
+    /// Renews the lease, or returns the reason for its loss. `known` is the result of the last successful write.
+    async fn renew(&self, api: &Api<Lease>, known: Lease) -> Result<Option<Loss>, CallError> {
+        if self.write(api, Some(known)).await? {
+            return Ok(None);
+        }
+
+        // The lease has changed, if only by an earlier attempt whose reply was lost.
+        let Some(lease) = self.call(api.get_opt(NAME)).await? else { return Ok(Some(Loss::Deleted)) };
         let holder = lease.spec.as_ref().and_then(|spec| spec.holder_identity.clone()).unwrap_or_default();
         if holder != self.holder {
             return Ok(Some(Loss::Taken(holder)));
         }
-        api.replace(NAME, &PostParams::default(), &self.lease(Some(lease))).await?;
-        Ok(None)
+        self.write(api, Some(lease)).await.map(|_| None)
     }
 
-    /// Takes over the lease. Returns `false` if it has changed since `old` was read.
-    async fn write(&self, api: &Api<Lease>, old: Lease) -> Result<bool, kube::Error> {
-        match api.replace(NAME, &PostParams::default(), &self.lease(Some(old))).await {
-            Ok(_) => Ok(true),
-            Err(kube::Error::Api(status)) if status.is_conflict() => Ok(false),
+    /// Makes this operator the holder, unless the lease is no longer `old`: of several writers, only one succeeds. Returns
+    /// whether this one has.
+    async fn write(&self, api: &Api<Lease>, old: Option<Lease>) -> Result<bool, CallError> {
+        let (sent, is_new, params) = (Instant::now(), old.is_none(), PostParams::default());
+        let lease = self.lease(old);
+        let written = match is_new {
+            true => self.call(api.create(&params, &lease)).await,
+            false => self.call(api.replace(NAME, &params, &lease)).await,
+        };
+
+        match written {
+            Ok(lease) => {
+                *self.renewal() = Some(Renewal { sent, lease });
+                Ok(true)
+            }
+            Err(CallError::Kube(kube::Error::Api(status)))
+                if status.is_conflict() || status.is_already_exists() || !is_new && status.is_not_found() =>
+            {
+                Ok(false)
+            }
             Err(error) => Err(error),
         }
     }
@@ -324,6 +372,77 @@ mod tests {
         mock.heal();
         let standby = OperatorLease::new("n".to_owned(), "two".to_owned(), QUICK);
         timeout(TIMEOUT, standby.acquire(&client)).await.expect("the lease is over");
+    }
+
+    #[tokio::test]
+    async fn deleted_lease_is_lost_but_an_edited_one_is_not() {
+        let mock = Mock::start().await;
+        let lease = holder(&mock, Times { deadline: TIMEOUT, call: TIMEOUT, ..QUICK }).await;
+        mock.put(LEASE, json!({"spec": {"holderIdentity": "one"}}));
+        let delete = async {
+            let is_renewed = async || mock.object(LEASE).unwrap()["spec"]["renewTime"].is_string();
+            until_async("the edited lease is renewed", is_renewed).await;
+            mock.remove(LEASE);
+        };
+        let client = mock.client();
+        assert_eq!(tokio::join!(lease.renew_until_lost(&client), delete).0, Loss::Deleted);
+        assert_eq!(mock.object(LEASE), None);
+    }
+
+    #[tokio::test]
+    async fn renewals_go_on_while_the_runtime_of_the_reconciles_is_blocked() {
+        let server =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+        let mock = server.spawn(Mock::start()).await.unwrap();
+        let lease = Arc::new(holder(&mock, Times { deadline: TIMEOUT, call: TIMEOUT, ..QUICK }).await);
+        mock.take_requests();
+        let stop = CancellationToken::new();
+        let renewals = lease.spawn_renewals(mock.config(), stop.clone());
+
+        // This wait blocks the only thread of the test's runtime.
+        let mut verbs = Vec::new();
+        crate::wait::until("the lease is renewed three times", || {
+            verbs.extend(mock.take_requests().into_iter().map(|request| request.verb));
+            verbs.len() >= 3
+        });
+        assert!(verbs.iter().all(|verb| verb == "update"), "a renewal is one call: {verbs:?}");
+
+        stop.cancel();
+        assert_eq!(renewals.await, None);
+        server.shutdown_background();
+    }
+
+    #[tokio::test]
+    async fn holder_outlasts_a_slow_api_server_and_stops_before_a_takeover() {
+        // Only the long tier has the minute that the times of production take.
+        if crate::tier::pick(true, false) {
+            return;
+        }
+        let mock = Mock::start().await;
+        mock.plant("*", "leases", Fault::Delay(Duration::from_secs(4)));
+        let ([one, two], client) = (
+            ["one", "two"].map(|name| OperatorLease::new("n".to_owned(), name.to_owned(), TIMES)),
+            mock.client(),
+        );
+
+        let both_are_active = until_async("both are active", async || one.holds() && two.holds());
+        let story = async {
+            one.acquire(&client).await;
+            let both = async {
+                tokio::select! {
+                    loss = one.renew_until_lost(&client) => panic!("{loss}"),
+                    () = two.acquire(&client) => panic!("the standby has taken a live lease"),
+                }
+            };
+            assert!(timeout(TIMES.duration * 2, both).await.is_err() && one.holds());
+
+            // The holder is cut off or frozen, with a renewal under way.
+            timeout(TIMES.duration * 3, two.acquire(&client)).await.expect("the lease is over");
+        };
+        tokio::select! {
+            () = story => {}
+            () = both_are_active => panic!("two operators are active"),
+        }
     }
 
     #[tokio::test]

@@ -68,6 +68,8 @@ pub enum Fault {
     Refuse(ApiStatus),
     /// Never replies, and changes nothing.
     Hang,
+    /// Handles the request only after this time.
+    Delay(std::time::Duration),
     /// Drops the fields at these JSON pointers from a write, as an older CRD does.
     Drop(Vec<String>),
     /// Adds these fields to a write, as admission does.
@@ -197,6 +199,7 @@ impl Mock {
             match fault {
                 Fault::Refuse(refusal) => return Ok(refuse(&refusal)),
                 Fault::Hang => std::future::pending().await,
+                Fault::Delay(time) => tokio::time::sleep(time).await,
                 Fault::Drop(pointers) => {
                     pointers.iter().for_each(|pointer| merge::remove(&mut body, pointer))
                 }
