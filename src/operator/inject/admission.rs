@@ -231,6 +231,7 @@ async fn tenant_patch(
         resources: SidecarResources::read(&pod, tenant.annotations(), limits)?,
         port: port(&pod)?,
         metrics: metrics_port(&pod, tenant.annotations())?,
+        volume_group: defaults.volume_group,
     };
     inject_sidecar(&mut pod, &sidecar)?;
     pod["metadata"]["annotations"][INJECTED] = json!(defaults.version);
@@ -301,5 +302,6 @@ fn sidecar(desired: &DesiredState, setup: &MemberSetup) -> Result<Sidecar, Strin
         certificate: if has_certificate { render::guests_name(desired) } else { String::new() },
         has_tenants: setup.setting(render::TENANTS) == "true",
     };
-    Ok(Sidecar::new(SidecarForm::Guest(guest), ServerImage::of(&setup.template)))
+    let sidecar = Sidecar::new(SidecarForm::Guest(guest), ServerImage::of(&setup.template));
+    Ok(Sidecar { volume_group: desired.volume_group, ..sidecar })
 }

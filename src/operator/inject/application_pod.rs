@@ -8,6 +8,7 @@
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
+use crate::desired_state::FsGroup;
 use crate::render::EVICTABLE_VOLUMES;
 
 /// User of the image, for pods that run as root.
@@ -27,7 +28,12 @@ pub fn of_request(request: &Value) -> Result<Value, String> {
 }
 
 /// Adds an init container before those of the application, and after the proxy of a mesh.
-pub fn add_container(pod: &mut Value, mut container: Value) {
+pub fn add_container(pod: &mut Value, mut container: Value, volume_group: FsGroup) {
+    // OpenShift's `anyuid` refuses any profile, and its `restricted-v2` fills this one in.
+    if volume_group != FsGroup::Platform {
+        container["securityContext"]["seccompProfile"] = json!({"type": "RuntimeDefault"});
+    }
+
     // The kubelet does not start a container with `runAsNonRoot` that inherits root from its pod.
     if pod["spec"]["securityContext"]["runAsUser"] == 0 && container["securityContext"]["runAsUser"].is_null()
     {
@@ -126,7 +132,7 @@ mod tests {
             (vec!["istio-init", "own"], vec!["server", "istio-init", "own"]),
         ] {
             let mut pod = json!({"spec": {"initContainers": init(&before)}});
-            add_container(&mut pod, json!({"name": "server"}));
+            add_container(&mut pod, json!({"name": "server"}), FsGroup::FromImage);
             assert_eq!(names(&pod), after);
         }
     }
@@ -152,7 +158,7 @@ mod tests {
     fn server_runs_as_the_images_user_where_the_pod_runs_as_root() {
         let user = |security: Value, container: Value| {
             let mut pod = json!({"spec": {"securityContext": security}});
-            add_container(&mut pod, container);
+            add_container(&mut pod, container, FsGroup::FromImage);
             pod["spec"]["initContainers"][0]["securityContext"]["runAsUser"].clone()
         };
         assert_eq!(user(json!({"runAsUser": 0}), json!({})), IMAGE_USER);

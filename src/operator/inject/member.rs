@@ -8,8 +8,7 @@
 //! See also: the template (`render::pod`), the PVCs (`render::member_claims`).
 
 use k8s_openapi::api::core::v1::{
-    Container, PersistentVolumeClaimVolumeSource, Pod, PodSpec, PodTemplateSpec, SeccompProfile, Volume,
-    VolumeMount,
+    Container, PersistentVolumeClaimVolumeSource, Pod, PodSpec, PodTemplateSpec, Volume, VolumeMount,
 };
 use serde_json::{Value, json};
 
@@ -52,7 +51,7 @@ pub fn inject_member(
     connect_to(pod, desired.spec.network.ports.client, "")?;
     let volumes = volumes(desired, spec, container, ordinal);
     let member = member(container.clone());
-    add_container(pod, member);
+    add_container(pod, member, desired.volume_group);
     add_volumes(pod, volumes.iter().map(|volume| json!(volume)));
     add_pull_secrets(pod, spec.image_pull_secrets.iter().flatten().map(|secret| secret.name.as_str()));
 
@@ -138,10 +137,7 @@ fn member(mut container: Container) -> Value {
     container.name = NAME.to_owned();
     container.restart_policy = Some("Always".to_owned());
     container.args.get_or_insert_default().push(format!("quorate.startupWaitInMs={WAIT_MS}"));
-    let security = container.security_context.get_or_insert_default();
-    security.run_as_non_root = Some(true);
-    security.seccomp_profile =
-        Some(SeccompProfile { type_: "RuntimeDefault".to_owned(), ..SeccompProfile::default() });
+    container.security_context.get_or_insert_default().run_as_non_root = Some(true);
     for mount in container.volume_mounts.iter_mut().flatten() {
         mount.name = format!("{PREFIX}{}", mount.name);
     }

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::application_pod::{add_container, add_pull_secrets, add_volumes, spare_probe_port};
 use super::resources::SidecarResources;
+use crate::desired_state::FsGroup;
 use crate::observe::observed_state::GuestSummary;
 use crate::render::{ServerImage, TENANTS};
 
@@ -47,6 +48,7 @@ pub struct Sidecar {
     /// Port for the application.
     pub port: u16,
     pub metrics: MetricsPort,
+    pub volume_group: FsGroup,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,6 +147,7 @@ impl Sidecar {
             resources: SidecarResources::default(),
             port: 2181,
             metrics: MetricsPort::Disabled,
+            volume_group: FsGroup::FromImage,
         }
     }
 
@@ -189,7 +192,6 @@ impl Sidecar {
                 "readOnlyRootFilesystem": true,
                 "runAsNonRoot": true,
                 "capabilities": {"drop": ["ALL"]},
-                "seccompProfile": {"type": "RuntimeDefault"},
             },
             "volumeMounts": parts.mounts,
         });
@@ -251,7 +253,7 @@ pub fn inject_sidecar(pod: &mut Value, sidecar: &Sidecar) -> Result<(), String> 
     connect_to(pod, port, chroot)?;
 
     let parts = sidecar.parts(probe_port, metrics_port);
-    add_container(pod, sidecar.container(&parts, probe_port, metrics_port));
+    add_container(pod, sidecar.container(&parts, probe_port, metrics_port), sidecar.volume_group);
     add_volumes(pod, parts.volumes);
     add_pull_secrets(pod, sidecar.image.pull_secrets.iter().map(String::as_str));
     spare_probe_port(pod, probe_port);

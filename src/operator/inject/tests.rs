@@ -6,11 +6,12 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::{Value, json};
 
 use super::{admission, member};
+use crate::desired_state::FsGroup;
 use crate::observe::pod_summary;
 use crate::runtime::reconcile::{self, ReconcileState};
 use crate::tests::mock::Mock;
 use crate::tests::{ENSEMBLE, assert_allowed, ensemble, operator};
-use crate::validate::validate;
+use crate::validate::{Defaults, validate};
 
 const SET: &str = "/apis/apps/v1/namespaces/shop/statefulsets/shop";
 
@@ -33,9 +34,13 @@ fn pod(name: &str, label: &str) -> Value {
 }
 
 /// Returns a new object with the patch of the webhook, or the rejection.
-async fn created(mock: &Mock, mut object: Value) -> Result<Value, String> {
+async fn created(mock: &Mock, object: Value) -> Result<Value, String> {
+    created_by(mock, &operator(mock).await.defaults, object).await
+}
+
+async fn created_by(mock: &Mock, defaults: &Defaults, mut object: Value) -> Result<Value, String> {
     let request = json!({"uid": "1", "operation": "CREATE", "namespace": "shop", "object": object});
-    let response = replied(mock, request).await?;
+    let response = replied(mock, defaults, request).await?;
     let patch = response["patch"].as_str().unwrap_or_default();
     let bytes: k8s_openapi::ByteString = serde_json::from_value(json!(patch)).expect("a patch is base64");
     let patch: Vec<Value> = serde_json::from_slice(&bytes.0).expect("a patch is JSON");
@@ -49,9 +54,8 @@ async fn created(mock: &Mock, mut object: Value) -> Result<Value, String> {
     Ok(object)
 }
 
-async fn replied(mock: &Mock, request: Value) -> Result<Value, String> {
-    let defaults = operator(mock).await.defaults;
-    let reply = admission::review(&json!({"request": request}), &mock.client(), &defaults).await;
+async fn replied(mock: &Mock, defaults: &Defaults, request: Value) -> Result<Value, String> {
+    let reply = admission::review(&json!({"request": request}), &mock.client(), defaults).await;
     let response = reply["response"].clone();
     match response["allowed"].as_bool() {
         Some(true) => Ok(response),
@@ -150,6 +154,33 @@ async fn sidecar_is_injected_into_a_root_pod_under_a_resource_quota() {
 }
 
 #[tokio::test]
+async fn injected_containers_have_a_seccomp_profile_except_on_openshift() {
+    for (volume_group, profile) in
+        [(FsGroup::FromImage, json!({"type": "RuntimeDefault"})), (FsGroup::Platform, Value::Null)]
+    {
+        let mock = Mock::start().await;
+        let mut operator = operator(&mock).await;
+        operator.defaults.volume_group = volume_group;
+        let resource = ensemble(&mock, json!({"deployment": {"mode": "Sidecar", "statefulSet": "shop"}}));
+        application(&mock, "Parallel");
+        for _ in 0..3 {
+            reconcile::run(&operator, &resource, ReconcileState::default()).await.1.expect("it reconciles");
+        }
+        let spec = json!({"ensemble": {"name": "zk"}, "quota": {"nodes": 1, "bytes": "1Mi"}});
+        let tenant = json!({"apiVersion": "quorate.dev/v1alpha1", "kind": "CoordinationTenant", "metadata": {}, "spec": spec});
+        mock.put("/apis/quorate.dev/v1alpha1/namespaces/shop/coordinationtenants/zk", tenant);
+
+        for label in [MEMBER, "quorate.dev/inject", "quorate.dev/inject-tenant"] {
+            let made = created_by(&mock, &operator.defaults, pod("shop-0", label)).await.expect(label);
+            assert_eq!(
+                made["spec"]["initContainers"][0]["securityContext"]["seccompProfile"], profile,
+                "{label}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
 async fn scale_down_of_voting_pods_is_rejected() {
     let mock = Mock::start().await;
     ensemble(&mock, json!({"replicas": 5, "deployment": {"mode": "Sidecar", "statefulSet": "shop"}}));
@@ -165,7 +196,7 @@ async fn scale_down_of_voting_pods_is_rejected() {
             "resource": {"group": "apps", "version": "v1", "resource": "statefulsets"},
             "object": spec(replicas), "oldObject": spec(5),
         });
-        replied(&mock, request).await.map(drop)
+        replied(&mock, &operator(&mock).await.defaults, request).await.map(drop)
     };
 
     let refusal = scaled("shop", 3).await.expect_err("server 4 has a vote");
