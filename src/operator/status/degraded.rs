@@ -139,9 +139,14 @@ fn majority_on_one_node(view: &EnsembleView<'_>) -> Option<Reason> {
     }
 
     let (node, pods) = pods_by_node.into_iter().find(|(_, pods)| pods.len() > voters / 2)?;
+    // The pods of an application are scheduled by its own template, so the CRD rejects `pod.spread` for them.
+    let spread = match view.desired.workload.application() {
+        Some(name) => format!("give the pods of StatefulSet {name} an anti-affinity"),
+        None => "set pod.spread.host to Required".to_owned(),
+    };
     let text = format!(
         "node {node} runs {} of {voters} voters (pods {}), so its failure loses the quorum; if other nodes fit these pods and \
-         can reach their volumes, delete the pods one at a time, or set pod.spread.host to Required",
+         can reach their volumes, delete the pods one at a time, or {spread}",
         pods.len(),
         pods.join(", ")
     );

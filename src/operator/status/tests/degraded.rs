@@ -95,6 +95,10 @@ fn majority_on_one_node_of_several_is_degraded_but_ready() {
             .starts_with("node node-1 runs 2 of 3 voters (pods main-0, main-2)")
     );
     assert_eq!(scene.says("Ready").0, "True");
+    assert!(scene.condition("Degraded").message.ends_with("set pod.spread.host to Required"));
+
+    scene.spec["deployment"] = serde_json::json!({"mode": "Sidecar", "statefulSet": "main"});
+    assert!(scene.condition("Degraded").message.ends_with("the pods of StatefulSet main an anti-affinity"));
 
     scene.pod(2).node = "node-3".to_owned();
     assert_eq!(scene.says("Degraded").0, "False");
