@@ -114,6 +114,7 @@ const EXAMPLES: &str = r#"
 {sidecars: [{name: a, volumeMounts: [{name: empty-dir, mountPath: /tmp}]}], extraVolumes: [{name: empty-dir}]} - emptyDir
 {initContainers: [{name: a, volumeMounts: [{name: scripts, mountPath: /a}]}]} ! mounts the volume scripts
 {extraEnvVars: [{name: JMXPORT, value: "1"}]} ! JMXPORT cannot take effect
+{persistence: {size: 9Gi}} + kind: PersistentVolumeClaim
 {persistence: {accessMode: a}} ! add "persistence.accessMode" to the list `ignore`
 {persistence: {accessMode: a}, ignore: [persistence.accessMode]} + StatefulSet
 {persistence: {accessMode: null}} + StatefulSet

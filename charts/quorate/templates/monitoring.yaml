@@ -45,6 +45,10 @@ spec:
     relabelings:
     - sourceLabels: [__meta_kubernetes_pod_label_quorate_dev_ensemble]
       targetLabel: ensemble
+    # An application that has members in its pods may have a port of that name, too.
+    - sourceLabels: [__meta_kubernetes_pod_container_name]
+      regex: server|quorate-member
+      action: keep
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

@@ -92,7 +92,10 @@ requests: {cpu: 100m, memory: 256Mi}
 {{- $persistence := $.Values.persistence -}}
 {{- $global := $.Values.global | default dict -}}
 {{- $class := coalesce $global.storageClass $persistence.storageClass $global.defaultStorageClass -}}
-- metadata:
+{{- /* The API server adds the first two fields, and Argo CD would report that as a difference. */ -}}
+- apiVersion: v1
+  kind: PersistentVolumeClaim
+  metadata:
     name: {{ .name }}
     {{- range $field := list "annotations" "labels" }}
     {{- with get $persistence $field }}

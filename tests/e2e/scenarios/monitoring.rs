@@ -228,12 +228,15 @@ fn label(key: &str) -> String {
 fn targets(pod: &Value) -> Vec<Value> {
     let Some(host) = pod["status"]["podIP"].as_str() else { return Vec::new() };
     let lists = ["initContainers", "containers"].map(|list| pod["spec"][list].as_array());
-    let ports = lists.into_iter().flatten().flatten();
-    let ports = ports.flat_map(|container| container["ports"].as_array().into_iter().flatten());
-    let target = |port: &Value| {
+    let containers = lists.into_iter().flatten().flatten();
+    let ports = containers.flat_map(|container| {
+        container["ports"].as_array().into_iter().flatten().map(move |port| (container, port))
+    });
+    let target = |(container, port): (&Value, &Value)| {
         let mut labels = json!({
             "__meta_kubernetes_namespace": pod["metadata"]["namespace"],
             "__meta_kubernetes_pod_name": pod["metadata"]["name"],
+            "__meta_kubernetes_pod_container_name": container["name"],
             "__meta_kubernetes_pod_container_port_name": port["name"],
         });
         for (key, value) in pod["metadata"]["labels"].as_object().into_iter().flatten() {
@@ -265,7 +268,12 @@ fn job(monitor: &Value, targets: &[Value]) -> Value {
             .push(json!({"source_labels": [format!("__meta_kubernetes_{source}")], "target_label": target}));
     }
     for own in endpoint["relabelings"].as_array().into_iter().flatten() {
-        relabel.push(json!({"source_labels": own["sourceLabels"], "target_label": own["targetLabel"]}));
+        relabel.push(match own["action"].as_str() {
+            Some(action) => {
+                json!({"source_labels": own["sourceLabels"], "regex": own["regex"], "action": action})
+            }
+            None => json!({"source_labels": own["sourceLabels"], "target_label": own["targetLabel"]}),
+        });
     }
     let renamings = endpoint["metricRelabelings"].as_array().into_iter().flatten().map(|own| {
         json!({"source_labels": own["sourceLabels"], "target_label": own["targetLabel"], "replacement": own["replacement"]})
