@@ -8,6 +8,7 @@
 //!
 //! See also: the tasks of the active operator (`controller`).
 
+use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -119,6 +120,11 @@ pub fn holder_of(lease: Option<Lease>, namespace: &str) -> Result<String, String
     Ok(holder)
 }
 
+/// Returns the holder of a lease; empty without one.
+fn holder_name(lease: &Lease) -> &str {
+    lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_deref()).unwrap_or_default()
+}
+
 impl OperatorLease {
     /// Creates the state of an operator that does not hold the lease. `holder` is the operator's name.
     pub fn new(namespace: String, holder: String, times: Times) -> OperatorLease {
@@ -160,7 +166,7 @@ impl OperatorLease {
         config: Config,
         stop: CancellationToken,
     ) -> impl Future<Output = Option<Loss>> {
-        let thread = spawn_blocking(move || -> anyhow::Result<Option<Loss>> {
+        let thread = spawn_blocking(move || -> Result<Option<Loss>, Box<dyn Error + Send + Sync>> {
             tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
                 let client = KubeClients::new(&config)?.calls;
                 Ok(stop.run_until_cancelled(self.renew_until_lost(&client)).await)
@@ -168,7 +174,7 @@ impl OperatorLease {
         });
         async {
             let ended = thread.await.unwrap_or_else(|panic| Err(panic.into()));
-            ended.unwrap_or_else(|error| Some(Loss::NoRenewals(format!("{error:#}"))))
+            ended.unwrap_or_else(|error| Some(Loss::NoRenewals(error.to_string())))
         }
     }
 
@@ -205,18 +211,18 @@ impl OperatorLease {
     /// Releases the lease, so that another operator takes over without waiting for its end.
     pub async fn release(&self, client: &Client) {
         *self.renewal() = None;
-        if let Err(error) = self.call(self.give_back(client)).await {
+        if let Err(error) = self.give_back(client).await {
             tracing::info!(%error, "cannot release the lease; leaving it to expire");
         }
     }
 
-    async fn give_back(&self, client: &Client) -> Result<(), kube::Error> {
+    async fn give_back(&self, client: &Client) -> Result<(), CallError> {
         let api = self.api(client);
-        let mut lease = api.get(NAME).await?;
+        let mut lease = self.call(api.get(NAME)).await?;
         let spec = lease.spec.get_or_insert_default();
         if spec.holder_identity.as_ref() == Some(&self.holder) {
             spec.holder_identity = None;
-            api.replace(NAME, &PostParams::default(), &lease).await?;
+            self.call(api.replace(NAME, &PostParams::default(), &lease)).await?;
         }
         Ok(())
     }
@@ -237,14 +243,15 @@ impl OperatorLease {
         last_version: &mut Option<(Option<String>, Instant)>,
     ) -> Result<(), CallError> {
         let api = self.api(client);
-        let Some(lease) = self.call(api.get_opt(NAME)).await? else {
+        let lease = self.call(api.get_opt(NAME)).await?;
+        // The holder of a lease that was deleted may not have noticed yet, so that counts as one more version.
+        if lease.is_none() && last_version.is_none() {
             return self.write(&api, None).await.map(drop);
-        };
+        }
 
-        let holder = lease.spec.as_ref().and_then(|spec| spec.holder_identity.clone()).unwrap_or_default();
-        let version = lease.metadata.resource_version.clone();
+        let version = lease.as_ref().and_then(|lease| lease.metadata.resource_version.clone());
         // After a restart in the same pod the lease still has this operator's name.
-        let is_free = holder.is_empty() || holder == self.holder;
+        let is_free = lease.as_ref().is_some_and(|lease| ["", &self.holder].contains(&holder_name(lease)));
         let is_over = match last_version {
             Some((earlier, since)) if *earlier == version => since.elapsed() > self.times.duration,
             Some(_) | None => {
@@ -254,7 +261,7 @@ impl OperatorLease {
         };
 
         if is_free || is_over {
-            self.write(&api, Some(lease)).await?;
+            self.write(&api, lease).await?;
         }
         Ok(())
     }
@@ -267,9 +274,8 @@ impl OperatorLease {
 
         // The lease has changed, if only by an earlier attempt whose reply was lost.
         let Some(lease) = self.call(api.get_opt(NAME)).await? else { return Ok(Some(Loss::Deleted)) };
-        let holder = lease.spec.as_ref().and_then(|spec| spec.holder_identity.clone()).unwrap_or_default();
-        if holder != self.holder {
-            return Ok(Some(Loss::Taken(holder)));
+        if holder_name(&lease) != self.holder {
+            return Ok(Some(Loss::Taken(holder_name(&lease).to_owned())));
         }
         self.write(api, Some(lease)).await.map(|_| None)
     }
@@ -387,6 +393,25 @@ mod tests {
         let client = mock.client();
         assert_eq!(tokio::join!(lease.renew_until_lost(&client), delete).0, Loss::Deleted);
         assert_eq!(mock.object(LEASE), None);
+    }
+
+    #[tokio::test]
+    async fn standby_leaves_the_holder_of_a_deleted_lease_the_time_to_stop() {
+        let mock = Mock::start().await;
+        mock.put(LEASE, json!({"spec": {"holderIdentity": "one"}}));
+        let times = Times { deadline: TIMEOUT, call: TIMEOUT, ..QUICK };
+        let (standby, client) = (OperatorLease::new("n".to_owned(), "two".to_owned(), times), mock.client());
+        let mut last_version = None;
+        standby.try_take(&client, &mut last_version).await.unwrap();
+
+        mock.remove(LEASE);
+        let deleted = Instant::now();
+        until_async("the standby takes over", async || {
+            standby.try_take(&client, &mut last_version).await.unwrap();
+            standby.holds()
+        })
+        .await;
+        assert!(deleted.elapsed() > times.duration);
     }
 
     #[tokio::test]
