@@ -166,6 +166,7 @@ impl TenantExecutor<'_> {
         }
         if let Some(rotation) = &status.rotation {
             patch["status"]["rotation"]["oldPasswordConnections"] = json!(rotation.old_password_connections);
+            patch["status"]["rotation"]["secretChangeTime"] = json!(rotation.secret_change_time);
         }
         let written =
             self.api(tenant).patch_status(&tenant.name_any(), &params(), &Patch::Merge(patch)).await;

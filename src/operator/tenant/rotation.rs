@@ -135,6 +135,10 @@ impl RotationPhase {
     pub fn record(&self, tenant: &CoordinationTenant, now_ms: i64) -> Option<PasswordRotation> {
         let mut record = PasswordRotation { old_password_connections: None, ..recorded(tenant) };
         let mut is_answered = tenant.serving_ensemble().is_none();
+        // The Secret may have got the old password back since the last time.
+        if matches!(self, RotationPhase::Starting(_) | RotationPhase::HandingOut) {
+            record.secret_change_time = None;
+        }
         if let RotationPhase::Open { id, survey } = self {
             let known = record.secret_change_time.filter(|_| record.id == *id);
             record.secret_change_time =

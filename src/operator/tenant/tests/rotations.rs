@@ -304,6 +304,16 @@ fn each_finish_waits_for_the_mounts_of_idle_sidecars() {
 }
 
 #[test]
+fn finish_waits_for_the_mounts_again_after_a_rollback() {
+    let (mut scene, _) = Scene::rotating();
+    scene.members[0].health = Health::Older;
+    assert_eq!(scene.finish("a/x").settle(), "Starting");
+
+    (scene.members[0].health, scene.pause_ms) = (Health::InSync, 0);
+    assert_eq!(scene.settle(), "FinishHeldBack");
+}
+
+#[test]
 fn rotation_is_finished_only_once_no_member_has_the_old_password() {
     let (mut scene, _) = Scene::rotating();
     scene.finish("a/x").step(|| true);
