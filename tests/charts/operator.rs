@@ -27,7 +27,7 @@ ports.health = 10250 => Deployment /spec/template/spec/containers/0/ports/0/cont
 ports.webhook = 10250 => Deployment /spec/template/spec/containers/0/ports/1/containerPort = 10250
 hostNetwork = true => Deployment /spec/template/spec/hostNetwork = true
 monitoring.interval = "7s" => PodMonitor /spec/podMetricsEndpoints/0/interval = "7s"
-monitoring.interval = "7s" => PodMonitor /spec/podMetricsEndpoints/0/relabelings/1/regex = "server|quorate-member"
+monitoring.interval = "7s" => PodMonitor /spec/podMetricsEndpoints/0/relabelings/1/regex = "server;|quorate-member;.*"
 monitoring.labels = {"release": "p"} => PodMonitor /metadata/labels/release = "p"
 monitoring.dashboardLabels = {"a": "b"} => ConfigMap /metadata/labels/a = "b"
 "#;

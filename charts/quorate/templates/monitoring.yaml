@@ -46,8 +46,8 @@ spec:
     - sourceLabels: [__meta_kubernetes_pod_label_quorate_dev_ensemble]
       targetLabel: ensemble
     # An application that has members in its pods may have a port of that name, too.
-    - sourceLabels: [__meta_kubernetes_pod_container_name]
-      regex: server|quorate-member
+    - sourceLabels: [__meta_kubernetes_pod_container_name, __meta_kubernetes_pod_label_quorate_dev_inject_member]
+      regex: server;|quorate-member;.*
       action: keep
 ---
 apiVersion: monitoring.coreos.com/v1
