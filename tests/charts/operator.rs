@@ -27,7 +27,6 @@ ports.health = 10250 => Deployment /spec/template/spec/containers/0/ports/0/cont
 ports.webhook = 10250 => Deployment /spec/template/spec/containers/0/ports/1/containerPort = 10250
 hostNetwork = true => Deployment /spec/template/spec/hostNetwork = true
 monitoring.interval = "7s" => PodMonitor /spec/podMetricsEndpoints/0/interval = "7s"
-monitoring.interval = "7s" => PodMonitor /spec/podMetricsEndpoints/0/relabelings/1/regex = "server;|quorate-member;.*"
 monitoring.labels = {"release": "p"} => PodMonitor /metadata/labels/release = "p"
 monitoring.dashboardLabels = {"a": "b"} => ConfigMap /metadata/labels/a = "b"
 "#;
@@ -134,6 +133,13 @@ fn monitors_depend_on_cluster() -> anyhow::Result<()> {
         let found: Vec<&str> = found.filter(|kind| of_monitoring.contains(kind)).collect();
         ensure!(found == expected, "with {versions}: {found:?} instead of {expected:?}");
     }
+    Ok(())
+}
+
+#[test]
+fn monitor_of_the_members_skips_the_containers_of_an_application() -> anyhow::Result<()> {
+    let rule = find(&[], "PodMonitor", "/spec/podMetricsEndpoints/0/relabelings/1")?.unwrap_or_default();
+    ensure!(rule["action"] == "keep" && rule["regex"] == "server;|quorate-member;.*", "{rule}");
     Ok(())
 }
 
