@@ -10,11 +10,13 @@ use std::time::{Duration, Instant};
 
 use tracing::info;
 
+use crate::clock;
 use crate::config::{Config, EmptyDiskVote, ServerMode};
 use crate::exit::Failure;
 use crate::report::stats::ServerStats;
-use crate::startup::identity::StartMode;
+use crate::startup::identity::{DiskIdentity, StartMode};
 use quorate_base::{DiskCondition, Millis, Recovered};
+use quorate_core::replica::{Replica, Settings};
 use quorate_core::tree::Tree;
 use quorate_storage::disk::limited::LimitedFileSystem;
 use quorate_storage::{Layout, OnDamage, Options, Store};
@@ -88,4 +90,23 @@ pub fn load_stats(LoadedData { store, recovered, took, .. }: &LoadedData) -> Ser
     stats.load_snapshot_time.observe(Millis::from(store.load_times().snapshot).0);
     stats.load_txns_time.observe(Millis::from(store.load_times().txns).0);
     stats
+}
+
+/// Builds the replica that continues with the recovered data.
+pub fn build_replica(
+    settings: Settings,
+    recovered: Recovered<Tree>,
+    identity: Option<&DiskIdentity>,
+    empty_disk_vote: EmptyDiskVote,
+) -> Result<Replica, Failure> {
+    let replica = Replica::new(clock::now(), settings, recovered, clock::seed(), &clock::secret());
+    let mut replica = replica.map_err(|error| Failure::InvalidData(error.to_string()))?;
+
+    // By default an empty disk waits for its peers' reports before it votes: they may have data that it has lost.
+    match identity {
+        Some(identity) => replica.defer_bootstrap_vote(Some(&identity.electorate)),
+        None if empty_disk_vote == EmptyDiskVote::WithEmptyPeers => replica.defer_bootstrap_vote(None),
+        None => {}
+    }
+    Ok(replica)
 }

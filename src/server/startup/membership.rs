@@ -14,9 +14,10 @@ use tracing::{info, warn};
 
 use crate::config::ServerMode;
 use crate::exit::Failure;
+use crate::runtime::effect_executor::memberships_when_joined;
 use crate::startup::load::{LoadedConfig, absolute};
 use quorate_base::settings::keys;
-use quorate_base::{EnsembleConfig, Recovered};
+use quorate_base::{EnsembleConfig, Recovered, SourceRecord};
 use quorate_core::replica::Settings;
 use quorate_core::replica::membership::{EffectiveMembership, MembershipSource};
 use quorate_core::tree::Tree;
@@ -98,4 +99,16 @@ pub fn establish(
         warn!(kept = %unused.display(), "stored membership set aside: the configuration takes precedence");
     }
     Ok(ensemble)
+}
+
+/// Returns the memberships on the disk, oldest first.
+pub fn stored(recovered: &Recovered<Tree>, ensemble: &EnsembleConfig) -> Vec<EnsembleConfig> {
+    let proposed = recovered.ensemble_proposed.as_deref().and_then(|text| EnsembleConfig::parse(text).ok());
+    let joined = match &recovered.source {
+        Some(SourceRecord::Joined { current, proposed }) => {
+            memberships_when_joined(current, proposed.as_ref(), ensemble)
+        }
+        None | Some(SourceRecord::Following { .. } | SourceRecord::Left(_)) => Vec::new(),
+    };
+    joined.into_iter().chain([ensemble.clone()]).chain(proposed).collect()
 }

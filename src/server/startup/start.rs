@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
-use crate::config::{EmptyDiskVote, ListenAddress, ServerMode};
+use crate::config::{ListenAddress, ServerMode};
 use crate::exit::{Failure, PortKind};
 use crate::handle::{Findings, ListenAddresses, ServerHandle, TRACE_MASK};
 use crate::limits::backpressure::Backpressure;
@@ -40,7 +40,7 @@ use crate::report::status_report::{LoopHandle, QUESTIONS_MAX};
 use crate::runtime::auto_reconfig::AutoReconfig;
 use crate::runtime::credential_watcher::CredentialWatcher;
 use crate::runtime::driver::Driver;
-use crate::runtime::effect_executor::{EffectExecutor, ExecutorParts, memberships_when_joined};
+use crate::runtime::effect_executor::{EffectExecutor, ExecutorParts};
 use crate::runtime::event_loop::EventLoop;
 use crate::runtime::housekeeper::Housekeeper;
 use crate::runtime::inbox::Inbox;
@@ -57,16 +57,15 @@ use crate::startup::credentials::Authenticator;
 use crate::startup::decision::StartDecision;
 use crate::startup::identity::DiskIdentity;
 use crate::startup::load::LoadedConfig;
-use crate::startup::loaded_data::{LoadedData, load_stats, open};
+use crate::startup::loaded_data::{LoadedData, build_replica, load_stats, open};
 use crate::startup::membership::{self, disk_of, layout_of};
 use crate::startup::memory_limit::MemoryShares;
 use crate::startup::{config_pointer, guest, initial_restore, settings};
 use crate::{ServerArgs, clock, logs, monitors};
 use quorate_api::report::STANDALONE_MEMBER;
-use quorate_base::{EnsembleConfig, Millis, Recovered, SourceRecord, WriteSeq};
+use quorate_base::{Millis, WriteSeq};
+use quorate_core::replica::Replica;
 use quorate_core::replica::event::Event;
-use quorate_core::replica::{Replica, Settings};
-use quorate_core::tree::Tree;
 use quorate_security::sasl::DigestMd5;
 use quorate_storage::Layout;
 
@@ -310,8 +309,8 @@ impl Startup {
 
         // The transports need every membership that may become effective. Collected here, since the replica consumes
         // `recovered`.
-        let mut memberships = stored_memberships(&recovered, &ensemble);
-        let replica = replica(settings.clone(), recovered, identity.as_ref(), empty_disk_vote)?;
+        let mut memberships = membership::stored(&recovered, &ensemble);
+        let replica = build_replica(settings.clone(), recovered, identity.as_ref(), empty_disk_vote)?;
 
         // Peers and clients have a queue each, so that replication does not wait for clients.
         let (inbox, events) = mpsc::channel(INBOX_MAX);
@@ -478,34 +477,4 @@ impl Startup {
         }
         Ok(())
     }
-}
-
-fn replica(
-    settings: Settings,
-    recovered: Recovered<Tree>,
-    identity: Option<&DiskIdentity>,
-    empty_disk_vote: EmptyDiskVote,
-) -> Result<Replica, Failure> {
-    let replica = Replica::new(clock::now(), settings, recovered, clock::seed(), &clock::secret());
-    let mut replica = replica.map_err(|error| Failure::InvalidData(error.to_string()))?;
-
-    // By default an empty disk waits for its peers' reports before it votes: they may have data that it has lost.
-    match identity {
-        Some(identity) => replica.defer_bootstrap_vote(Some(&identity.electorate)),
-        None if empty_disk_vote == EmptyDiskVote::WithEmptyPeers => replica.defer_bootstrap_vote(None),
-        None => {}
-    }
-    Ok(replica)
-}
-
-/// Returns the memberships on the disk, oldest first.
-fn stored_memberships(recovered: &Recovered<Tree>, ensemble: &EnsembleConfig) -> Vec<EnsembleConfig> {
-    let proposed = recovered.ensemble_proposed.as_deref().and_then(|text| EnsembleConfig::parse(text).ok());
-    let joined = match &recovered.source {
-        Some(SourceRecord::Joined { current, proposed }) => {
-            memberships_when_joined(current, proposed.as_ref(), ensemble)
-        }
-        None | Some(SourceRecord::Following { .. } | SourceRecord::Left(_)) => Vec::new(),
-    };
-    joined.into_iter().chain([ensemble.clone()]).chain(proposed).collect()
 }
