@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::scenarios::curator::read_samples;
 use crate::scenarios::tenant_curator::add_tenant;
+use crate::scenarios::tenants::client_spec;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, STATUS_TIMEOUT};
 use crate::support::cluster::{apply, ensemble, json, kube, kubectl, never, settled, until, wait};
 use crate::support::report::Report;
@@ -164,19 +165,7 @@ async fn can_log_in(namespace: &str, pod: &str, secret: &str) -> anyhow::Result<
 
 /// Starts a pod that runs a command of `quorate` with the login in `secret`.
 async fn start_client(namespace: &str, pod: &str, secret: &str, arguments: &[&str]) -> anyhow::Result<()> {
-    let from_secret = |key: &str| json!({"secretKeyRef": {"name": secret, "key": key}});
-    let container = json!({
-        "name": "client", "image": "quorate:dev", "imagePullPolicy": "Never", "args": arguments,
-        "env": [
-            {"name": "QUORATE_SERVER", "valueFrom": from_secret("secureConnectString")},
-            {"name": "QUORATE_SASL_USER", "valueFrom": from_secret("username")},
-            {"name": "QUORATE_SASL_PASSWORD_FILE", "value": "/zookeeper/password"},
-            {"name": "QUORATE_TLS_CA", "value": "/zookeeper/ca.crt"},
-        ],
-        "volumeMounts": [{"name": "zookeeper", "mountPath": "/zookeeper"}],
-    });
-    let volume = json!({"name": "zookeeper", "secret": {"secretName": secret}});
-    start_pod(namespace, json!({"name": pod}), json!({"containers": [container], "volumes": [volume]})).await
+    start_pod(namespace, json!({"name": pod}), client_spec(secret, arguments)).await
 }
 
 async fn start_pod(namespace: &str, metadata: Value, mut spec: Value) -> anyhow::Result<()> {

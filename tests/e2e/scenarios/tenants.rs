@@ -8,7 +8,7 @@
 
 use anyhow::{Context as _, bail, ensure};
 use base64::Engine as _;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::timeout;
 use zookeeper_client::{Client, Error, SaslOptions};
 
@@ -96,12 +96,11 @@ async fn delete_tenant() -> anyhow::Result<()> {
     .await
 }
 
-/// Runs a command of the shell with TLS in a new pod, and returns its output.
-async fn run_application(name: &str, command: &str) -> anyhow::Result<String> {
-    let from_secret = |key: &str| json!({"secretKeyRef": {"name": SECRET, "key": key}});
+/// Returns the spec of a pod that runs a command of `quorate` with TLS, and with the login in `secret`.
+pub fn client_spec(secret: &str, arguments: &[&str]) -> Value {
+    let from_secret = |key: &str| json!({"secretKeyRef": {"name": secret, "key": key}});
     let container = json!({
-        "name": "app", "image": "quorate:dev", "imagePullPolicy": "Never",
-        "args": ["shell", "--wait-for-connection", "-e", command],
+        "name": "app", "image": "quorate:dev", "imagePullPolicy": "Never", "args": arguments,
         "env": [
             {"name": "QUORATE_SERVER", "valueFrom": from_secret("secureConnectString")},
             {"name": "QUORATE_SASL_USER", "valueFrom": from_secret("username")},
@@ -110,11 +109,14 @@ async fn run_application(name: &str, command: &str) -> anyhow::Result<String> {
         ],
         "volumeMounts": [{"name": "zookeeper", "mountPath": "/zookeeper"}],
     });
-    let volume = json!({"name": "zookeeper", "secret": {"secretName": SECRET}});
-    let pod = json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name},
-        "spec": {"restartPolicy": "Never", "containers": [container], "volumes": [volume]},
-    });
+    let volume = json!({"name": "zookeeper", "secret": {"secretName": secret}});
+    json!({"restartPolicy": "Never", "containers": [container], "volumes": [volume]})
+}
+
+/// Runs a command of the shell with TLS in a new pod, and returns its output.
+async fn run_application(name: &str, command: &str) -> anyhow::Result<String> {
+    let spec = client_spec(SECRET, &["shell", "--wait-for-connection", "-e", command]);
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
     apply(TEAM, &pod.to_string()).await?;
 
     let code = until(&format!("the pod {name} has ended"), READY_TIMEOUT, || async {

@@ -23,16 +23,6 @@ from system.manual.production import CURL, METRICS_FORMAT, systemctl
 NOTICE, NODE_EXISTS = "/zookeeper/notice/.", -110
 
 
-@pytest.fixture
-def members(site) -> SetupEnsemble:
-    return SetupEnsemble(site, APP)
-
-
-@pytest.fixture
-def relay(site, members) -> Relay:
-    return Relay(site, members.bundle(APP))
-
-
 def _is_closed(client: Client) -> bool:
     try:
         client.ping()

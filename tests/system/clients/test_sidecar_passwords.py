@@ -35,16 +35,6 @@ BALANCER = """if True:
             threading.Thread(target=copy, args=ends).start()"""
 
 
-@pytest.fixture
-def members(site) -> SetupEnsemble:
-    return SetupEnsemble(site, APP)
-
-
-@pytest.fixture
-def relay(site, members) -> Relay:
-    return Relay(site, members.bundle(APP))
-
-
 def _start_rotation(members: SetupEnsemble, *installed: Host) -> Path:
     """Returns the bundle with the next password."""
     members.quorate(f"setup rotate-password prod/admin {APP}")
