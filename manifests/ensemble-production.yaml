@@ -1,3 +1,4 @@
+# For a new ensemble, start from ensemble-secure.yaml: this file lets clients in without TLS or a login, and has no backups.
 # Five members on nodes and zones of their own, the transaction log on a volume of its own, two observers for reads.
 apiVersion: quorate.dev/v1alpha1
 kind: CoordinationEnsemble

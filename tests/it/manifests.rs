@@ -50,12 +50,21 @@ fn sample_ensembles_pass_validation() {
     for entry in fs::read_dir(root().join("manifests")).expect("manifests/ is there") {
         let path = entry.expect("a directory can be read").path();
         let is_yaml = path.extension().is_some_and(|extension| extension == "yaml");
-        let has_no_ensemble = ["quorate-operator.yaml", "compose.yaml", "application-with-members.yaml"];
+        let has_no_ensemble = [
+            "quorate-operator.yaml",
+            "kustomization.yaml",
+            "kustomize-images.yaml",
+            "compose.yaml",
+            "application-with-members.yaml",
+        ];
         if !is_yaml || has_no_ensemble.iter().any(|name| path.ends_with(name)) {
             continue;
         }
+        // The ensemble is the first object of its file.
+        let text = read(&path);
+        let first = text.split("\n---\n").next().unwrap_or_default();
         let sample: CoordinationEnsemble =
-            serde_yaml::from_str(&read(&path)).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+            serde_yaml::from_str(first).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         validate(&sample, &defaults).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         samples += 1;
     }

@@ -122,11 +122,12 @@ pub enum ExternalMode {
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PolicySpec {
-    /// Whether to create a NetworkPolicy, by which members accept only each other, sidecars, the operator, and the peers below.
-    /// Default: false.
+    /// Whether to create a NetworkPolicy, by which members accept only each other, the operator, backups, sidecars with a copy of
+    /// the data, and the peers below. Default: false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
-    /// Peers that may connect as clients, as `from` in a NetworkPolicy. Empty allows all.
+    /// Peers that may connect as clients, as `from` in a NetworkPolicy. List the pods of tenants here, also those with a
+    /// sidecar. Empty allows all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub allow_clients_from: Vec<NetworkPolicyPeer>,

@@ -66,7 +66,7 @@ pub fn adopt(desired: &DesiredState, existing: &Value) -> Option<ManagedObject> 
     (!is_met).then(|| ManagedObject::new::<Secret>(ObjectKind::Secret, secret))
 }
 
-/// Builds the NetworkPolicy: members accept each other, sidecars, the operator, backups, and the peers in the spec.
+/// Builds the NetworkPolicy: members accept each other, sidecars with a copy, the operator, backups, and the peers in the spec.
 pub fn network_policy(desired: &DesiredState) -> ManagedObject {
     let (ports, wanted) = (&desired.spec.network.ports, &desired.spec.network.policy);
     let clients = [ports.client, ports.secure_client];
