@@ -736,7 +736,9 @@ spec:
                 description: The container image of the servers.
                 properties:
                   digest:
-                    description: Digest of the image, which takes precedence over the tag.
+                    description: |-
+                      Digest of the image, which takes precedence over the tag. Default: the digest of the operator's image, for its own
+                      version, repository and tag.
                     nullable: true
                     pattern: ^sha256:[0-9a-f]{64}$
                     type: string
@@ -959,7 +961,9 @@ spec:
                     description: The NetworkPolicy of the members.
                     properties:
                       allowClientsFrom:
-                        description: Peers that may connect as clients, as `from` in a NetworkPolicy. Empty allows all.
+                        description: |-
+                          Peers that may connect as clients, as `from` in a NetworkPolicy. List the pods of tenants here, also those with a
+                          sidecar. Empty allows all.
                         items:
                           description: NetworkPolicyPeer describes a peer to allow traffic to/from. Only certain combinations of fields are allowed
                           properties:
@@ -1136,8 +1140,8 @@ spec:
                         type: array
                       enabled:
                         description: |-
-                          Whether to create a NetworkPolicy, by which members accept only each other, sidecars, the operator, and the peers below.
-                          Default: false.
+                          Whether to create a NetworkPolicy, by which members accept only each other, the operator, backups, sidecars with a copy of
+                          the data, and the peers below. Default: false.
                         nullable: true
                         type: boolean
                     type: object
@@ -2629,6 +2633,9 @@ spec:
                   pinned:
                     description: Version and image that apply if the spec sets none.
                     properties:
+                      digest:
+                        description: Digest of the image, if the operator of that version had one.
+                        type: string
                       image:
                         description: Repository and tag of the image.
                         type: string

@@ -3,6 +3,8 @@ image:
   repository: quorate
   # Default: the chart's appVersion.
   tag: ""
+  # Such as sha256:0123…; takes precedence over the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   # Names of Secrets in the release's namespace, for the operator's pods. For ensembles set spec.image.pullSecrets.
   pullSecrets: []

@@ -6,6 +6,7 @@
 //!
 //! See also: rules that the API server checks (`crd`), checks that need other objects (`status`).
 
+mod image;
 mod metadata;
 mod tenants;
 
@@ -33,6 +34,8 @@ pub struct Defaults {
     pub repository: String,
     /// Tag of the default server image.
     pub tag: String,
+    /// Digest of the default server image, such as `sha256:…`.
+    pub digest: Option<String>,
     /// Pull policy of the default server image; `None` for Kubernetes' default.
     pub pull_policy: Option<PullPolicy>,
     /// The operator's version.
@@ -48,19 +51,30 @@ pub struct Defaults {
 }
 
 impl Defaults {
-    /// Returns the defaults for this image and a recent Kubernetes; `None` if the image has no tag.
+    /// Returns the defaults for this image and a recent Kubernetes; `None` if it has neither a tag nor a valid digest.
     pub fn of_image(image: &str) -> Option<Defaults> {
-        let (repository, tag) = split(image)?;
+        let version = env!("CARGO_PKG_VERSION");
+        let (repository, tag, digest) = image::parse(image, version)?;
         Some(Defaults {
             repository: repository.to_owned(),
             tag: tag.to_owned(),
+            digest: digest.map(str::to_owned),
             pull_policy: None,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: version.to_owned(),
             volume_group: FsGroup::FromImage,
             upgrades: UpgradePolicy::Pinned,
             has_traffic_distribution: true,
             namespace: "quorate-system".to_owned(),
         })
+    }
+
+    /// Returns the operator's own version and image.
+    pub fn pin(&self) -> PinnedStatus {
+        PinnedStatus {
+            version: self.version.clone(),
+            image: format!("{}:{}", self.repository, self.tag),
+            digest: self.digest.clone().unwrap_or_default(),
+        }
     }
 }
 
@@ -110,7 +124,7 @@ pub fn validate(
         generation: meta.generation.unwrap_or(0),
         bootstrap: spec.bootstrap.clone(),
         version: pin.version.clone(),
-        image: image(resource, &pin.image),
+        image: image::reference(&spec, &pin),
         pinned: pin,
         pull_policy: spec.image.pull_policy.or(defaults.pull_policy),
         volume_group: defaults.volume_group,
@@ -153,6 +167,11 @@ pub fn validate(
         kept_settings: BTreeMap::new(),
         spec,
     })
+}
+
+/// Returns the version and image that remain in effect when the spec names none.
+pub fn pinned(resource: &CoordinationEnsemble, defaults: &Defaults) -> PinnedStatus {
+    image::pin(resource, defaults)
 }
 
 fn certificates(resource: &CoordinationEnsemble) -> Result<CertificateTimes, ValidationError> {
@@ -254,60 +273,6 @@ fn check_names(pod: &MemberPodSpec) -> Result<(), ValidationError> {
     taken_name(pod).map_or(Ok(()), |(field, name)| {
         Err(ValidationError::new(field, format!("the name {name} is reserved by the operator; use another")))
     })
-}
-
-/// Returns the image of the spec. Parts that the spec omits come from the pinned image.
-fn image(resource: &CoordinationEnsemble, pinned: &str) -> String {
-    let image = &resource.spec.image;
-    let (repository, tag) = split(pinned).expect("an image is pinned with its tag");
-    let repository = image.repository.as_deref().unwrap_or(repository);
-    match &image.digest {
-        Some(digest) => format!("{repository}@{digest}"),
-        None => format!("{repository}:{}", image.tag.as_deref().unwrap_or(tag)),
-    }
-}
-
-/// Splits an image into repository and tag; `None` for an image without a tag.
-fn split(image: &str) -> Option<(&str, &str)> {
-    image.rsplit_once(':').filter(|(repository, tag)| !tag.contains('/') && !repository.contains('@'))
-}
-
-/// Returns the version and image that remain in effect when the spec names none: the present ones, or those of `spec.version`
-/// if that is another version.
-pub fn pinned(resource: &CoordinationEnsemble, defaults: &Defaults) -> PinnedStatus {
-    let present_pin = known_pin(resource, defaults);
-    let own = || PinnedStatus {
-        version: defaults.version.clone(),
-        image: format!("{}:{}", defaults.repository, defaults.tag),
-    };
-
-    let Some(version) = &resource.spec.version else { return present_pin.unwrap_or_else(own) };
-    let present_pin = present_pin.filter(|present_pin| present_pin.version == *version);
-    let repository = present_pin
-        .as_ref()
-        .and_then(|present_pin| split(&present_pin.image))
-        .map(|(repository, _)| repository);
-    let image = format!("{}:{version}", repository.unwrap_or(&defaults.repository));
-    PinnedStatus { version: version.clone(), image }
-}
-
-/// Returns the version and image that the status pins. A status of an operator without pins has the version and the image in use
-/// instead.
-fn known_pin(resource: &CoordinationEnsemble, defaults: &Defaults) -> Option<PinnedStatus> {
-    let effective = &resource.status.as_ref()?.effective;
-    if split(&effective.pinned.image).is_some() {
-        return Some(effective.pinned.clone());
-    }
-    if effective.version.is_empty() {
-        return None;
-    }
-
-    // Parts of the image that the spec names are not pinned, so that the defaults apply once they are removed.
-    let (used, named) = (split(&effective.image), &resource.spec.image);
-    let repository = used.map(|(repository, _)| repository).filter(|_| named.repository.is_none());
-    let tag = used.map(|(_, tag)| tag).filter(|_| named.tag.is_none());
-    let image = format!("{}:{}", repository.unwrap_or(&defaults.repository), tag.unwrap_or(&defaults.tag));
-    Some(PinnedStatus { version: effective.version.clone(), image })
 }
 
 fn catch_up(resource: &CoordinationEnsemble) -> Result<CatchUp, ValidationError> {
@@ -422,7 +387,7 @@ mod tests {
 
     #[test]
     fn ensemble_keeps_its_version_until_the_spec_names_another() {
-        let pinned = PinnedStatus { version: "0.0.9".to_owned(), image: "old/quorate:x9".to_owned() };
+        let pinned = PinnedStatus::new("0.0.9", "old/quorate:x9");
         let of = |yaml: &str, effective: &EffectiveStatus| {
             let desired = with_status(yaml, effective.clone()).expect("it is valid");
             (desired.version, desired.image, desired.pinned.image)

@@ -8,6 +8,8 @@ use crate::helm::{OPERATOR, ZOOKEEPER, objects, paths};
 /// For each value of the chart a setting, and its effect: the first object of this kind has this content at the JSON pointer.
 const EFFECTS: &str = r#"
 image = {"repository": "a.example/q", "tag": "7"} => Deployment /spec/template/spec/containers/0/image = "a.example/q:7"
+image.tag = "7@sha256:01" => Deployment /spec/template/spec/containers/0/env/1/value = "quorate:7@sha256:01"
+image.digest = "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef" => Deployment /spec/template/spec/containers/0/env/1/value = "quorate@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef"
 image.pullPolicy = "Always" => Deployment /spec/template/spec/containers/0/imagePullPolicy = "Always"
 image.pullSecrets = ["s"] => Deployment /spec/template/spec/imagePullSecrets = [{"name": "s"}]
 crd.apply = false => Deployment /spec/template/spec/containers/0/args/1 = "--apply-crd=false"

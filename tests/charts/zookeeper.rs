@@ -205,6 +205,20 @@ fn notes_name_ignored_java_flags_without_their_values() -> anyhow::Result<()> {
 }
 
 #[test]
+fn image_can_have_a_digest_with_or_without_a_tag() -> anyhow::Result<()> {
+    for (value, image) in
+        [("tag: '7@sha256:01'", "quorate:7@sha256:01"), ("digest: 'sha256:01'", "quorate@sha256:01")]
+    {
+        let rendered = ZOOKEEPER.render(&format!("{{image: {{{value}}}}}"), &[])?;
+        ensure!(
+            rendered.contains(&format!("image: {image:?}")),
+            "{value} leads to another image: {rendered}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn manual_and_notes_lead_to_the_image_despite_old_values() -> anyhow::Result<()> {
     let manual = std::fs::read_to_string(format!("{ROOT}/docs/kubernetes/chart.md"))?;
     let command =

@@ -1,4 +1,4 @@
-{{- $image := printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) -}}
+{{- $image := include "quorate.image" . -}}
 {{- $healthPort := (.Values.ports).health | default 8081 | toString -}}
 {{- $webhookPort := (.Values.ports).webhook | default 9443 | toString -}}
 {{- $appliesCrd := and (ne (toString (.Values.crd).apply) "false") (not .Values.watchNamespaces) -}}
@@ -125,7 +125,7 @@ rules:
 - apiGroups: [admissionregistration.k8s.io]
   resources: [mutatingwebhookconfigurations]
   resourceNames: [quorate-sidecars]
-  verbs: [get, patch]
+  verbs: [get, list, patch, watch]
 {{- end }}
 {{- if $appliesCrd }}
 - apiGroups: [apiextensions.k8s.io]
@@ -492,6 +492,12 @@ webhooks:
       name: quorate-webhook
       namespace: {{ .Release.Namespace }}
   failurePolicy: Ignore
+  # The operator admits all other updates, so they need not wait for it. The scale subresource omits a number of 0.
+  matchConditions:
+  - name: fewer-pods
+    expression: >-
+      has(object.spec.replicas) && has(oldObject.spec.replicas) &&
+      object.spec.replicas > 0 && object.spec.replicas < oldObject.spec.replicas
   rules:
   - apiGroups: [apps]
     apiVersions: [v1]

@@ -160,7 +160,8 @@ pub struct ImageSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$"))]
     pub tag: Option<String>,
-    /// Digest of the image, which takes precedence over the tag.
+    /// Digest of the image, which takes precedence over the tag. Default: the digest of the operator's image, for its own
+    /// version, repository and tag.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^sha256:[0-9a-f]{64}$"))]
     pub digest: Option<String>,

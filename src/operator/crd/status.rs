@@ -345,4 +345,20 @@ pub struct PinnedStatus {
     /// Repository and tag of the image.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub image: String,
+    /// Digest of the image, if the operator of that version had one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub digest: String,
+}
+
+impl PinnedStatus {
+    /// Creates the pin of a version and an image reference, which may have a digest.
+    pub fn new(version: &str, reference: &str) -> PinnedStatus {
+        let (image, digest) = reference.split_once('@').unwrap_or((reference, ""));
+        PinnedStatus { version: version.to_owned(), image: image.to_owned(), digest: digest.to_owned() }
+    }
+
+    /// Returns the image as a container names it.
+    pub fn reference(&self) -> String {
+        if self.digest.is_empty() { self.image.clone() } else { format!("{}@{}", self.image, self.digest) }
+    }
 }

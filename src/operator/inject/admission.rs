@@ -221,7 +221,7 @@ async fn tenant_patch(
 
     // The operator's image, since that of the members may be too old. Its pull secrets are in another namespace.
     let image = ServerImage {
-        reference: format!("{}:{}", defaults.repository, defaults.tag),
+        reference: defaults.pin().reference(),
         pull_policy: defaults.pull_policy.map(|policy| format!("{policy:?}")),
         pull_secrets: Vec::new(),
     };

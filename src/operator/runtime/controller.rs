@@ -60,7 +60,8 @@ const LEASE_LOST: i32 = 1;
 /// The flags of `quorate operator`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct OperatorArgs {
-    /// Server image for ensembles without spec.image, as REPOSITORY:TAG. Default: $QUORATE_IMAGE
+    /// Server image for ensembles without spec.image, as REPOSITORY:TAG, REPOSITORY@DIGEST or REPOSITORY:TAG@DIGEST.
+    /// Default: $QUORATE_IMAGE
     #[arg(long, help_heading = "Ensemble defaults")]
     pub image: Option<String>,
     /// Pull policy of that image: Always, IfNotPresent or Never. Default: $QUORATE_IMAGE_PULL_POLICY, else Kubernetes' default
@@ -444,8 +445,9 @@ impl ReconcileError {
 fn defaults(args: &OperatorArgs) -> anyhow::Result<Defaults> {
     let own = || format!("quorate:{}", env!("CARGO_PKG_VERSION"));
     let image = args.image.clone().or_else(|| env("QUORATE_IMAGE")).unwrap_or_else(own);
-    let defaults = Defaults::of_image(&image)
-        .with_context(|| format!("the image {image:?} has no tag; use REPOSITORY:TAG"))?;
+    let defaults = Defaults::of_image(&image).with_context(|| {
+        format!("invalid image {image:?}; end it with :TAG, with @sha256: and 64 hex digits, or with both")
+    })?;
 
     let policy = args.image_pull_policy.clone().or_else(|| env("QUORATE_IMAGE_PULL_POLICY"));
     let pull_policy = policy.filter(|policy| !policy.is_empty()).map(|policy| {

@@ -113,6 +113,26 @@ async fn retained_objects_have_no_argo_cd_tracking_label() {
 }
 
 #[tokio::test]
+async fn recreated_resource_keeps_its_digest() {
+    let image = |tag: &str, digit: &str| format!("quorate:{tag}@sha256:{}", digit.repeat(64));
+    let defaults = |version: &str, digit| Defaults {
+        version: version.to_owned(),
+        ..Defaults::of_image(&image(version, digit)).expect("it is valid")
+    };
+    let mock = Mock::start().await;
+    let mut operator = operator(&mock).await;
+    operator.defaults = defaults("0.6.0", "a");
+    ensemble(&mock, json!({"replicas": 3}));
+    pass(&mock, &operator).await;
+
+    replace_resource(&mock, json!({"replicas": 3}));
+    operator.defaults = defaults("0.7.0", "b");
+    pass(&mock, &operator).await;
+    let status = &mock.object(ENSEMBLE).expect("it stays")["status"];
+    assert_eq!(status["effective"]["image"], image("0.6.0", "a"));
+}
+
+#[tokio::test]
 async fn recreated_resource_keeps_its_version() {
     let mock = Mock::start().await;
     let mut operator = operator(&mock).await;

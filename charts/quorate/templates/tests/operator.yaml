@@ -35,7 +35,7 @@ spec:
       type: RuntimeDefault
   containers:
   - name: check
-    image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+    image: {{ include "quorate.image" . | quote }}
     imagePullPolicy: {{ .Values.image.pullPolicy }}
     args: [operator, --check]
     resources:

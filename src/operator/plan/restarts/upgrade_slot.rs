@@ -128,7 +128,7 @@ mod tests {
         };
         let mut resource = CoordinationEnsemble::new("main", EnsembleSpec::default());
         let mut status = EnsembleStatus::default();
-        status.effective.pinned = PinnedStatus { version: "0.1.0".to_owned(), image: "quorate:1".to_owned() };
+        status.effective.pinned = PinnedStatus::new("0.1.0", "quorate:1");
         resource.status = Some(status);
         assert_eq!(UpgradeState::of(&resource, &defaults), UpgradeState::Blocked, "not ready");
         let full = serde_json::json!([{"type": "Ready", "status": "False", "reason": "DiskFull",

@@ -40,8 +40,8 @@ pub(crate) fn effective_version(mut desired: DesiredState, observed: &ObservedSt
     let stable = version_with_tenants(&desired, observed).unwrap_or(stable);
     DesiredState {
         settings: if supports_tls(&stable.version) { ConfigReload::Live } else { ConfigReload::OnRestart },
+        image: stable.reference(),
         version: stable.version,
-        image: stable.image,
         ..desired
     }
 }
@@ -94,8 +94,8 @@ pub fn unsupported_field(desired: &DesiredState, version: &str) -> Option<String
 fn stable_version(observed: &ObservedState) -> PinnedStatus {
     let of_template = || {
         let stable = observed.sets.get(&Pool::Voters)?.stable.as_ref()?;
-        let image = stable.spec.as_ref()?.containers.first()?.image.clone()?;
-        Some(PinnedStatus { version: annotation(stable, MEMBER_VERSION), image })
+        let image = stable.spec.as_ref()?.containers.first()?.image.as_ref()?;
+        Some(PinnedStatus::new(&annotation(stable, MEMBER_VERSION), image))
     };
     of_template().unwrap_or_else(|| observed.status.effective.pinned.clone())
 }
@@ -105,8 +105,7 @@ fn version_with_tenants(desired: &DesiredState, observed: &ObservedState) -> Opt
     // If one edit upgrades and enables tenants, members enforce them before their template is the stable one.
     let effective = &observed.status.effective;
     let is_enforced = observed.reports.values().any(|report| report.fence.is_some());
-    let upgrade = is_enforced
-        .then(|| PinnedStatus { version: effective.version.clone(), image: effective.image.clone() });
+    let upgrade = is_enforced.then(|| PinnedStatus::new(&effective.version, &effective.image));
 
     let mut known = std::iter::once(stable_version(observed)).chain(upgrade);
     known
@@ -184,7 +183,8 @@ pub fn supports_tenants(version: &str, image: &str) -> bool {
 
 /// Returns whether servers have the minor version `first` or a later one, judged by their version and by the tag of their image.
 pub fn is_at_least(version: &str, image: &str, first: (u32, u32)) -> bool {
-    let tag = image.rsplit(':').next().unwrap_or_default().trim_start_matches('v');
+    let name = image.split_once('@').map_or(image, |(name, _)| name);
+    let tag = name.rsplit(':').next().unwrap_or_default().trim_start_matches('v');
     // Private builds have tags such as 0.0.0-dev, which name no release.
     let of_tag = tag.split('-').next().and_then(read).filter(|release| *release != (0, 0));
     read(version).into_iter().chain(of_tag).all(|release| release >= first)
