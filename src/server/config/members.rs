@@ -126,7 +126,10 @@ impl ConfigValidator<'_> {
                 own.into_iter().flat_map(|(name, all)| all.into_iter().map(move |at| (name, at)))
             {
                 let of = format!("{name} port of server.{}", member.id);
-                let key = Address { host: at.host.to_ascii_lowercase(), ..at.clone() };
+                // Each machine has its own loopback addresses.
+                let machine =
+                    member.hosts().into_iter().find(|host| is_loopback(&at.host) && !is_loopback(host));
+                let key = (machine.map(str::to_ascii_lowercase), at.host.to_ascii_lowercase(), at.port);
                 if let Some(other) = addresses.insert(key, of.clone()) {
                     let expected =
                         format!("a separate address for each port, but {at} is the {other} and the {of}");
@@ -380,6 +383,10 @@ fn may_be_same(one: &str, other: &str) -> bool {
         (Ok(one), Ok(other)) => one == other,
         (Err(_), _) | (_, Err(_)) => !is_any(other),
     }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 /// Returns the expected form of a membership line, and why this one is refused.

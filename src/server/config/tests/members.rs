@@ -45,6 +45,21 @@ fn duplicate_member_id_or_address_is_reported() {
 }
 
 #[test]
+fn loopback_client_ports_conflict_only_on_one_machine() {
+    let warnings = |hosts: [&str; 2]| {
+        let [second, third] = hosts;
+        let client = "127.0.0.1:7";
+        warnings_of(&format!(
+            "server.1=a:1:2\nserver.2={second}:1:2;{client}\nserver.3={third}:3:4;{client}\n"
+        ))
+    };
+    assert_eq!(warnings(["b", "c"]), [""; 0]);
+    for hosts in [["b", "B"], ["localhost", "127.0.0.2"]] {
+        assert!(warnings(hosts)[0].contains("but 127.0.0.1:7 is the client port of server.2 and"));
+    }
+}
+
+#[test]
 fn server_line_may_have_a_secure_client_port() {
     let secure = |lines: &str, own: &str| {
         let text = format!(
