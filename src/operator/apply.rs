@@ -11,6 +11,7 @@ mod pods;
 pub mod reconfig_client;
 pub mod revalidate;
 
+use std::future::ready;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -122,12 +123,12 @@ impl ActionExecutor<'_> {
         match action {
             PlanAction::Create(object) | PlanAction::Apply(object) => self.write(object).await,
             PlanAction::Delete { object, uid, .. } => {
-                revalidate::revalidate(self, action).await?;
+                revalidate::revalidate(self, action, ready(())).await?;
                 let preconditions = Preconditions { uid: Some(uid.clone()), resource_version: None };
                 delete(&self.api(object.kind), &object.name, preconditions).await
             }
             PlanAction::Recreate { object, uid, .. } => {
-                revalidate::revalidate(self, action).await?;
+                revalidate::revalidate(self, action, ready(())).await?;
                 self.recreate(object, uid).await
             }
             PlanAction::UpdateCertificates { step, .. } => self.update_certificates(*step).await,

@@ -23,6 +23,8 @@ mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, PodTemplateSpec, Secret};
 use k8s_openapi::api::storage::v1::StorageClass;
@@ -30,12 +32,13 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kube::api::{Api, DynamicObject, ListParams};
 use kube::{Client, ResourceExt as _};
 use serde::de::DeserializeOwned;
+use tokio::try_join;
 
 use super::crd::{CoordinationEnsemble, VolumeType};
 use super::desired_state::{DesiredState, Pool};
 use super::identity::{GeneratedSecrets, Identity};
 use super::inject::{self, INJECT};
-use super::object::{ObjectKey, ObjectKind, Objects};
+use super::object::{ObjectKey, ObjectKind};
 use super::render::{self, DETACHED, ENSEMBLE, MOVING_VOLUMES, STABLE_TEMPLATE};
 use super::secret::SecretContent;
 use crate::api::recovery::RecoveryOrder;
@@ -58,52 +61,68 @@ pub async fn observe(
 ) -> Result<ObservedState, kube::Error> {
     let reader = reader.into();
     let (client, namespace, name) = (reader.client(), &desired.namespace, &desired.name);
-    let mut collector =
-        ObjectCollector { reader, desired, objects: Objects::new(), foreign: BTreeMap::new() };
+    let collector = ObjectCollector::new(reader, desired);
 
-    let identity = collector.read::<Secret>(ObjectKind::Secret, render::identity_name(desired)).await?;
-    collector.read_supporting_objects().await?;
-
-    let mut sets = BTreeMap::new();
-    for &pool in desired.workload.managed_pools {
-        let set = collector.read::<StatefulSet>(ObjectKind::StatefulSet, desired.pool_name(pool)).await?;
-        sets.extend(set.map(|set| (pool, stateful_set_summary(&set))));
-    }
-
-    let pods = reader.pods(namespace, ENSEMBLE, name).await?;
-    let mut application = ApplicationIssues::default();
-    if let Some(name) = desired.workload.application() {
-        let set = collector.application(name).await?;
-        sets.extend(set.iter().map(|set| (Pool::Voters, collector.members_of(set))));
-        application = application_issues::application_issues(client, desired, set.as_ref(), &pods).await?;
-    }
-
+    // Reads run in parallel, in two rounds. One after the other, they would take a minute if each takes seconds. The
+    // large futures are on the heap, to spare the stack.
+    let (identity, (), mut sets, pods, application_set, claims, sidecars, listed_pods, default_limits) = try_join!(
+        collector.read::<Secret>(ObjectKind::Secret, render::identity_name(desired)),
+        Box::pin(collector.read_supporting_objects()),
+        read_sets(&collector),
+        reader.pods(namespace, ENSEMBLE, name),
+        collector.application(),
+        read_claims(&collector),
+        reader.pods(namespace, INJECT, name),
+        endpoint_slices::listed_pods(client, resource, desired).map(Ok),
+        reader.default_limits(namespace),
+    )?;
+    sets.extend(application_set.iter().map(|set| (Pool::Voters, collector.members_of(set))));
+    let application = async {
+        if desired.workload.application().is_none() {
+            return Ok(ApplicationIssues::default());
+        }
+        application_issues::application_issues(client, desired, application_set.as_ref(), &pods).await
+    };
     let mut pods: Vec<PodSummary> =
         pods.iter().filter_map(|pod| pod_summary::summary(desired, pod)).collect();
+
+    let voters = sets.get(&Pool::Voters);
+    let (
+        application,
+        backup_runs,
+        (certificates, kept_issuer),
+        mut nodes,
+        missing_classes,
+        unexpandable_pvcs,
+    ) = try_join!(
+        application,
+        Box::pin(collector.backup_runs()),
+        Box::pin(collector.certificates(issuer::replaced_secret(desired, voters, &pods))),
+        read_nodes(client, pods.iter().filter(|pod| pod.ready_since_ms.is_none())),
+        missing_classes(client, desired, &claims, voters),
+        unexpandable_pvcs(client, desired, &claims),
+    )?;
     pod_diagnostics::attach_crash_logs(client, desired, &mut pods).await;
     pod_diagnostics::attach_refusals(client, desired, &mut sets, &pods).await;
 
-    let claims = read_claims(&mut collector).await?;
-    let sidecars = reader.pods(namespace, INJECT, name).await?;
-    let backup_runs = collector.backup_runs().await?;
-    let listed_pods = endpoint_slices::listed_pods(client, resource, desired).await;
-
     // The members are read after the objects: that needs the addresses of the pods, and the certificates.
     let identity = SecretContent::read(identity, Identity::parse);
-    let replaced = issuer::replaced_secret(desired, sets.get(&Pool::Voters), &pods);
-    let (certificates, kept_issuer) = collector.certificates(replaced).await?;
     let status = resource.status.clone().unwrap_or_default();
     let (reports, unreachable) = reports::read(desired, &status, &pods, &identity, &certificates).await;
-    let nodes = nodes(client, &pods, &unreachable).await?;
 
+    // A member in an application's pod stays ready on a lost node, since only the kubelet updates the status of a container.
+    let is_silent = |pod: &&PodSummary| pod.ready_since_ms.is_some() && unreachable.contains_key(&pod.name);
+    nodes.extend(read_nodes(client, pods.iter().filter(is_silent)).await?);
+
+    let (objects, foreign) = collector.into_objects();
     Ok(ObservedState {
         local_volumes: local_volume::of_stranded_pods(client, desired, &pods, &nodes).await,
         nodes,
         has_several_nodes: has_several_nodes(reader, &pods).await,
-        missing_classes: missing_classes(client, desired, &claims, sets.get(&Pool::Voters)).await?,
-        unexpandable_pvcs: unexpandable_pvcs(client, desired, &claims, &collector.objects).await?,
-        objects: collector.objects,
-        foreign: collector.foreign,
+        missing_classes,
+        unexpandable_pvcs,
+        objects,
+        foreign,
         refusals: sets.values().filter_map(|set| set.refusal.clone()).collect(),
         identity,
         certificates,
@@ -115,7 +134,7 @@ pub async fn observe(
         claims,
         reports,
         unreachable,
-        default_limits: reader.default_limits(namespace).await?,
+        default_limits,
         sidecars: sidecars.iter().filter_map(|pod| inject::sidecar_version(pod)).collect(),
         guests: sidecars.iter().filter_map(|pod| inject::guest_summary(pod)).collect(),
         application,
@@ -126,14 +145,30 @@ pub async fn observe(
     })
 }
 
+/// Replaces the members' reports by current ones. This needs no call of the API server.
+pub async fn refresh_reports(desired: &DesiredState, observed: &mut ObservedState) {
+    let ObservedState { status, pods, identity, certificates, .. } = &*observed;
+    (observed.reports, observed.unreachable) =
+        reports::read(desired, status, pods, identity, certificates).await;
+}
+
+/// Returns the StatefulSets that the operator manages, and adds them to the objects.
+async fn read_sets(
+    collector: &ObjectCollector<'_>,
+) -> Result<BTreeMap<Pool, StatefulSetSummary>, kube::Error> {
+    let (desired, pools) = (collector.desired, collector.desired.workload.managed_pools);
+    let names = pools.iter().map(|pool| desired.pool_name(*pool));
+    let sets = try_join_all(names.map(|name| collector.read(ObjectKind::StatefulSet, name))).await?;
+    Ok(pools.iter().zip(sets).filter_map(|(pool, set)| Some((*pool, stateful_set_summary(&set?)))).collect())
+}
+
 /// Returns the members' PVCs, and adds them to the objects.
-async fn read_claims(collector: &mut ObjectCollector<'_>) -> Result<Vec<PvcSummary>, kube::Error> {
+async fn read_claims(collector: &ObjectCollector<'_>) -> Result<Vec<PvcSummary>, kube::Error> {
     let (desired, kind) = (collector.desired, ObjectKind::PersistentVolumeClaim);
     let mut claims = Vec::new();
     for claim in collector.reader.labelled(kind, &desired.namespace, &desired.name).await? {
         claims.extend(pvc_summary(desired, &typed::<PersistentVolumeClaim>(&claim)?));
-        let json = serde_json::to_value(&*claim).expect("objects serialize to JSON");
-        collector.objects.insert(ObjectKey { kind, name: claim.name_any() }, json);
+        collector.record(ObjectKey { kind, name: claim.name_any() }, &claim);
     }
     Ok(claims)
 }
@@ -216,25 +251,17 @@ fn pvc_summary(desired: &DesiredState, claim: &PersistentVolumeClaim) -> Option<
     })
 }
 
-/// Returns the readiness of the nodes whose members are not ready or unreachable. A member in an application's pod stays
-/// ready on a lost node, since only the kubelet updates the status of a container.
-async fn nodes(
+/// Returns the readiness of the nodes of these pods.
+async fn read_nodes(
     client: &Client,
-    pods: &[PodSummary],
-    unreachable: &BTreeMap<String, String>,
+    pods: impl Iterator<Item = &PodSummary>,
 ) -> Result<BTreeMap<String, NodeReadiness>, kube::Error> {
     let api = Api::<Node>::all(client.clone());
-    let mut nodes = BTreeMap::new();
-    let is_down = |pod: &PodSummary| pod.ready_since_ms.is_none() || unreachable.contains_key(&pod.name);
-    for pod in pods.iter().filter(|pod| !pod.node.is_empty() && is_down(pod)) {
-        if nodes.contains_key(&pod.node) {
-            continue;
-        }
-        // An operator restricted to namespaces may lack the right to read nodes. Then no node counts as lost.
-        let Some(node) = if_allowed(api.get_opt(&pod.node).await)? else { return Ok(nodes) };
-        nodes.insert(pod.node.clone(), node.as_ref().map_or(NodeReadiness::Deleted, readiness));
-    }
-    Ok(nodes)
+    let names: BTreeSet<&String> = pods.map(|pod| &pod.node).filter(|node| !node.is_empty()).collect();
+    // An operator restricted to namespaces may lack the right to read nodes. Then no node counts as lost.
+    let nodes = if_allowed(try_join_all(names.iter().map(|name| api.get_opt(name))).await)?;
+    let nodes = nodes.iter().flatten().map(|node| node.as_ref().map_or(NodeReadiness::Deleted, readiness));
+    Ok(names.into_iter().cloned().zip(nodes).collect())
 }
 
 /// Returns whether the cluster is known to have several nodes. Pods on two nodes show that without any right on nodes.
@@ -268,7 +295,6 @@ async fn unexpandable_pvcs(
     client: &Client,
     desired: &DesiredState,
     claims: &[PvcSummary],
-    objects: &Objects,
 ) -> Result<Vec<String>, kube::Error> {
     let is_short = |claim: &&PvcSummary| {
         let size = desired.requested_volume(claim.volume()).and_then(|volume| quantity::parse(&volume.size));
@@ -277,9 +303,7 @@ async fn unexpandable_pvcs(
 
     let mut unexpandable = Vec::new();
     for claim in claims.iter().filter(is_short) {
-        let key = ObjectKey { kind: ObjectKind::PersistentVolumeClaim, name: claim.name.clone() };
-        let class = objects.get(&key).and_then(|claim| claim.pointer("/spec/storageClassName"));
-        let Some(class) = class.and_then(|class| class.as_str()) else { continue };
+        let Some(class) = &claim.class else { continue };
         // Without the right to read StorageClasses the expansion is tried, and the API server rejects it if need be.
         let class = if_allowed(Api::<StorageClass>::all(client.clone()).get_opt(class).await)?.flatten();
         if class.is_some_and(|class| class.allow_volume_expansion != Some(true)) {

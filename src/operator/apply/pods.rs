@@ -10,6 +10,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, PostParams, Preconditions};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -27,6 +28,8 @@ use crate::runtime::endpoint_guard;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which a drained member accepts clients again, in case its restart was cancelled by a change of the spec.
 const UNDRAIN_AFTER: Duration = Duration::from_secs(30);
+/// Timeout of a deletion or eviction: the time between the end of this operator's lease and a takeover.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Part of the API server's error for a pod that it never evicts, since several budgets select the pod.
 const SEVERAL_BUDGETS: &str = "more than one PodDisruptionBudget";
 
@@ -54,39 +57,40 @@ impl ActionExecutor<'_> {
 
         // The drain takes seconds, in which another member may fail. So the plan is confirmed after it, just before the
         // removal.
-        let observed = revalidate::revalidate(self, action).await?;
-        self.remove_pod(pod, uid, removal, &observed).await
+        let api = Api::<Pod>::namespaced(self.client.clone(), &self.desired.namespace);
+        let (observed, live) = revalidate::revalidate(self, action, api.get_opt(pod)).await?;
+        match live.map_err(api_error(&format!("read pod {pod}")))? {
+            Some(live) if live.metadata.uid.as_deref() == Some(uid) => {
+                self.remove_pod(&api, live, removal, &observed).await
+            }
+            // The pod is gone already. A pod with another uid is its replacement, and must stay.
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Removes a pod whose state is still the observed one.
     ///
     /// The `resourceVersion` is a precondition, since it changes with the status on which the decision is based: a pod that
-    /// becomes ready at this moment stays. It is read here, because irrelevant changes may have made that of the plan obsolete.
+    /// becomes ready at this moment stays. `pod` is read last, because irrelevant changes may have made the observed version
+    /// obsolete.
     async fn remove_pod(
         &self,
-        name: &str,
-        uid: &str,
+        api: &Api<Pod>,
+        pod: Pod,
         removal: PodRemoval,
         observed: &ObservedState,
     ) -> Result<(), Error> {
-        let api = Api::<Pod>::namespaced(self.client.clone(), &self.desired.namespace);
-        let pod = api.get_opt(name).await.map_err(api_error(&format!("read pod {name}")))?;
-        let Some(pod) = pod.filter(|pod| pod.metadata.uid.as_deref() == Some(uid)) else {
-            // The pod is gone already. A pod with another uid is its replacement, and must stay.
-            return Ok(());
-        };
-
+        let (name, uid) = (&pod.name_any(), pod.uid());
         let state = |pod: &PodSummary| (pod.condition.clone(), pod.ready_since_ms);
-        let planned_on = observed.pods.iter().find(|pod| pod.uid == uid).map(state);
+        let planned_on = observed.pods.iter().find(|pod| Some(&pod.uid) == uid.as_ref()).map(state);
         if pod_summary::summary(self.desired, &pod).as_ref().map(state) != planned_on {
             return Err(Error::StaleState(format!("the state of pod {name} has changed")));
         }
 
-        let resource_version = pod.metadata.resource_version;
-        let preconditions = Preconditions { uid: Some(uid.to_owned()), resource_version };
+        let preconditions = Preconditions { uid, resource_version: pod.metadata.resource_version };
         match removal {
             PodRemoval::Evict => self.evict(name, preconditions, &PostParams::default()).await,
-            PodRemoval::Delete | PodRemoval::DeleteNow => delete(&api, name, preconditions).await,
+            PodRemoval::Delete | PodRemoval::DeleteNow => delete(api, name, preconditions).await,
         }
     }
 
@@ -105,7 +109,7 @@ impl ActionExecutor<'_> {
             "deleteOptions": {"preconditions": &preconditions},
         });
         let call = api.create_subresource::<_, Value>("eviction", name, params, &eviction);
-        match tokio::time::timeout(revalidate::VALID_FOR, call).await {
+        match tokio::time::timeout(REMOVAL_TIMEOUT, call).await {
             // No retry would help: the eviction API rejects such a pod for ever.
             Ok(Err(kube::Error::Api(status))) if status.message.contains(SEVERAL_BUDGETS) => {
                 if params.dry_run { Ok(()) } else { delete(&api, name, preconditions).await }
@@ -135,6 +139,11 @@ impl ActionExecutor<'_> {
 
     /// Drains the clients and waits up to [`DRAIN_TIMEOUT`] for them to disconnect. An error does not prevent the restart.
     async fn drain_and_wait(&self, server: ServerId) {
+        // The clients of the only server have nowhere to go, so a drain would only make their outage longer.
+        if self.observed.reports.values().all(|report| report.id == server) {
+            return;
+        }
+
         if let Err(error) = self.drain(server).await {
             tracing::info!(%server, %error, "cannot drain clients; restarting the server anyway");
             return;
@@ -158,7 +167,7 @@ where
 {
     // By default, a Job would leave its pods behind.
     let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::background() };
-    removed("delete", name, tokio::time::timeout(revalidate::VALID_FOR, api.delete(name, &params)).await)
+    removed("delete", name, tokio::time::timeout(REMOVAL_TIMEOUT, api.delete(name, &params)).await)
 }
 
 /// Converts the reply to a deletion or eviction to its outcome.

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * an action is confirmed only if the new plan contains it too, so that every rule of the planner is checked again;
-//! * a confirmation that took longer than [`VALID_FOR`] is invalid.
+//! * a confirmation that rests on old reports or objects is invalid.
 //!
 //! See also: the deletion itself (`apply`).
 
@@ -14,20 +14,32 @@ use tokio::time::Instant;
 
 use crate::apply::{ActionExecutor, Error};
 use crate::crd::CoordinationEnsemble;
-use crate::observe::observe;
 use crate::observe::observed_state::ObservedState;
+use crate::observe::{observe, refresh_reports};
 use crate::plan::{self, PlanAction};
 
-/// Maximum age of the observed state for a deletion. Unreachable members take 2 s of it, the API server the rest.
-pub const VALID_FOR: Duration = Duration::from_secs(5);
+/// Maximum age of the members' reports and of the lease for a deletion. Unreachable members take 2 s of it.
+const REPORTS_VALID_FOR: Duration = Duration::from_secs(5);
+/// Maximum age of the objects. Their reads take at least three rounds of calls, and the lease a fourth.
+const OBJECTS_VALID_FOR: Duration = Duration::from_secs(30);
 
-/// Confirms an action by reading the resource, its objects, the members' reports and the lease again.
-pub async fn revalidate(performer: &ActionExecutor<'_>, action: &PlanAction) -> Result<ObservedState, Error> {
+/// Confirms an action by reading the resource, its objects, the lease and the members' reports again.
+///
+/// `last_read` runs after the objects are read, and its result is returned. The caller must call the API server for nothing else
+/// before the deletion.
+pub async fn revalidate<T>(
+    performer: &ActionExecutor<'_>,
+    action: &PlanAction,
+    last_read: impl Future<Output = T>,
+) -> Result<(ObservedState, T), Error> {
     let started = Instant::now();
-    let lease = performer.lease.verify(performer.client);
-    let (lease, observed) = tokio::join!(lease, observe_again(performer));
+    let mut observed = Box::pin(observe_again(performer)).await?;
+    let (lease, read) = tokio::join!(performer.lease.verify(performer.client), last_read);
     lease.map_err(|_| Error::LeaseNotHeld)?;
-    let observed = observed?;
+
+    // The quorum depends on the reports, so they come after all calls of the API server, however slow those are.
+    let verified = Instant::now();
+    refresh_reports(performer.desired, &mut observed).await;
 
     // Planning again checks every rule against the live state, without a second copy of the rules here.
     let plan = plan::plan(performer.desired, "", &observed, Timestamp::now().as_millisecond());
@@ -35,13 +47,14 @@ pub async fn revalidate(performer: &ActionExecutor<'_>, action: &PlanAction) -> 
         return Err(Error::StaleState("the ensemble has changed since the plan was made".to_owned()));
     }
 
-    if started.elapsed() > VALID_FOR {
-        return Err(Error::StaleState(format!(
-            "revalidating the action took longer than {} s",
-            VALID_FOR.as_secs()
-        )));
+    if started.elapsed() > OBJECTS_VALID_FOR || verified.elapsed() > REPORTS_VALID_FOR {
+        let seconds = started.elapsed().as_secs();
+        return Err(Error::StaleState(format!("revalidating the action took {seconds} s")));
     }
-    Ok(observed)
+    if !performer.lease.holds() {
+        return Err(Error::LeaseNotHeld);
+    }
+    Ok((observed, read))
 }
 
 async fn observe_again(performer: &ActionExecutor<'_>) -> Result<ObservedState, Error> {

@@ -290,3 +290,15 @@ async fn spec_change_cancels_a_planned_pod_deletion() {
     let refused = perform(&operator, &planned, restart.expect("it is to be replaced")).await;
     assert!(matches!(refused, Err(Error::StaleState(_))), "{refused:?}");
 }
+
+#[tokio::test]
+async fn pod_is_replaced_although_each_call_is_slow() {
+    // Only the long tier has the time for calls of 4 s. With 0.5 s, calls in a row would still take too long.
+    let delay = Duration::from_millis(crate::tier::pick(500, 4_000));
+    let (mock, operator, resource) = with_crashing_pod().await;
+    let planned = look(&operator, &resource).await;
+    let restart = planned.2.actions.iter().find(|action| matches!(action, PlanAction::RestartPod { .. }));
+    mock.plant("*", "/", Fault::Delay(delay));
+    perform(&operator, &planned, restart.expect("it is to be replaced")).await.expect("nothing has changed");
+    assert_eq!(mock.object(POD), None);
+}

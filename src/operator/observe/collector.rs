@@ -3,13 +3,17 @@
 //! See also: who owns an object (`ownership`).
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
 
+use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use kube::api::{ApiResource, DynamicObject, TypeMeta};
 use serde::de::DeserializeOwned;
+use tokio::try_join;
 
 use super::backup_run::BackupRun;
 use super::observed_state::StatefulSetSummary;
@@ -30,40 +34,43 @@ const CERT_MANAGER: &str = "cert-manager.io/certificate-name";
 pub(super) struct ObjectCollector<'a> {
     pub reader: ObjectReader<'a>,
     pub desired: &'a DesiredState,
-    pub objects: Objects,
-    pub foreign: BTreeMap<ObjectKey, String>,
+    /// Behind a lock, since reads run in parallel.
+    found: Mutex<(Objects, ForeignOwners)>,
 }
 
-impl ObjectCollector<'_> {
+/// The owners of foreign objects.
+type ForeignOwners = BTreeMap<ObjectKey, String>;
+
+impl<'a> ObjectCollector<'a> {
+    pub fn new(reader: ObjectReader<'a>, desired: &'a DesiredState) -> ObjectCollector<'a> {
+        ObjectCollector { reader, desired, found: Mutex::default() }
+    }
+
+    /// Returns the ensemble's objects and the foreign ones.
+    pub fn into_objects(self) -> (Objects, ForeignOwners) {
+        std::mem::take(&mut *self.found())
+    }
+
     /// Reads and records an object. Returns `None` if it does not exist or is foreign.
     pub async fn read<K: DeserializeOwned>(
-        &mut self,
+        &self,
         kind: ObjectKind,
         name: String,
     ) -> Result<Option<K>, kube::Error> {
         let key = ObjectKey { kind, name };
-        let Some(mut object) = self.reader.get(&self.desired.namespace, &key).await? else { return Ok(None) };
+        let object = self.reader.get(&self.desired.namespace, &key).await?;
+        object.and_then(|object| self.classify(key, object)).map(|object| typed(&object)).transpose()
+    }
 
-        if let Some(owner) = ownership::foreign_owner(self.desired, &object.metadata) {
-            // The ensemble may be waiting for its deletion, which no watch reports.
-            self.reader.forget(&self.desired.namespace, &key);
-            self.foreign.insert(key, owner);
-            return Ok(None);
-        }
-
-        // Objects that come from a list have no `apiVersion` and `kind`.
-        let ApiResource { api_version, kind, .. } = kind.resource();
-        object.types = Some(TypeMeta { api_version, kind });
-        let read = typed(&object)?;
-        self.objects.insert(key, serde_json::to_value(&object).expect("objects serialize to JSON"));
-        Ok(Some(read))
+    /// Records an object of the ensemble.
+    pub fn record(&self, key: ObjectKey, object: &DynamicObject) {
+        self.found().0.insert(key, serde_json::to_value(object).expect("objects serialize to JSON"));
     }
 
     /// Reads the objects of which only the JSON is needed.
-    pub async fn read_supporting_objects(&mut self) -> Result<(), kube::Error> {
-        let (reader, desired) = (self.reader, self.desired);
-        let (namespace, name) = (&desired.namespace, &desired.name);
-        for (kind, name) in [
+    pub async fn read_supporting_objects(&self) -> Result<(), kube::Error> {
+        let desired = self.desired;
+        let mut named = vec![
             (ObjectKind::ServiceAccount, render::account_name(desired)),
             (ObjectKind::ConfigMap, render::config_name(desired)),
             (ObjectKind::ConfigMap, render::discovery_name(desired)),
@@ -71,44 +78,47 @@ impl ObjectCollector<'_> {
             (ObjectKind::Service, render::client_name(desired)),
             (ObjectKind::PodDisruptionBudget, render::budget_name(desired)),
             (ObjectKind::NetworkPolicy, render::budget_name(desired)),
-        ] {
-            self.read::<DynamicObject>(kind, name).await?;
-        }
-
-        let job = match self.read::<DynamicObject>(ObjectKind::CronJob, render::backup_name(desired)).await {
-            // Roles of an earlier chart do not allow it, which must not affect ensembles without backups.
-            Err(kube::Error::Api(status)) if status.is_forbidden() && desired.spec.backup.is_none() => None,
-            job => job?,
-        };
-        if job.is_some() {
-            self.read::<Secret>(ObjectKind::Secret, render::backup_name(desired)).await?;
-        }
-
-        for service in reader.labelled(ObjectKind::Service, namespace, name).await? {
-            let mut labels = service.metadata.labels.iter().flatten();
-            if labels.any(|(label, _)| [EXTERNAL, MEMBER].contains(&label.as_str())) {
-                self.read::<DynamicObject>(ObjectKind::Service, service.name_any()).await?;
-            }
-        }
-
+        ];
         // Whatever version the spec names: the plan may refuse it, and keep the tenants.
         let has_users = render::has_sasl(&desired.spec.auth) || desired.spec.has_tenants();
         if has_users && desired.spec.auth.credentials_secret.is_none() {
-            self.read::<Secret>(ObjectKind::Secret, render::users_name(desired)).await?;
+            named.push((ObjectKind::Secret, render::users_name(desired)));
+        }
+
+        let named = named.into_iter().map(|(kind, name)| self.read::<DynamicObject>(kind, name));
+        let schedule = async {
+            match self.read::<DynamicObject>(ObjectKind::CronJob, render::backup_name(desired)).await {
+                // Roles of an earlier chart do not allow it, which must not affect ensembles without backups.
+                Err(kube::Error::Api(status)) if status.is_forbidden() && desired.spec.backup.is_none() => {
+                    Ok(None)
+                }
+                schedule => schedule,
+            }
+        };
+        let services = self.reader.labelled(ObjectKind::Service, &desired.namespace, &desired.name);
+        let (_, _, services) = try_join!(try_join_all(named), schedule, services)?;
+
+        for service in services {
+            if [EXTERNAL, MEMBER].iter().any(|label| service.labels().contains_key(*label)) {
+                let key = ObjectKey { kind: ObjectKind::Service, name: service.name_any() };
+                self.classify(key, DynamicObject::clone(&service));
+            }
         }
         Ok(())
     }
 
-    /// Returns the Jobs of the CronJob, oldest first; `None` without a CronJob, or without the right to list Jobs.
+    /// Reads the Secret of the CronJob, and returns its Jobs, oldest first; `None` without a CronJob, or without the right to
+    /// list Jobs.
     pub async fn backup_runs(&self) -> Result<Option<Vec<BackupRun>>, kube::Error> {
         let (reader, namespace, name) = (self.reader, &self.desired.namespace, &self.desired.name);
         let key = ObjectKey { kind: ObjectKind::CronJob, name: render::backup_name(self.desired) };
-        let Some(schedule) = self.objects.get(&key) else { return Ok(None) };
-        let Some(jobs) = if_allowed(reader.labelled(ObjectKind::Job, namespace, name).await)? else {
-            return Ok(None);
-        };
-
-        let pods = reader.pods(namespace, BACKUP_OF, name).await?;
+        let Some(schedule) = self.found().0.get(&key).cloned() else { return Ok(None) };
+        let (_, jobs, pods) = try_join!(
+            self.read::<Secret>(ObjectKind::Secret, key.name),
+            reader.labelled(ObjectKind::Job, namespace, name).map(if_allowed),
+            reader.pods(namespace, BACKUP_OF, name),
+        )?;
+        let Some(jobs) = jobs else { return Ok(None) };
         let pods: Vec<&Pod> = pods.iter().map(|pod| &**pod).collect();
 
         // A Job of a user may have the label, too.
@@ -123,8 +133,9 @@ impl ObjectCollector<'_> {
         Ok(Some(runs))
     }
 
-    /// Reads the StatefulSet of an application, without recording it.
-    pub async fn application(&self, name: &str) -> Result<Option<StatefulSet>, kube::Error> {
+    /// Reads the StatefulSet of the application in whose pods the members run, without recording it.
+    pub async fn application(&self) -> Result<Option<StatefulSet>, kube::Error> {
+        let Some(name) = self.desired.workload.application() else { return Ok(None) };
         let key = ObjectKey { kind: ObjectKind::StatefulSet, name: name.to_owned() };
         let set = self.reader.get(&self.desired.namespace, &key).await?;
         set.map(|set| typed(&set)).transpose()
@@ -133,16 +144,14 @@ impl ObjectCollector<'_> {
     /// Summarizes the members in the pods of an application. Their template is in the ConfigMap.
     pub fn members_of(&self, set: &StatefulSet) -> StatefulSetSummary {
         let config = ObjectKey { kind: ObjectKind::ConfigMap, name: render::config_name(self.desired) };
-        application_issues::stateful_set_summary(
-            set,
-            self.objects.get(&config).and_then(render::member_template),
-        )
+        let template = self.found().0.get(&config).and_then(render::member_template);
+        application_issues::stateful_set_summary(set, template)
     }
 
     /// Returns the certificates that are in force, and their issuer if the spec names another one. `replaced` is the Secret that
     /// the members mount in place of the one in the spec.
     pub async fn certificates(
-        &mut self,
+        &self,
         replaced: Option<&String>,
     ) -> Result<(Certificates, Option<KeptIssuer>), kube::Error> {
         let desired = self.desired;
@@ -158,6 +167,26 @@ impl ObjectCollector<'_> {
             None => None,
         };
         Ok(issuer::select(desired, requested, mounted, Timestamp::now().as_millisecond()))
+    }
+
+    /// Records an object as the ensemble's or as a foreign one. Returns it unless it is foreign.
+    fn classify(&self, key: ObjectKey, mut object: DynamicObject) -> Option<DynamicObject> {
+        if let Some(owner) = ownership::foreign_owner(self.desired, &object.metadata) {
+            // The ensemble may be waiting for its deletion, which no watch reports.
+            self.reader.forget(&self.desired.namespace, &key);
+            self.found().1.insert(key, owner);
+            return None;
+        }
+
+        // Objects that come from a list have no `apiVersion` and `kind`.
+        let ApiResource { api_version, kind, .. } = key.kind.resource();
+        object.types = Some(TypeMeta { api_version, kind });
+        self.record(key, &object);
+        Some(object)
+    }
+
+    fn found(&self) -> MutexGuard<'_, (Objects, ForeignOwners)> {
+        self.found.lock().expect("no read panics while it holds the lock")
     }
 
     /// Returns the issuer under which members have got this Secret; `None` for cert-manager.
@@ -178,12 +207,14 @@ impl ObjectCollector<'_> {
     }
 
     /// Reads the CAs of an issuer, and the members' certificate, whose Secret may be foreign.
-    async fn certificates_of(&mut self, issuer: &IssuerSpec) -> Result<Certificates, kube::Error> {
+    async fn certificates_of(&self, issuer: &IssuerSpec) -> Result<Certificates, kube::Error> {
         let pair = render::secret_of(&self.desired.name, issuer);
         if issuer.kind.is_none_or(|kind| kind == IssuerType::Operator) {
-            let authorities = self.read(ObjectKind::Secret, render::ca_secret_name(self.desired)).await?;
-            let pair = self.read(ObjectKind::Secret, pair).await?;
-            let guests = self.read(ObjectKind::Secret, render::guests_name(self.desired)).await?;
+            let (authorities, pair, guests) = try_join!(
+                self.read(ObjectKind::Secret, render::ca_secret_name(self.desired)),
+                self.read(ObjectKind::Secret, pair),
+                self.read(ObjectKind::Secret, render::guests_name(self.desired)),
+            )?;
             return Ok(Certificates {
                 authorities: SecretContent::read(authorities, CaSecret::parse),
                 pair: SecretContent::read(pair, TlsSecret::parse),

@@ -15,7 +15,7 @@ use crate::desired_state::DesiredState;
 use crate::render;
 
 /// Time limit for the list. It is a part of every observation in a rollout, which repairs need, too.
-const LIST_LIMIT: Duration = Duration::from_secs(2);
+const LIST_LIMIT: Duration = Duration::from_secs(5);
 
 /// Returns the UIDs of the pods that are listed as ready; `None` without the right to read that, or without a Service.
 ///

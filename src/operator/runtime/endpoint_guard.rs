@@ -39,8 +39,10 @@ use crate::runtime::kube_clients::{self, KubeClients};
 const LOOK: Duration = Duration::from_millis(250);
 /// Timeout of a connection, after which the node counts as unreachable. Even busy nodes accept within 1 ms.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
-/// Timeout of a write. The API server may have been on the lost node, too.
-const WRITE_LIMIT: Duration = Duration::from_secs(2);
+/// Timeout of an exclusion. The API server may have been on the lost node, too.
+const EXCLUDE_LIMIT: Duration = Duration::from_secs(2);
+/// Timeout of an inclusion. It must succeed on a slow API server, since Kubernetes never restores the label.
+const INCLUDE_LIMIT: Duration = Duration::from_secs(5);
 
 /// Checks the nodes of all members, and updates the client Services, until the future is dropped.
 pub async fn run(clients: KubeClients) {
@@ -221,16 +223,16 @@ impl EndpointGuard {
 pub async fn update_service(client: &Client, pod: &Pod, change: EndpointChange) {
     let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
     let (key, value) = label(pod);
-    let value = match change {
-        EndpointChange::Exclude => None,
-        EndpointChange::Include => Some(value),
+    let (value, limit) = match change {
+        EndpointChange::Exclude => (None, EXCLUDE_LIMIT),
+        EndpointChange::Include => (Some(value), INCLUDE_LIMIT),
     };
 
     // With the uid, so that the write fails for a new pod of the same name.
     let patch = json!({"metadata": {"uid": pod.uid(), "labels": {key: value}}});
     let api = Api::<Pod>::namespaced(client.clone(), &namespace);
     let (params, patch) = (PatchParams::default(), Patch::Merge(&patch));
-    match timeout(WRITE_LIMIT, api.patch_metadata(&name, &params, &patch)).await {
+    match timeout(limit, api.patch_metadata(&name, &params, &patch)).await {
         Ok(Ok(_)) => tracing::info!(%namespace, pod = %name, ?change, "client Service updated"),
         Ok(Err(error)) => {
             tracing::warn!(%namespace, pod = %name, ?change, %error, "cannot update the client Service");
