@@ -118,7 +118,7 @@ rules:
 - apiGroups: [admissionregistration.k8s.io]
   resources: [mutatingwebhookconfigurations]
   resourceNames: [quorate-sidecars]
-  verbs: [get, patch]
+  verbs: [get, list, patch, watch]
 - apiGroups: [apiextensions.k8s.io]
   resources: [customresourcedefinitions]
   resourceNames: [coordinationensembles.quorate.dev]
@@ -405,6 +405,12 @@ webhooks:
       name: quorate-webhook
       namespace: quorate-system
   failurePolicy: Ignore
+  # The operator admits all other updates, so they need not wait for it. The scale subresource omits a number of 0.
+  matchConditions:
+  - name: fewer-pods
+    expression: >-
+      has(object.spec.replicas) && has(oldObject.spec.replicas) &&
+      object.spec.replicas > 0 && object.spec.replicas < oldObject.spec.replicas
   rules:
   - apiGroups: [apps]
     apiVersions: [v1]

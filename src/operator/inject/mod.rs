@@ -18,6 +18,7 @@ mod sidecar;
 mod tests;
 mod webhook;
 mod webhook_certificate;
+mod webhook_configuration;
 mod webhook_path;
 
 pub use admission::{INJECT, INJECT_TENANT, sidecar_version};

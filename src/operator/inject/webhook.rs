@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::webhook_path::WebhookPath;
-use super::{admission, webhook_certificate};
+use super::{admission, webhook_certificate, webhook_configuration};
 use crate::runtime::http_server;
 use crate::runtime::kube_clients::KubeClients;
 use crate::security::TlsContext;
@@ -31,7 +31,7 @@ const REQUEST_BYTES_MAX: usize = 8 << 20;
 const CONNECTIONS_MAX: usize = 256;
 /// Time limit for a handshake.
 const HANDSHAKE: Duration = Duration::from_secs(5);
-/// Interval of the check that the certificate is in place and trusted.
+/// Interval of the check whether the certificate is due for renewal.
 const CHECK: Duration = Duration::from_secs(300);
 /// Pause after a failure.
 const RETRY: Duration = Duration::from_secs(5);
@@ -72,14 +72,15 @@ pub async fn serve(webhook: Webhook, listener: TcpListener) {
 
         let namespace = &webhook.defaults.namespace;
         let serve = |stream| {
-            let (webhook, tls, path, key) =
-                (webhook.clone(), Arc::clone(tls), Arc::clone(&path), issued.key.clone());
-            async move { webhook.serve_connection(stream, &tls, (&path, &key)).await }
+            let (webhook, tls, path, issued) =
+                (webhook.clone(), Arc::clone(tls), Arc::clone(&path), issued.clone());
+            async move { webhook.serve_connection(stream, &tls, (&path, &issued)).await }
         };
         // After a failure the Secret may have another certificate than the one in use, and `replaced` would return at once.
         tokio::select! {
             () = tokio::time::sleep(interval) => {}
             () = webhook_certificate::replaced(&webhook.clients.watches, namespace, issued), if is_loaded => {}
+            () = webhook_configuration::outdated(&webhook.clients, issued), if is_loaded => {}
             () = http_server::accept(&listener, &mut connections, CONNECTIONS_MAX, serve) => {}
         }
     }
@@ -91,12 +92,16 @@ impl Webhook {
         let client = &self.clients.calls;
         let issued = webhook_certificate::load_or_issue(client, &self.defaults.namespace).await?;
         let tls = TlsContext::server_of_pem(&issued).map_err(|error| error.to_string())?;
-        path.refresh(client, &issued.key).await?;
-        webhook_certificate::publish_ca_bundle(client, &issued).await?;
+        path.refresh(client, &issued).await?;
         Ok((issued, tls))
     }
 
-    async fn serve_connection(&self, stream: TcpStream, tls: &TlsContext, guard: (&WebhookPath, &str)) {
+    async fn serve_connection(
+        &self,
+        stream: TcpStream,
+        tls: &TlsContext,
+        guard: (&WebhookPath, &IssuedCertificate),
+    ) {
         let stream = match timeout(HANDSHAKE, tls.accept(stream, &[])).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return tracing::debug!(%error, "webhook TLS handshake failed"),
@@ -109,9 +114,9 @@ impl Webhook {
     async fn reply(
         &self,
         request: Request<Incoming>,
-        (path, key): (&WebhookPath, &str),
+        (path, issued): (&WebhookPath, &IssuedCertificate),
     ) -> Response<Full<Bytes>> {
-        let (status, text) = match path.accepts(request.uri().path(), &self.clients.calls, key).await {
+        let (status, text) = match path.accepts(request.uri().path(), &self.clients.calls, issued).await {
             true => self.answer(request).await,
             false => (StatusCode::FORBIDDEN, "only the API server may call this webhook".to_owned()),
         };

@@ -2,16 +2,13 @@
 //!
 //! Invariants:
 //! * a certificate is replaced 60 days before it expires;
-//! * if two replicas create a certificate at the same time, both use the first;
-//! * the previous CA stays trusted, for replicas that still use its certificate.
+//! * if two replicas create a certificate at the same time, both use the first.
 //!
-//! See also: using it (`webhook`).
+//! See also: using it (`webhook`), publishing its CA (`webhook_configuration`).
 
 use std::time::{Duration, SystemTime};
 
 use futures_util::StreamExt as _;
-use k8s_openapi::ByteString;
-use k8s_openapi::api::admissionregistration::v1::{MutatingWebhook, MutatingWebhookConfiguration};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::runtime::WatchStreamExt as _;
@@ -19,7 +16,6 @@ use kube::runtime::watcher::{Event, watcher};
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::json;
 
-use crate::apply::MANAGER;
 use crate::object::typed;
 use crate::render::SERVICE_LABEL;
 use crate::runtime::kube_clients;
@@ -27,12 +23,9 @@ use crate::secret;
 use crate::security::authority::{CertificateAuthority, CertificateRequest, IssuedCertificate};
 use crate::security::certificate;
 
-/// Names of the Secret, the Service and the webhook configuration.
+/// Names of the Secret and the Service.
 const SECRET: &str = "quorate-webhook";
 const SERVICE: &str = "quorate-webhook";
-pub(super) const CONFIGURATION: &str = "quorate-sidecars";
-/// Last line of a certificate in PEM.
-const PEM_END: &str = "-----END CERTIFICATE-----";
 const LIFETIME: Duration = Duration::from_secs(365 * 86_400);
 /// Minimum remaining lifetime of a certificate.
 const LEFT: Duration = Duration::from_secs(60 * 86_400);
@@ -83,39 +76,6 @@ pub async fn load_or_issue(client: &Client, namespace: &str) -> Result<IssuedCer
     }
 }
 
-/// Adds the CA of the certificate to the webhook configuration, if that exists.
-pub async fn publish_ca_bundle(client: &Client, issued: &IssuedCertificate) -> Result<(), String> {
-    let api = Api::<MutatingWebhookConfiguration>::all(client.clone());
-    let failed =
-        |error: kube::Error| format!("cannot update MutatingWebhookConfiguration {CONFIGURATION}: {error}");
-    let Some(known) = api.get_opt(CONFIGURATION).await.map_err(failed)? else { return Ok(()) };
-    let webhooks = known.webhooks.iter().flatten();
-    let trusted = |webhook: &MutatingWebhook| {
-        let bundle = webhook.client_config.ca_bundle.as_ref();
-        bundle.and_then(|bundle| String::from_utf8(bundle.0.clone()).ok()).unwrap_or_default()
-    };
-
-    // This also holds for a replica with the previous certificate, which must not remove the new one.
-    if webhooks.clone().all(|webhook| trusted(webhook).contains(&issued.certificate)) {
-        return Ok(());
-    }
-
-    let before = webhooks.clone().map(trusted).find(|bundle| !bundle.contains(&issued.certificate));
-    let bundle = ByteString(with_previous(issued, &before.unwrap_or_default()).into_bytes());
-    let trusting = |name: &str| json!({"name": name, "clientConfig": {"caBundle": bundle}});
-    let webhooks: Vec<_> = webhooks.map(|webhook| trusting(&webhook.name)).collect();
-
-    // The apply has only the CA bundles, so the rest of the configuration stays with its own field manager.
-    let patch = json!({
-        "apiVersion": "admissionregistration.k8s.io/v1",
-        "kind": "MutatingWebhookConfiguration",
-        "metadata": {"name": CONFIGURATION},
-        "webhooks": webhooks,
-    });
-    let params = PatchParams::apply(MANAGER).force();
-    api.patch(CONFIGURATION, &params, &Patch::Apply(&patch)).await.map(drop).map_err(failed)
-}
-
 /// Waits until the Secret no longer holds this certificate.
 pub async fn replaced(client: &Client, namespace: &str, issued: &IssuedCertificate) {
     let only = kube_clients::watches().fields(&format!("metadata.name={SECRET}"));
@@ -140,15 +100,6 @@ pub async fn replaced(client: &Client, namespace: &str, issued: &IssuedCertifica
             Err(_) => {}
         }
     }
-}
-
-/// Returns the certificates that the API server should trust: those of `issued`, and the same number from the start of
-/// `before`, the present ones.
-fn with_previous(issued: &IssuedCertificate, before: &str) -> String {
-    let certificates = |text: &str| text.matches(PEM_END).count();
-    let previous = before.split_inclusive(PEM_END).filter(|one| one.contains(PEM_END));
-    let previous = previous.take(certificates(&issued.certificate)).map(|one| format!("{}\n", one.trim()));
-    previous.fold(issued.certificate.clone(), |bundle, one| bundle + &one)
 }
 
 /// Returns the certificate in a Secret, if it is valid for at least [`LEFT`].
@@ -194,30 +145,6 @@ mod tests {
         let refusal =
             load_or_issue(&mock.client(), "quorate-system").await.expect_err("the Secret is foreign");
         assert!(refusal.contains("not managed by the operator"), "{refusal}");
-    }
-
-    #[tokio::test]
-    async fn previous_ca_stays_trusted_until_the_next_renewal() {
-        let mock = Mock::start().await;
-        let path =
-            format!("/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations/{CONFIGURATION}");
-        let webhooks = ["sidecars", "members"].map(|name| json!({"name": name, "clientConfig": {}}));
-        mock.put(&path, json!({"metadata": {}, "webhooks": webhooks}));
-        let trusted = async |issued: &IssuedCertificate| {
-            publish_ca_bundle(&mock.client(), issued).await.expect("the API server takes it");
-            let known = serde_json::from_value(mock.object(&path).expect("the operator never deletes it"));
-            let known: MutatingWebhookConfiguration = known.expect("it is still a configuration");
-            let bundle = known.webhooks.expect("it has two")[0].client_config.ca_bundle.clone();
-            String::from_utf8(bundle.expect("it was published").0).expect("PEM is text")
-        };
-        let issued = ["a", "b", "c"].map(|namespace| make(namespace).expect("the names are valid"));
-        let [first, second, third] = &issued;
-        assert_eq!(trusted(first).await, first.certificate);
-        let both = format!("{}{}", second.certificate, first.certificate);
-        assert_eq!(trusted(second).await, both);
-        assert_eq!(trusted(first).await, both, "a replica that is behind takes nothing away");
-        assert_eq!(trusted(third).await, format!("{}{}", third.certificate, second.certificate));
-        assert_eq!(certificate::parse_pem(&both).map(|all| all.len()), Ok(4));
     }
 
     #[tokio::test]
