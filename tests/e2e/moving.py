@@ -129,7 +129,7 @@ def chart():
     assert len(kubectl("get", "pvc", "-l", "app.kubernetes.io/instance=zk", "-o", "name").split()) == 3
 
     # An upgrade restores the replicas, but no old server starts.
-    run("helm", "upgrade", "zk", HERE + "/apache-chart", "-n", NAMESPACE, "--reuse-values")
+    run("helm", "upgrade", "zk", HERE + "/apache-chart", "-n", NAMESPACE, "--reuse-values", "--force-conflicts")
     assert kubectl("get", "statefulset/zk-zookeeper", "-o", "jsonpath={.spec.replicas}") == "3"
     kubectl("wait", "pod/zk-zookeeper-0", "--for=create", "--timeout=60s")
     kubectl("wait", "pod/zk-zookeeper-0", "--for=jsonpath={.status.conditions[0].reason}=SchedulingGated", "--timeout=60s")

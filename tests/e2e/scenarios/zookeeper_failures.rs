@@ -40,9 +40,9 @@ pub async fn rolled_back(namespace: &str, report: &Report) -> anyhow::Result<()>
     };
     let rollback = async || run("helm", &["rollback", "zk", "-n", namespace, "--wait"], "").await;
 
-    // Without --atomic the ConfigMap keeps one member, but the pods stay.
-    expect_refusal(namespace, "zk", &[REFUSED, "--atomic"], "rolled back").await?;
-    expect_refusal(namespace, "zk", &[REFUSED], "cannot patch").await?;
+    // Without a rollback the ConfigMap keeps one member, but the pods stay.
+    expect_refusal(namespace, "zk", &[REFUSED, "--rollback-on-failure"], "rolled back").await?;
+    expect_refusal(namespace, "zk", &[REFUSED], "must be less than or equal to memory limit").await?;
     let refused = Instant::now();
     while refused.elapsed() < CONFIG_MAP_DELAY {
         ensure!(voters(&address).await? == 3, "members have left, although the StatefulSet was refused");
@@ -55,13 +55,18 @@ pub async fn rolled_back(namespace: &str, report: &Report) -> anyhow::Result<()>
     // A fourth pod that the ConfigMap does not list gets no vote.
     kubectl(namespace, &["scale", "statefulset/zk-zookeeper", "--replicas=4"]).await?;
     wait_for_readiness_reply(namespace, "zk-zookeeper-3", "not a member").await?;
-    upgrade(namespace, "zk", CHART, &["--wait"]).await?;
+    upgrade(namespace, "zk", CHART, &["--wait", "--force-conflicts"]).await?;
     expect(3, "kubectl scale, and an upgrade").await?;
 
     upgrade(namespace, "zk", CHART, &["--set=replicaCount=1", "--wait"]).await?;
     expect(1, "upgrade").await?;
-    expect_refusal(namespace, "zk", &["--set=replicaCount=3", NEVER_READY, "--atomic", "--timeout=45s"], "")
-        .await?;
+    expect_refusal(
+        namespace,
+        "zk",
+        &["--set=replicaCount=3", NEVER_READY, "--rollback-on-failure", "--timeout=45s"],
+        "",
+    )
+    .await?;
     expect(1, "atomic upgrade that timed out").await?;
     upgrade(namespace, "zk", CHART, &["--set=replicaCount=3", "--wait"]).await?;
     ensure!(voters(&address).await? == 3, "--wait has ended before the new members had votes");
