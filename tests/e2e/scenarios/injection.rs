@@ -173,7 +173,7 @@ fn deployment(name: &str) -> Value {
     })
 }
 
-fn pod(name: &str) -> Value {
+pub fn pod(name: &str) -> Value {
     let mut pod = shell_pod_template(name, &[], "Always");
     (pod["apiVersion"], pod["kind"]) = (json!("v1"), json!("Pod"));
     pod["metadata"]["name"] = json!(name);

@@ -46,6 +46,11 @@ impl Guide {
         Ok(symlink(&program, self.folder.path().join(name))?)
     }
 
+    /// Returns the whole page.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
     /// Returns the headings of the sections, in order.
     pub fn headings(&self) -> Vec<&str> {
         self.sections().map(|(heading, _)| heading).collect()
@@ -58,6 +63,16 @@ impl Guide {
         let commands: String = blocks.filter_map(|rest| rest.split("```").next()).collect();
         ensure!(!commands.is_empty(), "the page has no commands under {heading:?}");
         self.shell(&commands).await.with_context(|| format!("the section {heading:?}"))
+    }
+
+    /// Returns the first `sh` block after a heading of any level.
+    pub fn first_block(&self, heading: &str) -> anyhow::Result<&str> {
+        let rest = self
+            .text
+            .split_once(&format!("# {heading}\n"))
+            .and_then(|(_, rest)| rest.split("```sh\n").nth(1));
+        rest.and_then(|rest| rest.split("```").next())
+            .with_context(|| format!("the page has no commands under {heading:?}"))
     }
 
     fn sections(&self) -> impl Iterator<Item = (&str, &str)> {
