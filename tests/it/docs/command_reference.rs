@@ -9,7 +9,7 @@ const INTRODUCTION: &str = "\
 
 <!-- Generated from the program's help by `UPDATE_GOLDENFILES=1 cargo test`. To change a text, edit src/cli. -->
 
-`quorate COMMAND --help` prints the same texts. [Contexts](../operate/tools.md#contexts) explains the connection options.
+`quorate COMMAND --help` prints the same texts. [Contexts](options.md#contexts) explains the connection options.
 ";
 
 /// Options that several commands have, and that the reference lists once.

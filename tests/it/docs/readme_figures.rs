@@ -1,9 +1,11 @@
-//! Generates the README's list of gains and its chart from the tables of the benchmarks.
+//! Generates the README's list of gains, its chart, and the figures for sizing from the tables of the benchmarks.
 
 use super::{assert_generated, source};
 
 const MARKER: &str =
     "<!-- `UPDATE_GOLDENFILES=1 cargo test` writes this list and the chart from docs/benchmarks.md. -->\n\n";
+const SIZING_MARKER: &str =
+    "<!-- `UPDATE_GOLDENFILES=1 cargo test` writes this table from docs/benchmarks.md. -->\n\n";
 /// The tables and rows that the chart shows, with their labels.
 const LOADS: [(&str, &str, &str); 7] = [
     ("ensemble", "reads, 64×16", "Reads, 64 clients"),
@@ -62,6 +64,45 @@ fn gains_are_the_measured_ones() {
     let (before, rest) = readme.split_once(MARKER).expect("the README has the marker");
     let (_, after) = rest.split_once("\n\n").unwrap();
     assert_generated("README.md", &format!("{before}{MARKER}{gains}\n\n{after}"));
+}
+
+#[test]
+fn figures_for_sizing_are_the_measured_ones() {
+    let [read, write, lone_write] = [
+        "server CPU per read, 64×16",
+        "CPU of all members per set, 64×16",
+        "CPU of all members per set, 1×1",
+    ]
+    .map(|row| Comparison::read("secure", row).quorate);
+    let costs = format!(
+        "\
+| Request | Processor time of all three members |
+| --- | --- |
+| a read, under load | {read} |
+| a write, under load | {write} |
+| a write of a lone client | {lone_write} |"
+    );
+
+    let rates =
+        |table| ["sets, 1×1", "sets, 64×16"].map(|row| Comparison::read(table, row).quorate).join(" | ");
+    let [local, cloud] = ["ensemble", "cloud"].map(rates);
+    let writes = format!(
+        "\
+| Disks and network | One write at a time | 1,024 writes at a time |
+| --- | --- | --- |
+| one machine's disk, and loopback | {local} |
+| syncs of 2 ms, and a round trip of 1 ms | {cloud} |"
+    );
+
+    let path = "docs/operate/sizing.md";
+    let page = source(path);
+    let parts: Vec<&str> = page.split(SIZING_MARKER).collect();
+    let [start, middle, end] = parts[..] else { panic!("{path} must have two markers") };
+    let [middle, end] = [middle, end].map(|part| part.split_once("\n\n").unwrap().1);
+    assert_generated(
+        path,
+        &format!("{start}{SIZING_MARKER}{costs}\n\n{middle}{SIZING_MARKER}{writes}\n\n{end}"),
+    );
 }
 
 #[test]

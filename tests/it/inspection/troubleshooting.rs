@@ -1,4 +1,4 @@
-//! Answers the questions of `docs/operate/tools.md` by its commands, on an ensemble with a client that misbehaves.
+//! Answers the questions in the guides to the tools by their commands, on an ensemble with a client that misbehaves.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -7,9 +7,13 @@ use crate::testkit::client::Client;
 use crate::testkit::ensemble::{Member, spawn_members_with_admin_ports};
 use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated};
 
-const PAGE: &str = include_str!("../../../docs/operate/tools.md");
+const PAGES: &str = concat!(
+    include_str!("../../../docs/operate/shell.md"),
+    include_str!("../../../docs/operate/tools.md"),
+    include_str!("../../../docs/operate/subtrees.md"),
+);
 
-/// The commands of the page, and the ensembles that they are run against.
+/// The commands of the pages, and the ensembles that they are run against.
 struct Manual {
     members: Vec<Member>,
     other: (Server, Dir, u16),
@@ -33,7 +37,7 @@ impl Manual {
     /// Runs the commands below a heading, with `moment` for their time, and returns their output. Only addresses are replaced.
     fn answer(&mut self, heading: &'static str, moment: &str) -> String {
         self.answered.push(heading);
-        let section = PAGE.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
+        let section = PAGES.split("\n## ").find(|section| section.starts_with(heading)).unwrap();
         let script = section.split("```sh\n").nth(1).unwrap().split("```").next().unwrap();
         let script =
             script.replace("other:2181", &format!("127.0.0.1:{}", self.other.2)).replace("03:00", moment);
@@ -57,7 +61,7 @@ fn first_row<'a>(table: &'a str, heading: &str) -> &'a str {
 }
 
 #[test]
-fn every_question_of_the_tools_page_is_answered_by_its_command() {
+fn every_question_about_the_tools_is_answered_by_its_command() {
     let mut manual = Manual::start();
     let mut owner = Client::connect(manual.members[1].port);
     assert_eq!(owner.authenticate("digest", "ann:secret").unwrap(), 0);
@@ -122,6 +126,6 @@ fn every_question_of_the_tools_page_is_answered_by_its_command() {
     assert_eq!(Client::connect(manual.other.2).data("/solr/state"), Ok(b"old".to_vec()));
 
     let questions =
-        PAGE.lines().filter_map(|line| line.strip_prefix("## ")).filter(|heading| heading.ends_with('?'));
+        PAGES.lines().filter_map(|line| line.strip_prefix("## ")).filter(|heading| heading.ends_with('?'));
     assert_eq!(questions.filter(|question| !manual.answered.contains(question)).collect::<Vec<_>>(), [""; 0]);
 }

@@ -9,8 +9,8 @@ from system.kit.programs import TESTS
 # The pages of which some case must run each command. `test_guides.py` checks the same for `docs/operate`.
 PAGES = ["migrate/in-place", "migrate/new-servers", "operate/backup"]
 
-# The commands that the current case has asked for, as `PAGE: COMMAND`.
-used = set()
+# The commands that the current case has asked for, in that order, as `PAGE: COMMAND`.
+used = []
 
 
 @functools.cache
@@ -37,6 +37,12 @@ def commands(page):
     return list(dict.fromkeys(command for command, _ in steps(page)))
 
 
+def guides():
+    """Returns the pages of `docs/operate` in the order in which the index's tables list them."""
+    index = (TESTS.parent / "docs/README.md").read_text()
+    return re.findall(r"\((operate/[\w-]+)\.md\) \|", index)
+
+
 def all_commands():
     """Returns the commands of `PAGES`, but not those for Kubernetes, which `tests/e2e` runs."""
     return [
@@ -51,8 +57,15 @@ def command(page, end):
     """Returns the only command of a page that ends like this."""
     found = [line for line in commands(page) if line.endswith(end)]
     assert len(found) == 1, f"{len(found)} commands in {page}.md end with {end!r}"
-    used.add(f"{page}: {found[0]}")
+    used.append(f"{page}: {found[0]}")
     return found[0]
+
+
+def quotes(page, start):
+    """Returns the messages that the text of a page quotes, and that begin like this."""
+    found = re.findall(f"`({re.escape(start)}[^`]*)`", (TESTS.parent / f"docs/{page}.md").read_text())
+    assert found, f"{page}.md does not quote {start!r}"
+    return found
 
 
 def settings(page, part, without=None):

@@ -8,10 +8,10 @@ import shlex
 from pathlib import Path
 from subprocess import PIPE
 
-from system.kit.clock import LIMIT_SECONDS
+from system.kit.clock import LIMIT_SECONDS, within
 from system.kit.programs import JAVA, QUORATE
 from system.manual import pages
-from system.manual.reader import SUDO, SYSTEMCTL, assert_shown
+from system.manual.reader import SUDO, SYSTEMCTL, assert_shown, is_shown
 
 CONFIG = "/etc/quorate/zoo.cfg"
 DATA = "/var/lib/quorate"
@@ -37,8 +37,18 @@ class Guide:
             command = command.replace(example, value)
         return (on or self.desk).run(command, *parts, **options)
 
+    def outputs(self, end):
+        """Returns what the page shows at each place where it has the command."""
+        command = self.command(end)
+        return [shown for line, shown in pages.steps(self.page) if line == command]
+
     def run_as_shown(self, end):
-        assert_shown(dict(pages.steps(self.page))[self.command(end)], self.run(end))
+        assert_shown(self.outputs(end)[0], self.run(end))
+
+    def repeat_until_shown(self, end, shown):
+        """Repeats a command that changes nothing until it prints this."""
+        if not within(LIMIT_SECONDS, lambda: is_shown(shown, self.run(end))):
+            assert_shown(shown, self.run(end))
 
 
 class Production:
@@ -50,13 +60,15 @@ class Production:
         self.network, self.desk, self.members = network, network.desk, list(network.old)
         self._guide = guide = Guide("install", self.desk)
 
+        for host in self.members:
+            self._install_program(host)
         guide.run("--app shop")
         guide.run("install prod/admin")
         for host in self.members:
-            self.set_up(host)
+            self._install_and_start(host)
         self.wait_for_members()
         guide.run_as_shown("sasl:shop")
-        guide.run_as_shown("create /hello world")
+        guide.run_as_shown("create /welcome world")
 
         if has_application:
             self.start_application()
@@ -74,10 +86,8 @@ class Production:
         return host.address if host in self.network.new else host.name
 
     def set_up(self, host):
-        host.path("quorate").symlink_to(QUORATE)
-        self._guide.run("quorate /usr/bin/", on=host)
-        self.install_folders([host])
-        self._guide.run("--now quorate", on=host)
+        self._install_program(host)
+        self._install_and_start(host)
 
     def install_folders(self, hosts=None):
         for host in hosts or self.members:
@@ -107,6 +117,10 @@ class Production:
 
     def leader(self):
         return self.members[int(re.search(r"(\d) leads", self.wait_for_members())[1]) - 1]
+
+    def make_leader(self, host):
+        if self.leader() is not host:
+            self.desk.run(f"quorate member transfer {self.members.index(host) + 1}")
 
     def check(self):
         """Checks `status` against the members' own reports, the health checks, and the application."""
@@ -150,6 +164,14 @@ class Production:
 
     def lock_again(self):
         assert self._query_application("lock") == [self.session, self.session, "0"]
+
+    def _install_program(self, host):
+        host.path("quorate").symlink_to(QUORATE)
+        self._guide.run("quorate /usr/bin/", on=host)
+
+    def _install_and_start(self, host):
+        self.install_folders([host])
+        self._guide.run("--now quorate", on=host)
 
     def _start_application(self, bundle):
         properties = {

@@ -7,8 +7,10 @@ import signal
 from system.kit.clock import LIMIT_SECONDS, within
 from system.manual.hosts import IN_BACKGROUND
 
-# What differs from run to run: times, zxids and sessions, the ports of clients, process ids, and the leader.
-VARYING = re.compile(r"\S+T\S+Z|0x\w+|:\d{5}\b|^\d+$|\d(?= leads)", re.MULTILINE)
+# The columns EPOCH to DISK of a member that serves.
+STATUS_FIGURES = r"\d+ +0x\w+ +\d+ +\d+ +[0-9a-f]{8} +[\d.]+ [MGT]iB free"
+# What differs from run to run: those, times, zxids and sessions, clients' ports, process ids, and the leader.
+VARYING = re.compile(STATUS_FIGURES + r"|\S+T\S+Z|0x\w+|:\d{5}\b|^\d+$|\d(?= leads)", re.MULTILINE)
 
 # A host has no systemd, so this runs the installed unit's command as the unit's user.
 SYSTEMCTL = f"""

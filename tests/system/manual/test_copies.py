@@ -93,8 +93,8 @@ def check(prod, holder, old):
     with connect(prod) as new:
         assert new.create("/shop/new") == OK
         assert new.zxid >> 32 > old.zxid >> 32, f"the zxids went from {old.zxid:#x} to {new.zxid:#x}"
-        assert sorted(new.children("/shop")) == ["hello", "new"]
-        assert new.get("/shop/hello") == b"world"
+        assert sorted(new.children("/shop")) == ["new", "welcome"]
+        assert new.get("/shop/welcome") == b"world"
 
     for client in holder, old:
         client.disconnect()

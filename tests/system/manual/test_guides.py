@@ -1,18 +1,19 @@
-"""The guides of `docs/operate`, one after another, on the one ensemble of `install.md`."""
+"""The guides of `docs/operate`, in the order in which a reader meets them, on one ensemble."""
 
 import datetime
 import re
+import sys
 
 import pytest
 
 from system.backups.seaweed import Seaweed
 from system.kit.clock import until
 from system.kit.network import ROUTER
-from system.kit.programs import TESTS
 from system.manual import pages
 from system.manual.hosts import serve
 from system.manual.procedures import BASICS, printed
 from system.manual.production import CONFIG, CURL, DATA, METRICS_FORMAT, Guide, Production, systemctl
+from system.manual.reader import is_shown
 
 pytestmark = pytest.mark.ci
 
@@ -21,7 +22,7 @@ RUN_ELSEWHERE = {
     "applications: .*--user super": "test_leaks.py",
     "backup: .*(recover|copy.gz|>epoch)": "test_copies.py",
     "members: .*(rebuild|iptables|prod.old)": "test_removed_machine.py, and tests/it/setup.rs",
-    "(upgrading|troubleshooting): (helm|kubectl|quorate crds)": "they are for Kubernetes",
+    "(upgrading|older-releases|troubleshooting): (helm|kubectl|quorate crds)": "they are for Kubernetes",
 }
 
 
@@ -29,53 +30,72 @@ def test_all_guides_on_one_secured_ensemble(network):
     prod = Production(network)
     for page, take_steps in (
         ("install", check_installation),
-        ("applications", change_applications),
+        ("../develop/connecting", connect),
+        ("applications", add_applications),
         ("applications", rotate_password),
+        ("applications", revoke_logins),
+        ("applications", fence_data),
+        ("members", change_settings),
         ("members", add_member),
         ("members", remove_member),
-        ("monitoring", monitor),
-        ("tools", inspect),
-        ("tools", change_data),
-        ("applications", change_tenants),
-        ("upgrading", upgrade),
-        ("monitoring", check_audit_file),
-        ("troubleshooting", troubleshoot),
-        ("failures", replace_disk),
         ("members", replace_machine),
+        ("upgrading", upgrade),
+        ("monitoring", show_status),
+        ("monitoring", monitor),
         ("backup", back_up),
         ("backup", restore),
+        ("monitoring", check_audit_file),
         ("failures", recover),
+        ("failures", replace_disk),
+        ("shell", edit),
+        ("tools", inspect),
+        ("subtrees", undo_and_copy),
+        ("troubleshooting", troubleshoot),
+        ("../reference/options", use_contexts),
         ("../migrate/new-servers", follow),
     ):
         take_steps(prod, Guide(page, prod.desk))
         prod.check()
 
-    names = [f"operate/{file.stem}" for file in (TESTS.parent / "docs/operate").glob("*.md")]
-    unused = {f"{page}: {line}" for page in names for line in pages.commands(page)} - pages.used
-    assert not [line for line in unused if not re.match(f"operate/({'|'.join(RUN_ELSEWHERE)})", line)]
+    # Each command has run, and first after all that precede it in the manual.
+    names = [*pages.guides(), "operate/troubleshooting", "reference/options"]
+    lines = [f"{page}: {line}" for page in names for line in pages.commands(page)]
+    expected = [line for line in lines if not re.match(f"operate/({'|'.join(RUN_ELSEWHERE)})", line)]
+    assert [line for line in dict.fromkeys(pages.used) if line in expected] == expected
 
 
 def check_installation(prod, guide):
     guide.run_as_shown("quorate status")
-    prod.desk.run_until(guide.command("get /shop/hello"), "world")
+    prod.desk.run_until(guide.command("get /shop/welcome"), "world")
     bench = pages.command("benchmarks", "read=9,set=1")
     prod.desk.run(bench + " --connections 3 --keys 10 --warm-up 0 --duration 1")
     assert not any("operation=create" in host.output() for host in prod.members), "the audit log is on"
 
 
-def change_applications(prod, guide):
+def connect(prod, guide):
+    """Runs one of the examples on the data that the installation has left. `clients` runs all of them."""
+    guide.run("apps/shop bundle")
+    (example,) = (text for language, text in pages.blocks(guide.page) if language == "python")
+    prod.desk.run(f"{sys.executable} -", typed=example)
+    prod.desk.run_until("quorate get /shop/hello", "Python")
+
+
+def add_applications(prod, guide):
     desk = prod.desk
     guide.run("add-app prod/admin billing")
-    desk.run("quorate setup add-app prod/admin mail")
+    for name in "solr", "kafka", "monitor":
+        desk.run("quorate setup add-app prod/admin " + name)
     prod.install_folders(prod.members[:2])
     desk.run_until("quorate status", "zk3:2281 has other logins than another member (2 in all")
     desk.run("quorate tenant list", "the members differ in the login of billing")
     prod.install_folders(prod.members[2:])
     guide.run("sasl:billing")
-    change_logins_and_settings(prod, guide)
     for host in prod.members:
         desk.run_until(as_application("billing", f"ls / --server {host}:2281/billing"))
-    desk.run(as_application("billing", "get /shop/hello --server zk1:2281"), "Insufficient perm", status=1)
+    desk.run(as_application("billing", "get /shop/welcome --server zk1:2281"), "Insufficient perm", status=1)
+
+    guide.run("256Mi", "tenant solr added at /solr", "isolated")
+    desk.run_until(as_application("solr", "ls /"))
 
 
 def rotate_password(prod, guide):
@@ -96,66 +116,121 @@ def rotate_password(prod, guide):
     guide.run("--abandon", "found no rotation")
 
 
-def add_member(prod, guide):
+def revoke_logins(prod, guide):
+    desk = prod.desk
+    desk.run("cp -a prod/admin old-admin")
+    guide.run("new-password prod/admin billing")
+    guide.run("tenant list", "billing")
+    guide.run("prod/admin super")
+    guide.run("remove-app prod/admin solr")
+    prod.install_folders()
+
+    for host in prod.members:
+        for folder in "old-admin", "old-admin/apps/billing", "old-admin/apps/solr":
+            login = f"QUORATE_CONTEXTS_FILE={folder}/contexts.json quorate ls / --server {host}:2281"
+            desk.run_until(f"! {login}", "wrong user or password")
+        desk.run_until(as_application("billing", f"ls / --server {host}:2281/billing"))
+    desk.run("quorate tenant list --auth-file old-admin/auth", "refuses this token", status=1)
+    desk.run("quorate tenant list && rm -r old-admin", "billing")
+    desk.run(guide.command("--delete-data") + " --yes")
+
+
+def fence_data(prod, guide):
+    desk = prod.desk
+    desk.run("quorate create /kafka topics")
+    guide.run("--mode report")
+    read = as_application("monitor", "get /kafka --server zk1:2281")
+    desk.run_until(read, "topics")
+    guide.run("tenant list", "sasl:monitor")
+    guide.run("--mode enforce")
+    desk.run_until(read, "topics")
+
+
+def change_settings(prod, guide):
+    desk = prod.desk
+    guide.run("--memory 2G")
+    desk.run("quorate setup set prod/admin audit.enable=true")
+    prod.install_folders()
+    for host in prod.members:
+        host.run("systemctl reload quorate")
+        desk.run_until(f"{CURL} https://{host}:8080/commands/configuration", '"max_client_cnxns": 200')
+
     def serials():
         ports = [f"{host}:{port}" for host in prod.members for port in (2281, 8080, 7000)]
         fetch = "openssl s_client -connect {} 2>/dev/null | openssl x509 -noout -serial"
-        return {prod.desk.run(fetch.format(port)) for port in ports}
+        return {desk.run(fetch.format(port)) for port in ports}
 
     old = serials()
     guide.run("renew prod/admin")
     prod.install_folders()
     until("every port has a new certificate", lambda: not serials() & old)
 
+
+def add_member(prod, guide):
+    prod.make_leader(prod.members[2])
+    guide.repeat_until_shown("member list", *guide.outputs("member list"))
+
     added = prod.network.add_host("zk4")
-    guide.run("add-member prod/admin zk4")
-    guide.run("add 4 zk4", "server.4=zk4:2888:3888:observer;;0.0.0.0:2281")
+    guide.run_as_shown("add-member prod/admin zk4")
+    guide.run_as_shown("add 4 zk4")
     prod.set_up(added)
-    guide.run("promote 4", "4 voters, tolerating 1 failure")
-    guide.run("--joined")
+    guide.run_as_shown("promote 4")
+    guide.run_as_shown("--joined")
     guide.run("install prod/admin")
     prod.members.append(added)
     prod.install_folders()
 
 
-def change_logins_and_settings(prod, guide):
-    desk = prod.desk
-    desk.run("cp -a prod/admin old-admin")
-    Guide("members", desk).run("--memory 2G")
-    guide.run("remove-app prod/admin solr", own={"solr": "mail"})
-    guide.run("new-password prod/admin billing")
-    guide.run("prod/admin super")
-    desk.run("quorate setup set prod/admin audit.enable=true")
-    prod.install_folders()
-
-    for host in prod.members:
-        host.run("systemctl reload quorate")
-        desk.run_until(f"{CURL} https://{host}:8080/commands/configuration", '"max_client_cnxns": 200')
-        for folder in "old-admin", "old-admin/apps/billing", "old-admin/apps/mail":
-            login = f"QUORATE_CONTEXTS_FILE={folder}/contexts.json quorate ls / --server {host}:2281"
-            desk.run_until(f"! {login}", "wrong user or password")
-    desk.run("quorate tenant list --auth-file old-admin/auth", "refuses this token", status=1)
-    desk.run("quorate tenant list && rm -r old-admin", "billing")
-
-
 def remove_member(prod, guide):
-    leader = prod.leader()
-    successor = next(host for host in prod.members if host is not leader)
-    guide.run("member list", "leader", "4 voters, tolerating 1 failure")
-    guide.run("transfer 2", f"server {successor.name[-1]} leads", own={"2": successor.name[-1]})
-    assert prod.leader() is successor
-
     # The removal of a leader begins with a transfer.
-    prod.desk.run("quorate member transfer 4")
-    assert "elect" not in guide.run("remove 4", "3 voters, tolerating 1 failure")
+    prod.make_leader(prod.members[3])
+    guide.run_as_shown("remove 4")
     systemctl("stop", prod.members.pop())
-    guide.run("remove-member prod/admin zk4")
+    guide.run_as_shown("remove-member prod/admin zk4")
     guide.run("install prod/admin")
     prod.install_folders()
 
 
+def replace_machine(prod, guide):
+    host = prod.members[1]
+    host.kill()
+    prod.desk.run_until("quorate status", "2 of 3 voters up", "leads")
+    prod.desk.run("quorate member remove 1", *pages.quotes(guide.page, "nothing was changed"), status=1)
+    host.run(f"rm -r {DATA} /etc/quorate /etc/systemd/system/quorate.service*")
+
+    host.run(f"cp -r {prod.desk.directory}/prod/zk2 .")
+    guide.run("install zk2", on=host)
+    guide.run("--now quorate", on=host)
+    prod.desk.run("quorate status --wait")
+    host.run("rm -r zk2")
+
+    guide.run_as_shown("transfer 2")
+    assert prod.leader() is host
+
+
+def upgrade(prod, guide):
+    for host in prod.members:
+        guide.run("quorate /usr/bin/", on=host)
+        guide.run("restart quorate", on=host)
+        guide.run("status --wait", "3 of 3 voters up", "leads")
+
+
+def show_status(prod, guide):
+    stopped, _, leader = prod.members
+    healthy, faulty = guide.outputs("quorate status")
+    prod.make_leader(leader)
+    guide.repeat_until_shown("quorate status", healthy)
+
+    earlier = len(leader.output())
+    systemctl("stop", stopped)
+    guide.repeat_until_shown("quorate status", faulty)
+    prod.desk.run("quorate status --strict", status=1)
+    (line,) = (text for language, text in pages.blocks(guide.page) if language == "log")
+    until("the leader logs the page's line", lambda: is_shown(f"…\n{line}…", leader.output()[earlier:]))
+    systemctl("start", stopped)
+
+
 def monitor(prod, guide):
-    guide.run("quorate status", "3 of 3 voters up")
     guide.run("/readyz")
     guide.run(
         "/metrics", "memory_tree_bytes", "quorate_certificate_days_left", "quorate_peer_unreachable_seconds"
@@ -166,161 +241,21 @@ def monitor(prod, guide):
         prod.desk.run(f"{CURL} --fail https://zk1:8080/{path}")
     assert any(re.search("audit.*shop.*create", host.output()) for host in prod.members)
 
-    # The restarts of the upgrade apply this.
+    # The restarts of the restore apply this.
     guide.run("audit.file=audit.log")
     prod.install_folders()
 
 
-def check_audit_file(prod, _guide):
-    for host in prod.members:
-        host.run("cat /var/lib/quorate/audit.log", "operation=serverStart")
-
-
-def inspect(prod, guide):
-    desk = prod.desk
-    for end, part in {
-        "writes --once": "shop",
-        "watches --once": "shop",
-        "top / --once": "/shop",
-        "du /": "/shop",
-        "quorate sessions": prod.session,
-    }.items():
-        assert "warning" not in guide.run(end, part)
-    guide.run("/locks/job", prod.session, "shop", own={"/locks": "/shop/locks"})
-
-    desk.run("quorate shell -e 'create /app x' -e 'create /app/config old'")
-    moment = {"03:00": now()}
-    desk.run("quorate deleteall /app")
-    desk.run_until(guide.command("--since 1h"), "delete", "super")
-    guide.run("03:00 --dry-run", "/app/config", own=moment)
-    guide.run("--yes", own=moment)
-    desk.env["EDITOR"] = "sed -i s/old/new/"
-    guide.run("edit /app/config")
-
-    other = prod.network.add_host("other")
-    other.configure(None, *BASICS, "clientPort=2181")
-    other.start()
-    serve([other])
-    guide.run("other:2181/solr", own={"/solr": "/app"})
-    other.run("quorate get /app/config", "new")
-    other.stop()
-
-    idle = desk.spawn("sleep 600 | " + as_application("billing", "shell"))
-    desk.run_until("quorate sessions", "billing")
-    desk.run("quorate sessions close --user sasl:billing --yes", "billing")
-    idle.kill()
-
-    # The restarts of the upgrade apply these settings.
-    guide.run("historySizeInMb=4096")
-    prod.install_folders()
-
-
-def change_data(prod, guide):
-    desk = prod.desk
-    guide.run("shop/password")
-    guide.run("--context shop", "hello")
-    guide.run("use prod")
-    guide.run("the current context", typed="get /shop/hello\n")
-    guide.run("one command", "shop")
-    guide.run("no `shell`", "shop")
-    guide.run("status --json", "healthy")
-
-    guide.run("tree /app", "config")
-    guide.run("--older 7d")
-    desk.write("config.json", "{}")
-    guide.run("--file config.json")
-    guide.run("what it would delete", "/app/config")
-    guide.run("/app app.jsonl")
-    desk.run("quorate deleteall /app")
-    guide.run("back to /app")
-    desk.run("quorate get /app/config", "{}")
-
-    for end in "quorate console", "console --write":
-        desk.run_until(f"timeout 2 {guide.command(end)}", "http://127.0.0.1:", status=124)
-
-
-def change_tenants(prod, guide):
-    desk = prod.desk
-    for name in "solr", "kafka", "monitor":
-        desk.run("quorate setup add-app prod/admin " + name)
-    prod.install_folders()
-    guide.run("256Mi", "tenant solr added at /solr", "isolated")
-    desk.run_until(as_application("solr", "ls /"))
-
-    desk.run("quorate create /kafka topics")
-    guide.run("--mode report")
-    read = as_application("monitor", "get /kafka --server zk1:2281")
-    desk.run_until(read, "topics")
-    guide.run("tenant list", "sasl:monitor")
-    guide.run("--mode enforce")
-    desk.run_until(read, "topics")
-    desk.run(guide.command("--delete-data") + " --yes")
-
-
-def upgrade(prod, guide):
-    for host in prod.members:
-        guide.run("quorate /usr/bin/", on=host)
-        guide.run("restart quorate", on=host)
-        guide.run("status --wait", "3 of 3 voters up", "leads")
-
-
-def troubleshoot(prod, guide):
-    prod.desk.run("cp -r prod/admin/apps/shop bundle")
-    guide.run("quorate ls /", "hello")
-    guide.run("quorate status", "3 of 3 voters up")
-    guide.run("--check " + CONFIG, "configuration is valid", on=prod.members[0])
-
-
-def replace_machine(prod, guide):
-    host = prod.members[1]
-    host.kill()
-    host.run(f"rm -r {DATA} /etc/quorate /etc/systemd/system/quorate.service*")
-
-    host.run(f"cp -r {prod.desk.directory}/prod/zk2 .")
-    guide.run("install zk2", on=host)
-    guide.run("--now quorate", on=host)
-    host.run("rm -r zk2")
-
-
-def replace_disk(prod, guide):
-    host = prod.members[0]
-    systemctl("stop", host)
-    prod.desk.run_until("quorate status", "2 of 3 voters up", "leads")
-
-    # Only the server lines have the TLS port, at which a recovery must notice the leader.
-    recover = f"sudo -u quorate quorate recover {CONFIG} --dry-run"
-    host.run(recover, "has a leader", status=1)
-    host.run(recover + " --tls-ca /etc/quorate/members-ca.crt", "may have a leader", status=1)
-
-    guide.run(" copy", on=host)
-    guide.run(">alone.cfg", on=host)
-    append(host, "alone.cfg", pages.settings(guide.page, "superPasswordFile"))
-    host.start(guide.command("--config alone.cfg"))
-    shell = "quorate shell --server localhost:12181"
-    login = '-e "addauth digest super:$(cat /etc/quorate/users/super)"'
-    host.run_until(f"{shell} {login} -e 'get /shop/hello'", "world")
-    host.run(f"{shell} get /shop/hello", "Insufficient permission", status=1)
-    host.stop()
-
-    replace_disks(prod, host)
-    systemctl("start", host)
-
-
 def back_up(prod, guide):
-    guide.run("--at 03:00", "before.gz holds", own={"03:00": now()})
+    prod.desk.run("quorate shell -e 'create /app x' -e 'create /app/config old'")
+    guide.run("save tree.gz", "tree.gz holds")
     guide.run("/etc/quorate/token", "holds", on=prod.members[0])
+    guide.run("--at 03:00", "before.gz holds", own={"03:00": now()})
 
     prod.desk.env |= Seaweed(prod.network.site, ROUTER).variables
     url = re.search(r"(\S+) holds", guide.run("save s3://backups/zookeeper"))[1]
-    guide.run("--keep 7 s3://backups/zookeeper")
     guide.run("list s3://backups/zookeeper", url)
-    guide.run("save tree.gz", "tree.gz holds")
-
-    tools = Guide("tools", prod.desk)
-    prod.desk.run("quorate set /app/config changed")
-    tools.run("file:tree.gz /app", "/config", status=1)
-    tools.run("from the newest backup")
-    tools.run("file:tree.gz /app")
+    guide.run("--keep 7 s3://backups/zookeeper")
 
 
 def restore(prod, guide):
@@ -341,20 +276,25 @@ def restore(prod, guide):
     systemctl("start", *prod.members)
     old_session = prod.session
     assert prod.expect_new_session() > 0, "the later writes are still there"
-    prod.desk.run("quorate get /shop/hello", "world")
+    prod.desk.run("quorate get /shop/welcome", "world")
 
-    prod.desk.run("quorate set /shop/hello restored")
+    prod.desk.run("quorate set /shop/welcome restored")
     prod.stop_application()
     systemctl("stop", *prod.members)
     for host in prod.members:
         guide.run("--undo", "got back", "stop the applications first", on=host)
     systemctl("start", *prod.members)
-    prod.desk.run_until("quorate get /shop/hello", "world")
+    prod.desk.run_until("quorate get /shop/welcome", "world")
 
     # The old data has the old session, which keeps its lock until it expires.
     prod.desk.run("quorate ls -l /shop/locks/job", old_session)
     prod.desk.run(f"quorate sessions close {old_session} --yes")
     prod.start_application()
+
+
+def check_audit_file(prod, _guide):
+    for host in prod.members:
+        host.run("cat /var/lib/quorate/audit.log", "operation=serverStart")
 
 
 def recover(prod, guide):
@@ -380,12 +320,117 @@ def recover(prod, guide):
     prod.lock_again()
 
 
+def replace_disk(prod, guide):
+    host = prod.members[0]
+    systemctl("stop", host)
+    prod.desk.run_until("quorate status", "2 of 3 voters up", "leads")
+
+    # Only the server lines have the TLS port, at which a recovery must notice the leader.
+    recover = f"sudo -u quorate quorate recover {CONFIG} --dry-run"
+    host.run(recover, "has a leader", status=1)
+    host.run(recover + " --tls-ca /etc/quorate/members-ca.crt", "may have a leader", status=1)
+
+    guide.run(" copy", on=host)
+    guide.run(">alone.cfg", on=host)
+    append(host, "alone.cfg", pages.settings(guide.page, "superPasswordFile"))
+    host.start(guide.command("--config alone.cfg"))
+    shell = "quorate shell --server localhost:12181"
+    login = '-e "addauth digest super:$(cat /etc/quorate/users/super)"'
+    host.run_until(f"{shell} {login} -e 'get /shop/welcome'", "world")
+    host.run(f"{shell} get /shop/welcome", "Insufficient permission", status=1)
+    host.stop()
+
+    replace_disks(prod, host)
+    systemctl("start", host)
+
+
+def edit(prod, guide):
+    desk = prod.desk
+    guide.run("the current context", typed="get /shop/welcome\n")
+    guide.run("one command", "shop")
+    guide.run("no `shell`", "shop")
+    guide.run("tree /app", "config")
+    guide.run("--older 7d")
+
+    desk.env["EDITOR"] = "sed -i s/old/new/"
+    guide.run("edit /app/config")
+    desk.run_until("quorate get /app/config", "new")
+    desk.write("config.json", "{}")
+    guide.run("--file config.json")
+    guide.run("what it would delete", "/app/config")
+
+    for end in "quorate console", "console --write":
+        desk.run_until(f"timeout 2 {guide.command(end)}", "http://127.0.0.1:", status=124)
+
+
+def inspect(prod, guide):
+    desk = prod.desk
+    for end in "writes --once", "watches --once":
+        assert "warning" not in guide.run(end, "shop")
+    for end in "top / --once", "du /":
+        assert "warning" not in guide.run(end, "/shop")
+    guide.run("/locks/job", prod.session, "shop", own={"/locks": "/shop/locks"})
+    assert "warning" not in guide.run("quorate sessions", prod.session)
+
+    idle = desk.spawn("sleep 600 | " + as_application("billing", "shell"))
+    desk.run_until("quorate sessions", "billing")
+    desk.run("quorate sessions close --user sasl:billing --yes", "billing")
+    idle.kill()
+
+    desk.run("quorate shell -e 'create /app/gone' -e 'delete /app/gone'")
+    desk.run_until(guide.command("--since 1h"), "delete", "super")
+    guide.run("historySizeInMb=4096")
+    prod.install_folders()
+    systemctl("reload", *prod.members)
+
+
+def undo_and_copy(prod, guide):
+    desk = prod.desk
+    moment = {"03:00": now()}
+    desk.run("quorate deleteall /app")
+    guide.run("03:00 --dry-run", "/app/config", own=moment)
+    guide.run("--yes", own=moment)
+
+    other = prod.network.add_host("other")
+    other.configure(None, *BASICS, "clientPort=2181")
+    other.start()
+    serve([other])
+    guide.run("other:2181/solr", own={"/solr": "/app"})
+    other.run("quorate get /app/config", "{}")
+    other.stop()
+
+    guide.run("/app app.jsonl")
+    desk.run("quorate deleteall /app")
+    guide.run("back to /app")
+    desk.run("quorate get /app/config", "{}")
+
+    # The backups are older than the edits.
+    guide.run("file:tree.gz /app", "/config", status=1)
+    guide.run("from the newest backup")
+    guide.run("file:tree.gz /app")
+
+
+def troubleshoot(prod, guide):
+    guide.run("quorate ls /", "welcome")
+    guide.run("quorate status", "3 of 3 voters up")
+    guide.run("--check " + CONFIG, "configuration is valid", on=prod.members[0])
+
+
+def use_contexts(_prod, guide):
+    guide.run("shop/password")
+    guide.run("--context shop", "welcome")
+    guide.run("use prod")
+    guide.run("status --json", "healthy")
+
+
 def follow(prod, guide):
     desk, standbys = prod.desk, prod.start_standbys()
     guide.run("install standby/admin")
     desk.run_until("quorate status", "3 of 3 running, 3 serving")
     assert "not known to enforce" not in desk.run("quorate status")
-    desk.run_until("QUORATE_CONTEXTS_FILE=standby/admin/apps/shop/contexts.json quorate get /hello", "world")
+    desk.run_until(
+        "QUORATE_CONTEXTS_FILE=standby/admin/apps/shop/contexts.json quorate get /welcome", "world"
+    )
     assert "setting:" not in guide.run("--context standby", "has exchanged the members")
 
     # The old servers serve the application until it has moved.

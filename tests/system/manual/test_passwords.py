@@ -64,7 +64,7 @@ def admin(network) -> Administrator:
 
 def login(bundle, host):
     flags = f"--context none --tls-ca {bundle}/ca.crt --sasl-user shop --sasl-password-file {bundle}/password"
-    return f"quorate get /hello --server {host}:2281/shop {flags}"
+    return f"quorate get /welcome --server {host}:2281/shop {flags}"
 
 
 def test_rotation_with_repeated_steps_needs_only_a_rolling_restart(admin):

@@ -45,7 +45,7 @@ def _start_with_digest(prod, library):
     host.run(f"cp -r {prod.desk.directory}/prod/admin/apps/shop bundle")
     if library == "go":
         process = host.spawn(f"exec {examples.go().driver[0]}", library, stdin=PIPE, stdout=PIPE)
-        for line in "watch /hello", "ephemeral /alive":
+        for line in "watch /welcome", "ephemeral /alive":
             print(line, file=process.stdin, flush=True)
             assert process.stdout.readline() == "ok\n"
     else:
@@ -66,7 +66,7 @@ def _txns_per_second(prod):
         )
 
     # The first txn of an epoch makes the zxid jump.
-    prod.desk.run("quorate set /shop/hello again")
+    prod.desk.run("quorate set /shop/welcome again")
     began, first = time.monotonic(), last_zxid()
     time.sleep(RATE_SECONDS)
     return (last_zxid() - first) / (time.monotonic() - began)

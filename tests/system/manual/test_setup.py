@@ -99,7 +99,7 @@ def test_ensemble_goes_on_after_the_loss_of_the_administrators_folder(network):
 
     guide.run("prod zk1-etc")
     guide.run("install prod/admin")
-    read = "QUORATE_CONTEXTS_FILE=prod/admin/apps/shop/contexts.json quorate get /hello"
+    read = "QUORATE_CONTEXTS_FILE=prod/admin/apps/shop/contexts.json quorate get /welcome"
     desk.run(read, "world")
     prod.install_folders()
 
