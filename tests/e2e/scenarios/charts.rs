@@ -33,11 +33,16 @@ async fn replace_operator(namespace: &str, plain: &str) -> anyhow::Result<()> {
     cluster::run("helm", &["uninstall", "quorate", "--namespace", "quorate-system", "--wait"], "").await?;
     let namespaced = serve_one_namespace(namespace).await;
     let applied = serve_by_plain_manifests(namespace, plain).await;
+    delete_plain_operator().await?;
+    namespaced.and(applied)
+}
+
+/// Deletes an operator that Helm has not installed.
+pub async fn delete_plain_operator() -> anyhow::Result<()> {
     // Not with `kubectl delete -f`, which would also delete the namespace, with all ensembles in it.
     let kinds = "deployment,service,mutatingwebhookconfiguration,clusterrole,clusterrolebinding,role,rolebinding,serviceaccount";
     let label = "app.kubernetes.io/name=quorate-operator";
-    kubectl("quorate-system", &["delete", kinds, "-l", label, "--timeout=60s"]).await?;
-    namespaced.and(applied)
+    kubectl("quorate-system", &["delete", kinds, "-l", label, "--timeout=60s"]).await.map(drop)
 }
 
 async fn serve_by_plain_manifests(namespace: &str, plain: &str) -> anyhow::Result<()> {
