@@ -8,10 +8,10 @@ use crate::scenarios::versions::{LAST_RELEASE, RELEASE_0_3, RELEASE_0_4};
 use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, curator, drift, edits,
-    faults, hardening, injection, issuers, losses, manifests, monitoring, operator_faults, outages, plugin,
-    quick_start, recovery, refusals, restores, rollouts, rules, sidecars, sizes, standbys, tenant_curator,
-    tenant_moves, tenant_passwords, tenants, tls, velero, versions, volume_restores, volumes,
-    zookeeper_chart, zookeeper_failures,
+    faults, hardening, helm, images, injection, issuers, losses, manifests, monitoring, operator_faults,
+    outages, plugin, quick_start, recovery, refusals, restores, rollouts, rules, secure_example, sidecars,
+    sizes, slow_api, standbys, tenant_curator, tenant_moves, tenant_passwords, tenants, tls, velero,
+    versions, volume_restores, volumes, webhooks, zookeeper_chart, zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -148,6 +148,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// An ensemble of that chart continues with one of three disks, as its manual says; values that contradict its
         /// membership are refused.
         "zookeeper-chart-recovery", Limited => zookeeper_failures::recovered(namespace);
+        /// Helm 4 and Helm 3 upgrade a release of that chart from the last version and roll it back, and restart no pod.
+        "zookeeper-chart-upgrade", Limited, needs [Helm3, LastRelease] => helm::zookeeper_releases(namespace);
         /// That chart refuses an unknown layout, changed volumes and ZooKeeper's digest, and keeps the old chart's passwords,
         /// scripts and NetworkPolicy.
         "zookeeper-chart-refusals", Limited => zookeeper_failures::refused(namespace);
@@ -172,6 +174,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "external-access", Limited => access::external_addresses(namespace);
         /// Clients need a user name and a password; a new user, and labels of PVCs and Secrets, need no restart.
         "users", Limited => access::users(namespace);
+        /// `manifests/ensemble-secure.yaml` works as it is, and refuses strangers and writes outside of the tenant's path, also
+        /// after scaling, a rollout and a restore.
+        "secure-example", Limited => secure_example::as_printed(namespace, report);
         /// A tenant in another namespace writes with its Secret alone, also after the leader is killed. Its deletion revokes
         /// the login, and keeps or deletes the data as specified.
         "tenants", Limited, needs [Keytool] => tenants::lifecycle(namespace, report);
@@ -270,6 +275,16 @@ pub const SLICES: &[&[Scenario]] = slices! {
     slice {
         /// The chart is uninstalled and ensembles keep running; an operator for one namespace and the plain manifests take over.
         "installation", Exclusive => charts::install(namespace, report);
+        /// One image with a digest in an overlay of Kustomize reaches the operator, members, backups and sidecars.
+        "kustomize", Exclusive, needs [LastRelease] => images::kustomized(namespace, report, LAST_RELEASE);
+        /// Helm 4 upgrades the operator from the charts of 0.4.0 and the last release, and rolls back to both as the manual says.
+        "helm-4", Exclusive, needs [LastRelease, Release04] => helm::operator_releases(namespace, "helm", report);
+        /// The same with Helm 3.
+        "helm-3", Exclusive, needs [Helm3, LastRelease, Release04] => helm::operator_releases(namespace, "helm3", report);
+        /// Webhooks that were replaced or recreated get their CA back within seconds.
+        "webhook-ca", Exclusive => webhooks::repaired(namespace, report);
+        /// No update of a StatefulSet depends on the webhook's port, except a scale-down that leaves pods.
+        "webhook-port", Limited => webhooks::scale_conditions(namespace);
         /// After `helm uninstall`, a rollout of an application does not drop the members in its pods.
         "uninstalled", Exclusive => injection::uninstalled(namespace, report);
         /// The active operator is frozen, and the standby takes over.
@@ -331,9 +346,12 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "all-killed", Exclusive => losses::all_at_once(namespace, report);
     }
 
-    // Crashes of the operator.
+    // Operators that crash, or whose calls are slow.
     slice {
         /// A scale-up and an upgrade complete if the operator is killed after its n-th write, for every n.
         "operator-crashes", Exclusive => crashes::at_every_write(namespace, report);
+        /// With 4 s for each call of the API server, an operator acquires the lease, keeps it and completes a rollout. With 8 s,
+        /// it exits before the standby takes over.
+        "slow-api", Exclusive => slow_api::rollout_and_takeover(namespace, report);
     }
 };

@@ -15,6 +15,8 @@ pub mod edits;
 pub mod faults;
 pub mod figures;
 pub mod hardening;
+pub mod helm;
+pub mod images;
 pub mod injection;
 pub mod issuers;
 pub mod losses;
@@ -29,8 +31,10 @@ pub mod refusals;
 pub mod restores;
 pub mod rollouts;
 pub mod rules;
+pub mod secure_example;
 pub mod sidecars;
 pub mod sizes;
+pub mod slow_api;
 pub mod standbys;
 pub mod tenant_curator;
 pub mod tenant_moves;
@@ -41,6 +45,7 @@ pub mod velero;
 pub mod versions;
 pub mod volume_restores;
 pub mod volumes;
+pub mod webhooks;
 pub mod zookeeper_chart;
 pub mod zookeeper_failures;
 
@@ -100,6 +105,8 @@ pub enum Requirement {
     CertManager,
     /// The image `curator:e2e`, an application that holds a latch.
     CuratorImage,
+    /// The program `helm3` on this machine.
+    Helm3,
     /// kazoo and Apache ZooKeeper on this machine.
     Kazoo,
     /// Java's `keytool` on this machine.

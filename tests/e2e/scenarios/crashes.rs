@@ -33,19 +33,26 @@ const LEASE_LOST: i32 = 1;
 
 /// Runs both changes while the cluster's own operator is scaled to 0.
 pub async fn at_every_write(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    without_installed_operator(with_local_operators(namespace, report)).await
+}
+
+/// Runs `work` while the cluster's own operator is scaled to 0.
+pub async fn without_installed_operator(
+    work: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
     kubectl("quorate-system", &["scale", "deployment/quorate-operator", "--replicas=0"]).await?;
-    let result = with_local_operators(namespace, report).await;
+    until("no operator runs", CHANGE_TIMEOUT, || async {
+        let pods = kubectl("quorate-system", &["get", "pods", "-o", "name"]).await?;
+        Ok(pods.trim().is_empty().then_some(()))
+    })
+    .await?;
+    let result = work.await;
     kubectl("quorate-system", &["scale", "deployment/quorate-operator", "--replicas=2"]).await?;
     wait("quorate-system", "deployment/quorate-operator", "condition=Available", CHANGE_TIMEOUT).await?;
     result
 }
 
 async fn with_local_operators(namespace: &str, report: &Report) -> anyhow::Result<()> {
-    until("no operator runs", CHANGE_TIMEOUT, || async {
-        let pods = kubectl("quorate-system", &["get", "pods", "-o", "name"]).await?;
-        Ok(pods.trim().is_empty().then_some(()))
-    })
-    .await?;
     let mut lanes = JoinSet::new();
     for (change, count) in [(Change::ScaleUp, SCALE_UP_LANES), (Change::Upgrade, UPGRADE_LANES)] {
         for lane in 0..count {

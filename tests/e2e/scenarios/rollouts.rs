@@ -10,17 +10,20 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
+use zookeeper_client::Client;
 
 use crate::scenarios::faults;
 use crate::scenarios::{
     CHANGE_TIMEOUT, Coverage, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, STORAGE_WITH_LOG, address,
 };
-use crate::support::checker::Checker;
+use crate::support::checker::{Checker, take_lock};
 use crate::support::cluster::{self, condition, ensemble, json, kubectl, patch, pods, settled, until, wait};
 use crate::support::report::{Disruption, Report};
 
 /// Long enough for several reconciles.
 const SEVERAL_RECONCILES: Duration = Duration::from_secs(15);
+/// The longest session timeout that the default settings grant.
+const LONGEST_SESSION: Duration = Duration::from_secs(40);
 
 /// A rolling upgrade with the leader at each ordinal. The two images differ only in their tag.
 pub async fn upgrade(namespace: &str, coverage: Coverage, report: &Report) -> anyhow::Result<()> {
@@ -214,8 +217,19 @@ pub async fn paused(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensure!(keeps_pods(namespace).await?, "the pods of a paused resource were changed");
     let main = json(namespace, &["ens/main"]).await?;
     ensure!(main["status"]["votingMembers"] == 3, "a paused resource lost a voter");
+    let stats = checker.end().await?;
+    report.check_clients(Disruption::Restarts, &stats)?;
+
+    // Members leave first, so the new image restarts the only one that is left. That outage lasts as long as its node needs to
+    // start a pod, and a client gives up a session that is shorter.
+    let address = address(namespace).await?;
+    let client = Client::connector().with_session_timeout(LONGEST_SESSION).connect(&address).await?;
+    take_lock(&client, CHANGE_TIMEOUT).await?;
     kubectl(namespace, &["annotate", "ens/main", "quorate.dev/paused-"]).await?;
     wait(namespace, "ens/main", "jsonpath={.status.votingMembers}=1", CHANGE_TIMEOUT).await?;
     settled(namespace, ROLLOUT_TIMEOUT).await?;
-    report.check_clients(Disruption::Outage, &checker.end().await?)
+    ensure!(pods(namespace).await?.iter().all(|pod| image(pod).ends_with(":dev")), "a pod has the old image");
+    let lock = client.check_stat("/lock").await.context("the session was lost")?;
+    ensure!(lock.is_some_and(|stat| stat.ephemeral_owner == client.session_id().0), "the lock was lost");
+    stats.verify(&address).await
 }

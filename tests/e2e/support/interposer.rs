@@ -1,4 +1,4 @@
-//! A proxy between an operator and the API server that kills the operator right after a chosen write.
+//! A proxy between an operator and the API server that delays calls, or kills the operator right after a chosen write.
 //!
 //! In: a namespace, and the number of the write. Out: an operator process that dies at this write.
 //!
@@ -7,7 +7,7 @@
 //! * the chosen write has reached the API server, but the operator never receives the reply;
 //! * renewals of the lease are not counted.
 //!
-//! See also: the scenario that uses this (`crashes`).
+//! See also: the scenarios that use this (`crashes`, `slow_api`).
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -15,7 +15,8 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use http_body_util::combinators::BoxBody;
@@ -29,6 +30,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use crate::support::cluster::tested_program;
 
@@ -41,8 +43,7 @@ const CLUSTER_DNS: &str = "10.215.0.10";
 
 /// The proxy for the operators of one namespace. They run outside of the cluster.
 pub struct Interposer {
-    namespace: String,
-    writes: Arc<Writes>,
+    route: Arc<Route>,
     kubeconfig: PathBuf,
     /// `kubectl proxy`, which authenticates to the API server.
     _proxy: Child,
@@ -73,25 +74,34 @@ impl Interposer {
         let upstream = line.rsplit(' ').next().context("kubectl proxy printed no address")?.to_owned();
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
-        let writes = Arc::<Writes>::default();
-        writes.fatal.store(NEVER, Ordering::SeqCst);
+        let route = Arc::new(Route { upstream, namespace: namespace.to_owned(), ..Route::default() });
         let mut tasks = JoinSet::new();
-        let route = Route { upstream, namespace: namespace.to_owned(), writes: writes.clone() };
-        tasks.spawn(serve(listener, Arc::new(route)));
-        let kubeconfig = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{namespace}.yaml"));
+        tasks.spawn(serve(listener, route.clone()));
+        let kubeconfig =
+            PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{namespace}-{}.yaml", address.port()));
         let text = format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: it\n\
              clusters: [{{name: it, cluster: {{server: 'http://{address}'}}}}]\nusers: [{{name: it, user: {{}}}}]\n\
              contexts: [{{name: it, context: {{cluster: it, user: it, namespace: {namespace}}}}}]\n"
         );
         std::fs::write(&kubeconfig, text).context("cannot write the kubeconfig")?;
-        Ok(Interposer { namespace: namespace.to_owned(), writes, kubeconfig, _proxy: proxy, _tasks: tasks })
+        Ok(Interposer { route, kubeconfig, _proxy: proxy, _tasks: tasks })
+    }
+
+    /// Delays each further call: half of the time before it reaches the API server, and half before the reply.
+    pub fn set_delay(&self, delay: Duration) {
+        self.route.delay_ms.store(delay.as_millis() as u64, Ordering::SeqCst);
+    }
+
+    /// Returns the operator's name in the lease, which differs between two proxies.
+    pub fn identity(&self) -> String {
+        self.kubeconfig.file_stem().unwrap_or_default().to_string_lossy().into_owned()
     }
 
     /// Starts an operator that dies at its `fatal`-th write, from 1.
     pub fn operator(&self, fatal: u32) -> anyhow::Result<Child> {
-        self.writes.done.store(0, Ordering::SeqCst);
-        self.writes.fatal.store(fatal, Ordering::SeqCst);
+        self.route.writes.done.store(0, Ordering::SeqCst);
+        self.route.writes.fatal.store(fatal, Ordering::SeqCst);
         let log = self.kubeconfig.with_extension("log");
         let log =
             File::options().create(true).append(true).open(log).context("cannot open the operator's log")?;
@@ -104,9 +114,17 @@ impl Interposer {
             .args(["--mount", "sh", "-c", "mount --bind \"$0\" /etc/resolv.conf && exec \"$@\""])
             .arg(&resolver)
             .arg(tested_program())
-            .args(["operator", "--image", "quorate:dev", "--identity", "e2e", "--health-port", "0"])
+            .args([
+                "operator",
+                "--image",
+                "quorate:dev",
+                "--identity",
+                &self.identity(),
+                "--health-port",
+                "0",
+            ])
             // Several of these operators run at once on this machine, so they cannot all have the webhook's port.
-            .args(["--lease-namespace", &self.namespace, "--webhook-port", "0"])
+            .args(["--lease-namespace", &self.route.namespace, "--webhook-port", "0"])
             .env("KUBECONFIG", &self.kubeconfig)
             .stdout(log)
             .kill_on_drop(true)
@@ -123,17 +141,19 @@ impl Interposer {
 
     /// Waits for the fatal write, and kills the operator.
     pub async fn kill_at_fatal_write(&self, mut operator: Child) -> anyhow::Result<()> {
-        self.writes.fatal_done.notified().await;
+        self.route.writes.fatal_done.notified().await;
         operator.kill().await.context("cannot kill the operator")
     }
 }
 
 /// Where requests are forwarded to, and what is counted and changed on the way.
+#[derive(Default)]
 struct Route {
     /// The address of `kubectl proxy`.
     upstream: String,
     namespace: String,
-    writes: Arc<Writes>,
+    writes: Writes,
+    delay_ms: AtomicU64,
 }
 
 async fn serve(listener: TcpListener, route: Arc<Route>) {
@@ -158,7 +178,10 @@ type Body = BoxBody<Bytes, hyper::Error>;
 async fn handle(request: Request<Incoming>, route: &Route) -> Response<Body> {
     let writes = &route.writes;
     let is_write = request.method() != Method::GET && !request.uri().path().contains("/leases");
+    let half = Duration::from_millis(route.delay_ms.load(Ordering::SeqCst)) / 2;
+    sleep(half).await;
     let reply = forward(request, route).await;
+    sleep(half).await;
     if is_write {
         let number = writes.done.fetch_add(1, Ordering::SeqCst) + 1;
         let fatal = writes.fatal.load(Ordering::SeqCst);
