@@ -44,8 +44,8 @@ use super::secret::SecretContent;
 use crate::api::recovery::RecoveryOrder;
 use crate::observe::collector::ObjectCollector;
 use crate::observe::observed_state::{
-    ApplicationIssues, ControlAnnotations, NodeReadiness, ObservedState, PlanState, PodSummary, PvcPhase,
-    PvcSummary, PvcUsage, StatefulSetSummary,
+    ControlAnnotations, NodeReadiness, ObservedState, PlanState, PodSummary, PvcPhase, PvcSummary, PvcUsage,
+    StatefulSetSummary,
 };
 use crate::plan::changes::issuer;
 use crate::quantity;
@@ -77,30 +77,17 @@ pub async fn observe(
         reader.default_limits(namespace),
     )?;
     sets.extend(application_set.iter().map(|set| (Pool::Voters, collector.members_of(set))));
-    let application = async {
-        if desired.workload.application().is_none() {
-            return Ok(ApplicationIssues::default());
-        }
-        application_issues::application_issues(client, desired, application_set.as_ref(), &pods).await
-    };
+    let application =
+        application_issues::application_issues(client, desired, application_set.as_ref(), &pods);
     let mut pods: Vec<PodSummary> =
         pods.iter().filter_map(|pod| pod_summary::summary(desired, pod)).collect();
 
-    let voters = sets.get(&Pool::Voters);
-    let (
-        application,
-        backup_runs,
-        (certificates, kept_issuer),
-        mut nodes,
-        missing_classes,
-        unexpandable_pvcs,
-    ) = try_join!(
+    let replaced = issuer::replaced_secret(desired, sets.get(&Pool::Voters), &pods);
+    let (application, backup_runs, (certificates, kept_issuer), mut nodes) = try_join!(
         application,
         Box::pin(collector.backup_runs()),
-        Box::pin(collector.certificates(issuer::replaced_secret(desired, voters, &pods))),
+        Box::pin(collector.certificates(replaced)),
         read_nodes(client, pods.iter().filter(|pod| pod.ready_since_ms.is_none())),
-        missing_classes(client, desired, &claims, voters),
-        unexpandable_pvcs(client, desired, &claims),
     )?;
     pod_diagnostics::attach_crash_logs(client, desired, &mut pods).await;
     pod_diagnostics::attach_refusals(client, desired, &mut sets, &pods).await;
@@ -119,8 +106,8 @@ pub async fn observe(
         local_volumes: local_volume::of_stranded_pods(client, desired, &pods, &nodes).await,
         nodes,
         has_several_nodes: has_several_nodes(reader, &pods).await,
-        missing_classes,
-        unexpandable_pvcs,
+        missing_classes: missing_classes(client, desired, &claims, sets.get(&Pool::Voters)).await?,
+        unexpandable_pvcs: unexpandable_pvcs(client, desired, &claims).await?,
         objects,
         foreign,
         refusals: sets.values().filter_map(|set| set.refusal.clone()).collect(),

@@ -36,14 +36,14 @@ pub fn stateful_set_summary(set: &StatefulSet, template: Option<PodTemplateSpec>
     }
 }
 
-/// Returns the blockers of members in the application's pods, and warnings for its owner.
+/// Returns the blockers of members in the application's pods, and warnings for its owner; none without an application.
 pub async fn application_issues(
     client: &Client,
     desired: &DesiredState,
     set: Option<&StatefulSet>,
     pods: &[Arc<Pod>],
 ) -> Result<ApplicationIssues, kube::Error> {
-    let name = &desired.workload.stateful_set;
+    let Some(name) = desired.workload.application() else { return Ok(ApplicationIssues::default()) };
     let label = format!("{INJECT_MEMBER}: {}", desired.name);
     let Some(set) = set else {
         let missing = format!(

@@ -48,6 +48,7 @@ async fn operator_ignores_another_operators_ensemble_until_that_one_is_gone() {
     resource["status"]["operator"]["asked"] = json!("2026-01-01T00:00:00Z");
     mock.put(ENSEMBLE, resource);
     mock.remove("/api/v1/namespaces/shop/services/zk-client");
-    assert!(pass(&mock, &second).await.1, "the second one takes over");
+    // Its cache may still have the Service.
+    crate::wait::until_async("the second one takes over", async || pass(&mock, &second).await.1).await;
     assert!(!pass(&mock, &first).await.1);
 }
