@@ -67,7 +67,7 @@ pub async fn rolled_back(namespace: &str, report: &Report) -> anyhow::Result<()>
         "",
     )
     .await?;
-    expect(1, "atomic upgrade that timed out").await?;
+    expect(1, "upgrade that never became ready").await?;
     upgrade(namespace, "zk", CHART, &["--set=replicaCount=3", "--wait"]).await?;
     ensure!(voters(&address).await? == 3, "--wait has ended before the new members had votes");
     rollback().await?;
