@@ -194,7 +194,8 @@ impl Error {
         Error::WithRemedy { remedy, damage: Box::new(self) }
     }
 
-    fn remedy_without_peers(&self) -> String {
+    /// Returns what to do about this damage on a server without peers.
+    pub fn remedy_without_peers(&self) -> String {
         let is_log =
             |path: &Path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("log."));
         let first = match self {

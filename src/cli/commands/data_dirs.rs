@@ -94,7 +94,8 @@ impl DataDir {
 
     /// Returns the newest tree of the server, which must be stopped.
     pub fn tree(&self) -> anyhow::Result<Tree> {
-        Ok(replay(preview_recovery(&FileSystem, &self.server.layout, &self.options, &Tree::contents())?))
+        let found = preview_recovery(&FileSystem, &self.server.layout, &self.options, &Tree::contents());
+        Ok(replay(found.map_err(|error| self.server.with_remedy_for_reading(error))?))
     }
 }
 

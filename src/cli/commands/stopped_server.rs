@@ -19,6 +19,10 @@ use quorate_tools::peers::KnownPeers;
 use crate::connect_string::ConnectString;
 use quorate_base::settings::{Key, keys, tls_keys};
 
+/// The remedy for a member whose tree cannot be read.
+const READ_ANOTHER: &str = "read the data of another voter. Start this server only if the other members still serve: \
+    it then gets the data from them";
+
 /// Where a server gets its data from if its disk is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerKind {
@@ -197,6 +201,22 @@ impl StoppedServer {
             }
             (error, _) => error,
         }
+    }
+
+    /// Like [`StoppedServer::with_remedy`], for a command that reads the tree. Its directories are often a copy, on which
+    /// a member must not start if the others have copies, too.
+    pub fn with_remedy_for_reading(&self, error: Error) -> Error {
+        let Error::WithRemedy { damage, .. } = error else { return error };
+        let remedy = match self.kind() {
+            ServerKind::Member => READ_ANOTHER.to_owned(),
+            ServerKind::Standby => "read the data of another standby, or of the followed ensemble".to_owned(),
+            ServerKind::Alone => damage.remedy_without_peers(),
+            ServerKind::Unknown => format!(
+                "in an ensemble, {READ_ANOTHER}. Only without peers: {}",
+                damage.remedy_without_peers()
+            ),
+        };
+        Error::WithRemedy { damage, remedy }
     }
 }
 

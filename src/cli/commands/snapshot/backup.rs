@@ -129,7 +129,12 @@ impl BackupSource {
             backup.read_tree(tree)
         };
         match (self, args.at) {
-            (BackupSource::Files(files), None) => backup.read_stopped(&files.server.layout, &files.options),
+            (BackupSource::Files(files), None) => backup
+                .read_stopped(&files.server.layout, &files.options)
+                .map_err(|error| match error.downcast() {
+                    Ok(damage) => files.server.with_remedy_for_reading(damage).into(),
+                    Err(other) => other,
+                }),
             (BackupSource::Files(files), Some(moment)) => read_past(files.history().tree_at(moment)?, moment),
             (BackupSource::AdminPorts(AdminTarget { endpoint, .. }, ports), None) => {
                 let download = call(backup.download(ports.clone(), &args.terminal()))?;
