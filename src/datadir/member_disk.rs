@@ -85,6 +85,8 @@ pub struct StoppedMember<F> {
     pub session_timeout_max: Millis,
     /// What is damaged or missing.
     pub damage: Vec<String>,
+    /// The file at whose damage the usable history ends.
+    pub damaged_file: Option<PathBuf>,
     /// Empty if the variables of a container configure it.
     pub config_file: PathBuf,
     /// The lines that its configuration lacks for a membership with one voter.
@@ -233,6 +235,10 @@ impl MemberDisk {
             reached,
             has_sessions: !tree.sessions().is_empty(),
             session_timeout_max: settings.timeouts.max,
+            damaged_file: match damage.as_ref().map(Error::cause) {
+                Some(Error::Damaged { path, .. }) => Some(path.clone()),
+                _ => None,
+            },
             damage: damage.map(|damage| damage.to_string()).into_iter().chain(lost).collect(),
             config_file: config_file.to_owned(),
             missing_lines: lines.into_iter().filter(|(is_set, _)| !is_set).map(|(_, line)| line).collect(),

@@ -315,6 +315,12 @@ fn recover_accepts_a_damaged_disk_without_reconfig_and_the_ensemble_continues() 
     let advice = ProgramOutput::new(check).expect_failure(22);
     assert!(advice.contains("just start") && !advice.contains("log cut"), "{advice}");
 
+    // A backup is often taken from a copy of the directories, on which no member may just start.
+    let copy = ensemble.dir(1).path("copy.gz").display().to_string();
+    let save = quorate().args(["snapshot", "save", &copy, "--config", &ensemble.file(1)]).output().unwrap();
+    let advice = ProgramOutput::new(save).expect_failure(22);
+    assert!(advice.contains("another voter") && !advice.contains("just start"), "{advice}");
+
     let text = recover(&[&ensemble.file(1), &ensemble.file(2), "--end-sessions"], "1\n").expect_success();
     assert!(text.contains("damaged") && text.contains("recovers by itself once every voter runs"), "{text}");
     let _servers = ensemble.start(&[1, 2, 3]);
@@ -339,12 +345,20 @@ fn standalone_server_refuses_damage_until_recover_accepts_it() {
 
     let file = dir.path("zoo.cfg").display().to_string();
     assert!(recover(&[&file], "").expect_failure(2).contains("a standalone server needs no quorum"));
-    damage_txn(&dir, "/lost");
+    damage_txn(&dir, "lost");
     let start = quorate().args(["server", "--stop-with-stdin", &file]).output().unwrap();
     assert!(ProgramOutput::new(start).expect_failure(22).contains("`quorate recover CONFIG`"));
 
     let evidence = recover(&[&file, "--dry-run"], "").expect_success();
     assert!(evidence.contains("Writes after 0x2 may be missing. The disk had txns up to 0x4."), "{evidence}");
+
+    // The copy of `log fix` counts only once it has replaced the log.
+    let is_copy_named = || recover(&[&file, "--dry-run"], "").stderr.contains("first move that copy");
+    assert!(!is_copy_named());
+    let fix = quorate().args(["log", "fix"]).arg(dir.path("data/version-2/log.1")).output().unwrap();
+    ProgramOutput::new(fix).expect_success();
+    assert!(is_copy_named());
+
     recover(&[&file, "--yes"], "").expect_success();
     let _server = Server::start(&dir, &config, &["set aside"]);
     let mut client = Client::connect(port);

@@ -144,7 +144,7 @@ pub fn cut(args: &CutArgs) -> anyhow::Result<ExitCode> {
 
 /// Runs `quorate log fix`.
 pub fn fix(args: &FixArgs) -> anyhow::Result<ExitCode> {
-    let to = args.output.clone().unwrap_or_else(|| with_suffix(&args.file, ".fixed"));
+    let to = args.output.clone().unwrap_or_else(|| fixed_copy(&args.file));
     check_target(&to)?;
     let server = StoppedServer::of_file(&args.file);
     advise(&server);
@@ -181,6 +181,11 @@ pub fn fix(args: &FixArgs) -> anyhow::Result<ExitCode> {
         say!("next, move the copy to {log}; until then `quorate recover` drops the txns from the damage on")?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the default name of the copy that `log fix` writes.
+pub(super) fn fixed_copy(log: &Path) -> PathBuf {
+    with_suffix(log, ".fixed")
 }
 
 /// Checks that a copy can be created under this name.

@@ -7,7 +7,7 @@
 
 use std::cell::Cell;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{bail, ensure};
@@ -23,6 +23,7 @@ use quorate_tools::recovery::recover;
 use serde_json::json;
 
 use super::data_dirs::OutputFormat;
+use super::log_repair::fixed_copy;
 use super::stopped_server::StoppedServer;
 use crate::connection::ConnectionArgs;
 use crate::connection::admin_target::peer_transport;
@@ -129,6 +130,10 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
         }
     }
 
+    for log in stopped.iter().filter_map(|member| member.damaged_file.as_deref()) {
+        warn_of_unused_copy(log, out);
+    }
+
     let activity = Cell::new(args.confirm.yes.then(|| Activity::start("recovering")));
     let sessions = if args.end_sessions { Sessions::End } else { Sessions::Keep };
     recover(&stopped, &running, sessions, args.confirm.mode(), &RecoveryConsole { out, activity })?;
@@ -139,6 +144,18 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     let dry_run = args.confirm.dry_run;
     out.finish(json!({"recovered": !dry_run, "dryRun": dry_run, "disks": Vec::from_iter(disks)}))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Warns if `log fix` has written a copy of a damaged log, and the administrator has not put it in place.
+fn warn_of_unused_copy(log: &Path, console: &dyn Console) {
+    let copy = fixed_copy(log);
+    if copy.is_file() {
+        console.warn(&format!(
+            "a recovery does not read {}, and drops the txns from the damage on; to keep them, first move that copy to {}",
+            copy.display(),
+            log.display()
+        ));
+    }
 }
 
 /// A console that shows progress once the recovery is confirmed.
