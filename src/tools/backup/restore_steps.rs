@@ -184,8 +184,11 @@ impl RestoreSteps {
                      this list contains their data directories. In a container, write --container for --config zoo.cfg.\n";
         }
         text += "\n   Every host must print the same line `lineage:`. On a new disk, first create the directories for the\n   \
-                 server's user, and write the member's id into the file myid of the data directory.\n   \
-                 All sessions end, so that no client relies on a lock that the backup lacks.\n   \
+                 server's user, and write the member's id into the file myid of the data directory.\n";
+        if self.members.values().any(|member| member.directories.is_some()) {
+            text += "   There, write --config zoo.cfg for the directories: only that file lists the members that must have stopped.\n";
+        }
+        text += "   All sessions end, so that no client relies on a lock that the backup lacks.\n   \
                  The old data is kept, and `quorate snapshot restore --undo` brings it back.\n";
         text += &format!(
             "\n4. {}\n\n\
@@ -271,6 +274,7 @@ mod tests {
             "\n     sudo quorate snapshot restore restore-1000/copy --end-sessions --epoch 1000 --config zoo.cfg  # 3 on [::1]\n",
             "\n     ssh ::1 mkdir -p -m 700 restore-1000 && scp -r /copy '[::1]:restore-1000/'\n",
             "\n   zoo.cfg: the configuration file of that member.",
+            " of the data directory.\n   There, write --config zoo.cfg for the directories:",
             "\n     sleep 61\n\n5. Start every member.",
             "\n     quorate shell --server a:2181,b:2181,[::1]:2181 ls /\n",
         ] {
