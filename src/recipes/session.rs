@@ -32,6 +32,7 @@ pub struct Session {
     /// The ACL of new nodes; `None` opens them to all.
     acl: Option<Arc<[Acl]>>,
     on_throttled: fn(&str),
+    on_connection_loss: fn(&str),
 }
 
 impl std::fmt::Debug for Session {
@@ -70,7 +71,14 @@ impl Session {
     {
         let client = connect().await.map_err(Error::Connect)?;
         let connect = Arc::new(move || connect().boxed());
-        Ok(Session { client, runtime: Handle::current(), connect, acl: None, on_throttled: |_| {} })
+        Ok(Session {
+            client,
+            runtime: Handle::current(),
+            connect,
+            acl: None,
+            on_throttled: |_| {},
+            on_connection_loss: |_| {},
+        })
     }
 
     /// Sets the ACL of the nodes that recipes create. Without it, they are open to all.
@@ -82,6 +90,12 @@ impl Session {
     /// Recipes repeat such a request until it succeeds.
     pub fn with_throttle_listener(self, on_throttled: fn(&str)) -> Session {
         Session { on_throttled, ..self }
+    }
+
+    /// Sets a function that gets the path of each request whose connection is lost. Recipes repeat such a request. If that
+    /// keeps happening, the server may have no room even for the writes of locks, which it refuses in this way.
+    pub fn with_connection_loss_listener(self, on_connection_loss: fn(&str)) -> Session {
+        Session { on_connection_loss, ..self }
     }
 
     /// Opens another session with the same settings.
@@ -115,8 +129,10 @@ impl Session {
     /// Converts the outcome of a request. Returns `None` if the request should be repeated, although it may have taken
     /// effect.
     pub(crate) async fn settle<T>(&self, path: &str, outcome: Result<T, zk::Error>) -> Result<Option<T>> {
-        if matches!(outcome, Err(zk::Error::Throttled)) {
-            (self.on_throttled)(path);
+        match outcome {
+            Err(zk::Error::Throttled) => (self.on_throttled)(path),
+            Err(zk::Error::ConnectionLoss | zk::Error::Custom(_)) => (self.on_connection_loss)(path),
+            _ => {}
         }
 
         match outcome {

@@ -7,7 +7,7 @@ use quorate::recipes::Lock;
 use zookeeper_client::{Acls, AddWatchMode, CreateMode, EventType};
 
 use super::{OwnEnsemble, Servers};
-use crate::testkit::script::output_of;
+use crate::testkit::script::{Script, output_of};
 use crate::testkit::slots::take_slot;
 use crate::testkit::wait::soon;
 
@@ -18,6 +18,16 @@ async fn lock_names_a_session_timeout_that_the_server_has_lowered() {
     let script = "quorate lock /a --session-timeout 3m -- true 2>&1 >/dev/null";
     let stderr = output_of(&ensemble.connect_string(), script).await;
     assert!(stderr.contains("the session timeout is 9s, not 180s"), "{stderr}");
+}
+
+/// The server closes the connection for an oversized request, as it does for a lock's write beyond the reserve.
+#[tokio::test]
+async fn lock_warns_of_repeated_connection_loss() {
+    take_slot();
+    let ensemble = quorate::testing::Ensemble::start_with(1, &["jute.maxbuffer=1024"]).unwrap();
+    let script = format!("exec quorate lock /{} -- true 2>&1", "a".repeat(2_000));
+    let warning = Script::start(&ensemble.connect_string(), &script).line().await;
+    assert!(warning.contains("a keeps losing its connection (disk full, "), "{warning}");
 }
 
 #[tokio::test]

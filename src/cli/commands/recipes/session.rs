@@ -1,7 +1,7 @@
 //! Opens the session of a recipe's command.
 
-use std::sync::Once;
-use std::time::Duration;
+use std::sync::{Mutex, Once, PoisonError};
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use quorate_client::diagnosis::{Diagnosis, open_or_diagnose};
@@ -9,6 +9,13 @@ use quorate_recipes::Session;
 
 use crate::connection::Endpoint;
 use crate::terminal::output;
+
+/// Number of lost connections in a row that get a warning. A rolling restart of three members causes up to three.
+const LOSSES_MAX: u32 = 4;
+/// Requests that fail within this time have lost the same connection.
+const SAME_LOSS: Duration = Duration::from_millis(100);
+/// A connection that lasts this long ends a series of losses. A server without room closes one after half a second.
+const STABLE_CONNECTION: Duration = Duration::from_secs(5);
 
 /// Opens a session. Unless the fault is permanent, it tries until `session_timeout` has passed.
 pub async fn open_session(endpoint: &Endpoint, session_timeout: Duration) -> anyhow::Result<Session> {
@@ -29,7 +36,7 @@ pub async fn open_session(endpoint: &Endpoint, session_timeout: Duration) -> any
     };
 
     warn_of_shorter_timeout(session_timeout, session.client().session_timeout());
-    Ok(session.with_throttle_listener(warn_of_throttling))
+    Ok(session.with_throttle_listener(warn_of_throttling).with_connection_loss_listener(warn_of_losses))
 }
 
 /// Prints once that the session bears shorter outages than the user expects.
@@ -48,4 +55,50 @@ fn warn_of_throttling(path: &str) {
     WARNING.call_once(|| {
         eprintln!("quorate: request for {path} refused ({}); retrying", output::THROTTLE_CAUSES)
     });
+}
+
+/// Prints once that requests keep losing their connection.
+fn warn_of_losses(path: &str) {
+    static SERIES: Mutex<LossSeries> = Mutex::new(LossSeries { count: 0, last: None });
+    static WARNING: Once = Once::new();
+    if SERIES.lock().unwrap_or_else(PoisonError::into_inner).record(Instant::now()) >= LOSSES_MAX {
+        WARNING.call_once(|| {
+            eprintln!(
+                "quorate: request for {path} keeps losing its connection (disk full, memory limit, jute.maxbuffer or \
+                 network); retrying"
+            )
+        });
+    }
+}
+
+/// Connections that were lost shortly after one another.
+#[derive(Default)]
+struct LossSeries {
+    count: u32,
+    last: Option<Instant>,
+}
+
+impl LossSeries {
+    /// Records a request that has lost its connection. Returns the number of connections in the series.
+    fn record(&mut self, now: Instant) -> u32 {
+        match self.last.map(|last| now - last) {
+            Some(gap) if gap < SAME_LOSS => return self.count,
+            Some(gap) if gap < STABLE_CONNECTION => self.count = self.count.saturating_add(1),
+            Some(_) | None => self.count = 1,
+        }
+        self.last = Some(now);
+        self.count
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loss_series_counts_connections_and_ends_with_a_stable_one() {
+        let (mut series, start) = (LossSeries::default(), Instant::now());
+        let counts = [0, 1, 2, 600, 1_200, 60_000].map(|ms| series.record(start + Duration::from_millis(ms)));
+        assert_eq!(counts, [1, 1, 1, 2, 3, 1]);
+    }
 }
