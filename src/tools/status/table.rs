@@ -179,6 +179,11 @@ pub fn state(survey: &EnsembleOverview, row: &Row) -> String {
         return "serves, but is not a member".to_owned();
     }
 
+    // A leader notices only after a timeout that it has lost its quorum.
+    if row.leads() && !survey.has_quorum() && !survey.is_quorum_unknown() {
+        return "still leads, but too few voters are up".to_owned();
+    }
+
     // The leader refuses writes for all members.
     let refuses = |code: ConditionCode| {
         let others = survey.members().filter(|other| row.id.is_some() || std::ptr::eq(*other, row));
@@ -436,6 +441,16 @@ next step: start server 2 at b:2181, and read its log if it ends again. If it ru
         refused.rows[0].answer.info.report.get_or_insert_default().refused_by =
             Some(RefusingLeader { leader_id: 3, epoch: 5 });
         assert_eq!(state(&refused), "stays out: leader 3 refuses its lineage in epoch 5, see its log");
+    }
+
+    #[test]
+    fn leader_without_a_quorum_is_not_shown_as_serving() {
+        let state = |others: UnavailableReason| {
+            let survey = survey([Err(others.clone()), Err(others), Ok(1)]);
+            state(&survey, &survey.rows[2])
+        };
+        assert_eq!(state(UnavailableReason::Refused), "still leads, but too few voters are up");
+        assert_eq!(state(UnavailableReason::Silent), "serves", "perhaps only this machine cannot reach them");
     }
 
     #[test]
