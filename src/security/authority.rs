@@ -146,4 +146,26 @@ mod tests {
         let tls = TlsContext::of_pem(&pair, &first.certificate()).expect("the pair fits");
         assert_eq!(tls.trusted().len(), 1);
     }
+
+    #[test]
+    fn clients_of_an_intermediate_ca_are_trusted_by_its_issuer() {
+        let until = SystemTime::now() + Duration::from_secs(3600);
+        let new_root = || CertificateAuthority::new("root", until).expect("a new authority");
+        let (root, namesake) = (new_root(), new_root());
+
+        let mut params = params("intermediate", &[], until).expect("they are valid");
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let key = KeyPair::generate().expect("a key");
+        let certificate = params.signed_by(&key, &root.issuer).expect("the root has its key").pem();
+        let intermediate = CertificateAuthority { certificate, issuer: Issuer::new(params, key) };
+
+        let [root, namesake, intermediate] = [root, namesake, intermediate].map(|authority| {
+            let request = CertificateRequest { name: "a", hosts: &["a"], serial: 1, until };
+            let pair = authority.issue(&request).expect("it has its key");
+            TlsContext::of_pem(&pair, &authority.certificate()).expect("the pair fits")
+        });
+        assert!(root.trusts_clients_of(&intermediate) && intermediate.trusts_clients_of(&intermediate));
+        assert!(!intermediate.trusts_clients_of(&root));
+        assert!(!namesake.trusts_clients_of(&intermediate), "the issuer's name alone proves nothing");
+    }
 }

@@ -237,6 +237,14 @@ impl TlsContext {
         self.contexts().trusted.clone()
     }
 
+    /// Returns whether the trust stores show that this side accepts certificates of some clients of `other`: the stores
+    /// share a certificate, or an authority of this side has issued one that `other` trusts.
+    pub fn trusts_clients_of(&self, other: &TlsContext) -> bool {
+        let (own, other) = (self.contexts(), other.contexts());
+        let verifiers = own.client_verifier.as_ref().zip(other.client_verifier.as_ref());
+        verifiers.is_some_and(|(own, other)| own.trusts_any_of(other))
+    }
+
     /// Checks, without a connection, what a mutual handshake at this time (ms since 1970) would: that this side accepts
     /// `peer_chain_pem` (PEM, leaf first, may have intermediates) both as a server and as a client certificate. It
     /// checks no host names.

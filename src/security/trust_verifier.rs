@@ -123,6 +123,15 @@ impl TrustVerifier {
         })
     }
 
+    /// Returns whether a certificate in the store of `other` is in this store, too, or is issued by an authority in it.
+    pub(crate) fn trusts_any_of(&self, other: &TrustVerifier) -> bool {
+        let is_issued = |certificate| {
+            self.store.iter().any(|issuer| is_issued_by(certificate, issuer, self.algorithms.all))
+        };
+        other.store.iter().any(|certificate| self.store.contains(certificate))
+            || other.store.iter().any(is_issued)
+    }
+
     /// Runs the verification of a chain, and names a short key as the cause of a failure.
     fn naming_short_keys<T>(
         &self,

@@ -17,7 +17,6 @@ pub(crate) fn quorum_port_warning(tls: &ServerTls) -> Option<String> {
 
     // Checks of names do not help: a certificate may name the address from which its holder connects.
     let of_clients = clients.tls.filter(|tls| tls.settings().client_auth != ClientAuth::None);
-    let client_authorities = of_clients.map(|tls| tls.trusted()).unwrap_or_default();
     let (who, remedy) = match (members.accepts, members.tls) {
         (AcceptedTls::Plain, _) | (_, None) => {
             ("anybody", "set sslQuorum=true, or quorum.auth.serverRequireSasl=true")
@@ -28,7 +27,7 @@ pub(crate) fn quorum_port_warning(tls: &ServerTls) -> Option<String> {
         (AcceptedTls::Tls, Some(tls)) if tls.settings().client_auth != ClientAuth::Need => {
             ("anybody", "set ssl.quorum.clientAuth=need")
         }
-        (AcceptedTls::Tls, Some(tls)) if tls.trusted().iter().any(|it| client_authorities.contains(it)) => (
+        (AcceptedTls::Tls, Some(tls)) if of_clients.is_some_and(|other| tls.trusts_clients_of(&other)) => (
             "a client with a certificate",
             "give the members an authority of their own in ssl.quorum.trustStore.location",
         ),
