@@ -2,6 +2,7 @@
 //! to remove a client.
 
 use std::fs::{self, Permissions};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 
 use crate::testkit::client::{Client, query, try_query};
@@ -86,6 +87,19 @@ fn health_check_passes_with_tls_on_every_port() {
         assert!(server.stop().success());
         assert!(probe().expect_failure(1).contains("not serving"));
     }
+}
+
+#[test]
+fn admin_port_logs_its_connection_limit() {
+    let (dir, admin) = (Dir::new(), free_port());
+    let config = format!(
+        "dataDir={}\nclientPort={}\nadmin.serverPort={admin}\nadmin.serverAddress=127.0.0.1\n",
+        dir.data(),
+        free_port()
+    );
+    let mut server = Server::start(&dir, &config, &[]);
+    let _idle = Vec::from_iter((0..=64).map(|_| TcpStream::connect(("127.0.0.1", admin)).unwrap()));
+    server.wait_for("too many connections on the admin port");
 }
 
 #[test]

@@ -160,16 +160,18 @@ struct HttpConnectionState {
 }
 
 /// Closes a connection if the limit is reached: the oldest that still waits for its client, or else the oldest. File
-/// transfers do not count and are not closed, since they need a credential.
-fn evict_connection(connections: &mut Vec<Arc<HttpConnectionState>>) {
+/// transfers do not count and are not closed, since they need a credential. Returns whether one was closed.
+fn evict_connection(connections: &mut Vec<Arc<HttpConnectionState>>) -> bool {
     connections.retain(|connection| !connection.stop.is_cancelled());
     let evictable =
         || connections.iter().enumerate().filter(|(_, connection)| !connection.is_streaming.load(Relaxed));
-    if evictable().count() >= CONNECTIONS_MAX {
+    let is_full = evictable().count() >= CONNECTIONS_MAX;
+    if is_full {
         let waiting = evictable().find(|(_, connection)| !connection.is_answering.load(Relaxed));
         let oldest = waiting.or_else(|| evictable().next()).map_or(0, |(at, _)| at);
         connections.remove(oldest).stop.cancel();
     }
+    is_full
 }
 
 async fn accept(context: AdminContext, port: HttpPort, listener: TcpListener) {
@@ -180,7 +182,12 @@ async fn accept(context: AdminContext, port: HttpPort, listener: TcpListener) {
         }
     };
     while let Some((stream, from)) = incoming::accept(&listener, &context.stop, log_error).await {
-        evict_connection(&mut connections);
+        if evict_connection(&mut connections)
+            && let Some(suppressed) = context.tls.admin.record_rejection()
+        {
+            let name = port.name();
+            info!(max = CONNECTIONS_MAX, %from, suppressed, "too many connections on the {name} port; closing an older one");
+        }
         let state = Arc::new(HttpConnectionState {
             stop: context.stop.child_token(),
             ..HttpConnectionState::default()
@@ -197,6 +204,8 @@ async fn serve(
     (stream, from): (TcpStream, SocketAddr),
     state: Arc<HttpConnectionState>,
 ) {
+    // Marks the connection as ended for `evict_connection`, also after a failed handshake.
+    let _ended = state.stop.clone().drop_guard();
     let (tls, accepts) = port.tls(&context.tls);
 
     // A caller on this machine may also connect to an address other than loopback. Its own address is then the same.
@@ -252,9 +261,6 @@ async fn serve(
         () = limit => {}
         served = connection => drop(served), // a broken request concerns only its client
     }
-
-    // Marks the connection as ended for `evict_connection`.
-    state.stop.cancel();
 }
 
 /// The status and the text of an error.
@@ -532,6 +538,17 @@ mod tests {
         assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
         assert_eq!(read(slow.remove(0)).await, "", "the oldest was closed for it");
         context.stop.cancel();
+    }
+
+    #[tokio::test]
+    async fn failed_handshake_frees_its_place() {
+        let (context, _) = open(HttpTimeouts::default()).await;
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
+        drop(send(listener.local_addr().expect("the port is bound"), "GET / HTTP/1.1\r\n").await);
+        let state = Arc::new(HttpConnectionState::default());
+        let connection = listener.accept().await.expect("a client has connected");
+        serve(context, HttpPort::SecureMetrics, connection, Arc::clone(&state)).await;
+        assert!(state.stop.is_cancelled());
     }
 
     #[test]
