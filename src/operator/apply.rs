@@ -123,8 +123,11 @@ impl ActionExecutor<'_> {
         match action {
             PlanAction::Create(object) | PlanAction::Apply(object) => self.write(object).await,
             PlanAction::Delete { object, uid, .. } => {
-                revalidate::revalidate(self, action, ready(())).await?;
-                let preconditions = Preconditions { uid: Some(uid.clone()), resource_version: None };
+                let (observed, ()) = revalidate::revalidate(self, action, ready(())).await?;
+                // A PVC may have been bound since it was read.
+                let is_claim = object.kind == ObjectKind::PersistentVolumeClaim;
+                let resource_version = observed.metadata(object, "resourceVersion").filter(|_| is_claim);
+                let preconditions = Preconditions { uid: Some(uid.clone()), resource_version };
                 delete(&self.api(object.kind), &object.name, preconditions).await
             }
             PlanAction::Recreate { object, uid, .. } => {

@@ -22,7 +22,7 @@ use crate::observe::observed_state::{ObservedState, PodSummary};
 use crate::observe::{admin_client, pod_summary};
 use crate::plan::endpoints::EndpointChange;
 use crate::plan::{PlanAction, PodRemoval};
-use crate::runtime::endpoint_guard;
+use crate::runtime::endpoint_guard::{WRITE_LIMIT, update_service};
 
 /// Time for clients to move to other members before a restart.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -132,7 +132,7 @@ impl ActionExecutor<'_> {
         if let Ok(Some(pod)) = api.get_opt(name).await
             && pod.metadata.uid.as_ref() == Some(uid)
         {
-            endpoint_guard::update_service(self.client, &pod, EndpointChange::Exclude).await;
+            update_service(self.client, &pod, EndpointChange::Exclude, WRITE_LIMIT).await;
         }
         Ok(())
     }

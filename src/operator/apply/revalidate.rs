@@ -33,16 +33,25 @@ pub async fn revalidate<T>(
     last_read: impl Future<Output = T>,
 ) -> Result<(ObservedState, T), Error> {
     let started = Instant::now();
-    let mut observed = Box::pin(observe_again(performer)).await?;
-    let (lease, read) = tokio::join!(performer.lease.verify(performer.client), last_read);
+    let (client, desired, earlier) = (performer.client, performer.desired, performer.observed);
+    let resource = read_resource(performer).await?;
+    let observed = observe(client, &resource, desired, earlier.memory.clone(), earlier.generated.clone());
+    let mut observed = Box::pin(observed).await.map_err(cannot_read)?;
+
+    // Those reads may have taken long, and the user may have paused the ensemble or edited its spec meanwhile.
+    let (lease, latest, read) =
+        tokio::join!(performer.lease.verify(client), read_resource(performer), last_read);
     lease.map_err(|_| Error::LeaseNotHeld)?;
+    if latest?.metadata.annotations != resource.metadata.annotations {
+        return Err(resource_changed());
+    }
 
     // The quorum depends on the reports, so they come after all calls of the API server, however slow those are.
     let verified = Instant::now();
-    refresh_reports(performer.desired, &mut observed).await;
+    refresh_reports(desired, &mut observed).await;
 
     // Planning again checks every rule against the live state, without a second copy of the rules here.
-    let plan = plan::plan(performer.desired, "", &observed, Timestamp::now().as_millisecond());
+    let plan = plan::plan(desired, "", &observed, Timestamp::now().as_millisecond());
     if !plan.actions.iter().any(|other| deletes_the_same(action, other)) {
         return Err(Error::StaleState("the ensemble has changed since the plan was made".to_owned()));
     }
@@ -57,25 +66,24 @@ pub async fn revalidate<T>(
     Ok((observed, read))
 }
 
-async fn observe_again(performer: &ActionExecutor<'_>) -> Result<ObservedState, Error> {
-    let (client, desired) = (performer.client, performer.desired);
-    let api = Api::<CoordinationEnsemble>::namespaced(client.clone(), &desired.namespace);
-    let failed =
-        |error| Error::Api { what: "read the ensemble before a deletion".to_owned(), error: Box::new(error) };
-    let resource = api.get(&desired.name).await.map_err(failed)?;
+/// Reads the resource. The plan's desired state is used again, so it must still belong to the same resource and the same spec.
+async fn read_resource(performer: &ActionExecutor<'_>) -> Result<CoordinationEnsemble, Error> {
+    let desired = performer.desired;
+    let api = Api::<CoordinationEnsemble>::namespaced(performer.client.clone(), &desired.namespace);
+    let resource = api.get(&desired.name).await.map_err(cannot_read)?;
 
-    // The plan's desired state is used again, so it must still belong to the same resource and the same spec.
     let meta = &resource.metadata;
     let is_same =
         meta.uid.as_ref() == Some(&desired.uid) && meta.generation.unwrap_or(0) == desired.generation;
-    if !is_same || meta.deletion_timestamp.is_some() {
-        return Err(Error::StaleState("the resource has changed since the plan was made".to_owned()));
-    }
+    if is_same && meta.deletion_timestamp.is_none() { Ok(resource) } else { Err(resource_changed()) }
+}
 
-    let earlier = performer.observed;
-    observe(client, &resource, desired, earlier.memory.clone(), earlier.generated.clone())
-        .await
-        .map_err(failed)
+fn resource_changed() -> Error {
+    Error::StaleState("the resource has changed since the plan was made".to_owned())
+}
+
+fn cannot_read(error: kube::Error) -> Error {
+    Error::Api { what: "read the ensemble before a deletion".to_owned(), error: Box::new(error) }
 }
 
 /// Reports whether two actions delete the same pod or object. Their reasons may differ.

@@ -302,3 +302,25 @@ async fn pod_is_replaced_although_each_call_is_slow() {
     perform(&operator, &planned, restart.expect("it is to be replaced")).await.expect("nothing has changed");
     assert_eq!(mock.object(POD), None);
 }
+
+#[tokio::test]
+async fn pause_during_the_revalidation_cancels_a_deletion() {
+    let (mock, operator, resource) = with_crashing_pod().await;
+    let planned = look(&operator, &resource).await;
+    let restart = planned.2.actions.iter().find(|action| matches!(action, PlanAction::RestartPod { .. }));
+    mock.take_requests();
+    mock.plant("get", "/secrets/", Fault::Delay(Duration::from_millis(200)));
+
+    // The revalidation asks for Secrets only after it has read the resource.
+    let pause = async {
+        let is_observing = async || mock.take_requests().iter().any(|seen| seen.path.contains("/secrets/"));
+        crate::wait::until_async("the objects are read", is_observing).await;
+        let mut paused = mock.object(ENSEMBLE).expect("the operator never deletes it");
+        paused["metadata"]["annotations"] = json!({"quorate.dev/paused": "true"});
+        mock.put(ENSEMBLE, paused);
+    };
+    let (refused, ()) =
+        tokio::join!(perform(&operator, &planned, restart.expect("it is to be replaced")), pause);
+    assert!(matches!(refused, Err(Error::StaleState(_))), "{refused:?}");
+    assert!(mock.object(POD).is_some());
+}

@@ -39,10 +39,10 @@ use crate::runtime::kube_clients::{self, KubeClients};
 const LOOK: Duration = Duration::from_millis(250);
 /// Timeout of a connection, after which the node counts as unreachable. Even busy nodes accept within 1 ms.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
-/// Timeout of an exclusion. The API server may have been on the lost node, too.
-const EXCLUDE_LIMIT: Duration = Duration::from_secs(2);
-/// Timeout of an inclusion. It must succeed on a slow API server, since Kubernetes never restores the label.
-const INCLUDE_LIMIT: Duration = Duration::from_secs(5);
+/// Timeout of a write, which also succeeds on a slow API server.
+pub const WRITE_LIMIT: Duration = Duration::from_secs(5);
+/// The same after the loss of a node. The API server may have been on that node, too.
+const URGENT_WRITE_LIMIT: Duration = Duration::from_secs(2);
 
 /// Checks the nodes of all members, and updates the client Services, until the future is dropped.
 pub async fn run(clients: KubeClients) {
@@ -214,18 +214,19 @@ impl EndpointGuard {
             if let (EndpointChange::Exclude, Some(silence)) = (change, self.silences.get_mut(&member.uid())) {
                 silence.was_withdrawn = true;
             }
-            update_service(&self.client, &member.pod, change).await;
+            let limit = if change == EndpointChange::Exclude { URGENT_WRITE_LIMIT } else { WRITE_LIMIT };
+            update_service(&self.client, &member.pod, change, limit).await;
         }
     }
 }
 
 /// Excludes a pod from the client Service, or includes it again.
-pub async fn update_service(client: &Client, pod: &Pod, change: EndpointChange) {
+pub async fn update_service(client: &Client, pod: &Pod, change: EndpointChange, limit: Duration) {
     let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name_any());
     let (key, value) = label(pod);
-    let (value, limit) = match change {
-        EndpointChange::Exclude => (None, EXCLUDE_LIMIT),
-        EndpointChange::Include => (Some(value), INCLUDE_LIMIT),
+    let value = match change {
+        EndpointChange::Exclude => None,
+        EndpointChange::Include => Some(value),
     };
 
     // With the uid, so that the write fails for a new pod of the same name.
