@@ -33,7 +33,7 @@ spec:
   network:
     policy:
       enabled: true
-      # List the pods of each tenant. The operator and the backups need no entry.
+      # List the pods of each tenant. The backups need no entry, nor does the operator, unless it has hostNetwork.
       allowClientsFrom:
       - podSelector:
           matchLabels:

@@ -116,9 +116,7 @@ pub struct ActionExecutor<'a> {
 impl ActionExecutor<'_> {
     pub async fn execute(&self, action: &PlanAction) -> Result<(), Error> {
         // Checked for every action: the lease may run out in the middle of a plan.
-        if !self.lease.holds() {
-            return Err(Error::LeaseNotHeld);
-        }
+        self.check_lease()?;
 
         match action {
             PlanAction::Create(object) | PlanAction::Apply(object) => self.write(object).await,
@@ -157,6 +155,11 @@ impl ActionExecutor<'_> {
                 self.restart_pod(action, *server, pod, uid, *removal).await
             }
         }
+    }
+
+    /// Fails unless this operator still holds the lease, by its own clock.
+    fn check_lease(&self) -> Result<(), Error> {
+        if self.lease.holds() { Ok(()) } else { Err(Error::LeaseNotHeld) }
     }
 
     /// Applies a step to the certificates and writes their Secrets.

@@ -288,16 +288,15 @@ async fn unexpandable_pvcs(
         claim.binding == PvcPhase::Bound && size > quantity::parse(&claim.requested)
     };
 
-    let mut unexpandable = Vec::new();
-    for claim in claims.iter().filter(is_short) {
-        let Some(class) = &claim.class else { continue };
+    let api = Api::<StorageClass>::all(client.clone());
+    let name_if_unexpandable = async |claim: &PvcSummary| {
+        let Some(class) = &claim.class else { return Ok::<_, kube::Error>(None) };
         // Without the right to read StorageClasses the expansion is tried, and the API server rejects it if need be.
-        let class = if_allowed(Api::<StorageClass>::all(client.clone()).get_opt(class).await)?.flatten();
-        if class.is_some_and(|class| class.allow_volume_expansion != Some(true)) {
-            unexpandable.push(claim.name.clone());
-        }
-    }
-    Ok(unexpandable)
+        let class = if_allowed(api.get_opt(class).await)?.flatten();
+        Ok(class.filter(|class| class.allow_volume_expansion != Some(true)).map(|_| claim.name.clone()))
+    };
+    let short: Vec<_> = claims.iter().filter(is_short).map(name_if_unexpandable).collect();
+    Ok(try_join_all(short).await?.into_iter().flatten().collect())
 }
 
 /// Returns the StorageClasses that a pending PVC or a change of the spec needs and the cluster lacks.

@@ -112,7 +112,11 @@ impl ActionExecutor<'_> {
         match tokio::time::timeout(REMOVAL_TIMEOUT, call).await {
             // No retry would help: the eviction API rejects such a pod for ever.
             Ok(Err(kube::Error::Api(status))) if status.message.contains(SEVERAL_BUDGETS) => {
-                if params.dry_run { Ok(()) } else { delete(&api, name, preconditions).await }
+                if params.dry_run {
+                    return Ok(());
+                }
+                self.check_lease()?;
+                delete(&api, name, preconditions).await
             }
             reply => removed("evict", name, reply),
         }

@@ -60,9 +60,7 @@ pub async fn revalidate<T>(
         let seconds = started.elapsed().as_secs();
         return Err(Error::StaleState(format!("revalidating the action took {seconds} s")));
     }
-    if !performer.lease.holds() {
-        return Err(Error::LeaseNotHeld);
-    }
+    performer.check_lease()?;
     Ok((observed, read))
 }
 

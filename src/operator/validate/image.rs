@@ -12,7 +12,7 @@ use crate::crd::{CoordinationEnsemble, EnsembleSpec, ImageSpec, PinnedStatus};
 use crate::desired_state::UpgradePolicy;
 
 /// Returns the present pin, or that of `spec.version` if that is another version. The operator's version gets the operator's
-/// digest, unless the spec names another image.
+/// digest, unless the spec names another image. It loses the digest when the operator does, under the same tag.
 pub(super) fn pin(resource: &CoordinationEnsemble, defaults: &Defaults) -> PinnedStatus {
     let (spec, own) = (&resource.spec, defaults.pin());
     let present_pin = known_pin(resource, defaults);
@@ -22,7 +22,8 @@ pub(super) fn pin(resource: &CoordinationEnsemble, defaults: &Defaults) -> Pinne
         None if defaults.upgrades == UpgradePolicy::InTurn => return present_pin.unwrap_or(own),
         None => present_pin.unwrap_or_else(|| own.clone()),
     };
-    if pin.version == own.version && has_digest_for(&own, &spec.image) { own } else { pin }
+    let is_own_image = has_digest_for(&own, &spec.image) || pin.image == own.image;
+    if pin.version == own.version && is_own_image { own } else { pin }
 }
 
 /// Returns the image of the spec. Parts that the spec omits come from the pin.
@@ -167,8 +168,7 @@ mod tests {
 
     #[test]
     fn members_keep_their_digest_when_the_operator_is_upgraded() {
-        for next in [operator("0.7.0", "q:0.7.0@b"), operator("0.7.0", "q:0.7.0"), operator("0.6.0", "q:v6")]
-        {
+        for next in [operator("0.7.0", "q:0.7.0@b"), operator("0.7.0", "q:0.7.0")] {
             for spec in ["{}", "version: 0.6.0"] {
                 let mut resource = new_ensemble();
                 check(&mut resource, &operator("0.6.0", "q:v6@a"), spec, "q:v6@a");
@@ -181,9 +181,9 @@ mod tests {
     }
 
     #[test]
-    fn members_follow_a_new_digest_of_their_version() {
+    fn members_follow_a_new_or_removed_digest_of_their_version() {
         let (mut resource, mut mirrored) = (new_ensemble(), new_ensemble());
-        for image in ["q:0.6.0", "q:0.6.0@a", "moved/q:rebuilt@b"] {
+        for image in ["q:0.6.0", "q:0.6.0@a", "q:0.6.0", "moved/q:rebuilt@b"] {
             check(&mut resource, &operator("0.6.0", image), "{}", image);
             check(&mut mirrored, &operator("0.6.0", image), "image: {repository: mirror}", "mirror:0.6.0");
         }
