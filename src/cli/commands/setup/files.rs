@@ -1,7 +1,8 @@
 //! Reads and writes the files of `quorate setup`.
 //!
 //! Invariants:
-//! * a reader sees the old file or the whole new one, which has its mode and group from the start.
+//! * a reader sees the old file or the whole new one, which has its mode and group from the start;
+//! * a file that already has the wanted content, mode and group keeps its inode and its time.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
@@ -107,13 +108,24 @@ pub fn write_as(path: &Path, content: &[u8], mode: u32, group: Option<u32>) -> a
     replace(path, content, mode, (None, group))
 }
 
-/// Writes a file durably. Missing directories are created as private ones.
+/// Writes a file durably, unless it is as wanted. Missing directories are created as private ones.
 fn replace(
     path: &Path,
     content: &[u8],
     mode: u32,
     (user, group): (Option<u32>, Option<u32>),
 ) -> anyhow::Result<()> {
+    let is_as_wanted = |old: fs::Metadata| {
+        old.is_file()
+            && old.mode() & 0o7777 == mode
+            && user.is_none_or(|user| user == old.uid())
+            && group.is_none_or(|group| group == old.gid())
+            && fs::read(path).is_ok_and(|found| found == content)
+    };
+    if fs::symlink_metadata(path).is_ok_and(is_as_wanted) {
+        return Ok(());
+    }
+
     let write = || {
         let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
