@@ -12,6 +12,7 @@ from system.kit.client import srvr
 from system.kit.clock import LIMIT_SECONDS, until, within
 from system.kit.ensemble import read_config, write_config
 from system.kit.programs import QUORATE, Product
+from system.manual import ssh
 
 NAMES = ("zk1", "zk2", "zk3", "new1", "new2", "new3", "desk")
 CONFIG = "/etc/zookeeper/zoo.cfg"
@@ -171,7 +172,7 @@ class Network:
         self.add_program("systemctl", '[ "$*" = "disable --now quorate" ] && zkServer.sh stop')
 
         # A host without a server refuses connections at once, so all exist from the start.
-        self._hosts = []
+        self._hosts, self._start_sshd = [], lambda host: None
         hosts = [self.add_host(name) for name in NAMES]
         self.old, self.new, self.desk = hosts[:3], hosts[3:6], hosts[6]
 
@@ -182,7 +183,26 @@ class Network:
         self._hosts.append(added)
         for host in self._hosts:
             host.write("/etc/hosts", "127.0.0.1 localhost", *(f"{it.address} {it}" for it in self._hosts))
+        self._start_sshd(added)
         return added
+
+    def allow_ssh(self, hosts=None, sudo_password=None):
+        """Lets the desk run `ssh HOST` as `ssh.USER`, on `hosts` or else all, and on those added later.
+
+        A login has Debian's PATH, and so finds only the `systemctl` that `add_program` was last given, and
+        the `quorate` that the case installs in /usr/bin. All hosts share /tmp.
+        """
+
+        def start_sshd(host):
+            script = (self.programs / "systemctl").read_text().partition("\n")[2]
+            host.write("/usr/bin/systemctl", "#!/bin/sh", f"SERVER_LOG={shlex.quote(str(host.log))}", script)
+            host.path("/usr/bin/systemctl").chmod(0o755)
+            ssh.start_server(host, self.desk, sudo_password)
+
+        ssh.configure_client(self.desk)
+        self._start_sshd = start_sshd
+        for host in hosts or [it for it in self._hosts if it is not self.desk]:
+            start_sshd(host)
 
     def add_program(self, name, script):
         """Puts a shell script on the PATH of every host."""

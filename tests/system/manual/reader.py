@@ -15,13 +15,54 @@ VARYING = re.compile(STATUS_FIGURES + r"|\S+T\S+Z|0x\w+|:\d{5}\b|^\d+$|\d(?= lea
 # A host has no systemd, so this runs the installed unit's command as the unit's user.
 SYSTEMCTL = f"""
     unit=/etc/systemd/system/quorate.service
-    case "$*" in
-      "enable --now quorate" | "start quorate")
-        sudo -u $(sed -n 's/^User=//p' $unit) $(sed -n 's/^ExecStart=//p' $unit) {IN_BACKGROUND} ;;
-      "stop quorate") zkServer.sh stop ;;
-      "restart quorate") systemctl stop quorate && systemctl start quorate ;;
-      "reload quorate") kill -HUP "$(cat /var/lib/server.pid)" ;;
-      *) exit 1 ;;
+    pid() {{ cat /var/lib/server.pid 2>/dev/null; }}
+    is_active() {{ grep -qs '^State:.[^Z]' /proc/"$(pid)"/task/*/status; }}
+    fail() {{ echo "$2" >&2; exit "$1"; }}
+
+    start() {{
+      ! is_active || return 0
+      user=$(sed -n 's/^User=//p' $unit)
+      umask 022
+      setsid setpriv --reuid $user --regid $user --clear-groups $(sed -n 's/^ExecStart=//p' $unit) \\
+        {IN_BACKGROUND}
+
+      # Only a login over ssh waits, as the unit does, for a server that exits at once. The cases' own
+      # starts return immediately, so that they can watch the server start or fail.
+      [ -n "$SUDO_USER" ] || return 0
+      for _ in $(seq 200); do
+        is_active && ! ss -Hltnp | grep -q "pid=$(pid)," || break
+        sleep 0.05
+      done
+      sleep 0.2
+      is_active || fail 1 "Job for quorate.service failed."
+    }}
+    stop() {{
+      ! is_active || kill "$(pid)"
+      while is_active; do sleep 0.05; done
+      rm -f /var/lib/server.pid
+    }}
+
+    words= say=echo
+    for word; do
+      case $word in -q | --quiet) say=: ;; *) words="$words ${{word%.service}}" ;; esac
+    done
+    if [ "$words" = " is-active quorate" ]; then
+      is_active && $say active && exit
+      $say inactive
+      exit 3
+    fi
+
+    [ "$(id -u)" = 0 ] || fail 1 "Failed to $1: Access denied"
+    case $words in *start* | *enable*) [ -e $unit ] || fail 5 "Unit quorate.service not found." ;; esac
+    case ${{words# }} in
+      "enable --now quorate" | "start quorate") start ;;
+      "disable --now quorate" | "stop quorate") stop ;;
+      "restart quorate") stop && start ;;
+      "reload quorate")
+        is_active || fail 1 "quorate.service is not active, cannot reload."
+        kill -HUP "$(pid)" ;;
+      "enable quorate" | daemon-reload) ;;
+      *) fail 1 "the tests' systemctl does not know: $*" ;;
     esac"""
 SUDO = """
     user=root
