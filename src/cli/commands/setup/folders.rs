@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use quorate_base::settings::ZooCfg;
-use quorate_server::config::{HostInputs, RawConfig, check};
+use quorate_server::config::RawConfig;
 
 use super::args::parse_host;
 use super::credentials::{Credentials, KEY_STORES, logins_in, random_text, remove_bundle};
@@ -18,7 +18,7 @@ use super::files;
 use super::merge::{Merge, listed, without_members};
 use super::roster::{LABEL, Machine, MemberLabel, ROSTER, Roster};
 use super::rotations::Rotations;
-use super::settings::{admin_ports, initial_settings, initial_settings_of_0_4};
+use super::settings::{admin_ports, check_text, initial_settings, initial_settings_of_0_4};
 
 /// The name of the administrator's folder.
 pub const ADMIN: &str = "admin";
@@ -160,12 +160,7 @@ impl EnsembleFolders {
             (&self.roster.members[0], self.credentials.dir.join(CONFIG).display().to_string());
         let mut raw = RawConfig::parse(&name, &self.roster.config_of(member, &self.settings).to_string())?;
         given.iter().for_each(|(key, value)| raw.set_from_request("command line", key, value));
-        let inputs =
-            HostInputs { my_id: Some(("myid".to_owned(), member.id.to_string())), ..HostInputs::default() };
-
-        // Earlier problems may repeat the last one, for the line that a given setting has become.
-        let last = check(&raw, &inputs).err().and_then(|mut problems| problems.pop());
-        last.map_or(Ok(()), |problem| bail!("nothing was changed: {problem}"))
+        check_text(&raw, member.id, None).context("nothing was changed").map(drop)
     }
 
     /// Stores the roster and the settings, and makes all other folders agree with them and the credentials.

@@ -1,8 +1,9 @@
-//! The `zoo.cfg` with which an ensemble of `quorate setup` begins, without its server lines.
+//! The `zoo.cfg` with which an ensemble of `quorate setup` begins, without its server lines, and the check of its text.
 //!
 //! See also: the operator's settings, with which a test compares these (`operator::render`).
 
 use quorate_base::settings::{ZooCfg, keys, tls_keys};
+use quorate_server::config::{HostInputs, RawConfig, check};
 
 use super::roster::Roster;
 
@@ -98,6 +99,22 @@ pub fn admin_ports(settings: &ZooCfg) -> String {
     let has_tls =
         settings.value(keys::ADMIN_FORCE_HTTPS).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     if has_tls { format!("https://:{port}") } else { port.to_owned() }
+}
+
+/// Returns what `--check` would say about the text of the settings of member `id`, and fails if a start would. It opens no
+/// file, so `dynamic` is the name and the text of the one that `dynamicConfigFile` names.
+pub fn check_text(raw: &RawConfig, id: u8, dynamic: Option<(String, String)>) -> anyhow::Result<Vec<String>> {
+    let inputs = HostInputs { dynamic, my_id: Some(("myid".to_owned(), id.to_string())), host_name: None };
+
+    // Earlier problems may repeat the last one, for the line that a setting of the command line has become.
+    let (_, mut warnings) = check(raw, &inputs)
+        .map_err(|mut problems| problems.pop().expect("a refused configuration has a problem"))?;
+
+    let mut once_each = raw.clone();
+    once_each.refuse_repeated();
+    let repeated = check(&once_each, &inputs).err().into_iter().flatten();
+    warnings.extend(repeated.map(|problem| format!("{problem}; the last line applies")));
+    Ok(warnings)
 }
 
 #[cfg(test)]
