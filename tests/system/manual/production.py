@@ -52,7 +52,7 @@ class Guide:
 
 
 class Production:
-    """The ensemble after the first ten commands of the page, with Curator connected as `shop`."""
+    """The ensemble of the page, with Curator connected as `shop`. Its folders are installed by hand."""
 
     def __init__(self, network, has_application=True):
         network.add_program("systemctl", SYSTEMCTL)
@@ -61,11 +61,10 @@ class Production:
         self._guide = guide = Guide("install", self.desk)
 
         for host in self.members:
-            self._install_program(host)
+            self.install_program(host)
         guide.run("--app shop")
         guide.run("install prod/admin")
-        for host in self.members:
-            self._install_and_start(host)
+        self._start_members()
         self.wait_for_members()
         guide.run_as_shown("sasl:shop")
         guide.run_as_shown("create /welcome world")
@@ -86,14 +85,17 @@ class Production:
         return host.address if host in self.network.new else host.name
 
     def set_up(self, host):
-        self._install_program(host)
+        self.install_program(host)
         self._install_and_start(host)
+
+    def install_program(self, host):
+        host.path("quorate").symlink_to(QUORATE)
+        self._guide.run("quorate /usr/bin/", on=host)
 
     def install_folders(self, hosts=None):
         for host in hosts or self.members:
             host.run(f"cp -r {self.desk.directory}/*/{self.name(host)} {host}")
-            self._guide.run("install zk1", on=host, own={"zk1": host.name})
-            host.run(f"rm -r {host}")
+            host.run(f"sudo quorate setup install {host} && rm -r {host}")
 
     def start_standbys(self):
         """Starts three standbys, whose folders are in `standby`, and returns their hosts."""
@@ -106,9 +108,10 @@ class Production:
         file.write_text(json.dumps(ensemble))
 
         guide.run("renew standby/admin")
-        guide.run("zk3:2281")
         for host in standbys:
-            self.set_up(host)
+            self.install_program(host)
+        guide.run("zk3:2281")
+        self._start_standbys(standbys)
         return standbys
 
     def wait_for_members(self):
@@ -165,13 +168,17 @@ class Production:
     def lock_again(self):
         assert self._query_application("lock") == [self.session, self.session, "0"]
 
-    def _install_program(self, host):
-        host.path("quorate").symlink_to(QUORATE)
-        self._guide.run("quorate /usr/bin/", on=host)
+    def _start_members(self):
+        for host in self.members:
+            self._install_and_start(host)
+
+    def _start_standbys(self, standbys):
+        for host in standbys:
+            self._install_and_start(host)
 
     def _install_and_start(self, host):
         self.install_folders([host])
-        self._guide.run("--now quorate", on=host)
+        systemctl("enable --now", host)
 
     def _start_application(self, bundle):
         properties = {
@@ -195,6 +202,18 @@ class Production:
         reply = is_ready and self._application.stdout.readline()
         assert reply, "the application does not work; see shop.log"
         return reply.split()
+
+
+class DeployedProduction(Production):
+    """The same ensemble, started over `ssh` by the six commands of the page."""
+
+    def _start_members(self):
+        self.network.allow_ssh([*self.members, *self.network.new])
+        self._guide.run("deploy --start")
+        self.desk.run("quorate status", "3 of 3 voters up")
+
+    def _start_standbys(self, _standbys):
+        Guide("../migrate/new-servers", self.desk).run("deploy --start")
 
 
 def systemctl(action, *hosts):

@@ -9,10 +9,10 @@ import pytest
 from system.backups.seaweed import Seaweed
 from system.kit.clock import until
 from system.kit.network import ROUTER
-from system.manual import pages
+from system.manual import pages, ssh
 from system.manual.hosts import serve
 from system.manual.procedures import BASICS, printed
-from system.manual.production import CONFIG, CURL, DATA, METRICS_FORMAT, Guide, Production, systemctl
+from system.manual.production import CONFIG, CURL, DATA, METRICS_FORMAT, DeployedProduction, Guide, systemctl
 from system.manual.reader import is_shown
 
 pytestmark = pytest.mark.ci
@@ -27,11 +27,12 @@ RUN_ELSEWHERE = {
 
 
 def test_all_guides_on_one_secured_ensemble(network):
-    prod = Production(network)
+    prod = DeployedProduction(network)
     for page, take_steps in (
         ("install", check_installation),
         ("../develop/connecting", connect),
         ("applications", add_applications),
+        ("applications", add_paths),
         ("applications", rotate_password),
         ("applications", revoke_logins),
         ("applications", fence_data),
@@ -39,14 +40,16 @@ def test_all_guides_on_one_secured_ensemble(network):
         ("members", add_member),
         ("members", remove_member),
         ("members", replace_machine),
+        ("members", install_by_hand),
         ("upgrading", upgrade),
         ("monitoring", show_status),
         ("monitoring", monitor),
         ("backup", back_up),
         ("backup", restore),
-        ("monitoring", check_audit_file),
-        ("failures", recover),
+        ("backup", restore_on_new_disks),
         ("failures", replace_disk),
+        ("failures", recover),
+        ("failures", read_one_member),
         ("shell", edit),
         ("tools", inspect),
         ("subtrees", undo_and_copy),
@@ -83,12 +86,12 @@ def connect(prod, guide):
 def add_applications(prod, guide):
     desk = prod.desk
     guide.run("add-app prod/admin billing")
-    for name in "solr", "kafka", "monitor":
+    for name in "solr", "dubbo", "kafka", "monitor":
         desk.run("quorate setup add-app prod/admin " + name)
-    prod.install_folders(prod.members[:2])
+    desk.run("prod/admin/deploy zk1 zk2", "zk3")
     desk.run_until("quorate status", "zk3:2281 has other logins than another member (2 in all")
     desk.run("quorate tenant list", "the members differ in the login of billing")
-    prod.install_folders(prod.members[2:])
+    guide.run("deploy")
     guide.run("sasl:billing")
     for host in prod.members:
         desk.run_until(as_application("billing", f"ls / --server {host}:2281/billing"))
@@ -98,10 +101,21 @@ def add_applications(prod, guide):
     desk.run_until(as_application("solr", "ls /"))
 
 
+def add_paths(prod, guide):
+    def create(path):
+        return as_application("dubbo", f"create {path}/provider --server zk1:2281")
+
+    guide.run("dubbo --writer sasl:dubbo")
+    prod.desk.run_until(create("/dubbo"))
+    prod.desk.run(create("/services"), status=1)
+    guide.run("services --writer sasl:dubbo")
+    prod.desk.run_until(create("/services"))
+
+
 def rotate_password(prod, guide):
     desk = prod.desk
     guide.run("rotate-password prod/admin billing")
-    prod.install_folders()
+    guide.run("deploy")
     client = desk.spawn("exec env " + as_application("billing", "lock /job -- sleep 600"))
     desk.run_until("quorate status", "accepted by every member; connections with an old password: 1")
     guide.run_as_shown("quorate status")
@@ -111,7 +125,7 @@ def rotate_password(prod, guide):
 
     new = desk.path("prod/admin/next/billing/password").read_text()
     guide.run("--finish")
-    prod.install_folders()
+    guide.run("deploy")
     assert [host.path("/etc/quorate/apps/billing").read_text() for host in prod.members] == [new] * 3
     guide.run("--abandon", "found no rotation")
 
@@ -123,7 +137,7 @@ def revoke_logins(prod, guide):
     guide.run("tenant list", "billing")
     guide.run("prod/admin super")
     guide.run("remove-app prod/admin solr")
-    prod.install_folders()
+    guide.run("deploy")
 
     for host in prod.members:
         for folder in "old-admin", "old-admin/apps/billing", "old-admin/apps/solr":
@@ -148,11 +162,11 @@ def fence_data(prod, guide):
 
 def change_settings(prod, guide):
     desk = prod.desk
-    guide.run("--memory 2G")
     desk.run("quorate setup set prod/admin audit.enable=true")
-    prod.install_folders()
+    guide.run("deploy")
+    guide.run("--memory 2G")
+    guide.run("deploy")
     for host in prod.members:
-        host.run("systemctl reload quorate")
         desk.run_until(f"{CURL} https://{host}:8080/commands/configuration", '"max_client_cnxns": 200')
 
     def serials():
@@ -160,10 +174,11 @@ def change_settings(prod, guide):
         fetch = "openssl s_client -connect {} 2>/dev/null | openssl x509 -noout -serial"
         return {desk.run(fetch.format(port)) for port in ports}
 
-    old = serials()
+    old, processes = serials(), server_processes(prod)
     guide.run("renew prod/admin")
-    prod.install_folders()
+    guide.run("deploy")
     until("every port has a new certificate", lambda: not serials() & old)
+    assert server_processes(prod) == processes, "a renewal has restarted a member"
 
 
 def add_member(prod, guide):
@@ -171,24 +186,25 @@ def add_member(prod, guide):
     guide.repeat_until_shown("member list", *guide.outputs("member list"))
 
     added = prod.network.add_host("zk4")
+    prod.install_program(added)
     guide.run_as_shown("add-member prod/admin zk4")
     guide.run_as_shown("add 4 zk4")
-    prod.set_up(added)
+    guide.run("--start zk4")
     guide.run_as_shown("promote 4")
     guide.run_as_shown("--joined")
     guide.run("install prod/admin")
     prod.members.append(added)
-    prod.install_folders()
+    guide.run("deploy")
 
 
 def remove_member(prod, guide):
     # The removal of a leader begins with a transfer.
     prod.make_leader(prod.members[3])
     guide.run_as_shown("remove 4")
-    systemctl("stop", prod.members.pop())
     guide.run_as_shown("remove-member prod/admin zk4")
     guide.run("install prod/admin")
-    prod.install_folders()
+    guide.run("deploy")
+    systemctl("disable --now", prod.members.pop())
 
 
 def replace_machine(prod, guide):
@@ -198,14 +214,31 @@ def replace_machine(prod, guide):
     prod.desk.run("quorate member remove 1", *pages.quotes(guide.page, "nothing was changed"), status=1)
     host.run(f"rm -r {DATA} /etc/quorate /etc/systemd/system/quorate.service*")
 
-    host.run(f"cp -r {prod.desk.directory}/prod/zk2 .")
-    guide.run("install zk2", on=host)
-    guide.run("--now quorate", on=host)
+    guide.run("--start zk2")
     prod.desk.run("quorate status --wait")
-    host.run("rm -r zk2")
 
     guide.run_as_shown("transfer 2")
     assert prod.leader() is host
+
+
+def install_by_hand(prod, guide):
+    desk, host = prod.desk, prod.members[0]
+
+    def run_there(end, *parts):
+        desk.run(f"ssh {host} {guide.command(end)}", *parts)
+
+    desk.run("quorate setup set prod/admin maxClientCnxns=300")
+    guide.run("zk1 zk1:")
+    run_there("install zk1", "systemctl reload quorate")
+    run_there("rm -r zk1")
+    assert not host.path(f"{ssh.HOME}/zk1").exists()
+    run_there("--now quorate")
+    run_there("reload quorate")
+    desk.run_until(f"{CURL} https://{host}:8080/commands/configuration", '"max_client_cnxns": 300')
+    run_there("restart quorate")
+
+    # The script goes on from there.
+    guide.run("deploy")
 
 
 def upgrade(prod, guide):
@@ -241,9 +274,10 @@ def monitor(prod, guide):
         prod.desk.run(f"{CURL} --fail https://zk1:8080/{path}")
     assert any(re.search("audit.*shop.*create", host.output()) for host in prod.members)
 
-    # The restarts of the restore apply this.
     guide.run("audit.file=audit.log")
-    prod.install_folders()
+    guide.run("deploy")
+    for host in prod.members:
+        host.run(f"cat {DATA}/audit.log", "operation=serverStart")
 
 
 def back_up(prod, guide):
@@ -268,6 +302,7 @@ def restore(prod, guide):
     first = prod.members[0]
     systemctl("stop", first)
     prod.desk.run_until("quorate status", "2 of 3 voters up", "leads")
+    guide.run("deploy", f"left stopped: {first}")
     guide.run("--epoch 1000", "Stop every member first", on=first, status=1)
 
     systemctl("stop", *prod.members)
@@ -292,9 +327,22 @@ def restore(prod, guide):
     prod.start_application()
 
 
-def check_audit_file(prod, _guide):
+def restore_on_new_disks(prod, guide):
+    prod.desk.run("quorate snapshot save latest.gz")
+    systemctl("stop", *prod.members)
+    prepare_new_disks(prod, guide, prod.members)
     for host in prod.members:
-        host.run("cat /var/lib/quorate/audit.log", "operation=serverStart")
+        own = {"tree.gz": f"{prod.desk.directory}/latest.gz", "1000": "5000"}
+        guide.run("--epoch 1000", on=host, own=own)
+    prod.desk.run("prod/admin/deploy --start")
+    prod.expect_new_session()
+    prod.lock_again()
+
+
+def replace_disk(prod, guide):
+    systemctl("stop", prod.members[0])
+    prod.members[0].run(f"rm -r {DATA}")
+    guide.run("--start zk1")
 
 
 def recover(prod, guide):
@@ -308,11 +356,11 @@ def recover(prod, guide):
     systemctl("stop", kept)
     guide.run("--dry-run", f"{lost[0]}:2281 does not reply", on=kept)
     steps = guide.run("--end-sessions", on=kept, typed=kept.name[-1] + "\n")
+    prepare_new_disks(prod, Guide("backup", prod.desk), lost)
     systemctl("start", kept)
     prod.desk.run_until("quorate status", "1 of 1 voters up")
 
-    replace_disks(prod, *lost)
-    systemctl("start", *lost)
+    prod.desk.run("prod/admin/deploy --start")
     prod.desk.run_until("quorate status | grep -c 'observer.*serves'", "2")
     (reconfig,) = printed(steps, "reconfig")
     prod.desk.run("quorate shell", typed=reconfig + "\n")
@@ -320,7 +368,7 @@ def recover(prod, guide):
     prod.lock_again()
 
 
-def replace_disk(prod, guide):
+def read_one_member(prod, guide):
     host = prod.members[0]
     systemctl("stop", host)
     prod.desk.run_until("quorate status", "2 of 3 voters up", "leads")
@@ -339,8 +387,6 @@ def replace_disk(prod, guide):
     host.run_until(f"{shell} {login} -e 'get /shop/welcome'", "world")
     host.run(f"{shell} get /shop/welcome", "Insufficient permission", status=1)
     host.stop()
-
-    replace_disks(prod, host)
     systemctl("start", host)
 
 
@@ -380,8 +426,7 @@ def inspect(prod, guide):
     desk.run("quorate shell -e 'create /app/gone' -e 'delete /app/gone'")
     desk.run_until(guide.command("--since 1h"), "delete", "super")
     guide.run("historySizeInMb=4096")
-    prod.install_folders()
-    systemctl("reload", *prod.members)
+    guide.run("deploy")
 
 
 def undo_and_copy(prod, guide):
@@ -442,10 +487,17 @@ def as_application(name, arguments):
     return f"QUORATE_CONTEXTS_FILE=prod/admin/apps/{name}/contexts.json quorate {arguments}"
 
 
-def replace_disks(prod, *hosts):
+def prepare_new_disks(prod, guide, hosts):
+    """Gives the hosts empty disks while all members are stopped, which they must remain."""
     for host in hosts:
         host.run(f"rm -r {DATA}")
-    prod.install_folders(hosts)
+    guide.run("deploy", "left stopped: zk1 zk2 zk3")
+    for host in prod.members:
+        host.run(f"test -s {DATA}/myid && systemctl is-active quorate", "inactive", status=3)
+
+
+def server_processes(prod):
+    return [host.path("/var/lib/server.pid").read_text() for host in prod.members]
 
 
 def append(host, file, lines):
