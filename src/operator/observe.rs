@@ -345,7 +345,8 @@ async fn missing_classes(
     Ok(missing)
 }
 
-fn control_annotations(resource: &CoordinationEnsemble) -> ControlAnnotations {
+/// Returns the annotations by which users direct the operator.
+pub fn control_annotations(resource: &CoordinationEnsemble) -> ControlAnnotations {
     let annotations = resource.metadata.annotations.clone().unwrap_or_default();
     ControlAnnotations {
         pause: annotations.get("quorate.dev/paused").filter(|value| *value == "true").map(|_| ()),

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::apply::{ActionExecutor, Error};
 use crate::crd::CoordinationEnsemble;
 use crate::observe::observed_state::ObservedState;
-use crate::observe::{observe, refresh_reports};
+use crate::observe::{control_annotations, observe, refresh_reports};
 use crate::plan::{self, PlanAction};
 
 /// Maximum age of the members' reports and of the lease for a deletion. Unreachable members take 2 s of it.
@@ -42,7 +42,7 @@ pub async fn revalidate<T>(
     let (lease, latest, read) =
         tokio::join!(performer.lease.verify(client), read_resource(performer), last_read);
     lease.map_err(|_| Error::LeaseNotHeld)?;
-    if latest?.metadata.annotations != resource.metadata.annotations {
+    if control_annotations(&latest?) != observed.orders {
         return Err(resource_changed());
     }
 
