@@ -17,12 +17,14 @@ SYSTEMCTL = f"""
     unit=/etc/systemd/system/quorate.service
     pid() {{ cat /var/lib/server.pid 2>/dev/null; }}
     is_active() {{ grep -qs '^State:.[^Z]' /proc/"$(pid)"/task/*/status; }}
+    drop_ins() {{ cat $unit.d/*.conf 2>/dev/null || true; }}
     fail() {{ echo "$2" >&2; exit "$1"; }}
 
     start() {{
       ! is_active || return 0
       user=$(sed -n 's/^User=//p' $unit)
       umask 022
+      python3 -Sc 'import time; print(time.monotonic_ns() // 1000)' >/var/lib/server.started
       setsid setpriv --reuid $user --regid $user --clear-groups $(sed -n 's/^ExecStart=//p' $unit) \\
         {IN_BACKGROUND}
 
@@ -51,6 +53,13 @@ SYSTEMCTL = f"""
       $say inactive
       exit 3
     fi
+    if [ "$1" = show ]; then
+      if is_active; then state=active; elif [ -n "$(pid)" ]; then state=failed; else state=inactive; fi
+      [ "$(drop_ins)" = "$(cat /var/lib/server.drop-ins 2>/dev/null)" ] && is_stale=no || is_stale=yes
+      printf '%s\\n' ActiveState=$state NeedDaemonReload=$is_stale \\
+        ExecMainStartTimestampMonotonic="$(cat /var/lib/server.started 2>/dev/null || echo 0)"
+      exit
+    fi
 
     [ "$(id -u)" = 0 ] || fail 1 "Failed to $1: Access denied"
     case $words in *start* | *enable*) [ -e $unit ] || fail 5 "Unit quorate.service not found." ;; esac
@@ -61,7 +70,8 @@ SYSTEMCTL = f"""
       "reload quorate")
         is_active || fail 1 "quorate.service is not active, cannot reload."
         kill -HUP "$(pid)" ;;
-      "enable quorate" | daemon-reload) ;;
+      daemon-reload) drop_ins >/var/lib/server.drop-ins ;;
+      "enable quorate") ;;
       *) fail 1 "the tests' systemctl does not know: $*" ;;
     esac"""
 SUDO = """
