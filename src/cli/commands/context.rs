@@ -139,18 +139,23 @@ fn add(args: &AddArgs, form: OutputFormat) -> anyhow::Result<()> {
     Ok(print_result(form, &json!({"saved": name}))?)
 }
 
-pub fn select(name: &str, form: OutputFormat) -> anyhow::Result<()> {
-    let mut ensemble = Endpoint::default().to_string();
+fn select(name: &str, form: OutputFormat) -> anyhow::Result<()> {
     ContextFile::update(|file| {
         file.current = (name != NO_CONTEXT).then(|| name.to_owned());
-        if file.current.is_some() {
-            ensemble = ensemble_of(&file.find(name)?);
-        }
-        Ok(())
+        file.current.iter().try_for_each(|name| file.find(name).map(drop))
     })?;
+    Ok(print_result(form, &explain_current(name, form)?)?)
+}
+
+/// Says that the context `name` is the current one, and returns that as a result for `--json`.
+pub fn explain_current(name: &str, form: OutputFormat) -> anyhow::Result<serde_json::Value> {
+    let ensemble = match name {
+        NO_CONTEXT => Endpoint::default().to_string(),
+        _ => ensemble_of(&ContextFile::read()?.find(name)?),
+    };
     explain!(form, "the current context is {name}: {ensemble}")?;
     ["QUORATE_CONTEXT", "QUORATE_SERVER"].into_iter().for_each(warn_if_set);
-    Ok(print_result(form, &json!({"current": name, "ensemble": ensemble}))?)
+    Ok(json!({"current": name, "ensemble": ensemble}))
 }
 
 fn remove(name: &str, form: OutputFormat) -> anyhow::Result<()> {

@@ -173,8 +173,8 @@ impl ContextFile {
         bail!("QUORATE_CONTEXTS_FILE names {}, which {flaw}; correct it, or pass --server", path.display())
     }
 
-    /// Changes the file, unless `change` fails.
-    pub fn update(change: impl FnOnce(&mut ContextFile) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    /// Changes the file, unless `change` fails. Returns whether the file has changed.
+    pub fn update(change: impl FnOnce(&mut ContextFile) -> anyhow::Result<()>) -> anyhow::Result<bool> {
         let path = Self::path().context("no place for contexts; set HOME or QUORATE_CONTEXTS_FILE")?;
         let failure = || format!("cannot write {}", path.display());
         ensure!(path.is_file() || !path.exists(), "{}: not a regular file", failure());
@@ -188,8 +188,13 @@ impl ContextFile {
         lock.lock().with_context(failure)?;
 
         let mut file = Self::read()?;
+        let before = serde_json::to_value(&file)?;
         change(&mut file)?;
-        file.write(directory, &path).with_context(failure)
+        let has_changed = serde_json::to_value(&file)? != before;
+        if has_changed {
+            file.write(directory, &path).with_context(failure)?;
+        }
+        Ok(has_changed)
     }
 
     fn write(&self, directory: &Path, path: &Path) -> anyhow::Result<()> {

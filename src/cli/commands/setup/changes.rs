@@ -1,15 +1,15 @@
 //! The subcommands of `quorate setup` that change logins and settings.
 
 use anyhow::{bail, ensure};
-use quorate_base::settings::{ZooCfg, escape, keys};
+use quorate_base::settings::{self, ZooCfg, escape, keys};
 
 use super::args::{RotateArgs, SetArgs};
 use super::credentials::{logins_in, random_text, remove_bundle};
 use super::folders::{CONFIG, EnsembleFolders, Issuance};
 use super::merge::without_members;
 use super::next_steps::{
-    print_app_steps, print_copies, print_revocation_check, print_rotation_end, print_rotation_steps,
-    print_stop_step, report, shell_word,
+    print_app_steps, print_context_step, print_deploy_step, print_revocation_check, print_rotation_end,
+    print_rotation_steps, print_stop_step, report, shell_word,
 };
 use super::standbys;
 use crate::commands::data_dirs::OutputFormat;
@@ -22,6 +22,8 @@ pub fn add_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -> a
         folders.roster.connect_string()
     );
 
+    folders.check_settings(&[])?;
+
     // An interrupted removal may have left the old password.
     if folders.roster.removed_apps.remove(app) {
         remove_bundle(&folders.credentials.bundle(app))?;
@@ -30,9 +32,12 @@ pub fn add_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -> a
     folders.credentials.add_app(app)?;
     folders.write(Issuance::Missing)?;
     report(&folders, &[app.to_owned()], form)?;
+    if !folders.has_changed() {
+        return Ok(explain!(form, "nothing was changed: {app} already has a login")?);
+    }
 
     explain!(form, "{verb} the login of {app}; the members need no restart")?;
-    print_copies(&folders, &folders.roster.members, form)?;
+    print_deploy_step(&folders, form)?;
     print_app_steps(&folders, app, form)
 }
 
@@ -43,10 +48,13 @@ pub fn remove_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -
     folders.roster.removed_apps.insert(app.to_owned());
     folders.write(Issuance::Missing)?;
     report(&folders, &[], form)?;
+    if !folders.has_changed() {
+        return Ok(explain!(form, "nothing was changed: the login of {app} is already removed")?);
+    }
 
     explain!(form, "removed the login of {app}; each member closes its connections once it has its folder")?;
     print_stop_step(app, form)?;
-    print_copies(&folders, &folders.roster.members, form)?;
+    print_deploy_step(&folders, form)?;
     standbys::print_repeat_step("remove-app", app, form)?;
     print_revocation_check(&folders, form)?;
     Ok(explain!(
@@ -69,7 +77,7 @@ pub fn replace_password(mut folders: EnsembleFolders, user: &str, form: OutputFo
 
     explain!(form, "wrote a new password for {user}; each member accepts only that once it has its folder")?;
     app.iter().try_for_each(|app| print_stop_step(app, form))?;
-    print_copies(&folders, &folders.roster.members, form)?;
+    print_deploy_step(&folders, form)?;
     let secrets: &[&str] = if app.is_some() { &["apps"] } else { &["super-password", "token"] };
     standbys::print_copy_step(&folders, secrets, form)?;
     print_revocation_check(&folders, form)?;
@@ -113,6 +121,10 @@ pub fn rotate_password(
     }
     folders.write(Issuance::Missing)?;
     report(&folders, std::slice::from_ref(app), form)?;
+    if !folders.has_changed() {
+        let state = if next.is_some() { "already has a new password" } else { "has no rotation" };
+        return Ok(explain!(form, "nothing was changed: {app} {state}")?);
+    }
 
     let outcome = match (args.finish || args.abandon, next) {
         (false, next) => {
@@ -155,27 +167,34 @@ pub fn set(mut folders: EnsembleFolders, args: &SetArgs, form: OutputFormat) -> 
     for (key, value) in &args.settings {
         given.add(key, escape(value));
         ensure!(given.value(key) == Some(value), "{key:?} is not a key");
-        folders.settings.copy_from(&given, key);
+        if folders.settings.value(key) != Some(value) {
+            folders.settings.copy_from(&given, key);
+        }
     }
     for key in &args.unset {
         ensure!(
-            before.value(key).is_some(),
-            "{key} is not set in {}",
+            before.value(key).is_some() || settings::support(key).is_some(),
+            "{key} is not set in {}, and is no known key",
             folders.credentials.dir.join(CONFIG).display()
         );
         folders.settings.copy_from(&ZooCfg::default(), key);
     }
     folders.roster.memory = args.memory.clone().or(folders.roster.memory);
-    check_settings(&folders, &before, args)?;
+    check_settings(&mut folders, &before, args)?;
 
     folders.write(Issuance::Missing)?;
     report(&folders, &[], form)?;
-    explain!(form, "changed all folders; `install` says whether a member needs a reload or a restart")?;
-    print_copies(&folders, &folders.roster.members, form)
+    if !folders.has_changed() {
+        return Ok(explain!(form, "nothing was changed: the folders already have these settings")?);
+    }
+
+    explain!(form, "changed all folders")?;
+    print_deploy_step(&folders, form)?;
+    print_context_step(&folders, form)
 }
 
 /// Fails unless a member could start with the changed settings, and with its data.
-fn check_settings(folders: &EnsembleFolders, before: &ZooCfg, args: &SetArgs) -> anyhow::Result<()> {
+fn check_settings(folders: &mut EnsembleFolders, before: &ZooCfg, args: &SetArgs) -> anyhow::Result<()> {
     let settings = &folders.settings;
     ensure!(
         without_members(settings) == *settings,
@@ -194,5 +213,14 @@ fn check_settings(folders: &EnsembleFolders, before: &ZooCfg, args: &SetArgs) ->
         );
     }
 
-    folders.check_settings(&args.settings)
+    let is_of_quorum = |key: &String| keys::GROUP.matches(key) || keys::WEIGHT.matches(key);
+    let changes_quorum = settings.differences(before).iter().any(is_of_quorum);
+    folders.check_settings(&args.settings)?;
+    if changes_quorum {
+        eprintln!(
+            "warning: group.N and weight.N count only at the first start of an ensemble; after that, it keeps its stored \
+             membership, which only `quorate reconfig` changes"
+        );
+    }
+    Ok(())
 }

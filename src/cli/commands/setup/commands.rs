@@ -10,10 +10,11 @@ use super::changes;
 use super::context::{CONTEXTS, install_context};
 use super::credentials::random_text;
 use super::folders::{EnsembleFolders, Issuance};
-use super::install::{OlderFolder, START, install_member};
+use super::install::{Installer, OlderFolder, install_member};
 use super::merge::listed;
 use super::next_steps::{
-    print_app_steps, print_copies, print_membership_steps, print_next_bundles, report, shell_word,
+    print_app_steps, print_context_step, print_deploy_step, print_membership_steps, print_next_bundles,
+    print_start_step, report, shell_word,
 };
 use super::removed_machine::print_shut_out_steps;
 use super::roster::{Machine, Roster};
@@ -35,8 +36,9 @@ pub fn run(args: &SetupArgs) -> anyhow::Result<ExitCode> {
         }
         SetupCommand::Install { folder, root, force } => {
             let older = if *force { OlderFolder::Install } else { OlderFolder::Refuse };
-            install_member(folder, root.as_deref(), older, form)
+            install_member(folder, root.as_deref(), older, Installer::Person, form)
         }
+        SetupCommand::Service(command) => return super::service::run(command, form),
         SetupCommand::Renew { folder } => renew(EnsembleFolders::open(folder)?, form),
         SetupCommand::AddMember { folder, host, joined: false } => {
             add_member(EnsembleFolders::open(folder)?, host, form)
@@ -108,8 +110,7 @@ fn create(args: &NewArgs, form: OutputFormat) -> anyhow::Result<()> {
         let offer = "To refuse writes before the tree outgrows the machines, give the members a memory limit";
         explain!(form, "\n{offer}:\n  quorate setup set {admin} --memory 2G")?;
     }
-    print_copies(&folders, &folders.roster.members, form)?;
-    explain!(form, "\nStart the server on each machine:\n  {START}")?;
+    print_start_step(&folders, None, form)?;
     args.app.iter().try_for_each(|app| print_app_steps(&folders, app, form))
 }
 
@@ -122,6 +123,10 @@ fn is_same_series(one: &str, other: &str) -> bool {
 fn renew(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
     folders.write(Issuance::All)?;
     report(&folders, &[], form)?;
+    if !folders.has_changed() {
+        return Ok(explain!(form, "nothing was changed: an ensemble with --insecure has no certificates")?);
+    }
+
     match folders.roster.secure {
         true => explain!(
             form,
@@ -129,7 +134,8 @@ fn renew(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<()>
         )?,
         false => explain!(form, "updated the folders; an ensemble with --insecure has no certificates")?,
     }
-    print_copies(&folders, &folders.roster.members, form)
+    print_deploy_step(&folders, form)?;
+    print_context_step(&folders, form)
 }
 
 fn rebuild(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
@@ -158,13 +164,13 @@ fn rebuild(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<(
         explain!(
             form,
             "\nThe authorities are new. First give each application its bundle from {admin}/apps, which trusts the old \
-             and the new one, and restart it. Then install all machines' folders, without a pause between them."
+             and the new one, and restart it."
         )?;
         print_next_bundles(&folders, form)?;
         standbys::print_copy_step(&folders, &["ca.crt", "ca.key", "members-ca.crt", "members-ca.key"], form)?;
         explain!(form, "Their applications, too, need the new bundles before you install")?;
     }
-    print_copies(&folders, &folders.roster.members, form)
+    print_deploy_step(&folders, form)
 }
 
 fn add_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -> anyhow::Result<()> {
@@ -177,20 +183,23 @@ fn add_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -> a
             roster.members.push_mut(Machine { id, host: host.to_owned(), joined: false }).clone()
         }
     };
-    ensure!(
-        !member.joined,
-        "{host} is already member {}; to replace its machine, install its folder",
-        member.id
-    );
     folders.write(Issuance::Missing)?;
     report(&folders, &[], form)?;
+    if !folders.has_changed() {
+        let rest =
+            if member.joined { "; to replace its machine, install its folder" } else { ", without a vote" };
+        return Ok(explain!(form, "nothing was changed: {host} is already member {}{rest}", member.id)?);
+    }
+    if member.joined {
+        explain!(form, "updated the folders; {host} is already member {}", member.id)?;
+        return print_deploy_step(&folders, form);
+    }
 
     // The members accept the new certificate only once the membership has its name.
     let (id, context) = (member.id, &folders.roster.name);
     explain!(form, "wrote the folder of member {id}")?;
     explain!(form, "\nAdmit it as an observer:\n  quorate member add {id} {host} --context {context}")?;
-    print_copies(&folders, std::slice::from_ref(&member), form)?;
-    explain!(form, "\nStart the server on {host}:\n  {START}")?;
+    print_start_step(&folders, Some(host), form)?;
     explain!(form, "\nGive it a vote, and record that:\n  quorate member promote {id} --context {context}")?;
     Ok(explain!(form, "  quorate setup add-member {} {host} --joined", shell_word(&folders.credentials.dir))?)
 }
@@ -200,6 +209,9 @@ fn record_voter(mut folders: EnsembleFolders, host: &str, form: OutputFormat) ->
     member.with_context(|| format!("{host} is not a member; first add it without --joined"))?.joined = true;
     folders.write(Issuance::Missing)?;
     report(&folders, &[], form)?;
+    if !folders.has_changed() {
+        return Ok(explain!(form, "nothing was changed: all folders already list {host} as a voter")?);
+    }
 
     explain!(
         form,
@@ -211,13 +223,17 @@ fn record_voter(mut folders: EnsembleFolders, host: &str, form: OutputFormat) ->
 fn remove_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -> anyhow::Result<()> {
     let members = &mut folders.roster.members;
     let place = members.iter().position(|member| member.host == host);
-    let member = members.remove(place.with_context(|| {
-        format!("{host} is not a member; if this command was interrupted, `quorate setup renew` completes it")
-    })?);
+    let id = place.map(|place| members.remove(place).id).or_else(|| folders.former_id(host));
+    let id = id.with_context(|| format!("{host} is not a member"))?;
+    let member = Machine { id, host: host.to_owned(), joined: false };
+    folders.removed_members.insert(host.to_owned(), id);
     folders.write(Issuance::Missing)?;
     report(&folders, &[], form)?;
+    if !folders.has_changed() {
+        return Ok(explain!(form, "nothing was changed: {host} is already removed")?);
+    }
 
-    let (id, context) = (member.id, &folders.roster.name);
+    let context = &folders.roster.name;
     explain!(form, "no folder lists {host} any more")?;
     explain!(
         form,

@@ -12,12 +12,13 @@ use super::settings::{CONFIG_DIR, admin_ports};
 use crate::commands::data_dirs::OutputFormat;
 use crate::connection::contexts::{Context, ContextFile};
 use crate::connection::{ConnectionOptions, Endpoint};
+use crate::terminal::result_output::{explain, print_result};
 
 pub const CONTEXTS: &str = "contexts.json";
 
 pub fn write_context(folder: &Path, name: &str, options: &Value) -> anyhow::Result<()> {
-    let text = serde_json::to_string_pretty(&json!({"current": name, "contexts": {name: options}}))?;
-    files::write_derived(&folder.join(CONTEXTS), &(text + "\n"))
+    let text = files::to_json(&json!({"current": name, "contexts": {name: options}}))?;
+    files::write_derived(&folder.join(CONTEXTS), &text)
 }
 
 /// Returns the name and the options of a folder's context, with absolute paths.
@@ -48,7 +49,7 @@ pub fn install_context(folder: &Path, form: OutputFormat) -> anyhow::Result<()> 
     options.apply(Endpoint::default())?;
 
     let secrets = |of: &ConnectionOptions| (of.auth_file.clone(), of.sasl_password_file.clone());
-    ContextFile::update(|file| {
+    let has_changed = ContextFile::update(|file| {
         ensure!(
             file.contexts.get(&name).is_none_or(|old| secrets(&old.options) == secrets(&options)),
             "you have another context named {name}; remove it with `quorate context remove {name}`, or set \
@@ -56,7 +57,14 @@ pub fn install_context(folder: &Path, form: OutputFormat) -> anyhow::Result<()> 
             folder.join(CONTEXTS).display()
         );
         file.contexts.insert(name.clone(), Context { kubernetes: None, options });
+        file.current = Some(name.clone());
         Ok(())
     })?;
-    crate::commands::context::select(&name, form)
+
+    if !has_changed {
+        explain!(form, "nothing was changed: you already have this context")?;
+    }
+    let mut result = crate::commands::context::explain_current(&name, form)?;
+    result["changed"] = json!(has_changed);
+    Ok(print_result(form, &result)?)
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::args::parse_app;
 use super::context::{CONTEXTS, write_context};
-use super::files::{list, read, read_optional, remove, write, write_derived};
+use super::files::{keep_copy, list, read, read_optional, remove, write, write_derived};
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Long, since a new authority means a new bundle for every application.
@@ -143,12 +143,22 @@ impl Credentials {
         servers: &str,
     ) -> anyhow::Result<()> {
         let trusted = read(&self.dir.join("ca.crt"))?;
-        let store = trust_store::pkcs12(&trusted, TRUST_STORE_PASSWORD).map_err(anyhow::Error::msg)?;
+
+        // Each store has another salt, so it follows the bundle's `ca.crt`, and is written before that.
+        let store = bundle.join(TRUST_STORE);
+        let is_current = read_optional(&bundle.join("ca.crt"))?.is_some_and(|old| old == trusted);
+        match std::fs::read(&store) {
+            Ok(old) if is_current && is_whole_der(&old) => write(&store, old)?,
+            _ => write(
+                &store,
+                trust_store::pkcs12(&trusted, TRUST_STORE_PASSWORD).map_err(anyhow::Error::msg)?,
+            )?,
+        }
+
         let path = format!("/{app}");
         let login =
             ClientBundle { user: app, password, path: &path, plain: "", secure: servers, trusted: &trusted };
         login.texts().iter().try_for_each(|(name, text)| write_derived(&bundle.join(name), text))?;
-        write(&bundle.join(TRUST_STORE), store)?;
 
         let server = format!("{servers}{path}");
         let options =
@@ -159,10 +169,18 @@ impl Credentials {
     /// Writes the file for `--auth-file`. Without SASL, the form `digest` also makes a session that of `super`.
     fn write_auth(&self) -> anyhow::Result<()> {
         let path = self.dir.join("auth");
-        let line = match read_optional(&path)?.map_or(!self.is_secure, |old| old.contains("super:")) {
+        let old = read_optional(&path)?;
+        let line = match old.as_ref().map_or(!self.is_secure, |old| old.contains("super:")) {
             true => format!("digest super:{}\n", read_secret(&self.dir.join("super-password"))?),
             false => format!("Bearer {}\n", read_secret(&self.dir.join("token"))?),
         };
+
+        // An earlier token or password of `super` is not worth keeping, but another credential may have no other copy.
+        let is_own = |line: &str| line.is_empty() || line.starts_with("Bearer ") || line.contains("super:");
+        if let Some(old) = old.filter(|old| !old.lines().map(str::trim).all(is_own)) {
+            keep_copy(&path, &old)?;
+            return write(&path, line);
+        }
         write_derived(&path, &line)
     }
 
@@ -219,7 +237,12 @@ pub fn random_text() -> String {
     hex(&random_bytes::<16>())
 }
 
-fn read_secret(path: &Path) -> anyhow::Result<String> {
+/// Returns whether a file has the length that its first DER header states, for lengths up to 64 KiB.
+fn is_whole_der(bytes: &[u8]) -> bool {
+    matches!(bytes, [0x30, 0x82, high, low, rest @ ..] if rest.len() == usize::from(u16::from_be_bytes([*high, *low])))
+}
+
+pub fn read_secret(path: &Path) -> anyhow::Result<String> {
     let secret = read(path)?.trim_end().to_owned();
     ensure!(!secret.is_empty(), "{} is empty", path.display());
     ensure!(!secret.contains(['\n', '\r']), "{} has more than one line", path.display());

@@ -4,16 +4,21 @@
 //! * a reader sees the old file or the whole new one, which has its mode and group from the start;
 //! * a file that already has the wanted content, mode and group keeps its inode and its time.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
 use quorate_base::properties::decode_text;
 use quorate_base::settings::ZooCfg;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+/// The inode and the time of each file. Every write changes them.
+pub type Versions = BTreeMap<PathBuf, (u64, Option<SystemTime>)>;
 
 /// Reads a text as the server does, in whichever encoding an editor has saved it.
 pub fn read(path: &Path) -> anyhow::Result<String> {
@@ -62,6 +67,21 @@ pub fn list(dir: &Path) -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
+/// Returns the versions of the readable files below these directories.
+pub fn versions(mut dirs: Vec<PathBuf>) -> Versions {
+    let mut versions = Versions::new();
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            match entry.metadata() {
+                Ok(found) if found.is_dir() => dirs.push(entry.path()),
+                Ok(found) => drop(versions.insert(entry.path(), (found.ino(), found.modified().ok()))),
+                Err(_) => {}
+            }
+        }
+    }
+    versions
+}
+
 /// Creates a private directory if it is missing, and locks it against other runs until the result is dropped.
 pub fn lock(dir: &Path) -> anyhow::Result<File> {
     let open = || {
@@ -81,11 +101,17 @@ pub fn write(path: &Path, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
 pub fn write_derived(path: &Path, text: &str) -> anyhow::Result<()> {
     let length = |text: &str| text.lines().filter(|line| !line.trim().is_empty()).count();
     if let Some(old) = read_optional(path)?.filter(|old| length(old) > length(text)) {
-        let copy = free_name(path)?;
-        write(&copy, old)?;
-        eprintln!("warning: {} loses lines; the old file is {}", path.display(), copy.display());
+        keep_copy(path, &old)?;
     }
     write(path, text)
+}
+
+/// Saves the text `old` of a file that is about to lose somebody's lines, and warns of that.
+pub fn keep_copy(path: &Path, old: &str) -> anyhow::Result<()> {
+    let copy = free_name(path)?;
+    write(&copy, old)?;
+    eprintln!("warning: {} loses lines; the old file is {}", path.display(), copy.display());
+    Ok(())
 }
 
 /// Returns an unused name for a copy of a file.
@@ -95,7 +121,11 @@ pub fn free_name(path: &Path) -> anyhow::Result<PathBuf> {
 }
 
 pub fn write_json(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
-    write(path, serde_json::to_string_pretty(value)? + "\n")
+    write(path, to_json(value)?)
+}
+
+pub fn to_json(value: &impl Serialize) -> anyhow::Result<String> {
+    Ok(serde_json::to_string_pretty(value)? + "\n")
 }
 
 /// Replaces the text of a file, which keeps its owner, group and mode.

@@ -2,9 +2,10 @@
 //!
 //! Invariants:
 //! * the machines' folders can be recreated from the administrator's, so repeating a change completes it;
-//! * a folder that belongs to anything else is never written, nor one that is newer than the administrator's.
+//! * a folder that belongs to anything else is never written, nor one that is newer than the administrator's;
+//! * only a change of the contents is counted, so a renewal leaves a backup current (`history`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
@@ -13,10 +14,12 @@ use quorate_base::settings::ZooCfg;
 use quorate_server::config::RawConfig;
 
 use super::args::parse_host;
-use super::credentials::{Credentials, KEY_STORES, logins_in, random_text, remove_bundle};
+use super::credentials::{Credentials, KEY_STORES, logins_in, remove_bundle};
+use super::deploy_script;
 use super::files;
+use super::history::Contents;
 use super::merge::{Merge, listed, without_members};
-use super::roster::{LABEL, Machine, MemberLabel, ROSTER, Roster};
+use super::roster::{AdminRecord, Change, LABEL, Machine, MemberLabel, ROSTER, Roster};
 use super::rotations::Rotations;
 use super::settings::{admin_ports, check_text, initial_settings, initial_settings_of_0_4};
 
@@ -40,10 +43,34 @@ pub struct EnsembleFolders {
     pub rotations: Rotations,
     /// The settings of all members, without server lines.
     pub settings: ZooCfg,
+    /// The id that each removed host had last.
+    pub removed_members: BTreeMap<String, u8>,
+    /// The digest of the contents at the roster's last stamp, if that is known.
+    digest: Option<String>,
+    /// The contents before this command; `None` for a new or damaged folder.
+    found: Option<Contents>,
+    /// The files before this command.
+    versions: files::Versions,
+    are_settings_checked: bool,
     _lock: File,
 }
 
 impl EnsembleFolders {
+    fn new(roster: Roster, admin: PathBuf, settings: ZooCfg, lock: File) -> EnsembleFolders {
+        EnsembleFolders {
+            credentials: Credentials { dir: admin, is_secure: roster.secure },
+            roster,
+            rotations: Rotations::default(),
+            settings,
+            removed_members: BTreeMap::new(),
+            digest: None,
+            found: None,
+            versions: files::Versions::new(),
+            are_settings_checked: false,
+            _lock: lock,
+        }
+    }
+
     pub fn create(dir: &Path, roster: Roster) -> anyhow::Result<EnsembleFolders> {
         validate(&roster)?;
         let admin = dir.join(ADMIN);
@@ -56,10 +83,10 @@ impl EnsembleFolders {
         let lock = files::lock(&admin)?;
         ensure!(files::list(&admin)?.is_empty(), refusal);
 
-        let credentials = Credentials { dir: admin, is_secure: roster.secure };
-        credentials.create(&roster.name)?;
-        let (settings, rotations) = (initial_settings(&roster), Rotations::default());
-        Ok(EnsembleFolders { roster, credentials, rotations, settings, _lock: lock })
+        let settings = initial_settings(&roster);
+        let folders = EnsembleFolders::new(roster, admin, settings, lock);
+        folders.credentials.create(&folders.roster.name)?;
+        Ok(folders)
     }
 
     /// Makes a new administrator's folder in `dir` from the files of a member.
@@ -78,8 +105,8 @@ impl EnsembleFolders {
 
         ensure!(files::list(&admin)?.is_empty(), "{} is not empty; name another directory", admin.display());
         let lock = files::lock(&admin)?;
-        let credentials = Credentials { dir: admin, is_secure: roster.secure };
-        let folders = EnsembleFolders { roster, credentials, rotations, settings, _lock: lock };
+        let mut folders =
+            EnsembleFolders { rotations, ..EnsembleFolders::new(roster, admin, settings, lock) };
         folders.check_machines()?;
         folders.credentials.rebuild(&folders.roster.name, member)?;
         Ok(folders)
@@ -89,20 +116,27 @@ impl EnsembleFolders {
         files::read(&admin.join(ROSTER)).context("expected the folder `admin` of `quorate setup new`")?;
         let dir = if admin.file_name().is_some() { admin.to_owned() } else { admin.canonicalize()? };
         let lock = files::lock(&dir)?;
-        let roster: Roster = files::read_json(&dir.join(ROSTER))?;
+        let AdminRecord { roster, digest, removed_members } = files::read_json(&dir.join(ROSTER))?;
         validate(&roster).with_context(|| format!("cannot use {}", dir.join(ROSTER).display()))?;
 
         let stored = files::read_config(&dir.join(CONFIG))?;
-        let credentials = Credentials { dir, is_secure: roster.secure };
-        let (settings, rotations) = (ZooCfg::default(), Rotations::of_admin(&credentials)?);
-        let mut folders = EnsembleFolders { roster, credentials, rotations, settings, _lock: lock };
-        folders.check_machines()?;
+        let mut folders = EnsembleFolders {
+            digest,
+            removed_members,
+            ..EnsembleFolders::new(roster, dir, ZooCfg::default(), lock)
+        };
+        folders.rotations = Rotations::of_admin(&folders.credentials)?;
         folders.settings = stored.map_or_else(|| folders.common_settings(), Ok)?;
         ensure!(
             without_members(&folders.settings) == folders.settings,
             "{} must not list members; add them with `quorate setup add-member`",
             folders.credentials.dir.join(CONFIG).display()
         );
+
+        // `new-password` can replace a damaged password.
+        folders.found = folders.contents().ok();
+        folders.versions = folders.current_versions();
+        folders.check_machines()?;
         Ok(folders)
     }
 
@@ -127,8 +161,40 @@ impl EnsembleFolders {
         self.credentials.dir.with_file_name(&member.host)
     }
 
-    /// Fails if something else than an older folder of a member is in the place of that member's folder.
-    fn check_machines(&self) -> anyhow::Result<()> {
+    /// Returns whether this command has written or removed a file.
+    pub fn has_changed(&self) -> bool {
+        self.current_versions() != self.versions
+    }
+
+    /// Returns whether this command has written the file `name` of the administrator's folder.
+    pub fn has_written(&self, name: &str) -> bool {
+        let path = self.credentials.dir.join(name);
+        self.current_versions().get(&path) != self.versions.get(&path)
+    }
+
+    fn current_versions(&self) -> files::Versions {
+        let machines = self.roster.members.iter().map(|member| self.folder(member));
+        files::versions(machines.chain([self.credentials.dir.clone()]).collect())
+    }
+
+    fn contents(&self) -> anyhow::Result<Contents> {
+        Contents::of_admin(&self.roster, &self.settings, &self.credentials, &self.rotations)
+    }
+
+    /// Returns the id that a host had, which is no member any more.
+    pub fn former_id(&self, host: &str) -> Option<u8> {
+        // After a removal by 0.4 or 0.5, only the host's folder tells.
+        let label =
+            files::read_json::<MemberLabel>(&self.credentials.dir.with_file_name(host).join(LABEL)).ok();
+        let label = label
+            .filter(|old| old.ensemble.id == self.roster.id && old.member.id <= self.roster.last_member_id);
+        self.removed_members.get(host).copied().or(label.map(|old| old.member.id))
+    }
+
+    /// Fails if a member's folder belongs to something else, or has a change that the administrator's lacks. Takes over the
+    /// history of one that has the same contents.
+    fn check_machines(&mut self) -> anyhow::Result<()> {
+        let mut history = self.roster.clone();
         for member in &self.roster.members {
             let folder = self.folder(member);
             if files::list(&folder)?.is_empty() {
@@ -143,40 +209,83 @@ impl EnsembleFolders {
                     member.id
                 )
             })?;
-            ensure!(
-                self.roster.continues(&label.ensemble),
-                "{} is newer than {}, which may have old passwords and settings. Use the latest copy of that. If there is \
-                 none, run `quorate setup rebuild` with a new directory and the newer folder",
-                folder.display(),
-                self.credentials.dir.display()
-            );
+
+            let contents = Contents::of_member(&label.ensemble, &folder, &folder.join(UNEDITED)).ok();
+            if contents.is_some() && contents == self.found && history.may_equal(&label.ensemble) {
+                history.absorb(&label.ensemble);
+
+                // 0.5 wrote no digest, but this folder shows the contents at the last stamp.
+                let is_last =
+                    history.stamps.last().is_some_and(|last| label.ensemble.stamps.last() == Some(last));
+                if is_last && self.digest.is_none() {
+                    self.digest = contents.as_ref().map(Contents::digest).transpose()?;
+                }
+            }
+            ensure!(history.continues(&label.ensemble), self.old_copy_refusal(&folder, contents.as_ref()));
         }
+        self.roster = history;
         Ok(())
     }
 
-    /// Fails if a server would refuse the settings. For the `given` ones, its warnings count, too.
-    pub fn check_settings(&self, given: &[(String, String)]) -> anyhow::Result<()> {
+    /// Returns the error for a machine's folder that has later changes, and these contents.
+    fn old_copy_refusal(&self, folder: &Path, newer: Option<&Contents>) -> String {
+        let is_replaced =
+            newer.zip(self.found.as_ref()).is_some_and(|(new, own)| new.authorities != own.authorities);
+        let remedy = if self.roster.secure && !is_replaced && self.credentials.check_authorities().is_ok() {
+            "move the machines' folders elsewhere, repeat the later changes, and install the new folders with --force"
+        } else {
+            "run `quorate setup rebuild` with a new directory and the newer folder"
+        };
+        format!(
+            "{} is newer than {}, which may have old passwords and settings. Use the latest copy of that. If there is \
+             none, {remedy}",
+            folder.display(),
+            self.credentials.dir.display()
+        )
+    }
+
+    /// Warns of what `--check` would say about the settings, and fails if a start would. A doubt about the `given` ones
+    /// fails, too. Call this after the last change of the settings, and before the first change of a file.
+    pub fn check_settings(&mut self, given: &[(String, String)]) -> anyhow::Result<()> {
         let (member, name) =
             (&self.roster.members[0], self.credentials.dir.join(CONFIG).display().to_string());
         let mut raw = RawConfig::parse(&name, &self.roster.config_of(member, &self.settings).to_string())?;
         given.iter().for_each(|(key, value)| raw.set_from_request("command line", key, value));
-        check_text(&raw, member.id, None).context("nothing was changed").map(drop)
+        let warnings = check_text(&raw, member.id, None).context("nothing was changed")?;
+
+        // The number of voters is no setting, and is even between two steps of each growth.
+        for warning in warnings.iter().filter(|warning| !warning.contains("participants tolerate")) {
+            eprintln!("warning: {warning}");
+        }
+        self.are_settings_checked = true;
+        Ok(())
     }
 
     /// Stores the roster and the settings, and makes all other folders agree with them and the credentials.
     pub fn write(&mut self, issuance: Issuance) -> anyhow::Result<()> {
         validate(&self.roster)?;
-        self.check_settings(&[])?;
+        if !self.are_settings_checked {
+            self.check_settings(&[])?;
+        }
         self.check_machines()?;
         if issuance == Issuance::All {
             self.credentials.check_authorities()?;
         }
         self.warn_of_missing_bundles()?;
-        self.roster.counter += 1;
-        self.roster.stamps.push(random_text()[..8].to_owned());
+
+        let contents = self.contents()?;
+        let digest = Some(contents.digest()?);
+        if digest != self.digest {
+            self.roster.count(if self.found == Some(contents) { Change::Possible } else { Change::Certain });
+        }
+        let record = AdminRecord {
+            roster: self.roster.clone(),
+            digest,
+            removed_members: self.removed_members.clone(),
+        };
 
         files::write(&self.credentials.dir.join(CONFIG), self.settings.to_string())?;
-        files::write_json(&self.credentials.dir.join(ROSTER), &self.roster)?;
+        files::write_json(&self.credentials.dir.join(ROSTER), &record)?;
         self.rotations.store(&self.credentials, &self.roster.removed_apps)?;
 
         let EnsembleFolders { roster, credentials, rotations, settings, .. } = &*self;
@@ -192,6 +301,7 @@ impl EnsembleFolders {
                 credentials.write_certificates(&folder, &member.host)?;
             }
         }
+        deploy_script::write(self)?;
         credentials.write_clients(&roster.name, &roster.connect_string(), &admin_ports(settings))?;
         rotations.write_bundles(credentials, roster)
     }
@@ -223,12 +333,13 @@ impl EnsembleFolders {
                 path.display(),
                 listed(&merge.kept)
             );
+            warn_of_edits(&path, &merge, member.id)?;
         }
 
         // In this order, a run that is interrupted takes nothing for an edit that is none.
         files::write_json(
             &folder.join(LABEL),
-            &MemberLabel { member: member.clone(), ensemble: self.roster.clone() },
+            &MemberLabel { member: member.clone(), ensemble: self.roster.clone(), same_as: BTreeSet::new() },
         )?;
         files::write(&path, merge.result.to_string())?;
         files::write(&unedited, update.to_string())
@@ -249,6 +360,19 @@ impl EnsembleFolders {
         }
         Ok(())
     }
+}
+
+/// Warns of what `--check` would say about the edits in a machine's folder. They are no reason to fail for all members.
+fn warn_of_edits(path: &Path, merge: &Merge, id: u8) -> anyhow::Result<()> {
+    let raw = RawConfig::parse(&path.display().to_string(), &merge.result.to_string())?;
+    let is_edited = |warning: &String| merge.kept.iter().any(|key| warning.contains(key));
+    match check_text(&raw, id, None) {
+        Ok(warnings) => {
+            warnings.into_iter().filter(is_edited).for_each(|warning| eprintln!("warning: {warning}"))
+        }
+        Err(problem) => eprintln!("warning: {problem}; the server would not start"),
+    }
+    Ok(())
 }
 
 fn validate(roster: &Roster) -> anyhow::Result<()> {

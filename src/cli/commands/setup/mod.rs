@@ -1,7 +1,7 @@
 //! `quorate setup`: writes and installs the files of an ensemble on plain machines.
 //!
 //! Invariants:
-//! * no command uses the network, starts or stops a server, or changes data;
+//! * no command uses the network or changes data, and only the steps of the deploy script start or stop a server;
 //! * the authorities' keys stay in the administrator's folder, and a member's keys in that of its machine.
 //!
 //! See also: the same ensemble on one machine (`local`).
@@ -11,15 +11,20 @@ mod changes;
 mod commands;
 mod context;
 mod credentials;
+mod deploy_script;
+mod due_steps;
 mod files;
 mod folders;
+mod history;
 mod install;
 mod installed_files;
+mod member_dirs;
 mod merge;
 mod next_steps;
 mod removed_machine;
 mod roster;
 mod rotations;
+mod service;
 mod settings;
 mod standbys;
 
@@ -28,4 +33,5 @@ pub use commands::run;
 pub use context::{CONTEXTS, installed_ensemble, read_context};
 pub use credentials::Credentials;
 pub use next_steps::shell_word;
+pub use settings::CONFIG_DIR;
 pub use settings::{AuditLog, add_basic_settings, add_production_settings, add_security_settings};

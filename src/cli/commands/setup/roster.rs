@@ -1,17 +1,20 @@
 //! The members of an ensemble, as the folders of `quorate setup` record them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::Address;
 use quorate_base::settings::{ZooCfg, keys};
 use serde::{Deserialize, Serialize};
 
 use super::args::{parse_app, parse_memory};
+use super::credentials::random_text;
 
-/// The file of a [`Roster`], in the administrator's folder.
+/// The file of an [`AdminRecord`], in the administrator's folder.
 pub const ROSTER: &str = "ensemble.json";
 /// The file of a [`MemberLabel`], in a machine's folder.
 pub const LABEL: &str = "member.json";
+/// Begins the stamp of a [`Change::Certain`].
+const CERTAIN: &str = "change-";
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -37,7 +40,7 @@ pub struct Roster {
     pub memory: Option<String>,
 }
 
-#[derive(Clone, Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Machine {
     pub id: u8,
     pub host: String,
@@ -47,9 +50,35 @@ pub struct Machine {
 
 /// The member and the ensemble that a machine's folder belongs to.
 #[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub struct MemberLabel {
     pub member: Machine,
     pub ensemble: Roster,
+    /// On a machine: the last stamps of other folders in which `install` has found the same contents.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub same_as: BTreeSet<String>,
+}
+
+/// The roster, and what only the administrator's folder records. 0.4 and 0.5 drop the latter when they write the file.
+#[derive(Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct AdminRecord {
+    #[serde(flatten)]
+    pub roster: Roster,
+    /// The digest of the contents at the last stamp.
+    pub digest: Option<String>,
+    /// The id that each removed host had last.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub removed_members: BTreeMap<String, u8>,
+}
+
+/// What a stamp stands for.
+#[derive(Clone, Copy)]
+pub enum Change {
+    /// A command has made it.
+    Certain,
+    /// An edit by hand, which another copy may have, too, or no change at all. All stamps of 0.5 are such.
+    Possible,
 }
 
 impl Roster {
@@ -79,9 +108,40 @@ impl Roster {
         Ok(())
     }
 
+    pub fn count(&mut self, change: Change) {
+        let mark = match change {
+            Change::Certain => CERTAIN,
+            Change::Possible => "",
+        };
+        self.counter += 1;
+        self.stamps.push(format!("{mark}{}", &random_text()[..8]));
+    }
+
     /// Returns whether this roster has all changes of `other`.
     pub fn continues(&self, other: &Roster) -> bool {
         self.counter >= other.counter && other.stamps.last().is_none_or(|last| self.stamps.contains(last))
+    }
+
+    /// Returns whether the two rosters have the same certain changes.
+    pub fn may_equal(&self, other: &Roster) -> bool {
+        let [own, other] = [self, other].map(|roster| {
+            BTreeSet::from_iter(roster.stamps.iter().filter(|stamp| stamp.starts_with(CERTAIN)))
+        });
+        own == other
+    }
+
+    /// Returns whether this roster has changes after `stamp`, and `other` has none of those.
+    pub fn branches_at(&self, stamp: &str, other: &Roster) -> bool {
+        let mut later = self.stamps.iter().skip_while(|own| *own != stamp).skip(1).peekable();
+        later.peek().is_some() && later.all(|own| !other.stamps.contains(own))
+    }
+
+    /// Adds the history of a roster whose folder has the same contents.
+    pub fn absorb(&mut self, other: &Roster) {
+        self.counter = self.counter.max(other.counter);
+        let missing =
+            Vec::from_iter(other.stamps.iter().filter(|stamp| !self.stamps.contains(stamp)).cloned());
+        self.stamps.extend(missing);
     }
 }
 
