@@ -14,7 +14,7 @@ use super::folders::ADMIN;
 #[command(after_help = "\
 Examples:
   quorate setup new prod zk1 zk2 zk3 --app shop      writes prod/zk1 to prod/zk3, and prod/admin
-  sudo quorate setup install zk1                     on the machine zk1")]
+  prod/admin/deploy --start                          installs and starts the members, over ssh")]
 pub struct SetupArgs {
     #[command(subcommand)]
     pub(super) command: SetupCommand,
@@ -117,6 +117,25 @@ Examples:
         /// A copy of /etc/quorate of a member that has the latest folder.
         from: PathBuf,
     },
+    /// For the deploy script: its steps on a member's machine.
+    #[command(subcommand, hide = true)]
+    Service(ServiceCommand),
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub enum ServiceCommand {
+    /// Install a machine's folder, and reload the server if it needs that.
+    Update {
+        /// The folder of this machine.
+        folder: PathBuf,
+        /// Enable and start the server if it is stopped.
+        #[arg(long)]
+        start: bool,
+    },
+    /// Print whether the server runs, and whether a restart is due.
+    State,
+    /// Restart the running server.
+    Restart,
 }
 
 #[derive(Debug, clap::Args)]

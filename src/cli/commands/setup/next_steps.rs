@@ -5,8 +5,9 @@ use std::path::Path;
 use serde_json::json;
 
 use super::args::RotateArgs;
+use super::context::CONTEXTS;
+use super::deploy_script;
 use super::folders::EnsembleFolders;
-use super::roster::Machine;
 use super::rotations::{ADMIN_FILE, next_bundle};
 use super::standbys;
 use crate::commands::data_dirs::OutputFormat;
@@ -33,18 +34,40 @@ pub fn report(folders: &EnsembleFolders, apps: &[String], form: OutputFormat) ->
         "adminFolder": credentials.dir.to_string_lossy(),
         "members": Vec::from_iter(members),
         "apps": Vec::from_iter(apps),
+        "changed": folders.has_changed(),
     });
     Ok(print_result(form, &result)?)
 }
 
-pub fn print_copies(
+/// Prints the step that takes a change to all members.
+pub fn print_deploy_step(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+    let script = shell_word(&deploy_script::path(folders));
+    Ok(explain!(
+        form,
+        "\nInstall the folders over ssh. This reloads or restarts the members that need it:\n  {script}"
+    )?)
+}
+
+/// Prints the step that installs and starts the member on `host`, or else all members.
+pub fn print_start_step(
     folders: &EnsembleFolders,
-    members: &[Machine],
+    host: Option<&str>,
     form: OutputFormat,
 ) -> anyhow::Result<()> {
-    for member in members {
-        let (folder, host) = (shell_word(&folders.folder(member)), &member.host);
-        explain!(form, "\nCopy {folder} to {host}, and run there:\n  sudo quorate setup install {host}")?;
+    let script = shell_word(&deploy_script::path(folders));
+    let (machines, limit) = host.map_or(("each machine", String::new()), |host| (host, format!(" {host}")));
+    Ok(explain!(
+        form,
+        "\nPut the program into /usr/bin on {machines}. Then install and start the server there, over ssh:\n  \
+         {script} --start{limit}"
+    )?)
+}
+
+/// Prints the step for the saved copy of the context, if the settings have changed the folder's.
+pub fn print_context_step(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+    if folders.has_written(CONTEXTS) {
+        let admin = shell_word(&folders.credentials.dir);
+        explain!(form, "\nThen update your context:\n  quorate setup install {admin}")?;
     }
     Ok(())
 }
@@ -56,7 +79,7 @@ pub fn print_membership_steps(folders: &EnsembleFolders, form: OutputFormat) -> 
         "\nUpdate your context:\n  quorate setup install {}",
         shell_word(&folders.credentials.dir)
     )?;
-    print_copies(folders, &folders.roster.members, form)?;
+    print_deploy_step(folders, form)?;
     explain!(
         form,
         "\nGive the applications their bundles again, or the servers {}",
@@ -104,7 +127,7 @@ pub fn print_revocation_check(folders: &EnsembleFolders, form: OutputFormat) -> 
 /// Prints the steps from the start of a rotation to its finish.
 pub fn print_rotation_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
     let admin = &folders.credentials.dir;
-    print_copies(folders, &folders.roster.members, form)?;
+    print_deploy_step(folders, form)?;
     standbys::print_copy_step(folders, &[ADMIN_FILE], form)?;
     explain!(
         form,
@@ -124,8 +147,9 @@ pub fn print_rotation_steps(folders: &EnsembleFolders, app: &str, form: OutputFo
     standbys::print_for_both(folders, &["status", "sessions"], form)?;
     Ok(explain!(
         form,
-        "\nThen finish, and install the folders again:\n  quorate setup rotate-password {} {app} --finish",
-        shell_word(admin)
+        "\nThen finish, and install the folders again:\n  quorate setup rotate-password {} {app} --finish\n  {}",
+        shell_word(admin),
+        shell_word(&deploy_script::path(folders))
     )?)
 }
 
@@ -148,7 +172,7 @@ pub fn print_rotation_end(
         explain!(form, "\nFirst check that the status counts no connection of {app} with an old password:")?;
         standbys::print_for_both(folders, &["status", "sessions"], form)?;
     }
-    print_copies(folders, &folders.roster.members, form)?;
+    print_deploy_step(folders, form)?;
     let flag = if args.abandon { "--abandon" } else { "--finish" };
     standbys::print_repeat_step("rotate-password", &format!("{app} {flag}"), form)
 }

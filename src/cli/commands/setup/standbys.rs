@@ -25,8 +25,7 @@ pub fn print_repeat_step(subcommand: &str, args: &str, form: OutputFormat) -> an
 fn print_step(commands: &str, form: OutputFormat) -> anyhow::Result<()> {
     Ok(explain!(
         form,
-        "\nIf you have standbys, here in {ADMIN}, they need the change, too. Run this, and install their folders:\n  \
-         {commands}"
+        "\nIf you have standbys, here in {ADMIN}, they need the change, too:\n  {commands}\n  {ADMIN}/deploy"
     )?)
 }
 

@@ -1,0 +1,183 @@
+//! `quorate setup service`: the steps of the deploy script on a member's machine.
+//!
+//! Invariants:
+//! * a step is forgotten only after it has succeeded;
+//! * only `restart` stops a server, and the script has asked the ensemble before it.
+//!
+//! See also: the record of what is due (`due_steps`).
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::process::{Command, ExitCode, Stdio};
+
+use anyhow::{Context as _, bail, ensure};
+use quorate_base::Address;
+use quorate_base::settings::keys;
+
+use super::args::ServiceCommand;
+use super::due_steps::{DueSteps, FailedRestart, Step};
+use super::files;
+use super::folders::CONFIG;
+use super::install::{Installer, OlderFolder, install_member};
+use super::roster::{LABEL, MemberLabel};
+use super::settings::{CONFIG_DIR, DATA_DIR};
+use crate::commands::data_dirs::OutputFormat;
+use crate::terminal::result_output::explain;
+
+/// The exit status of `update` after a start, for which the script then waits.
+const STARTED: u8 = 10;
+
+/// The service, as systemd reports it.
+struct Service {
+    state: ServiceState,
+    /// The time of the last start, in microseconds of the monotonic clock.
+    started: u64,
+    needs_daemon_reload: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ServiceState {
+    Running,
+    /// The server has exited, and systemd is about to start it again.
+    Retrying,
+    Failed,
+    Stopped,
+}
+
+/// What happens to a server that is stopped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StoppedServer {
+    Leave,
+    Start,
+}
+
+pub fn run(command: &ServiceCommand, form: OutputFormat) -> anyhow::Result<ExitCode> {
+    match command {
+        ServiceCommand::Update { folder, start } => {
+            install_member(folder, None, OlderFolder::Refuse, Installer::Script, form)?;
+            return update(if *start { StoppedServer::Start } else { StoppedServer::Leave }, form);
+        }
+        ServiceCommand::State => explain!(form, "{}", describe()?)?,
+        ServiceCommand::Restart => restart()?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Takes the steps that need no other member to serve.
+fn update(stopped: StoppedServer, form: OutputFormat) -> anyhow::Result<ExitCode> {
+    let service = Service::query()?;
+    // A restart by hand that came before `daemon-reload` has kept the old limit.
+    if service.needs_daemon_reload && DueSteps::read()?.has_new_memory_limit {
+        DueSteps::record(&[Step::Restart])?;
+    }
+    let mut due = DueSteps::read()?;
+    if due.has_new_unit || due.has_new_memory_limit {
+        systemctl(&["daemon-reload"])?;
+        (due.has_new_unit, due.has_new_memory_limit) = (false, false);
+        due.store()?;
+    }
+
+    match service.state {
+        ServiceState::Running => return reload(&service, due, form).map(|()| ExitCode::SUCCESS),
+        _ if stopped == StoppedServer::Start => systemctl(&["enable", "--now", "quorate"])?,
+        ServiceState::Retrying => start("start")?,
+        ServiceState::Failed
+            if due.failed_restart.is_some() && due.failed_restart == service.failure()? =>
+        {
+            start("start")?;
+        }
+        ServiceState::Failed | ServiceState::Stopped => return Ok(ExitCode::SUCCESS),
+    }
+    explain!(form, "started the server")?;
+    Ok(ExitCode::from(STARTED))
+}
+
+/// Reloads a running server, if that is due.
+fn reload(service: &Service, mut due: DueSteps, form: OutputFormat) -> anyhow::Result<()> {
+    ensure!(
+        service.started > due.stop_since,
+        "a server from before the installation still runs; stop it with `sudo systemctl stop quorate`, and pass --start"
+    );
+    if service.started < due.reload_since {
+        systemctl(&["reload", "quorate"])?;
+        due.reload_since = 0;
+        due.store()?;
+        explain!(form, "reloaded the server")?;
+    }
+    Ok(())
+}
+
+/// Returns the line from which the script learns whether to restart the server.
+fn describe() -> anyhow::Result<String> {
+    let (service, due) = (Service::query()?, DueSteps::read()?);
+    if service.state != ServiceState::Running {
+        return Ok("stopped".to_owned());
+    }
+    if service.started > due.restart_since {
+        return Ok("running".to_owned());
+    }
+    if due.admin_ports.len() < 2 {
+        return Ok("restart is due".to_owned());
+    }
+
+    // During the restarts, each voter may be on either port.
+    let label: MemberLabel = files::read_json(&Path::new(CONFIG_DIR).join(LABEL))?;
+    let voters = label.ensemble.members.iter().filter(|member| member.joined);
+    let ports = voters.flat_map(|voter| {
+        due.admin_ports.iter().map(|&port| Address { host: voter.host.clone(), port }.to_string())
+    });
+    Ok(format!("restart is due; admin ports: {}", Vec::from_iter(ports).join(",")))
+}
+
+fn restart() -> anyhow::Result<()> {
+    // `systemctl restart` would start it.
+    ensure!(Service::query()?.state == ServiceState::Running, "the server has stopped in the meantime");
+    start("restart")
+}
+
+/// Starts the server with this command of systemctl. A failure is recorded, so that the next run may try again.
+fn start(command: &str) -> anyhow::Result<()> {
+    let result = systemctl(&[command, "quorate"]);
+    let failed_restart = if result.is_ok() { None } else { Service::query()?.failure()? };
+    DueSteps { failed_restart, ..DueSteps::read()? }.store()?;
+    result
+}
+
+impl Service {
+    fn query() -> anyhow::Result<Service> {
+        let properties = "--property=ActiveState,SubState,ExecMainStartTimestampMonotonic,NeedDaemonReload";
+        let output =
+            Command::new("systemctl").args(["show", properties, "quorate"]).stderr(Stdio::inherit()).output();
+        let text = String::from_utf8(output.context("cannot run systemctl")?.stdout)?;
+        let value = |name: &str| {
+            let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+            value.with_context(|| format!("systemctl does not report {name} of the service"))
+        };
+
+        let state = match value("ActiveState")? {
+            "activating" if value("SubState")?.starts_with("auto-restart") => ServiceState::Retrying,
+            "failed" => ServiceState::Failed,
+            "inactive" | "deactivating" => ServiceState::Stopped,
+            _ => ServiceState::Running,
+        };
+        let started = value("ExecMainStartTimestampMonotonic")?.parse()?;
+        Ok(Service { state, started, needs_daemon_reload: value("NeedDaemonReload")? == "yes" })
+    }
+
+    /// Describes the last start as a failed one; `None` for a disk without data.
+    fn failure(&self) -> anyhow::Result<Option<FailedRestart>> {
+        let config = files::read_config(&Path::new(CONFIG_DIR).join(CONFIG))?.unwrap_or_default();
+        let dir = Path::new(config.value(keys::DATA_DIR).unwrap_or(DATA_DIR)).join("version-2");
+        let identify = |name: String| Ok((fs::symlink_metadata(dir.join(&name))?.ino(), name));
+        let data_files = files::list(&dir)?.into_iter().map(identify).collect::<anyhow::Result<Vec<_>>>()?;
+        Ok((!data_files.is_empty()).then_some(FailedRestart { started: self.started, data_files }))
+    }
+}
+
+fn systemctl(args: &[&str]) -> anyhow::Result<()> {
+    if Command::new("systemctl").args(args).status().context("cannot run systemctl")?.success() {
+        return Ok(());
+    }
+    bail!("`systemctl {}` has failed; see `journalctl --unit quorate`", args.join(" "))
+}

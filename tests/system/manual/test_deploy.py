@@ -1,0 +1,312 @@
+"""The script `admin/deploy` of `quorate setup`, with a real sshd and sudo."""
+
+import contextlib
+import json
+import os
+import select
+import signal
+from pathlib import Path
+
+import pytest
+
+from system.kit.clock import LIMIT_SECONDS, until
+from system.kit.programs import QUORATE, TESTS
+from system.manual.reader import SUDO, SYSTEMCTL
+
+DEPLOY = "prod/admin/deploy"
+LIVE_SETTING = "maxClientCnxns=200"
+RESTART_SETTING = "tickTime=1900"
+
+
+class Machines:
+    """The folders `prod` on the desk, and machines that have only the program."""
+
+    def __init__(self, network, hosts=None, options="", names=None, spares=(), sudo_password=None):
+        self.desk, self.hosts = network.desk, hosts or network.old
+        self._calls = network.site.logs / "systemctl.log"
+        self._calls.touch()
+        record = f'[ "$1" = show ] || echo "$(hostname) $1" >>{self._calls}'
+        network.add_program("systemctl", record + SYSTEMCTL)
+        network.add_program("sudo", SUDO)
+        network.allow_ssh([*self.hosts, *spares], sudo_password)
+        for host in [*self.hosts, *spares]:
+            host.run(f"install {QUORATE} /usr/bin/quorate")
+
+        self.desk.run(f"quorate setup new prod {' '.join(names or map(str, self.hosts))} {options}", DEPLOY)
+        self.desk.run("quorate setup install prod/admin")
+        self._id = json.loads(self.desk.path("prod/admin/ensemble.json").read_text())["id"]
+
+    def started(self):
+        self.deploy("--start")
+        return self
+
+    def set(self, settings):
+        self.desk.run(f"quorate setup set prod/admin {settings}", DEPLOY)
+
+    def deploy(self, arguments="", *parts, script=DEPLOY, status=0):
+        """Runs the script, which must leave no copy. Returns its calls of systemctl, as `HOST COMMAND`."""
+        self._calls.write_text("")
+        self.desk.run(f"{script} {arguments}", *parts, status=status)
+        assert not self.copies()
+        return self._calls.read_text().splitlines()
+
+    def copies(self):
+        """Returns the directories with a copy of a folder. All cases share /tmp."""
+        found = []
+        for label in Path("/tmp").glob("quorate-deploy.*/folder/member.json"):
+            with contextlib.suppress(FileNotFoundError):
+                found += [label.parent.parent] if self._id in label.read_text() else []
+        return found
+
+    def install_by_hand(self, host):
+        host.run(f"sudo quorate setup install {self.desk.directory}/prod/{host}")
+
+    def wait(self):
+        self.desk.run("quorate status --wait 1m")
+
+
+class Terminal:
+    """A command at a terminal, which is also its controlling one."""
+
+    def __init__(self, host, command):
+        self._near, far = os.openpty()
+        for end in self._near, far:
+            host.site.callback(os.close, end)
+        self.process = host.spawn(f"exec setsid --wait --ctty {command}", stdin=far, stdout=far, stderr=far)
+        self.output, self._seen = "", 0
+
+    def expect(self, text):
+        while text not in self.output[self._seen :]:
+            assert select.select([self._near], [], [], LIMIT_SECONDS)[0], f"no {text!r} in:\n{self.output}"
+            self.output += os.read(self._near, 65536).decode()
+        self._seen = self.output.index(text, self._seen) + len(text)
+
+    def reply(self, prompt, text):
+        self.expect(prompt)
+        os.write(self._near, text.encode())
+
+    def status(self):
+        return self.process.wait(LIMIT_SECONDS)
+
+
+def each(command, *hosts):
+    return [f"{host} {command}" for host in hosts]
+
+
+def processes_of(host):
+    """Returns the ids and command lines of a host's processes."""
+    namespace, found = os.readlink(host.proc / "ns/pid_for_children"), {}
+    for process in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            if os.readlink(process / "ns/pid") == namespace:
+                found[int(process.name)] = (process / "cmdline").read_text().replace("\0", " ")
+    return found
+
+
+def test_first_day_then_reload_renewal_and_restarts_with_the_leader_last(network):
+    machines, (zk1, zk2, zk3) = Machines(network, options="--app shop"), network.old
+    desk = machines.desk
+    calls = machines.deploy("", "left stopped: zk1 zk2 zk3")
+    assert calls == each("daemon-reload", zk1, zk2, zk3)
+    assert machines.deploy("--start") == each("enable", zk1, zk2, zk3)
+    desk.run("quorate tenant add shop --writer sasl:shop")
+
+    files = "find /etc/quorate /run/quorate-setup.json -type f -printf '%i %T@ %p\\n'"
+    before = zk1.run(files)
+    assert machines.deploy("--start", "no file was changed") == []
+    assert zk1.run(files) == before
+
+    machines.set(LIVE_SETTING)
+    assert machines.deploy() == each("reload", zk1, zk2, zk3)
+    desk.run("quorate setup renew prod/admin", DEPLOY)
+    assert machines.deploy() == []
+    assert zk3.path("/etc/quorate/server.pem").read_text() == desk.path("prod/zk3/server.pem").read_text()
+
+    # Neither the place of the folder matters, nor the user's context and variables.
+    desk.run("quorate member transfer 1")
+    machines.set("--memory 1G")
+    desk.run("""mv prod "it's moved" && quorate setup new other new1 && quorate setup install other/admin""")
+    variables = "QUORATE_SERVER=new1:2281 QUORATE_CONTEXT=other QUORATE_ADMIN=1 QUORATE_TLS_CA=/missing"
+    calls = machines.deploy(script=f"""cd other && {variables} "../it's moved/admin/deploy" """)
+    assert calls == each("daemon-reload", zk1, zk2, zk3) + each("restart", zk2, zk3, zk1)
+    desk.run("""QUORATE_CONTEXTS_FILE="it's moved/admin/contexts.json" quorate status""", "3 of 3 voters up")
+
+
+def test_no_restart_while_a_voter_is_down_and_a_later_run_finishes(network):
+    machines, (zk1, zk2, zk3) = Machines(network).started(), network.old
+    machines.deploy("zk4", "zk4 is neither a member", status=2)
+    machines.deploy("'zk1 zk2'", "is neither a member", status=2)
+
+    # The machine zk2 drops all packets.
+    zk2.run("systemctl stop quorate && ip rule add blackhole")
+    machines.set(f"{LIVE_SETTING} {RESTART_SETTING}")
+    left = "cannot update zk2", "still to install: zk2 zk3", "restarts that are due: zk1\n"
+    assert machines.deploy("", *left, status=1) == ["zk1 reload"]
+    left = "left out: zk2", "restarts that are due: zk1 zk3"
+    assert machines.deploy("zk3 zk1", *left, status=1) == ["zk3 reload"]
+
+    zk2.run("ip rule del blackhole")
+    assert machines.deploy("zk2", "left stopped: zk2", "left out: zk1 zk3") == []
+    calls = machines.deploy("--start")
+    assert (calls[0], sorted(calls[1:])) == ("zk2 enable", each("restart", zk1, zk3))
+
+
+def test_install_by_hand_leaves_the_steps_due_until_a_restart(network):
+    machines, (zk1, zk2, zk3) = Machines(network, options="--insecure").started(), network.old
+    machines.set(f"{LIVE_SETTING} {RESTART_SETTING}")
+    for host in zk1, zk2, zk3:
+        machines.install_by_hand(host)
+    for host in zk2, zk3:
+        host.run("systemctl restart quorate")
+        machines.wait()
+    assert machines.deploy() == ["zk1 reload", "zk1 restart"]
+
+    # Without daemon-reload, a restart keeps the old limit.
+    machines.set("--memory 1G")
+    machines.install_by_hand(zk1)
+    zk1.run("systemctl restart quorate")
+    assert machines.deploy("zk1") == ["zk1 daemon-reload", "zk1 restart"]
+
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "new disk", "started by hand"])
+def test_only_its_own_failed_restart_lets_it_start_a_member(network, meanwhile):
+    machines, (zk1, zk2, zk3) = Machines(network).started(), network.old
+    machines.desk.run("quorate member transfer 3")
+
+    # The port of sshd is taken.
+    machines.set("admin.serverPort=22")
+    left = "cannot restart zk1", "restarts that are due: zk1 zk2 zk3"
+    assert machines.deploy("", *left, status=1) == ["zk1 restart"]
+    machines.set("admin.serverPort=8080")
+
+    if meanwhile == "nothing":
+        assert machines.deploy() == ["zk1 start", *each("restart", zk2, zk3)]
+        return
+    if meanwhile == "new disk":
+        zk1.run("cd /var/lib/quorate && mv version-2 ../old-version-2")
+    else:
+        zk1.run("SUDO_USER=somebody systemctl start quorate", status=1)
+    assert machines.deploy("zk1", "left stopped: zk1") == []
+
+
+def test_sudo_asks_for_its_password_and_no_copy_or_secret_is_left(network):
+    host, prompt = network.old[0], "password for"
+    machines = Machines(network, [host], sudo_password="open sesame")
+    desk = machines.desk
+    machines.deploy("", "a password is required", "still to install: zk1", status=1)
+
+    terminal = Terminal(desk, DEPLOY)
+    terminal.expect(prompt)
+    [copy] = machines.copies()
+    assert copy.stat().st_mode & 0o077 == 0
+    commands = str([processes_of(desk), processes_of(host)])
+    assert "tar -x" in commands
+    for name in "token", "super-password":
+        assert desk.path(f"prod/admin/{name}").read_text().strip() not in commands
+    terminal.reply("", "\x03")
+    assert terminal.status() == 1
+    until("the copy is removed after Ctrl-C", lambda: not machines.copies())
+
+    # The desk loses its connections, and can clean up nothing.
+    terminal = Terminal(desk, DEPLOY)
+    terminal.expect(prompt)
+    assert machines.copies()
+    for process, command in processes_of(desk).items():
+        if command.startswith("ssh ") or DEPLOY in command:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(process, signal.SIGKILL)
+    until("the copy is removed without the desk", lambda: not machines.copies())
+
+    terminal = Terminal(desk, f"{DEPLOY} --start")
+    terminal.reply(prompt, "open sesame\n")
+    terminal.expect("done")
+    assert (terminal.status(), machines.copies()) == (0, [])
+    assert "sesame" not in terminal.output
+    desk.run("quorate status", "1 of 1 voters up")
+
+
+def test_fewer_than_three_voters_need_consent_also_on_a_new_admin_port(network):
+    machines = Machines(network, network.old[:2]).started()
+    machines.set("admin.serverPort=8081")
+    assert machines.deploy("", "pass --yes", "restarts that are due: zk1 zk2", status=1) == []
+    terminal = Terminal(machines.desk, DEPLOY)
+    terminal.reply("[y/N]", "\n")
+    terminal.expect("restarts that are due: zk1 zk2")
+    assert terminal.status() == 1
+
+    terminal = Terminal(machines.desk, f"{DEPLOY} zk1")
+    terminal.reply("[y/N]", "y\n")
+    terminal.expect("restarting zk1")
+    assert terminal.status() == 0
+    assert machines.deploy("--yes") == ["zk2 restart"]
+
+
+def test_new_member_observer_new_password_and_new_authorities(network):
+    zk4 = network.add_host("zk4")
+    machines = Machines(network, spares=[zk4]).started()
+    desk = machines.desk
+    desk.run("quorate setup add-member prod/admin zk4", f"{DEPLOY} --start zk4")
+    desk.run("quorate member add 4 zk4")
+    assert machines.deploy("--start zk4") == ["zk4 daemon-reload", "zk4 enable"]
+
+    desk.run("quorate member transfer 2")
+    desk.run("quorate setup new-password prod/admin super", DEPLOY)
+    machines.set(RESTART_SETTING)
+    assert machines.deploy() == each("restart", "zk1", "zk3", "zk4", "zk2")
+
+    desk.run("mv prod old && quorate setup rebuild prod old/zk1", DEPLOY)
+    machines.set("tickTime=2000")
+    assert sorted(machines.deploy()) == each("restart", "zk1", "zk2", "zk3", "zk4")
+    members = json.loads(desk.run("quorate status --json"))["members"]
+    assert [member["serves"] for member in members] == [True] * 4
+
+
+def test_standbys_restart_behind_their_own_gate(network):
+    machines, script = Machines(network, spares=network.new).started(), "standby/admin/deploy"
+    desk = machines.desk
+    desk.run("mkdir standby && cp -a prod/admin standby/")
+    file = desk.path("standby/admin/ensemble.json")
+    roster = json.loads(file.read_text()) | {"name": "standby", "lastMemberId": 102}
+    for index, member in enumerate(roster["members"]):
+        member.update(id=100 + index, host=network.new[index].address)
+    file.write_text(json.dumps(roster))
+    source = "quorate.follow=zk1:2888,zk2:2888,zk3:2888 quorate.follow.clients=zk1:2281,zk2:2281,zk3:2281"
+    desk.run(f"quorate setup renew standby/admin && quorate setup set standby/admin {source}")
+    machines.deploy("--start", script=script)
+
+    desk.run("quorate setup set standby/admin admin.serverPort=8081")
+    assert machines.deploy(script=script) == each("restart", *network.new)
+
+    network.new[0].run("systemctl stop quorate")
+    desk.run("quorate setup set standby/admin admin.serverPort=8082")
+    assert machines.deploy("", "restarts that are due", script=script, status=1) == []
+
+
+def test_ipv6_addresses_are_hosts(network):
+    addresses = ["fd00::1", "fd00::1:2", "fd00::3"]
+    for host, address in zip([*network.old, network.desk], [*addresses, "fd00::9"], strict=True):
+        device = host.run(f"ip -brief address show to {host.address}").split()[0].partition("@")[0]
+        host.run(f"ip address add {address}/64 dev {device} nodad")
+    machines = Machines(network, names=addresses).started()
+    machines.desk.run("quorate member transfer 2")
+    machines.set("admin.serverPort=8081")
+    assert machines.deploy() == each("restart", "zk1", "zk3", "zk2")
+
+
+def test_machines_that_are_not_ready_are_named(network):
+    machines, (zk1, zk2) = Machines(network), network.old[:2]
+    machines.desk.run("mv prod/zk3 .")
+    assert machines.deploy("", "cannot read the folder of zk3", status=1) == []
+
+    # 0.5 records no restart. Like this stand-in, it does not know the script's commands.
+    zk1.write("/usr/bin/quorate", "#!/bin/sh", '[ "$2" != service ] || exit 2')
+    zk1.path("/usr/bin/quorate").chmod(0o755)
+    machines.deploy("zk1", "install Quorate 0.6", status=1)
+    assert not zk1.path("/etc/quorate").exists()
+
+    # The package's single server would go on serving, and look like the member.
+    deb = TESTS.parent / "manifests/artifacts/deb"
+    zk2.run(f"install -Dm 644 {deb}/zoo.cfg /etc/quorate/zoo.cfg")
+    zk2.run(f"install -Dm 644 {deb}/quorate.service /etc/systemd/system/quorate.service")
+    zk2.start("sleep 600")
+    machines.deploy("--start zk2", "from before the installation still runs", status=1)
