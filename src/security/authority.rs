@@ -92,10 +92,13 @@ impl CertificateAuthority {
         Ok(IssuedCertificate { certificate: certificate.pem(), key: key.serialize_pem() })
     }
 
-    /// Issues a certificate with a random serial number, and returns its key and itself as one PEM text. From one file, a
-    /// running server never reads a new key with the old certificate.
+    /// Issues a certificate, and returns its key and itself as one PEM text. From one file, a running server never reads a
+    /// new key with the old certificate.
+    ///
+    /// The serial number is the time in nanoseconds, which orders the certificates of one second.
     pub fn issue_key_store(&self, name: &str, hosts: &[&str], until: SystemTime) -> Result<String, Error> {
-        let serial = u64::from_be_bytes(crate::random_bytes());
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let serial = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
         let issued = self.issue(&CertificateRequest { name, hosts, serial, until })?;
         Ok(issued.key + &issued.certificate)
     }
@@ -145,6 +148,25 @@ mod tests {
         let pair = again.issue(&request).expect("it has its key");
         let tls = TlsContext::of_pem(&pair, &first.certificate()).expect("the pair fits");
         assert_eq!(tls.trusted().len(), 1);
+    }
+
+    #[test]
+    fn only_a_later_certificate_of_the_same_authority_and_subject_is_a_renewal() {
+        use crate::certificate::{is_renewal_of, parse_pem};
+
+        let until = SystemTime::now() + Duration::from_secs(3600);
+        let [own, namesake] =
+            [(); 2].map(|()| CertificateAuthority::new("a", until).expect("a new authority"));
+        let issue = |authority: &CertificateAuthority, name: &str, until: SystemTime| {
+            let store = authority.issue_key_store(name, &[], until).expect("it has its key");
+            parse_pem(&store).expect("it is PEM").remove(0)
+        };
+        let (first, second) = (issue(&own, "b", until), issue(&own, "b", until));
+        assert!(is_renewal_of(&second, &first) && !is_renewal_of(&first, &second));
+        assert!(!is_renewal_of(&first, &first));
+        assert!(!is_renewal_of(&issue(&namesake, "b", until), &first));
+        assert!(!is_renewal_of(&issue(&own, "c", until), &first));
+        assert!(!is_renewal_of(&issue(&own, "b", until - Duration::from_secs(60)), &first));
     }
 
     #[test]

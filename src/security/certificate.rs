@@ -97,6 +97,33 @@ pub fn validity(certificate: &CertificateDer<'_>) -> Result<RangeInclusive<i64>,
     Ok(validity.not_before.timestamp()..=validity.not_after.timestamp())
 }
 
+/// Returns whether `new` is a later certificate than `old`, for the same subject and from the same authority. A later one
+/// neither begins nor ends earlier, since an issuer may back-date the beginning, or shorten the lifetime.
+pub fn is_renewal_of(new: &CertificateDer<'_>, old: &CertificateDer<'_>) -> bool {
+    let (Ok(new), Ok(old)) = (parse(new), parse(old)) else { return false };
+    let identity = |it: &X509Certificate<'_>| {
+        let key_id = it.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(_) => Some(extension.value.to_vec()),
+            _ => None,
+        });
+        (it.subject().as_raw().to_vec(), it.issuer().as_raw().to_vec(), key_id)
+    };
+    let [(new_start, new_end), (old_start, old_end)] =
+        [&new, &old].map(|it| (it.validity().not_before.timestamp(), it.validity().not_after.timestamp()));
+
+    // Dates have whole seconds. `issue_key_store` puts the nanoseconds into the serial number; a random one is no time.
+    let issue_time = |it: &X509Certificate<'_>| {
+        let nanos = i64::try_from(&it.serial).ok()?;
+        ((nanos / 1_000_000_000).abs_diff(new_start) < 3600).then_some(nanos)
+    };
+    let is_later = if (new_start, new_end) == (old_start, old_end) {
+        issue_time(&new).zip(issue_time(&old)).is_some_and(|(new, old)| new > old)
+    } else {
+        new_start >= old_start && new_end >= old_end
+    };
+    is_later && identity(&new) == identity(&old)
+}
+
 /// Returns the time in which a revocation list is valid, in seconds since 1970, or `None` if it cannot be parsed or has
 /// no end.
 pub(crate) fn list_validity(list: &CertificateRevocationListDer<'_>) -> Option<RangeInclusive<i64>> {
