@@ -4,13 +4,11 @@
 //! * all checks come before the first change;
 //! * the label changes first, so that an older folder is refused even after an interrupted run;
 //! * the next passwords change last, so that a finished rotation never lacks its new password;
-//! * the data directory gets nothing but a missing `myid`, and that only if it has no data.
+//! * the data directories are those of the `zoo.cfg` that the server will read.
 //!
-//! See also: the rules for each file (`installed_files`).
+//! See also: the rules for each file (`installed_files`), and for the data directories (`member_dirs`).
 
-use std::fs::{self, Permissions};
 use std::net::{IpAddr, UdpSocket};
-use std::os::unix::fs::{PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -18,41 +16,51 @@ use anyhow::{Context as _, bail, ensure};
 use quorate_base::settings::{self, Reload, keys};
 use quorate_security::TlsContext;
 use quorate_security::authority::IssuedCertificate;
+use quorate_security::certificate::{is_renewal_of, parse_pem};
+use quorate_server::config::RawConfig;
 use serde_json::json;
 
 use super::credentials::{KEY_STORES, backup_of, logins_in};
+use super::due_steps::{DueSteps, Step};
 use super::files;
-use super::folders::UNEDITED;
-use super::installed_files::{FileChange, MEMORY_LIMIT, UNIT};
+use super::folders::{CONFIG, UNEDITED};
+use super::history::label_to_install;
+use super::installed_files::{FileChange, MEMORY_LIMIT, UNIT, version_of};
+use super::member_dirs::{MemberDirs, below, create_dir};
+use super::merge::listed;
 use super::roster::{LABEL, Machine, MemberLabel};
 use super::rotations::{MEMBER_FILE, text_to_install};
-use super::settings::{CONFIG_DIR, DATA_DIR};
+use super::settings::{CONFIG_DIR, DATA_DIR, check_text};
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::{explain, print_result};
 
-pub const START: &str = "sudo systemctl enable --now quorate";
+const START: &str = "sudo systemctl enable --now quorate";
 /// A copy of the package's unit, since the program is built from `src` alone. A test compares the two.
 const UNIT_TEXT: &str = include_str!("quorate.service");
 /// The user and the program that the unit names.
 const USER: &str = "quorate";
 const PROGRAM: &str = "/usr/bin/quorate";
-/// The names in a data directory that are no sign of nodes or votes, also with the ending `.tmp` or `.old`.
-const NOT_DATA: [&str; 6] =
-    ["myid", "lost+found", "quorate.lock", "quorate-logins", "quorate-running", "quorate-sessions"];
 
-/// What happens to a folder whose counter is below the installed one.
+/// What happens to a folder, or a certificate, that is older than the installed one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum OlderFolder {
     Refuse,
     Install,
 }
 
+/// Who installs a folder, and takes the next steps.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Installer {
+    Person,
+    Script,
+}
+
 /// The places of an installation.
 struct Destination {
+    root: PathBuf,
     config: PathBuf,
     /// The originals of the installed files, and the copies of replaced ones.
     records: PathBuf,
-    data: PathBuf,
     /// `None` if the package has installed the unit.
     units: Option<PathBuf>,
     /// The additions to the unit.
@@ -64,6 +72,7 @@ pub fn install_member(
     folder: &Path,
     root: Option<&Path>,
     older: OlderFolder,
+    installer: Installer,
     form: OutputFormat,
 ) -> anyhow::Result<()> {
     let label: MemberLabel = files::read_json(&folder.join(LABEL))
@@ -74,46 +83,46 @@ pub fn install_member(
             check_machine(&label)?;
         }
         label.ensemble.check_texts()?;
-        destination.check_member(&label, older)?;
-        destination.plan(folder, &label)
+        destination.check_member(&label)?;
+        let changes = destination.plan(folder, &label, older)?;
+        let config = changes.iter().find(|change| change.is_config()).expect("every folder has its settings");
+        destination.check_settings(folder, &label, &config.result()?)?;
+        anyhow::Ok((destination.check_dirs(folder, &label, config)?, changes))
     };
-    let changes = plan().context("nothing was changed")?;
-    let (is_first, has_data) = (!destination.config.join(LABEL).exists(), destination.has_data()?);
+    let (dirs, changes) = plan().context("nothing was changed")?;
+    let (is_first, has_data) = (!destination.config.join(LABEL).exists(), dirs.has_data()?);
     let had_config = destination.config.join("zoo.cfg").exists();
 
     let (user, group) = root.is_none().then(create_user).transpose()?.unzip();
-    let Destination { config, records, data, units, drop_ins } = &destination;
-    create_dir(config, 0o755, None, None)?;
-    units.iter().try_for_each(|units| create_dir(units, 0o755, None, None))?;
-    label.ensemble.memory.iter().try_for_each(|_| create_dir(drop_ins, 0o755, None, None))?;
-    ["users", "apps"].iter().try_for_each(|name| create_dir(&config.join(name), 0o750, None, group))?;
-
-    let _lock = files::lock(records)?;
-    let copies =
-        (1..u32::MAX).map(|number| records.join(format!("replaced-{number}"))).find(|dir| !dir.exists());
-    let copies = copies.context("no free name for the replaced files")?;
-    changes.iter().try_for_each(|change| change.apply(group, &copies, form))?;
-    if let Some(text) = files::read_optional(&folder.join(UNEDITED))? {
-        files::write(&records.join(UNEDITED), text)?;
-    }
+    let mut has_news = destination.create_dirs(&label, group)?;
+    let _lock = files::lock(&destination.records)?;
+    let is_new_disk = dirs.lacks_my_id();
+    let mut steps = steps_for(&changes);
+    steps.extend((is_first || is_new_disk).then_some(Step::Stop));
+    // The first record outlives an interruption, and the second a restart between two files.
+    let record = || if root.is_none() { DueSteps::record(&steps) } else { Ok(()) };
+    record()?;
+    has_news |= destination.apply(folder, &changes, group, form)?;
+    record()?;
 
     let Machine { id, host, .. } = &label.member;
-    let is_new_disk = prepare_data_dir(data, *id, user, group)?;
+    has_news |= dirs.prepare(*id, user, group)?;
+    user.zip(group).into_iter().for_each(|ids| warn_of_read_only_dirs(&dirs, ids));
     if is_first && has_data {
         eprintln!(
             "warning: {} already has data; start the server only if that is this ensemble's. It keeps its ACLs and \
              its stored membership, so an open / and a plain client port stay open",
-            data.display()
+            dirs.data.display()
         );
     }
-    warn_of_other_logins(folder, config)?;
+    warn_of_other_logins(folder, &destination.config)?;
 
-    let has_news = changes.iter().any(FileChange::is_new);
-    let result =
-        json!({"ensemble": label.ensemble.name, "id": id, "host": host, "changed": has_news || is_new_disk});
+    let result = json!({"ensemble": label.ensemble.name, "id": id, "host": host, "changed": has_news});
     print_result(form, &result)?;
     explain!(form, "installed member {id} ({host}) of {}", label.ensemble.name)?;
-    if is_first || is_new_disk {
+    if installer == Installer::Script {
+        if has_news { Ok(()) } else { Ok(explain!(form, "no file was changed")?) }
+    } else if is_first || is_new_disk {
         // Starting a service that runs does nothing, and succeeds.
         if had_config || has_data {
             explain!(form, "\nIf the previous server still runs, stop it:\n  sudo systemctl stop quorate")?;
@@ -125,26 +134,20 @@ pub fn install_member(
         )?)
     } else if has_news {
         explain!(form, "a running server applies new certificates and logins within seconds")?;
-        Ok(activation(&changes).iter().try_for_each(|step| explain!(form, "\n{step}"))?)
+        Ok(activation(&steps).iter().try_for_each(|step| explain!(form, "\n{step}"))?)
     } else {
-        Ok(explain!(form, "this folder has nothing new; if you expected a change, copy it again")?)
+        Ok(explain!(
+            form,
+            "nothing was changed: this folder has nothing new; if you expected a change, copy it again"
+        )?)
     }
 }
 
-/// Creates the data directory and its `myid`, if they are missing. Returns whether `myid` was.
-fn prepare_data_dir(data: &Path, id: u8, user: Option<u32>, group: Option<u32>) -> anyhow::Result<bool> {
-    create_dir(data, 0o750, user, group)?;
-    let my_id = data.join("myid");
-    if my_id.exists() {
-        return Ok(false);
+/// Warns of the data directories that somebody else has created, and not given to the server's user or group.
+fn warn_of_read_only_dirs(dirs: &MemberDirs, (user, group): (u32, u32)) {
+    for dir in dirs.read_only_for(user, group).into_iter().map(super::shell_word) {
+        eprintln!("warning: the server may be unable to write in {dir}; run `sudo chown {USER}: {dir}`");
     }
-    files::write_as(&my_id, format!("{id}\n").as_bytes(), 0o644, group)?;
-
-    // The directory may be a new mount point of root's.
-    for path in [my_id, data.canonicalize()?] {
-        lchown(&path, user, group).with_context(|| format!("cannot give {} to {USER}", path.display()))?;
-    }
-    Ok(true)
 }
 
 /// Warns of the installed logins that a folder neither has nor removes. They stay, since it may be an old copy.
@@ -159,38 +162,50 @@ fn warn_of_other_logins(folder: &Path, config: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns what a running server needs to apply the changed settings. It has the membership from its ensemble.
-fn activation(changes: &[FileChange]) -> Option<String> {
-    const RESTART: &str = "Restart the server. Before the next machine, run `quorate status --wait`:";
+/// Returns what a running server needs to apply the changes. It has the membership from its ensemble.
+fn steps_for(changes: &[FileChange]) -> Vec<Step> {
     let changed = changes.iter().flat_map(FileChange::changed_keys).filter(|key| !keys::SERVER.matches(key));
-    let reloads = Vec::from_iter(changed.filter_map(|key| Some(settings::find(key)?.reload)));
-    if changes.iter().any(FileChange::changes_memory_limit) {
+    let for_keys = changed.filter_map(|key| settings::find(key)).map(|key| match key.reload {
+        Reload::Restart => Step::Restart,
+        Reload::NewConnections | Reload::Live | Reload::LiveInPods => Step::Reload,
+    });
+    let for_limit = changes.iter().any(FileChange::changes_memory_limit).then_some(Step::LoadMemoryLimit);
+    let for_unit = changes.iter().any(FileChange::changes_unit).then_some(Step::LoadUnit);
+    for_keys.chain(for_limit).chain(for_unit).collect()
+}
+
+/// Returns the command with which a person applies the changed settings.
+fn activation(steps: &[Step]) -> Option<String> {
+    const RESTART: &str = "Restart the server. Before the next machine, run `quorate status --wait`:";
+    if steps.contains(&Step::LoadMemoryLimit) {
         Some(format!("{RESTART}\n  sudo systemctl daemon-reload && sudo systemctl restart quorate"))
-    } else if reloads.contains(&Reload::Restart) {
+    } else if steps.contains(&Step::Restart) {
         Some(format!("{RESTART}\n  sudo systemctl restart quorate"))
     } else {
-        (!reloads.is_empty()).then(|| "Apply the settings:\n  sudo systemctl reload quorate".to_owned())
+        steps
+            .contains(&Step::Reload)
+            .then(|| "Apply the settings:\n  sudo systemctl reload quorate".to_owned())
     }
 }
 
 impl Destination {
     fn below(root: &Path) -> Destination {
-        let [config, data] = [CONFIG_DIR, DATA_DIR].map(|dir| root.join(dir.trim_start_matches('/')));
+        let config = below(root, CONFIG_DIR);
         let has_package = root.join("usr/lib/systemd/system").join(UNIT).exists();
         let units = (!has_package).then(|| root.join("etc/systemd/system"));
         let drop_ins = root.join("etc/systemd/system/quorate.service.d");
-        Destination { records: config.join(".setup"), config, data, units, drop_ins }
+        Destination { root: root.to_owned(), records: config.join(".setup"), config, units, drop_ins }
     }
 
-    fn has_data(&self) -> anyhow::Result<bool> {
-        let is_data =
-            |name: &String| !NOT_DATA.contains(&name.trim_end_matches(".tmp").trim_end_matches(".old"));
-        Ok(files::list(&self.data)?.iter().any(is_data))
+    /// Returns the data directories that the `zoo.cfg` at `path` names; the default ones if it cannot be read.
+    fn dirs_in(&self, path: &Path) -> MemberDirs {
+        MemberDirs::of(&files::read_config(path).ok().flatten().unwrap_or_default(), &self.root)
     }
 
-    /// Fails if the machine has the configuration or the data of another server, or a newer folder.
-    fn check_member(&self, label: &MemberLabel, older: OlderFolder) -> anyhow::Result<()> {
-        let (installed, id, data) = (self.config.join(LABEL), label.member.id, self.data.display());
+    /// Fails if the machine has the configuration of another server.
+    fn check_member(&self, label: &MemberLabel) -> anyhow::Result<()> {
+        let (installed, dirs) = (self.config.join(LABEL), self.dirs_in(&self.config.join(CONFIG)));
+        let data = dirs.data.display();
         if installed.exists() {
             let old: MemberLabel = files::read_json(&installed)?;
             ensure!(
@@ -204,29 +219,133 @@ impl Destination {
                 old.ensemble.name,
                 self.config.display()
             );
-            let (installed, given) = (old.ensemble.counter, label.ensemble.counter);
+        }
+        Ok(())
+    }
+
+    /// Fails if the server would not start with the `zoo.cfg` that has this `text`, and warns of doubtful settings.
+    fn check_settings(&self, folder: &Path, label: &MemberLabel, text: &str) -> anyhow::Result<()> {
+        let path = self.config.join(CONFIG);
+        let mut raw = RawConfig::parse(&path.display().to_string(), text)?;
+        // The check has no host name to derive an id from.
+        raw.take_from(&RawConfig::default(), |key| keys::MYID_OFFSET.matches(key));
+        let read = |name: &str| anyhow::Ok((name.to_owned(), files::read(&below(&self.root, name))?));
+        let dynamic = raw.value(keys::DYNAMIC_CONFIG_FILE).map(read).transpose();
+        let warnings =
+            dynamic.and_then(|dynamic| check_text(&raw, label.member.id, dynamic)).with_context(|| {
+                let (path, given) = (path.display(), folder.join(CONFIG));
+                format!(
+                    "the server would not start; correct {path}, or {} if that has the setting",
+                    given.display()
+                )
+            })?;
+        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+
+        // The installation creates the data directories.
+        let dirs = MemberDirs::of(&files::parse_config(text, &path)?, &self.root);
+        let audit_file = raw.value(keys::AUDIT_FILE).map(Path::new).filter(|file| file.is_absolute());
+        let audit_dir = audit_file.and_then(Path::parent).map(|dir| below(&self.root, dir));
+        if let Some(dir) = audit_dir.filter(|dir| !dir.is_dir() && *dir != dirs.data && *dir != dirs.log) {
+            let (dir, key) = (dir.display(), keys::AUDIT_FILE);
+            eprintln!(
+                "warning: {dir} is missing, so the server cannot start with its {key}; create it for the user {USER}"
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the data directories that the server will use after the change `config`. Fails if they have the data of
+    /// another server, or if the member's data seems to have moved to a directory that only the folder names.
+    fn check_dirs(
+        &self,
+        folder: &Path,
+        label: &MemberLabel,
+        config: &FileChange,
+    ) -> anyhow::Result<MemberDirs> {
+        let path = self.config.join(CONFIG);
+        let dirs = MemberDirs::of(&files::parse_config(&config.result()?, &path)?, &self.root);
+        dirs.check_owner(label.member.id)?;
+
+        // Later, these are the member's own logs, which have outlived the disk of `dataDir`.
+        ensure!(
+            self.config.join(LABEL).exists() || !(dirs.lacks_my_id() && dirs.has_logs()?),
+            "{} has the logs of another server; stop that server, rename the directory, and keep it",
+            dirs.log.display()
+        );
+
+        if let Some(keys) = config.left_out().map(listed) {
+            let given = folder.join(CONFIG);
+            let (shown, source) = (path.display(), given.display());
             ensure!(
-                older == OlderFolder::Install || label.ensemble.continues(&old.ensemble),
-                "this folder (counter {given}) lacks changes of the installed one (counter {installed}), so it may have old \
-                 logins and settings; copy the current one, or pass --force"
+                !dirs.is_vacated_for(&self.dirs_in(&given))?,
+                "{source} changes {keys}, but the server would use the value in {shown}, and start without its data. If \
+                 the data has moved, set {keys} in {shown} as in the folder; otherwise undo the folder's change. Then \
+                 repeat this command"
+            );
+            eprintln!(
+                "warning: kept {keys} in {shown}; to change it, stop the server, move the data and edit that file. \
+                 Otherwise undo the change in {source}"
             );
         }
 
-        match files::read_optional(&self.data.join("myid"))?.as_deref().map(str::trim) {
-            Some(found) if found != id.to_string() => {
-                bail!("{data}/myid has {found:?}, but this folder is for member {id}")
-            }
-            None if self.has_data()? => bail!(
-                "{data} has data without a myid, as a single server does; the ensemble starts empty, so first save the \
-                 nodes with `quorate export`. Then stop that server, rename the directory, and keep it"
-            ),
-            Some(_) | None => Ok(()),
+        let last = self.dirs_in(&self.records.join("installed").join(CONFIG));
+        if dirs.lacks_my_id() && !last.lacks_my_id() && last.has_data()? {
+            let (old, new) = (last.data.display(), dirs.data.display());
+            eprintln!(
+                "warning: the server will use the empty {new}; if its data is in {old}, move that before the start"
+            );
         }
+        Ok(dirs)
     }
 
-    /// Returns the changes that install `folder`, in their order.
-    fn plan(&self, folder: &Path, label: &MemberLabel) -> anyhow::Result<Vec<FileChange>> {
-        let (texts, roster) = (read_folder(folder, label)?, &label.ensemble);
+    /// Creates the directories for the files, those of secrets with this `group`. Returns whether one was missing.
+    fn create_dirs(&self, label: &MemberLabel, group: Option<u32>) -> anyhow::Result<bool> {
+        let drop_ins = label.ensemble.memory.as_ref().map(|_| &self.drop_ins);
+        let mut is_changed = false;
+        for dir in [Some(&self.config), self.units.as_ref(), drop_ins].into_iter().flatten() {
+            is_changed |= create_dir(dir, 0o755, None, None)?;
+        }
+        for name in ["users", "apps"] {
+            is_changed |= create_dir(&self.config.join(name), 0o750, None, group)?;
+        }
+        Ok(is_changed)
+    }
+
+    /// Installs the files, and records the settings of `folder` without its edits. Returns whether anything has changed.
+    fn apply(
+        &self,
+        folder: &Path,
+        changes: &[FileChange],
+        group: Option<u32>,
+        form: OutputFormat,
+    ) -> anyhow::Result<bool> {
+        let mut names = (1..u32::MAX).map(|number| self.records.join(format!("replaced-{number}")));
+        let copies = names.find(|dir| !dir.exists()).context("no free name for the replaced files")?;
+        let mut is_changed = false;
+        for change in changes {
+            is_changed |= change.apply(group, &copies, form)?;
+        }
+
+        let record = self.records.join(UNEDITED);
+        let before = version_of(&record);
+        if let Some(text) = files::read_optional(&folder.join(UNEDITED))? {
+            files::write(&record, text)?;
+        }
+        Ok(is_changed || version_of(&record) != before)
+    }
+
+    /// Returns the changes that install `folder`, in their order. Fails if it is an old copy.
+    fn plan(
+        &self,
+        folder: &Path,
+        label: &MemberLabel,
+        older: OlderFolder,
+    ) -> anyhow::Result<Vec<FileChange>> {
+        let (mut texts, roster) = (read_folder(folder, label)?, &label.ensemble);
+        if older == OlderFolder::Refuse {
+            texts[0].1 = label_to_install(folder, &self.config, &self.records)?;
+            self.keep_newer_certificates(&mut texts)?;
+        }
         let originals = self.records.join("installed");
         let unit = self.units.iter().map(|units| (units.join(UNIT), UNIT.to_owned(), UNIT_TEXT.to_owned()));
         let limit = roster.memory.iter().map(|size| {
@@ -252,6 +371,30 @@ impl Destination {
             None => FileChange::plan_removal(name, target, &originals),
         };
         wanted.chain(removed.chain([next]).filter_map(Result::transpose)).collect()
+    }
+
+    /// Replaces each key store among a folder's `texts` by the installed one, if that is its renewal. A folder from a
+    /// backup may lack a renewal, and yet have later changes.
+    fn keep_newer_certificates(&self, texts: &mut [(String, String)]) -> anyhow::Result<()> {
+        let certificate = |text: &str| parse_pem(text).ok()?.into_iter().next();
+        for (name, text) in
+            texts.iter_mut().filter(|(name, _)| KEY_STORES.iter().any(|(store, ..)| store == name))
+        {
+            let path = self.config.join(name);
+            let Some(found) = files::read_optional(&path)? else { continue };
+            let pair = IssuedCertificate { certificate: found, key: String::new() };
+            let certificates = certificate(&pair.certificate).zip(certificate(text));
+            if certificates.is_some_and(|(installed, given)| is_renewal_of(&installed, &given))
+                && TlsContext::server_of_pem(&pair).is_ok()
+            {
+                eprintln!(
+                    "warning: kept {}, which is newer than this folder's; run `quorate setup renew`, or pass --force",
+                    path.display()
+                );
+                *text = pair.certificate;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -315,15 +458,4 @@ fn create_user() -> anyhow::Result<(u32, u32)> {
 fn query_id(args: &[&str]) -> anyhow::Result<Option<u32>> {
     let output = Command::new("id").args(args).output().context("cannot run id")?;
     Ok(String::from_utf8_lossy(&output.stdout).trim().parse().ok())
-}
-
-/// Creates a directory, whatever the umask is. An existing one stays as it is.
-fn create_dir(dir: &Path, mode: u32, user: Option<u32>, group: Option<u32>) -> anyhow::Result<()> {
-    if dir.exists() {
-        return Ok(());
-    }
-    fs::create_dir_all(dir)
-        .and_then(|()| fs::set_permissions(dir, Permissions::from_mode(mode)))
-        .and_then(|()| lchown(dir, user, group))
-        .with_context(|| format!("cannot create {}", dir.display()))
 }

@@ -2,12 +2,15 @@
 //!
 //! Invariants:
 //! * the original of each installed file is kept, which tells own files from foreign ones, and shows edits;
-//! * a file is copied before it is replaced.
+//! * a file is copied before it is replaced;
+//! * a file that is as wanted is not written;
+//! * a change that is left out is not recorded as installed, so the next installation meets it again.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use quorate_base::settings::keys;
 
 use super::files;
@@ -53,6 +56,8 @@ enum FileAction {
         found: String,
         merge: Merge,
         changed: BTreeSet<String>,
+        /// The directories that the folder changes, and that stay as they are.
+        left_out: BTreeSet<String>,
     },
     /// Removes the file, which has this text.
     Remove(String),
@@ -60,7 +65,12 @@ enum FileAction {
 
 impl FileChange {
     /// Plans to install `text` at `target`. Fails if a foreign file is in the way.
-    pub fn plan(name: String, text: String, target: PathBuf, originals: &Path) -> anyhow::Result<FileChange> {
+    pub fn plan(
+        name: String,
+        mut text: String,
+        target: PathBuf,
+        originals: &Path,
+    ) -> anyhow::Result<FileChange> {
         let original = originals.join(&name);
         let action = match (files::read_optional(&target)?, files::read_optional(&original)?) {
             (None, _) => FileAction::Create,
@@ -68,7 +78,7 @@ impl FileChange {
             // Only setup writes this file, so a difference from its original is no edit, but an interrupted run.
             (Some(found), _) if name == MEMBER_FILE && !target.is_symlink() => FileAction::Replace(found),
             (Some(found), Some(last)) if name == CONFIG && !target.is_symlink() => {
-                plan_merge(&last, found, &text, &target)?
+                plan_merge(&last, found, &mut text, &target)?
             }
             (Some(_), Some(last)) if last == text => FileAction::KeepEdit,
             _ if target.is_symlink() => {
@@ -107,6 +117,31 @@ impl FileChange {
         changed.into_iter().flatten()
     }
 
+    /// Returns `dataDir` and `dataLogDir`, as far as the folder changes them and the installed file does not.
+    pub fn left_out(&self) -> Option<&BTreeSet<String>> {
+        let keys = if let FileAction::Merge { left_out, .. } = &self.action { Some(left_out) } else { None };
+        keys.filter(|keys| !keys.is_empty())
+    }
+
+    pub fn is_config(&self) -> bool {
+        self.name == CONFIG
+    }
+
+    /// Returns the text that the file will have.
+    pub fn result(&self) -> anyhow::Result<String> {
+        match &self.action {
+            FileAction::Merge { merge, .. } => Ok(merge.result.to_string()),
+            FileAction::KeepEdit | FileAction::WriteBeside => files::read(&self.target),
+            FileAction::Create | FileAction::Confirm | FileAction::Replace(_) | FileAction::Remove(_) => {
+                Ok(self.text.clone())
+            }
+        }
+    }
+
+    pub fn changes_unit(&self) -> bool {
+        self.name == UNIT && self.is_new()
+    }
+
     pub fn changes_memory_limit(&self) -> bool {
         self.name == MEMORY_LIMIT && self.is_new()
     }
@@ -117,11 +152,20 @@ impl FileChange {
             && !matches!(&self.action, FileAction::Merge { changed, .. } if changed.is_empty())
     }
 
-    /// Installs the file, a secret with this `group`. The replaced file goes to the directory `copies`.
-    pub fn apply(&self, group: Option<u32>, copies: &Path, form: OutputFormat) -> anyhow::Result<()> {
+    /// Installs the file, a secret with this `group`. The replaced file goes to the directory `copies`. Returns whether
+    /// anything has changed.
+    pub fn apply(&self, group: Option<u32>, copies: &Path, form: OutputFormat) -> anyhow::Result<bool> {
+        let versions = || [&self.target, &self.original].map(|path| version_of(path));
+        let before = versions();
+        self.write(group, copies, form)?;
+        Ok(versions() != before)
+    }
+
+    fn write(&self, group: Option<u32>, copies: &Path, form: OutputFormat) -> anyhow::Result<()> {
         let FileChange { name, text, target, original, action } = self;
         let is_public = !name.contains('/') && !name.ends_with(".pem") && name != "token";
-        let (mode, group) = if is_public { (0o644, None) } else { (0o640, group) };
+        let (mode, group) =
+            if is_public && !self.is_private_config(group) { (0o644, None) } else { (0o640, group) };
         let write = |path: &Path| files::write_as(path, text.as_bytes(), mode, group);
 
         // A reader that has closed the output must not leave the machine half installed.
@@ -133,8 +177,7 @@ impl FileChange {
             }
             // After a rewrite, systemctl would warn that the unit has changed on disk.
             FileAction::Confirm if target.is_symlink() || name == UNIT || name == MEMORY_LIMIT => {}
-            // A copy by hand may have another owner or mode.
-            FileAction::Confirm => write(target)?,
+            FileAction::Confirm => self.repair(|| write(target), form)?,
             FileAction::Replace(old) => {
                 files::write(&copies.join(name), old)?;
                 write(target)?;
@@ -144,15 +187,16 @@ impl FileChange {
                 }
             }
             FileAction::KeepEdit => drop(explain!(form, "kept your edits in {shown}")),
-            FileAction::Merge { found, merge, changed } => {
+            FileAction::Merge { found, merge, changed, left_out } => {
                 if merge.result.to_string() != *found {
                     let copy = copies.join(name);
                     files::write(&copy, found)?;
                     files::rewrite(target, &merge.result.to_string())?;
                     report_merge(merge, changed, (target, &copy), form);
                 }
-                if !merge.kept.is_empty() {
-                    drop(explain!(form, "kept your edits in {shown}: {}", listed(&merge.kept)));
+                let kept = &merge.kept - left_out;
+                if !kept.is_empty() {
+                    drop(explain!(form, "kept your edits in {shown}: {}", listed(&kept)));
                 }
             }
             FileAction::Remove(old) => {
@@ -175,24 +219,58 @@ impl FileChange {
         }
         files::write(original, text)
     }
+
+    /// Returns whether this is a `zoo.cfg` that has been given the permissions of a secret, since it may have passwords.
+    fn is_private_config(&self, group: Option<u32>) -> bool {
+        let is_private = |found: std::fs::Metadata| {
+            found.mode() & 0o777 == 0o640 && group.is_none_or(|group| group == found.gid())
+        };
+        self.is_config() && self.target.metadata().is_ok_and(is_private)
+    }
+
+    /// Corrects the owner and mode of a file with the wanted text, such as a copy by hand. `write` corrects all but the user.
+    fn repair(&self, write: impl Fn() -> anyhow::Result<()>, form: OutputFormat) -> anyhow::Result<()> {
+        let (target, shown) = (&self.target, self.target.display());
+        let before = version_of(target);
+        write()?;
+
+        // A new file would get the user and the group of this process, which /proc/self has, too.
+        if let Ok(own) = Path::new("/proc/self").metadata()
+            && let found = target.metadata()?
+            && found.uid() != own.uid()
+        {
+            let group = (found.mode() & 0o004 != 0).then(|| own.gid());
+            lchown(target, Some(own.uid()), group)
+                .with_context(|| format!("cannot change the owner of {shown}"))?;
+        }
+        if version_of(target) != before {
+            drop(explain!(form, "corrected the owner or mode of {shown}"));
+        }
+        Ok(())
+    }
 }
 
-fn plan_merge(original: &str, found: String, update: &str, target: &Path) -> anyhow::Result<FileAction> {
-    let [original, before, update] = [original, &found, update].map(|text| files::parse_config(text, target));
-    let (mut original, before, update) = (original?, before?, update?);
+/// Returns a value that changes when the file is replaced or removed, or gets another owner.
+pub fn version_of(path: &Path) -> Option<(u64, u32)> {
+    path.symlink_metadata().ok().map(|found| (found.ino(), found.uid()))
+}
+
+/// Plans to apply the folder's `text` to the file `found`. Afterwards `text` lacks the changes that are left out.
+fn plan_merge(original: &str, found: String, text: &mut String, target: &Path) -> anyhow::Result<FileAction> {
+    let [original, before, update] = [original, &found, text].map(|text| files::parse_config(text, target));
+    let (original, before, mut update) = (original?, before?, update?);
 
     // With another directory, the member would start without its data.
+    let mut left_out = BTreeSet::new();
     for key in [keys::DATA_DIR, keys::DATA_LOG_DIR] {
         if update.value(key) != original.value(key) && update.value(key) != before.value(key) {
-            eprintln!(
-                "warning: kept {key} in {}; to change it, move the data and edit that file",
-                target.display()
-            );
-            original.copy_from(&update, key.name);
+            update.copy_from(&original, key.name);
+            left_out.insert(key.name.to_owned());
+            *text = update.to_string();
         }
     }
     let merge = Merge::new(&original, &before, &update);
-    Ok(FileAction::Merge { changed: before.differences(&merge.result), found, merge })
+    Ok(FileAction::Merge { changed: before.differences(&merge.result), found, merge, left_out })
 }
 
 fn report_merge(

@@ -1,0 +1,148 @@
+//! The data directories of a member, as `quorate setup install` finds and prepares them.
+//!
+//! Invariants:
+//! * they get nothing but a missing `myid`, and that only if `dataDir` has no data;
+//! * an existing directory keeps its owner and mode, except the unit's own, which systemd gives to the server anyway.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use quorate_base::settings::{Key, ZooCfg, keys};
+
+use super::files;
+use super::settings::DATA_DIR;
+
+/// The names in a data directory that are no sign of nodes or votes, also with the ending `.tmp` or `.old`.
+const NOT_DATA: [&str; 6] =
+    ["myid", "lost+found", "quorate.lock", "quorate-logins", "quorate-running", "quorate-sessions"];
+
+/// The `dataDir` and the `dataLogDir` of a `zoo.cfg`.
+pub struct MemberDirs {
+    pub data: PathBuf,
+    pub log: PathBuf,
+    /// Whether `data` is the unit's `StateDirectory`.
+    is_state_directory: bool,
+}
+
+impl MemberDirs {
+    pub fn of(config: &ZooCfg, root: &Path) -> MemberDirs {
+        let dir = |key: &Key| config.value(key).filter(|dir| !dir.is_empty()).map(|dir| below(root, dir));
+        let default = below(root, DATA_DIR);
+        let data = dir(keys::DATA_DIR).unwrap_or_else(|| default.clone());
+        let log = dir(keys::DATA_LOG_DIR).unwrap_or_else(|| data.clone());
+        MemberDirs { is_state_directory: data == default, data, log }
+    }
+
+    /// Returns whether `dataDir` has more than leftovers, and than the way to `dataLogDir`.
+    pub fn has_data(&self) -> anyhow::Result<bool> {
+        let is_data = |name: &String| {
+            !NOT_DATA.contains(&name.trim_end_matches(".tmp").trim_end_matches(".old"))
+                && !self.log.starts_with(self.data.join(name))
+        };
+        Ok(files::list(&self.data)?.iter().any(is_data))
+    }
+
+    pub fn has_logs(&self) -> anyhow::Result<bool> {
+        Ok(files::list(&self.log.join("version-2"))?.iter().any(|name| name.starts_with("log.")))
+    }
+
+    /// Returns whether the disk is new, or the data has left it.
+    pub fn lacks_my_id(&self) -> bool {
+        !self.data.join("myid").exists()
+    }
+
+    /// Returns whether the server would find these directories empty, as after a move of its files to `other`.
+    pub fn is_vacated_for(&self, other: &MemberDirs) -> anyhow::Result<bool> {
+        Ok(self.lacks_my_id()
+            || !self.log.exists()
+            || (!self.has_data()? && other.has_data()?)
+            || (!self.has_logs()? && other.has_logs()?))
+    }
+
+    /// Fails if the directories are those of another server than member `id`.
+    pub fn check_owner(&self, id: u8) -> anyhow::Result<()> {
+        for path in [&self.data, &self.log].map(|dir| dir.join("myid")) {
+            if let Some(found) = files::read_optional(&path)?.filter(|text| text.trim() != id.to_string()) {
+                bail!("{} has {:?}, but this folder is for member {id}", path.display(), found.trim());
+            }
+        }
+        ensure!(
+            !(self.lacks_my_id() && self.has_data()?),
+            "{} has data without a myid, as a single server does; the ensemble starts empty, so first save the nodes with \
+             `quorate export`. Then stop that server, rename the directory, and keep it",
+            self.data.display()
+        );
+        Ok(())
+    }
+
+    /// Creates the directories and the `myid` of member `id`, if they are missing. Returns whether one was.
+    pub fn prepare(&self, id: u8, user: Option<u32>, group: Option<u32>) -> anyhow::Result<bool> {
+        let mut is_changed = create_dir(&self.data, 0o750, user, group)?;
+        if self.lacks_my_id() {
+            let my_id = self.data.join("myid");
+            files::write_as(&my_id, format!("{id}\n").as_bytes(), 0o644, group)?;
+
+            // The directory may be a new mount point of root's.
+            let dir = self.is_state_directory.then(|| self.data.canonicalize()).transpose()?;
+            for path in dir.into_iter().chain([my_id]) {
+                lchown(&path, user, group)
+                    .with_context(|| format!("cannot change the owner of {}", path.display()))?;
+            }
+            is_changed = true;
+        }
+
+        // An empty directory must not take the place of logs that are on an unmounted volume.
+        if !self.has_data()? {
+            is_changed |= create_dir(&self.log, 0o750, user, group)?;
+        }
+        Ok(is_changed)
+    }
+
+    /// Returns the directories whose mode does not let this user and group write.
+    pub fn read_only_for(&self, user: u32, group: u32) -> Vec<&Path> {
+        let is_read_only = |found: fs::Metadata| {
+            let shift = if found.uid() == user {
+                6
+            } else if found.gid() == group {
+                3
+            } else {
+                0
+            };
+            (found.mode() >> shift) & 0o3 != 0o3
+        };
+        let mut dirs = vec![&*self.data, &*self.log];
+        dirs.dedup();
+        dirs.retain(|dir| dir.metadata().is_ok_and(is_read_only));
+        dirs
+    }
+}
+
+/// Returns the place below `root` of a path in a member's settings. The service runs in `/`, where `..` leads nowhere.
+pub fn below(root: &Path, path: impl AsRef<Path>) -> PathBuf {
+    let mut inside = PathBuf::new();
+    for component in path.as_ref().components() {
+        match component {
+            Component::Normal(name) => inside.push(name),
+            Component::ParentDir => drop(inside.pop()),
+            Component::Prefix(_) | Component::RootDir | Component::CurDir => {}
+        }
+    }
+    root.join(inside)
+}
+
+/// Creates a directory and its parents, whatever the umask is. Returns whether it was missing; if not, it stays as it is.
+pub fn create_dir(dir: &Path, mode: u32, user: Option<u32>, group: Option<u32>) -> anyhow::Result<bool> {
+    if dir.exists() {
+        return Ok(false);
+    }
+    if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+        create_dir(parent, 0o755, None, None)?;
+    }
+    fs::create_dir_all(dir)
+        .and_then(|()| fs::set_permissions(dir, Permissions::from_mode(mode)))
+        .and_then(|()| lchown(dir, user, group))
+        .with_context(|| format!("cannot create {}", dir.display()))?;
+    Ok(true)
+}
