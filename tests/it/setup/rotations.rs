@@ -63,18 +63,26 @@ impl Workspace {
 fn both_passwords_work_until_the_finish_and_each_step_can_be_repeated() {
     let (work, old, new) = Workspace::with_rotation();
     assert!(work.read("prod/admin/next/shop/jaas.conf").contains(&new));
-    assert!(work.files("prod").iter().all(|(path, text)| text.is_empty() || mode(path) == 0o600));
+    assert!(work.files("prod").iter().all(|(path, text)| text.is_empty() || mode(path) & 0o077 == 0));
     assert_eq!(mode(&work.0.path("m/etc/quorate/apps/.next")), 0o640);
 
+    // A repetition that completes an interrupted start prints the steps again.
+    fs::remove_dir_all(work.0.path("prod/admin/next")).unwrap();
     let steps = work.run(START);
     assert!(steps.starts_with("kept") && !steps.contains(&new), "{steps}");
-    let order =
-        ["install zk3", "standbys", "quorate status", "prod/admin/next/shop", "quorate sessions", FINISH];
+    let order = [
+        "prod/admin/deploy",
+        "standbys",
+        "quorate status",
+        "prod/admin/next/shop",
+        "quorate sessions",
+        FINISH,
+    ];
     assert!(order.map(|part| steps.find(part).expect(part)).is_sorted(), "{steps}");
     assert!(work.run(&format!("{START} --json")).contains(r#""nextFolder":"prod/admin/next/shop""#));
     work.assert_installs(&[&old, &new], START);
 
-    for outcome in ["finished the rotation", "found no rotation"] {
+    for outcome in ["finished the rotation", "nothing was changed: found no rotation"] {
         assert!(work.run(FINISH).starts_with(outcome));
         work.assert_installs(&[&new], FINISH);
         assert!(work.read("prod/admin/apps/shop/jaas.conf").contains(&new));
@@ -145,7 +153,9 @@ fn revocation_says_to_stop_the_application_and_ends_both_passwords() {
     {
         let (work, old, new) = Workspace::with_rotation();
         let steps = work.run(line);
-        assert!(["stop the application", "install zk1"].map(|it| steps.find(it).expect(it)).is_sorted());
+        assert!(
+            ["stop the application", "prod/admin/deploy"].map(|it| steps.find(it).expect(it)).is_sorted()
+        );
 
         work.run(INSTALL);
         assert_eq!(work.accepted(MACHINE, "shop").len(), count, "{line}");

@@ -122,8 +122,8 @@ pub fn rotate_password(
     folders.write(Issuance::Missing)?;
     report(&folders, std::slice::from_ref(app), form)?;
     if !folders.has_changed() {
-        let state = if next.is_some() { "already has a new password" } else { "has no rotation" };
-        return Ok(explain!(form, "nothing was changed: {app} {state}")?);
+        let outcome = if next.is_some() { "kept a new password for" } else { "found no rotation of" };
+        return Ok(explain!(form, "nothing was changed: {outcome} {app}")?);
     }
 
     let outcome = match (args.finish || args.abandon, next) {
