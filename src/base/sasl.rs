@@ -47,6 +47,11 @@ pub trait Exchange: std::fmt::Debug + Send {
     /// Handles the client's next token.
     fn step(&mut self, token: &[u8]) -> SaslStep;
 
+    /// Returns the user that the client has named, proven or not.
+    fn claimed_user(&self) -> Option<&str> {
+        None
+    }
+
     /// Returns the login whose password the last token has proven. After [`SaslStep::Failed`], that login is revoked.
     fn proven_login(&self) -> Option<Login> {
         None

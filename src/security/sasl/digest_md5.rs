@@ -102,7 +102,13 @@ impl DigestMd5 {
 
 impl Mechanism for DigestMd5 {
     fn begin(&self) -> Box<dyn Exchange> {
-        Box::new(Server { scope: self.scope, users: Arc::clone(&self.users), nonce: None, proven: None })
+        Box::new(Server {
+            scope: self.scope,
+            users: Arc::clone(&self.users),
+            nonce: None,
+            claimed: None,
+            proven: None,
+        })
     }
 
     fn user_summary(&self) -> Option<(usize, String)> {
@@ -132,6 +138,7 @@ struct Server {
     users: Arc<RwLock<AcceptedUsers>>,
     /// The nonce of the pending challenge; `None` before the challenge and after the response.
     nonce: Option<String>,
+    claimed: Option<String>,
     proven: Option<Login>,
 }
 
@@ -151,6 +158,7 @@ impl Exchange for Server {
 
         // The second token is the response. It must be for this challenge and this service, or it could be a replay.
         let Some(fields) = fields(token) else { return SaslStep::Failed("invalid DIGEST-MD5 response") };
+        self.claimed = fields.get("username").cloned();
         let field = |name: &str| fields.get(name).map_or("", String::as_str);
         let is_meant = field("nonce") == nonce
             && field("nc") == COUNT
@@ -184,6 +192,10 @@ impl Exchange for Server {
         // Prove to the client that this server knows the password, too.
         let token = format!("rspauth={}", proof.response(":", password, encode));
         SaslStep::Done { token: Some(token.into_bytes()), user: proof.user.to_owned() }
+    }
+
+    fn claimed_user(&self) -> Option<&str> {
+        self.claimed.as_deref()
     }
 
     fn proven_login(&self) -> Option<Login> {

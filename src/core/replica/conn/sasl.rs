@@ -20,12 +20,15 @@ use crate::replica::event::{AfterReply, CloseMode, NegotiatedSession};
 use crate::replica::read::LocalRequest;
 use quorate_base::Millis;
 use quorate_base::sasl::{CredentialState, Exchange, Login, Mechanism, SaslStep};
+use quorate_base::text::printable;
 
 /// How many `digest` credentials of a connection are tried as logins. A wrong one does not end the connection, as a failed
 /// exchange does, so without a limit one handshake would allow thousands of guesses.
 const DIGEST_LOGINS_MAX: usize = 16;
 /// The delay before a failed `digest` login ends the connection. The Go client returns at once, and each return is a txn.
 const DIGEST_RETRY_DELAY: Millis = Millis(1_000);
+/// How many characters of a user's name are logged. The client chooses the name before it has logged in.
+const LOGGED_NAME_MAX: usize = 64;
 
 #[derive(Clone, Debug)]
 pub struct Sasl {
@@ -46,6 +49,8 @@ pub(super) struct LoginState {
     pub granted: Option<NegotiatedSession>,
     /// The SASL exchange in progress, if there is one.
     exchange: Option<Box<dyn Exchange>>,
+    /// The user in the last `digest` credential, for the log.
+    digest_user: Option<Box<str>>,
     accepted: Vec<Login>,
     revoked: Option<Box<RevokedLogin>>,
 }
@@ -83,6 +88,11 @@ impl PartialEq for Sasl {
 
 impl Eq for Sasl {}
 
+/// Returns the beginning of a user's name, without control characters.
+fn loggable(user: &str) -> Box<str> {
+    printable(&String::from_iter(user.chars().take(LOGGED_NAME_MAX))).into()
+}
+
 impl ConnectionCore {
     /// Handles a token of the client, and returns the reply; `None` if the token has ended the connection.
     pub(super) fn on_sasl(&mut self, now: Millis, xid: i32, token: &[u8]) -> Option<LocalRequest> {
@@ -112,8 +122,8 @@ impl ConnectionCore {
 
         service.meters.auth_failures.add(1);
         if let Some(suppressed) = service.rejections.record(now) {
-            let address = self.address;
-            info!(conn = %self.id, from = %address, reason, suppressed, "client failed to authenticate by SASL");
+            let (address, user) = (self.address, exchange.claimed_user().map(loggable));
+            info!(conn = %self.id, from = %address, user = user.as_deref(), reason, suppressed, "client failed to authenticate by SASL");
         }
 
         // Only a relay logs in with a negative xid. It needs the reply, and may be back with a renewed bundle in time.
@@ -137,6 +147,10 @@ impl ConnectionCore {
 
     /// Returns the identities of the SASL user whose name and password are in a `digest` credential, if that is a login.
     pub(super) fn digest_login(&mut self, credential: &[u8]) -> Option<Vec<Id>> {
+        // Without a colon, the whole credential may be a password.
+        let colon = credential.iter().position(|byte| *byte == b':');
+        self.login.digest_user = colon.map(|at| loggable(&String::from_utf8_lossy(&credential[..at])));
+
         let may_log_in = self.transport != Transport::Plain
             && self.is_sasl_enforced()
             && self.digest_count() < DIGEST_LOGINS_MAX;
@@ -198,7 +212,8 @@ impl ConnectionCore {
                 Transport::Plain => "a digest credential is a login only over TLS",
                 Transport::Tls { .. } => "unknown user or wrong password",
             };
-            info!(conn = %self.id, from = %self.address, reason, suppressed, "client failed to authenticate by digest");
+            let user = self.login.digest_user.as_deref();
+            info!(conn = %self.id, from = %self.address, user, reason, suppressed, "client failed to authenticate by digest");
         }
     }
 
