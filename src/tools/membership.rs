@@ -102,7 +102,6 @@ impl MembershipView {
 
     /// Returns whether the members are pods of Quorate, whose membership the operator or the chart maintains.
     pub fn is_on_kubernetes(&self) -> bool {
-        let is_pod = |voter: &Member| voter.hosts().iter().all(|host| host.split('.').nth(3) == Some("svc"));
         self.members.voters().all(is_pod) && !self.overview.rows.iter().any(is_zookeeper)
     }
 
@@ -111,8 +110,9 @@ impl MembershipView {
         if let Some(member) = self.members.members.get(&id) {
             ensure!(
                 member.hosts().contains(&host),
-                "server {id} is {}; choose another id",
-                member.hosts().join(", ")
+                "server {id} is {}; {}choose another id",
+                member.hosts().join(", "),
+                self.typo_advice(member)
             );
             return Ok(None);
         }
@@ -156,12 +156,21 @@ impl MembershipView {
         for other in self.members.members.values().filter(|other| other.hosts().contains(&host)) {
             if let Some(port) = ports_of(other).intersection(&ports_of(&member)).next() {
                 bail!(
-                    "server {} has port {port} on {host}; for a second member there, name all its ports",
-                    other.id
+                    "server {} has port {port} on {host}; {}for a second member there, name all its ports",
+                    other.id,
+                    self.typo_advice(other)
                 );
             }
         }
         Ok(Some(member))
+    }
+
+    /// Returns the first half of an advice, if `member` may stem from a mistyped `member add`: an observer that is not in sync.
+    fn typo_advice(&self, member: &Member) -> String {
+        if member.role == MemberRole::Participant || self.sync_state(member.id).is_ok() {
+            return String::new();
+        }
+        format!("if that is a mistake, first run `quorate member remove {}`. Otherwise, ", member.id)
     }
 
     pub fn plan_promotion(&self, id: ServerId) -> anyhow::Result<Promotion> {
@@ -210,6 +219,11 @@ impl MembershipView {
 /// Returns the error for a member at whose address the server `other` runs.
 pub fn wrong_id(id: ServerId, other: ServerId) -> String {
     format!("the server at the address of {id} has the id {other}; remove {id}, and add it as {other}")
+}
+
+/// Returns whether a member has the name of a pod.
+pub(crate) fn is_pod(member: &Member) -> bool {
+    member.hosts().iter().all(|host| host.split('.').nth(3) == Some("svc"))
 }
 
 fn is_zookeeper(row: &Row) -> bool {

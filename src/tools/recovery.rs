@@ -8,11 +8,12 @@
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use quorate_base::recovery::next_epoch;
-use quorate_base::{DiskCondition, EnsembleConfig, Epoch, LineageId, ServerId, Zxid};
+use quorate_base::{DiskCondition, EnsembleConfig, Epoch, LineageId, Member, ServerId, Zxid};
 use quorate_datadir::member_disk::{MemberFiles, StoppedMember};
 use serde_json::Value;
 
 use crate::environment::Console;
+use crate::membership::is_pod;
 use quorate_api::recovery::{
     DiskEvidence, Mode, STOP_APPLICATIONS, Sessions, choose, describe, kept_sessions_warning, next_members,
     possible_loss, wait_step,
@@ -250,7 +251,6 @@ fn confirm(prompt: &str, id: ServerId, mode: Mode, console: &dyn Console) -> any
 /// Returns the steps that give the other members their votes back.
 fn next_steps(kept: &StoppedMember<impl MemberFiles>, mut members: EnsembleConfig) -> String {
     members.members.remove(&kept.disk.id);
-    let lines = members.lines().join(",").replace(":observer", ":participant");
     let first = match kept.lacks_super {
         true => {
             "Step 3 needs the user super. Write a password into a file, name that in quorate.superPasswordFile, and start it"
@@ -260,10 +260,32 @@ fn next_steps(kept: &StoppedMember<impl MemberFiles>, mut members: EnsembleConfi
     format!(
         "\n1. {first}, by its service if it has one, or else with:\n\n     {}\n\n\
          2. Start the other members, on new machines if need be. They observe, and get its data.\n\n\
-         3. Give them their votes: run `quorate shell` as the user super, with your context or with `addauth digest \
-         super:PASSWORD`, and there\n\n     \
-         reconfig -add '{lines}'",
-        kept.start_command()
+         3. Give them their votes: {}",
+        kept.start_command(),
+        promotion_step(&members)
+    )
+}
+
+/// Returns how to make voters of `others`.
+fn promotion_step(others: &EnsembleConfig) -> String {
+    // `quorate member` refuses pods, and must reach each member at a client port that the membership names.
+    let is_promotable = |member: &Member| {
+        let is_at_host = |host: &str| ["0.0.0.0", "::"].contains(&host) || member.hosts().contains(&host);
+        !is_pod(member)
+            && member.client.iter().chain(&member.secure_client).any(|port| is_at_host(&port.host))
+    };
+    if others.members.values().all(is_promotable) {
+        let commands = others.members.keys().map(|id| format!("\n     quorate member promote {id}"));
+        return format!(
+            "run these commands as the user super, with your context, or with --server and an --auth-file that contains \
+             `digest super:PASSWORD`\n{}",
+            String::from_iter(commands)
+        );
+    }
+    format!(
+        "run `quorate shell` as the user super, with your context or with `addauth digest super:PASSWORD`, and there\n\n     \
+         reconfig -add '{}'",
+        others.lines().join(",").replace(":observer", ":participant")
     )
 }
 
@@ -286,6 +308,20 @@ mod tests {
             let mut partial = report.clone();
             partial.as_object_mut().unwrap().remove(key);
             assert!(RunningMember::of_report("a", partial).is_none(), "{key}");
+        }
+    }
+
+    #[test]
+    fn raw_reconfig_is_printed_only_where_member_promote_cannot_work() {
+        let step = |line: &str| promotion_step(&EnsembleConfig::parse(&format!("server.2={line}")).unwrap());
+        for clients in [";2181", ";;2281", ";zk2:2181"] {
+            assert!(step(&format!("zk2:2888:3888:observer{clients}")).ends_with(" quorate member promote 2"));
+        }
+        for (host, clients) in
+            [("zk2", ""), ("zk2", ";127.0.0.1:2181"), ("zk-1.zk.prod.svc", ";0.0.0.0:2181")]
+        {
+            let reconfig = format!(" reconfig -add 'server.2={host}:2888:3888:participant{clients}'");
+            assert!(step(&format!("{host}:2888:3888:observer{clients}")).ends_with(&reconfig));
         }
     }
 }

@@ -116,10 +116,11 @@ fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
 
     std::fs::remove_dir_all(ensemble.dir(3).path("data/version-2")).unwrap();
     let _new = ensemble.start(&[3]);
-    let reconfig = steps.lines().last().unwrap().trim();
     let server = format!("127.0.0.1:{}", ensemble.0.peers[0].client);
-    ProgramOutput::new(quorate().args(["shell", "--server", &server, "-e", reconfig]).output().unwrap())
-        .expect_success();
+    for command in steps.lines().filter_map(|line| line.trim().strip_prefix("quorate member ")) {
+        let output = quorate().arg("member").args(command.split(' ')).args(["--server", &server]).output();
+        ProgramOutput::new(output.unwrap()).expect_success();
+    }
     for id in 1..=3 {
         let mut client = ensemble.client(id);
         client.sync("/");

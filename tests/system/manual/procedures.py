@@ -107,10 +107,20 @@ def printed(output, start):
     return re.findall(rf"^ +({re.escape(start)}.*)$", output, re.MULTILINE)
 
 
+def give_votes(host, steps, options=""):
+    """Takes the last of the steps that a recovery has printed."""
+    commands = printed(steps, "quorate member promote")
+    assert commands, steps
+    for command in commands:
+        host.run(f"{command} {options}", "is a voter")
+
+
 def change_standbys(desk, output):
-    """Runs the commands that `quorate setup` has printed for the standbys' folder."""
+    """Runs the commands that `quorate setup` has printed for the standbys' folder, but deploys nothing."""
     (step,) = (part for part in output.split("\n\n") if "If you have standbys" in part)
-    for command in printed(step, ""):
+    *commands, deploy = printed(step, "")
+    assert deploy == "standby/admin/deploy"
+    for command in commands:
         desk.run(command)
 
 

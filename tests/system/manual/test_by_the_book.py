@@ -20,6 +20,7 @@ from system.manual.procedures import (
     SUPER,
     as_migrated,
     configure_standbys,
+    give_votes,
     printed,
     promote,
     save,
@@ -296,8 +297,8 @@ def test_recover_from_one_disk(network):
     for host in lost:
         host.start()
     serve(lost)
-    (reconfig,) = printed(steps, "reconfig")
-    kept.run("quorate shell", typed=f"addauth digest super:{PASSWORD}\n{reconfig}\n")
+    kept.write("super", f"digest super:{PASSWORD}")
+    give_votes(kept, steps, "--auth-file super")
     network.desk.run_until("quorate status zk1", "3 of 3 voters up")
     assert_served(hosts, paths)
     assert srvr(kept)[1] >> 32 > 1000

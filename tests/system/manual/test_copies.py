@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 from system.kit.client import OK, Client
 from system.kit.clock import until
-from system.manual.procedures import printed
+from system.manual.procedures import give_votes
 from system.manual.production import CONFIG, DATA, Guide, Production, systemctl
 
 BUNDLE = "prod/admin/apps/shop"
@@ -38,8 +38,7 @@ def test_restored_copies_continue_above_all_earlier_zxids(network):
     steps = guide.run(CONFIG + " --end-sessions", on=first, typed="1\n")
     restore(prod, guide)
     prod.desk.run_until("quorate status | grep -c 'observer.*serves'", "2")
-    (reconfig,) = printed(steps, "reconfig")
-    prod.desk.run("quorate shell", typed=reconfig + "\n")
+    give_votes(prod.desk, steps)
     check(prod, holder, old)
 
 

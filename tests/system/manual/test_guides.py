@@ -11,7 +11,7 @@ from system.kit.clock import until
 from system.kit.network import ROUTER
 from system.manual import pages, ssh
 from system.manual.hosts import serve
-from system.manual.procedures import BASICS, printed
+from system.manual.procedures import BASICS, give_votes
 from system.manual.production import CONFIG, CURL, DATA, METRICS_FORMAT, DeployedProduction, Guide, systemctl
 from system.manual.reader import is_shown
 
@@ -127,7 +127,7 @@ def rotate_password(prod, guide):
     guide.run("--finish")
     guide.run("deploy")
     assert [host.path("/etc/quorate/apps/billing").read_text() for host in prod.members] == [new] * 3
-    guide.run("--abandon", "found no rotation")
+    guide.run("--abandon", "nothing was changed")
 
 
 def revoke_logins(prod, guide):
@@ -162,8 +162,8 @@ def fence_data(prod, guide):
 
 def change_settings(prod, guide):
     desk = prod.desk
+    assert "restarting" not in guide.run("deploy")
     desk.run("quorate setup set prod/admin audit.enable=true")
-    guide.run("deploy")
     guide.run("--memory 2G")
     guide.run("deploy")
     for host in prod.members:
@@ -362,8 +362,7 @@ def recover(prod, guide):
 
     prod.desk.run("prod/admin/deploy --start")
     prod.desk.run_until("quorate status | grep -c 'observer.*serves'", "2")
-    (reconfig,) = printed(steps, "reconfig")
-    prod.desk.run("quorate shell", typed=reconfig + "\n")
+    give_votes(prod.desk, steps)
     assert prod.expect_new_session() == 0
     prod.lock_again()
 

@@ -7,7 +7,7 @@ import pytest
 from system.kit.clock import LIMIT_SECONDS, until
 from system.kit.programs import LAST_RELEASE, released
 from system.manual.contenders import LIBRARIES, Judge, Route
-from system.manual.procedures import printed
+from system.manual.procedures import give_votes, printed
 from system.manual.production import CONFIG, DATA, Guide, Production, systemctl
 
 # That of the manual's example for kazoo.
@@ -187,7 +187,7 @@ def recover(prod, applications, command):
     prod.install_folders(lost[:1])
     systemctl("start", *lost)
     prod.desk.run_until("quorate status | grep -c 'observer.*serves'", "2")
-    prod.desk.run("quorate shell", typed=printed(output, "reconfig")[0] + "\n")
+    give_votes(prod.desk, output)
     prod.wait_for_members()
     return output
 

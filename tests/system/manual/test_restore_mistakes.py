@@ -7,7 +7,6 @@ import pytest
 from system.kit.writer import Writer, assert_served, root_paths, write
 from system.manual.hosts import CONFIG, serve
 from system.manual.procedures import (
-    printed,
     promote,
     save,
     start_ensemble,
@@ -89,9 +88,7 @@ def test_recover_names_the_later_disk_and_repeats_its_steps(network):
     later.run(RECOVER, "expected you to type 2", status=1)
 
     steps = later.run(RECOVER, typed="2\n")
-    assert printed(later.run(RECOVER, "recovered already", status=1), "reconfig") == printed(
-        steps, "reconfig"
-    )
+    later.run(RECOVER, "recovered already", steps[steps.index("\n1. ") :], status=1)
     later.start()
     serve([later])
     older.run(RECOVER, "server 2 has a leader", status=1, typed="1\n")
