@@ -14,7 +14,8 @@ use quorate_tools::discovery::query::AdminPortChoice;
 use quorate_tools::discovery::{Members, local_admin_port};
 
 use crate::connection::contexts::NO_CONTEXT;
-use crate::connection::{ConnectionArgs, Endpoint};
+use crate::connection::installed::note_login;
+use crate::connection::{ConnectionArgs, Endpoint, PortUse};
 use crate::terminal::confirm::{ConfirmArgs, has_terminal};
 
 /// Running servers, of Quorate or Apache ZooKeeper.
@@ -35,7 +36,9 @@ pub enum NamedBy {
 
 impl AdminTarget {
     pub fn resolve(connection: &ConnectionArgs) -> anyhow::Result<AdminTarget> {
-        let (endpoint, flags) = (connection.resolve_admin()?, &connection.flags);
+        let (endpoint, flags) = (connection.resolve_named(PortUse::AdminOnly)?, &connection.flags);
+        connection.installed_instead_of(&endpoint).inspect(note_login);
+
         let is_list = |admin: &Option<Admin>| matches!(admin, Some(Admin::At(_)));
         let is_local = endpoint.context.is_none() && endpoint.servers == Endpoint::default().servers;
 

@@ -11,6 +11,7 @@ use quorate_tools::status::overview::Row;
 use tokio::time::Instant;
 
 use super::contexts::{Context, ContextFile, NO_CONTEXT, is_among};
+use super::installed::note_login;
 use super::options::{HEADING, parse_variable};
 use super::{ConnectionOptions, Endpoint};
 use crate::connect_string::ConnectString;
@@ -18,7 +19,7 @@ use crate::runtime::block_on;
 
 /// The ports that a command uses.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum PortUse {
+pub enum PortUse {
     Sessions,
     AdminOnly,
 }
@@ -43,15 +44,24 @@ impl ConnectionArgs {
     /// Combines flags, variables and the context, and reads the files that they name. It may prompt for a password, and
     /// exits after a usage error.
     pub fn resolve(&self) -> anyhow::Result<Endpoint> {
-        self.resolve_for(PortUse::Sessions)
+        let endpoint = self.resolve_named(PortUse::Sessions)?;
+        self.installed_instead_of(&endpoint).inspect(note_login);
+        Ok(endpoint)
     }
 
     /// The same for a command without a session, for which a list of admin ports is enough to name another ensemble.
+    /// On a member, its ensemble may replace the default.
     pub fn resolve_admin(&self) -> anyhow::Result<Endpoint> {
-        self.resolve_for(PortUse::AdminOnly)
+        let endpoint = self.resolve_named(PortUse::AdminOnly)?;
+        let Some(installed) = self.installed_instead_of(&endpoint) else { return Ok(endpoint) };
+        if installed.credential.is_none() {
+            note_login(&installed);
+        }
+        Ok(installed)
     }
 
-    fn resolve_for(&self, ports: PortUse) -> anyhow::Result<Endpoint> {
+    /// Returns what flags, variables and the context name, or else the default, whatever is installed on this machine.
+    pub fn resolve_named(&self, ports: PortUse) -> anyhow::Result<Endpoint> {
         if self.forwarded.is_some() {
             return Ok(Endpoint { forwarded: self.forwarded.clone(), ..open_without_context(&self.flags)? });
         }

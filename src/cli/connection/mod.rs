@@ -11,9 +11,10 @@ pub(crate) mod admin_target;
 mod args;
 pub mod contexts;
 mod endpoint;
+mod installed;
 pub mod kubernetes;
 mod options;
 
-pub use args::ConnectionArgs;
+pub use args::{ConnectionArgs, PortUse};
 pub use endpoint::{Endpoint, note_chroot};
 pub use options::ConnectionOptions;

@@ -124,6 +124,11 @@ impl EnsembleOverview {
         row.lacks_report() && self.members().any(|other| other.report().is_some())
     }
 
+    /// Returns whether a member serves whose conditions are unknown.
+    pub fn lacks_reports(&self) -> bool {
+        self.members().any(Row::lacks_report)
+    }
+
     /// Returns the voters that are not known to run, if the others are too few for a quorum.
     pub(super) fn missing_voters(&self) -> Vec<ServerId> {
         let runs = |row: &&Row| {

@@ -40,7 +40,9 @@ pub async fn add(ensemble: &LiveEnsemble, args: &AddArgs) -> anyhow::Result<Outc
 
     let view = ensemble.commit(&view.members, Reconfig::Put(&member)).await?;
     let text = format!(
-        "added server.{id}={member}\nstart it with that line and those of the others, and give it a vote with `quorate member promote {id}`"
+        "added server.{id}={member}\n\
+         unless it has a folder of `quorate setup`, put that line and those of the others into its zoo.cfg\n\
+         start it, and give it a vote with `quorate member promote {id}`"
     );
     changed(text, view)
 }

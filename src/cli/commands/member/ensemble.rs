@@ -15,7 +15,7 @@ use quorate_tools::status::overview::Row;
 use tokio::time::{Instant, sleep};
 use zookeeper_client::{Client, EnsembleUpdate, Error};
 
-use crate::connection::{ConnectionArgs, Endpoint};
+use crate::connection::Endpoint;
 
 /// Interval of the checks while a command waits.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -35,21 +35,48 @@ pub enum Reconfig<'a> {
 pub struct LiveEnsemble(pub Endpoint);
 
 impl LiveEnsemble {
-    pub fn resolve(connection: &ConnectionArgs) -> anyhow::Result<LiveEnsemble> {
-        let mut endpoint = connection.resolve()?;
+    pub fn new(mut endpoint: Endpoint) -> LiveEnsemble {
         endpoint.servers.chroot.clear();
-        Ok(LiveEnsemble(endpoint))
+        LiveEnsemble(endpoint)
     }
 
-    /// Reads the committed membership, and queries its members. A voter that is behind gets some more chances.
+    /// Reads the committed membership, and queries its members.
     pub async fn view(&self) -> anyhow::Result<MembershipView> {
-        let mut view = self.sample().await?;
-        let deadline = Instant::now() + STRAGGLER_WAIT;
-        while view.has_straggler() && Instant::now() < deadline {
+        self.wait_for_stragglers(async || self.sample().await).await
+    }
+
+    /// Like [`LiveEnsemble::view`], with the membership that the members report. That needs no login, but may be too old
+    /// for a change.
+    pub async fn reported_view(&self) -> anyhow::Result<MembershipView> {
+        let sample = async || {
+            let overview = self.0.members().status().await;
+            let members = overview.ensemble.clone().filter(|_| overview.has_quorum());
+            let members =
+                members.with_context(|| format!("no quorum found at {}; see `quorate status`", self.0))?;
+            Ok(MembershipView { members, overview })
+        };
+        self.wait_for_stragglers(sample).await
+    }
+
+    /// Takes a sample, and some more while a voter is behind.
+    async fn wait_for_stragglers(
+        &self,
+        sample: impl AsyncFn() -> anyhow::Result<MembershipView>,
+    ) -> anyhow::Result<MembershipView> {
+        let mut deadline = None;
+        loop {
+            let view = sample().await?;
+            ensure!(
+                !view.overview.rows.iter().any(Row::is_standby),
+                "{} is a standby; name the ensemble that it follows",
+                self.0
+            );
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + STRAGGLER_WAIT);
+            if !view.has_straggler() || Instant::now() >= deadline {
+                return Ok(view);
+            }
             sleep(POLL_INTERVAL).await;
-            view = self.sample().await?;
         }
-        Ok(view)
     }
 
     async fn sample(&self) -> anyhow::Result<MembershipView> {
@@ -66,11 +93,6 @@ impl LiveEnsemble {
 
         let known = self.0.members();
         let overview = survey_members(&known.servers, Some(&members), &known.admin, &known.transport).await;
-        ensure!(
-            !overview.rows.iter().any(Row::is_standby),
-            "{} is a standby; name the ensemble that it follows",
-            self.0
-        );
         Ok(MembershipView { members, overview })
     }
 

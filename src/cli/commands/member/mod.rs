@@ -14,6 +14,7 @@ use std::process::ExitCode;
 
 use quorate_base::ServerId;
 
+use crate::connection::{ConnectionArgs, PortUse};
 use crate::runtime::call;
 use crate::terminal::output::{printable_json, say};
 pub use args::MemberArgs;
@@ -27,20 +28,14 @@ pub fn run(args: &MemberArgs) -> anyhow::Result<ExitCode> {
         Add(args) => &args.shared,
         List(shared) | Promote { shared, .. } | Remove { shared, .. } | Transfer { shared, .. } => shared,
     };
-    let ensemble = &LiveEnsemble::resolve(&shared.connection)?;
-    let Outcome { text, is_changed, view } = call(async {
-        match &args.command {
-            List(_) => ensemble.view().await.map(|view| Outcome {
-                text: listing::text(&view),
-                is_changed: false,
-                view,
-            }),
-            Add(args) => changes::add(ensemble, args).await,
-            Promote { id, timeout, .. } => changes::promote(ensemble, ServerId(*id), *timeout).await,
-            Remove { id, confirm, .. } => changes::remove(ensemble, ServerId(*id), *confirm).await,
-            Transfer { id, .. } => changes::transfer(ensemble, id.map(ServerId)).await,
-        }
-    })?;
+    let ensemble = || shared.connection.resolve().map(LiveEnsemble::new);
+    let Outcome { text, is_changed, view } = match &args.command {
+        List(_) => list(&shared.connection),
+        Add(args) => call(changes::add(&ensemble()?, args)),
+        Promote { id, timeout, .. } => call(changes::promote(&ensemble()?, ServerId(*id), *timeout)),
+        Remove { id, confirm, .. } => call(changes::remove(&ensemble()?, ServerId(*id), *confirm)),
+        Transfer { id, .. } => call(changes::transfer(&ensemble()?, id.map(ServerId))),
+    }?;
 
     if shared.json {
         let mut result = listing::json(&view);
@@ -50,4 +45,14 @@ pub fn run(args: &MemberArgs) -> anyhow::Result<ExitCode> {
         say!("{text}\nthe ensemble has {}", listing::tolerance(&view, &view.members))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs `quorate member list`, which on a member needs no login.
+fn list(connection: &ConnectionArgs) -> anyhow::Result<Outcome> {
+    let named = connection.resolve_named(PortUse::Sessions)?;
+    let view = match connection.installed_instead_of(&named) {
+        Some(installed) => call(LiveEnsemble::new(installed).reported_view())?,
+        None => call(LiveEnsemble::new(named).view())?,
+    };
+    Ok(Outcome { text: listing::text(&view), is_changed: false, view })
 }

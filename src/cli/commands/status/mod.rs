@@ -23,12 +23,15 @@ use tokio::time::sleep;
 
 use crate::arguments::time::parse_duration;
 use crate::connect_string::ConnectString;
-use crate::connection::ConnectionArgs;
+use crate::connection::{ConnectionArgs, PortUse};
 use crate::runtime::block_on;
 use crate::terminal::output;
 
 /// Interval of the surveys of `--wait`.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+const NO_REPORT: &str =
+    "--strict needs the admin port of each serving member; open it to this machine, or name it with --admin";
 
 const NOTES: &str = "\
 One server is enough: the others are found from the membership. The exit code is 1 without a quorum, and for two leaders, two
@@ -57,17 +60,22 @@ pub struct StatusArgs {
     #[arg(long)]
     strict: bool,
     /// Wait until all voters serve under one leader, and fail after this time [default: 5m].
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, num_args = 0..=1, default_missing_value = "5m")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_wait, num_args = 0..=1, default_missing_value = "5m")]
     wait: Option<Duration>,
     #[command(flatten)]
     connection: ConnectionArgs,
+}
+
+/// Parses the value of `--wait`. That is optional, so servers that follow the flag are taken for it.
+fn parse_wait(text: &str) -> Result<Duration, String> {
+    parse_duration(text).map_err(|error| format!("{error}; name servers before --wait, or with --server"))
 }
 
 /// Runs `quorate status`.
 pub fn run(args: &StatusArgs) -> anyhow::Result<ExitCode> {
     let mut connection = args.connection.clone();
     connection.flags.server = args.servers.clone().or(connection.flags.server);
-    let mut endpoint = connection.resolve_admin()?;
+    let mut endpoint = connection.resolve_named(PortUse::AdminOnly)?;
     if connection.flags.server.is_none() && endpoint.is_default() {
         endpoint = crate::commands::setup::installed_ensemble().unwrap_or(endpoint);
     }
@@ -82,6 +90,7 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<ExitCode> {
     let text = if args.json { format!("{}\n", table::json(&overview)) } else { table::text(&overview) };
     output::print(text.as_bytes())?;
     ensure!(obstacles.is_empty(), "gave up waiting:\n{}", obstacles.join("\n"));
+    ensure!(!args.lacks_reports(&overview), NO_REPORT);
     let has_passed = overview.is_healthy() && args.refused_codes(&overview).is_empty();
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -93,6 +102,7 @@ async fn wait(args: &StatusArgs, members: &Members, limit: Duration) -> (Ensembl
         let overview = members.status().await;
         let mut obstacles = restart_gate::obstacles(&overview);
         obstacles.extend(args.refused_codes(&overview));
+        obstacles.extend(args.lacks_reports(&overview).then(|| NO_REPORT.to_owned()));
         if obstacles.is_empty() || start.elapsed() >= limit {
             return (overview, obstacles);
         }
@@ -101,6 +111,11 @@ async fn wait(args: &StatusArgs, members: &Members, limit: Duration) -> (Ensembl
 }
 
 impl StatusArgs {
+    /// Returns whether `--strict` fails because it cannot see the warnings of a member.
+    fn lacks_reports(&self, overview: &EnsembleOverview) -> bool {
+        self.strict && overview.lacks_reports()
+    }
+
     /// Returns the codes of the conditions for which `--strict` fails.
     fn refused_codes(&self, overview: &EnsembleOverview) -> Vec<String> {
         let refused = of_ensemble(overview).into_iter().filter(|it| self.strict && !it.is_note());

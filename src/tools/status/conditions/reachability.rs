@@ -30,7 +30,11 @@ pub(super) fn conditions(overview: &EnsembleOverview, reported: &Reported<'_>) -
 
         // A removed member must not be started again.
         let remedy = "if it is no longer a member, remove it from --server or the context".to_owned();
-        let condition = Condition { level: ConditionLevel::Note, remedy, ..entry.condition };
+        let code = match entry.condition.code {
+            ConditionCode::MemberDown => ConditionCode::NotReachableFromHere,
+            code => code,
+        };
+        let condition = Condition { code, level: ConditionLevel::Note, remedy, ..entry.condition };
         Some(EnsembleCondition { condition, ..entry })
     };
     let quorum = of_quorum(overview, reported).map(|condition| EnsembleCondition::concluded(&[], condition));
