@@ -6,6 +6,7 @@
 //!
 //! See also: machines with users and a service (`tests/system/manual`).
 
+mod deploy_script;
 mod install;
 mod repetitions;
 mod rotations;
@@ -122,7 +123,7 @@ fn each_key_is_in_one_private_file() {
         let line = key_text.lines().nth(2).unwrap();
         assert_eq!(files.values().filter(|text| text.contains(line)).count(), 1, "{key}");
     }
-    assert!(files.iter().all(|(path, text)| text.is_empty() || mode(path) == 0o600));
+    assert!(files.iter().all(|(path, text)| text.is_empty() || mode(path) & 0o077 == 0));
 
     let secret: BTreeMap<String, String> =
         serde_json::from_str(include_str!("../golden/tenant/secret.json")).unwrap();

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from system.kit.clock import LIMIT_SECONDS, until
+from system.kit.network import ip
 from system.kit.programs import QUORATE, TESTS
 from system.manual.reader import SUDO, SYSTEMCTL
 
@@ -53,7 +54,7 @@ class Machines:
     def copies(self):
         """Returns the directories with a copy of a folder. All cases share /tmp."""
         found = []
-        for label in Path("/tmp").glob("quorate-deploy.*/folder/member.json"):
+        for label in Path("/tmp").glob("tmp.*/folder/member.json"):
             with contextlib.suppress(FileNotFoundError):
                 found += [label.parent.parent] if self._id in label.read_text() else []
         return found
@@ -113,7 +114,7 @@ def test_first_day_then_reload_renewal_and_restarts_with_the_leader_last(network
 
     files = "find /etc/quorate /run/quorate-setup.json -type f -printf '%i %T@ %p\\n'"
     before = zk1.run(files)
-    assert machines.deploy("--start", "no file was changed") == []
+    assert machines.deploy("--start", "nothing was changed") == []
     assert zk1.run(files) == before
 
     machines.set(LIVE_SETTING)
@@ -283,10 +284,13 @@ def test_standbys_restart_behind_their_own_gate(network):
 
 
 def test_ipv6_addresses_are_hosts(network):
+    # The case's own namespace routes between the hosts.
+    Path("/proc/sys/net/ipv6/conf/all/forwarding").write_text("1")
     addresses = ["fd00::1", "fd00::1:2", "fd00::3"]
     for host, address in zip([*network.old, network.desk], [*addresses, "fd00::9"], strict=True):
-        device = host.run(f"ip -brief address show to {host.address}").split()[0].partition("@")[0]
-        host.run(f"ip address add {address}/64 dev {device} nodad")
+        device = f"host{host.address.rpartition('.')[2]}"
+        ip(f"address add fe80::1/64 dev {device} nodad", f"route add {address} dev {device}")
+        host.run(f"ip address add {address} dev eth0 nodad && ip route add fd00::/64 via fe80::1 dev eth0")
     machines = Machines(network, names=addresses).started()
     machines.desk.run("quorate member transfer 2")
     machines.set("admin.serverPort=8081")

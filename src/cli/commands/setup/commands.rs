@@ -10,7 +10,7 @@ use super::changes;
 use super::context::{CONTEXTS, install_context};
 use super::credentials::random_text;
 use super::folders::{EnsembleFolders, Issuance};
-use super::install::{Installer, OlderFolder, install_member};
+use super::install::{OlderFolder, install_member};
 use super::merge::listed;
 use super::next_steps::{
     print_app_steps, print_context_step, print_deploy_step, print_membership_steps, print_next_bundles,
@@ -36,7 +36,7 @@ pub fn run(args: &SetupArgs) -> anyhow::Result<ExitCode> {
         }
         SetupCommand::Install { folder, root, force } => {
             let older = if *force { OlderFolder::Install } else { OlderFolder::Refuse };
-            install_member(folder, root.as_deref(), older, Installer::Person, form)
+            install_member(folder, root.as_deref(), older, form)?.print_next_steps(form)
         }
         SetupCommand::Service(command) => return super::service::run(command, form),
         SetupCommand::Renew { folder } => renew(EnsembleFolders::open(folder)?, form),

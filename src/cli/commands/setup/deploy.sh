@@ -3,6 +3,7 @@
 # Written by `quorate setup`. Put users, ports and keys into ~/.ssh/config.
 set -fu
 
+context=@CONTEXT@
 members='@MEMBERS@'
 
 usage="usage: $0 [--start] [--yes] [HOST...]
@@ -12,6 +13,7 @@ usage="usage: $0 [--start] [--yes] [HOST...]
 admin=$(CDPATH='' cd -P -- "$(dirname -- "$0")" && pwd) || exit
 service='/usr/bin/quorate setup service'
 start='' yes='' chosen='' to_install='' to_restart='' stopped='' started='' admin_ports=''
+result='nothing was changed'
 
 # Prints the words of the list $1 that are not in the list $2, each after a space.
 without() {
@@ -42,26 +44,27 @@ interact() {
   if [ -t 0 ]; then remote -t "$1" "$2"; else remote -T "$1" "$2" </dev/null; fi
 }
 
-# Copies and installs the folder of the host $1. Returns 10 if that has started the member.
+# Copies and installs the folder of the host $1. Returns 10 if that has started the member, and 11 if it has changed nothing.
 # The connection that brings the copy stays open, and removes the copy as soon as nobody reads its output.
 install_folder() {
+  clean_up="remove() { rm -rf \"\$copy\"; }; trap remove EXIT; trap exit HUP INT PIPE TERM"
   (cd "$admin/../$1" && tar -chf - .) | remote -T "$1" "\
     $service --help >/dev/null 2>&1 || { echo first install Quorate 0.6 or later in /usr/bin >&2; exit 1; }; \
-    copy=\$(mktemp -d /tmp/quorate-deploy.XXXXXXXX) || exit; \
-    trap \"rm -rf \$copy\" EXIT; trap exit HUP INT PIPE TERM; \
-    mkdir \$copy/folder && tar -xmf - -C \$copy/folder && echo && echo copied \$copy && \
-    while [ -d \$copy ] && echo; do sleep 0.2; done 2>/dev/null" | {
+    copy=\$(mktemp -d) || exit; $clean_up; \
+    cd \"\$copy\" && mkdir folder && tar -xmf - -C folder && echo && echo copied \"\$copy\" && \
+    while [ -d \"\$copy\" ] && echo; do sleep 0.2; done 2>/dev/null" | {
     while read -r word copy && [ "$word" != copied ]; do :; done
-    [ -n "$copy" ] && interact "$1" "trap \"rm -rf $copy\" EXIT; sudo $service update $start $copy/folder" <&3
+    [ -n "$copy" ] || exit 1
+    interact "$1" "copy=\"$copy\"; $clean_up; sudo $service update $start \"\$copy/folder\"" <&3
   }
 }
 
 # Waits for at most $1 until all voters serve, and keeps the table. No context or variable of the user applies.
 wait_for_voters() {
   table=$(env -i PATH="$PATH" QUORATE_CONTEXTS_FILE="$admin/contexts.json" \
-    quorate status --wait "$1" ${admin_ports:+--admin "$admin_ports"}) && return
+    quorate status --context="$context" --wait "$1" ${admin_ports:+--admin "$admin_ports"}) && return
   printf '%s\n' "$table" >&2
-  fail "not all voters serve, so no member may restart"
+  fail "not all voters serve; until they do, no member is restarted"
 }
 
 # Prints the line of the host $1 in that table.
@@ -110,7 +113,7 @@ done
 for host in $to_install; do
   echo "== $host"
   install_folder "$host" 3<&0
-  case $? in 0) ;; 10) started=yes ;; *) fail "cannot update $host" ;; esac
+  case $? in 0) result='done' ;; 10) result='done' started=yes ;; 11) ;; *) fail "cannot update $host" ;; esac
   state=$(remote -T "$host" "$service state" </dev/null) || fail "cannot ask $host whether a restart is due"
   case $state in
     *"restart is due; admin ports: "*) to_restart="$to_restart $host" admin_ports=${state##* } ;;
@@ -136,6 +139,7 @@ while [ -n "$to_restart" ]; do
   interact "$host" "sudo $service restart" || fail "cannot restart $host"
   to_restart=$(without "$to_restart" "$host")
   wait_for_member "$host"
+  result='done'
 done
 report
-echo "done"
+echo "$result"

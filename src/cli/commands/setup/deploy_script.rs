@@ -2,10 +2,11 @@
 //!
 //! See also: its steps on a machine (`service`).
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::files;
 use super::folders::EnsembleFolders;
+use super::next_steps::shell_word;
 
 const TEMPLATE: &str = include_str!("deploy.sh");
 /// Beside the script: its text without the user's edits.
@@ -18,9 +19,10 @@ pub fn path(folders: &EnsembleFolders) -> PathBuf {
 
 /// Writes the script for the current members. An edited one stays until there is a new text, and is then copied.
 pub fn write(folders: &EnsembleFolders) -> anyhow::Result<()> {
-    // The roster has only names and addresses, which need no quoting.
+    // Hosts are names or addresses, which contain no quote or space.
     let hosts = Vec::from_iter(folders.roster.members.iter().map(|member| member.host.as_str()));
-    let text = TEMPLATE.replace("@MEMBERS@", &hosts.join(" "));
+    let context = shell_word(Path::new(&folders.roster.name));
+    let text = TEMPLATE.replace("@MEMBERS@", &hosts.join(" ")).replace("@CONTEXT@", &context);
 
     let script = path(folders);
     let unedited = script.with_file_name(UNEDITED);

@@ -48,11 +48,12 @@ pub enum OlderFolder {
     Install,
 }
 
-/// Who installs a folder, and takes the next steps.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Installer {
-    Person,
-    Script,
+/// The result of [`install_member`].
+pub struct Installation {
+    pub is_changed: bool,
+    /// Whether the machine had a configuration or data before.
+    had_server: bool,
+    steps: Vec<Step>,
 }
 
 /// The places of an installation.
@@ -72,9 +73,8 @@ pub fn install_member(
     folder: &Path,
     root: Option<&Path>,
     older: OlderFolder,
-    installer: Installer,
     form: OutputFormat,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Installation> {
     let label: MemberLabel = files::read_json(&folder.join(LABEL))
         .context("expected a folder of `quorate setup new`, such as prod/zk1")?;
     let destination = Destination::below(root.unwrap_or(Path::new("/")));
@@ -96,9 +96,9 @@ pub fn install_member(
     let (user, group) = root.is_none().then(create_user).transpose()?.unzip();
     let mut has_news = destination.create_dirs(&label, group)?;
     let _lock = files::lock(&destination.records)?;
-    let is_new_disk = dirs.lacks_my_id();
+
     let mut steps = steps_for(&changes);
-    steps.extend((is_first || is_new_disk).then_some(Step::Stop));
+    steps.extend((is_first || dirs.lacks_my_id()).then_some(Step::Stop));
     // The first record outlives an interruption, and the second a restart between two files.
     let record = || if root.is_none() { DueSteps::record(&steps) } else { Ok(()) };
     record()?;
@@ -120,26 +120,34 @@ pub fn install_member(
     let result = json!({"ensemble": label.ensemble.name, "id": id, "host": host, "changed": has_news});
     print_result(form, &result)?;
     explain!(form, "installed member {id} ({host}) of {}", label.ensemble.name)?;
-    if installer == Installer::Script {
-        if has_news { Ok(()) } else { Ok(explain!(form, "no file was changed")?) }
-    } else if is_first || is_new_disk {
-        // Starting a service that runs does nothing, and succeeds.
-        if had_config || has_data {
-            explain!(form, "\nIf the previous server still runs, stop it:\n  sudo systemctl stop quorate")?;
+    Ok(Installation { is_changed: has_news, had_server: had_config || has_data, steps })
+}
+
+impl Installation {
+    /// Prints what is left to a person who has installed the folder by hand.
+    pub fn print_next_steps(&self, form: OutputFormat) -> anyhow::Result<()> {
+        if self.steps.contains(&Step::Stop) {
+            // Starting a service that runs does nothing, and succeeds.
+            if self.had_server {
+                explain!(
+                    form,
+                    "\nIf the previous server still runs, stop it:\n  sudo systemctl stop quorate"
+                )?;
+            }
+            explain!(form, "\nStart the server:\n  {START}")?;
+            Ok(explain!(
+                form,
+                "\nThen run on the administrator's machine, which has the context:\n  quorate status"
+            )?)
+        } else if self.is_changed {
+            explain!(form, "a running server applies new certificates and logins within seconds")?;
+            Ok(activation(&self.steps).iter().try_for_each(|step| explain!(form, "\n{step}"))?)
+        } else {
+            Ok(explain!(
+                form,
+                "nothing was changed: this folder has nothing new; if you expected a change, copy it again"
+            )?)
         }
-        explain!(form, "\nStart the server:\n  {START}")?;
-        Ok(explain!(
-            form,
-            "\nThen run on the administrator's machine, which has the context:\n  quorate status"
-        )?)
-    } else if has_news {
-        explain!(form, "a running server applies new certificates and logins within seconds")?;
-        Ok(activation(&steps).iter().try_for_each(|step| explain!(form, "\n{step}"))?)
-    } else {
-        Ok(explain!(
-            form,
-            "nothing was changed: this folder has nothing new; if you expected a change, copy it again"
-        )?)
     }
 }
 

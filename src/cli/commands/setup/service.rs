@@ -19,14 +19,19 @@ use super::args::ServiceCommand;
 use super::due_steps::{DueSteps, FailedRestart, Step};
 use super::files;
 use super::folders::CONFIG;
-use super::install::{Installer, OlderFolder, install_member};
+use super::install::{OlderFolder, install_member};
 use super::roster::{LABEL, MemberLabel};
 use super::settings::{CONFIG_DIR, DATA_DIR};
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;
 
-/// The exit status of `update` after a start, for which the script then waits.
-const STARTED: u8 = 10;
+/// What `update` has done, and the exit status from which the script learns it. A terminal mixes the output with sudo's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Update {
+    Changed = 0,
+    Started = 10,
+    Unchanged = 11,
+}
 
 /// The service, as systemd reports it.
 struct Service {
@@ -55,8 +60,10 @@ enum StoppedServer {
 pub fn run(command: &ServiceCommand, form: OutputFormat) -> anyhow::Result<ExitCode> {
     match command {
         ServiceCommand::Update { folder, start } => {
-            install_member(folder, None, OlderFolder::Refuse, Installer::Script, form)?;
-            return update(if *start { StoppedServer::Start } else { StoppedServer::Leave }, form);
+            let is_changed = install_member(folder, None, OlderFolder::Refuse, form)?.is_changed;
+            let update = update(if *start { StoppedServer::Start } else { StoppedServer::Leave }, form)?;
+            let update = if is_changed && update == Update::Unchanged { Update::Changed } else { update };
+            return Ok(ExitCode::from(update as u8));
         }
         ServiceCommand::State => explain!(form, "{}", describe()?)?,
         ServiceCommand::Restart => restart()?,
@@ -65,21 +72,31 @@ pub fn run(command: &ServiceCommand, form: OutputFormat) -> anyhow::Result<ExitC
 }
 
 /// Takes the steps that need no other member to serve.
-fn update(stopped: StoppedServer, form: OutputFormat) -> anyhow::Result<ExitCode> {
+fn update(stopped: StoppedServer, form: OutputFormat) -> anyhow::Result<Update> {
     let service = Service::query()?;
     // A restart by hand that came before `daemon-reload` has kept the old limit.
     if service.needs_daemon_reload && DueSteps::read()?.has_new_memory_limit {
         DueSteps::record(&[Step::Restart])?;
     }
-    let mut due = DueSteps::read()?;
+    let (mut due, mut update) = (DueSteps::read()?, Update::Unchanged);
     if due.has_new_unit || due.has_new_memory_limit {
         systemctl(&["daemon-reload"])?;
         (due.has_new_unit, due.has_new_memory_limit) = (false, false);
         due.store()?;
+        update = Update::Changed;
     }
 
     match service.state {
-        ServiceState::Running => return reload(&service, due, form).map(|()| ExitCode::SUCCESS),
+        ServiceState::Running if service.started < due.stop_since => bail!(
+            "a server from before the installation still runs; stop it with `sudo systemctl stop quorate`, and pass --start"
+        ),
+        ServiceState::Running if service.started < due.reload_since => {
+            systemctl(&["reload", "quorate"])?;
+            DueSteps { reload_since: 0, ..due }.store()?;
+            explain!(form, "reloaded the server")?;
+            return Ok(Update::Changed);
+        }
+        ServiceState::Running => return Ok(update),
         _ if stopped == StoppedServer::Start => systemctl(&["enable", "--now", "quorate"])?,
         ServiceState::Retrying => start("start")?,
         ServiceState::Failed
@@ -87,25 +104,10 @@ fn update(stopped: StoppedServer, form: OutputFormat) -> anyhow::Result<ExitCode
         {
             start("start")?;
         }
-        ServiceState::Failed | ServiceState::Stopped => return Ok(ExitCode::SUCCESS),
+        ServiceState::Failed | ServiceState::Stopped => return Ok(update),
     }
     explain!(form, "started the server")?;
-    Ok(ExitCode::from(STARTED))
-}
-
-/// Reloads a running server, if that is due.
-fn reload(service: &Service, mut due: DueSteps, form: OutputFormat) -> anyhow::Result<()> {
-    ensure!(
-        service.started > due.stop_since,
-        "a server from before the installation still runs; stop it with `sudo systemctl stop quorate`, and pass --start"
-    );
-    if service.started < due.reload_since {
-        systemctl(&["reload", "quorate"])?;
-        due.reload_since = 0;
-        due.store()?;
-        explain!(form, "reloaded the server")?;
-    }
-    Ok(())
+    Ok(Update::Started)
 }
 
 /// Returns the line from which the script learns whether to restart the server.
