@@ -18,6 +18,7 @@ from system.disks.steps import (
     recover_ensemble,
     spawn,
     start,
+    stored_paths,
     until,
     write,
 )
@@ -109,6 +110,8 @@ def test_lost_static_members_do_not_elect_beside_the_recovered_one(site):
     servers = kept, *lost = configure(site, reconfigEnabled="false")
     start(servers)
     paths = write(kept, "early")
+    # The other two are a quorum, so the replies do not wait for this disk.
+    until("the kept disk has the writes", lambda: len(stored_paths([kept], paths)) == len(paths))
     kill(servers)
     kept.settings["reconfigEnabled"] = "true"
     recover([kept])
