@@ -96,7 +96,7 @@ def test_rotation_with_repeated_steps_needs_only_a_rolling_restart(admin):
     admin.wait_for_count(0)
     assert not admin.addresses_with_old_password()
 
-    for outcome in "finished the rotation", "found no rotation":
+    for outcome in "finished the rotation", "nothing was changed":
         admin.run("--finish", outcome)
         prod.install_folders()
         admin.wait_for_logins(accepted=["new", BUNDLE], refused=["old"])

@@ -85,7 +85,8 @@ def replace_authorities(prod, guide, removed, _steps):
     guide.run("prod prod.old")
     guide.run("prod.old/zk1", own={"zk1": prod.members[0].address})
     guide.run("install prod/admin")
-    prod.install_folders()
+    prod.network.allow_ssh(prod.members)
+    guide.run("deploy")
     prod.desk.run("openssl x509 -in prod/admin/ca.crt -out first.crt")
     for host in prod.members:
         prod.desk.run_until(f"curl --silent --cacert first.crt https://{host.address}:8080/livez")

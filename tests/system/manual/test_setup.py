@@ -101,7 +101,8 @@ def test_ensemble_goes_on_after_the_loss_of_the_administrators_folder(network):
     guide.run("install prod/admin")
     read = "QUORATE_CONTEXTS_FILE=prod/admin/apps/shop/contexts.json quorate get /welcome"
     desk.run(read, "world")
-    prod.install_folders()
+    network.allow_ssh(prod.members)
+    guide.run("deploy")
 
     # Each member connects anew, and needs only the new authorities.
     desk.run("openssl x509 -in prod/admin/ca.crt -out new.crt")
