@@ -44,8 +44,8 @@ struct Service {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ServiceState {
     Running,
-    /// The server has exited, and systemd is about to start it again.
-    Retrying,
+    /// systemd is starting the server, or is about to start it again after an exit. `systemctl start` waits for the result.
+    Starting,
     Failed,
     Stopped,
 }
@@ -98,7 +98,7 @@ fn update(stopped: StoppedServer, form: OutputFormat) -> anyhow::Result<Update> 
         }
         ServiceState::Running => return Ok(update),
         _ if stopped == StoppedServer::Start => systemctl(&["enable", "--now", "quorate"])?,
-        ServiceState::Retrying => start("start")?,
+        ServiceState::Starting => start("start")?,
         ServiceState::Failed
             if due.failed_restart.is_some() && due.failed_restart == service.failure()? =>
         {
@@ -148,7 +148,7 @@ fn start(command: &str) -> anyhow::Result<()> {
 
 impl Service {
     fn query() -> anyhow::Result<Service> {
-        let properties = "--property=ActiveState,SubState,ExecMainStartTimestampMonotonic,NeedDaemonReload";
+        let properties = "--property=ActiveState,ExecMainStartTimestampMonotonic,NeedDaemonReload";
         let output =
             Command::new("systemctl").args(["show", properties, "quorate"]).stderr(Stdio::inherit()).output();
         let text = String::from_utf8(output.context("cannot run systemctl")?.stdout)?;
@@ -158,7 +158,7 @@ impl Service {
         };
 
         let state = match value("ActiveState")? {
-            "activating" if value("SubState")?.starts_with("auto-restart") => ServiceState::Retrying,
+            "activating" => ServiceState::Starting,
             "failed" => ServiceState::Failed,
             "inactive" | "deactivating" => ServiceState::Stopped,
             _ => ServiceState::Running,
