@@ -12,6 +12,7 @@ import pytest
 from system.kit.clock import LIMIT_SECONDS, until
 from system.kit.network import ip
 from system.kit.programs import QUORATE, TESTS
+from system.manual.production import CONFIG
 from system.manual.reader import SUDO, SYSTEMCTL
 
 DEPLOY = "prod/admin/deploy"
@@ -174,13 +175,14 @@ def test_only_its_own_failed_restart_lets_it_start_a_member(network, meanwhile):
     machines, (zk1, zk2, zk3) = Machines(network).started(), network.old
     machines.desk.run("quorate member transfer 3")
 
-    # The port of sshd is taken.
-    machines.set("admin.serverPort=22")
+    zk1.edit_config("audit.enable=true", "audit.file=/var/log/missing/audit.log", file=CONFIG)
+    machines.set(RESTART_SETTING)
     left = "cannot restart zk1", "restarts that are due: zk1 zk2 zk3"
     assert machines.deploy("", *left, status=1) == ["zk1 restart"]
-    machines.set("admin.serverPort=8080")
 
     if meanwhile == "nothing":
+        assert machines.deploy("", "cannot update zk1", status=1) == ["zk1 start"]
+        zk1.run("install -d -o quorate /var/log/missing")
         assert machines.deploy() == ["zk1 start", *each("restart", zk2, zk3)]
         return
     if meanwhile == "new disk":

@@ -4,7 +4,6 @@
 still runs when its password is revoked.
 """
 
-import itertools
 import signal
 
 import pytest
@@ -160,20 +159,28 @@ def test_install_that_is_killed_at_any_file_locks_nobody_out(admin):
     def logins():
         return {file.name: file.read_text() for file in member.path("/etc/quorate/apps").iterdir()}
 
+    def installed():
+        """Returns the texts of all files, except for the copies of replaced ones."""
+        files = (file for file in member.path("/etc/quorate").rglob("*") if file.is_file())
+        return {file: file.read_text() for file in files if "replaced-" not in str(file)}
+
     def install_with_kills(bundle):
         """Kills each run one file later than the previous one, until a run completes."""
         member.run(f"cp -r {admin.desk.directory}/prod/zk1 .")
-        for count in itertools.count(1):
+        files, kills = 1, 0
+        while True:
             # Each file has two syncs, and is in place at the second.
-            kill = f"strace -f -o /dev/null -e inject=fsync:signal=KILL:when={2 * count}"
-            before = logins()
+            kill = f"strace -f -o /dev/null -e inject=fsync:signal=KILL:when={2 * files}"
+            before, progress = logins(), installed()
             status, output = member.attempt(f"{kill} quorate setup install zk1; exit")
             if logins() != before:
                 assert not within(RELOAD_SECONDS, lambda: admin.desk.attempt(login(bundle, member))[0])
             if status == 0:
                 break
             assert status == 128 + signal.SIGKILL, output
-        assert count > 10, "strace has not interrupted the command"
+            # A run skips the files that are in place.
+            files, kills = 1 if installed() != progress else files + 1, kills + 1
+        assert kills >= 5, "strace has not interrupted the command"
         member.run("rm -r zk1")
 
     def hand_out(contender, bundle):
