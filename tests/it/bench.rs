@@ -31,7 +31,7 @@ fn default_load_fits_default_limits_and_larger_load_names_the_limit() {
 
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
-fn unusable_baseline_is_refused() {
+fn unusable_comparison_is_refused() {
     let dir = Dir::new();
     for (arguments, status, reason) in [
         ("--baseline ./missing", 1, "cannot run --baseline ./missing"),
@@ -39,6 +39,8 @@ fn unusable_baseline_is_refused() {
         ("--baseline true --only writer", 1, "choose loads by --loads"),
         ("--loads writer", 2, "--baseline"),
         ("--loads writer --zookeeper lib", 2, "cannot be used with"),
+        ("--only writer --factory netty", 2, "--zookeeper"),
+        ("--zookeeper lib --secure --factory nio", 2, "cannot be used with"),
     ] {
         let mut command = isolated(PROGRAM);
         command.args(["bench", "compare", "--data"]).arg(dir.path("bench")).args(arguments.split(' '));

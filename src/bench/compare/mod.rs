@@ -14,7 +14,7 @@ pub mod storms;
 mod warm_up;
 
 pub use delays::DelayArgs;
-pub use product::{EnsembleSetup, Product};
+pub use product::{ConnectionFactory, EnsembleSetup, Product};
 pub use rows::{Group, LEGEND, Rounds, Row, Value};
 pub(crate) use security::Login;
 pub use security::Security;

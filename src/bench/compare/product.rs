@@ -53,11 +53,28 @@ pub enum Product {
         logback: PathBuf,
         /// Its version, from the name of its jar.
         version: String,
+        factory: ConnectionFactory,
     },
     /// This program.
     Quorate { program: PathBuf },
     /// Another Quorate program, in ZooKeeper's place.
     Baseline { program: PathBuf, version: String },
+}
+
+/// ZooKeeper's implementation of its client port. Which one is faster depends on the load.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub enum ConnectionFactory {
+    Nio,
+    Netty,
+}
+
+impl ConnectionFactory {
+    fn class(self) -> &'static str {
+        match self {
+            ConnectionFactory::Nio => "org.apache.zookeeper.server.NIOServerCnxnFactory",
+            ConnectionFactory::Netty => "org.apache.zookeeper.server.NettyServerCnxnFactory",
+        }
+    }
 }
 
 /// The directory, the size and the conditions of an ensemble.
@@ -72,7 +89,12 @@ pub struct EnsembleSetup {
 
 impl Product {
     /// Finds ZooKeeper's jars and version, and writes its logging configuration to `dir`.
-    pub async fn zookeeper(java: &Path, jars: &Path, dir: &Path) -> anyhow::Result<Product> {
+    pub async fn zookeeper(
+        java: &Path,
+        jars: &Path,
+        factory: ConnectionFactory,
+        dir: &Path,
+    ) -> anyhow::Result<Product> {
         let names = fs::read_dir(jars).with_context(|| format!("cannot list {}", jars.display()))?;
         let names = names.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
 
@@ -94,7 +116,7 @@ impl Product {
         let logback = dir.join("logback.xml");
         fs::write(&logback, LOGBACK).with_context(|| format!("cannot write {}", logback.display()))?;
         let (java, jars) = (java.to_owned(), jars.to_owned());
-        Ok(Product::ZooKeeper { java, jars, logback, version })
+        Ok(Product::ZooKeeper { java, jars, logback, version, factory })
     }
 
     /// Asks another Quorate program for its version.
@@ -119,7 +141,7 @@ impl Product {
 
     fn command(&self, config: &Path) -> Command {
         match self {
-            Product::ZooKeeper { java, jars, logback, .. } => {
+            Product::ZooKeeper { java, jars, logback, factory, .. } => {
                 let mut command = Command::new(java);
                 let users = config.with_file_name(JAAS_FILE);
                 if users.exists() {
@@ -130,6 +152,7 @@ impl Product {
                     .arg("-cp")
                     .arg(jars.join("*"))
                     .arg(format!("-Dlogback.configurationFile={}", logback.display()))
+                    .arg(format!("-Dzookeeper.serverCnxnFactory={}", factory.class()))
                     .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
                     .arg(config);
                 command

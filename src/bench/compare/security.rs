@@ -26,9 +26,8 @@ const PASSWORD: &str = "only-for-benchmarks";
 /// The file with the users, beside `zoo.cfg`.
 pub(super) const JAAS_FILE: &str = "jaas.conf";
 const PASSWORD_FILE: &str = "password";
-/// ZooKeeper has TLS for clients only with Netty, and forbids DIGEST-MD5 in its FIPS mode. The client port also takes plain
-/// connections, for the four-letter words.
-const SETTINGS: &str = "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\nssl.clientAuth=none\n\
+/// ZooKeeper forbids DIGEST-MD5 in its FIPS mode. The client port also takes plain connections, for the four-letter words.
+const SETTINGS: &str = "ssl.clientAuth=none\n\
                         authProvider.sasl=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\nfips-mode=false\n\
                         enforce.auth.enabled=true\nenforce.auth.schemes=sasl\nsuperUser=super\nquorate.tenants=true\n";
 

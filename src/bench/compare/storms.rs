@@ -1,7 +1,8 @@
 //! Storms on the servers of a comparison, including those that kill a member.
 //!
 //! Invariants:
-//! * each storm has a fresh ensemble, so that the peak of a member's memory belongs to that storm;
+//! * each storm has a fresh ensemble, so that the peak of a member's memory belongs to that storm. Only `failover` and
+//!   `large-list`, whose figures are times, wait until ZooKeeper is warm;
 //! * the nodes of a storm are not deleted: the ensemble's whole data directory is.
 //!
 //! See also: the storms (`bench::storm`).
@@ -11,9 +12,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use tokio::time::sleep;
 
+use super::loads::load;
 use super::measurements::{CHILDREN, fill, settle};
 use super::product::{EnsembleSetup, Member, Product, Running};
 use super::rows::{Row, Value};
+use super::warm_up::warm_up;
 use crate::Targets;
 use crate::memory::{Memory, to_mib};
 use crate::storm::{Figure, Figures, Recovery, Storm, StormPlan, StormRun, failover, reconnect};
@@ -25,6 +28,8 @@ use quorate_proto::Request;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Maximum time between a start and the reading of the memory.
 const REST_MAX: Duration = Duration::from_secs(12);
+/// The operations of the storms that begin on a warm ZooKeeper, and of their bystander.
+const WARM_UP_MIX: &str = "read=40,watch=10,set=10,create=2,delete=2,list=1";
 
 /// Measures the rows of a storm.
 pub async fn measure(
@@ -33,6 +38,10 @@ pub async fn measure(
     place: &EnsembleSetup,
 ) -> anyhow::Result<Vec<(Row, Value)>> {
     let mut running = Running::start(product, place).await?;
+    if matches!(plan.storm, Storm::Failover | Storm::LargeList) {
+        warm_up(&running, &load(WARM_UP_MIX, 64, 16)).await.context("cannot warm up")?;
+    }
+
     let storm = async {
         if plan.storm == Storm::Restart {
             return restart(plan, product, &mut running).await;

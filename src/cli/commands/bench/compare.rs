@@ -19,8 +19,8 @@ use crate::stop_signals::StopSignals;
 use crate::terminal::output::say;
 use quorate_bench::compare::slices::{self, SlicedLoad};
 use quorate_bench::compare::{
-    DelayArgs, EnsembleSetup, Group, JARS, LEGEND, Product, Rounds, Row, Security, Value, chart, loads,
-    measurements, storms,
+    ConnectionFactory, DelayArgs, EnsembleSetup, Group, JARS, LEGEND, Product, Rounds, Row, Security, Value,
+    chart, loads, measurements, storms,
 };
 use quorate_bench::storm::{SizeArgs, Storm};
 
@@ -30,7 +30,7 @@ const GROUPS: [Group; 3] = [Group::Load, Group::Sessions, Group::Tree];
 const EXAMPLES: &str = "\
 Examples:
   quorate bench compare --zookeeper apache-zookeeper-3.10.0-bin/lib
-  quorate bench compare --zookeeper lib --members 3 --svg chart.svg
+  quorate bench compare --zookeeper lib --members 3 --factory netty --svg chart.svg
   quorate bench compare --zookeeper lib --members 3 --secure
   quorate bench compare --zookeeper lib --members 3 --only sets --tls --sync-ms 2 --round-trip-ms 1
   quorate bench compare --baseline old/quorate --members 3 --loads writer,lock
@@ -64,6 +64,9 @@ pub struct CompareArgs {
     /// Java program for ZooKeeper.
     #[arg(long, default_value = "java")]
     java: PathBuf,
+    /// ZooKeeper's connection factory [default: nio, as in ZooKeeper; --secure always uses netty].
+    #[arg(long, value_enum, requires = "zookeeper", conflicts_with = "secure")]
+    factory: Option<ConnectionFactory>,
     /// Members of each ensemble: 1, 3, 5 or 7.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
     members: u16,
@@ -104,6 +107,11 @@ impl CompareArgs {
             (false, true) => Security::Members,
             (false, false) => Security::None,
         }
+    }
+
+    fn factory(&self) -> ConnectionFactory {
+        // ZooKeeper has TLS for clients only with Netty.
+        self.factory.unwrap_or(if self.secure { ConnectionFactory::Netty } else { ConnectionFactory::Nio })
     }
 }
 
@@ -202,7 +210,7 @@ async fn products(args: &CompareArgs, dir: &Path) -> anyhow::Result<Vec<Product>
         None => std::env::current_exe().context("cannot locate this executable")?,
     };
     let other = match (&args.zookeeper, &args.baseline) {
-        (Some(jars), _) => Some(Product::zookeeper(&args.java, jars, dir).await?),
+        (Some(jars), _) => Some(Product::zookeeper(&args.java, jars, args.factory(), dir).await?),
         (None, Some(program)) => Some(Product::baseline(program).await?),
         (None, None) => None,
     };
