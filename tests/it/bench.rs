@@ -40,7 +40,7 @@ fn unusable_comparison_is_refused() {
         ("--loads writer", 2, "--baseline"),
         ("--loads writer --zookeeper lib", 2, "cannot be used with"),
         ("--only writer --factory netty", 2, "--zookeeper"),
-        ("--zookeeper lib --secure --factory nio", 2, "cannot be used with"),
+        ("--zookeeper lib --secure --factory nio", 1, "only with Netty"),
     ] {
         let mut command = isolated(PROGRAM);
         command.args(["bench", "compare", "--data"]).arg(dir.path("bench")).args(arguments.split(' '));

@@ -62,7 +62,7 @@ pub enum Product {
 }
 
 /// ZooKeeper's implementation of its client port. Which one is faster depends on the load.
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum ConnectionFactory {
     Nio,
     Netty,

@@ -220,10 +220,14 @@ def test_with_curator(site, product):
     assert status("barrier wait /barrier") == 0
 
 
-@pytest.mark.skipif("RECIPES_FIGURES" not in os.environ, reason="a measurement, which tests/figures starts")
-def test_figures(new_site):
+@pytest.mark.skipif("FIGURES_FACTORY" not in os.environ, reason="a measurement, which tests/figures starts")
+def test_figures(new_site, monkeypatch):
     """A lock with several waiters changes hands at least twice as often as with Curator on ZooKeeper."""
     waiters, seconds = (1, 10, 500), 5
+    factory = f"org.apache.zookeeper.server.{os.environ['FIGURES_FACTORY']}ServerCnxnFactory"
+    # The kit's JVMs are tuned for a cheap start, not for speed.
+    options = ["-Dzookeeper.admin.enableServer=false", f"-Dzookeeper.serverCnxnFactory={factory}"]
+    monkeypatch.setattr("system.kit.programs.JAVA", ["java", *options])
 
     def start_on_disk(site, product):
         # The usual directory is in memory, where a sync costs nothing.

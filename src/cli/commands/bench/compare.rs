@@ -64,8 +64,8 @@ pub struct CompareArgs {
     /// Java program for ZooKeeper.
     #[arg(long, default_value = "java")]
     java: PathBuf,
-    /// ZooKeeper's connection factory [default: nio, as in ZooKeeper; --secure always uses netty].
-    #[arg(long, value_enum, requires = "zookeeper", conflicts_with = "secure")]
+    /// ZooKeeper's connection factory [default: nio, as in ZooKeeper; with --secure: netty].
+    #[arg(long, value_enum, requires = "zookeeper")]
     factory: Option<ConnectionFactory>,
     /// Members of each ensemble: 1, 3, 5 or 7.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=7))]
@@ -110,7 +110,6 @@ impl CompareArgs {
     }
 
     fn factory(&self) -> ConnectionFactory {
-        // ZooKeeper has TLS for clients only with Netty.
         self.factory.unwrap_or(if self.secure { ConnectionFactory::Netty } else { ConnectionFactory::Nio })
     }
 }
@@ -233,6 +232,9 @@ fn check(args: &CompareArgs) -> anyhow::Result<()> {
     }
     if args.members == 1 && (args.tls || args.delays.round_trip_ms > 0) {
         bail!("--tls and --round-trip-ms apply between members; add --members 3");
+    }
+    if args.secure && args.factory() == ConnectionFactory::Nio {
+        bail!("ZooKeeper has TLS for clients only with Netty; leave out --factory nio");
     }
     if args.baseline.is_some() && args.only.iter().any(|group| group.is_load()) {
         bail!("with --baseline, choose loads by --loads instead of --only, such as --loads sets,writer");
