@@ -17,7 +17,7 @@ use crate::net::tls::ServerTls;
 use crate::report::conditions::certificates;
 use crate::report::readiness::waiting;
 use crate::startup::decision::StartDecision;
-use crate::startup::load::{LoadedConfig, load_for_start};
+use crate::startup::load::{LoadedConfig, load, load_for_start};
 use crate::startup::membership::{disk_of, has_left_ensemble, layout_of};
 use crate::startup::settings;
 use crate::{ServerArgs, clock};
@@ -68,6 +68,11 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     };
     let written = io::stdout().write_all(text.as_bytes());
     written.map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
+}
+
+/// Reads the configuration at `path` with all files that it names, as a reload does.
+pub fn load_files(path: &Path) -> Result<(), Failure> {
+    load(&ServerArgs { config: Some(path.to_owned()), ..ServerArgs::default() }).map(drop)
 }
 
 /// Fails if a server without peers lacks its snapshots or its log. Any other starts without its vote, so it gets a warning.

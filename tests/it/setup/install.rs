@@ -5,6 +5,9 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use quorate::security::certificate::parse_pem;
+
 use super::{CONFIG, INSTALL, RELEASES, Workspace, mode};
 use crate::data_dirs::copy_all;
 
@@ -133,13 +136,14 @@ fn install_follows_the_directories_of_the_installed_settings() {
     work.write("m/srv/zk/myid", "2\n");
     work.assert_refused(INSTALL, "is for member 1");
     fs::remove_file(work.0.path("m/srv/zk/myid")).unwrap();
-    work.assert_refused(INSTALL, "m/srv/zk has data without a myid");
+    work.assert_refused(INSTALL, "write 1 into m/srv/zk/myid");
 
-    // The disk is replaced.
+    // The disk is not mounted, and then replaced.
     fs::remove_dir_all(work.0.path("m/srv")).unwrap();
+    work.assert_refused(INSTALL, "m/srv/zk is missing");
+    fs::create_dir_all(work.0.path("m/srv/zk")).unwrap();
     assert!(work.run(INSTALL).contains("Start the server"));
     assert_eq!(work.read("m/srv/zk/myid"), "1\n");
-    assert_eq!(["m/srv", "m/srv/zk"].map(|dir| mode(&work.0.path(dir))), [0o755, 0o750]);
     assert!(!work.0.path(DATA).exists());
 }
 
@@ -156,6 +160,7 @@ fn first_install_prepares_the_directories_of_the_folder() {
         fs::remove_dir_all(work.0.path("m")).unwrap();
         assert!(!work.run(INSTALL).contains("warning"));
         assert_eq!(work.read("m/data/myid"), "1\n");
+        assert_eq!(["m", "m/data"].map(|dir| mode(&work.0.path(dir))), [0o755, 0o750]);
         assert!(work.0.path(place).is_dir() && !work.0.path(DATA).exists());
         work.assert_install_is_settled(INSTALL);
     }
@@ -189,10 +194,40 @@ fn move_that_only_the_folder_names_is_refused_until_the_installed_file_follows()
 }
 
 #[test]
-fn empty_directory_beside_the_previous_data_is_named() {
+fn empty_directory_beside_the_previous_data_is_refused() {
     let work = Workspace::with_used_member();
     work.edit_setting(CONFIG, "dataDir", "/srv/zk");
-    assert!(work.run(INSTALL).contains(&format!("if its data is in {DATA}")));
+    fs::create_dir_all(work.0.path("m/srv/zk")).unwrap();
+    work.assert_refused(INSTALL, &format!("while {DATA} has data"));
+
+    work.move_path(DATA, "m/older-copy");
+    assert!(work.run(INSTALL).contains("Start the server"));
+}
+
+#[test]
+fn missing_directory_of_the_logs_is_named_but_not_created() {
+    let work = Workspace::with_used_member();
+    work.edit_setting(CONFIG, "dataLogDir", "/ssd/log");
+    assert!(work.assert_install_is_settled(INSTALL).contains("warning: m/ssd/log is missing"));
+}
+
+#[test]
+fn certificate_that_is_not_valid_yet_is_replaced() {
+    let work = Workspace::with_used_member();
+    let (path, mark) = ("m/etc/quorate/server.pem", "-----BEGIN CERTIFICATE-----");
+    let text = work.read(path);
+    let mut der = parse_pem(&text).unwrap()[0].to_vec();
+
+    // The validity is a sequence of two times, which begin with the year.
+    let validity = der.windows(4).position(|bytes| bytes == [0x30, 30, 0x17, 13]).unwrap();
+    der[validity + 4..][..2].copy_from_slice(b"48");
+    der[validity + 19..][..2].copy_from_slice(b"49");
+    let (key, body) = (text.split_once(mark).unwrap().0, BASE64_STANDARD.encode(der));
+    work.write(path, &format!("{key}{mark}\n{body}\n-----END CERTIFICATE-----\n"));
+    work.write("m/etc/quorate/.setup/installed/server.pem", &work.read(path));
+
+    work.run(INSTALL);
+    assert_eq!(work.key_stores_in("m/etc/quorate"), work.key_stores_in("prod/zk1"));
 }
 
 #[test]
@@ -214,6 +249,7 @@ fn merged_settings_are_checked_before_any_change() {
         ("maxClientCnxn=300", "such as maxClientCnxns"),
         ("tickTime=2000", "each key once"),
         ("audit.file=/var/log/zk/audit.log", "m/var/log/zk is missing"),
+        ("audit.file=logs/audit.log", "m/var/lib/quorate/logs is missing"),
     ] {
         work.write(CONFIG, &format!("{installed}{line}\n"));
         let output = work.run(INSTALL);

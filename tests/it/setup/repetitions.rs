@@ -121,9 +121,37 @@ fn renewal_from_a_backup_installs_again_and_again() {
         work.restore("prod/admin");
         let error = work.output(RENEW).unwrap_err();
         assert!(error.contains("is newer than prod/admin") && !error.contains("rebuild"), "{error}");
+        assert!(error.contains("They differ in the login shop."), "{error}");
         work.restore("prod");
         work.run(RENEW);
         work.assert_refused(install, OLD_COPY);
+    }
+}
+
+#[test]
+fn original_folder_can_change_after_a_renewal_from_its_backup() {
+    for release in RELEASES {
+        let work = Workspace::with_released_ensemble(release);
+        copy_all(&work.0.path("prod/admin"), &work.0.path("job/admin"));
+        work.run("setup renew job/admin");
+        work.run("setup install job/127.0.0.1 --root m1");
+        work.run("setup add-app prod/admin billing");
+        work.run(INSTALL_RELEASED);
+    }
+}
+
+#[test]
+fn login_that_was_deleted_by_hand_does_not_come_back() {
+    for release in RELEASES {
+        let work = Workspace::with_released_ensemble(release);
+        copy_all(&work.0.path("prod/127.0.0.1"), &work.0.path("old"));
+        fs::remove_dir_all(work.0.path("prod/admin/apps/shop")).unwrap();
+        for folder in ["prod/127.0.0.1", "m1/etc/quorate"] {
+            fs::remove_file(work.0.path(folder).join("apps/shop")).unwrap();
+        }
+        work.run(RENEW);
+        work.run(INSTALL_RELEASED);
+        work.assert_refused("setup install old --root m1", OLD_COPY);
     }
 }
 
@@ -146,7 +174,8 @@ fn renewals_by_0_5_leave_a_backup_current_but_its_changes_do_not() {
             continue;
         }
         work.run(INSTALL_RELEASED);
-        assert!(work.read("m1/etc/quorate/member.json").contains("\"counter\": 3"), "0.5 relies on it");
+        let label: Value = serde_json::from_str(&work.read("m1/etc/quorate/member.json")).unwrap();
+        assert!(label["ensemble"]["counter"].as_u64() >= Some(3), "0.5 relies on it");
         work.run("setup add-app prod/admin billing");
         work.run(INSTALL_RELEASED);
     }
@@ -202,14 +231,15 @@ fn rebuild_is_advised_if_the_authorities_were_replaced() {
 fn foreign_credential_in_auth_is_kept_but_an_old_token_is_not() {
     let work = Workspace::with_ensemble();
     assert!(!work.run("setup new-password prod/admin super").contains("auth.old"));
-    work.write("prod/admin/auth", "digest ops:secret\n");
+    work.write("prod/admin/auth", "digest ops-super:secret\n");
     assert!(work.run(RENEW).contains("the old file is prod/admin/auth.old-1"));
-    assert_eq!(work.read("prod/admin/auth.old-1"), "digest ops:secret\n");
+    assert_eq!(work.read("prod/admin/auth.old-1"), "digest ops-super:secret\n");
 }
 
 #[test]
 fn doubtful_settings_get_one_warning_and_invalid_ones_change_nothing() {
     let work = Workspace::with_ensemble();
+    work.assert_refused("setup set prod/admin quorate.tenants=yes", "true or false");
     let settings = work.read("prod/admin/zoo.cfg");
     work.write("prod/admin/zoo.cfg", &format!("{settings}jute.maxbuffer=4M\nmaxClientCnxn=9\nsyncLimit=6\n"));
     work.write("prod/zk2/zoo.cfg", &(work.read("prod/zk2/zoo.cfg") + "snapCont=9\n"));

@@ -39,7 +39,8 @@ SYSTEMCTL = f"""
       is_active || fail 1 "Job for quorate.service failed."
     }}
     stop() {{
-      ! is_active || kill "$(pid)"
+      is_active || return 0
+      kill "$(pid)"
       while is_active; do sleep 0.05; done
       rm -f /var/lib/server.pid
     }}
@@ -55,14 +56,16 @@ SYSTEMCTL = f"""
     fi
     if [ "$1" = show ]; then
       if is_active; then state=active; elif [ -n "$(pid)" ]; then state=failed; else state=inactive; fi
-      [ "$(drop_ins)" = "$(cat /var/lib/server.drop-ins 2>/dev/null)" ] && is_stale=no || is_stale=yes
-      printf '%s\\n' ActiveState=$state NeedDaemonReload=$is_stale \\
+      limit=$(sed -n 's/^MemoryMax=\\([0-9]\\)/\\1/p' /var/lib/server.drop-ins 2>/dev/null | numfmt --from=iec)
+      printf '%s\\n' ActiveState=$state MemoryMax="${{limit:-infinity}}" \\
+        UnitFileState="$(cat /var/lib/server.unit-file 2>/dev/null || echo disabled)" \\
         ExecMainStartTimestampMonotonic="$(cat /var/lib/server.started 2>/dev/null || echo 0)"
       exit
     fi
 
     [ "$(id -u)" = 0 ] || fail 1 "Failed to $1: Access denied"
     case $words in *start* | *enable*) [ -e $unit ] || fail 5 "Unit quorate.service not found." ;; esac
+    case $1 in enable | disable) echo "$1d" >/var/lib/server.unit-file ;; esac
     case ${{words# }} in
       "enable --now quorate" | "start quorate") start ;;
       "disable --now quorate" | "stop quorate") stop ;;

@@ -19,7 +19,7 @@ client.exists("/")
 
 def test_mistyped_member_is_corrected_by_the_advice(network):
     desk = Production(network, has_application=False).desk
-    desk.run("quorate member add 4 zk44", "unless it has a folder of `quorate setup`")
+    desk.run("quorate member add 4 zk44", "if you write its zoo.cfg yourself")
 
     for corrected in "4 zk4", "5 zk44":
         advice = desk.run(f"quorate member add {corrected}", "`quorate member remove 4`", status=1)

@@ -50,6 +50,9 @@ class Machines:
         self._calls.write_text("")
         self.desk.run(f"{script} {arguments}", *parts, status=status)
         assert not self.copies()
+        return self.calls()
+
+    def calls(self):
         return self._calls.read_text().splitlines()
 
     def copies(self):
@@ -130,7 +133,8 @@ def test_first_day_then_reload_renewal_and_restarts_with_the_leader_last(network
     desk.run("""mv prod "it's moved" && quorate setup new other new1 && quorate setup install other/admin""")
     variables = "QUORATE_SERVER=new1:2281 QUORATE_CONTEXT=other QUORATE_ADMIN=1 QUORATE_TLS_CA=/missing"
     calls = machines.deploy(script=f"""cd other && {variables} "../it's moved/admin/deploy" """)
-    assert calls == each("daemon-reload", zk1, zk2, zk3) + each("restart", zk2, zk3, zk1)
+    # systemd applies a limit to a running server, so it must learn of it behind the gate.
+    assert calls == [f"{host} {verb}" for host in (zk2, zk3, zk1) for verb in ("daemon-reload", "restart")]
     desk.run("""QUORATE_CONTEXTS_FILE="it's moved/admin/contexts.json" quorate status""", "3 of 3 voters up")
 
 
@@ -169,8 +173,13 @@ def test_install_by_hand_leaves_the_steps_due_until_a_restart(network):
     zk1.run("systemctl restart quorate")
     assert machines.deploy("zk1") == ["zk1 daemon-reload", "zk1 restart"]
 
+    # A higher limit needs no gate, since it may be what a member lacks.
+    zk3.run("systemctl stop quorate")
+    machines.set("--memory 2G")
+    assert machines.deploy("zk1 zk2", "restarts that are due: zk1 zk2", status=1) == ["zk1 daemon-reload"]
 
-@pytest.mark.parametrize("meanwhile", ["nothing", "new disk", "started by hand"])
+
+@pytest.mark.parametrize("meanwhile", ["nothing", "new disk", "started by hand", "disabled"])
 def test_only_its_own_failed_restart_lets_it_start_a_member(network, meanwhile):
     machines, (zk1, zk2, zk3) = Machines(network).started(), network.old
     machines.desk.run("quorate member transfer 3")
@@ -187,9 +196,53 @@ def test_only_its_own_failed_restart_lets_it_start_a_member(network, meanwhile):
         return
     if meanwhile == "new disk":
         zk1.run("cd /var/lib/quorate && mv version-2 ../old-version-2")
+    elif meanwhile == "disabled":
+        zk1.run("systemctl disable --now quorate")
     else:
         zk1.run("SUDO_USER=somebody systemctl start quorate", status=1)
     assert machines.deploy("zk1", "left stopped: zk1") == []
+
+
+def test_settings_that_the_server_would_reject_stop_the_run_and_stay_due(network):
+    machines, (zk1, zk2, zk3) = Machines(network).started(), network.old
+    for host in zk1, zk2, zk3:
+        host.run("install -m 600 /etc/quorate/ca.crt /etc/quorate/company.crt")
+    machines.set("ssl.trustStore.location=/etc/quorate/company.crt")
+    assert machines.deploy("", "company.crt", "cannot update zk1", status=1) == []
+
+    for host in zk1, zk2, zk3:
+        host.run("chmod 644 /etc/quorate/company.crt")
+    assert machines.deploy() == each("reload", zk1, zk2, zk3)
+
+
+def test_second_run_at_once_is_refused_and_a_restart_by_hand_is_not_repeated(network):
+    machines, (zk1, zk2) = Machines(network, network.old[:2]).started(), network.old[:2]
+    machines.set(RESTART_SETTING)
+    terminal = Terminal(machines.desk, DEPLOY)
+    terminal.expect("[y/N]")
+    assert machines.deploy("--yes", "another run of this script", status=1) == []
+
+    zk1.run("systemctl restart quorate")
+    terminal.reply("", "y\n")
+    assert terminal.status() == 0
+    assert machines.calls() == each("restart", zk1, zk2)
+
+
+def test_no_success_while_a_running_voter_does_not_serve(network):
+    machines, zk1 = Machines(network).started(), network.old[0]
+    machines.set("tickTime=1 initLimit=1 syncLimit=1")
+    machines.install_by_hand(zk1)
+    zk1.run("systemctl restart quorate")
+    assert machines.deploy("zk1", "left out") == []
+
+    # Only a restart ends the fault, and the gate forbids it.
+    machines.set("tickTime=2000 initLimit=10 syncLimit=5")
+    assert machines.deploy("", "If zk1 fails because of its old settings", status=1) == []
+    zk1.run("systemctl stop quorate")
+    assert machines.deploy("--start") == ["zk1 enable"]
+
+    zk1.run("kill -STOP $(cat /var/lib/server.pid)")
+    assert machines.deploy("", "not all voters serve", status=1) == []
 
 
 def test_sudo_asks_for_its_password_and_no_copy_or_secret_is_left(network):
@@ -226,6 +279,25 @@ def test_sudo_asks_for_its_password_and_no_copy_or_secret_is_left(network):
     assert (terminal.status(), machines.copies()) == (0, [])
     assert "sesame" not in terminal.output
     desk.run("quorate status", "1 of 1 voters up")
+
+
+def test_gate_is_repeated_after_a_late_password(network):
+    zk1, zk2, zk3 = network.old
+    machines, prompt = Machines(network, sudo_password="open sesame"), "password for"
+    for host in zk1, zk2, zk3:
+        machines.install_by_hand(host)
+        host.run("systemctl enable --now quorate")
+    machines.wait()
+    machines.set(RESTART_SETTING)
+
+    terminal = Terminal(machines.desk, f"{DEPLOY} zk1")
+    terminal.reply(prompt, "open sesame\n")
+    terminal.expect(prompt)
+    zk2.run("systemctl stop quorate && sleep 22")
+    terminal.reply("", "open sesame\n")
+    terminal.expect("restarts that are due: zk1")
+    assert terminal.status() == 1
+    assert "zk1 restart" not in machines.calls()
 
 
 def test_fewer_than_three_voters_need_consent_also_on_a_new_admin_port(network):

@@ -41,7 +41,7 @@ pub async fn add(ensemble: &LiveEnsemble, args: &AddArgs) -> anyhow::Result<Outc
     let view = ensemble.commit(&view.members, Reconfig::Put(&member)).await?;
     let text = format!(
         "added server.{id}={member}\n\
-         unless it has a folder of `quorate setup`, put that line and those of the others into its zoo.cfg\n\
+         if you write its zoo.cfg yourself, give it that line and those of the others\n\
          start it, and give it a vote with `quorate member promote {id}`"
     );
     changed(text, view)

@@ -134,8 +134,13 @@ pub enum ServiceCommand {
     },
     /// Print whether the server runs, and whether a restart is due.
     State,
-    /// Restart the running server.
-    Restart,
+    /// Restart the running server, if that is due.
+    Restart {
+        /// When the script has asked for it, in seconds since 1970 on this machine.
+        asked: u64,
+    },
+    /// Fail unless this user can load the installed settings, and the files that they name.
+    Load,
 }
 
 #[derive(Debug, clap::Args)]
@@ -236,14 +241,18 @@ fn parse_rotating_app(name: &str) -> Result<String, String> {
 /// Returns a value of systemd's `MemoryMax`.
 pub fn parse_memory(text: &str) -> Result<String, String> {
     let size = text.strip_suffix("iB").or(text.strip_suffix(['i', 'B'])).unwrap_or(text).to_ascii_uppercase();
-    let in_unit = |(unit, mebibytes): (char, u64)| {
-        Some(u64::from(size.strip_suffix(unit)?.parse::<u32>().ok()?) * mebibytes)
-    };
-    match [('M', 1), ('G', 1 << 10)].into_iter().find_map(in_unit) {
+    match memory_bytes(&size) {
         _ if text == "infinity" => Ok(text.to_owned()),
-        Some(64..) if !size.starts_with('+') => Ok(size),
+        Some(bytes) if bytes >= 64 << 20 && !size.starts_with('+') => Ok(size),
         Some(_) | None => Err("expected a size of at least 64M, such as 512M or 4G".to_owned()),
     }
+}
+
+/// Returns the bytes in a result of [`parse_memory`]; `None` for `infinity`.
+pub fn memory_bytes(size: &str) -> Option<u64> {
+    let in_unit =
+        |(unit, shift): (char, u8)| Some(u64::from(size.strip_suffix(unit)?.parse::<u32>().ok()?) << shift);
+    [('M', 20), ('G', 30)].into_iter().find_map(in_unit)
 }
 
 fn parse_setting(text: &str) -> Result<(String, String), String> {

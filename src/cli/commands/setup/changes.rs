@@ -185,7 +185,7 @@ pub fn set(mut folders: EnsembleFolders, args: &SetArgs, form: OutputFormat) -> 
     folders.write(Issuance::Missing)?;
     report(&folders, &[], form)?;
     if !folders.has_changed() {
-        return Ok(explain!(form, "nothing was changed: the folders already have these settings")?);
+        return Ok(explain!(form, "nothing was changed: these are already the settings of the ensemble")?);
     }
 
     explain!(form, "changed all folders")?;

@@ -169,14 +169,16 @@ impl Credentials {
     /// Writes the file for `--auth-file`. Without SASL, the form `digest` also makes a session that of `super`.
     fn write_auth(&self) -> anyhow::Result<()> {
         let path = self.dir.join("auth");
-        let old = read_optional(&path)?;
-        let line = match old.as_ref().map_or(!self.is_secure, |old| old.contains("super:")) {
+        let (old, is_super) = (read_optional(&path)?, |word: &str| word.starts_with("super:"));
+        let line = match old.as_ref().map_or(!self.is_secure, |old| old.split_whitespace().any(is_super)) {
             true => format!("digest super:{}\n", read_secret(&self.dir.join("super-password"))?),
             false => format!("Bearer {}\n", read_secret(&self.dir.join("token"))?),
         };
 
         // An earlier token or password of `super` is not worth keeping, but another credential may have no other copy.
-        let is_own = |line: &str| line.is_empty() || line.starts_with("Bearer ") || line.contains("super:");
+        let is_own = |line: &str| {
+            line.is_empty() || line.starts_with("Bearer ") || line.split_whitespace().any(is_super)
+        };
         if let Some(old) = old.filter(|old| !old.lines().map(str::trim).all(is_own)) {
             keep_copy(&path, &old)?;
             return write(&path, line);

@@ -24,7 +24,7 @@ without() {
 
 report() {
   [ -z "$left_out" ] || echo "left out:$left_out"
-  [ -z "$stopped" ] || echo "left stopped:$stopped; --start starts them"
+  [ -z "$stopped" ] || echo "left stopped:$stopped; unless they wait for a restore, pass --start"
   [ -z "$to_install" ] || echo "still to install:$to_install"
   [ -z "$to_restart" ] || echo "restarts that are due:$to_restart"
 }
@@ -64,7 +64,12 @@ wait_for_voters() {
   table=$(env -i PATH="$PATH" QUORATE_CONTEXTS_FILE="$admin/contexts.json" \
     quorate status --context="$context" --wait "$1" ${admin_ports:+--admin "$admin_ports"}) && return
   printf '%s\n' "$table" >&2
-  fail "not all voters serve; until they do, no member is restarted"
+  for host in $to_restart; do
+    serves "$host" && continue
+    echo "If $host fails because of its old settings, run \`sudo systemctl stop quorate\` there, and pass --start." >&2
+    break
+  done
+  fail "not all voters serve${to_restart:+; until they do, no member is restarted}"
 }
 
 # Prints the line of the host $1 in that table.
@@ -72,10 +77,15 @@ row() {
   printf '%s\n' "$table" | awk -v host="$1" '{ sub(/^\[/, "", $2); sub(/]?:[0-9]+$/, "", $2) } $2 == host { print; exit }'
 }
 
+# Succeeds unless that table shows that the host $1 does not serve.
+serves() {
+  ! row "$1" | grep -qvE ' (serves|in sync)'
+}
+
 # Waits for the voters, and then for the host $1, which may be an observer.
 wait_for_member() {
   tries=300
-  while wait_for_voters 5m && row "$1" | grep -qvE ' (serves|in sync)'; do
+  while wait_for_voters 5m && ! serves "$1"; do
     [ $((tries -= 1)) -gt 0 ] || fail "$1 does not serve after its restart"
     sleep 1
   done
@@ -105,6 +115,13 @@ left_out=$(without "$members" "${chosen:-$members}")
 to_install=$(without "$members" "$left_out")
 trap 'fail interrupted' HUP INT TERM
 
+command -v quorate >/dev/null || fail "cannot find quorate in PATH"
+
+# Two runs could pass the gate together. Without flock, as on macOS, its status is another one.
+exec 9<"$admin"
+flock -n 9 2>/dev/null
+[ $? != 1 ] || fail "another run of this script has not ended"
+
 for host in $to_install; do
   find -L "$admin/../$host" -type f -exec cat {} + >/dev/null ||
     fail "cannot read the folder of $host; \`quorate setup renew\` writes a missing one"
@@ -113,7 +130,12 @@ done
 for host in $to_install; do
   echo "== $host"
   install_folder "$host" 3<&0
-  case $? in 0) result='done' ;; 10) result='done' started=yes ;; 11) ;; *) fail "cannot update $host" ;; esac
+  case $? in
+    0) result='done' ;;
+    10) result='done' started=yes ;;
+    11) ;;
+    *) fail "cannot update $host. If that machine is down, name the others as arguments" ;;
+  esac
   state=$(remote -T "$host" "$service state" </dev/null) || fail "cannot ask $host whether a restart is due"
   case $state in
     *"restart is due; admin ports: "*) to_restart="$to_restart $host" admin_ports=${state##* } ;;
@@ -123,20 +145,18 @@ for host in $to_install; do
   to_install=$(without "$to_install" "$host")
 done
 
-if [ -n "$started" ] && [ -z "$left_out$stopped" ]; then
+if [ -n "$to_restart" ] || [ -z "$left_out$stopped" ]; then
   echo "== waiting for all voters"
-  wait_for_voters 5m
+  if [ -n "$started" ] && [ -z "$left_out$stopped" ]; then wait_for_voters 5m; else wait_for_voters 20s; fi
 fi
-if [ -n "$to_restart" ]; then
-  echo "== checking that all voters serve"
-  wait_for_voters 20s
-  [ -n "$yes" ] || confirm
-fi
+[ -z "$to_restart" ] || [ -n "$yes" ] || confirm
 while [ -n "$to_restart" ]; do
   # The leader comes last, and may have changed since the previous restart.
   for host in $to_restart; do row "$host" | grep -q '^[^ ]* [^ ]* leader ' || break; done
   echo "== restarting $host"
-  interact "$host" "sudo $service restart" || fail "cannot restart $host"
+  # With 12, the password of sudo has come so late that a voter may have failed meanwhile.
+  interact "$host" "sudo $service restart \$(date +%s)"
+  case $? in 0) ;; 12) wait_for_voters 20s; continue ;; *) fail "cannot restart $host" ;; esac
   to_restart=$(without "$to_restart" "$host")
   wait_for_member "$host"
   result='done'

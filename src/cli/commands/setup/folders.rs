@@ -21,7 +21,7 @@ use super::history::Contents;
 use super::merge::{Merge, listed, without_members};
 use super::roster::{AdminRecord, Change, LABEL, Machine, MemberLabel, ROSTER, Roster};
 use super::rotations::Rotations;
-use super::settings::{admin_ports, check_text, initial_settings, initial_settings_of_0_4};
+use super::settings::{COMMAND_LINE, admin_ports, check_text, initial_settings, initial_settings_of_0_4};
 
 /// The name of the administrator's folder.
 pub const ADMIN: &str = "admin";
@@ -213,13 +213,6 @@ impl EnsembleFolders {
             let contents = Contents::of_member(&label.ensemble, &folder, &folder.join(UNEDITED)).ok();
             if contents.is_some() && contents == self.found && history.may_equal(&label.ensemble) {
                 history.absorb(&label.ensemble);
-
-                // 0.5 wrote no digest, but this folder shows the contents at the last stamp.
-                let is_last =
-                    history.stamps.last().is_some_and(|last| label.ensemble.stamps.last() == Some(last));
-                if is_last && self.digest.is_none() {
-                    self.digest = contents.as_ref().map(Contents::digest).transpose()?;
-                }
             }
             ensure!(history.continues(&label.ensemble), self.old_copy_refusal(&folder, contents.as_ref()));
         }
@@ -229,16 +222,20 @@ impl EnsembleFolders {
 
     /// Returns the error for a machine's folder that has later changes, and these contents.
     fn old_copy_refusal(&self, folder: &Path, newer: Option<&Contents>) -> String {
-        let is_replaced =
-            newer.zip(self.found.as_ref()).is_some_and(|(new, own)| new.authorities != own.authorities);
+        let pair = newer.zip(self.found.as_ref());
+        let is_replaced = pair.is_some_and(|(new, own)| new.authorities != own.authorities);
+        let differences = pair.map(|(new, own)| new.differences(own)).filter(|found| !found.is_empty());
+        let differences =
+            differences.map_or(String::new(), |found| format!(" They differ in {}.", listed(&found)));
         let remedy = if self.roster.secure && !is_replaced && self.credentials.check_authorities().is_ok() {
-            "move the machines' folders elsewhere, repeat the later changes, and install the new folders with --force"
+            "move the machines' folders elsewhere, repeat the later changes, and install the new folders by hand with \
+             --force. An application whose login you repeat needs its new bundle"
         } else {
             "run `quorate setup rebuild` with a new directory and the newer folder"
         };
         format!(
-            "{} is newer than {}, which may have old passwords and settings. Use the latest copy of that. If there is \
-             none, {remedy}",
+            "{} is newer than {}, which may have old passwords and settings.{differences} Use the latest copy of \
+             the latter. If there is none, {remedy}",
             folder.display(),
             self.credentials.dir.display()
         )
@@ -250,7 +247,7 @@ impl EnsembleFolders {
         let (member, name) =
             (&self.roster.members[0], self.credentials.dir.join(CONFIG).display().to_string());
         let mut raw = RawConfig::parse(&name, &self.roster.config_of(member, &self.settings).to_string())?;
-        given.iter().for_each(|(key, value)| raw.set_from_request("command line", key, value));
+        given.iter().for_each(|(key, value)| raw.set_from_request(COMMAND_LINE, key, value));
         let warnings = check_text(&raw, member.id, None).context("nothing was changed")?;
 
         // The number of voters is no setting, and is even between two steps of each growth.

@@ -96,6 +96,22 @@ impl Contents {
         }
     }
 
+    /// Names the differences from `other`, without their values.
+    pub fn differences(&self, other: &Contents) -> BTreeSet<String> {
+        let logins = self.logins.keys().chain(other.logins.keys());
+        let logins = logins.filter(|app| self.logins.get(*app) != other.logins.get(*app));
+        let settings = self.settings.keys().chain(other.settings.keys());
+        let settings = settings.filter(|key| self.settings.get(*key) != other.settings.get(*key));
+        let others = [
+            ("the members", self.members != other.members),
+            ("the memory limit", self.memory != other.memory),
+            ("the login super", self.admin_secrets != other.admin_secrets),
+            ("the authorities", self.authorities != other.authorities),
+        ];
+        let others = others.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name.to_owned());
+        logins.map(|app| format!("the login {app}")).chain(settings.cloned()).chain(others).collect()
+    }
+
     /// Returns a hash of the contents. It is for the administrator's folder only, since passwords may be weak.
     pub fn digest(&self) -> anyhow::Result<String> {
         Ok(hex(&Sha256::digest(serde_json::to_vec(self)?)))
@@ -115,14 +131,19 @@ pub fn label_to_install(folder: &Path, config: &Path, records: &Path) -> anyhow:
 
     let has_same_contents = || {
         let new = Contents::of_member(new, folder, &folder.join(UNEDITED));
-        let old = Contents::of_member(old, &records.join("installed"), &records.join(UNEDITED));
+        let old =
+            Contents::of_member(old, &records.join("installed"), &records.join(UNEDITED)).map(|mut old| {
+                // A login that was deleted by hand still has its original.
+                old.logins.retain(|app, _| config.join("apps").join(app).exists());
+                old
+            });
         new.is_ok_and(|new| old.is_ok_and(|old| new == old))
     };
     if !(new.may_equal(old) && has_same_contents()) {
         ensure!(
             new.continues(old) || installed.same_as.iter().any(|stamp| new.branches_at(stamp, old)),
             "this folder (counter {}) lacks changes of the installed one (counter {}), so it may have old logins and \
-             settings; copy the current one, or pass --force",
+             settings; copy the current one, or install it by hand with --force",
             new.counter,
             old.counter
         );
@@ -131,8 +152,8 @@ pub fn label_to_install(folder: &Path, config: &Path, records: &Path) -> anyhow:
 
     // The next change may come from either copy of the administrator's folder.
     let mut same_as = installed.same_as.clone();
-    same_as.extend([new, old].into_iter().filter_map(|roster| roster.stamps.last().cloned()));
+    same_as.extend([new, old].map(|roster| roster.last_stamp().to_owned()));
     let later = if new.continues(old) { new } else { old };
-    same_as.retain(|stamp| Some(stamp) != later.stamps.last());
+    same_as.retain(|stamp| stamp != later.last_stamp());
     files::to_json(&MemberLabel { member: given.member.clone(), ensemble: later.clone(), same_as })
 }

@@ -11,12 +11,13 @@
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, bail, ensure};
 use quorate_base::settings::{self, Reload, keys};
 use quorate_security::TlsContext;
 use quorate_security::authority::IssuedCertificate;
-use quorate_security::certificate::{is_renewal_of, parse_pem};
+use quorate_security::certificate::{is_renewal_of, parse_pem, validity};
 use quorate_server::config::RawConfig;
 use serde_json::json;
 
@@ -38,8 +39,8 @@ const START: &str = "sudo systemctl enable --now quorate";
 /// A copy of the package's unit, since the program is built from `src` alone. A test compares the two.
 const UNIT_TEXT: &str = include_str!("quorate.service");
 /// The user and the program that the unit names.
-const USER: &str = "quorate";
-const PROGRAM: &str = "/usr/bin/quorate";
+pub const USER: &str = "quorate";
+pub const PROGRAM: &str = "/usr/bin/quorate";
 
 /// What happens to a folder, or a certificate, that is older than the installed one.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -78,10 +79,13 @@ pub fn install_member(
     let label: MemberLabel = files::read_json(&folder.join(LABEL))
         .context("expected a folder of `quorate setup new`, such as prod/zk1")?;
     let destination = Destination::below(root.unwrap_or(Path::new("/")));
+    if root.is_none() {
+        check_machine(&label).context("nothing was changed")?;
+    }
+
+    // Another run must not install a later folder after this one has passed its checks.
+    let lock = destination.records.exists().then(|| files::lock(&destination.records)).transpose()?;
     let plan = || {
-        if root.is_none() {
-            check_machine(&label)?;
-        }
         label.ensemble.check_texts()?;
         destination.check_member(&label)?;
         let changes = destination.plan(folder, &label, older)?;
@@ -95,7 +99,7 @@ pub fn install_member(
 
     let (user, group) = root.is_none().then(create_user).transpose()?.unzip();
     let mut has_news = destination.create_dirs(&label, group)?;
-    let _lock = files::lock(&destination.records)?;
+    let _lock = lock.map_or_else(|| files::lock(&destination.records), Ok)?;
 
     let mut steps = steps_for(&changes);
     steps.extend((is_first || dirs.lacks_my_id()).then_some(Step::Stop));
@@ -251,8 +255,11 @@ impl Destination {
 
         // The installation creates the data directories.
         let dirs = MemberDirs::of(&files::parse_config(text, &path)?, &self.root);
-        let audit_file = raw.value(keys::AUDIT_FILE).map(Path::new).filter(|file| file.is_absolute());
-        let audit_dir = audit_file.and_then(Path::parent).map(|dir| below(&self.root, dir));
+        let audit_file = raw.value(keys::AUDIT_FILE).map(Path::new);
+        let audit_dir = audit_file.and_then(Path::parent).map(|dir| match dir.is_absolute() {
+            true => below(&self.root, dir),
+            false => dirs.data.join(dir),
+        });
         if let Some(dir) = audit_dir.filter(|dir| !dir.is_dir() && *dir != dirs.data && *dir != dirs.log) {
             let (dir, key) = (dir.display(), keys::AUDIT_FILE);
             eprintln!(
@@ -263,7 +270,7 @@ impl Destination {
     }
 
     /// Returns the data directories that the server will use after the change `config`. Fails if they have the data of
-    /// another server, or if the member's data seems to have moved to a directory that only the folder names.
+    /// another server, or if the member's data seems to be elsewhere.
     fn check_dirs(
         &self,
         folder: &Path,
@@ -273,13 +280,6 @@ impl Destination {
         let path = self.config.join(CONFIG);
         let dirs = MemberDirs::of(&files::parse_config(&config.result()?, &path)?, &self.root);
         dirs.check_owner(label.member.id)?;
-
-        // Later, these are the member's own logs, which have outlived the disk of `dataDir`.
-        ensure!(
-            self.config.join(LABEL).exists() || !(dirs.lacks_my_id() && dirs.has_logs()?),
-            "{} has the logs of another server; stop that server, rename the directory, and keep it",
-            dirs.log.display()
-        );
 
         if let Some(keys) = config.left_out().map(listed) {
             let given = folder.join(CONFIG);
@@ -296,12 +296,13 @@ impl Destination {
             );
         }
 
-        let last = self.dirs_in(&self.records.join("installed").join(CONFIG));
-        if dirs.lacks_my_id() && !last.lacks_my_id() && last.has_data()? {
-            let (old, new) = (last.data.display(), dirs.data.display());
-            eprintln!(
-                "warning: the server will use the empty {new}; if its data is in {old}, move that before the start"
-            );
+        if self.config.join(LABEL).exists() {
+            dirs.check_not_moved(
+                &self.dirs_in(&self.records.join("installed").join(CONFIG)),
+                label.member.id,
+            )?;
+        } else {
+            dirs.check_unused()?;
         }
         Ok(dirs)
     }
@@ -384,6 +385,7 @@ impl Destination {
     /// Replaces each key store among a folder's `texts` by the installed one, if that is its renewal. A folder from a
     /// backup may lack a renewal, and yet have later changes.
     fn keep_newer_certificates(&self, texts: &mut [(String, String)]) -> anyhow::Result<()> {
+        let now = i64::try_from(UNIX_EPOCH.elapsed()?.as_secs())?;
         let certificate = |text: &str| parse_pem(text).ok()?.into_iter().next();
         for (name, text) in
             texts.iter_mut().filter(|(name, _)| KEY_STORES.iter().any(|(store, ..)| store == name))
@@ -392,11 +394,16 @@ impl Destination {
             let Some(found) = files::read_optional(&path)? else { continue };
             let pair = IssuedCertificate { certificate: found, key: String::new() };
             let certificates = certificate(&pair.certificate).zip(certificate(text));
-            if certificates.is_some_and(|(installed, given)| is_renewal_of(&installed, &given))
+
+            // A certificate from a clock that was ahead only looks newer.
+            let is_valid = |certificate| validity(certificate).is_ok_and(|period| period.contains(&now));
+            if certificates
+                .as_ref()
+                .is_some_and(|(installed, given)| is_renewal_of(installed, given) && is_valid(installed))
                 && TlsContext::server_of_pem(&pair).is_ok()
             {
                 eprintln!(
-                    "warning: kept {}, which is newer than this folder's; run `quorate setup renew`, or pass --force",
+                    "warning: kept {}, which is newer than this folder's; run `quorate setup renew`, or install it by hand with --force",
                     path.display()
                 );
                 *text = pair.certificate;

@@ -68,11 +68,45 @@ impl MemberDirs {
                 bail!("{} has {:?}, but this folder is for member {id}", path.display(), found.trim());
             }
         }
+        Ok(())
+    }
+
+    /// Fails if a server without a `myid` has used the directories before the first installation.
+    pub fn check_unused(&self) -> anyhow::Result<()> {
         ensure!(
             !(self.lacks_my_id() && self.has_data()?),
             "{} has data without a myid, as a single server does; the ensemble starts empty, so first save the nodes with \
              `quorate export`. Then stop that server, rename the directory, and keep it",
             self.data.display()
+        );
+        ensure!(
+            !(self.lacks_my_id() && self.has_logs()?),
+            "{} has the logs of another server; stop that server, rename the directory, and keep it",
+            self.log.display()
+        );
+        Ok(())
+    }
+
+    /// Fails unless the `dataDir` of the installed member `id` has its `myid`, or can only be a new disk. `first` are the
+    /// directories that its folder names.
+    pub fn check_not_moved(&self, first: &MemberDirs, id: u8) -> anyhow::Result<()> {
+        let (data, old) = (self.data.display(), first.data.display());
+        if !self.lacks_my_id() {
+            return Ok(());
+        }
+        ensure!(
+            !self.has_data()?,
+            "{data} has data without a myid; if that is this member's current data, write {id} into {data}/myid"
+        );
+        ensure!(
+            first.lacks_my_id() || !first.has_data()?,
+            "the server would start with the empty {data}, while {old} has data. If that is current, move it there, or \
+             correct dataDir. If it is an older copy, rename it"
+        );
+        ensure!(
+            self.is_state_directory || self.data.exists(),
+            "{data} is missing; mount its disk, or correct dataDir. Only if this member's data is lost, create that \
+             directory for the user quorate"
         );
         Ok(())
     }
@@ -96,6 +130,12 @@ impl MemberDirs {
         // An empty directory must not take the place of logs that are on an unmounted volume.
         if !self.has_data()? {
             is_changed |= create_dir(&self.log, 0o750, user, group)?;
+        } else if !self.log.exists() {
+            eprintln!(
+                "warning: {} is missing; mount its disk, or correct dataLogDir. Only if the logs are lost, create that \
+                 directory for the user quorate",
+                self.log.display()
+            );
         }
         Ok(is_changed)
     }

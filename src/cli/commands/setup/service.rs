@@ -10,20 +10,28 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, bail, ensure};
 use quorate_base::Address;
 use quorate_base::settings::keys;
 
-use super::args::ServiceCommand;
+use super::args::{ServiceCommand, memory_bytes};
 use super::due_steps::{DueSteps, FailedRestart, Step};
 use super::files;
 use super::folders::CONFIG;
-use super::install::{OlderFolder, install_member};
+use super::install::{OlderFolder, PROGRAM, USER, install_member};
 use super::roster::{LABEL, MemberLabel};
 use super::settings::{CONFIG_DIR, DATA_DIR};
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;
+
+/// systemd's `infinity`.
+const NO_LIMIT: u64 = u64::MAX;
+/// How long the prompt of sudo may have delayed a restart. A voter may fail meanwhile.
+const DELAY_MAX_SECONDS: u64 = 20;
+/// The exit status with which `restart` makes the script ask the ensemble again.
+const TOO_LATE: u8 = 12;
 
 /// What `update` has done, and the exit status from which the script learns it. A terminal mixes the output with sudo's.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,7 +46,10 @@ struct Service {
     state: ServiceState,
     /// The time of the last start, in microseconds of the monotonic clock.
     started: u64,
-    needs_daemon_reload: bool,
+    /// The limit in bytes that systemd has loaded.
+    memory_max: u64,
+    /// A service that has failed keeps that state through `systemctl disable --now`.
+    is_disabled: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,7 +77,12 @@ pub fn run(command: &ServiceCommand, form: OutputFormat) -> anyhow::Result<ExitC
             return Ok(ExitCode::from(update as u8));
         }
         ServiceCommand::State => explain!(form, "{}", describe()?)?,
-        ServiceCommand::Restart => restart()?,
+        ServiceCommand::Restart { asked } if UNIX_EPOCH.elapsed()?.as_secs() > asked + DELAY_MAX_SECONDS => {
+            explain!(form, "the check of the voters is outdated, and will be repeated")?;
+            return Ok(ExitCode::from(TOO_LATE));
+        }
+        ServiceCommand::Restart { .. } => restart()?,
+        ServiceCommand::Load => quorate_server::check::load_files(&Path::new(CONFIG_DIR).join(CONFIG))?,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -74,15 +90,17 @@ pub fn run(command: &ServiceCommand, form: OutputFormat) -> anyhow::Result<ExitC
 /// Takes the steps that need no other member to serve.
 fn update(stopped: StoppedServer, form: OutputFormat) -> anyhow::Result<Update> {
     let service = Service::query()?;
+    let new_limit =
+        if DueSteps::read()?.has_new_memory_limit { installed_limit()? } else { service.memory_max };
     // A restart by hand that came before `daemon-reload` has kept the old limit.
-    if service.needs_daemon_reload && DueSteps::read()?.has_new_memory_limit {
+    if new_limit != service.memory_max {
         DueSteps::record(&[Step::Restart])?;
     }
     let (mut due, mut update) = (DueSteps::read()?, Update::Unchanged);
-    if due.has_new_unit || due.has_new_memory_limit {
-        systemctl(&["daemon-reload"])?;
-        (due.has_new_unit, due.has_new_memory_limit) = (false, false);
-        due.store()?;
+
+    // systemd applies a limit to the running server, so one that is too low would end all members at once.
+    let waits_for_restart = new_limit < service.memory_max && service.state == ServiceState::Running;
+    if !waits_for_restart && load_unit(&mut due)? {
         update = Update::Changed;
     }
 
@@ -91,6 +109,8 @@ fn update(stopped: StoppedServer, form: OutputFormat) -> anyhow::Result<Update> 
             "a server from before the installation still runs; stop it with `sudo systemctl stop quorate`, and pass --start"
         ),
         ServiceState::Running if service.started < due.reload_since => {
+            // `systemctl reload` only sends a signal, and succeeds even if the server rejects the settings.
+            check_files()?;
             systemctl(&["reload", "quorate"])?;
             DueSteps { reload_since: 0, ..due }.store()?;
             explain!(form, "reloaded the server")?;
@@ -100,7 +120,9 @@ fn update(stopped: StoppedServer, form: OutputFormat) -> anyhow::Result<Update> 
         _ if stopped == StoppedServer::Start => systemctl(&["enable", "--now", "quorate"])?,
         ServiceState::Starting => start("start")?,
         ServiceState::Failed
-            if due.failed_restart.is_some() && due.failed_restart == service.failure()? =>
+            if !service.is_disabled
+                && due.failed_restart.is_some()
+                && due.failed_restart == service.failure()? =>
         {
             start("start")?;
         }
@@ -116,7 +138,7 @@ fn describe() -> anyhow::Result<String> {
     if service.state != ServiceState::Running {
         return Ok("stopped".to_owned());
     }
-    if service.started > due.restart_since {
+    if !service.needs_restart(&due) {
         return Ok("running".to_owned());
     }
     if due.admin_ports.len() < 2 {
@@ -124,7 +146,7 @@ fn describe() -> anyhow::Result<String> {
     }
 
     // During the restarts, each voter may be on either port.
-    let label: MemberLabel = files::read_json(&Path::new(CONFIG_DIR).join(LABEL))?;
+    let label = installed_label()?;
     let voters = label.ensemble.members.iter().filter(|member| member.joined);
     let ports = voters.flat_map(|voter| {
         due.admin_ports.iter().map(|&port| Address { host: voter.host.clone(), port }.to_string())
@@ -132,10 +154,49 @@ fn describe() -> anyhow::Result<String> {
     Ok(format!("restart is due; admin ports: {}", Vec::from_iter(ports).join(",")))
 }
 
+fn installed_label() -> anyhow::Result<MemberLabel> {
+    files::read_json(&Path::new(CONFIG_DIR).join(LABEL))
+}
+
+fn installed_limit() -> anyhow::Result<u64> {
+    Ok(installed_label()?.ensemble.memory.as_deref().and_then(memory_bytes).unwrap_or(NO_LIMIT))
+}
+
 fn restart() -> anyhow::Result<()> {
+    let (service, mut due) = (Service::query()?, DueSteps::read()?);
     // `systemctl restart` would start it.
-    ensure!(Service::query()?.state == ServiceState::Running, "the server has stopped in the meantime");
+    ensure!(service.state == ServiceState::Running, "the server has stopped in the meantime");
+
+    // Whoever has restarted this member in the meantime may already be restarting the next one.
+    if !service.needs_restart(&due) {
+        return Ok(());
+    }
+    check_files()?;
+    load_unit(&mut due)?;
     start("restart")
+}
+
+/// Lets systemd read the unit and its memory limit, if one of them is new. Returns whether it was.
+fn load_unit(due: &mut DueSteps) -> anyhow::Result<bool> {
+    let is_new = due.has_new_unit || due.has_new_memory_limit;
+    if is_new {
+        systemctl(&["daemon-reload"])?;
+        (due.has_new_unit, due.has_new_memory_limit) = (false, false);
+        due.store()?;
+    }
+    Ok(is_new)
+}
+
+/// Fails unless the server's user can load the settings. `server --check` would also fail for what a start only warns of.
+fn check_files() -> anyhow::Result<()> {
+    let mut command = Command::new("setpriv");
+    command.args(["--reuid", USER, "--regid", USER, "--init-groups", PROGRAM, "setup", "service", "load"]);
+    let status = command.current_dir("/").status().context("cannot run setpriv")?;
+    ensure!(
+        status.success(),
+        "the server would reject the new settings, so it keeps running with the old ones"
+    );
+    Ok(())
 }
 
 /// Starts the server with this command of systemctl. A failure is recorded, so that the next run may try again.
@@ -148,7 +209,7 @@ fn start(command: &str) -> anyhow::Result<()> {
 
 impl Service {
     fn query() -> anyhow::Result<Service> {
-        let properties = "--property=ActiveState,ExecMainStartTimestampMonotonic,NeedDaemonReload";
+        let properties = "--property=ActiveState,ExecMainStartTimestampMonotonic,MemoryMax,UnitFileState";
         let output =
             Command::new("systemctl").args(["show", properties, "quorate"]).stderr(Stdio::inherit()).output();
         let text = String::from_utf8(output.context("cannot run systemctl")?.stdout)?;
@@ -164,7 +225,12 @@ impl Service {
             _ => ServiceState::Running,
         };
         let started = value("ExecMainStartTimestampMonotonic")?.parse()?;
-        Ok(Service { state, started, needs_daemon_reload: value("NeedDaemonReload")? == "yes" })
+        let memory_max = value("MemoryMax")?.parse().unwrap_or(NO_LIMIT);
+        Ok(Service { state, started, memory_max, is_disabled: value("UnitFileState")? == "disabled" })
+    }
+
+    fn needs_restart(&self, due: &DueSteps) -> bool {
+        self.state == ServiceState::Running && self.started <= due.restart_since
     }
 
     /// Describes the last start as a failed one; `None` for a disk without data.

@@ -9,6 +9,8 @@ use super::roster::Roster;
 
 pub const CONFIG_DIR: &str = "/etc/quorate";
 pub const DATA_DIR: &str = "/var/lib/quorate";
+/// The origin of the settings of `quorate setup set`, in messages.
+pub const COMMAND_LINE: &str = "command line";
 
 /// Whether the members log every write. Without a file for it, that exceeds the journal's rate limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -106,9 +108,11 @@ pub fn admin_ports(settings: &ZooCfg) -> String {
 pub fn check_text(raw: &RawConfig, id: u8, dynamic: Option<(String, String)>) -> anyhow::Result<Vec<String>> {
     let inputs = HostInputs { dynamic, my_id: Some(("myid".to_owned(), id.to_string())), host_name: None };
 
-    // Earlier problems may repeat the last one, for the line that a setting of the command line has become.
-    let (_, mut warnings) = check(raw, &inputs)
-        .map_err(|mut problems| problems.pop().expect("a refused configuration has a problem"))?;
+    // A setting of the command line is also a line of the file. Later problems often follow from the first.
+    let (_, mut warnings) = check(raw, &inputs).map_err(|mut problems| {
+        let given = problems.iter().position(|problem| problem.location == COMMAND_LINE);
+        problems.swap_remove(given.unwrap_or(0))
+    })?;
 
     let mut once_each = raw.clone();
     once_each.refuse_repeated();
