@@ -93,6 +93,8 @@ pub struct StoppedMember<F> {
     pub missing_lines: Vec<&'static str>,
     /// Whether its configuration has no user who may send a `reconfig`.
     pub lacks_super: bool,
+    /// Whether it gives the other members their votes back by itself.
+    pub has_auto_reconfig: bool,
     pub files: F,
 }
 
@@ -243,6 +245,7 @@ impl MemberDisk {
             config_file: config_file.to_owned(),
             missing_lines: lines.into_iter().filter(|(is_set, _)| !is_set).map(|(_, line)| line).collect(),
             lacks_super: false,
+            has_auto_reconfig: false,
             files: ReadFiles {
                 member: self.clone(),
                 membership,

@@ -338,7 +338,8 @@ fn check_names(certificate: &CertificateDer<'_>, hosts: &[Host]) -> Result<(), H
     if matches_any_host(certificate, hosts) {
         return Ok(());
     }
-    let hosts: Vec<String> = hosts.iter().map(Host::to_string).collect();
+    let mut hosts: Vec<String> = hosts.iter().map(Host::to_string).collect();
+    hosts.dedup();
     let reason = format!("the certificate of the peer does not name {}", hosts.join(" or "));
     Err(HandshakeError { fault: HandshakeFault::Certificate, ..HandshakeError::new(reason) })
 }

@@ -55,5 +55,6 @@ pub fn read_member(source: &ConfigSource) -> Result<StoppedMember<ReadFiles>, Fa
     let has_sasl_super =
         loaded.config.security.sasl.as_ref().is_some_and(|sasl| !sasl.super_users.is_empty());
     member.lacks_super = loaded.super_user.is_none() && !has_sasl_super && !loaded.config.access.skip_acl;
+    member.has_auto_reconfig = loaded.config.pods.is_some();
     Ok(member)
 }

@@ -250,6 +250,9 @@ fn confirm(prompt: &str, id: ServerId, mode: Mode, console: &dyn Console) -> any
 
 /// Returns the steps that give the other members their votes back.
 fn next_steps(kept: &StoppedMember<impl MemberFiles>, mut members: EnsembleConfig) -> String {
+    if kept.has_auto_reconfig {
+        return "\nStart all members. The others get its data, and then their votes.".to_owned();
+    }
     members.members.remove(&kept.disk.id);
     let first = match kept.lacks_super {
         true => {

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::condition::ConditionCode;
+use quorate_api::condition::{ConditionCode, ConditionLevel};
 use quorate_api::reason::ReasonCode;
 use quorate_api::recovery::condition_name;
 use quorate_api::report::ReachReport;
@@ -189,7 +189,8 @@ pub fn state(survey: &EnsembleOverview, row: &Row) -> String {
         let others = survey.members().filter(|other| row.id.is_some() || std::ptr::eq(*other, row));
         others.flat_map(|other| of_row(survey, other)).any(|it| it.code == code)
     };
-    let is_waiting = of_row(survey, row).iter().any(|it| it.code == ConditionCode::AuditQueueFull);
+    let is_waiting = (of_row(survey, row).iter())
+        .any(|it| it.code == ConditionCode::AuditQueueFull && it.level == ConditionLevel::Outage);
     match row.answer.info.disk_is_low {
         true if refuses(ConditionCode::WritesRefused) => "serves reads, disk nearly full, writes are refused",
         false if refuses(ConditionCode::WritesRefused) => "serves reads, writes are refused",
@@ -247,7 +248,14 @@ pub fn summary_with(survey: &EnsembleOverview, name_leader: impl Fn(ServerId) ->
         (_, None) if voters().any(Row::is_standby) => {
             format!("standbys: {running} of {all} running, {up} serving. They have no leader of their own")
         }
-        (true, Some(leader)) => format!("quorum: {up} of {all} voters up{}", name_leader(leader)),
+        (true, Some(leader)) => {
+            // A member that has started without its peers serves, but has no vote.
+            let is_apart =
+                |row: &&Row| row.id != Some(leader) && row.answer.info.role == Some(Role::Standalone);
+            let up =
+                up - voters().filter(is_apart).filter(|row| survey.presence(row) == Presence::Serves).count();
+            format!("quorum: {up} of {all} voters up{}", name_leader(leader))
+        }
         (true, None) if voters().any(Row::claims_to_lead) => {
             format!("split: {up} of {all} voters serve, but not together")
         }

@@ -96,8 +96,9 @@ pub async fn recovered(namespace: &str) -> anyhow::Result<()> {
         .await?;
     restart_all(namespace).await?;
     let recover = ["-n", namespace, "exec", "-i", "zk-zookeeper-1", "--", "/proc/1/exe", "recover"];
-    run("kubectl", &[&recover[..], &["/etc/quorate/config/complete.cfg", "--end-sessions"]].concat(), "2\n")
-        .await?;
+    let options = ["/etc/quorate/config/complete.cfg", "--end-sessions"];
+    let steps = run("kubectl", &[&recover[..], &options].concat(), "2\n").await?;
+    ensure!(steps.contains("Start all members") && !steps.contains("reconfig -add"), "{steps}");
 
     upgrade(namespace, "zk", CHART, &["--set=diagnosticMode.enabled=false"]).await?;
     restart_all(namespace).await?;

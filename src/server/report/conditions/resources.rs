@@ -82,7 +82,7 @@ fn of_memory(report: &StatusReport) -> Vec<Condition> {
 fn of_settings(server: &ServerHandle) -> Vec<Condition> {
     let rejected = lock(&server.findings.rejected_reload).clone().map(|reason| {
         let cause = format!("configuration reload rejected: {reason}");
-        Condition::new(ConditionCode::ReloadRejected, cause, "correct the file before this server restarts")
+        Condition::new(ConditionCode::ReloadRejected, cause, "correct the file, and reload this server")
     });
     let unknown_keys = server.four_letter.unknown_tls_keys().into_iter().map(|key| {
         let cause = format!("unknown key {key} has no effect, so the wrong authority may be trusted");

@@ -126,7 +126,7 @@ fn of_warnings(report: &MemberDocument) -> Vec<Condition> {
             report.growth_warning.as_ref().map(|text| sentence(NoMemoryLimit, text)),
             report.rejected_reload.as_ref().map(|reason| {
                 let cause = format!("configuration reload rejected: {reason}");
-                Condition::new(ReloadRejected, cause, "correct the file before this server restarts")
+                Condition::new(ReloadRejected, cause, "correct the file, and reload this server")
             }),
             (report.memory.warning())
                 .map(|cause| Condition::new(memory_code, cause, "raise the limit, or delete unused nodes")),

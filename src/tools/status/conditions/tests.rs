@@ -111,6 +111,9 @@ fn voter_whose_address_has_another_server_is_not_counted() {
     let mut survey = survey([Ok(1), Ok(1), Ok(1)]);
     let summary = |survey: &EnsembleOverview| crate::status::table::summary(survey).unwrap();
 
+    survey.rows[0].answer.info.role = Some(Role::Standalone);
+    assert_eq!(summary(&survey), "quorum: 2 of 3 voters up, 3 leads");
+
     // Without its membership, ZooKeeper does not tell who it is.
     survey.rows[0].answer.info.role = Some(Role::Observer);
     assert_eq!(summary(&survey), "quorum: 3 of 3 voters up, 3 leads");
