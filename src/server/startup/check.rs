@@ -70,9 +70,12 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     written.map_err(|error| Failure::Unexpected(format!("cannot write to standard output: {error}")))
 }
 
-/// Reads the configuration at `path` with all files that it names, as a reload does.
+/// Checks the configuration at `path` and the files that it names. Unlike [`run`], it accepts all that a start accepts.
 pub fn load_files(path: &Path) -> Result<(), Failure> {
-    load(&ServerArgs { config: Some(path.to_owned()), ..ServerArgs::default() }).map(drop)
+    let loaded = load(&ServerArgs { config: Some(path.to_owned()), ..ServerArgs::default() })?;
+    loaded.authenticator()?;
+    crate::logs::audit_file::check(&loaded.config, &loaded.raw)?;
+    Ok(())
 }
 
 /// Fails if a server without peers lacks its snapshots or its log. Any other starts without its vote, so it gets a warning.

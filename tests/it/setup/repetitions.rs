@@ -130,28 +130,29 @@ fn renewal_from_a_backup_installs_again_and_again() {
 
 #[test]
 fn original_folder_can_change_after_a_renewal_from_its_backup() {
-    for release in RELEASES {
-        let work = Workspace::with_released_ensemble(release);
-        copy_all(&work.0.path("prod/admin"), &work.0.path("job/admin"));
-        work.run("setup renew job/admin");
-        work.run("setup install job/127.0.0.1 --root m1");
-        work.run("setup add-app prod/admin billing");
-        work.run(INSTALL_RELEASED);
-    }
+    let work = Workspace::with_released_ensemble(RELEASE_0_5);
+    copy_all(&work.0.path("prod/admin"), &work.0.path("job/admin"));
+    work.run("setup renew job/admin");
+    work.run("setup install job/127.0.0.1 --root m1");
+    work.run("setup add-app prod/admin billing");
+    work.run(INSTALL_RELEASED);
 }
 
 #[test]
 fn login_that_was_deleted_by_hand_does_not_come_back() {
     for release in RELEASES {
         let work = Workspace::with_released_ensemble(release);
-        copy_all(&work.0.path("prod/127.0.0.1"), &work.0.path("old"));
+        copy_all(&work.0.path("prod"), &work.0.path("old"));
         fs::remove_dir_all(work.0.path("prod/admin/apps/shop")).unwrap();
         for folder in ["prod/127.0.0.1", "m1/etc/quorate"] {
             fs::remove_file(work.0.path(folder).join("apps/shop")).unwrap();
         }
         work.run(RENEW);
         work.run(INSTALL_RELEASED);
-        work.assert_refused("setup install old --root m1", OLD_COPY);
+        work.assert_refused("setup install old/127.0.0.1 --root m1", OLD_COPY);
+        work.run("setup renew old/admin");
+        work.assert_refused("setup install old/127.0.0.1 --root m1", OLD_COPY);
+        assert!(!work.0.path("m1/etc/quorate/.setup/installed/apps/shop").exists());
     }
 }
 

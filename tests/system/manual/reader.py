@@ -56,8 +56,9 @@ SYSTEMCTL = f"""
     fi
     if [ "$1" = show ]; then
       if is_active; then state=active; elif [ -n "$(pid)" ]; then state=failed; else state=inactive; fi
-      limit=$(sed -n 's/^MemoryMax=\\([0-9]\\)/\\1/p' /var/lib/server.drop-ins 2>/dev/null | numfmt --from=iec)
-      printf '%s\\n' ActiveState=$state MemoryMax="${{limit:-infinity}}" \\
+      limit=$(sed -n 's/^MemoryMax=\\([0-9]\\)/\\1/p' /var/lib/server.drop-ins 2>/dev/null |
+        numfmt --from=iec)
+      printf '%s\\n' ActiveState=$state MainPID="$(pid || echo 0)" MemoryMax="${{limit:-infinity}}" \\
         UnitFileState="$(cat /var/lib/server.unit-file 2>/dev/null || echo disabled)" \\
         ExecMainStartTimestampMonotonic="$(cat /var/lib/server.started 2>/dev/null || echo 0)"
       exit

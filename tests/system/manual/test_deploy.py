@@ -184,14 +184,15 @@ def test_only_its_own_failed_restart_lets_it_start_a_member(network, meanwhile):
     machines, (zk1, zk2, zk3) = Machines(network).started(), network.old
     machines.desk.run("quorate member transfer 3")
 
-    zk1.edit_config("audit.enable=true", "audit.file=/var/log/missing/audit.log", file=CONFIG)
+    # Only a start finds that this address is not the machine's.
+    zk1.edit_config("metricsProvider.httpHost=192.0.2.1", file=CONFIG)
     machines.set(RESTART_SETTING)
     left = "cannot restart zk1", "restarts that are due: zk1 zk2 zk3"
     assert machines.deploy("", *left, status=1) == ["zk1 restart"]
 
     if meanwhile == "nothing":
         assert machines.deploy("", "cannot update zk1", status=1) == ["zk1 start"]
-        zk1.run("install -d -o quorate /var/log/missing")
+        zk1.run(f"sed -i /httpHost/d {CONFIG}")
         assert machines.deploy() == ["zk1 start", *each("restart", zk2, zk3)]
         return
     if meanwhile == "new disk":
@@ -214,10 +215,14 @@ def test_settings_that_the_server_would_reject_stop_the_run_and_stay_due(network
         host.run("chmod 644 /etc/quorate/company.crt")
     assert machines.deploy() == each("reload", zk1, zk2, zk3)
 
+    machines.set("audit.file=/etc/audit.log")
+    assert machines.deploy("", "/etc/audit.log", "still to install: zk1 zk2 zk3", status=1) == []
 
-def test_second_run_at_once_is_refused_and_a_restart_by_hand_is_not_repeated(network):
+
+@pytest.mark.parametrize("settings", [RESTART_SETTING, "--memory 1G"])
+def test_second_run_at_once_is_refused_and_a_restart_by_hand_counts(network, settings):
     machines, (zk1, zk2) = Machines(network, network.old[:2]).started(), network.old[:2]
-    machines.set(RESTART_SETTING)
+    machines.set(settings)
     terminal = Terminal(machines.desk, DEPLOY)
     terminal.expect("[y/N]")
     assert machines.deploy("--yes", "another run of this script", status=1) == []
@@ -225,7 +230,10 @@ def test_second_run_at_once_is_refused_and_a_restart_by_hand_is_not_repeated(net
     zk1.run("systemctl restart quorate")
     terminal.reply("", "y\n")
     assert terminal.status() == 0
-    assert machines.calls() == each("restart", zk1, zk2)
+    if settings == RESTART_SETTING:
+        assert machines.calls() == each("restart", zk1, zk2)
+    else:
+        assert "zk1 daemon-reload" in machines.calls()
 
 
 def test_no_success_while_a_running_voter_does_not_serve(network):

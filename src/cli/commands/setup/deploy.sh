@@ -12,7 +12,7 @@ usage="usage: $0 [--start] [--yes] [HOST...]
   HOST     only these of the members: $members"
 admin=$(CDPATH='' cd -P -- "$(dirname -- "$0")" && pwd) || exit
 service='/usr/bin/quorate setup service'
-start='' yes='' chosen='' to_install='' to_restart='' stopped='' started='' admin_ports=''
+start='' yes='' chosen='' to_install='' to_restart='' stopped='' started='' late='' admin_ports=''
 result='nothing was changed'
 
 # Prints the words of the list $1 that are not in the list $2, each after a space.
@@ -156,7 +156,12 @@ while [ -n "$to_restart" ]; do
   echo "== restarting $host"
   # With 12, the password of sudo has come so late that a voter may have failed meanwhile.
   interact "$host" "sudo $service restart \$(date +%s)"
-  case $? in 0) ;; 12) wait_for_voters 20s; continue ;; *) fail "cannot restart $host" ;; esac
+  case $?$late in
+    0*) late='' ;;
+    12) late=-again; wait_for_voters 20s; continue ;;
+    12-again) fail "sudo on $host has twice taken over 20 s; restart that member by hand" ;;
+    *) fail "cannot restart $host" ;;
+  esac
   to_restart=$(without "$to_restart" "$host")
   wait_for_member "$host"
   result='done'

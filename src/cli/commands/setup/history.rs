@@ -131,13 +131,10 @@ pub fn label_to_install(folder: &Path, config: &Path, records: &Path) -> anyhow:
 
     let has_same_contents = || {
         let new = Contents::of_member(new, folder, &folder.join(UNEDITED));
-        let old =
-            Contents::of_member(old, &records.join("installed"), &records.join(UNEDITED)).map(|mut old| {
-                // A login that was deleted by hand still has its original.
-                old.logins.retain(|app, _| config.join("apps").join(app).exists());
-                old
-            });
-        new.is_ok_and(|new| old.is_ok_and(|old| new == old))
+        let old = Contents::of_member(old, &records.join("installed"), &records.join(UNEDITED));
+        // A login that was deleted by hand keeps its original until the next installation.
+        let is_intact = |old: &Contents| old.logins.keys().all(|app| config.join("apps").join(app).exists());
+        new.is_ok_and(|new| old.is_ok_and(|old| new == old && is_intact(&old)))
     };
     if !(new.may_equal(old) && has_same_contents()) {
         ensure!(
@@ -152,8 +149,9 @@ pub fn label_to_install(folder: &Path, config: &Path, records: &Path) -> anyhow:
 
     // The next change may come from either copy of the administrator's folder.
     let mut same_as = installed.same_as.clone();
-    same_as.extend([new, old].map(|roster| roster.last_stamp().to_owned()));
+    // A roster of 0.4 has no stamp, and must get none here: its states before and after a change would share it.
+    same_as.extend([new, old].into_iter().filter_map(|roster| roster.stamps.last().cloned()));
     let later = if new.continues(old) { new } else { old };
-    same_as.retain(|stamp| stamp != later.last_stamp());
+    same_as.retain(|stamp| Some(stamp) != later.stamps.last());
     files::to_json(&MemberLabel { member: given.member.clone(), ensemble: later.clone(), same_as })
 }

@@ -39,7 +39,7 @@ const START: &str = "sudo systemctl enable --now quorate";
 /// A copy of the package's unit, since the program is built from `src` alone. A test compares the two.
 const UNIT_TEXT: &str = include_str!("quorate.service");
 /// The user and the program that the unit names.
-pub const USER: &str = "quorate";
+const USER: &str = "quorate";
 pub const PROGRAM: &str = "/usr/bin/quorate";
 
 /// What happens to a folder, or a certificate, that is older than the installed one.
@@ -333,6 +333,14 @@ impl Destination {
         let mut is_changed = false;
         for change in changes {
             is_changed |= change.apply(group, &copies, form)?;
+        }
+
+        // Forget the logins that were deleted by hand.
+        let originals = self.records.join("installed/apps");
+        for app in files::list(&originals)?.iter().filter(|app| !self.config.join("apps").join(app).exists())
+        {
+            files::remove(&originals.join(app))?;
+            is_changed = true;
         }
 
         let record = self.records.join(UNEDITED);

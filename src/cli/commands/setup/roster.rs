@@ -130,16 +130,9 @@ impl Roster {
         own == other
     }
 
-    /// Returns the last stamp. That of a roster of 0.4 is empty, and precedes all others.
-    pub fn last_stamp(&self) -> &str {
-        self.stamps.last().map_or("", String::as_str)
-    }
-
     /// Returns whether this roster has changes after `stamp`, and `other` has none of those.
     pub fn branches_at(&self, stamp: &str, other: &Roster) -> bool {
-        let skipped = self.stamps.iter().position(|own| own == stamp).map(|index| index + 1);
-        let Some(skipped) = skipped.or(stamp.is_empty().then_some(0)) else { return false };
-        let mut later = self.stamps[skipped..].iter().peekable();
+        let mut later = self.stamps.iter().skip_while(|own| *own != stamp).skip(1).peekable();
         later.peek().is_some() && later.all(|own| !other.stamps.contains(own))
     }
 

@@ -20,7 +20,7 @@ use super::args::{ServiceCommand, memory_bytes};
 use super::due_steps::{DueSteps, FailedRestart, Step};
 use super::files;
 use super::folders::CONFIG;
-use super::install::{OlderFolder, PROGRAM, USER, install_member};
+use super::install::{OlderFolder, PROGRAM, install_member};
 use super::roster::{LABEL, MemberLabel};
 use super::settings::{CONFIG_DIR, DATA_DIR};
 use crate::commands::data_dirs::OutputFormat;
@@ -44,6 +44,7 @@ enum Update {
 /// The service, as systemd reports it.
 struct Service {
     state: ServiceState,
+    pid: u32,
     /// The time of the last start, in microseconds of the monotonic clock.
     started: u64,
     /// The limit in bytes that systemd has loaded.
@@ -110,11 +111,15 @@ fn update(stopped: StoppedServer, form: OutputFormat) -> anyhow::Result<Update> 
         ),
         ServiceState::Running if service.started < due.reload_since => {
             // `systemctl reload` only sends a signal, and succeeds even if the server rejects the settings.
-            check_files()?;
+            service.check_files()?;
             systemctl(&["reload", "quorate"])?;
             DueSteps { reload_since: 0, ..due }.store()?;
             explain!(form, "reloaded the server")?;
             return Ok(Update::Changed);
+        }
+        // Such settings must not reach the other members, which might restart by themselves.
+        ServiceState::Running if service.needs_restart(&due) => {
+            return service.check_files().map(|()| update);
         }
         ServiceState::Running => return Ok(update),
         _ if stopped == StoppedServer::Start => systemctl(&["enable", "--now", "quorate"])?,
@@ -168,10 +173,10 @@ fn restart() -> anyhow::Result<()> {
     ensure!(service.state == ServiceState::Running, "the server has stopped in the meantime");
 
     // Whoever has restarted this member in the meantime may already be restarting the next one.
-    if !service.needs_restart(&due) {
+    if !service.needs_restart(&due) && !due.has_new_memory_limit {
         return Ok(());
     }
-    check_files()?;
+    service.check_files()?;
     load_unit(&mut due)?;
     start("restart")
 }
@@ -187,18 +192,6 @@ fn load_unit(due: &mut DueSteps) -> anyhow::Result<bool> {
     Ok(is_new)
 }
 
-/// Fails unless the server's user can load the settings. `server --check` would also fail for what a start only warns of.
-fn check_files() -> anyhow::Result<()> {
-    let mut command = Command::new("setpriv");
-    command.args(["--reuid", USER, "--regid", USER, "--init-groups", PROGRAM, "setup", "service", "load"]);
-    let status = command.current_dir("/").status().context("cannot run setpriv")?;
-    ensure!(
-        status.success(),
-        "the server would reject the new settings, so it keeps running with the old ones"
-    );
-    Ok(())
-}
-
 /// Starts the server with this command of systemctl. A failure is recorded, so that the next run may try again.
 fn start(command: &str) -> anyhow::Result<()> {
     let result = systemctl(&[command, "quorate"]);
@@ -209,7 +202,8 @@ fn start(command: &str) -> anyhow::Result<()> {
 
 impl Service {
     fn query() -> anyhow::Result<Service> {
-        let properties = "--property=ActiveState,ExecMainStartTimestampMonotonic,MemoryMax,UnitFileState";
+        let properties =
+            "--property=ActiveState,ExecMainStartTimestampMonotonic,MainPID,MemoryMax,UnitFileState";
         let output =
             Command::new("systemctl").args(["show", properties, "quorate"]).stderr(Stdio::inherit()).output();
         let text = String::from_utf8(output.context("cannot run systemctl")?.stdout)?;
@@ -226,11 +220,40 @@ impl Service {
         };
         let started = value("ExecMainStartTimestampMonotonic")?.parse()?;
         let memory_max = value("MemoryMax")?.parse().unwrap_or(NO_LIMIT);
-        Ok(Service { state, started, memory_max, is_disabled: value("UnitFileState")? == "disabled" })
+        Ok(Service {
+            state,
+            pid: value("MainPID")?.parse()?,
+            started,
+            memory_max,
+            is_disabled: value("UnitFileState")? == "disabled",
+        })
     }
 
     fn needs_restart(&self, due: &DueSteps) -> bool {
         self.state == ServiceState::Running && self.started <= due.restart_since
+    }
+
+    /// Fails unless the running server's user and groups can load the settings. `server --check` would also fail for what
+    /// a start only warns of.
+    fn check_files(&self) -> anyhow::Result<()> {
+        let process =
+            fs::read_to_string(format!("/proc/{}/status", self.pid)).context("the server has just ended")?;
+        let ids = |name: &str| {
+            let line = process.lines().find_map(|line| line.strip_prefix(name));
+            Vec::from_iter(line.unwrap_or_default().split_whitespace())
+        };
+        let (user, mut groups) = (ids("Uid:")[0], ids("Groups:"));
+        groups.insert(0, ids("Gid:")[0]);
+
+        let mut command = Command::new("setpriv");
+        command.args(["--reuid", user, "--regid", groups[0], "--groups", &groups.join(",")]);
+        command.args([PROGRAM, "setup", "service", "load"]).current_dir("/");
+        let status = command.status().context("cannot run setpriv")?;
+        ensure!(
+            status.success(),
+            "the server would reject the new settings, so it keeps running with the old ones"
+        );
+        Ok(())
     }
 
     /// Describes the last start as a failed one; `None` for a disk without data.
