@@ -313,6 +313,7 @@ fn middle(mut numbers: Vec<f64>) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compare::ConnectionFactory;
 
     #[test]
     fn median_of_an_even_count_lies_between_two_values() {
@@ -322,7 +323,7 @@ mod tests {
 
     fn zookeeper() -> Product {
         let (java, jars, logback) = Default::default();
-        Product::ZooKeeper { java, jars, logback, version: "3.9.5".into() }
+        Product::ZooKeeper { java, jars, logback, version: "3.9.5".into(), factory: ConnectionFactory::Nio }
     }
 
     #[test]
