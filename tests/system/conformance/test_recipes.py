@@ -222,7 +222,7 @@ def test_with_curator(site, product):
 
 @pytest.mark.skipif("FIGURES_FACTORY" not in os.environ, reason="a measurement, which tests/figures starts")
 def test_figures(new_site, monkeypatch):
-    """A lock with several waiters changes hands at least a quarter more often than with Curator on ZooKeeper."""
+    """A contended lock changes hands at least a quarter more often than with Curator on ZooKeeper."""
     waiters, seconds = (1, 10, 500), 5
     factory = f"org.apache.zookeeper.server.{os.environ['FIGURES_FACTORY']}ServerCnxnFactory"
     # The kit's JVMs are tuned for a cheap start, not for speed.
