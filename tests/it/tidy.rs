@@ -536,6 +536,7 @@ fn every_mutant_can_be_planted() {
     patches.sort();
     assert!(patches.len() >= 10, "expected at least ten: {patches:?}");
 
+    let top_scenarios = std::fs::read_to_string(root.join("tests/sim/scenarios.rs")).expect("it is text");
     let mut scenarios = Vec::new();
     for patch in patches {
         let said = git(root).args(["apply", "--check"]).arg(&patch).output();
@@ -545,6 +546,7 @@ fn every_mutant_can_be_planted() {
         let text = std::fs::read_to_string(&patch).expect("a mutant is text");
         let Some(test) = text.lines().find_map(|line| line.strip_prefix("Scenario: ")) else { continue };
         assert!(!test.starts_with("scenarios::"), "{patch:?}: tests/mutants/run adds `scenarios::`");
+        assert!(test.contains("::") || top_scenarios.contains(test), "{patch:?} omits the module of {test}");
         let name = test.rsplit_once("::").map_or(test, |(_, name)| name);
         scenarios.push((name.to_owned(), patch));
     }
