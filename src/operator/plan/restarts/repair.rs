@@ -8,8 +8,8 @@
 //!
 //! See also: restarts of healthy pods (`rollout`).
 
-use super::disruption;
 use super::stranded::{self, REPELLED};
+use super::{disruption, standbys};
 use crate::base::ServerId;
 use crate::crd::{QuorumHealth, VolumeType};
 use crate::desired_state::Pool;
@@ -183,11 +183,12 @@ fn pod_blocking_scheduling<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSummar
 /// Returns a running pod with an old template, if the first election has had its time. The new template may be what it needs,
 /// and no client has written yet.
 fn pod_without_first_leader<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSummary, String)> {
-    if view.follows() || !identity::awaits_first_leader(view.observed, &view.identity) {
-        return None;
-    }
+    let is_waiting = |pod: &PodSummary| match view.follows() {
+        true => view.leader.is_none() && standbys::predates_source(view, view.id_of(pod)),
+        false => identity::awaits_first_leader(view.observed, &view.identity),
+    };
     let is_late = |pod: &&PodSummary| {
-        pod.condition == PodState::Running && pod.age_ms(view.now_ms) > ELECTION_MS as u64
+        pod.condition == PodState::Running && pod.age_ms(view.now_ms) > ELECTION_MS as u64 && is_waiting(pod)
     };
     view.outdated().find(is_late).map(|pod| (pod, "the members have not had a leader yet".to_owned()))
 }

@@ -21,6 +21,12 @@ pub fn is_empty(view: &EnsembleView<'_>, id: ServerId) -> bool {
     view.reports.get(&id).is_some_and(|report| report.is_standby && report.last_zxid <= Zxid::ZERO)
 }
 
+/// Returns whether a server started before `bootstrap.follow` was set, and has had no leader since. A restart makes it a standby.
+pub fn predates_source(view: &EnsembleView<'_>, id: ServerId) -> bool {
+    let report = view.reports.get(&id).filter(|report| !report.is_standby);
+    report.is_some_and(|report| report.leader.is_none() && report.last_zxid <= Zxid::ZERO)
+}
+
 /// Returns whether a standby runs, and has the current data of its source.
 pub fn is_in_sync(view: &EnsembleView<'_>, id: ServerId) -> bool {
     let report = view.reports.get(&id).filter(|report| report.is_standby);
@@ -43,6 +49,13 @@ pub fn blocker(view: &EnsembleView<'_>, id: ServerId) -> Option<String> {
     }
     let all = || view.members.members.keys().copied();
     let others = || all().filter(|other| *other != id);
+
+    // It may be about to elect a leader, so `repair` gives it time before the restart.
+    if let Some(early) = all().find(|id| predates_source(view, *id)) {
+        return Some(format!(
+            "server {early} started before bootstrap.follow was set, and is not a standby yet"
+        ));
+    }
 
     let phase = |id: &ServerId| view.reports.get(id).and_then(|report| report.standby_phase);
     let is_leaving = |id: &ServerId| {

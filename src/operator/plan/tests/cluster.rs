@@ -390,6 +390,11 @@ impl World {
                 (disk.start, disk.is_log_apart) = (start, pod.has_log_claim);
                 let leaves = disk.origin == DataOrigin::Source && origin != DataOrigin::Source;
                 assert!(!leaves, "two ensembles: standby {id} starts without its source\n{}", self.trace);
+
+                let is_blank = disk.origin == DataOrigin::Own && disk.config.is_none() && !disk.has_followed;
+                if is_blank && may_bootstrap && origin == DataOrigin::Source {
+                    disk.origin = origin;
+                }
             }
             Some(_) | None => {
                 let start = if may_bootstrap { StartMode::Bootstrap } else { StartMode::Join };

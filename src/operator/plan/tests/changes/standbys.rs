@@ -3,6 +3,7 @@
 use super::stories::{assert_condition, change, created, pods};
 use crate::api::report::standby::StandbyPhase;
 use crate::base::ServerId;
+use crate::plan::tests::world::World;
 
 const STANDBYS: &str = "{bootstrap: {follow: {servers: ['zk:2888']}}}";
 
@@ -13,6 +14,24 @@ fn standbys_without_data_restart_at_once() {
     world.spec(STANDBYS);
     world.pass_time(5);
     assert!(pods(&world).is_disjoint(&before), "{}", world.trace);
+}
+
+#[test]
+fn member_that_started_before_the_source_was_named_becomes_a_standby() {
+    let mut world = World::with_secrets();
+    world.nodes = 1;
+    world.spec("{pod: {spread: {host: Required}}}");
+    world.pass_time(12);
+    assert_eq!(world.up().len(), 1, "{}", world.trace);
+
+    world.spec(STANDBYS);
+    world.pass_time(5);
+    assert_condition(&world, "RolloutComplete", ("False", "InProgress"), "before bootstrap.follow was set");
+
+    world.nodes = 3;
+    world.rest();
+    assert!(world.observe().reports.values().all(|report| report.is_standby), "{}", world.trace);
+    assert_condition(&world, "RolloutComplete", ("True", "UpToDate"), "");
 }
 
 #[test]

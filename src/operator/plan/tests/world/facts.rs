@@ -102,7 +102,11 @@ impl World {
         };
         let synced = self.up().into_iter().filter(|_| role == Role::Leader).map(|id| (id, 0)).collect();
         let is_standby = disk.origin == DataOrigin::Source;
-        let has_data = if is_standby { disk.has_followed } else { disk.level || disk.config.is_some() };
+        let has_data = match disk.origin {
+            DataOrigin::Source => disk.has_followed,
+            DataOrigin::Backup => true,
+            DataOrigin::Own => disk.has_followed || disk.config.is_some(),
+        };
         let peers = server.link.filter(|(_, has_tls)| !has_tls).iter().count() as u64;
 
         MemberReport {
