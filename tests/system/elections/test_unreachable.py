@@ -74,7 +74,7 @@ def test_others_ignore_a_zookeeper_that_they_cannot_join(site):
         until("ZooKeeper looks for a leader", lambda: "LOOKING" in candidate.output())
         start(others)
         await_leader(others, FAILOVER_SECONDS)
-    assert any(one.log_lines("WARN", "cannot join the elected leader") for one in others)
+    assert any(one.log_lines("INFO", "cannot join the elected leader") for one in others)
 
 
 @pytest.mark.parametrize("followers", ["zookeeper", "last_release"])
