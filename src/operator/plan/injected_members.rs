@@ -120,7 +120,7 @@ pub fn replace_blocker(
         // A standby that has lost its source may need the new pod to find it again.
         let is_lost =
             view.reports.get(&id).is_none_or(|it| it.is_standby && !standbys::is_in_sync(&view, id));
-        return standbys::blocker(&view, id).filter(|_| !is_lost);
+        return standbys::blocker(&view, id).filter(|_| !is_lost && !standbys::predates_source(&view, id));
     }
     if identity::awaits_first_leader(observed, &view.identity) {
         return None;

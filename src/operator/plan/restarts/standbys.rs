@@ -24,7 +24,8 @@ pub fn is_empty(view: &EnsembleView<'_>, id: ServerId) -> bool {
 /// Returns whether a server started before `bootstrap.follow` was set, and has had no leader since. A restart makes it a standby.
 pub fn predates_source(view: &EnsembleView<'_>, id: ServerId) -> bool {
     let report = view.reports.get(&id).filter(|report| !report.is_standby);
-    report.is_some_and(|report| report.leader.is_none() && report.last_zxid <= Zxid::ZERO)
+    report
+        .is_some_and(|report| report.leader.is_none() && report.epoch == 0 && report.last_zxid <= Zxid::ZERO)
 }
 
 /// Returns whether a standby runs, and has the current data of its source.
@@ -50,7 +51,7 @@ pub fn blocker(view: &EnsembleView<'_>, id: ServerId) -> Option<String> {
     let all = || view.members.members.keys().copied();
     let others = || all().filter(|other| *other != id);
 
-    // It may be about to elect a leader, so `repair` gives it time before the restart.
+    // Members that have just started may be electing a leader, so `repair` restarts this one a little later.
     if let Some(early) = all().find(|id| predates_source(view, *id)) {
         return Some(format!(
             "server {early} started before bootstrap.follow was set, and is not a standby yet"

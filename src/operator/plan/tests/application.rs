@@ -11,6 +11,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
 use super::world::World;
+use crate::base::Zxid;
 use crate::crd::QuorumHealth;
 use crate::desired_state::{MEMBERS_MAX, Pool};
 use crate::observe::member_report::Role;
@@ -42,6 +43,22 @@ fn pod_is_replaced_only_while_the_other_members_hold_the_quorum() {
     // Server 2 hangs, and the leader still counts it as in sync.
     observed.reports.remove("main-1").expect("it has reported");
     assert_eq!(kept(&world, &observed), [0, 2], "the one that hangs may be replaced, and no other");
+}
+
+#[test]
+fn member_that_started_before_the_source_was_named_may_be_replaced() {
+    let mut world = World::new();
+    world.spec("{replicas: 3, bootstrap: {follow: {servers: ['zk:2888']}}}");
+    world.pass_time(60);
+
+    // With an epoch it has had a leader, and would refuse to start as a standby.
+    for (epoch, expected) in [(0, vec![1, 2]), (1, vec![0, 1, 2])] {
+        let mut observed = world.observe();
+        let report = observed.reports.get_mut("main-0").expect("it has reported");
+        (report.is_standby, report.standby_phase, report.source) = (false, None, None);
+        (report.epoch, report.last_zxid) = (epoch, Zxid::ZERO);
+        assert_eq!(kept(&world, &observed), expected, "epoch {epoch}");
+    }
 }
 
 #[test]
