@@ -11,7 +11,8 @@ from system.tenants.entries import TENANTS_ON, add_tenant, tenants
 
 PATHS = [f"/tenants/team-{number // 10}/app-{number % 10}" for number in range(1000)]
 OWN_PATH = PATHS[500]
-PAIRS = 14
+# Single pairs scatter by a fifth, and the median of 14 by five points: enough to miss the limit by chance.
+PAIRS = 50
 
 
 def test_reads_keep_their_rate_among_1000_tenants(site, ensemble):
