@@ -10,7 +10,7 @@ use super::action::{PlanAction, RolloutStage};
 use super::changes::settings;
 use super::membership::MembershipPlan;
 use super::restarts::rollout::RolloutPlan;
-use super::restarts::{restart_gate, rollout, standbys, version};
+use super::restarts::{repair, restart_gate, rollout, standbys, version};
 use super::target::{HoldReason, Target};
 use super::view::EnsembleView;
 use super::workload_steps::WorkloadSteps;
@@ -165,6 +165,16 @@ pub fn rollout(view: &EnsembleView<'_>) -> (RolloutStage, String) {
             Target::Stable | Target::Held(_) | Target::Proven => (RolloutStage::Done, String::new()),
         };
     }
+
+    // Before Kubernetes 1.37, a rollout may begin with another pod, which must stay until this one is a standby.
+    if let Some((pod, _)) = repair::pod_without_first_leader(view).filter(|_| view.follows()) {
+        let message = format!(
+            "a member started before bootstrap.follow was set: run kubectl delete pod -n {} {}",
+            view.desired.namespace, pod.name
+        );
+        return (RolloutStage::WaitingForRestart, message);
+    }
+
     let message = format!(
         "pods {} run members from an old template: run kubectl rollout restart statefulset/{}",
         outdated.join(", "),

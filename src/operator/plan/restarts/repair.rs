@@ -182,7 +182,7 @@ fn pod_blocking_scheduling<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSummar
 
 /// Returns a running pod with an old template, if the first election has had its time. The new template may be what it needs,
 /// and no client has written yet.
-fn pod_without_first_leader<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSummary, String)> {
+pub fn pod_without_first_leader<'a>(view: &EnsembleView<'a>) -> Option<(&'a PodSummary, String)> {
     let is_waiting = |pod: &PodSummary| match view.follows() {
         true => view.leader.is_none() && standbys::predates_source(view, view.id_of(pod)),
         false => identity::awaits_first_leader(view.observed, &view.identity),

@@ -58,6 +58,12 @@ fn member_that_started_before_the_source_was_named_may_be_replaced() {
         (report.is_standby, report.standby_phase, report.source) = (false, None, None);
         (report.epoch, report.last_zxid) = (epoch, Zxid::ZERO);
         assert_eq!(kept(&world, &observed), expected, "epoch {epoch}");
+
+        observed.pods[0].template_hash = "without a source".to_owned();
+        let view = EnsembleView::new(&world.desired, &observed, world.now_ms).expect("the identity is valid");
+        let (_, advice) = injected_members::rollout(&view);
+        let deletion = format!("kubectl delete pod -n {} main-0", world.desired.namespace);
+        assert_eq!(advice.ends_with(&deletion), epoch == 0, "{advice}");
     }
 }
 
