@@ -12,6 +12,8 @@ use crate::world::World;
 pub const FAILOVER_MAX: Micros = Micros::of_s(15);
 /// The same for two voters, which the others may have to try several times.
 const DOUBLE_FAILOVER_MAX: Micros = Micros::of_s(60);
+/// The `syncLimit` that both include. A leader that no longer hears its followers waits that long for them.
+const DEFAULT_SYNC_LIMIT: Micros = Micros::of_s(10);
 const CLOSED: [PortState; 3] = [PortState::DropsIncoming, PortState::DropsBoth, PortState::Refuses];
 
 impl World {
@@ -61,6 +63,8 @@ impl World {
                 self.close_election_port(from, to);
             }
         }
-        if minority.len() == 1 { FAILOVER_MAX } else { DOUBLE_FAILOVER_MAX }
+
+        let raised_by = Micros(self.setup.rules().sync_limit.0.saturating_sub(DEFAULT_SYNC_LIMIT.0));
+        raised_by + if minority.len() == 1 { FAILOVER_MAX } else { DOUBLE_FAILOVER_MAX }
     }
 }
