@@ -31,6 +31,8 @@ const WRONG_NODE: &[u8] = b"\0\0\0\x0a/zookeeper";
 /// Offset of the lowest byte of the node's `ctime` in a snapshot, from the end of its path: after empty data,
 /// the ACL and two zxids.
 const CTIME_END: usize = 4 + 8 + 2 * 8 + 7;
+/// Txns that the epoch must have left when a tree is changed, so that one has a digest. Errors have none.
+const TXNS_LEFT_MIN: u32 = 16;
 
 /// A fault from which the ensemble must recover.
 #[derive(Clone, Copy, Debug)]
@@ -216,7 +218,10 @@ impl World {
             let server = self.observed.server(*slot);
             server.written.last() == server.delivered() && server.delivered().counter() > 0
         };
-        if !wrong.iter().all(has_applied) {
+        // A real tree goes wrong in a txn, whose digest shows that at once. This change shows only in a later txn, which
+        // must come before an election: a new leader's digests begin with that of its tree.
+        let proposed = self.observed.server(leader).written.last().counter();
+        if !wrong.iter().all(has_applied) || proposed > self.setup.epoch_txns_max - TXNS_LEFT_MIN {
             return false;
         }
 
