@@ -218,8 +218,8 @@ impl World {
             let server = self.observed.server(*slot);
             server.written.last() == server.delivered() && server.delivered().counter() > 0
         };
-        // A real tree goes wrong in a txn, whose digest shows that at once. This change shows only in a later txn, which
-        // must come before an election: a new leader's digests begin with that of its tree.
+        // Only a later txn's digest shows the change, and it must come before an election. A wrong tree that wins replaces the
+        // right ones, which is a known limit of the server.
         let proposed = self.observed.server(leader).written.last().counter();
         if !wrong.iter().all(has_applied) || proposed > self.setup.epoch_txns_max - TXNS_LEFT_MIN {
             return false;
