@@ -1,6 +1,6 @@
-# One static program, no shell, no root:  docker build -t quorate:0.6.0 .
-# The same with busybox, for sh and nc:   docker build -t quorate:0.6.0-shell --build-arg BASE=busybox:musl .
-# Fully optimized, but slower to build:   docker build -t quorate:0.6.0 --build-arg PROFILE=dist .
+# One static program, no shell, no root:  docker build -t quorate:0.7.0 .
+# The same with busybox, for sh and nc:   docker build -t quorate:0.7.0-shell --build-arg BASE=busybox:musl .
+# Fully optimized, but slower to build:   docker build -t quorate:0.7.0 --build-arg PROFILE=dist .
 ARG BASE=scratch
 
 FROM rust:1.95-alpine AS build

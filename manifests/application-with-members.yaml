@@ -45,7 +45,7 @@ spec:
           type: RuntimeDefault
       initContainers:
       - name: quorate
-        image: quorate:0.6.0
+        image: quorate:0.7.0
         restartPolicy: Always
         args: [server, --members, "3", --service, shop, dataDir=/data, "admin.serverAddress=::"]
         # A rolling update goes on once the member is in sync.
@@ -73,7 +73,7 @@ spec:
       containers:
       # Your application.
       - name: shop
-        image: quorate:0.6.0
+        image: quorate:0.7.0
         args: [shell, -server, "127.0.0.1:2181"]
         stdin: true
         securityContext:

@@ -1,6 +1,6 @@
 # Three members, for clients at localhost:2181, 2182 and 2183:  docker compose -f manifests/compose.yaml up --wait
 x-member: &member
-  image: quorate:0.6.0
+  image: quorate:0.7.0
   restart: unless-stopped
 x-servers: &servers
   ZOO_SERVERS: server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181 server.3=zk3:2888:3888;2181

@@ -96,7 +96,7 @@ spec:
       containers:
       # Your application. This one registers its pod in /pods, and logs the pods that come and go.
       - name: shop
-        image: quorate:0.6.0
+        image: quorate:0.7.0
         args: [group, join, /pods, --, quorate, group, watch, /pods]
         env:
         - name: QUORATE_SERVER

@@ -259,7 +259,7 @@ spec:
             app.kubernetes.io/name: quorate-operator
       containers:
       - name: operator
-        image: "quorate:0.6.0"
+        image: "quorate:0.7.0"
         imagePullPolicy: IfNotPresent
         args:
         - operator
@@ -270,7 +270,7 @@ spec:
             fieldRef:
               fieldPath: metadata.name
         - name: QUORATE_IMAGE
-          value: "quorate:0.6.0"
+          value: "quorate:0.7.0"
         - name: QUORATE_IMAGE_PULL_POLICY
           value: IfNotPresent
         - name: QUORATE_UPGRADES

@@ -107,7 +107,7 @@ Examples:
     #[command(after_help = "\
 Examples:
   quorate operator                                   inside a cluster, or with $KUBECONFIG
-  quorate operator --image registry.example/quorate:0.6.0 --log-level debug")]
+  quorate operator --image registry.example/quorate:0.7.0 --log-level debug")]
     Operator(quorate_operator::OperatorArgs),
     /// Manage the ensembles of a Kubernetes cluster.
     #[cfg(feature = "operator")]

@@ -45,7 +45,7 @@ fn values_schema_accepts_the_fields_of_a_parent_chart() {
 
 #[test]
 fn sample_ensembles_pass_validation() {
-    let defaults = Defaults::of_image("quorate:0.6.0").expect("it has a tag");
+    let defaults = Defaults::of_image("quorate:0.7.0").expect("it has a tag");
     let mut samples = 0;
     for entry in fs::read_dir(root().join("manifests")).expect("manifests/ is there") {
         let path = entry.expect("a directory can be read").path();

@@ -147,7 +147,7 @@ async fn umbrella_chart() -> anyhow::Result<String> {
     std::fs::create_dir_all(&folder).context("cannot create the application's chart")?;
     let text = format!(
         "{{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [\
-         {{name: zookeeper, version: 0.6.0, repository: \"file://{CHART}\", condition: zookeeper.enabled}}]}}"
+         {{name: zookeeper, version: 0.7.0, repository: \"file://{CHART}\", condition: zookeeper.enabled}}]}}"
     );
     std::fs::write(folder.join("Chart.yaml"), text).context("cannot write the application's chart")?;
     let folder = folder.to_str().context("the path is not UTF-8")?.to_owned();

@@ -9,12 +9,12 @@
 #   kafka      a broker runs on the server
 name: bare
 services:
-  zookeeper: {image: "quorate:0.6.0"}
+  zookeeper: {image: "quorate:0.7.0"}
 ---
 name: library-standalone
 services:
   zookeeper:
-    image: quorate:0.6.0
+    image: quorate:0.7.0
     environment: {ZOO_MY_ID: 1, ZOO_4LW_COMMANDS_WHITELIST: "mntr,conf,ruok", ZOO_CFG_EXTRA: "snapCount=500 preAllocSize=1024"}
     volumes: ["data:/data", "log:/datalog"]
     healthcheck: {test: [CMD, zkServer.sh, status]}
@@ -22,19 +22,19 @@ services:
 name: library-ensemble-on-any-address
 services:
   zoo1:
-    image: quorate:0.6.0
+    image: quorate:0.7.0
     environment: {ZOO_MY_ID: 1, ZOO_SERVERS: "server.1=0.0.0.0:2888:3888;2181 server.2=zoo2:2888:3888;2181 server.3=zoo3:2888:3888;2181"}
   zoo2:
-    image: quorate:0.6.0
+    image: quorate:0.7.0
     environment: {ZOO_MY_ID: 2, ZOO_SERVERS: "server.1=zoo1:2888:3888;2181 server.2=0.0.0.0:2888:3888;2181 server.3=zoo3:2888:3888;2181"}
   zoo3:
-    image: quorate:0.6.0
+    image: quorate:0.7.0
     environment: {ZOO_MY_ID: 3, ZOO_SERVERS: "server.1=zoo1:2888:3888;2181 server.2=zoo2:2888:3888;2181 server.3=0.0.0.0:2888:3888;2181"}
 ---
 name: library-mounted-configuration
 services:
   zookeeper:
-    image: quorate:0.6.0
+    image: quorate:0.7.0
     command: [zkServer.sh, start-foreground]
     user: "12345"
     environment: {JVMFLAGS: "-Xmx512m -Djute.maxbuffer=0x400000"}
@@ -45,18 +45,18 @@ x-test:
 ---
 name: library-data
 services:
-  zookeeper: {image: "quorate:0.6.0", user: "1000", volumes: ["data:/data", "log:/datalog"]}
+  zookeeper: {image: "quorate:0.7.0", user: "1000", volumes: ["data:/data", "log:/datalog"]}
 x-test: {apache: [data, log, 1000]}
 ---
 name: library-data-of-another-user
 services:
-  zookeeper: {image: "quorate:0.6.0", volumes: ["data:/data", "log:/datalog"]}
+  zookeeper: {image: "quorate:0.7.0", volumes: ["data:/data", "log:/datalog"]}
 x-test: {apache: [data, log, 1000], refusal: "--user 1000"}
 ---
 name: bitnami-data
 services:
   zookeeper:
-    image: quorate:0.6.0
+    image: quorate:0.7.0
     user: "1001"
     environment: {ALLOW_ANONYMOUS_LOGIN: "yes"}
     volumes: ["data:/bitnami"]
@@ -67,14 +67,14 @@ x-member: &member
   ALLOW_ANONYMOUS_LOGIN: "yes"
   ZOO_SERVERS: zk1:2888:3888,zk2:2888:3888,zk3:2888:3888
 services:
-  zk1: {image: "quorate:0.6.0", environment: {<<: *member, ZOO_SERVER_ID: 1}, volumes: ["zk1:/bitnami/zookeeper"]}
-  zk2: {image: "quorate:0.6.0", environment: {<<: *member, ZOO_SERVER_ID: 2}, volumes: ["zk2:/bitnami/zookeeper"]}
-  zk3: {image: "quorate:0.6.0", environment: {<<: *member, ZOO_SERVER_ID: 3}, volumes: ["zk3:/bitnami/zookeeper"]}
+  zk1: {image: "quorate:0.7.0", environment: {<<: *member, ZOO_SERVER_ID: 1}, volumes: ["zk1:/bitnami/zookeeper"]}
+  zk2: {image: "quorate:0.7.0", environment: {<<: *member, ZOO_SERVER_ID: 2}, volumes: ["zk2:/bitnami/zookeeper"]}
+  zk3: {image: "quorate:0.7.0", environment: {<<: *member, ZOO_SERVER_ID: 3}, volumes: ["zk3:/bitnami/zookeeper"]}
 ---
 name: bitnami-users
 services:
   zookeeper:
-    image: quorate:0.6.0
+    image: quorate:0.7.0
     environment:
       ZOO_ENABLE_AUTH: "yes"
       ZOO_SERVER_USERS: kafka
@@ -86,7 +86,7 @@ x-test: {login: [kafka, secret]}
 name: confluent-kafka
 services:
   zookeeper:
-    image: quorate:0.6.0-shell
+    image: quorate:0.7.0-shell
     environment: {ZOOKEEPER_CLIENT_PORT: 32181, ZOOKEEPER_TICK_TIME: 2000}
     healthcheck: {test: "echo srvr | nc localhost 32181 || exit 1"}
 x-test: {port: 32181, kafka: true}
@@ -94,7 +94,7 @@ x-test: {port: 32181, kafka: true}
 name: confluent-data
 services:
   zookeeper:
-    image: quorate:0.6.0-shell
+    image: quorate:0.7.0-shell
     user: "1000"
     environment: {ZOOKEEPER_CLIENT_PORT: 2181, KAFKA_OPTS: "-Dzookeeper.4lw.commands.whitelist=ruok"}
     volumes: ["data:/var/lib/zookeeper/data", "log:/var/lib/zookeeper/log"]
@@ -108,14 +108,14 @@ x-member: &member
   ZOOKEEPER_SYNC_LIMIT: 2
   ZOOKEEPER_SERVERS: zk1:2888:3888;zk2:2888:3888;zk3:2888:3888
 services:
-  zk1: {image: "quorate:0.6.0", environment: {<<: *member, ZOOKEEPER_SERVER_ID: 1}}
-  zk2: {image: "quorate:0.6.0", environment: {<<: *member, ZOOKEEPER_SERVER_ID: 2}}
-  zk3: {image: "quorate:0.6.0", environment: {<<: *member, ZOOKEEPER_SERVER_ID: 3}}
+  zk1: {image: "quorate:0.7.0", environment: {<<: *member, ZOOKEEPER_SERVER_ID: 1}}
+  zk2: {image: "quorate:0.7.0", environment: {<<: *member, ZOOKEEPER_SERVER_ID: 2}}
+  zk3: {image: "quorate:0.7.0", environment: {<<: *member, ZOOKEEPER_SERVER_ID: 3}}
 ---
 name: confluent-users
 services:
   zookeeper:
-    image: quorate:0.6.0
+    image: quorate:0.7.0
     environment:
       ZOOKEEPER_CLIENT_PORT: 2181
       KAFKA_OPTS: >-
@@ -129,5 +129,5 @@ x-test:
 ---
 name: unknown-security-variable
 services:
-  zookeeper: {image: "quorate:0.6.0", environment: {ZOOKEEPER_REQUIRE_AUTH: "true"}}
+  zookeeper: {image: "quorate:0.7.0", environment: {ZOOKEEPER_REQUIRE_AUTH: "true"}}
 x-test: {refusal: ZOOKEEPER_REQUIRE_AUTH}
