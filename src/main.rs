@@ -1,4 +1,4 @@
-//! The program `quorate`: calls the library, and links the allocator.
+//! The program `quorate`: runs the command line, and links the allocator.
 
 use std::alloc::GlobalAlloc;
 use std::ffi::{c_int, c_long};
@@ -18,7 +18,7 @@ const RECLAIMED_PAGES_MAX: c_long = 2;
 
 fn main() -> ExitCode {
     limit_reclaimed_pages();
-    quorate::cli::main()
+    quorate_cli::main()
 }
 
 /// Leaves pages with holes to all threads. By default they return to the thread that filled them. No other one can then

@@ -108,17 +108,6 @@ impl DiskCondition {
     }
 }
 
-/// The names that `quorate::base` has had in a release.
-#[doc(hidden)]
-impl DiskCondition {
-    #[expect(non_upper_case_globals, reason = "it was a variant")]
-    pub const Whole: DiskCondition = DiskCondition::Complete;
-
-    pub fn is_whole(self) -> bool {
-        self.is_complete()
-    }
-}
-
 impl fmt::Display for DiskCondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())?;
@@ -140,12 +129,6 @@ impl DiskSummary {
     /// Returns whether both histories have an id, and the ids differ.
     pub fn has_other_lineage(&self, other: &DiskSummary) -> bool {
         self.history.zip(other.history).is_some_and(|(own, other)| own != other)
-    }
-
-    /// The name that `has_other_lineage` has had in a release.
-    #[doc(hidden)]
-    pub fn has_other_history(&self, other: &DiskSummary) -> bool {
-        self.has_other_lineage(other)
     }
 
     /// Returns the order of histories, as in an election. A disk that is not complete may lack the initial history of its

@@ -32,8 +32,6 @@ mod stop_signals;
 pub mod terminal;
 
 pub use program::{main, program};
-pub use quorate_client::connect_string;
-pub use quorate_tools::subtree;
 
 /// The exit status after Ctrl-C.
 const INTERRUPTED: u8 = 130;

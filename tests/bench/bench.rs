@@ -10,17 +10,16 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate::base::wire::Writer;
-use quorate::base::{EnsembleConfig, Millis, Now, Recovered, ServerId, WriteSeq, Zxid};
-use quorate::proto::{Acl, Op};
-use quorate::replica::prepare::Switch;
-use quorate::replica::{
+use quorate_base::wire::Writer;
+use quorate_base::{EnsembleConfig, Millis, Now, Recovered, ServerId, WriteSeq, Zxid};
+use quorate_core::replica::prepare::Switch;
+use quorate_core::replica::{
     ClientSettings, ConnectionCore, Effect, Event, MemoryPolicy, Reaping, Replica, Settings, SnapshotPolicy,
 };
-use quorate::session::{SessionMode, TimeoutLimits};
-use quorate::tree::{AclCheck, Schemes};
-use quorate::zab;
-use quorate::zab::Input;
+use quorate_core::session::{SessionMode, TimeoutLimits};
+use quorate_core::tree::{AclCheck, Schemes};
+use quorate_proto::{Acl, Op};
+use quorate_zab::Input;
 
 /// The allocator that the program uses: it replaces `malloc`.
 #[used]
@@ -84,7 +83,7 @@ impl Server {
         for number in 1..=CONNECTIONS {
             let peer = IpAddr::V4(Ipv4Addr::LOCALHOST);
             let mut conn =
-                ConnectionCore::new(now.mono, quorate::base::ConnId(number), peer, server.replica.service());
+                ConnectionCore::new(now.mono, quorate_base::ConnId(number), peer, server.replica.service());
             conn.on_frame(now.mono, connect());
             server.conns.push(conn);
             server.take_events();
@@ -157,17 +156,17 @@ impl Server {
 
 fn settings() -> Settings {
     Settings {
-        zab: zab::Settings {
+        zab: quorate_zab::Settings {
             id: ServerId(1),
             tick: Millis(2_000),
             init_limit_ticks: 10,
             sync_limit_ticks: 5,
             leader_silence_max: Millis(2_000),
             short_silence_max: Millis(2_000),
-            reconfig: zab::Reconfig::Disabled,
+            reconfig: quorate_zab::Reconfig::Disabled,
             standalone_enabled: true,
             observer: false,
-            standing: zab::Standing::Member,
+            standing: quorate_zab::Standing::Member,
             source: None,
             commit_log_count: 500,
             observer_bytes_max: None,

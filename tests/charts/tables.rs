@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use quorate::base::settings::{self, Variable};
+use quorate_base::settings::{self, Variable};
 use serde_json::{Value, json};
 
 use crate::helm::ZOOKEEPER;

@@ -9,7 +9,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
-use quorate::security::backup_token;
+use quorate_security::backup_token;
 
 use crate::testkit::client::{Client, http, query};
 use crate::testkit::files::{Peer, server_lines};

@@ -501,7 +501,7 @@ fn source_files_in_the_internals_exist() {
 #[cfg(feature = "operator")]
 #[test]
 fn every_status_condition_is_documented() {
-    let types = quorate::operator::crd::ConditionType::ALL.iter().map(|kind| kind.name());
+    let types = quorate_operator::crd::ConditionType::ALL.iter().map(|kind| kind.name());
     let page = Page::read("docs/kubernetes/conditions.md");
     // Some reasons have the name of a condition, and rows in which they follow other names.
     let has_own_row = |kind: &str| page.rows().any(|row| cell(row, 0) == format!("`{kind}`"));

@@ -35,7 +35,6 @@ mod peers;
 mod recipes;
 mod recover;
 mod relay;
-mod released_paths;
 mod secured_commands;
 mod server;
 mod settings;

@@ -5,8 +5,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate::operator::crd::CoordinationEnsemble;
-use quorate::operator::validate::{Defaults, validate};
+use quorate_operator::crd::CoordinationEnsemble;
+use quorate_operator::validate::{Defaults, validate};
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -18,8 +18,8 @@ fn read(path: &Path) -> String {
 
 #[test]
 fn chart_has_the_current_crd() {
-    for (name, crd) in quorate::operator::crd::files() {
-        assert!(quorate::operator::crds().contains(&crd), "`quorate crds` lacks {name}");
+    for (name, crd) in quorate_operator::crd::files() {
+        assert!(quorate_operator::crds().contains(&crd), "`quorate crds` lacks {name}");
         let path = root().join("charts/quorate/crds").join(name);
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             fs::write(&path, &crd).expect("the chart is writable");

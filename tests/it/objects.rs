@@ -8,14 +8,14 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use quorate::config::{HostInputs, RawConfig, ServerMode, check};
-use quorate::operator::certificates::{CertificateStep, Certificates};
-use quorate::operator::crd::{CoordinationEnsemble, EnsembleSpec, EnsembleStatus};
-use quorate::operator::identity::GeneratedSecrets;
-use quorate::operator::observed_state::{ApplicationIssues, ControlAnnotations, ObservedState, PlanState};
-use quorate::operator::plan::{PlanAction, effective_state, plan};
-use quorate::operator::secret::SecretContent;
-use quorate::operator::validate::{Defaults, validate};
+use quorate_operator::certificates::{CertificateStep, Certificates};
+use quorate_operator::crd::{CoordinationEnsemble, EnsembleSpec, EnsembleStatus};
+use quorate_operator::identity::GeneratedSecrets;
+use quorate_operator::observed_state::{ApplicationIssues, ControlAnnotations, ObservedState, PlanState};
+use quorate_operator::plan::{PlanAction, effective_state, plan};
+use quorate_operator::secret::SecretContent;
+use quorate_operator::validate::{Defaults, validate};
+use quorate_server::config::{HostInputs, RawConfig, ServerMode, check};
 use serde::Deserialize as _;
 use serde_json::Value;
 
@@ -103,7 +103,7 @@ fn render(spec: &str) -> String {
         unexpandable_pvcs: Vec::new(),
         reports: BTreeMap::new(),
         unreachable: BTreeMap::new(),
-        default_limits: quorate::operator::render::DefaultLimits::default(),
+        default_limits: quorate_operator::render::DefaultLimits::default(),
         guests: Vec::new(),
         kept_issuer: None,
         sidecars: Vec::new(),

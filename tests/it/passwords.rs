@@ -2,9 +2,9 @@
 //!
 //! See also: clients without SASL (`tls::digest_logins`), real clients (`tests/system/manual/test_revocation.py`).
 
-use quorate::security::sasl::{self, NEXT_FILE, NextPasswords, SaslService, login_fingerprint};
-use quorate::security::{Secret, hex};
 use quorate_api::inspection::Session;
+use quorate_security::sasl::{self, NEXT_FILE, NextPasswords, SaslService, login_fingerprint};
+use quorate_security::{Secret, hex};
 use serde_json::{Value, json};
 
 use crate::testkit::client::{Client, http};

@@ -4,8 +4,8 @@
 
 use std::process::Stdio;
 
-use quorate::security::Secret;
-use quorate::security::sasl::{NEXT_FILE, NextPasswords};
+use quorate_security::Secret;
+use quorate_security::sasl::{NEXT_FILE, NextPasswords};
 
 use crate::testkit::client::{Client, http};
 use crate::testkit::ensemble::authenticate;

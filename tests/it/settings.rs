@@ -118,7 +118,7 @@ fn every_runtime_setting_takes_effect() {
     );
     let mut server = Server::start(&dir, &config, &[]);
 
-    for key in quorate::net::admin::runtime_config::keys() {
+    for key in quorate_server::net::admin::runtime_config::keys() {
         let value = match key {
             "quorate.log.level" => "\"debug\"",
             "4lw.commands.whitelist" => "\"ruok, mntr\"",

@@ -13,7 +13,7 @@ mod tools;
 
 use std::io::{Read as _, Write as _};
 
-use quorate::security::certificate::GUEST;
+use quorate_security::certificate::GUEST;
 
 use crate::testkit::client::{Client, http, query};
 use crate::testkit::ensemble::{

@@ -8,10 +8,10 @@
 
 use anyhow::{Context as _, ensure};
 use bytes::BytesMut;
-use quorate::base::{Epoch, ServerId, SessionId, Zxid};
-use quorate::zab::codec::encoder::encode;
-use quorate::zab::codec::{Decoder, Limits, Side};
-use quorate::zab::packet::{Packet, QuorateExtension};
+use quorate_base::{Epoch, ServerId, SessionId, Zxid};
+use quorate_zab::codec::encoder::encode;
+use quorate_zab::codec::{Decoder, Limits, Side};
+use quorate_zab::packet::{Packet, QuorateExtension};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::Command;

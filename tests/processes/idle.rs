@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use quorate::base::wire::Writer;
-use quorate::proto::Op;
+use quorate_base::wire::Writer;
+use quorate_proto::Op;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep};

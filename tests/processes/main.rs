@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use quorate::base::rng::Rng;
+use quorate_base::rng::Rng;
 use tokio::runtime::Builder;
 use tokio::time::{Instant, sleep};
 use zookeeper_client::Client;

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use quorate::security::authority::{CertificateAuthority, CertificateRequest};
-use quorate::security::certificate::Host;
-use quorate::security::{StoreSettings, TlsContext, TlsSettings};
+use quorate_security::authority::{CertificateAuthority, CertificateRequest};
+use quorate_security::certificate::Host;
+use quorate_security::{StoreSettings, TlsContext, TlsSettings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{interval, timeout};

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use quorate::base::rng::Rng;
+use quorate_base::rng::Rng;
 use tokio::time::{Instant, sleep};
 
 use crate::ensemble::Ensemble;

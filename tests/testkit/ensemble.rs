@@ -2,8 +2,8 @@
 //!
 //! See also: ensembles with other addresses, roles or times (`files`).
 
-use quorate::security::Secret;
-use quorate::security::sasl::{self, SaslService};
+use quorate_security::Secret;
+use quorate_security::sasl::{self, SaslService};
 
 use super::client::{Client, try_query};
 use super::files::{ClientAddress, EnsembleFiles, Peer, server_lines};

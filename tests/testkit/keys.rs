@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use quorate::security::authority::{CertificateAuthority, CertificateRequest};
-use quorate::security::certificate::Host;
-use quorate::security::{HostnameVerification, StoreSettings, TlsContext, TlsSettings};
+use quorate_security::authority::{CertificateAuthority, CertificateRequest};
+use quorate_security::certificate::Host;
+use quorate_security::{HostnameVerification, StoreSettings, TlsContext, TlsSettings};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::process::Dir;

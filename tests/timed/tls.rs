@@ -35,7 +35,7 @@ fn client_hello(keys: &TestCertificates) -> Vec<u8> {
 /// The server's memory stays bounded, and existing and new sessions get replies meanwhile.
 #[test]
 fn unfinished_tls_handshakes_do_not_affect_other_clients() {
-    quorate::server::raise_open_files();
+    quorate_server::raise_open_files();
     if getrlimit(Resource::RLIMIT_NOFILE).unwrap().0 < OPEN_FILES {
         return skip(&format!("a hard limit of {OPEN_FILES} open files"));
     }

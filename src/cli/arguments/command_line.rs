@@ -19,9 +19,9 @@ use clap::{Arg, ArgAction, ArgMatches, Args as _, Command};
 use super::command_groups::{self, Listing};
 use crate::commands::shell::shortcuts;
 use crate::commands::{recipes, shell};
-use crate::connect_string::ConnectStringError;
 use crate::connection::ConnectionArgs;
 use crate::connection::contexts::NO_CONTEXT;
+use quorate_client::connect_string::ConnectStringError;
 
 /// Runs the program that the name of this process stands for; `None` if that is `quorate` itself.
 pub fn run_by_name(words: &[OsString]) -> Option<ExitCode> {

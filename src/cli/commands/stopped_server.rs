@@ -16,8 +16,8 @@ use quorate_storage::stopped::stored_membership;
 use quorate_storage::{Error, FileSystem, Layout, source_record};
 use quorate_tools::peers::KnownPeers;
 
-use crate::connect_string::ConnectString;
 use quorate_base::settings::{Key, keys, tls_keys};
+use quorate_client::connect_string::ConnectString;
 
 /// The remedy for a member whose tree cannot be read.
 const READ_ANOTHER: &str = "read the data of another voter. Start this server only if the other members still serve: \

@@ -21,9 +21,9 @@ use super::shell::subtrees::progress::Progress;
 use super::shell::subtrees::transfer::totals;
 use crate::connection::{ConnectionArgs, Endpoint};
 use crate::runtime::{block_on, call};
-use crate::subtree::{Action, Change, Omissions, Plan, Risks};
 use crate::terminal::confirm::{ConfirmArgs, ask};
 use crate::terminal::output::{Interrupted, StdoutError, printable_json, say, with_commas};
+use quorate_tools::subtree::{Action, Change, Omissions, Plan, Risks};
 
 /// Number of changes that are listed before the question, so that they fit on a screen with it.
 const CHANGES_SHOWN: usize = 20;

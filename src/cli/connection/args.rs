@@ -14,8 +14,8 @@ use super::contexts::{Context, ContextFile, NO_CONTEXT, is_among};
 use super::installed::note_login;
 use super::options::{HEADING, parse_variable};
 use super::{ConnectionOptions, Endpoint};
-use crate::connect_string::ConnectString;
 use crate::runtime::block_on;
+use quorate_client::connect_string::ConnectString;
 
 /// The ports that a command uses.
 #[derive(Clone, Copy, PartialEq, Eq)]

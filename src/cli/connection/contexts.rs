@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::kubernetes::{self, KubernetesTarget};
 use super::options::variable;
 use super::{ConnectionOptions, Endpoint};
-use crate::connect_string::ConnectString;
+use quorate_client::connect_string::ConnectString;
 
 /// The name that selects no context.
 pub const NO_CONTEXT: &str = "none";

@@ -15,9 +15,9 @@ use zookeeper_client::{Client, Connector, Error};
 
 use super::ConnectionOptions;
 use super::contexts::ContextFile;
-use crate::connect_string::ConnectString;
-use crate::subtree::Ensemble;
 use crate::terminal::password::prompt_credential;
+use quorate_client::connect_string::ConnectString;
+use quorate_tools::subtree::Ensemble;
 
 /// The addresses of an ensemble, and the credentials for it.
 #[derive(Clone, Debug)]

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Endpoint;
 use super::kubernetes::KubernetesTarget;
-use crate::connect_string::ConnectString;
 use crate::terminal::password::{first_line, prompt_sasl_password};
+use quorate_client::connect_string::ConnectString;
 
 /// The heading of these options in a command's help.
 pub(super) const HEADING: &str = "Connection";

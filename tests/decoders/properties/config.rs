@@ -1,8 +1,8 @@
 //! Configurations: a `zoo.cfg`, a dynamic file, a `myid` and an override, separated by zero bytes.
 
-use quorate::base::ensemble_config::EnsembleConfig;
-use quorate::base::properties;
-use quorate::config::{ConfigError, HostInputs, RawConfig, check};
+use quorate_base::ensemble_config::EnsembleConfig;
+use quorate_base::properties;
+use quorate_server::config::{ConfigError, HostInputs, RawConfig, check};
 
 pub fn check_input(input: &[u8]) {
     let text = String::from_utf8_lossy(input);

@@ -3,10 +3,10 @@
 //! The first byte of the input sets the size of the pieces in which the rest arrives.
 
 use bytes::{Bytes, BytesMut};
-use quorate::base::wire::{DecodeError, Writer};
-use quorate::proto::frame::{FRAME_BYTES_MAX, next_frame};
-use quorate::proto::request::RequestHeader;
-use quorate::proto::{ConnectRequest, ConnectResponse};
+use quorate_base::wire::{DecodeError, Writer};
+use quorate_proto::frame::{FRAME_BYTES_MAX, next_frame};
+use quorate_proto::request::RequestHeader;
+use quorate_proto::{ConnectRequest, ConnectResponse};
 
 pub fn check_input(input: &[u8]) {
     let Some((piece, stream)) = input.split_first() else { return };

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate::base::{ByteChunks, Recovered, ServerId, StateDecoder};
-use quorate::storage::inspect::{check_log, preview_recovery, read_log};
-use quorate::storage::{Error, Layout, Options, SimDisk, Store};
+use quorate_base::{ByteChunks, Recovered, ServerId, StateDecoder};
+use quorate_storage::inspect::{check_log, preview_recovery, read_log};
+use quorate_storage::{Error, Layout, Options, SimDisk, Store};
 use simd_adler32::adler32;
 
 use super::EMPTY_BODY;

@@ -1,7 +1,7 @@
 //! The byte stream of the election port: the initial message of a peer, then notifications.
 
 use bytes::BytesMut;
-use quorate::zab::vote::{InitialMessage, Notification, take_frame};
+use quorate_zab::vote::{InitialMessage, Notification, take_frame};
 
 pub fn check_input(input: &[u8]) {
     let mut stream = BytesMut::from(input);

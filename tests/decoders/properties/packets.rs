@@ -2,10 +2,10 @@
 //! in which the rest arrives.
 
 use bytes::{Bytes, BytesMut};
-use quorate::base::wire::DecodeError;
-use quorate::zab::codec::encoder::encode;
-use quorate::zab::codec::{Decoder, Limits, Side};
-use quorate::zab::packet::Packet;
+use quorate_base::wire::DecodeError;
+use quorate_zab::codec::encoder::encode;
+use quorate_zab::codec::{Decoder, Limits, Side};
+use quorate_zab::packet::Packet;
 
 pub fn check_input(input: &[u8]) {
     let Some((first, stream)) = input.split_first() else { return };

@@ -8,9 +8,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate::base::{Compression, Epoch, Epochs, ServerId, Write, WriteSeq, Zxid};
-use quorate::storage::{Disk, Layout, Options, SimDisk, Store};
-use quorate::tree::Tree;
+use quorate_base::{Compression, Epoch, Epochs, ServerId, Write, WriteSeq, Zxid};
+use quorate_core::tree::Tree;
+use quorate_storage::{Disk, Layout, Options, SimDisk, Store};
 
 use super::{log, snapshot};
 

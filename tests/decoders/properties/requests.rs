@@ -1,13 +1,13 @@
 //! Requests: a header and a body.
 
 use bytes::Bytes;
-use quorate::base::reconfig::ReconfigChange;
-use quorate::base::wire::Writer;
-use quorate::proto::keeper::{KeeperRequest, as_multi_body, decode_multi};
-use quorate::proto::request::{
+use quorate_base::reconfig::ReconfigChange;
+use quorate_base::wire::Writer;
+use quorate_proto::keeper::{KeeperRequest, as_multi_body, decode_multi};
+use quorate_proto::request::{
     CreateRequest, ReadRequest, ReconfigRequest, RequestHeader, SetWatchesRequest, WatcherRequest,
 };
-use quorate::proto::{Acl, MultiOp, Op, ReadOp, Request, RequestError};
+use quorate_proto::{Acl, MultiOp, Op, ReadOp, Request, RequestError};
 
 pub fn check_input(input: &[u8]) {
     let mut body = Bytes::copy_from_slice(input);

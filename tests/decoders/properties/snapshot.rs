@@ -7,10 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate::base::{ByteChunks, Compression, ServerId, Zxid};
-use quorate::storage::inspect::{SnapshotSummary, check_snapshot, read_snapshot};
-use quorate::storage::{Disk, Layout, Options, SimDisk, Store};
-use quorate::tree::Tree;
+use quorate_base::{ByteChunks, Compression, ServerId, Zxid};
+use quorate_core::tree::Tree;
+use quorate_storage::inspect::{SnapshotSummary, check_snapshot, read_snapshot};
+use quorate_storage::{Disk, Layout, Options, SimDisk, Store};
 
 use super::txns::assert_snapshot_round_trip;
 

@@ -3,8 +3,8 @@
 //! The length of each txn stands before it.
 
 use bytes::Bytes;
-use quorate::base::wire::Reader;
-use quorate::tree::{Tree, Txn};
+use quorate_base::wire::Reader;
+use quorate_core::tree::{Tree, Txn};
 
 pub fn check_input(input: &[u8]) {
     let mut tree = Tree::new();

@@ -5,7 +5,7 @@
 use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
-use quorate::server::temp_dir::TempDir;
+use quorate_local::temp_dir::TempDir;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, Command};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
-use quorate::operator::admin_client::AdminClient;
+use quorate_operator::admin_client::AdminClient;
 use serde_json::Value;
 use zookeeper_client::{Acls, CreateMode, Error};
 
@@ -31,7 +31,7 @@ pub async fn transfer(namespace: &str, leader: &str, to: &Value) -> anyhow::Resu
     let token = String::from_utf8(base64::prelude::BASE64_STANDARD.decode(token)?)?;
     let body = serde_json::json!({ "to": to });
     let access = AdminClient::plain(&format!("{host}:8080"), &token);
-    let reply = quorate::operator::admin_client::command(access, "/v1/transfer", body).await;
+    let reply = quorate_operator::admin_client::command(access, "/v1/transfer", body).await;
     reply.context("cannot transfer leadership")
 }
 

@@ -9,8 +9,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use quorate::operator::crd::{ClientAuth, ClientTls, QuorumTls};
-use quorate::security::authority::IssuedCertificate;
+use quorate_operator::crd::{ClientAuth, ClientTls, QuorumTls};
+use quorate_security::authority::IssuedCertificate;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

@@ -6,7 +6,7 @@
 //! See also: other ways to install the operator (`charts`), new images in the same chart (`operator_faults`).
 
 use anyhow::{Context as _, ensure};
-use quorate::server::temp_dir::TempDir;
+use quorate_local::temp_dir::TempDir;
 use serde_json::Value;
 
 use crate::scenarios::injection::{pod, without_operator};

@@ -7,7 +7,7 @@
 //! See also: the same with cert-manager (`cert_manager`), a move without these steps (`refusals`).
 
 use anyhow::{Context as _, ensure};
-use quorate::security::authority::IssuedCertificate;
+use quorate_security::authority::IssuedCertificate;
 use serde_json::{Value, json};
 
 use crate::scenarios::rollouts::leader;

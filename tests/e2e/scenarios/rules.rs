@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail, ensure};
-use quorate::operator::crd::RULES;
+use quorate_operator::crd::RULES;
 
 use crate::scenarios::READY_TIMEOUT;
 use crate::support::cluster::{ensemble, kubectl, run, settled};

@@ -179,7 +179,7 @@ pub async fn versions(namespace: &str) -> anyhow::Result<Vec<String>> {
                  persistentvolumeclaims,pods,events";
     let list = json(namespace, &[kinds]).await?;
     let is_relevant = |object: &&Value| {
-        object["kind"] != "Event" || object["reportingComponent"] == quorate::operator::apply::MANAGER
+        object["kind"] != "Event" || object["reportingComponent"] == quorate_operator::apply::MANAGER
     };
     let text = |object: &Value| {
         let meta = &object["metadata"];

@@ -8,7 +8,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use quorate::server::temp_dir::TempDir;
+use quorate_local::temp_dir::TempDir;
 use tokio::time::timeout;
 
 use crate::scenarios::ROLLOUT_TIMEOUT;

@@ -10,9 +10,9 @@ use std::io::ErrorKind;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
-use quorate::security::TlsContext;
-use quorate::security::authority::{CertificateAuthority, CertificateRequest, IssuedCertificate};
-use quorate::security::certificate::{Host, parse_pem};
+use quorate_security::TlsContext;
+use quorate_security::authority::{CertificateAuthority, CertificateRequest, IssuedCertificate};
+use quorate_security::certificate::{Host, parse_pem};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate::base::settings::{self, Key, Reload, Variable, ignored, keys, tls_keys};
+use quorate_base::settings::{self, Key, Reload, Variable, ignored, keys, tls_keys};
 
 use super::{assert_generated, source};
 

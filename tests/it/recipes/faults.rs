@@ -90,7 +90,7 @@ async fn change_leaders(mut servers: Servers) {
 
 #[tokio::test]
 async fn many_waiters_are_woken_without_a_herd() {
-    quorate::server::raise_open_files();
+    quorate_server::raise_open_files();
     let servers = Servers::start(1);
     let proxy = servers.proxy(None).await;
     // An unoptimized server needs minutes for 500.

@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use quorate::recipes::{Session, SessionBuilder};
-use quorate::security::{StoreSettings, TlsContext, TlsSettings};
 use quorate::testing::Ensemble;
+use quorate_security::{StoreSettings, TlsContext, TlsSettings};
 use tokio::time::timeout;
 use zookeeper_client::{Client, Error, SaslOptions};
 

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::PathBuf;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use quorate::security::certificate::parse_pem;
+use quorate_security::certificate::parse_pem;
 
 use super::{CONFIG, INSTALL, RELEASES, Workspace, mode};
 use crate::data_dirs::copy_all;

@@ -2,9 +2,9 @@
 //!
 //! See also: real clients (`tests/system/clients`).
 
-use quorate::security::Secret;
-use quorate::security::sasl::{NEXT_FILE, NextPasswords};
-use quorate::tree::acl::digest_id;
+use quorate_core::tree::acl::digest_id;
+use quorate_security::Secret;
+use quorate_security::sasl::{NEXT_FILE, NextPasswords};
 
 use crate::testkit::client::Client;
 use crate::testkit::ensemble::authenticate;

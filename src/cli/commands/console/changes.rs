@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use super::api::{CallError, NodePath};
 use super::ensemble::explain;
 use super::subtrees::unreadable_remark;
-use crate::subtree::{Action, Change, Ensemble, Omissions, Plan, PlanSummary, Risks, is_within};
 use crate::terminal::output::with_commas;
+use quorate_tools::subtree::{Action, Change, Ensemble, Omissions, Plan, PlanSummary, Risks, is_within};
 
 /// Number of changes that a preview lists.
 const STEPS_MAX: usize = 200;

@@ -17,7 +17,7 @@ use zookeeper_client::{Client, Error, Stat};
 
 use super::api::NodePath;
 use super::nodes::is_ephemeral;
-use crate::subtree::{join, sequence_number};
+use quorate_tools::subtree::{join, sequence_number};
 
 const PAGE_SIZE: usize = 100;
 /// Number of children from which their names are kept.

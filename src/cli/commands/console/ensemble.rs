@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::api::{CallError, NodePath};
 use super::counters;
 use crate::connection::Endpoint;
-use crate::subtree::{is_within, join};
+use quorate_tools::subtree::{is_within, join};
 
 /// Maximum number of rows in a table.
 const ROWS_MAX: usize = 200;

@@ -9,7 +9,7 @@ use zookeeper_client::{Client, Error};
 
 use super::api::CallError;
 use super::children::{lock_states_of, sort_names, stats_of};
-use crate::subtree::{join, sequence_number};
+use quorate_tools::subtree::{join, sequence_number};
 
 /// Number of contenders in a reply.
 const CONTENDERS_MAX: usize = 10;

@@ -14,7 +14,7 @@ use zookeeper_client::{Acl, Client, Error, Stat};
 
 use super::api::{CallError, NodePath};
 use crate::commands::shell::zkcli_format::letters;
-use crate::subtree::unpack_gzip;
+use quorate_tools::subtree::unpack_gzip;
 
 /// New data for a node.
 #[derive(Deserialize)]

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::api::{CallError, NodePath};
 use super::session::Session;
-use crate::subtree::{self, Ensemble, Filter, Size, SizeOrder, SizeQuery};
+use quorate_tools::subtree::{self, Ensemble, Filter, Size, SizeOrder, SizeQuery};
 
 /// Number of nodes up to which a subtree is measured without the user's confirmation. Opening a branch must not load
 /// the servers.

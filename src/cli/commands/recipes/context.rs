@@ -21,10 +21,10 @@ use zookeeper_client::Acl;
 use super::session::open_session;
 use crate::arguments::time::parse_duration;
 use crate::commands::shell::{execute, hints};
-use crate::connect_string::ConnectString;
 use crate::connection::{ConnectionArgs, Endpoint};
 use crate::stop_signals::StopSignals;
 use crate::terminal::output::{self, StdoutError, say};
+use quorate_client::connect_string::ConnectString;
 
 /// The exit status if there is no such value, version, holder or leader.
 const NO: u8 = 1;

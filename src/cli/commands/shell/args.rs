@@ -18,9 +18,9 @@ use super::connection::{Connection, StdinUse};
 use super::screen::{ColorWhen, Screen};
 use crate::arguments::command_line::option_length;
 use crate::arguments::time::{parse_duration, parse_duration_ms};
-use crate::connect_string::ConnectString;
 use crate::connection::{ConnectionArgs, ConnectionOptions};
 use quorate_base::text::without_bom;
+use quorate_client::connect_string::ConnectString;
 use quorate_security::Secret;
 
 /// The lowest `--timeout` without a unit. Lower numbers are the usual ones for seconds, and as milliseconds they hardly

@@ -14,13 +14,13 @@ use zookeeper_client::{Client, Connector, SessionState};
 use super::screen::Screen;
 use super::watches::Watches;
 use super::zkcli_format::Event;
-use crate::connect_string::ConnectString;
 use crate::connection::contexts::is_among;
 use crate::connection::{ConnectionArgs, Endpoint, note_chroot};
-use crate::subtree::Ensemble;
+use quorate_client::connect_string::ConnectString;
 use quorate_client::session_tunnel::SessionTunnel;
 use quorate_client::transport::close;
 use quorate_tools::discovery::Members;
+use quorate_tools::subtree::Ensemble;
 
 /// How long an interactive command waits for the session to reconnect: longer than an election takes.
 const RECONNECT_WAIT: Duration = Duration::from_secs(5);

@@ -10,11 +10,11 @@ use super::command::{ParseError, ParsedCommand};
 use super::command_table::{COMMANDS, Verb};
 use super::output::{CommandError, CommandOutput, FailureCode};
 use crate::commands::status::diagnose;
-use crate::connect_string::ConnectString;
-use crate::subtree::has_plain_password;
+use quorate_client::connect_string::ConnectString;
 use quorate_client::transport::Transport;
 use quorate_core::proto::ErrorCode;
 use quorate_core::tree::acl::digest_id;
+use quorate_tools::subtree::has_plain_password;
 
 /// Returns a probable mistake in a command that can be executed; `None` for most.
 pub fn likely_mistake(command: &ParsedCommand) -> Option<String> {

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use super::execute::CommandRunner;
 use super::output::{CommandOutput, hex};
 use super::owners::OwnerTable;
-use crate::subtree::{Detail, Node, Walk, sequence_number};
 use crate::terminal::output::printable;
+use quorate_tools::subtree::{Detail, Node, Walk, sequence_number};
 
 impl CommandRunner<'_> {
     pub(super) async fn list_long(&self) -> anyhow::Result<CommandOutput> {

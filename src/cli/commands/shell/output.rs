@@ -12,9 +12,9 @@ use serde_json::{Map, Value, json};
 use zookeeper_client::{Acl, Stat};
 
 use super::zkcli_format;
-use crate::subtree::NodeError;
 use crate::terminal::output::{Interrupted, StdoutError, printable};
 use quorate_core::proto::ErrorCode;
+use quorate_tools::subtree::NodeError;
 
 /// The stream of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 
 use super::connection::Connection;
 use super::output::CommandOutput;
-use crate::subtree::Owners;
 use crate::terminal::output::printable;
+use quorate_tools::subtree::Owners;
 
 /// The sessions of an ensemble.
 pub struct OwnerTable {

@@ -23,7 +23,7 @@ use super::output::{CommandError, CommandOutput, FailureCode};
 use super::screen::Audience;
 use super::subtrees::transfer::Transfer;
 use super::zkcli_format::{self, Event};
-use crate::connect_string::ConnectString;
+use quorate_client::connect_string::ConnectString;
 use quorate_client::diagnosis::Diagnosis;
 use quorate_core::proto::ErrorCode;
 use quorate_core::tree::acl::digest_id;

@@ -16,8 +16,8 @@ use quorate_base::{Epoch, Zxid};
 use quorate_core::proto::{Acl, Stat, StatPersisted};
 use quorate_core::tree::Tree;
 
-use crate::subtree::{Detail, Ensemble, KEEPER_PATH, Node, Walk, is_within, join, probe_counters};
 use crate::terminal::output::printable;
+use quorate_tools::subtree::{Detail, Ensemble, KEEPER_PATH, Node, Walk, is_within, join, probe_counters};
 
 /// The owner of a container in a snapshot, and in the stats of ClickHouse Keeper.
 const CONTAINER: i64 = i64::MIN;
@@ -175,7 +175,7 @@ impl SnapshotBody {
     fn add(&mut self, node: &Node) -> anyhow::Result<()> {
         let path = || printable(&join("/", &node.path));
         let acl = match node.acl.as_ref().filter(|acl| !acl.is_empty()) {
-            Some(acl) if acl.iter().any(crate::subtree::is_masked) => {
+            Some(acl) if acl.iter().any(quorate_tools::subtree::is_masked) => {
                 bail!(
                     "the ACL of {} is hidden; pass the credential of its administrator with --auth-file",
                     path()

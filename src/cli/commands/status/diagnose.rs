@@ -13,8 +13,8 @@ use quorate_tools::admin_address::Admin;
 use quorate_tools::discovery::survey::survey;
 use quorate_tools::status::table;
 
-use crate::connect_string::ConnectString;
 use crate::runtime::block_on;
+use quorate_client::connect_string::ConnectString;
 
 /// Returns why no session can be opened: a line for each server.
 pub fn why_unreachable(servers: &ConnectString, transport: &Transport) -> String {

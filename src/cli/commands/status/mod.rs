@@ -22,10 +22,10 @@ use quorate_tools::status::{restart_gate, table};
 use tokio::time::sleep;
 
 use crate::arguments::time::parse_duration;
-use crate::connect_string::ConnectString;
 use crate::connection::{ConnectionArgs, PortUse};
 use crate::runtime::block_on;
 use crate::terminal::output;
+use quorate_client::connect_string::ConnectString;
 
 /// Interval of the surveys of `--wait`.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

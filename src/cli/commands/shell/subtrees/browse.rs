@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a node that may not be read is named, the others are still shown, and the command fails.
 //!
-//! See also: reading the nodes (`crate::subtree`), `ls -l` (`long_list`).
+//! See also: reading the nodes (`quorate_tools::subtree`), `ls -l` (`long_list`).
 
 use std::ops::ControlFlow;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,8 +16,8 @@ use super::listing::Listing;
 use super::progress::Progress;
 use crate::commands::shell::execute::CommandRunner;
 use crate::commands::shell::output::CommandOutput;
-use crate::subtree::{Detail, Filter, Size, SizeOrder, SizeQuery, Walk, find, join, sizes};
 use crate::terminal::output::{printable, with_commas};
+use quorate_tools::subtree::{Detail, Filter, Size, SizeOrder, SizeQuery, Walk, find, join, sizes};
 
 /// Default number of subtrees that `du` shows: they fit on a screen.
 const DU_ROWS: usize = 40;

@@ -16,8 +16,8 @@ use signal_hook::consts::SIGINT;
 use signal_hook::flag;
 
 use crate::commands::shell::connection::StdinUse;
-use crate::subtree::{OnProgress, Plan, Risks};
 use crate::terminal::output::Interrupted;
+use quorate_tools::subtree::{OnProgress, Plan, Risks};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -20,10 +20,10 @@ use quorate_tools::backup::restore::Backup;
 use crate::commands::data_dirs;
 use crate::commands::shell::command::ParsedCommand;
 use crate::commands::shell::connection::Connection;
-use crate::connect_string::ConnectString;
 use crate::connection::Endpoint;
-use crate::subtree::{Detail, Ensemble, ExportReader, InputFile, Source, is_within, join};
 use crate::terminal::output::{Terminal, printable};
+use quorate_client::connect_string::ConnectString;
+use quorate_tools::subtree::{Detail, Ensemble, ExportReader, InputFile, Source, is_within, join};
 
 #[derive(Clone, Debug)]
 pub enum Location {

@@ -4,7 +4,7 @@
 //! * the file of an export appears only once it is complete and durable;
 //! * on a terminal nothing is overwritten or deleted without a question or `--yes`.
 //!
-//! See also: the operands (`location`), the comparison (`crate::subtree`).
+//! See also: the operands (`location`), the comparison (`quorate_tools::subtree`).
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
@@ -24,12 +24,12 @@ use crate::commands::shell::command::ParsedCommand;
 use crate::commands::shell::command_table::Verb;
 use crate::commands::shell::connection::Connection;
 use crate::commands::shell::output::CommandOutput;
-use crate::subtree::{
+use crate::terminal::confirm::has_terminal;
+use crate::terminal::output::{StdoutError, printable, with_commas};
+use quorate_tools::subtree::{
     Action, Change, Comparison, Difference, ExportSummary, ExportWriteError, InputFile, Omissions, Plan,
     PlanSummary, Risks, Source, Surplus, export,
 };
-use crate::terminal::confirm::has_terminal;
-use crate::terminal::output::{StdoutError, printable, with_commas};
 
 /// Size of the buffer for the file of an export.
 const WRITE_BYTES: usize = 256 << 10;
