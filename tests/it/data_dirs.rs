@@ -6,7 +6,7 @@
 //! the logs; `quorate-f70b9b6f`, the same once more, and the disks of a standby, a promotion, a restore and a recovery;
 //! `quorate-4e78c043`, the members in format 2, a backup and an export; `quorate-e90fbcd6`, the same with a tenant, and
 //! contexts; `quorate-c343ccc7`, the same with an archive on member 3; `quorate-60b5cee3`, the same with a second archive;
-//! and a snapshot of a busy ZooKeeper 3.9.5.
+//! `quorate-b4879e59`, the same once more; and a snapshot of a busy ZooKeeper 3.9.5.
 //! Out: the log of a start, and the tree.
 //!
 //! Invariants:
@@ -41,7 +41,7 @@ struct Sample {
     stored: &'static str,
 }
 
-const SAMPLES: [Sample; 7] = [
+const SAMPLES: [Sample; 8] = [
     Sample {
         folder: "quorate-e0d202a",
         last: "0x100000044",
@@ -96,6 +96,14 @@ const SAMPLES: [Sample; 7] = [
         nodes: 47,
         digest: "0x16a56795b1",
         epoch: 10,
+        stored: "data/quorate.dynamic.10000002a",
+    },
+    Sample {
+        folder: "quorate-b4879e59",
+        last: "0xb00000003",
+        nodes: 48,
+        digest: "0x1781ac2e61",
+        epoch: 11,
         stored: "data/quorate.dynamic.10000002a",
     },
 ];
@@ -230,7 +238,7 @@ fn assert_opens_and_serves(sample: &Sample) {
 
 #[test]
 fn released_backup_and_export_open_whole() {
-    for release in ["quorate-4e78c043", "quorate-e90fbcd6", "quorate-c343ccc7", "quorate-60b5cee3"] {
+    for release in ["quorate-4e78c043", "quorate-e90fbcd6", "quorate-c343ccc7", "quorate-60b5cee3", "quorate-b4879e59"] {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release);
         let expected = fs::read_to_string(folder.join("export.jsonl")).unwrap();
         for file in ["file:backup.gz", "file:export.jsonl"] {
@@ -243,7 +251,7 @@ fn released_backup_and_export_open_whole() {
 
 #[test]
 fn released_contexts_are_listed() {
-    for release in ["quorate-e90fbcd6", "quorate-c343ccc7", "quorate-60b5cee3"] {
+    for release in ["quorate-e90fbcd6", "quorate-c343ccc7", "quorate-60b5cee3", "quorate-b4879e59"] {
         let file = format!("{}/tests/data/{release}/contexts.json", env!("CARGO_MANIFEST_DIR"));
         let output =
             isolated(PROGRAM).args(["context", "list"]).env("QUORATE_CONTEXTS_FILE", file).output().unwrap();
@@ -256,7 +264,7 @@ fn released_contexts_are_listed() {
 #[test]
 fn released_archive_is_read_by_history() {
     // The history has a gap after each archive, which begins at its last txn.
-    for (member, last) in [("quorate-c343ccc7/3", "0x500000009"), ("quorate-60b5cee3/3", "0x800000006")] {
+    for (member, last) in [("quorate-c343ccc7/3", "0x500000009"), ("quorate-60b5cee3/3", "0x800000006"), ("quorate-b4879e59/3", "0x800000006")] {
         let (dir, _) = copy_of(member);
         let mut history = isolated(PROGRAM);
         history.args(["history", "/by-0.3", "--data-dir", "data", "--data-log-dir", "log"]);

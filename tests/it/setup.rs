@@ -2,7 +2,8 @@
 //!
 //! In: `tests/data/setup-c343ccc7`, which 0.4.0 wrote by `setup new prod 127.0.0.1 127.0.0.2 127.0.0.3 --app shop` and
 //! `setup install prod/127.0.0.1 --root m1`. Its clock showed 2020, so the members' certificates have always been expired.
-//! 0.5.0 wrote `tests/data/setup-60b5cee3` in the same way.
+//! 0.5.0 wrote `setup-60b5cee3` in the same way, and 0.6.0 `setup-b4879e59`. `setup-b4879e59-rotating` is the latter after
+//! `setup rotate-password prod/admin shop`, and another installation on `m1`.
 //!
 //! See also: machines with users and a service (`tests/system/manual`).
 
@@ -32,7 +33,11 @@ const UNIT: &str = "m/etc/systemd/system/quorate.service";
 /// The folders of each release, in `tests/data`.
 const RELEASE_0_4: &str = "setup-c343ccc7";
 const RELEASE_0_5: &str = "setup-60b5cee3";
-const RELEASES: [&str; 2] = [RELEASE_0_4, RELEASE_0_5];
+const RELEASE_0_6: &str = "setup-b4879e59";
+const RELEASES: [&str; 3] = [RELEASE_0_4, RELEASE_0_5, RELEASE_0_6];
+/// The folders whose settings turn the audit log on.
+const AUDITED_RELEASES: [&str; 2] = [RELEASE_0_4, RELEASE_0_5];
+const ROTATING_RELEASE: &str = "setup-b4879e59-rotating";
 
 /// A working directory with its own contexts.
 struct Workspace(Dir);
@@ -310,7 +315,7 @@ fn released_ensemble_keeps_its_audit_log() {
         ("setup rebuild prod m1/etc/quorate", Some("prod")),
         ("setup rebuild prod prod/127.0.0.2", Some("prod/admin")),
     ];
-    for release in RELEASES {
+    for release in AUDITED_RELEASES {
         for (first, lost_folder) in first_commands {
             let work = Workspace::with_released_ensemble(release);
             if let Some(folder) = lost_folder {
@@ -327,7 +332,7 @@ fn released_ensemble_keeps_its_audit_log() {
 
 #[test]
 fn audit_log_of_a_released_ensemble_is_turned_off_and_stays_off() {
-    for release in RELEASES {
+    for release in AUDITED_RELEASES {
         let work = Workspace::with_released_ensemble(release);
         work.run("setup set prod/admin --unset audit.enable");
         let output = work.run("setup install prod/127.0.0.1 --root m1");
@@ -344,6 +349,7 @@ fn edits_in_released_folders_are_taken_over_or_named() {
     // From 0.5 on, the administrator's folder has the settings for all members.
     assert_edits_stay(RELEASE_0_4, true);
     assert_edits_stay(RELEASE_0_5, false);
+    assert_edits_stay(RELEASE_0_6, false);
 }
 
 fn assert_edits_stay(release: &str, takes_over_common_edits: bool) {
@@ -506,7 +512,7 @@ fn start_member(work: &Workspace, id: u8, ports: [u16; 3], expected_warnings: &[
 
 #[test]
 fn released_folders_start_an_ensemble_that_accepts_the_released_bundle() {
-    RELEASES.into_iter().for_each(start_and_log_in);
+    RELEASES.into_iter().chain([ROTATING_RELEASE]).for_each(start_and_log_in);
 }
 
 fn start_and_log_in(release: &str) {

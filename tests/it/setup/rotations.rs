@@ -1,13 +1,13 @@
 //! `quorate setup rotate-password`: the passwords that each folder and machine accepts, also after an interruption.
 //!
-//! See also: running members and applications, and the program of 0.5 (`tests/system/manual/test_passwords.py`).
+//! See also: running members and applications, and the last release (`tests/system/manual/test_passwords.py`).
 
 use std::fs;
 use std::path::Path;
 
 use quorate_security::sasl::NextPasswords;
 
-use super::{INSTALL, RELEASES, Workspace, mode};
+use super::{INSTALL, RELEASES, ROTATING_RELEASE, Workspace, mode};
 use crate::data_dirs::copy_all;
 use crate::testkit::process::Dir;
 
@@ -307,6 +307,19 @@ fn released_folders_rotate() {
             work.run(line);
             work.run("setup install prod/127.0.0.1 --root m1");
             assert_eq!(work.accepted("m1/etc/quorate", "shop"), expected, "{release}");
+        }
+    }
+}
+
+#[test]
+fn released_rotation_goes_on_and_is_finished_or_abandoned() {
+    for (end, kept) in [(FINISH, 1), (ABANDON, 0)] {
+        let work = Workspace::with_released_ensemble(ROTATING_RELEASE);
+        let passwords = work.bundle_passwords("shop");
+        for (line, expected) in [("setup renew prod/admin", &passwords[..]), (end, &passwords[kept..=kept])] {
+            work.run(line);
+            work.run("setup install prod/127.0.0.1 --root m1");
+            assert_eq!(work.accepted("m1/etc/quorate", "shop"), expected, "{line}");
         }
     }
 }
