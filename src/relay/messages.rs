@@ -73,7 +73,7 @@ pub enum CloseReason {
     OtherTimeout,
     #[error("the next member is read-only")]
     ReadOnly,
-    #[error("the next server is no member, or not Quorate 0.5 or later")]
+    #[error("the next server is no member, or does not run Quorate")]
     OlderMember,
     #[error("the next member has refused a credential or the watches")]
     RestoreRefused,

@@ -269,7 +269,7 @@ mod tests {
                 let ServerMode::Ensemble(member) = load_config(&member.args).unwrap().config.mode else {
                     panic!("three members are no standalone server");
                 };
-                assert_eq!(member.short_silence_max.0, expected_ms, "{settings:?}");
+                assert_eq!(member.leader_silence_max.0, expected_ms, "{settings:?}");
             }
         }
     }

@@ -250,7 +250,8 @@ pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Erro
     let dir = parent(&order.path);
     let _locks = lock_dirs(disk, &Layout::in_dir(parent(dir), ServerId(0)))?;
 
-    // The state may be in another directory, so the marker stays with the log. Earlier releases know only the refusal.
+    // The state may be in another directory, so the marker stays with the log. The refusal counts where the
+    // record is stale or damaged.
     let marker = dir.join(CUT_MARKER);
     replace_file(disk, &marker, b"").map_err(Error::io("write", &marker))?;
     if epochs::are_in(disk, dir) && load_refusal(disk, dir)?.is_complete() {

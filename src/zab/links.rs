@@ -12,7 +12,7 @@ const UNDECIDED_MS: Millis = Millis(3_000);
 const UNEXPECTED_MS: Millis = Millis(300);
 /// How long links stay open after the end of a leadership, so that sent packets arrive.
 const RETIRED_MS: Millis = Millis(2_000);
-/// How long the link of a dismissed learner stays open. One before 0.4 leaves only when it closes.
+/// How long the link of a dismissed learner stays open, so that its last packets arrive.
 const DISMISSED_MS: Millis = Millis(250);
 /// Maximum number of accepted links that wait for a role, except new ones: many guests may open links before the first
 /// packet of any is read.

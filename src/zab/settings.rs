@@ -26,11 +26,9 @@ pub struct Settings {
     pub init_limit_ticks: u64,
     /// `syncLimit`: ticks of silence after which a peer counts as lost.
     pub sync_limit_ticks: u64,
-    /// Silence after which a follower leaves its leader, if both run Quorate. From one tick, in which such a leader
-    /// pings four times, to `sync_limit_ticks`.
+    /// Silence after which a follower leaves its leader, if both run Quorate. It may be below a tick, since such a leader
+    /// pings at least every [`PING_INTERVAL_MAX`].
     pub leader_silence_max: Millis,
-    /// The same if the leader has announced a ping at least every [`PING_INTERVAL_MAX`]. It may be below a tick.
-    pub short_silence_max: Millis,
     /// Whether memberships may change while the ensemble runs.
     pub reconfig: Reconfig,
     /// `standaloneEnabled`: whether a membership with a single server runs without a quorum protocol.
@@ -70,7 +68,6 @@ impl Settings {
             init_limit_ticks: 1,
             sync_limit_ticks: 1,
             leader_silence_max: tick,
-            short_silence_max: tick,
             reconfig,
             standalone_enabled: true,
             observer: false,

@@ -162,7 +162,6 @@ fn settings() -> Settings {
             init_limit_ticks: 10,
             sync_limit_ticks: 5,
             leader_silence_max: Millis(2_000),
-            short_silence_max: Millis(2_000),
             reconfig: quorate_zab::Reconfig::Disabled,
             standalone_enabled: true,
             observer: false,

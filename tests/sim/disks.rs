@@ -152,16 +152,12 @@ impl World {
         }
         let running = self.servers[process.slot.0].running.as_mut().expect("a current process runs");
         let image = running.snapshot.take().expect("a snapshot is being written");
-        let zxid = image.zxid();
         let written = running.files.snapshot(&image, running.replica.log_state());
         let is_full = self.servers[process.slot.0].full_at.is_some();
         match written {
             Err(err) if !(err.is_full() && is_full) => self.on_disk_error(process.slot, &err),
             // The server continues without the snapshot.
-            written => {
-                let written = written.map_err(|err| err.to_string());
-                self.step(process, Event::SnapshotTaken(zxid, written));
-            }
+            Ok(()) | Err(_) => self.step(process, Event::SnapshotEnded),
         }
     }
 

@@ -60,7 +60,7 @@ impl World {
         let running = self.servers[process.slot.0].running.as_ref().expect("a stepping process runs");
         let Some((number, side)) = running.links.get(&link).copied() else { return };
 
-        // Every third link has single ACKs and commits, as with ZooKeeper or an earlier release at its other end.
+        // Every third link has single ACKs and commits, as with ZooKeeper at its other end.
         if let Item::Packet(
             Packet::LearnerInfo { mark: Some(mark), .. } | Packet::LeaderInfo { mark: Some(mark), .. },
         ) = &mut item

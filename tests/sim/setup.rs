@@ -93,7 +93,7 @@ pub struct Setup {
     pub has_log_dir: bool,
     /// Whether promotions, recoveries and restores begin other histories. The checks that assume one are off then.
     pub has_histories: bool,
-    /// Whether leaders send no id of their history, like earlier releases.
+    /// Whether leaders send no id of their history, like ZooKeeper.
     pub hides_lineage_ids: bool,
     /// Number of servers of a second ensemble on the same network. They have the last slots, and the ids of the first servers.
     pub neighbours: usize,
@@ -199,7 +199,7 @@ impl Setup {
     /// Returns the default of `quorate.leaderSilenceInMs`: short, unless `syncLimit` was raised.
     fn leader_silence_max(&self, tick: Millis) -> Millis {
         let sync_limit_ms = tick.0 * self.sync_limit_ticks;
-        Millis(if self.sync_limit_ticks > 5 { sync_limit_ms } else { sync_limit_ms.min(1_000) })
+        Millis(sync_limit_ms.min(if self.sync_limit_ticks > 5 { 2_000 } else { 1_000 }))
     }
 
     /// Returns whether servers may be in read-only mode at times. Their sessions are local then.
@@ -262,7 +262,6 @@ impl Setup {
             init_limit_ticks: self.init_limit_ticks,
             sync_limit_ticks: self.sync_limit_ticks,
             leader_silence_max: self.leader_silence_max(tick),
-            short_silence_max: self.leader_silence_max(tick).min(Millis(2_000)),
             reconfig: self.reconfig,
             standalone_enabled: false,
             observer: false,

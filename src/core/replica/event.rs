@@ -38,7 +38,7 @@ pub enum Event {
     /// Packets that arrived together on a link. Their txns are logged, committed and applied together.
     Packets(LinkId, Vec<Packet>),
     /// The snapshot of `Effect::TakeSnapshot` is durable, or could not be written.
-    SnapshotTaken(Zxid, Result<(), String>),
+    SnapshotEnded,
     /// A client has sent its connect request.
     ClientConnected(ConnId, ConnectRequest),
     /// Requests of a client that the event loop must order: writes, syncs, and reads between them.

@@ -209,7 +209,7 @@ impl Replica {
                 }
                 self.zab.step(now, input);
             }
-            Event::SnapshotTaken(zxid, outcome) => self.snapshots.on_taken(outcome.ok().map(|()| zxid)),
+            Event::SnapshotEnded => self.snapshots.on_ended(),
             Event::ClientConnected(conn, request) => self.on_client_up(now, conn, request),
             Event::Requests(conn, requests) => self.on_requests(now, conn, requests),
             Event::SessionTouched(conn, at) => self.on_touched(conn, at),

@@ -61,17 +61,10 @@ impl Replica {
     pub fn final_snapshot(&self) -> Option<TreeSnapshot> {
         let ensemble = self.zab.ensemble();
         let has_vote = ensemble.members.is_empty() || ensemble.is_voter(self.settings.zab.id);
-        self.exact_tree().filter(|_| has_vote && !self.zab.is_following())
-    }
+        if !has_vote || self.zab.is_following() {
+            return None;
+        }
 
-    /// Like [`final_snapshot`](Self::final_snapshot), for a log that survives. `None` unless a start would replay a txn
-    /// with a wrong digest, for which releases before 0.5 refuse the disk.
-    pub fn snapshot_for_rollback(&self) -> Option<TreeSnapshot> {
-        let is_needed = self.committed_tree(Tree::last_mismatch) > self.snapshots.written;
-        is_needed.then(|| self.exact_tree()).flatten()
-    }
-
-    fn exact_tree(&self) -> Option<TreeSnapshot> {
         // Nothing is durable while a leader's snapshot is written, which may wait for room without an end.
         let is_stored = self.zab.is_data_accepted() && self.zab.durable() > Zxid::ZERO;
 
@@ -108,8 +101,6 @@ pub(super) struct SnapshotScheduler {
     required_after: Option<Zxid>,
     is_writing: bool,
     ended_count: u64,
-    /// The last snapshot that this process has written; 0 for none.
-    written: Zxid,
     /// The started snapshot, while it waits for the log to have its last txn.
     deferred: Option<(SnapshotTrigger, Zxid, TreeSnapshot)>,
 }
@@ -128,7 +119,6 @@ impl SnapshotScheduler {
             required_after: None,
             is_writing,
             ended_count: 0,
-            written: Zxid::ZERO,
             deferred: None,
         };
         snapshots.randomize_threshold();
@@ -196,9 +186,8 @@ impl SnapshotScheduler {
         self.deferred.take_if(|(of, last, _)| *of == trigger && *last <= durable).map(|(.., image)| image)
     }
 
-    /// Records that the snapshot at this zxid was `written`, or has failed. In both cases the next one may start.
-    pub fn on_taken(&mut self, written: Option<Zxid>) {
-        self.written = written.unwrap_or(self.written);
+    /// Records that the snapshot was written, or has failed. In both cases the next one may start.
+    pub fn on_ended(&mut self) {
         self.ended_count += 1;
         self.is_writing = false;
     }
@@ -239,7 +228,7 @@ mod tests {
             for _ in 0..2 {
                 let due = (1..).find(|_| snapshots.is_due_after_txn(1 << 20, 200 << 20)).expect("it is due");
                 assert_eq!(due, 200);
-                snapshots.on_taken(None);
+                snapshots.on_ended();
             }
         }
     }
@@ -249,7 +238,7 @@ mod tests {
         let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 2, bytes: None }, 1);
         snapshots.on_replaced(100 << 20);
         let is_due = |mebibytes: &u64| {
-            snapshots.on_taken(None);
+            snapshots.on_ended();
             snapshots.is_due_after_txn(1 << 20, mebibytes << 20)
         };
         assert_eq!((101..900).filter(is_due).collect::<Vec<_>>(), [200, 400, 800]);
@@ -262,7 +251,7 @@ mod tests {
             let mut snapshots = SnapshotScheduler::new(policy, seed);
             let due = (1..=200).find(|_| snapshots.is_due_after_txn(4, 0)).expect("it is due");
             assert!((51..=100).contains(&due), "{due}");
-            snapshots.on_taken(None);
+            snapshots.on_ended();
             snapshots.set_policy(SnapshotPolicy { txns: 10, bytes: None });
             let due = (1..=200).find(|_| snapshots.is_due_after_txn(400, 0)).expect("it is due");
             assert!((6..=10).contains(&due), "{due}");
@@ -274,7 +263,7 @@ mod tests {
         let mut snapshots = SnapshotScheduler::new(SnapshotPolicy { txns: 2, bytes: None }, 1);
         assert!((0..2).any(|_| snapshots.is_due_after_txn(1, 0)));
         assert!((0..9).all(|_| !snapshots.is_due_after_txn(1, 0)));
-        snapshots.on_taken(None);
+        snapshots.on_ended();
         assert!(snapshots.is_due_after_txn(1, 0));
     }
 }

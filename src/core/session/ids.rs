@@ -95,8 +95,8 @@ fn is_reserved(id: SessionId) -> bool {
     !matches!(NodeKind::of_owner(id.0), NodeKind::Ephemeral(_))
 }
 
-/// Returns whether all ids of the range have the same server, and none is reserved. Guests of earlier releases do not
-/// check that. The reserved ids are the lowest of their server.
+/// Returns whether all ids of the range have the same server, and none is reserved. The reserved ids are the
+/// lowest of their server.
 fn can_begin_range(first: SessionId) -> bool {
     !is_reserved(first) && first.0 & RANDOM_MASK <= RANDOM_MASK - SessionId::GUEST_RANGE
 }

@@ -232,7 +232,7 @@ impl ExceededLimit {
 
 impl Tree {
     /// Returns the limits that a write would exceed, based on applied txns. The write is refused if the last one is
-    /// hard. Malformed parts of limits or usage, which older servers have accepted, are ignored.
+    /// hard. Malformed parts of limits or usage, which ZooKeeper accepts and stored trees may have, are ignored.
     pub fn exceeded_limits(&self, path: &str, growth: UsageDelta) -> Vec<ExceededLimit> {
         let mut exceeded = Vec::new();
         let Some(quota) = self.quotas.covering(path) else { return exceeded };

@@ -4,9 +4,9 @@
 //! login, and the next password.
 //!
 //! Invariants:
-//! * an entry counts only while its fingerprint matches, so any release revokes both passwords when it replaces or removes
-//!   the present one;
-//! * servers before 0.6 take the whole file for the password of a user `.next`, which the random line keeps secret;
+//! * an entry counts only while its fingerprint matches, so replacing or removing the present password revokes
+//!   both;
+//! * the first line has no entry, since 0.6.0 skips it;
 //! * a line without its line break is an error, so a part of a password never logs in.
 
 use std::collections::BTreeMap;

@@ -61,13 +61,12 @@ impl ConfigValidator<'_> {
         let or = |ticks: u32, default: u32| if ticks == 0 { default } else { ticks };
         let init_limit_ticks = or(mode.init_limit_ticks, INIT_LIMIT_TICKS);
         let sync_limit_ticks = or(mode.sync_limit_ticks, SYNC_LIMIT_TICKS);
-        let (leader_silence_max, short_silence_max) = self.leader_silence(tick, sync_limit_ticks);
+        let leader_silence_max = self.leader_silence(tick, sync_limit_ticks);
         MemberSettings {
             observer: true,
             init_limit_ticks,
             sync_limit_ticks,
             leader_silence_max,
-            short_silence_max,
             connect_limit_ticks: init_limit_ticks,
             standalone_enabled: false,
             observer_master: None,

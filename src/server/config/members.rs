@@ -296,7 +296,7 @@ impl ConfigValidator<'_> {
         let sync_limit_ticks = self.number(keys::SYNC_LIMIT, ticks);
         let connect = self.bounded(keys::CONNECT_TO_LEARNER_MASTER_LIMIT);
 
-        let (leader_silence_max, short_silence_max) = self.leader_silence(tick, sync_limit_ticks);
+        let leader_silence_max = self.leader_silence(tick, sync_limit_ticks);
         MemberSettings {
             id: ServerId(0),
             members: EnsembleConfig::default(),
@@ -304,7 +304,6 @@ impl ConfigValidator<'_> {
             init_limit_ticks,
             sync_limit_ticks,
             leader_silence_max,
-            short_silence_max,
             connect_limit_ticks: if connect == 0 { init_limit_ticks } else { connect },
             standalone_enabled: self.is_on(keys::STANDALONE_ENABLED),
             listen_on_all: self.is_on(keys::QUORUM_LISTEN_ON_ALL_IPS),
@@ -315,18 +314,14 @@ impl ConfigValidator<'_> {
         }
     }
 
-    /// Returns `quorate.leaderSilenceInMs` for a leader before 0.5, and for one that pings often. The first pings four times
-    /// per tick, and gets all of a `syncLimit` that is above the values in ZooKeeper's examples.
-    pub(super) fn leader_silence(&mut self, tick: Millis, sync_limit_ticks: u32) -> (Millis, Millis) {
+    /// Returns `quorate.leaderSilenceInMs`. With a short tick, the default is one tick but at least 1 s, or all of a
+    /// `syncLimit` that is above the values in ZooKeeper's examples.
+    pub(super) fn leader_silence(&mut self, tick: Millis, sync_limit_ticks: u32) -> Millis {
         let longest = tick.0 * u64::from(sync_limit_ticks.max(1));
-        let default =
+        let by_ticks =
             if sync_limit_ticks > SYNC_LIMIT_EXAMPLE { longest } else { longest.min(tick.0.max(1_000)) };
-        if self.raw.setting(keys::LEADER_SILENCE_IN_MS).is_none() {
-            return (Millis(default), Millis(default).min(SHORT_SILENCE));
-        }
-        let given =
-            Millis(self.number_or(keys::LEADER_SILENCE_IN_MS, default, tick.min(SHORT_SILENCE).0..=longest));
-        (given.max(tick), given)
+        let default = by_ticks.min(SHORT_SILENCE.0);
+        Millis(self.number_or(keys::LEADER_SILENCE_IN_MS, default, tick.min(SHORT_SILENCE).0..=longest))
     }
 
     fn observer_master(&mut self) -> Option<ObserverMaster> {

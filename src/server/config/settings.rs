@@ -221,11 +221,8 @@ pub struct MemberSettings {
     pub init_limit_ticks: u32,
     /// `syncLimit`: ticks that a learner may be silent or behind. At least 1.
     pub sync_limit_ticks: u32,
-    /// `quorate.leaderSilenceInMs`, but at least a tick: how long a follower waits for a silent leader of Quorate before
-    /// 0.5. Default one tick but at least 1 s; `syncLimit` ticks if `syncLimit` is above 5.
+    /// `quorate.leaderSilenceInMs`: how long a follower waits for a silent leader that runs Quorate. Default 2 s at most.
     pub leader_silence_max: Millis,
-    /// `quorate.leaderSilenceInMs` for later leaders, which ping more often. Default the same, but at most 2 s.
-    pub short_silence_max: Millis,
     /// `connectToLearnerMasterLimit`: ticks within which a learner must connect to its leader. Default `initLimit`.
     pub connect_limit_ticks: u32,
     /// `standaloneEnabled`: if true, a reconfig must leave at least two participants.

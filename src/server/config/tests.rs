@@ -61,22 +61,7 @@ fn member_takes_its_client_port_from_its_own_line() {
 }
 
 #[test]
-fn leader_that_pings_often_gets_two_seconds_at_most() {
-    for (lines, expected) in [
-        ("tickTime=2000\nsyncLimit=10\n", (2_000, 20_000)), // ClickHouse
-        ("tickTime=6000\nsyncLimit=5\n", (2_000, 6_000)),   // HBase
-        ("tickTime=200\nsyncLimit=5\n", (1_000, 1_000)),
-        ("tickTime=6000\nsyncLimit=5\nquorate.leaderSilenceInMs=3000\n", (3_000, 6_000)),
-        ("tickTime=2000\nsyncLimit=10\nquorate.leaderSilenceInMs=9000\n", (9_000, 9_000)),
-    ] {
-        let (config, _) = read(&TWO.replace("syncLimit=5\n", lines), &found(Some("2"))).expect("it is valid");
-        let ServerMode::Ensemble(mode) = config.mode else { panic!("three servers are an ensemble") };
-        assert_eq!((mode.short_silence_max.0, mode.leader_silence_max.0), expected, "{lines}");
-    }
-}
-
-#[test]
-fn silence_of_an_older_leader_is_short_unless_sync_limit_was_raised() {
+fn silent_leader_gets_two_seconds_at_most_by_default() {
     let limit = |lines: &str| {
         let (config, _) = read(&TWO.replace("syncLimit=5\n", lines), &found(Some("2")))?;
         let ServerMode::Ensemble(mode) = config.mode else { panic!("three servers are an ensemble") };
@@ -87,7 +72,10 @@ fn silence_of_an_older_leader_is_short_unless_sync_limit_was_raised() {
         ("tickTime=2000\nsyncLimit=5\n", 2_000), // zoo_sample.cfg
         ("tickTime=200\nsyncLimit=5\n", 1_000),
         ("tickTime=200\nsyncLimit=2\n", 400),
-        ("tickTime=2000\nsyncLimit=6\n", 12_000),
+        ("tickTime=200\nsyncLimit=6\n", 1_200),
+        ("tickTime=2000\nsyncLimit=10\n", 2_000), // ClickHouse
+        ("tickTime=6000\nsyncLimit=5\n", 2_000),  // HBase
+        ("tickTime=6000\nsyncLimit=5\nquorate.leaderSilenceInMs=3000\n", 3_000),
         ("tickTime=2000\nsyncLimit=6\nquorate.leaderSilenceInMs=2500\n", 2_500),
         ("tickTime=2000\nsyncLimit=5\nquorate.leaderSilenceInMs=10000\n", 10_000),
     ] {

@@ -1,7 +1,7 @@
 //! Java properties that a container applies, although ZooKeeper reads their keys only from `zoo.cfg`.
 //!
 //! Such a property changes the behaviour of a server that replaces ZooKeeper: with `-Dzookeeper.sslQuorum=true`, it
-//! cannot reach its peers. Released versions apply it, so only a start on ZooKeeper's own data is refused.
+//! cannot reach its peers. Containers of 0.6.0 may rely on it, so only a start on ZooKeeper's own data is refused.
 
 use std::fs;
 use std::path::Path;

@@ -57,14 +57,12 @@ pub struct EndedLoop {
     pub durable: watch::Receiver<WriteSeq>,
     /// The tree with every write that this server has acknowledged to a client, if a snapshot of it could be of use.
     pub tree: Option<TreeSnapshot>,
-    /// The same, if an earlier release needs a snapshot to open a log that survives.
-    pub rollback_tree: Option<TreeSnapshot>,
 }
 
 impl EndedLoop {
     fn of(driver: Box<Driver>, inbox: Inbox, durable: watch::Receiver<WriteSeq>) -> EndedLoop {
-        let (tree, rollback_tree) = (driver.replica.final_snapshot(), driver.replica.snapshot_for_rollback());
-        EndedLoop { executor: driver.executor, inbox, durable, tree, rollback_tree }
+        let tree = driver.replica.final_snapshot();
+        EndedLoop { executor: driver.executor, inbox, durable, tree }
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::config::Config;
 use crate::exit::Failure;
@@ -34,7 +34,7 @@ pub async fn finish(
     shutdown: &CancellationToken,
     tasks: &TaskTracker,
 ) -> Result<(), Failure> {
-    let EndedLoop { executor, inbox, mut durable, tree, rollback_tree } = ended;
+    let EndedLoop { executor, inbox, mut durable, tree } = ended;
     let EffectExecutor { mut writes, written, snapshots, clients, peers, .. } = executor;
 
     // No further txn arrives, so a pause of the log would only delay the stop.
@@ -67,21 +67,17 @@ pub async fn finish(
     // A snapshot must not be ahead of the log, which may survive. The roll records the log's end in `dataDir`: without
     // that, a start without the log would take the snapshot for another server's, and forget the lineage.
     let has_temporary_log = config.identity.as_ref().is_some_and(|files| files.has_temporary_log);
-    let (tree, reason) = match has_temporary_log {
-        true => (tree, "the log is temporary"),
-        false => (rollback_tree, "releases before 0.5 would refuse a digest in the log"),
-    };
     let mut saved = Ok(());
-    if let Some(tree) = tree.filter(|_| !writes.is_discarding()) {
+    if let Some(tree) = tree
+        && has_temporary_log
+        && !writes.is_discarding()
+    {
         writes.roll();
         if durable.wait_for(|durable| *durable >= written).await.is_ok() {
-            saved = tokio::task::spawn_blocking(move || write_snapshot(&snapshots, &tree, reason))
+            saved = tokio::task::spawn_blocking(move || write_snapshot(&snapshots, &tree))
                 .await
                 .expect(TASK_ENDS);
         }
-    }
-    if !has_temporary_log && let Err(error) = std::mem::replace(&mut saved, Ok(())) {
-        warn!(%error, "snapshot failed; the log has every txn");
     }
 
     // The disk thread ends last, after it has made every write durable.
@@ -91,9 +87,9 @@ pub async fn finish(
 
 /// Writes the last snapshot at full speed. It has no timeout: giving up could lose writes, whereas a supervisor that kills
 /// the server meanwhile leaves the same files as a crash.
-fn write_snapshot(snapshots: &Snapshots, tree: &TreeSnapshot, reason: &str) -> Result<(), Error> {
+fn write_snapshot(snapshots: &Snapshots, tree: &TreeSnapshot) -> Result<(), Error> {
     let (zxid, started) = (tree.zxid(), Instant::now());
-    info!(%zxid, "writing a snapshot before the stop, since {reason}");
+    info!(%zxid, "writing a snapshot before the stop, since the log is temporary");
     snapshots.write_final(zxid, tree.digest(), |out| tree.write_body(out))?;
     info!(%zxid, took = ?started.elapsed(), "snapshot written");
     Ok(())

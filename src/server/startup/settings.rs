@@ -44,7 +44,6 @@ pub fn of_replica(
                 init_limit_ticks: u64::from(mode.init_limit_ticks),
                 sync_limit_ticks: u64::from(mode.sync_limit_ticks),
                 leader_silence_max: mode.leader_silence_max,
-                short_silence_max: mode.short_silence_max,
                 reconfig,
                 standalone_enabled: mode.standalone_enabled,
                 observer: mode.observer,

@@ -159,8 +159,7 @@ impl UndoJournal {
     fn clear(self, disk: &dyn Disk, layout: &Layout) -> Result<UndoJournal, Error> {
         let (dir, kept) = (layout.snapshots(), |path: &Path| kept_path(path, self.kept_as));
 
-        // The record stays in place until the end. It shows earlier releases, which ignore the journal, that txns are
-        // missing.
+        // The record stays in place until the end. It shows that txns are missing, even if the journal gets lost.
         if let Some(record) = read_file(disk, &state_path(&dir))? {
             write(disk, &kept(&state_path(&dir)), &record)?;
         }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * each file holds its old number or its new one after a crash, and `acceptedEpoch` is written first;
-//! * the files are for Apache ZooKeeper and earlier releases, and for a start without a current `quorate-state`.
+//! * the files are for Apache ZooKeeper, and for a start without a current `quorate-state`.
 //!
 //! See also: when an epoch is promised or adopted (`zab`).
 

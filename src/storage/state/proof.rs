@@ -64,7 +64,7 @@ impl Evidence {
             Some(_) | None => {}
         }
 
-        // Without a record, or under an earlier release, only `quorate-refusal` shows that the disk is not complete.
+        // Without a record, or with a stale one, only `quorate-refusal` shows that the disk is not complete.
         evidence.state = record.as_ref().map(|record| record.state.clone()).unwrap_or_default();
         if evidence.state.condition.is_complete() {
             evidence.state.condition = match load_refusal(disk, &dir)? {

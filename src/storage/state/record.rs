@@ -1,4 +1,4 @@
-//! The format of `quorate-state`, and of `quorate-refusal`, which shows its condition to earlier releases.
+//! The format of `quorate-state`, and of `quorate-refusal`, which keeps its condition if the record is stale or damaged.
 //!
 //! Invariants:
 //! * `quorate-refusal` exists whenever the stored condition is not complete;

@@ -24,10 +24,10 @@ const ROOM_SCHEME: &str = "quorate-write-room";
 const MEMORY_SCHEME: &str = "quorate-memory-limit";
 /// The scheme of the identity by which a learner reports progress of its disk.
 const PROGRESS_SCHEME: &str = "quorate-disk-progress";
-/// The scheme of the identity with a leader's history. Earlier releases would take further data for a guest's session
-/// ids.
+/// The scheme of the identity with a leader's history. Further data in the extension would be read as a guest's
+/// session ids.
 const LINEAGE_SCHEME: &str = "quorate-history";
-/// The scheme of the identity with the ancestors of that history. Release 0.2 would not parse a longer lineage.
+/// The scheme of the identity with the ancestors of that history.
 const ANCESTORS_SCHEME: &str = "quorate-ancestors";
 /// The scheme of the identity with the txn after which that history has those of a standalone server.
 const STANDALONE_SCHEME: &str = "quorate-standalone";
@@ -119,7 +119,7 @@ pub(super) fn identities_of(mark: &QuorateExtension) -> impl Iterator<Item = Id>
     identities.into_iter().flatten().map(|(scheme, id)| Id::new(scheme, id))
 }
 
-/// Decodes what follows the fields of a reply about a session that older servers read.
+/// Decodes what follows the fields of a reply about a session that ZooKeeper reads.
 pub(super) fn resume_info(reader: &mut Reader) -> Option<ResumeInfo> {
     let last_write = Zxid(reader.i64("last write").ok()?);
     Some(ResumeInfo { last_write, has_all_moves: reader.bool("all moves").ok()? })

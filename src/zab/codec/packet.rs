@@ -81,7 +81,7 @@ pub struct QuorateExtension {
     /// In LEADERINFO: the leader's feature flags of ClickHouse Keeper, whose operations a forwarded multi may then
     /// have.
     pub keeper_flags: Option<u16>,
-    /// In LEADERINFO: whether the sender accepts [`Packet::Renew`], which 0.2 does not.
+    /// In LEADERINFO: whether the sender accepts [`Packet::Renew`].
     pub accepts_renewals: bool,
     /// In LEADERINFO: whether the sender and its leader accept [`Packet::Claim`], and that leader logs the moves of sessions.
     /// In OBSERVERINFO: whether the sender has just lost its observer master, and has sessions to claim.
@@ -89,7 +89,8 @@ pub struct QuorateExtension {
     /// In LEADERINFO: whether the sender counts an ACK for all earlier txns. In FOLLOWERINFO: whether it accepts
     /// [`Packet::CommitRange`].
     pub accepts_ranges: bool,
-    /// In LEADERINFO: whether the sender pings at least every [`PING_INTERVAL_MAX`](crate::PING_INTERVAL_MAX).
+    /// In LEADERINFO: whether the sender pings at least every [`PING_INTERVAL_MAX`](crate::PING_INTERVAL_MAX). Every leader
+    /// does, but a follower of 0.6.0 waits longer for one that does not say so.
     pub pings_often: bool,
     /// In LEADERINFO: whether the replies about sessions have a [`ResumeInfo`], and the leader sends
     /// [`Packet::MoveUnrecorded`].
@@ -240,7 +241,7 @@ pub enum Packet {
     /// PING (5) from a learner that reports its free disk space, as an identity, which other leaders ignore in a PING.
     SpaceReport(DiskSpace),
     /// PING (5) without a zxid from a leader or observer master: the writes for which a quorum has space, as an identity.
-    /// Quorate before 0.4 takes it for a sign of life. Apache ZooKeeper never gets it.
+    /// Apache ZooKeeper never gets it.
     Room(WriteRoom),
     /// PING (5) from a learner that reports its memory limit in bytes, in the same way.
     MemoryLimit(u64),
@@ -259,16 +260,15 @@ pub enum Packet {
         session: SessionId,
         /// Whether it is alive. If so, it belongs to the learner from now on.
         valid: bool,
-        /// `None` if it is not, and from a server before 0.5.
+        /// `None` if it is not, and from Apache ZooKeeper.
         info: Option<ResumeInfo>,
     },
     /// A learner requests a session for a connection. It replaces REVALIDATE between servers that accept claims.
     Claim(SessionId, Claim),
     /// The reply to the oldest claim: the connection's ticket from now on, or `None` if it does not get the session.
-    /// Servers before 0.5 add no information.
     Claimed(SessionId, Option<Ticket>, Option<ResumeInfo>),
     /// The leader has given a session to another connection, and a quorum may not get a record of that. Only between
-    /// Quorate servers; releases before 0.5 skip it.
+    /// Quorate servers.
     MoveUnrecorded,
     /// A new epoch is being established, or has just been. Likewise.
     NewEpoch {
@@ -276,7 +276,7 @@ pub enum Packet {
         has_quorum: bool,
     },
     /// The sender's last packet: a forwarded request will never get a txn if the learner's next synchronization lacks it.
-    /// Only between Quorate servers; releases before 0.4 skip it.
+    /// Only between Quorate servers.
     Dismiss,
     /// SYNC (7): the oldest pending sync of this learner is complete.
     Sync,

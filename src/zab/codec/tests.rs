@@ -335,10 +335,9 @@ proptest! {
     }
 }
 
-/// Released versions and Apache ZooKeeper read the fields that they know: a PING is a sign of life without sessions,
-/// and an epoch is an epoch.
+/// Apache ZooKeeper reads the fields that it knows: a PING is a sign of life without sessions, and an epoch is an epoch.
 #[test]
-fn older_leaders_ignore_learner_extensions() {
+fn apache_leader_ignores_learner_extensions() {
     let data_of = |packet: &Packet| {
         Reader::new(Bytes::from(bytes_of(packet)).slice(12..)).buffer("data").expect("a record")
     };

@@ -78,7 +78,7 @@ impl ZabContext {
         };
         let report = self.own_report(role);
 
-        // Earlier releases order disks by this epoch, and a refused history is better only than none.
+        // Peers compare disks by this epoch, and a refused history is better only than none.
         let epoch = if self.refusal().is_some() { Epoch(0) } else { report.disk.rank().0 };
         let history =
             Some(DiskHistory { is_complete: self.disk.is_complete(), epoch, last: self.log_tail.last() });

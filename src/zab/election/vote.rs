@@ -51,7 +51,7 @@ pub struct Vote {
     pub epoch: i64,
 }
 
-/// The history on a server's disk, in the form that earlier releases read and write.
+/// The usable history on a server's disk. A [`PeerReport`] has what is on the disk, even if it cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskHistory {
     /// Whether it has everything that this server has acknowledged.
@@ -69,7 +69,7 @@ pub struct PeerReport {
     pub disk: DiskSummary,
     pub lineage: Option<Lineage>,
     pub ancestors: Ancestors,
-    /// `None` if none is configured, and from release 0.2.
+    /// `None` if none is configured.
     pub ensemble_id: Option<String>,
     /// The text of a membership that is proposed but not committed.
     pub proposed: Option<String>,
@@ -96,7 +96,7 @@ pub struct Notification {
     pub config: Option<String>,
     /// The sender's disk. Only from a Quorate server; Apache ZooKeeper ignores data after its own fields.
     pub history: Option<DiskHistory>,
-    /// `None` from Apache ZooKeeper and from earlier releases, which ignore it.
+    /// `None` from Apache ZooKeeper, which ignores it.
     pub report: Option<Box<PeerReport>>,
 }
 
@@ -315,10 +315,8 @@ impl PeerReport {
         let lineage = reader.string("history").ok()?.and_then(|text| Lineage::parse(&text));
         let disk = DiskSummary { condition, epoch, last, history: lineage.map(|lineage| lineage.id) };
         let proposed = reader.string("proposed membership").ok()?;
-
-        // The report of release 0.2 ends here.
-        let ensemble_id = reader.string("ensemble id").ok().flatten();
-        let ancestors = reader.string("ancestors").ok().flatten().and_then(|text| Ancestors::parse(&text));
+        let ensemble_id = reader.string("ensemble id").ok()?;
+        let ancestors = reader.string("ancestors").ok()?.and_then(|text| Ancestors::parse(&text));
         Some(PeerReport {
             role,
             disk,

@@ -116,10 +116,8 @@ impl Follower {
         self.announced.are_moves_recorded = self.accepted.resume_info;
 
         // A Quorate leader pings more often, so its silence is noticed earlier.
-        if let Some(mark) = &mark {
-            let settings = &ctx.settings;
-            self.announced.silence_max =
-                if mark.pings_often { settings.short_silence_max } else { settings.leader_silence_max };
+        if self.quorate {
+            self.announced.silence_max = ctx.settings.leader_silence_max;
         }
 
         // An observer master passes on whether its leader accepts renewals, which only Quorate does.
@@ -128,7 +126,7 @@ impl Follower {
             self.announced.leader_product = LeaderProduct::Quorate;
         }
 
-        // A leader of release 0.2 names no ancestors.
+        // A leader whose disk 0.2 wrote has no ancestors on record.
         let QuorateExtension { lineage, ancestors, standalone_after, .. } = *mark.unwrap_or_default();
         let named = Some(ancestors).filter(|it| lineage.is_some() && !it.is_empty());
         let ancestors = named.unwrap_or_else(|| ctx.ancestors_of(lineage));

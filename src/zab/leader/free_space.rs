@@ -1,7 +1,7 @@
 //! Free disk space and memory limits of the voters: a leader with enough of both must not exhaust those of a quorum.
 //!
 //! Invariants:
-//! * a follower that has reported nothing has enough: older servers and Apache ZooKeeper never report. A follower
+//! * a follower that has reported nothing has enough: Apache ZooKeeper never reports. A follower
 //!   reports before its first reply to a ping, and until then it counts as having the leader's space.
 //!
 //! See also: the leader's own disk (`fitness`), which requests a level refuses (`replica`).

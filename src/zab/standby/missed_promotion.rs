@@ -32,7 +32,7 @@ impl Standby {
         }
     }
 
-    /// Asks one peer for its state. To earlier releases this is a notification without a vote and without a disk.
+    /// Asks one peer for its state, by a notification without a vote.
     pub(crate) fn send_inquiry(ctx: &mut ZabContext, peer: ServerId) {
         let report = Some(ctx.own_report(PeerRole::Standby));
         let Some(standby) = ctx.standby.as_mut().filter(|standby| standby.own.members.contains_key(&peer))
@@ -83,8 +83,8 @@ impl Standby {
             return Some((epoch, report.disk.epoch >= epoch));
         }
 
-        // An earlier release shows it only by its leader: with the epoch of a promotion, or the membership of an
-        // exchange.
+        // A member that has replaced its disk since, or runs ZooKeeper, shows it only by its leader: with the epoch of a
+        // promotion, or the membership of an exchange.
         let members =
             EnsembleConfig::parse(notification.config.as_deref().filter(|_| notification.has_leader())?)
                 .ok()?;

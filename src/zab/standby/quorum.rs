@@ -94,14 +94,12 @@ impl Standby {
         (!ctx.membership.proposed().is_some_and(is_exchange)).then_some(&standby.quorum)
     }
 
-    /// Whether a notification comes from a standby, and so is no vote. Earlier releases do not report their role.
+    /// Whether a notification comes from a standby, and so is no vote. Apache ZooKeeper reports no role, but a voter
+    /// that takes itself for an observer sends no vote either.
     pub(crate) fn is_sender(ctx: &ZabContext, from: ServerId, notification: &Notification) -> bool {
         match &notification.report {
             Some(report) => report.role == PeerRole::Standby,
-            None => {
-                notification.is_standby_report()
-                    || notification.vote == NO_VOTE && ctx.membership.current().is_voter(from)
-            }
+            None => notification.vote == NO_VOTE && ctx.membership.current().is_voter(from),
         }
     }
 

@@ -8,7 +8,7 @@ use quorate_base::SessionId;
 
 #[test]
 fn only_a_leader_that_accepts_ranges_gets_cumulative_acks() {
-    for (mark, expected) in [(None, &[1, 2, 3][..]), (earlier_release(), &[1, 2, 3]), (with_ranges(), &[3])] {
+    for (mark, expected) in [(None, &[1, 2, 3][..]), (without_ranges(), &[1, 2, 3]), (with_ranges(), &[3])] {
         let solo = following_with_three_txns(mark);
         assert_eq!(solo.sent, Vec::from_iter(expected.iter().map(|counter| Packet::Ack(zxid(*counter)))));
     }
@@ -17,13 +17,13 @@ fn only_a_leader_that_accepts_ranges_gets_cumulative_acks() {
 #[test]
 fn only_a_follower_that_accepts_ranges_gets_cumulative_commits() {
     let mut solo =
-        leading([(false, None), (false, earlier_release()), (false, with_ranges()), (true, with_ranges())]);
+        leading([(false, None), (false, without_ranges()), (false, with_ranges()), (true, with_ranges())]);
     propose(&mut solo, [1, 2, 3]);
     solo.tell(Input::Tick);
 
     let single = [1, 2, 3].map(|counter| Packet::Commit(zxid(counter)));
     assert_eq!(commits_on(&solo, 2), single, "Apache ZooKeeper");
-    assert_eq!(commits_on(&solo, 3), single, "an earlier release");
+    assert_eq!(commits_on(&solo, 3), single, "an extension without ranges");
     assert_eq!(commits_on(&solo, 4), [range(1, 3)]);
     assert_eq!(
         commits_on(&solo, 5),
@@ -63,8 +63,7 @@ fn commit_range_after_a_gap_or_beyond_the_log_closes_the_link() {
     }
 }
 
-/// The extension of releases 0.2 and 0.3.
-fn earlier_release() -> Option<Box<QuorateExtension>> {
+fn without_ranges() -> Option<Box<QuorateExtension>> {
     Some(Box::default())
 }
 

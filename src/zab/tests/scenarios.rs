@@ -379,7 +379,6 @@ fn counter_overflow_stops_proposals() {
         init_limit_ticks: 10,
         sync_limit_ticks: 5,
         leader_silence_max: Millis(1_000),
-        short_silence_max: Millis(1_000),
         reconfig: Reconfig::Disabled,
         standalone_enabled: true,
         observer: false,

@@ -43,7 +43,7 @@ impl SlowEnsemble {
             (node.busy_until, node.install_ms) = (NEVER, NEVER);
             let settings = &mut node.zab.as_mut().expect("it is up").ctx.settings;
             (settings.init_limit_ticks, settings.sync_limit_ticks) = (init_limit, sync_limit);
-            (settings.leader_silence_max, settings.short_silence_max) = (Millis(TICK), Millis(TICK));
+            settings.leader_silence_max = Millis(TICK);
         }
         let disks =
             world.nodes.keys().map(|node| (*node, SlowDisk { sync_ms, ..SlowDisk::default() })).collect();

@@ -29,7 +29,7 @@ fn connect(solo: &mut Solo, leader: i64) -> ServerId {
         solo.tell(Input::Tick);
         solo.tell(Input::LinkUp { link: LINK, dialed: Some(id(leader)) });
         if let Some(Packet::LearnerInfo { observer, id, config_version, .. }) = solo.sent.last() {
-            assert!(observer, "a follower's acknowledgements would count for an old release");
+            assert!(observer, "a follower's acknowledgements would count in the source's quorum");
             assert_eq!(*config_version, Some(Zxid::ZERO));
             return id.expect("an id");
         }

@@ -207,14 +207,6 @@ fn automatic_recovery_does_not_choose_between_unrelated_complete_disks() {
 }
 
 #[test]
-fn report_of_release_0_2_has_no_ensemble_id_and_no_ancestors() {
-    let (sent, mut frame) = (notification(Leading, Some(later(Origin::Restore))), bytes::BytesMut::new());
-    sent.encode(&mut frame);
-    let without_two_lengths = 4..frame.len() - 8;
-    assert_eq!(Notification::decode(frame.freeze().slice(without_two_lengths)), Ok(sent));
-}
-
-#[test]
 fn empty_learner_takes_the_link_of_a_voter_only_after_its_silence() {
     let mut solo = leading_two();
     for (link, expected) in [(LinkId(8), LinkId(2)), (LinkId(9), LinkId(9))] {

@@ -112,7 +112,7 @@ impl World {
             last_zxid: zab.last_logged.0,
             last_proposed: standby.map_or(0, |standby| standby.last_proposed.0),
             age_ms: standby.and_then(|standby| standby.age).map(|age| age.0),
-            is_complete: Some(zab.disk.condition.is_complete()),
+            is_complete: zab.disk.condition.is_complete(),
             future_members: own.lines(),
             future_voters: own.voters().map(|member| member.id.0).collect(),
             source_clients: self.setup.ids().map(|id| format!("s{id}:2181")).collect(),

@@ -1,5 +1,4 @@
-//! Compatibility: a learner sends claims only to a source that accepts them. ZooKeeper and releases before 0.4 do not
-//! know that packet.
+//! Compatibility: a learner sends claims only to a source that accepts them. ZooKeeper does not know that packet.
 //!
 //! See also: the phases of a link (`messages`), the types of txns that ZooKeeper knows (`wire`).
 

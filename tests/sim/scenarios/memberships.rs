@@ -160,7 +160,7 @@ fn start_copy(world: &mut World, slot: Slot, change: impl Fn(&mut Settings)) -> 
                     }
                     Effect::TakeSnapshot(image) => {
                         files.snapshot(&image, replica.log_state()).expect("its disk has no faults");
-                        events.push_back(Event::SnapshotTaken(image.zxid(), Ok(())));
+                        events.push_back(Event::SnapshotEnded);
                     }
                     // There are no other servers, and no clients.
                     _ => {}

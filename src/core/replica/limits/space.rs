@@ -81,7 +81,7 @@ impl Replica {
             ServingRole::Leading(leading) => leading.space.room(&self.own_space),
             ServingRole::Learning(learning) => match self.zab.announced_room() {
                 Some(room) => room,
-                // A leader before 0.4 announces nothing, and each of its refusals is a txn on this disk.
+                // No announcement has arrived yet, and each of the leader's refusals is a txn on this disk.
                 None if learning.is_refused_recently() => self.own_space.room_at(self.disk_space(), 0),
                 None => WriteRoom::All,
             },

@@ -44,7 +44,7 @@ struct PendingClaim {
 pub(crate) struct SessionGrant {
     /// `None` if the leader accepts no claims.
     pub ticket: Option<Ticket>,
-    /// `None` unless the leader and every server on the way run 0.5 or later.
+    /// `None` unless the leader and every server on the way run Quorate.
     pub info: Option<ResumeInfo>,
 }
 

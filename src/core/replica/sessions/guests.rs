@@ -108,7 +108,7 @@ impl Guests {
         }
     }
 
-    /// Applies the policy that a member has sent, if this server is a guest. Older members send none.
+    /// Applies the policy that a member has sent, if this server is a guest. ZooKeeper sends none.
     pub fn adopt_policy(
         &mut self,
         mark: Option<&QuorateExtension>,

@@ -203,18 +203,10 @@ fn mismatch_under_an_apache_leader_costs_the_vote_only_if_it_outlasts_a_gap() {
             "{case}"
         );
         assert_eq!((status.digest_mismatch_count, status.zab.has_vote), (wrong_count, !is_wrong), "{case}");
-        assert_eq!(replica.snapshot_for_rollback().is_some(), !is_wrong, "{case}");
     }
 }
 
 #[test]
 fn first_mismatch_under_a_quorate_leader_costs_the_vote() {
     assert!(after_digests(Some(Box::default()), vec![(set("/", 1), 0, 7)]).replica.has_wrong_tree());
-}
-
-#[test]
-fn snapshot_after_a_mismatch_spares_the_one_for_a_rollback() {
-    let mut member = after_digests(None, vec![(set("/", 1), 0, 7), (set("/", 2), 0, 0)]);
-    member.step(Event::SnapshotTaken(Zxid::new(Epoch(1), 1), Ok(())));
-    assert!(member.replica.snapshot_for_rollback().is_none());
 }

@@ -25,7 +25,7 @@ fn time_until_closed(ensemble: &mut TestEnsemble, conn: ClientConn) -> u64 {
 
 /// Creates an ensemble whose followers stay with a silent leader for `syncLimit`.
 fn patient_ensemble() -> TestEnsemble {
-    TestEnsemble::with(|settings| settings.zab.short_silence_max = Millis(10_000))
+    TestEnsemble::with(|settings| settings.zab.leader_silence_max = Millis(10_000))
 }
 
 #[test]

@@ -82,7 +82,6 @@ pub(super) fn settings() -> Settings {
             init_limit_ticks: 10,
             sync_limit_ticks: 5,
             leader_silence_max: Millis(2_000),
-            short_silence_max: Millis(2_000),
             reconfig: zab::Reconfig::Disabled,
             standalone_enabled: true,
             observer: false,
@@ -320,9 +319,7 @@ impl TestServer {
                             events.extend(self.send_to_client(id, ConnectionMessage::Notify(zxid)));
                         }
                     }
-                    Effect::TakeSnapshot(image) => {
-                        events.push_back(Event::SnapshotTaken(image.zxid(), Ok(())))
-                    }
+                    Effect::TakeSnapshot(_) => events.push_back(Event::SnapshotEnded),
                     Effect::QuotaExceeded(limit) => self.exceeded_limits.push(limit),
                     Effect::Status(_) | Effect::Ensemble(_) | Effect::TransferFinished(_) => {}
                     Effect::MarkCommitted(_) | Effect::Admission(_) => {}

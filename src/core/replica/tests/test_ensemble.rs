@@ -259,7 +259,7 @@ impl TestEnsemble {
             }
             Effect::TakeSnapshot(image) => {
                 self.snapshots.push((id, image.zxid()));
-                self.queue.push_back((id, Event::SnapshotTaken(image.zxid(), Ok(()))));
+                self.queue.push_back((id, Event::SnapshotEnded));
             }
             Effect::TransferFinished(done) => self.transferred = Some(done),
             Effect::Status(status) => drop(self.reported.insert(id, status)),

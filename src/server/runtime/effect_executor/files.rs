@@ -45,8 +45,8 @@ impl EffectExecutor {
     ) {
         // A guest stores nothing, and its admin port takes no requests for snapshots.
         if self.writes.is_discarding() {
-            let (inbox, taken) = (self.inbox.clone(), Event::SnapshotTaken(image.zxid(), Ok(())));
-            self.tasks.spawn(async move { drop(inbox.send(taken).await) }); // the event loop may have ended
+            let inbox = self.inbox.clone();
+            self.tasks.spawn(async move { drop(inbox.send(Event::SnapshotEnded).await) }); // the event loop may have ended
             return;
         }
 
@@ -97,8 +97,7 @@ impl EffectExecutor {
             }
 
             // The event loop is notified of a failure, too: it starts no other snapshot before this one has ended.
-            let outcome = written.map_err(|error| error.to_string());
-            drop(inbox.blocking_send(Event::SnapshotTaken(zxid, outcome))); // the event loop may have ended
+            drop(inbox.blocking_send(Event::SnapshotEnded)); // the event loop may have ended
         });
     }
 }

@@ -133,7 +133,7 @@ impl PeerDisks {
             return None;
         }
 
-        // With this promise a winner of Apache ZooKeeper or of an earlier release begins in the new epoch, too.
+        // With this promise a winner that runs Apache ZooKeeper begins in the new epoch, too.
         if disks[&vote.leader].condition != DiskCondition::Restored {
             log_recovery(vote.leader, &disks);
             ctx.accept_epoch(ctx.peers.recovery_epoch(ctx));

@@ -102,7 +102,7 @@ fn removal_during_a_pause_closes_connections() {
     });
 }
 
-/// To its learners, a leader with `quorate.keepConnections=false` looks like one of an earlier release.
+/// To its learners, a leader with `quorate.keepConnections=false` looks like ZooKeeper's.
 #[test]
 fn old_or_new_leader_without_claims_closes_connections() {
     run_with_clients(setup(0), "leader without claims", 0, |world| {

@@ -15,7 +15,7 @@ use crate::world::World;
 /// Time between the source and what returns in its place, so that they have different sessions.
 const LATER_MS: i64 = 3_600_000;
 
-/// Runs a scenario with a source that sends the id of its history, and with one that does not, like earlier releases.
+/// Runs a scenario with a source that sends the id of its history, and with one that does not, like ZooKeeper.
 fn run_with_and_without_ids(name: &str, scenario: impl Fn(&mut World)) {
     for hides_ids in [false, true] {
         run_variants(&format!("{name}, hidden ids: {hides_ids}"), VARIANTS, hides_ids, &scenario);

@@ -38,7 +38,7 @@ impl QuorumTransport {
         };
         presence.on_probe(peer, Ok(()));
 
-        // Earlier releases warn of a connection that ends before its handshakes.
+        // The target would count a connection that ends before its handshakes as a failure.
         if let Ok(stream) =
             dial::secure(stream, tls, &addresses, (Instant::now(), TIMEOUT), SaslTiming::AtOnce).await
         {
