@@ -38,7 +38,7 @@ jobs:
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
-          # The tests build earlier releases from their commits.
+          # The tests build the last release from its commit.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/setup

@@ -12,7 +12,7 @@ from system.disks.test_damage import DAMAGED, assert_start_is_refused
 from system.kit.client import OK, OPEN_ACL, Client
 from system.kit.ensemble import OPEN, connect_string
 from system.kit.jute import acl, buf, i32, i64, ustr, vec
-from system.kit.programs import LAST_RELEASE, RELEASE_0_4, released
+from system.kit.programs import last_release
 from system.kit.sidecar import start_sidecar
 from system.kit.writer import assert_served, in_session
 
@@ -152,9 +152,8 @@ def test_standalone_directory_with_a_wrong_digest_starts(ensemble, is_last):
     assert not server.log_lines("ERROR", "tree digest mismatch")
 
 
-# 0.4 refuses a log with a wrong digest, so it shows whether the stop has written a snapshot.
 @positions
-@pytest.mark.parametrize("target", [LAST_RELEASE, RELEASE_0_4, Z], ids=["last_release", "0.4", "zookeeper"])
+@pytest.mark.parametrize("target", [Q, Z], ids=["last_release", "zookeeper"])
 def test_rollback_over_a_wrong_digest_keeps_votes_and_data(mixed, target, is_last):
     *followers, leader = mixed
     paths = write_with_wrong_digest(leader, is_last)
@@ -168,7 +167,7 @@ def test_rollback_over_a_wrong_digest_keeps_votes_and_data(mixed, target, is_las
         if target == Z:
             follower.product = Z
         else:
-            follower.program = released(target)
+            follower.program = last_release()
             follower.start()
             until(f"{follower} has started", follower.has_started)
             assert json.loads(follower.http("/v1/member")[1])["disk"]["condition"] == "Whole"

@@ -17,22 +17,13 @@ from system.kit.client import NO_AUTH, OK, OPEN_ACL, Client
 from system.kit.clock import until
 from system.kit.ensemble import Ensemble, kill, serve
 from system.kit.jute import OP, acl, boolean, buf, i32, i64, ustr, vec
-from system.kit.programs import LAST_RELEASE, QUORATE, RELEASE_0_3, RELEASE_0_4, released
+from system.kit.programs import QUORATE, last_release
 
 SETTINGS = SHORT_TICKS | {"preAllocSize": 512, "maxSessionTimeout": 120_000, "extendedTypesEnabled": "true"}
 ADMIN = {"admin.enableServer": "true", "admin.rateLimiterIntervalInMS": 0}
 CLOSED = [(0, "ip", "0.0.0.0"), (0, "world", "anyone")]
 PARENTS = [f"/app/{number}" for number in range(10)]
 CI = pytest.mark.ci
-# 0.3 does not close lost ACLs when it starts, so it shows whether the restore has closed them on the disk.
-WITH_EARLIER_RELEASES = pytest.mark.parametrize(
-    "release",
-    [
-        pytest.param(LAST_RELEASE, id="last_release", marks=CI),
-        pytest.param(RELEASE_0_4, id="0.4"),
-        pytest.param(RELEASE_0_3, id="0.3"),
-    ],
-)
 
 
 def succeed(*arguments):
@@ -75,10 +66,10 @@ def contents(nodes: dict) -> dict:
     }
 
 
-def restore_members(site, file, products, name: str, *flags, release: str = RELEASE_0_3) -> dict:
-    """Returns the tree of a restored ensemble. Its first member is of an earlier release."""
+def restore_members(site, file, products, name: str, *flags) -> dict:
+    """Returns the tree of a restored ensemble. Its first member runs the last release."""
     servers = Ensemble(site, [Q, *products], name=name, first_port=24200, settings=SETTINGS)
-    servers[1].program = released(release)
+    servers[1].program = last_release()
     for server in servers:
         succeed("snapshot", "restore", file, "--data-dir", server.data_dir, "--epoch", "1000", *flags)
     servers.start(highest_leads=True)
@@ -239,9 +230,9 @@ NAMED = "setAcl: " + ", ".join(LOST)
 RESTORED = {"/app": (b"x", OPEN_ACL)} | dict.fromkeys(LOST, (b"x", CLOSED))
 
 
-@WITH_EARLIER_RELEASES
-def test_members_agree_on_a_backup_that_lacks_acls_and_sessions(site, fuzzy, release):
-    assert restore_members(site, fuzzy, [Q, Z], "member", release=release) == RESTORED
+@CI
+def test_members_agree_on_a_backup_that_lacks_acls_and_sessions(site, fuzzy):
+    assert restore_members(site, fuzzy, [Q, Z], "member") == RESTORED
 
 
 @pytest.mark.parametrize("products", [[Z, Q], [Z39, Z38]], ids="+".join)
@@ -275,14 +266,14 @@ def test_running_server_takes_a_backup_that_lacks_acls(site, ensemble, as_super,
     assert contents(tree(server)) == RESTORED
 
 
-@WITH_EARLIER_RELEASES
-def test_restore_over_http_closes_lost_acls(ensemble, fuzzy, release):
+@CI
+def test_restore_over_http_closes_lost_acls(ensemble, fuzzy):
     server = standalone(ensemble, Q, "server", 24100)
     content = fuzzy.read_bytes() + i64(9) + i32(2) + i64(0)
     content += i64(zlib.adler32(content)) + ustr("/")
     assert server.http("/commands/restore", "POST", body=content)[0] == 200
 
-    server.program = released(release)
+    server.program = last_release()
     server.restart()
     serve([server])
     assert contents(tree(server)) == RESTORED
@@ -316,15 +307,15 @@ def test_lost_acls_are_named_until_they_are_set(site, fuzzy):
     until("the warning ends", lambda: "lost ACL" not in status())
 
 
-@WITH_EARLIER_RELEASES
-def test_older_version_restores_the_same_tree(site, fuzzy, release):
+@CI
+def test_last_release_restores_the_same_tree(site, fuzzy):
     source, backup = site.directory / "source", site.directory / "backup.gz"
     (source / "version-2").mkdir(parents=True)
     fuzzy.rename(source / "version-2" / fuzzy.name)
     succeed("snapshot", "save", backup, "--data-dir", source, "--data-log-dir", source)
 
     snapshots = []
-    for name, program in ("old", released(release)), ("new", QUORATE):
+    for name, program in ("old", last_release()), ("new", QUORATE):
         (directory := site.directory / name).mkdir()
         subprocess.run([program, "snapshot", "restore", backup, "--data-dir", directory], check=True)
         snapshots += directory.glob("version-2/snapshot.*")

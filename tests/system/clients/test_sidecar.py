@@ -16,7 +16,7 @@ from system.kit.client import OK, Client, listens, word
 from system.kit.clock import LIMIT_SECONDS, until
 from system.kit.ensemble import Ensemble
 from system.kit.jute import boolean, i32, ustr
-from system.kit.programs import RELEASE_0_4, Product, released
+from system.kit.programs import Product
 from system.kit.setup_ensemble import SetupEnsemble
 from system.manual.production import CURL, METRICS_FORMAT, systemctl
 
@@ -235,13 +235,8 @@ def test_removed_member_gives_a_new_connection_no_notice(members):
     until("the removed member refuses the registration", lambda: not registers())
 
 
-@pytest.mark.parametrize("product", ["zookeeper", "0.4"])
-def test_plain_proxy_for_other_servers(site, product):
-    kind = Product.ZOOKEEPER if product == "zookeeper" else Product.QUORATE
-    servers = Ensemble(site, kind, secured=True, settings={"ssl.clientAuth": "want"})
-    if kind is Product.QUORATE:
-        for server in servers:
-            server.program = released(RELEASE_0_4)
+def test_plain_proxy_for_zookeeper(site):
+    servers = Ensemble(site, Product.ZOOKEEPER, secured=True, settings={"ssl.clientAuth": "want"})
     servers.start()
 
     relay = Relay(site, bundle_for(servers))

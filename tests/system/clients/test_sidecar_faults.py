@@ -19,7 +19,7 @@ from system.kit.clock import until, within
 from system.kit.ensemble import Ensemble, kill, paused, start
 from system.kit.jute import boolean, buf, frame, i32, i64
 from system.kit.network import dns_outage, proxy
-from system.kit.programs import JAVA, LAST_RELEASE, Product, install_shell, released
+from system.kit.programs import JAVA, Product, install_shell, last_release
 
 # The test's own namespace, as the source of packets.
 HERE = SimpleNamespace(device="lo")
@@ -341,7 +341,7 @@ def test_idle_check_causes_no_txn_and_no_log_line(site, product, secured):
     servers = _servers(site, Product.QUORATE if product == "last_release" else product, 1, secured)
     (server,) = servers
     if product == "last_release":
-        server.program = released(LAST_RELEASE)
+        server.program = last_release()
     relay = _start(servers)
 
     # The sidecar closes the session of its first login.

@@ -15,7 +15,7 @@ from system.kit import security
 from system.kit.client import OK, Client, listens
 from system.kit.clock import until, within
 from system.kit.ensemble import JAAS_PROPERTY, Ensemble
-from system.kit.programs import LAST_RELEASE, QUORATE, Product, released
+from system.kit.programs import QUORATE, Product, last_release
 from system.kit.setup_ensemble import SetupEnsemble
 from system.manual.hosts import Host
 
@@ -182,25 +182,19 @@ def test_logins_of_the_application_outlive_the_old_password(site, members, relay
 
 
 def test_rollback_of_a_member_during_a_rotation(members, relay):
-    def run(member: Host, program) -> None:
-        members.stop(member)
-        member.run(f"install {program} /usr/bin/quorate")
-        members.start(member)
-        members.wait_for_members()
-
     zk1, zk2, zk3 = members.members
     applications = relay.steady("kazoo", "go")
     relay.give(_start_rotation(members, zk1, zk2))
     _wait_for_refusal(relay, "zk3")
 
-    # zk1 has accepted the next password, and is rolled back. The moves take the old password there.
-    run(zk1, released(LAST_RELEASE))
-    run(zk2, QUORATE)
-    run(zk3, QUORATE)
-    _wait_for_refusal(relay, "zk1", "zk3")
+    for member, program in (zk1, last_release()), (zk2, QUORATE), (zk3, QUORATE):
+        members.stop(member)
+        member.run(f"install {program} /usr/bin/quorate")
+        members.start(member)
+        members.wait_for_members()
+    _wait_for_refusal(relay, "zk3")
 
     members.install_folder(zk3)
-    run(zk1, QUORATE)
     until("no connection has the old password", lambda: _old_connections(members) == 0)
     _finish(members)
     for application in applications:

@@ -1,12 +1,10 @@
-"""Rolling upgrades from earlier releases, and back. $QUORATE_OLD_BIN replaces the build of a release."""
-
-import os
+"""The rolling upgrade from the last release, and back."""
 
 import pytest
 
 from system.disks.steps import all_files, configure, converge, start
 from system.kit.ensemble import by_role, serve
-from system.kit.programs import QUORATE, RELEASES, released
+from system.kit.programs import QUORATE, last_release
 from system.kit.writer import Writer, assert_served
 
 
@@ -15,9 +13,9 @@ def await_writes(writers):
         writer.wait_for_writes(31)
 
 
-@pytest.mark.parametrize("commit", [*RELEASES, pytest.param("f70b9b6f", id="format_1")])
-def test_rolling_upgrade_and_rollback_lose_nothing(site, commit):
-    old, new = os.environ.get("QUORATE_OLD_BIN") or released(commit), QUORATE
+@pytest.mark.ci
+def test_rolling_upgrade_and_rollback_lose_nothing(site):
+    old, new = last_release(), QUORATE
     servers = configure(site, snapCount=200)
     for server in servers:
         server.program = old

@@ -10,7 +10,7 @@ import pytest
 from system.kit import client
 from system.kit.clock import until
 from system.kit.ensemble import Ensemble, Server, closed_port, hung_disks, paused, serve, start
-from system.kit.programs import LAST_RELEASE, Product, released
+from system.kit.programs import Product, last_release
 from system.kit.writer import Writer, in_session
 
 
@@ -37,7 +37,7 @@ def has_failed_handshakes(server: Server) -> bool:
 def test_closed_quorum_port_is_reported_under_another_leader_until_it_opens(site, refuses, target):
     members = Ensemble(site, secured=True)
     if target == "last_release":
-        members[3].program = released(LAST_RELEASE)
+        members[3].program = last_release()
     members.start(highest_leads=True)
     closed, *others = members.by_role()
     expected = {("QuorumPortClosed", closed.id)}

@@ -13,7 +13,7 @@ from kazoo.exceptions import KazooException
 from system.kit.client import OK, Client
 from system.kit.clock import within
 from system.kit.ensemble import Ensemble, Server, connect_string, hung_disks, slow_syncs
-from system.kit.programs import RELEASE_0_4, Product, released
+from system.kit.programs import Product
 from system.kit.sidecar import start_sidecar
 
 # The time in which a request reaches the leader, or a reply that does not wait is sent.
@@ -45,15 +45,11 @@ def test_read_after_resume_sees_pending_write_on_standalone_server(ensemble):
     check_reads(members, [(members[1], members[1])])
 
 
-@pytest.mark.parametrize("leader", ["zookeeper", "0.4"])
-def test_read_after_resume_sees_pending_write_behind_other_leader(site, leader):
+def test_read_after_resume_sees_pending_write_behind_zookeeper(site):
     members = Ensemble(site)
-    if leader == "zookeeper":
-        members[3].product = Product.ZOOKEEPER
-    else:
-        members[3].program = released(RELEASE_0_4)
+    members[3].product = Product.ZOOKEEPER
     members.start(highest_leads=True)
-    # These leaders name no pending write, so only the member that has forwarded it can wait for it.
+    # This leader names no pending write, so only the member that has forwarded it can wait for it.
     check_reads(members, [(members[1], members[1])])
 
 

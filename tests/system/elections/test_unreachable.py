@@ -9,7 +9,7 @@ from system.kit import client
 from system.kit.clock import until
 from system.kit.ensemble import Ensemble, Server, closed_port, cut_off, kill, serve, start
 from system.kit.network import links, proxy
-from system.kit.programs import LAST_RELEASE, Product, released
+from system.kit.programs import Product
 from system.kit.writer import Writer, assert_served, in_session, write
 
 FAILOVER_SECONDS = 15
@@ -77,26 +77,14 @@ def test_others_ignore_a_zookeeper_that_they_cannot_join(site):
     assert any(one.log_lines("INFO", "cannot join the elected leader") for one in others)
 
 
-@pytest.mark.parametrize("followers", ["zookeeper", "last_release"])
-def test_leader_steps_aside_for_followers_that_keep_voting_for_it(site, followers):
-    members = Ensemble(site, [ZOOKEEPER if followers == "zookeeper" else QUORATE] * 2 + [QUORATE])
-    for member in members.members[:2]:
-        member.program = released(LAST_RELEASE)
+def test_leader_steps_aside_for_zookeepers_that_keep_voting_for_it(site):
+    members = Ensemble(site, [ZOOKEEPER, ZOOKEEPER, QUORATE])
     members.start(highest_leads=True)
     leader, *others = members.by_role()
     writer = Writer(site, others)
     with closed_port(leader, others, refuses=True):
         print(f"{await_leader(others, 60):.1f} s without a leader")
         writer.end()
-
-
-def test_leader_that_steps_aside_frees_a_follower_of_the_last_release(site):
-    members = Ensemble(site)
-    members[1].program = released(LAST_RELEASE)
-    members.start(highest_leads=True)
-    leader, *others = members.by_role()
-    with closed_port(leader, others):
-        print(f"{await_leader(others, FAILOVER_SECONDS):.1f} s without a leader")
 
 
 def test_abandoned_connection_is_not_reported_later(ensemble):

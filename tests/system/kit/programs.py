@@ -14,18 +14,6 @@ BUILD = Path(os.environ["SYSTEM_BUILD"])
 CACHE = Path(os.environ["CONF_HOME"])
 KAZOO = CACHE / "kazoo-2.11.0"
 QUORATE = os.environ["QUORATE_BIN"]
-RELEASE_0_2 = "4e78c043"
-RELEASE_0_3 = "e90fbcd6"
-RELEASE_0_4 = "c343ccc7"
-# 0.5.0, the only release that CI builds. A case that needs a release to lack a feature names that release.
-LAST_RELEASE = "60b5cee3"
-# The parameters of a case for every release that must open what this version writes.
-RELEASES = [
-    pytest.param(LAST_RELEASE, id="last_release", marks=pytest.mark.ci),
-    pytest.param(RELEASE_0_4, id="0.4"),
-    pytest.param(RELEASE_0_3, id="0.3"),
-    pytest.param(RELEASE_0_2, id="0.2"),
-]
 
 # Dozens of these JVMs run at once under a light load, so they are tuned for a cheap start.
 JAVA = [
@@ -107,6 +95,6 @@ def setup(*names: str) -> None:
     install(TESTS / "system/setup", *names)
 
 
-def released(commit: str) -> str:
-    """Returns the program of an earlier release of Quorate."""
-    return install(TESTS / "released", commit)
+def last_release() -> str:
+    """Returns the program of the last release of Quorate."""
+    return install(TESTS / "released")

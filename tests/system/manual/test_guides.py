@@ -22,7 +22,7 @@ RUN_ELSEWHERE = {
     "applications: .*--user super": "test_leaks.py",
     "backup: .*(recover|copy.gz|>epoch)": "test_copies.py",
     "members: .*(rebuild|iptables|prod.old)": "test_removed_machine.py, and tests/it/setup.rs",
-    "(upgrading|older-releases|troubleshooting): (helm|kubectl|quorate crds)": "they are for Kubernetes",
+    "(upgrading|troubleshooting): (helm|kubectl|quorate crds)": "they are for Kubernetes",
 }
 
 

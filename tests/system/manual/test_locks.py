@@ -5,7 +5,7 @@ import functools
 import pytest
 
 from system.kit.clock import LIMIT_SECONDS, until
-from system.kit.programs import LAST_RELEASE, released
+from system.kit.programs import last_release
 from system.manual.contenders import LIBRARIES, Judge, Route
 from system.manual.procedures import give_votes, printed
 from system.manual.production import CONFIG, DATA, Guide, Production, systemctl
@@ -98,7 +98,7 @@ def test_last_release_serves_a_disk_whose_sessions_a_recovery_has_ended(network)
     prod = Production(network, has_application=False)
     # Only the unit uses this path.
     for host in prod.members:
-        host.run(f"install {released(LAST_RELEASE)} /usr/bin/quorate && sudo systemctl restart quorate")
+        host.run(f"install {last_release()} /usr/bin/quorate && sudo systemctl restart quorate")
     prod.wait_for_members()
     applications = Applications(prod, Route.DIRECT, SESSION_SECONDS)
     recover(prod, applications, Guide("failures", prod.desk).command("--end-sessions"))

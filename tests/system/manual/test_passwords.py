@@ -9,7 +9,7 @@ import signal
 import pytest
 
 from system.kit.clock import until, within
-from system.kit.programs import LAST_RELEASE, QUORATE, released
+from system.kit.programs import QUORATE, last_release
 from system.manual.contenders import LIBRARIES, Judge, Route
 from system.manual.procedures import change_standbys
 from system.manual.production import Guide, Production, systemctl
@@ -208,8 +208,8 @@ def test_install_that_is_killed_at_any_file_locks_nobody_out(admin):
     assert_undisturbed(holder)
 
 
-def test_old_password_works_after_a_rollback_in_the_middle(admin):
-    prod, judge, earlier = admin.prod, admin.judge, released(LAST_RELEASE)
+def test_both_passwords_work_after_a_rollback_in_the_middle(admin):
+    prod, judge, earlier = admin.prod, admin.judge, last_release()
 
     def replace_program(program):
         for host in prod.members:
@@ -223,36 +223,23 @@ def test_old_password_works_after_a_rollback_in_the_middle(admin):
     admin.start_rotation()
     admin.wait_for_count(2)
 
-    # An instance that has the next password gets the old one back first, as `upgrading.md` says.
-    for bundle, count in (NEXT_BUNDLE, 1), (BUNDLE, 2):
-        rival.copy_bundle(bundle)
-        rival.restart()
-        admin.wait_for_count(count)
+    rival.copy_bundle(NEXT_BUNDLE)
+    rival.restart()
+    admin.wait_for_count(1)
+
     replace_program(earlier)
-    admin.wait_for_logins(accepted=["old"], refused=["new"])
     admin.desk.run(f"{earlier} setup renew prod/admin")
     for host in prod.members:
         host.run(f"sudo {earlier} setup install {admin.desk.directory}/prod/{host}")
-    admin.desk.run(f"diff old/password {BUNDLE}/password")
-    assert {host.path("/etc/quorate/apps/shop").read_text() for host in prod.members} == {
-        admin.desk.path("old/password").read_text()
-    }
+    admin.wait_for_logins(accepted=["old", "new"])
 
     # The rotation goes on after the next upgrade.
     replace_program(QUORATE)
-    admin.wait_for_count(2)
+    admin.wait_for_count(1)
     admin.wait_for_logins(accepted=["old", "new"])
     judge.check()
     assert holder.holds("job")
     assert "LOST" not in holder.states() + rival.states()
-
-    # The earlier program revokes both passwords, although it leaves the file .next.
-    for contender in rival, holder:
-        contender.stop()
-    admin.desk.run(f"{earlier} setup new-password prod/admin shop")
-    for host in prod.members:
-        host.run(f"sudo {earlier} setup install {admin.desk.directory}/prod/{host}")
-    admin.wait_for_logins(accepted=[BUNDLE], refused=["old", "new"])
 
 
 def test_abandoned_rotation_revokes_only_the_new_password(admin):

@@ -11,7 +11,7 @@ import pytest
 
 from system.clients import examples
 from system.kit.clock import until, within
-from system.kit.programs import LAST_RELEASE, released
+from system.kit.programs import last_release
 from system.manual.contenders import LIBRARIES, Judge, Route
 from system.manual.production import CONFIG, CURL, DATA, Production, systemctl
 
@@ -159,7 +159,7 @@ def test_member_without_the_stored_logins_slows_an_old_digest_password(network):
 
 @pytest.mark.parametrize("sidecar", ["last_release", "this_version"])
 def test_sidecar_with_a_lagging_bundle_keeps_its_sessions(network, sidecar):
-    program = released(LAST_RELEASE) if sidecar == "last_release" else "quorate"
+    program = last_release() if sidecar == "last_release" else "quorate"
     prod = Production(network, has_application=False)
     judge = Judge(prod, session_seconds=40)
     holders = [judge.start(library, Route.SIDECAR, sidecar_program=program) for library in LIBRARIES]

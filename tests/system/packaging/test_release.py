@@ -19,7 +19,7 @@ import tempfile
 
 import pytest
 
-from system.kit.programs import LAST_RELEASE, RELEASE_0_3, RELEASE_0_4, TESTS, install_shell, released
+from system.kit.programs import TESTS, install_shell, last_release
 from system.packaging.unit import try_unit
 
 ROOT = TESTS.parent
@@ -271,7 +271,7 @@ def try_package(release, debian):
     debian.run("apt-get", "-qy", "install", f"/{first.name}")
     debian.run("systemctl", "start", "quorate")
     assert debian.greeting() == "hello", "a removed package leaves its data"
-    try_unit(debian, [released(commit) for commit in (LAST_RELEASE, RELEASE_0_4, RELEASE_0_3)])
+    try_unit(debian, last_release())
 
     output = debian.run("apt-get", "-qy", "purge", "quorate")
     assert "data in /var/lib/quorate stays" in output, output

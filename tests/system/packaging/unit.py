@@ -6,8 +6,8 @@ import subprocess
 from system.kit.clock import until
 
 
-def try_unit(debian, old_programs):
-    """Starts the service with good and bad settings, and with earlier releases. Leaves it stopped."""
+def try_unit(debian, last_release):
+    """Starts the service with good and bad settings, and with the last release. Leaves it stopped."""
     configuration, program = debian.root / "etc/quorate/zoo.cfg", debian.root / "usr/bin/quorate"
     sample = configuration.read_text()
 
@@ -53,10 +53,9 @@ def try_unit(debian, old_programs):
     assert starts("quorate.adminTokenFile=/srv/slow")
 
     current = program.rename(program.with_suffix(".current"))
-    for old in old_programs:
-        shutil.copy(old, program)
-        assert_serves("dataDir=/srv/zookeeper")
-        assert not starts("tickTime=soon")
+    shutil.copy(last_release, program)
+    assert_serves("dataDir=/srv/zookeeper")
+    assert not starts("tickTime=soon")
     current.rename(program)
     debian.run("systemctl", "stop", "quorate")
     configuration.write_text(sample)

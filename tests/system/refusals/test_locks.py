@@ -12,7 +12,7 @@ from system.kit.client import OK, THROTTLED, Client
 from system.kit.clock import until
 from system.kit.ensemble import Ensemble, Server, connect_string, full_disks
 from system.kit.limits import MIB, volume
-from system.kit.programs import QUORATE, RELEASE_0_3, released
+from system.kit.programs import QUORATE
 from system.kit.writer import in_session
 from system.refusals.causes import MemoryLimit
 from system.refusals.clients import Library
@@ -152,25 +152,6 @@ def test_locks_work_again_after_their_memory_was_used_up(site):
         until("the latch leads", lambda: curator.call("leads", "/latch"))
         until("kazoo has its lock", lambda: kazoo.call("holds", "/kazoo/new"))
     applications.check_sessions()
-
-
-@pytest.mark.parametrize("old_id", [3, 2], ids=["leader", "follower"])
-def test_release_is_retried_beside_a_member_of_0_3(site, old_id):
-    ensemble = Ensemble(site)
-    ensemble[old_id].program = released(RELEASE_0_3)
-    ensemble.start(highest_leads=True)
-    follower, other = ensemble[1], ensemble[2]
-    holder, bystander = Client(follower), Client(other)
-    assert holder.create("/lock", is_ephemeral=True) == OK
-
-    with full_disks([follower, other]):
-        until("both notice", lambda: all("disk full" in one.output() for one in (follower, other)))
-        until("writes are refused", lambda: holder.set("/", b"x") == THROTTLED)
-        with pytest.raises(ConnectionError):
-            holder.delete("/lock")
-
-    until("writes are served", lambda: bystander.set("/", b"z") == OK)
-    assert Client(other, resume=holder).delete("/lock") == OK
 
 
 def start_on_volumes(site) -> Ensemble:

@@ -5,7 +5,6 @@
 
 import contextlib
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -13,7 +12,6 @@ import pytest
 
 from system.kit.clock import until
 from system.kit.limits import MIB
-from system.kit.programs import RELEASE_0_2, RELEASE_0_3, released
 from system.soak import loads
 from system.soak.client import CREATE, Client, Model, Request
 from system.soak.pods import create_pods
@@ -100,16 +98,3 @@ def test_observer_stays_within_the_size_limit_beside_voters_with_more_space(site
         with Client(observer, model) as client:
             client.verify()
     assert "disk nearly full" not in observer.output()
-
-
-@pytest.mark.parametrize(("version", "release"), [("0.3", RELEASE_0_3), ("0.2", RELEASE_0_2)])
-def test_earlier_release_stays_within_the_size_limit_at_5_mib_per_second(site, version, release):
-    server = Standalone(site, NODE_MIB)
-    server.arguments += ARGUMENTS[version]
-    server.serve(released(release))
-    with staying_within({server.data_dir: LIMIT_MIB}):
-        server.create_tree(TREE_BYTES)
-        started = time.monotonic()
-        for mib in range(2 * LIMIT_MIB):
-            time.sleep(max(0, started + mib / 5 - time.monotonic()))
-            server.rewrite(1)

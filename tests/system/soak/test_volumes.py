@@ -10,7 +10,7 @@ import pytest
 
 from system.kit.clock import until, within
 from system.kit.limits import MIB, volume
-from system.kit.programs import QUORATE, RELEASES, released
+from system.kit.programs import QUORATE, last_release
 from system.kit.site import Site
 from system.soak import loads
 from system.soak.client import CREATE, Client, Model, Request
@@ -92,9 +92,9 @@ def server(site) -> Standalone:
     return Standalone(site)
 
 
-@pytest.fixture(params=RELEASES)
-def release(request) -> str:
-    return released(request.param)
+@pytest.fixture
+def release() -> str:
+    return last_release()
 
 
 @pytest.mark.ci

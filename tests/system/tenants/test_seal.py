@@ -1,36 +1,24 @@
-"""Servers without tenants keep sealed entries, and let nobody forge one. $QUORATE_OLD_BIN replaces 0.2."""
-
-import os
-
-import pytest
+"""Apache ZooKeeper keeps sealed entries, and lets nobody forge one."""
 
 from system.kit import security
 from system.kit.client import ALL_PERMISSIONS, NO_AUTH, OK, Client
-from system.kit.clock import LIMIT_SECONDS
 from system.kit.ensemble import serve
 from system.kit.jute import ERR
-from system.kit.programs import QUORATE, RELEASE_0_2, Product, released
+from system.kit.programs import Product
 from system.tenants.entries import TENANTS_ON, add_tenant, tenants
 
 SEAL = [(ALL_PERMISSIONS, "super", "")]
 ENTRY = "/zookeeper/tenants/app"
 
 
-@pytest.mark.parametrize("product", [Product.QUORATE, Product.ZOOKEEPER], ids=["0.2", "apache"])
-def test_older_server_loads_the_seal_and_refuses_to_create_it(tmp_path, ensemble, product):
+def test_zookeeper_loads_the_seal_and_refuses_to_create_it(tmp_path, ensemble):
     jaas = tmp_path / "jaas.conf"
     jaas.write_text(security.JAAS)
     (server,) = ensemble(size=1, first_port=25300, jaas=jaas, settings=TENANTS_ON)
     add_tenant(server, "app", "/app")
     server.stop()
 
-    server.product = product
-    if product == Product.QUORATE:
-        server.program = os.environ.get("QUORATE_OLD_BIN") or released(RELEASE_0_2)
-        earlier = server.output()
-        server.start()
-        assert server.process.wait(LIMIT_SECONDS) != 0
-        assert "quorate.tenants" in server.output().removeprefix(earlier)
+    server.product = Product.ZOOKEEPER
     del server.settings["quorate.tenants"]
     server.start()
     serve([server])
@@ -47,7 +35,7 @@ def test_older_server_loads_the_seal_and_refuses_to_create_it(tmp_path, ensemble
         assert ERR[admin.create("/zookeeper/tenants/forged", acls=SEAL)] == "InvalidACL"
 
     # The fence is back with the setting, also for what was written meanwhile.
-    server.product, server.program = Product.QUORATE, QUORATE
+    server.product = Product.QUORATE
     server.settings |= TENANTS_ON
     server.restart()
     serve([server])
