@@ -644,7 +644,7 @@ spec:
                     type: string
                   refuseGrowth:
                     description: |-
-                      Refuse writes that enlarge the tree once it fills its share of the memory limit. Servers before 0.3 never do.
+                      Refuse writes that enlarge the tree once it fills its share of the memory limit.
                       Default: true, but false for ensembles that an operator before 0.3 created.
                     nullable: true
                     type: boolean
@@ -2356,7 +2356,7 @@ spec:
                 nullable: true
                 properties:
                   enabled:
-                    description: Whether the members enforce tenants. Also enables SASL, and needs version 0.3. A change restarts each member once.
+                    description: Whether the members enforce tenants. Also enables SASL. A change restarts each member once.
                     type: boolean
                   namespaces:
                     description: The namespaces that may have tenants. That of the ensemble always may; list it to give it a bound or grants.

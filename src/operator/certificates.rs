@@ -72,7 +72,7 @@ pub struct TlsSecret {
     pub until_ms: i64,
     /// Alternative names, sorted.
     pub names: Vec<String>,
-    /// The lifetime that the operator issued it for; `None` from another issuer, and from an operator before 0.6.
+    /// The lifetime that the operator issued it for; `None` from another issuer, or if its Secret does not record it.
     pub lifetime: Option<Millis>,
 }
 

@@ -12,7 +12,6 @@ use super::crd::{
     RolloutMode, Spread, UnhealthyPodEvictionPolicy, VolumeSpec,
 };
 use super::identity::Identity;
-use super::plan::supports_tenants;
 use super::workload::Workload;
 use crate::base::{Address, Member, MemberRole, Millis, PeerAddress, ServerId};
 
@@ -77,8 +76,7 @@ pub struct DesiredState {
     pub certificates: CertificateTimes,
     /// TLS of the next pod template; `None` without certificates. `plan::tls` derives it from the observed state.
     pub tls: Option<TlsModes>,
-    pub settings: ConfigReload,
-    /// Whether the servers get `quorate.refuseGrowth`. `plan::restarts::version` derives it from the observed state.
+    /// Whether the servers get `quorate.refuseGrowth`. `plan::identity` derives it from the observed state.
     pub refuses_growth: bool,
     /// Hashes of the fields that have not changed since an operator before 0.6, by their paths. `plan::changes` derives this
     /// and the next two from the observed state.
@@ -142,15 +140,6 @@ pub enum PeerTlsMode {
     Connecting,
     /// Connects with TLS, and accepts only that.
     Required,
-}
-
-/// How changed settings reach the servers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ConfigReload {
-    /// Every change creates a new file, and so a new pod template. Earlier operators support only this mode.
-    OnRestart,
-    /// Settings that servers can reload are changed in the file that the pods read already.
-    Live,
 }
 
 /// Version of ensembles whose spec sets none.
@@ -400,11 +389,6 @@ impl DesiredState {
     /// Returns the type of the members' external Services; `None` if they have none.
     pub fn external_mode(&self) -> Option<ExternalMode> {
         self.spec.network.external.mode.filter(|mode| *mode != ExternalMode::None)
-    }
-
-    /// Returns whether the servers get the setting for tenants. Those of 0.2 never do, since they could not start.
-    pub fn has_tenants(&self) -> bool {
-        self.spec.has_tenants() && supports_tenants(&self.version, &self.image)
     }
 
     /// Returns the client ports that the members open.

@@ -50,7 +50,7 @@ pub struct Identity {
     /// The default of `config.refuseGrowth`: false for ensembles that were created by an operator before 0.3.
     pub refuses_growth: bool,
     /// Random text whose change restarts the members, as `rollout.restartAt` does. It changes when a lost Secret is rebuilt, and
-    /// for changes that servers read only at their start. Earlier operators know it, so they finish such a rollout.
+    /// for changes that servers read only at their start. The operator of 0.6.0 knows it, and finishes such a rollout.
     pub rebuilt: Option<String>,
     /// The folder that had nothing to restore, if the ensemble began without data for that reason.
     pub empty_folder: Option<String>,

@@ -16,7 +16,6 @@ pub mod local_volume;
 pub mod member_report;
 pub mod observed_state;
 pub mod ownership;
-mod plain_port;
 pub mod pod_diagnostics;
 pub mod pod_summary;
 mod reports;

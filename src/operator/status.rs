@@ -42,7 +42,7 @@ use super::desired_state::{DesiredState, Pool};
 use super::plan::{self, EnsembleView, Plan, RolloutStage, max_unavailable};
 use super::render;
 use super::secret::SecretContent;
-use crate::base::ServerId;
+use crate::base::{ServerId, Zxid};
 use crate::observe::member_report::ServingState;
 use crate::observe::observed_state::{ControlAnnotations, ObservedState, PodState, PodSummary};
 use crate::plan::changes::plain_port;
@@ -311,6 +311,9 @@ fn member(view: &EnsembleView<'_>, plan: &Plan, id: ServerId) -> MemberStatus {
         (None, Some(report)) if report.service == ServingState::Draining => {
             (MemberState::Draining, String::new())
         }
+        (None, Some(report)) if synced && report.is_too_old => {
+            (MemberState::Active, format!("its version is older than {}", plan::floor::OLDEST_VERSION))
+        }
         (None, _) if synced && voting == desired_voting => (MemberState::Active, String::new()),
         (None, _) if synced => (MemberState::CatchingUp, "waiting for its vote".to_owned()),
         (None, Some(_)) if view.has_incomplete_disk(id) => (
@@ -377,10 +380,8 @@ fn highest_epoch(view: &EnsembleView<'_>) -> i64 {
 }
 
 fn highest_zxid(view: &EnsembleView<'_>) -> String {
-    let highest = &view.observed.status.highest_zxid_seen;
-    let highest = i64::from_str_radix(highest.trim_start_matches("0x"), 16).unwrap_or(0);
-    let reported = view.reports.values().map(|report| report.last_zxid.0).max().unwrap_or(0);
-    format!("0x{:x}", reported.max(highest))
+    let highest = view.observed.status.highest_zxid_seen.parse().unwrap_or(Zxid(0));
+    view.reports.values().map(|report| report.last_zxid).fold(highest, Zxid::max).to_string()
 }
 
 /// Returns the condition whose type has this name, as a user of the API finds it. The operator itself uses

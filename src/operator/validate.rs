@@ -18,13 +18,13 @@ use super::crd::{
     is_managed_setting,
 };
 use super::desired_state::{
-    CatchUp, CertificateTimes, ConfigReload, DesiredState, Disruption, FsGroup, MEMBERS_MAX, RolloutPolicy,
-    UpgradePolicy, voters_of,
+    CatchUp, CertificateTimes, DesiredState, Disruption, FsGroup, MEMBERS_MAX, RolloutPolicy, UpgradePolicy,
+    voters_of,
 };
-use super::plan::supports_tls;
 use super::quantity;
 use super::render::taken_name;
 use super::workload::Workload;
+use crate::api::duration;
 use crate::base::Millis;
 
 /// Properties of the operator and its cluster that complete a spec.
@@ -114,8 +114,6 @@ pub fn validate(
     check_additional_keys(&spec)?;
 
     let pin = pinned(resource, defaults);
-    check_first_release(resource, &pin.version)?;
-    let settings = if supports_tls(&pin.version) { ConfigReload::Live } else { ConfigReload::OnRestart };
 
     Ok(DesiredState {
         name: text(&meta.name),
@@ -160,7 +158,6 @@ pub fn validate(
         operator_namespace: defaults.namespace.clone(),
         // `plan::tls` derives this from the observed state.
         tls: None,
-        settings,
         refuses_growth: false,
         inherited: BTreeMap::new(),
         held_changes: Vec::new(),
@@ -187,28 +184,6 @@ fn certificates(resource: &CoordinationEnsemble) -> Result<CertificateTimes, Val
     }
     let overlap = span("spec.tls.caOverlap", spec.ca_overlap.as_ref(), "24h")?;
     Ok(CertificateTimes { lifetime, renew_before, overlap })
-}
-
-/// Rejects fields that would give unknown keys or flags to the program of version 0.1.
-fn check_first_release(resource: &CoordinationEnsemble, version: &str) -> Result<(), ValidationError> {
-    // The image may be of a later version. So may the members, and then the plan refuses the rollback.
-    let spec = &resource.spec;
-    let current = resource.status.as_ref().map_or("", |status| &status.version.current);
-    let has_own_image = spec.image.tag.is_some() || spec.image.digest.is_some();
-    if supports_tls(version) || has_own_image || !current.is_empty() && supports_tls(current) {
-        return Ok(());
-    }
-
-    let fields = [
-        ("spec.config.clickhouse", spec.config.clickhouse == Some(true)),
-        ("spec.config.history", spec.config.history.is_some()),
-        ("spec.backup", spec.backup.is_some()),
-        ("spec.bootstrap.follow", spec.bootstrap.follow.is_some()),
-        ("spec.bootstrap.restore", spec.bootstrap.restore.is_some() && current.is_empty()),
-    ];
-    fields.into_iter().find(|(_, is_set)| *is_set).map_or(Ok(()), |(field, _)| {
-        Err(ValidationError::new(field, format!("version {version} lacks it; set spec.version to 0.2.0")))
-    })
 }
 
 /// Rejects an ephemeral log, unless the user accepts that it may lose writes.
@@ -335,32 +310,8 @@ fn span(
 ) -> Result<Millis, ValidationError> {
     let text = span.map_or(default, |span| &span.0);
     let problem = || format!("{text:?} is not a duration; use for example 30m or 1h30m");
-    parse_duration(text).map(Millis).ok_or_else(|| ValidationError::new(field, problem()))
-}
-
-/// Parses a duration such as `1h30m`. Returns milliseconds.
-fn parse_duration(text: &str) -> Option<u64> {
-    let mut rest = text;
-    let mut total: u64 = 0;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit())?;
-        let number: u64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-
-        let unit = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
-        let milliseconds = match &rest[..unit] {
-            "ms" => 1,
-            "s" => 1000,
-            "m" => 60_000,
-            "h" => 3_600_000,
-            _ => return None,
-        };
-
-        rest = &rest[unit..];
-        total = total.checked_add(number.checked_mul(milliseconds)?)?;
-    }
-
-    (!text.is_empty()).then_some(total)
+    let millis = duration::parse(text).and_then(|span| u64::try_from(span.as_millis()).ok());
+    millis.map(Millis).ok_or_else(|| ValidationError::new(field, problem()))
 }
 
 #[cfg(test)]
@@ -433,22 +384,12 @@ mod tests {
     }
 
     #[test]
-    fn first_release_servers_get_only_settings_that_they_know() {
-        let form = |version: &str| of(&format!("version: {version}")).expect("it is valid").settings;
-        assert_eq!([form("0.1.0"), form("0.2.0")], [ConfigReload::OnRestart, ConfigReload::Live]);
-
-        let extended = |version: &str| of(&format!("{{version: {version}, config: {{clickhouse: true}}}}"));
-        assert_eq!(extended("0.1.0").expect_err("the key is unknown").field, "spec.config.clickhouse");
-        assert!(extended("0.2.0").is_ok());
-    }
-
-    #[test]
-    fn durations_parse() {
-        assert_eq!(parse_duration("1h30m"), Some(5_400_000));
-        assert_eq!(parse_duration("250ms"), Some(250));
-        for text in ["", "h", "1", "1d", "99999999999999999999h", "1h 2m"] {
-            assert_eq!(parse_duration(text), None, "{text:?}");
-        }
+    fn duration_has_any_order_of_the_units_in_the_schema() {
+        let timeout = |text: &str| {
+            of(&format!("rollout: {{memberTimeout: {text}}}")).map(|it| it.rollout.member_timeout.0)
+        };
+        assert_eq!(["1h30m", "250ms1s", "0s"].map(timeout), [5_400_000, 1_250, 0].map(Ok));
+        assert_eq!(timeout("soon").expect_err("it has no number").field, "spec.rollout.memberTimeout");
     }
 
     #[test]

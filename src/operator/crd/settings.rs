@@ -57,7 +57,7 @@ pub struct ConfigSpec {
     /// Give ClickHouse the extensions of ClickHouse Keeper. Default: false.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clickhouse: Option<bool>,
-    /// Refuse writes that enlarge the tree once it fills its share of the memory limit. Servers before 0.3 never do.
+    /// Refuse writes that enlarge the tree once it fills its share of the memory limit.
     /// Default: true, but false for ensembles that an operator before 0.3 created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub refuse_growth: Option<bool>,

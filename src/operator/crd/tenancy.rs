@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// Tenants: applications with their own path, login and quota.
 #[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
 pub struct TenantsSpec {
-    /// Whether the members enforce tenants. Also enables SASL, and needs version 0.3. A change restarts each member once.
+    /// Whether the members enforce tenants. Also enables SASL. A change restarts each member once.
     pub enabled: bool,
     /// The namespaces that may have tenants. That of the ensemble always may; list it to give it a bound or grants.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -20,7 +20,7 @@ use super::sidecar::{Guest, MetricsPort, Sidecar, SidecarForm, has_sidecar, inje
 use crate::base::settings::keys;
 use crate::crd::{CoordinationEnsemble, CoordinationTenant, EnsembleSpec};
 use crate::desired_state::DesiredState;
-use crate::plan::{annotation, supports_tls};
+use crate::plan::annotation;
 use crate::render::{self, MEMBER_VERSION, ServerImage};
 use crate::runtime::cache::ObjectReader;
 use crate::validate::{Defaults, validate};
@@ -219,7 +219,7 @@ async fn tenant_patch(
     let limits = ObjectReader::from(client).default_limits(namespace).await;
     let limits = limits.map_err(|error| format!("cannot read the LimitRanges of {namespace}: {error}"))?;
 
-    // The operator's image, since that of the members may be too old. Its pull secrets are in another namespace.
+    // The operator's image, since the ensemble may not exist yet. Its pull secrets are in another namespace.
     let image = ServerImage {
         reference: defaults.pin().reference(),
         pull_policy: defaults.pull_policy.map(|policy| format!("{policy:?}")),
@@ -277,11 +277,7 @@ fn required_schemes(setup: &MemberSetup) -> Vec<String> {
 
 /// Returns the sidecar of an ensemble without ports and resources. Fails if the ensemble does not support sidecars.
 fn sidecar(desired: &DesiredState, setup: &MemberSetup) -> Result<Sidecar, String> {
-    let (name, version) = (&desired.name, annotation(&setup.template, MEMBER_VERSION));
-    if !supports_tls(&version) {
-        return Err(format!("sidecars need version 0.2.0, but {name} runs {version}; upgrade the ensemble"));
-    }
-
+    let name = &desired.name;
     let required = required_schemes(setup);
     if !required.is_empty() && !required.iter().any(|scheme| CHECKED_SCHEMES.contains(&scheme.as_str())) {
         return Err(format!(

@@ -109,9 +109,6 @@ impl Guest {
             format!("--wait={WAIT_SECONDS}"),
             // The kubelet's probes come from outside of the pod.
             "admin.serverAddress=::".to_owned(),
-            // A sidecar of 0.2 keeps a log, and the pod is evicted if that outgrows the volume.
-            "snapSizeLimitInKb=131072".to_owned(),
-            "autopurge.purgeInterval=10s".to_owned(),
         ];
         args.extend(self.members.iter().cloned());
         args.extend(self.has_tenants.then(|| format!("{TENANTS}=true")));

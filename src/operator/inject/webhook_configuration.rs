@@ -11,7 +11,6 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::admissionregistration::v1::{MutatingWebhook, MutatingWebhookConfiguration};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
 use kube::api::{Patch, PatchParams};
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::watcher;
@@ -28,8 +27,6 @@ const NAME: &str = "quorate-sidecars";
 const PATH_PREFIX: &str = "/inject/";
 /// Last line of a certificate in PEM.
 const PEM_END: &str = "-----END CERTIFICATE-----";
-/// The field managers as which operators before 0.6 apply the two fields.
-const OLD_MANAGERS: [&str; 2] = [MANAGER, "quorate-webhook"];
 /// Maximum number of patches in one call. All replicas see a change at once, so a conflict is usual.
 const PATCHES_MAX: usize = 3;
 /// Minimum time between two repairs, in case another program keeps reverting them.
@@ -71,7 +68,7 @@ pub async fn outdated(clients: &KubeClients, issued: &IssuedCertificate) {
         }
     }
 
-    // The watch has failed. The role in the chart of 0.5 forbids it, but allows a read.
+    // The watch has failed, but reads may still work.
     let api = Api::<MutatingWebhookConfiguration>::all(clients.calls.clone());
     while !api.get(NAME).await.is_ok_and(|known| repair(&known, issued).is_some()) {
         sleep(POLL_INTERVAL).await;
@@ -87,9 +84,7 @@ fn repair(known: &MutatingWebhookConfiguration, issued: &IssuedCertificate) -> O
     // A replica with the previous certificate finds it in the bundle, and so does not remove the new one.
     let untrusting = webhooks.iter().map(ca_bundle).find(|bundle| !bundle.contains(&issued.certificate));
     let has_path = webhooks.iter().all(|webhook| path_of(webhook) == Some(&path));
-    let (old_owners, owners): (Vec<_>, Vec<_>) =
-        known.managed_fields().iter().partition(|one| is_old_apply(one));
-    if untrusting.is_none() && has_path && old_owners.is_empty() {
+    if untrusting.is_none() && has_path {
         return None;
     }
 
@@ -100,14 +95,9 @@ fn repair(known: &MutatingWebhookConfiguration, issued: &IssuedCertificate) -> O
     let webhooks = webhooks.iter().map(|webhook| json!({"name": webhook.name, "clientConfig": fields}));
     Some(json!({
         // With the version, the patch cannot bring back a webhook that was removed meanwhile.
-        "metadata": {"resourceVersion": known.resource_version(), "managedFields": owners},
+        "metadata": {"resourceVersion": known.resource_version()},
         "webhooks": webhooks.collect::<Vec<_>>(),
     }))
-}
-
-fn is_old_apply(entry: &ManagedFieldsEntry) -> bool {
-    entry.operation.as_deref() == Some("Apply")
-        && entry.manager.as_deref().is_some_and(|manager| OLD_MANAGERS.contains(&manager))
 }
 
 /// Returns the secret path that a webhook has, or else a new one.
@@ -181,23 +171,6 @@ pub(super) mod tests {
         assert_eq!(trusted(second).await, both);
         assert_eq!(trusted(first).await, both, "a replica that is behind takes nothing away");
         assert_eq!(trusted(third).await, format!("{}{}", third.certificate, second.certificate));
-    }
-
-    #[tokio::test]
-    async fn only_the_applies_of_older_operators_leave_managed_fields() {
-        let mock = Mock::start().await;
-        install(&mock);
-        publish(&mock.client(), &issued("a")).await.expect("the API server takes it");
-        let mut known = stored(&mock);
-        assert_eq!(repair(&known, &issued("a")), None);
-
-        let entry = |(manager, operation)| json!({"manager": manager, "operation": operation});
-        let kept = [("helm", "Apply"), (MANAGER, "Update")].map(entry);
-        let old = [(MANAGER, "Apply"), ("quorate-webhook", "Apply")].map(entry);
-        known.metadata.managed_fields =
-            serde_json::from_value(json!([old, kept.clone()].concat())).expect("they are entries");
-        let patch = repair(&known, &issued("a")).expect("the old entries must go");
-        assert_eq!(patch["metadata"]["managedFields"], json!(kept));
     }
 
     #[tokio::test]

@@ -28,7 +28,7 @@ pub struct BackupRun {
     pub uid: String,
     /// Creation time, in milliseconds since 1970.
     pub created_ms: i64,
-    /// Hash of its pod template; empty for Jobs of earlier operators.
+    /// Hash of its pod template; empty if a stored Job has none.
     pub template_hash: String,
     /// Whether Kubernetes has not ended the Job yet. The CronJob starts no other one until then.
     pub is_active: bool,
@@ -45,7 +45,7 @@ pub enum RunState {
     Running,
     /// An attempt has failed with this error, and none has succeeded.
     Failed(String),
-    /// The backup was stored and verified at this time. Earlier releases write no report.
+    /// The backup was stored and verified at this time. Its report is lost with its pod.
     Succeeded(Timestamp, Option<SaveReport>),
 }
 

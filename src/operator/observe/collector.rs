@@ -78,25 +78,15 @@ impl<'a> ObjectCollector<'a> {
             (ObjectKind::Service, render::client_name(desired)),
             (ObjectKind::PodDisruptionBudget, render::budget_name(desired)),
             (ObjectKind::NetworkPolicy, render::budget_name(desired)),
+            (ObjectKind::CronJob, render::backup_name(desired)),
         ];
-        // Whatever version the spec names: the plan may refuse it, and keep the tenants.
-        let has_users = render::has_sasl(&desired.spec.auth) || desired.spec.has_tenants();
-        if has_users && desired.spec.auth.credentials_secret.is_none() {
+        if render::needs_users(desired) && desired.spec.auth.credentials_secret.is_none() {
             named.push((ObjectKind::Secret, render::users_name(desired)));
         }
 
         let named = named.into_iter().map(|(kind, name)| self.read::<DynamicObject>(kind, name));
-        let schedule = async {
-            match self.read::<DynamicObject>(ObjectKind::CronJob, render::backup_name(desired)).await {
-                // Roles of an earlier chart do not allow it, which must not affect ensembles without backups.
-                Err(kube::Error::Api(status)) if status.is_forbidden() && desired.spec.backup.is_none() => {
-                    Ok(None)
-                }
-                schedule => schedule,
-            }
-        };
         let services = self.reader.labelled(ObjectKind::Service, &desired.namespace, &desired.name);
-        let (_, _, services) = try_join!(try_join_all(named), schedule, services)?;
+        let (_, services) = try_join!(try_join_all(named), services)?;
 
         for service in services {
             if [EXTERNAL, MEMBER].iter().any(|label| service.labels().contains_key(*label)) {

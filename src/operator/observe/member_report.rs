@@ -39,15 +39,13 @@ pub struct MemberReport {
     pub last_zxid: Zxid,
     /// Time of the last transaction; `None` if it is unknown.
     pub last_txn_time: Option<String>,
-    /// Whether the server knows the orders of `kubectl quorate recover`.
-    pub can_recover: bool,
     /// The backup that the server has restored at its start, and what it holds.
     pub restored: Option<String>,
     /// The committed config.
     pub members: EnsembleConfig,
     /// Version of a proposed config that is not committed yet.
     pub pending: Option<Zxid>,
-    /// That config; `None` also from an older server.
+    /// That config.
     pub proposed: Option<EnsembleConfig>,
     /// Lag of each server in sync, in transactions. Only the leader reports it.
     pub synced: BTreeMap<ServerId, u64>,
@@ -57,6 +55,8 @@ pub struct MemberReport {
     pub connections: u64,
     /// Version of the server.
     pub version: String,
+    /// Whether the server is older than 0.6.0, so that its report may lack any value.
+    pub is_too_old: bool,
     /// The certificates of each kind of port with TLS.
     pub certificates: Vec<PortCertificate>,
     pub disk: DiskState,
@@ -75,13 +75,12 @@ pub struct MemberReport {
     pub recovered_history: Option<(String, Epoch)>,
     /// `None` unless the server enforces tenants.
     pub fence: Option<FenceReport>,
-    /// `None` while the server starts, and if the port of a server before 0.6 gives no clear answer.
+    /// `None` while the server starts.
     pub plain_port: Option<PlainPort>,
-    /// `None` from a server before 0.6.
-    pub plain_connections: Option<PlainConnections>,
+    pub plain_connections: PlainConnections,
     /// Why the server has rejected the last change of its settings.
     pub rejected_reload: Option<String>,
-    /// What the server finds wrong; empty from a server before 0.6. Only for the status: no plan may depend on these.
+    /// What the server finds wrong. Only for the status: no plan may depend on these.
     pub conditions: Vec<Condition>,
     /// `None` unless a standby was asked for it, since the document lacks it.
     pub standby_phase: Option<StandbyPhase>,
@@ -138,8 +137,7 @@ pub enum StartMode {
     Join,
     /// With its own data.
     Resume,
-    /// Without an identity. Older servers report no mode.
-    #[serde(alias = "")]
+    /// Without an identity.
     Plain,
 }
 
@@ -162,7 +160,7 @@ impl MemberReport {
         let start = choice("startMode", &document.start_mode)?;
 
         Ok(MemberReport {
-            disk: disk_state(&document, start, &members),
+            disk: disk_state(&document, start),
             space: match document.disk.room.as_deref() {
                 Some("Low") => DiskSpace::Low,
                 Some("Scarce") => DiskSpace::Scarce,
@@ -190,8 +188,6 @@ impl MemberReport {
             epoch: document.epoch,
             leader_since_seconds: document.leader_since_seconds,
             last_zxid: parse_zxid("lastZxid", &document.last_zxid)?,
-            // Servers that know the order of a recovery always report this key, even if its value is empty.
-            can_recover: document.last_txn_time.is_some(),
             last_txn_time: document.last_txn_time.filter(|time| !time.is_empty()),
             restored: document.restored,
             members,
@@ -200,6 +196,7 @@ impl MemberReport {
             synced: document.synced.iter().map(|server| (ServerId(server.id), server.lag)).collect(),
             connections: document.connections,
             version: document.version,
+            is_too_old: document.conditions.is_none(),
             certificates: document.certificates,
             source: document.source,
             fence: document.fence,
@@ -207,7 +204,7 @@ impl MemberReport {
                 .listeners
                 .and_then(|listeners| listeners.client)
                 .map(|address| if address.ip().is_loopback() { PlainPort::Closed } else { PlainPort::Open }),
-            plain_connections: document.plain_connections,
+            plain_connections: document.plain_connections.unwrap_or_default(),
             rejected_reload: document.rejected_reload,
             conditions: document.conditions.unwrap_or_default(),
             standby_phase: None,
@@ -224,18 +221,12 @@ impl MemberReport {
 }
 
 /// Returns the state of the disk.
-fn disk_state(document: &MemberDocument, start: StartMode, members: &EnsembleConfig) -> DiskState {
-    // An older server reports only that it started with an empty disk. A leader has filled that disk.
-    let is_filled = start != StartMode::Join || document.leader_id.is_some();
-    if document.disk.complete.unwrap_or(is_filled) || start == StartMode::Bootstrap {
+fn disk_state(document: &MemberDocument, start: StartMode) -> DiskState {
+    if document.disk.complete != Some(false) || start == StartMode::Bootstrap {
         return DiskState::Complete;
     }
 
-    // Without a leader, an older server waits for all other voters.
-    let missing_voters = match &document.disk.missing_voters {
-        Some(ids) => ids.iter().copied().map(ServerId).collect(),
-        None => members.voters().map(|voter| voter.id).filter(|voter| voter.0 != document.id).collect(),
-    };
+    let missing_voters = document.disk.missing_voters.iter().flatten().copied().map(ServerId).collect();
     let condition = document.disk.condition.as_deref().and_then(DiskCondition::parse);
     let condition =
         condition.filter(|condition| !condition.is_complete()).unwrap_or(DiskCondition::Incomplete);
@@ -256,7 +247,7 @@ pub mod tests {
         "leaderSinceSeconds": 12, "lastZxid": "0xe00000a21",
         "config": {"version": "0x100000003", "content": "server.1=a:2888:3888:participant;2181"},
         "pendingConfigVersion": null, "synced": [{"id": 1, "role": "Leader", "lag": 0}], "pendingSyncs": 0,
-        "connections": 118, "dataUsedPercent": 31, "version": "0.1.0", "uptimeSeconds": 77}"#;
+        "connections": 118, "dataUsedPercent": 31, "version": "0.6.0", "conditions": [], "uptimeSeconds": 77}"#;
 
     #[test]
     fn member_report_parses_from_json() {
@@ -279,7 +270,7 @@ pub mod tests {
     }
 
     #[test]
-    fn non_voting_disk_state_is_parsed_from_older_reports_too() {
+    fn non_voting_disk_state_is_parsed() {
         let disk = |start: &str, more: &str| {
             let text = SAMPLE.replace("Resume", start).replace("\"leaderId\": 1", "\"leaderId\": null");
             let members = "server.1=a:2888:3888\\nserver.2=b:2888:3888\\nserver.3=c:2888:3888";
@@ -294,7 +285,6 @@ pub mod tests {
         let incomplete = r#""disk": {"room": "Enough", "complete": false, "missingVoters": [3]},"#;
         assert_eq!(disk("Resume", incomplete), waiting_for(&[3]));
         assert_eq!(disk("Bootstrap", incomplete), DiskState::Complete, "a new ensemble lacks nothing");
-        assert_eq!(disk("Join", r#""disk": {"room": "Enough"},"#), waiting_for(&[2, 3]));
         assert_eq!(disk("Resume", ""), DiskState::Complete);
 
         let wrong_tree = r#""disk": {"complete": false, "condition": "WrongTree", "missingVoters": []},"#;
@@ -304,11 +294,14 @@ pub mod tests {
     }
 
     #[test]
-    fn conditions_are_parsed_if_the_server_has_them() {
-        let conditions = |text: &str| MemberReport::parse(text.as_bytes()).expect("well formed").conditions;
-        assert_eq!(conditions(SAMPLE), []);
-        let newer = r#"{"conditions": [{"code": "ZoneLost", "level": "Warning", "cause": "why"}],"#;
-        assert_eq!(conditions(&SAMPLE.replacen('{', newer, 1))[0].code.name(), "ZoneLost");
+    fn server_without_conditions_is_too_old() {
+        let with = |field: &str| {
+            MemberReport::parse(SAMPLE.replace(r#""conditions": [],"#, field).as_bytes())
+                .expect("well formed")
+        };
+        assert!(with("").is_too_old && !with(r#""conditions": [],"#).is_too_old);
+        let newer = with(r#""conditions": [{"code": "ZoneLost", "level": "Warning", "cause": "why"}],"#);
+        assert_eq!(newer.conditions[0].code.name(), "ZoneLost");
     }
 
     #[test]

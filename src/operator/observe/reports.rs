@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 
 use super::admin_client::{self, AdminClient};
-use super::member_report::{MemberReport, ServingState};
-use super::observed_state::{PodState, PodSummary};
-use super::{plain_port, pod_summary};
+use super::member_report::MemberReport;
+use super::observed_state::PodSummary;
 use crate::certificates::Certificates;
 use crate::crd::EnsembleStatus;
 use crate::desired_state::DesiredState;
@@ -34,16 +33,6 @@ pub(super) async fn read(
         status.rollout.updated < status.rollout.total || desired.workload.application().is_some();
     let read = async |pod: &PodSummary| {
         let mut report = admin_client::report(AdminClient::to_pod(desired, pod, "", certificates)?).await?;
-
-        // Only a member with the port for TLS may have been started without the other one. One that stops closes both.
-        let is_older = report.plain_connections.is_none();
-        let serves = pod.ready_since_ms.is_some()
-            && pod.condition == PodState::Running
-            && report.service == ServingState::Serving;
-        if is_older && serves && pod.secure_client.is_some() {
-            let address = pod_summary::address(&pod.address, desired.spec.network.ports.client);
-            report.plain_port = plain_port::probe(&address).await;
-        }
 
         // The token goes only to a pod that knows the ensemble's id.
         let identity = identity.present().filter(|it| report.ensemble_id.as_ref() == Some(&it.ensemble_id));

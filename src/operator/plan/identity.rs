@@ -94,7 +94,7 @@ pub fn stop_copy(desired: &DesiredState, observed: &ObservedState, now_ms: i64) 
     actions.filter(|action| matches!(action, PlanAction::Apply(_))).collect()
 }
 
-/// Returns the ensemble of a Secret, if it is another one. Secrets of earlier operators do not name their ensemble, but the
+/// Returns the ensemble of a Secret, if it is another one. A stored Secret may not name its ensemble, but the
 /// addresses of their members contain its namespace.
 fn other_ensemble(desired: &DesiredState, identity: &Identity) -> Option<String> {
     let namespace = |member: &Member| {
@@ -208,6 +208,13 @@ pub fn with_restart(desired: &DesiredState, observed: &ObservedState) -> Desired
     desired
 }
 
+/// Decides whether the servers refuse growth: as the spec says, or else by the default in the identity.
+pub(super) fn with_growth_refusal(desired: DesiredState, observed: &ObservedState) -> DesiredState {
+    let by_default = || current(&desired, observed).is_some_and(|identity| identity.refuses_growth);
+    let refuses_growth = desired.spec.config.refuse_growth.unwrap_or_else(by_default);
+    DesiredState { refuses_growth, ..desired }
+}
+
 /// Returns whether the members have ever had a leader, even that of their source.
 pub(super) fn has_served(observed: &ObservedState) -> bool {
     let identity = observed.identity.present();
@@ -285,7 +292,7 @@ fn rebuilt(desired: &DesiredState, observed: &ObservedState) -> Option<Identity>
         changes: None,
         ..Identity::first(observed.generated.clone(), members)
     };
-    // The passwords are lost for good, and servers of earlier releases read that of `super` only at their start.
+    // The passwords are lost for good, and the restart makes sure that no member keeps an old one.
     identity.restart_members(&observed.generated);
     Some(identity)
 }

@@ -11,11 +11,10 @@
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use super::action::PlanAction;
-use super::restarts::version::FIRST_WITH_TLS;
 use super::view::{EnsembleView, template_hash};
 use super::volumes;
 use crate::crd::VolumeType;
-use crate::desired_state::{ConfigReload, DesiredState, Pool};
+use crate::desired_state::{DesiredState, Pool};
 use crate::object::ManagedObject;
 use crate::observe::observed_state::{ObservedState, PodSummary, PvcUsage, StatefulSetSummary};
 use crate::render;
@@ -28,14 +27,9 @@ pub fn log_volume_blocker(desired: &DesiredState, observed: &ObservedState) -> O
     }
 
     let class = log.storage_class_name.as_deref().unwrap_or("default");
-    let why = if desired.settings == ConfigReload::OnRestart {
-        format!("version {} cannot move the log; upgrade to {FIRST_WITH_TLS}", desired.version)
-    } else if observed.missing_classes.iter().any(|missing| missing == class) {
-        format!("storage class {class:?} does not exist")
-    } else {
-        return None;
-    };
-    Some(format!("the log stays on the data volume, without storage.dataLog: {why}"))
+    observed.missing_classes.iter().any(|missing| missing == class).then(|| {
+        format!("the log stays on the data volume, without storage.dataLog: storage class {class:?} does not exist")
+    })
 }
 
 /// Removes the log volume from the desired state until every member has the rest of the spec.

@@ -61,7 +61,7 @@ pub fn explain(view: &EnsembleView<'_>, kill: &OomKill) -> String {
     }
 }
 
-/// Returns the size of the tree, rounded up; 0 if no server has reported it, which those of 0.2 never do.
+/// Returns the size of the tree, rounded up; 0 if no server has reported it.
 pub fn tree_mebibytes(view: &EnsembleView<'_>) -> i64 {
     let bytes = view.reports.values().map(|report| report.memory.tree_bytes).max().unwrap_or(0);
     let reported = bytes.div_ceil(MIB).cast_signed();

@@ -41,15 +41,14 @@ mod tests;
 pub use action::{Plan, PlanAction, PodRemoval, Progress, Reason, RolloutProgress, RolloutStage};
 pub use objects::{external, rests_on};
 pub use restarts::disruption::max_unavailable;
+pub use restarts::floor;
 pub use restarts::listing::overdue_pod;
 pub use restarts::repair::failure_reason;
 pub use restarts::rollout::ApprovalStep;
 pub use restarts::standbys::AGE_SECONDS_MAX;
 pub use restarts::stranded::ACCEPT_OUTAGE;
 pub use restarts::upgrade_slot::{UpgradeSlot, UpgradeState, unpin_version};
-pub use restarts::version::{
-    current_version, is_at_least, supports_tenants, supports_tls, unsupported_field,
-};
+pub use restarts::version::{current_version, unsupported_field};
 pub use server_list::Servers;
 pub use view::{EnsembleView, PoolTemplates, annotation};
 
@@ -73,8 +72,13 @@ pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> (Des
     let desired = bootstrap::effective_bootstrap(desired, observed);
     let desired = issuer::effective_issuer(domain::effective_domain(desired, observed), observed);
     let desired = follow_ups::with_ip_family_policy(desired, observed);
-    let desired = &version::with_growth_refusal(version::effective_version(desired, observed), observed);
+    let desired = &identity::with_growth_refusal(version::effective_version(desired, observed), observed);
     workload_steps::of(desired).effective_state(desired, observed)
+}
+
+/// Returns whether the operator only renews the certificates of an ensemble, which is too new or too old for it.
+pub fn is_frozen(desired: &DesiredState, observed: &ObservedState) -> bool {
+    unknown_features::blocker(desired, observed).is_some() || floor::blocker(desired, observed).is_some()
 }
 
 /// Returns the pool and ordinal of each pod that these actions restart.
@@ -125,7 +129,7 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
     if view.split.is_some() || settings::blocks_start(desired, observed) {
         return idle;
     }
-    if unknown_features::blocker(desired, observed).is_some() {
+    if is_frozen(desired, observed) {
         let action = unknown_features::renew_certificates(&view).or_else(|| ca_rotation::publish(&view));
         return Plan { actions: Vec::from_iter(action), ..idle };
     }

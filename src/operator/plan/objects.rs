@@ -291,7 +291,7 @@ fn claim_action(view: &EnsembleView<'_>, claim: &PvcSummary) -> Option<PlanActio
         .then(|| PlanAction::Apply(Box::new(render::claim(view.desired, &claim.name, attachment, &size))))
 }
 
-/// Returns whether the owners of a PVC follow `storage.retention.whenDeleted`. Earlier operators left that to the StatefulSet.
+/// Returns whether the owners of a PVC follow `storage.retention.whenDeleted`. Existing PVCs may be owned by the StatefulSet.
 fn has_desired_owner(view: &EnsembleView<'_>, claim: &Value) -> bool {
     let owners = claim.pointer("/metadata/ownerReferences").and_then(Value::as_array);
     let has = |field: &str, value: &str| owners.into_iter().flatten().any(|owner| owner[field] == value);

@@ -14,7 +14,6 @@ use super::ca_rotation::{CaSwitch, SwitchStage, pending_switch};
 use super::changes::plain_port;
 use super::identity;
 use super::objects::{apply_if_changed, settings_files};
-use super::restarts::version::supports_tls;
 use super::view::EnsembleView;
 use crate::api::report::PortCertificate;
 use crate::certificates::{CaCertificate, CertificateStep, TlsSecret};
@@ -36,7 +35,7 @@ const GUESTS_NAMED_MAX: usize = 10;
 /// `None` if no port needs a certificate.
 pub(super) fn desired_tls(desired: &DesiredState, observed: &ObservedState) -> Option<TlsModes> {
     let identity = identity::current(desired, observed);
-    let is_on = is_on_by_default(desired, identity.as_ref());
+    let is_on = is_on_by_default(identity.as_ref());
     let members = peer_mode(desired, identity.as_ref());
     let clients =
         desired.spec.tls.client.unwrap_or(if is_on { ClientTls::Both } else { ClientTls::Disabled });
@@ -50,12 +49,12 @@ pub fn requested_peer_mode(view: &EnsembleView<'_>) -> PeerTlsMode {
     peer_mode(view.desired, Some(&view.identity))
 }
 
-fn is_on_by_default(desired: &DesiredState, identity: Option<&Identity>) -> bool {
-    supports_tls(&desired.version) && identity.is_some_and(|identity| identity.has_tls)
+fn is_on_by_default(identity: Option<&Identity>) -> bool {
+    identity.is_some_and(|identity| identity.has_tls)
 }
 
 fn peer_mode(desired: &DesiredState, identity: Option<&Identity>) -> PeerTlsMode {
-    let by_default = is_on_by_default(desired, identity);
+    let by_default = is_on_by_default(identity);
     let is_required = desired.spec.tls.quorum.map_or(by_default, |quorum| quorum == QuorumTls::Required);
     if is_required { PeerTlsMode::Required } else { PeerTlsMode::Disabled }
 }
@@ -80,10 +79,6 @@ pub fn effective_tls(
     observed: &ObservedState,
     set: Option<&StatefulSetSummary>,
 ) -> Option<TlsModes> {
-    if !supports_tls(&desired.version) {
-        return None;
-    }
-
     // Without pods there are no connections to keep, and new members start in the desired mode.
     let wanted = desired_tls(desired, observed);
     let Some((has_certificates, settings)) = existing_pods(set, observed) else { return wanted };

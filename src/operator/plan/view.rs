@@ -158,10 +158,15 @@ impl<'a> EnsembleView<'a> {
         self.lag(id).is_some_and(|lag| lag <= self.desired.catch_up.max_lag)
     }
 
-    /// Returns whether a server is in sync and its pod is ready.
+    /// Returns whether a server reports a version before the oldest one that the operator runs.
+    pub fn is_too_old(&self, id: ServerId) -> bool {
+        self.reports.get(&id).is_some_and(|report| report.is_too_old)
+    }
+
+    /// Returns whether a server is in sync, not too old, and its pod is ready.
     pub fn is_healthy(&self, id: ServerId) -> bool {
         let is_ready = |pod: &PodSummary| pod.condition == PodState::Running && pod.ready_since_ms.is_some();
-        self.is_in_sync(id) && self.pod_of(id).is_some_and(is_ready)
+        self.is_in_sync(id) && !self.is_too_old(id) && self.pod_of(id).is_some_and(is_ready)
     }
 
     /// Returns whether a server is healthy, and its pod has been ready for this long.

@@ -62,7 +62,7 @@ pub(super) async fn run(
     let pods = cluster.running_members(name).await?;
     let mut arguments = vec![format!("--auth-file={IDENTITY_PATH}/adminToken")];
     arguments.push(format!("--admin={}", admin_ports(&ensemble, name, &cluster.namespace).join(",")));
-    arguments.extend(access_flags(cluster, &ensemble, &pods, flags).await);
+    arguments.extend(access_flags(&ensemble, &pods, flags));
 
     let switches = [
         (flags.force, "--force"),
@@ -122,13 +122,8 @@ fn admin_ports(ensemble: &CoordinationEnsemble, name: &str, namespace: &str) -> 
         .collect()
 }
 
-/// Returns the flags for the TLS and SASL of the members, as far as the user has given none and their program has them.
-async fn access_flags(
-    cluster: &Cluster,
-    ensemble: &CoordinationEnsemble,
-    pods: &[Pod],
-    flags: &PromoteFlags,
-) -> Vec<String> {
+/// Returns the flags for the TLS and SASL of the members, as far as the user has given none.
+fn access_flags(ensemble: &CoordinationEnsemble, pods: &[Pod], flags: &PromoteFlags) -> Vec<String> {
     let is_given = |flag: &str| flags.arguments.iter().any(|argument| argument.contains(flag));
     let has_tls = pods.iter().all(|pod| has_certificates(&template_of(pod)));
     let has_client_tls = pods.iter().all(|pod| pod_summary::port(pod, SECURE_CLIENT).is_some());
@@ -143,12 +138,7 @@ async fn access_flags(
         ),
     ];
 
-    // The pod may run an earlier release, which would refuse flags that it does not know.
-    let help = cluster.exec(&pods[0], "promote").arg("--help").stdin(Stdio::null()).output().await;
-    let help = help.map(|help| String::from_utf8_lossy(&help.stdout).into_owned()).unwrap_or_default();
-    let usable = wanted
-        .into_iter()
-        .filter(|(is_needed, flag, _)| *is_needed && help.contains(flag) && !is_given(flag));
+    let usable = wanted.into_iter().filter(|(is_needed, flag, _)| *is_needed && !is_given(flag));
     usable.map(|(_, flag, value)| format!("{flag}={value}")).collect()
 }
 

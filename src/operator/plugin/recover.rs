@@ -26,6 +26,7 @@ use crate::crd::{
     ConditionStatus, ConditionType, CoordinationEnsemble, EnsembleStatus, MemberPool, QuorumHealth,
 };
 use crate::observe::member_report::{DiskState, MemberReport};
+use crate::plan::floor::OLDEST_VERSION;
 use crate::plan::recovery::highest_epoch;
 use crate::render::RECOVER;
 
@@ -65,16 +66,16 @@ pub(super) async fn run(
     ensure!(*state == QuorumHealth::Lost, "not recovered: the state of the quorum is {state}, not Lost");
 
     // The status remembers how far the members that no longer report had got.
-    let seen = i64::from_str_radix(status.highest_zxid_seen.trim_start_matches("0x"), 16).unwrap_or(0);
-    let seen = all.iter().map(|disk| disk.last).fold(Zxid(seen), Zxid::max);
+    let seen = status.highest_zxid_seen.parse().unwrap_or(Zxid(0));
+    let seen = all.iter().map(|disk| disk.last).fold(seen, Zxid::max);
     print(&format!("{}\n", possible_loss(&disks, best, seen)))?;
     print_stderr(&format!("quorate: {}\n", kept_sessions_warning(STOP_APPLICATIONS)));
 
     let pod = &best.place;
-    let kept = reports.iter().find(|(_, report)| report.id == best.id && report.can_recover);
+    let kept = reports.iter().find(|(_, report)| report.id == best.id && !report.is_too_old);
     let Some(kept) = kept.and_then(|(_, report)| report.incarnation.clone()) else {
         bail!(
-            "not recovered: the server in {pod} is too old to support recovery; restore its volume with spec.bootstrap.restore"
+            "not recovered: the server in {pod} is older than {OLDEST_VERSION}; upgrade it as the condition SpecAccepted says"
         );
     };
 

@@ -185,7 +185,7 @@ fn shared_overrides(pod: &MemberPodSpec) -> PodTemplateSpec {
 }
 
 fn variables(desired: &DesiredState, backup: &BackupSpec, identity: &Identity) -> Vec<Value> {
-    // Variables instead of flags: the image may be that of an earlier release, which would refuse them.
+    // Variables instead of flags: the image may be that of 0.6.0, which reads these variables.
     let own = [
         json!({"name": "QUORATE_BACKUP_ENSEMBLE", "value": identity.ensemble_id}),
         json!({"name": "QUORATE_BACKUP_REPORT", "value": "/dev/termination-log"}),

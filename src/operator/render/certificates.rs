@@ -19,7 +19,7 @@ use crate::desired_state::{DesiredState, Pool};
 use crate::object::{CustomMetadata, ManagedObject, ObjectKind};
 use crate::observe::observed_state::ObservedState;
 use crate::plan::changes::domain;
-use crate::plan::unknown_features;
+use crate::plan::is_frozen;
 use crate::secret::SecretData;
 
 /// Returns the issuer of the members' certificate.
@@ -50,9 +50,9 @@ pub fn certificate_spec(desired: &DesiredState, observed: &ObservedState) -> Cer
     names.sort();
     names.dedup();
 
-    // The certificate may have names for a feature that this operator does not know.
+    // The certificate may have names for a feature that this operator does not know, or for a spec that it does not apply.
     if let Some(pair) = observed.certificates.pair()
-        && unknown_features::blocker(desired, observed).is_some()
+        && is_frozen(desired, observed)
     {
         names.clone_from(&pair.names);
     }

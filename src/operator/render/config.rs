@@ -21,7 +21,7 @@ use crate::base::settings::{Key, MOUNTED_USERS, Reload, ZooCfg, keys, tls_keys};
 use crate::crd::{
     AuthSpec, BootstrapSpec, ClientAuth, ClientSasl, ClientTls, LogFormat, LogLevel, VolumeType,
 };
-use crate::desired_state::{ConfigReload, DesiredState, PeerTlsMode, TlsModes};
+use crate::desired_state::{DesiredState, PeerTlsMode, TlsModes};
 use crate::identity::is_assigned;
 use crate::object::{self, ManagedObject, ObjectKind};
 
@@ -59,7 +59,7 @@ pub const LIVE_SETTINGS: &[&str] = {
     };
     FOUND.0.split_at(FOUND.1).0
 };
-/// Prefix of the names of files whose live settings are changed in place.
+/// Prefix of the names of the files. It is in existing templates, so a change would restart every member.
 const LIVE_FILE: &str = "live-";
 /// Line between the settings and the members. It is in existing ConfigMaps, so it must not change.
 const MEMBERS_LINE: &str = "# The members to start from; what a server has on its disk wins.";
@@ -138,16 +138,12 @@ fn own_lines(desired: &DesiredState) -> Vec<(&'static Key, String)> {
         (keys::SUPER_PASSWORD_FILE, format!("{IDENTITY_PATH}/superPassword")),
         (keys::LOG_LEVEL, name_in_spec(logging.level.unwrap_or(LogLevel::Info))),
         (keys::LOG_FORMAT, name_in_spec(logging.format.unwrap_or(LogFormat::Json))),
+        (keys::RELOAD_ON_CHANGE, "true".to_owned()),
     ];
 
-    // Servers of earlier versions reject these keys.
-    if desired.settings == ConfigReload::Live {
-        lines.push((keys::RELOAD_ON_CHANGE, "true".to_owned()));
-        if desired.data_log.as_ref().is_some_and(|log| log.kind == VolumeType::Ephemeral) {
-            lines.push((keys::TEMPORARY_LOG, "true".to_owned()));
-        }
+    if desired.data_log.as_ref().is_some_and(|log| log.kind == VolumeType::Ephemeral) {
+        lines.push((keys::TEMPORARY_LOG, "true".to_owned()));
     }
-
     if desired.refuses_growth {
         lines.push((keys::REFUSE_GROWTH, "true".to_owned()));
     }
@@ -182,13 +178,13 @@ pub fn has_sasl(auth: &AuthSpec) -> bool {
 
 /// Reports whether the servers get SASL users.
 pub fn needs_users(desired: &DesiredState) -> bool {
-    has_sasl(&desired.spec.auth) || desired.has_tenants()
+    has_sasl(&desired.spec.auth) || desired.spec.has_tenants()
 }
 
 fn auth_lines(desired: &DesiredState) -> Vec<(&'static Key, String)> {
     let auth = &desired.spec.auth;
     let mut lines = Vec::new();
-    if desired.has_tenants() {
+    if desired.spec.has_tenants() {
         lines.push((keys::TENANTS, "true".to_owned()));
         lines.push((keys::TENANT_USERS, TENANT_USERS_PATH.to_owned()));
     }
@@ -239,21 +235,11 @@ pub fn settings_key(desired: &DesiredState) -> String {
         let (key, _) = line.split_once('=').expect("every line is a setting");
         !LIVE_SETTINGS.contains(&key)
     };
-    let hash = |text: String| object::hash(&Value::String(text));
 
     // The name is part of the pod template. Without live settings in the hash, a change of them updates the
     // file without a restart.
-    match desired.settings {
-        ConfigReload::OnRestart => format!("zoo-{}.cfg", hash(text)),
-        ConfigReload::Live => {
-            format!("{LIVE_FILE}{}.cfg", hash(text.lines().filter(is_fixed).collect::<Vec<_>>().join("\n")))
-        }
-    }
-}
-
-/// Returns the reload mode of a file with this name.
-pub(super) fn reload_mode(file: &str) -> ConfigReload {
-    if file.starts_with(LIVE_FILE) { ConfigReload::Live } else { ConfigReload::OnRestart }
+    let fixed = text.lines().filter(is_fixed).collect::<Vec<_>>().join("\n");
+    format!("{LIVE_FILE}{}.cfg", object::hash(&Value::String(fixed)))
 }
 
 /// Parses the TLS mode between members from their settings; `None` if they have no certificates.

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::config::{
     CONFIG_PATH, DATA_PATH, IDENTITY_PATH, LOG_PATH, TENANT_USERS_PATH, TLS_PATH, USERS_PATH, needs_users,
-    reload_mode, settings_key, settings_of,
+    settings_key,
 };
 use super::names::{self, EVICTABLE_VOLUMES, MEMBER_VERSION, RESTART_AT, TEMPLATE_HASH, non_empty};
 use super::{bootstrap, size_limits, store};
@@ -142,7 +142,6 @@ pub fn matches_spec(existing: &PodTemplateSpec, desired: &DesiredState, pool: Po
     let as_then = DesiredState {
         pull_policy: if desired.spec.image.pull_policy.is_some() { desired.pull_policy } else { policy },
         volume_group: if group.is_some() { FsGroup::FromImage } else { FsGroup::Platform },
-        settings: reload_mode(&settings_of(existing)),
         ..desired.clone()
     };
 
@@ -258,7 +257,7 @@ fn mounts(desired: &DesiredState) -> Vec<Value> {
     if needs_users(desired) {
         mounts.push(read_only(USERS, USERS_PATH));
     }
-    if desired.has_tenants() {
+    if desired.spec.has_tenants() {
         mounts.push(read_only(TENANT_USERS, TENANT_USERS_PATH));
     }
     for (volume, path) in bootstrap::volumes(&desired.bootstrap) {
@@ -283,7 +282,7 @@ fn volumes(desired: &DesiredState, pool: Pool) -> Vec<Value> {
     if needs_users(desired) {
         volumes.push(secret(USERS, names::users_name(desired)));
     }
-    if desired.has_tenants() {
+    if desired.spec.has_tenants() {
         // Only the controller of tenants writes this Secret, and it may not run.
         let mut volume = secret(TENANT_USERS, names::tenant_users(desired));
         volume["secret"]["optional"] = json!(true);

@@ -26,8 +26,7 @@ use super::kube_clients::KubeClients;
 /// Name of the lease.
 const NAME: &str = "quorate-operator";
 
-/// The times in production. A holder outlasts calls of 4 s, since two of them fit before the deadline. Operators before 0.6
-/// take over after 15 s, whatever the lease says.
+/// The times in production. A holder outlasts calls of 4 s, since two of them fit before the deadline.
 pub const TIMES: Times = Times {
     duration: Duration::from_secs(15),
     renew: Duration::from_secs(2),

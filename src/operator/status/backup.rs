@@ -9,9 +9,10 @@
 use croner::parser::CronParser;
 use k8s_openapi::api::batch::v1::CronJob;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use k8s_openapi::jiff::Timestamp;
 
 use super::conditions::NewCondition;
+use crate::api::duration;
 use crate::crd::{BackupStatus, ConditionType};
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::backup_run::{BackupRun, RunState};
@@ -67,26 +68,13 @@ pub(super) fn status(view: &EnsembleView<'_>) -> BackupStatus {
 /// Returns the first time of a schedule after `last`.
 fn next_run(schedule: &str, last: Timestamp) -> Option<Time> {
     if let Some(interval) = schedule.strip_prefix("@every ") {
-        return last.checked_add(go_duration(interval)?).ok().map(Time);
+        return last.checked_add(duration::parse(interval)?).ok().map(Time);
     }
 
     let cron = CronParser::builder().sloppy_ranges(true).build().parse(schedule).ok()?;
     let next =
         cron.find_next_occurrence(&chrono::DateTime::from_timestamp(last.as_second(), 0)?, false).ok()?;
     Timestamp::from_second(next.timestamp()).ok().map(Time)
-}
-
-/// Parses a duration as Go does, which allows any order of the units and a fraction in each: `30m.5h`.
-fn go_duration(text: &str) -> Option<SignedDuration> {
-    let (mut rest, mut total) = (text.trim_start_matches('+'), SignedDuration::ZERO);
-    while !rest.is_empty() {
-        let after =
-            rest.trim_start_matches(|c: char| !c.is_alphabetic()).trim_start_matches(char::is_alphabetic);
-        let part = rest.strip_suffix(after)?;
-        total = total.checked_add(format!("0{part}").parse().ok()?)?;
-        rest = after;
-    }
-    Some(total)
 }
 
 fn runs<'a>(view: &EnsembleView<'a>) -> &'a [BackupRun] {

@@ -10,7 +10,7 @@ use super::now;
 use crate::crd::{ConditionType, IssuerType, TlsStatus};
 use crate::desired_state::PeerTlsMode;
 use crate::plan::ca_rotation::{SwitchStage, pending_switch};
-use crate::plan::{EnsembleView, Reason, supports_tls, tls};
+use crate::plan::{EnsembleView, Reason, tls};
 use crate::render;
 use crate::secret::SecretContent;
 
@@ -18,11 +18,6 @@ use crate::secret::SecretContent;
 pub(super) fn problem(view: &EnsembleView<'_>) -> Option<Reason> {
     if !tls::is_in_use(view) || view.desired.size == 0 {
         return None;
-    }
-    if !supports_tls(&view.desired.version) {
-        let text =
-            format!("servers of version {} do not support TLS: set spec.version", view.desired.version);
-        return Some(Reason::new("UnsupportedVersion", text));
     }
 
     let certificates = &view.observed.certificates;

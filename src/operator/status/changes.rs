@@ -78,7 +78,7 @@ fn plain_ports(view: &EnsembleView<'_>) -> Option<String> {
     if !pods.is_empty() {
         text += &format!(" on {}", pods.join(", "));
     }
-    let is_used = |report: &&MemberReport| report.plain_connections.is_some_and(|plain| plain.clients > 0);
+    let is_used = |report: &&MemberReport| report.plain_connections.clients > 0;
     if verb == "close" && view.reports.values().any(is_used) {
         text += ", and clients use it";
     }
@@ -99,8 +99,7 @@ fn plain_links(view: &EnsembleView<'_>) -> Option<String> {
         return None;
     }
 
-    let has_plain_link =
-        |report: &&MemberReport| report.plain_connections.is_some_and(|plain| plain.peers > 0);
+    let has_plain_link = |report: &&MemberReport| report.plain_connections.peers > 0;
     let is_wrong =
         tls::requested_peer_mode(view) == PeerTlsMode::Required && view.reports.values().any(has_plain_link);
     let text = "tls.quorum: members keep their earlier connections to each other until they restart";

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::conditions::{NewCondition, QuorumState, UNREACHABLE};
-use super::{certificates, changes, disks, dns, member_conditions, messages, nodes, restarts};
+use super::{certificates, changes, disks, dns, member_conditions, messages, nodes, restarts, version};
 use crate::base::ServerId;
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
 use crate::observe::observed_state::{PodState, PodSummary};
@@ -33,6 +33,7 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
         .or_else(|| memory_limit(view))
         .or_else(|| missing_endpoint(view))
         .or_else(|| certificates::expiring(view).map(|text| Reason::new("CertificatesExpiring", text)))
+        .or_else(|| version::old_members(view))
         .or_else(|| majority_on_one_node(view));
 
     // A difference from the spec may last for months, so it neither hides those problems nor gives way to them.
@@ -160,7 +161,11 @@ fn unhealthy_members(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) 
     }
 
     let is_down = |id: &ServerId| {
-        !view.is_healthy(*id) && !is_first_start(view, *id) && !restarts::explains(view, plan, *id)
+        let is_only_old = view.is_too_old(*id) && view.is_in_sync(*id);
+        !view.is_healthy(*id)
+            && !is_only_old
+            && !is_first_start(view, *id)
+            && !restarts::explains(view, plan, *id)
     };
     let down: Vec<ServerId> = view.members.members.keys().copied().filter(is_down).collect();
     let text = format!("{} not in sync or not ready", Servers(&down).with_verb("is", "are"));

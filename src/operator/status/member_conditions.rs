@@ -21,7 +21,7 @@ const RECONNECT: Millis = Millis(60_000);
 const OTHER_REASON: &str = "MemberCondition";
 const REASON_CHARS_MAX: usize = 64;
 
-/// Codes for which `Degraded` has a reason of its own, which also knows older members and the pods.
+/// Codes for which `Degraded` has a reason of its own, which also knows the pods.
 const JUDGED_BY_OPERATOR: &[Code] = &[
     Code::DiskFull,
     Code::DnsFails,

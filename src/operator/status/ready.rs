@@ -29,6 +29,7 @@
 //! | the backup cannot be restored | False, RestoreFailed | the same |
 //! | disks copied from another ensemble | False, CopiedIdentity | the same |
 //! | features of a newer operator are in use | False, UnknownFeatures | the same |
+//! | members are older than 0.6.0, or would be | False, VersionTooOld | the same |
 //! | foreign object, missing storage class | False, ForeignObjects or StorageClassMissing | the same |
 //! | an application's StatefulSet is missing, or cannot run members | False, ApplicationNotFit | False |
 //! | rejected by the API server (quota, admission) | False, RefusedByApiServer | the same if the object is invalid or denied |

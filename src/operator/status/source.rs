@@ -77,7 +77,7 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
         let first_error = waiting
             .iter()
             .filter_map(|report| report.source.as_ref())
-            .find_map(|source| Some((source.errors.first()?, source.reason_code()?)));
+            .find_map(|source| Some((source.errors.first()?, source.reason_code?)));
         if let Some((reason, ReasonCode::WeakerAuth)) = first_error {
             let text = format!(
                 "{closed} no clients: {reason}. In the spec, set auth as in that ensemble, or \

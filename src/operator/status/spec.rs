@@ -1,9 +1,10 @@
 //! The condition `SpecAccepted`: what prevents the spec from being applied, and warnings about it.
 
 use super::conditions::NewCondition;
-use super::{changes, messages, restore, tenants};
+use super::version::TOO_OLD;
+use super::{changes, messages, restore};
 use crate::crd::{ConditionReason, ConditionType, RolloutMode};
-use crate::plan::{EnsembleView, Reason, unknown_features};
+use crate::plan::{EnsembleView, Reason, floor, unknown_features};
 
 /// Returns what prevents the spec from being applied: the first code, and the texts of all.
 pub(super) fn blocker(view: &EnsembleView<'_>) -> Option<Reason> {
@@ -14,10 +15,10 @@ pub(super) fn blocker(view: &EnsembleView<'_>) -> Option<Reason> {
     let all = [
         ("CopiedIdentity", messages::copied_identity(view)),
         ("UnknownFeatures", unknown_features::blocker(view.desired, observed)),
+        (TOO_OLD, floor::blocker(view.desired, observed)),
         ("ForeignObjects", messages::foreign_objects(view)),
         ("StorageClassMissing", class),
         ("ChangeRefused", changes::refused(view)),
-        ("TenantsUnsupported", tenants::unsupported(view.desired)),
         (
             ConditionReason::ApplicationNotFit.name(),
             messages::list(observed.application.blockers.iter().cloned()),

@@ -78,14 +78,3 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
         text,
     ))
 }
-
-/// Returns why the members do not get the tenants that the spec enables.
-pub(crate) fn unsupported(desired: &DesiredState) -> Option<String> {
-    (desired.spec.has_tenants() && !desired.has_tenants()).then(|| {
-        format!(
-            "spec.tenants needs version 0.3, but the members have version {} and image {}; upgrade them by spec.version and \
-             spec.image, or disable tenants",
-            desired.version, desired.image
-        )
-    })
-}

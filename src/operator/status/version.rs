@@ -3,7 +3,11 @@
 use super::conditions::NewCondition;
 use super::messages;
 use crate::crd::{ConditionType, VersionStatus};
+use crate::plan::floor::OLDEST_VERSION;
 use crate::plan::{EnsembleView, Reason, current_version};
+
+/// Reason of conditions while members are older than the operator supports.
+pub(super) const TOO_OLD: &str = "VersionTooOld";
 
 pub(super) fn status(view: &EnsembleView<'_>) -> VersionStatus {
     let current = Some(current_version(view.observed)).filter(|current| !current.is_empty());
@@ -33,6 +37,14 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> NewCondition {
     });
     let text = format!("no member reports another version than {target}");
     NewCondition::unless(ConditionType::VersionMatches, problem, "AsSpecified", text)
+}
+
+/// Returns the members that are too old. They report no conditions, so nothing shows that they are healthy.
+pub(super) fn old_members(view: &EnsembleView<'_>) -> Option<Reason> {
+    let pods = view.observed.pods.iter().filter(|pod| view.is_too_old(view.id_of(pod)));
+    let texts: Vec<String> =
+        pods.map(|pod| format!("pod {} is older than {OLDEST_VERSION}", pod.name)).collect();
+    Some(Reason::new(TOO_OLD, format!("{}; see the condition Stalled", messages::list(texts.into_iter())?)))
 }
 
 /// Returns the version that the spec asks for, even if it is refused.

@@ -64,15 +64,12 @@ impl Logins {
         texts
     }
 
-    /// Returns whether a member has loaded exactly these logins, as far as its version can.
+    /// Returns whether a member has loaded exactly these logins.
     pub fn is_loaded_by(&self, report: &TenantsReport) -> bool {
-        // A server before 0.6 takes the file for a user.
-        let users = report.logins.keys().filter(|user| *user != NEXT_FILE);
-        users.eq(self.present.keys())
+        report.logins.keys().eq(self.present.keys())
             && self.present.iter().all(|(user, present)| {
                 let next = self.next.next_of(user, present).map(|next| fingerprint(user, next.reveal()));
-                report.logins[user] == fingerprint(user, present)
-                    && (report.rotations.is_none() || next_login(report, user) == next.as_ref())
+                report.logins[user] == fingerprint(user, present) && next_login(report, user) == next.as_ref()
             })
     }
 }

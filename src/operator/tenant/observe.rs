@@ -24,12 +24,13 @@ use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::admin_client::{self, AdminClient};
 use crate::observe::observed_state::PlanState;
 use crate::plan::changes::plain_port;
+use crate::plan::floor;
 use crate::plan::unknown_features::{self, IGNORE_UNKNOWN, is_ignored};
 use crate::plan::{EnsembleView, effective_state};
 use crate::render;
 use crate::runtime::controller::{ReconcileContext, ReconcileError};
 use crate::runtime::kube_clients::KubeClients;
-use crate::status::tenants::{holes, unsupported};
+use crate::status::tenants::holes;
 use crate::validate::validate;
 
 /// A tenant, or the error that occurred when it was parsed.
@@ -194,8 +195,8 @@ async fn query_members(view: &EnsembleView<'_>, access: &mut MemberAccess) -> Re
     if unknown_features::blocker(desired, observed).is_some() {
         return Err("the ensemble uses features of a newer operator".to_owned());
     }
-    if let Some(problem) = unsupported(desired) {
-        return Err(format!("the ensemble's {problem}"));
+    if floor::blocker(desired, observed).is_some() {
+        return Err(format!("the ensemble is older than {}", floor::OLDEST_VERSION));
     }
     if view.follows() {
         return Err("the ensemble is a standby".to_owned());

@@ -81,17 +81,11 @@ pub fn advance(
     let id = id_of(&user, &next);
     let (present_login, next_login) = (fingerprint(&user, &passwords.present), fingerprint(&user, &next));
     let loaded = |report: &TenantsReport| {
-        let rotations = report.rotations.as_ref().ok_or("is older than 0.6 (upgrade the ensemble)")?;
-        let rotation = rotations.get(&user).filter(|rotation| rotation.next_login == next_login);
+        let rotation = report.rotations.as_ref().and_then(|rotations| rotations.get(&user));
+        let rotation = rotation.filter(|rotation| rotation.next_login == next_login);
         rotation.filter(|_| report.logins.get(&user) == Some(&present_login)).cloned().ok_or(NOT_LOADED)
     };
     let gaps = Survey::of(state, tenant, |report| loaded(report).map(|_| 0)).gaps;
-
-    // After a rollback of a member, only the present password works everywhere.
-    let mut reports = state.members.iter().flat_map(|members| members.in_sync.values().flatten());
-    if reports.any(|report| report.rotations.is_none()) {
-        return RotationPhase::Starting(gaps);
-    }
 
     let handed_out = secrets::handed_out_password(state, tenant);
     if handed_out.as_ref() != Some(&next) {

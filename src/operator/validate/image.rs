@@ -2,8 +2,7 @@
 //!
 //! Invariants:
 //! * a digest stays with the repository, tag and version that the operator had it with;
-//! * the pin has its digest in a separate field, since an operator of 0.5 would replace any image that is not `REPOSITORY:TAG`
-//!   by its own.
+//! * the pin has its digest in a separate field, as stored statuses have it, and as the operator of 0.6.0 reads it.
 //!
 //! See also: refused versions (`plan::restarts::version`), upgrades in turn (`plan::restarts::upgrade_slot`).
 
@@ -72,8 +71,8 @@ fn pin_of_version(version: &str, present_pin: Option<PinnedStatus>, defaults: &D
     }
 }
 
-/// Returns the version and image that the status pins. A status of an operator without pins has the version and the image in use
-/// instead.
+/// Returns the version and image that the status pins. A stored status may have no pin, but only the version and the image
+/// in use.
 fn known_pin(resource: &CoordinationEnsemble, defaults: &Defaults) -> Option<PinnedStatus> {
     let effective = &resource.status.as_ref()?.effective;
     if split(&effective.pinned.image).is_some() {
@@ -99,7 +98,7 @@ fn split(image: &str) -> Option<(&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::{is_at_least, unpin_version};
+    use crate::plan::unpin_version;
     use crate::validate::validate;
 
     /// Replaces `@a` and `@b` by whole digests.
@@ -121,7 +120,7 @@ mod tests {
         resource.spec = serde_yaml::from_str(spec).expect("the sample is well formed");
         let desired = validate(resource, operator).expect("the spec is valid");
         assert_eq!(desired.image, expand(image), "{spec}");
-        assert!(split(&desired.pinned.image).is_some(), "0.5 cannot read {:?}", desired.pinned);
+        assert!(split(&desired.pinned.image).is_some(), "the pin has no tag: {:?}", desired.pinned);
         resource.status.get_or_insert_default().effective.pinned = desired.pinned;
     }
 
@@ -192,11 +191,5 @@ mod tests {
         check(&mut resource, &in_turn, "{}", "moved/q:rebuilt@b");
         unpin_version(&mut resource);
         check(&mut resource, &in_turn, "{}", "q:0.6.0@a");
-    }
-
-    #[test]
-    fn tag_beside_a_digest_tells_the_release() {
-        let has_tenants = |image| is_at_least("0.6.0", &expand(image), (0, 3));
-        assert_eq!(["q:0.2.0@a", "q:0.3.0@a", "host:5000/q@a"].map(has_tenants), [false, true, true]);
     }
 }

@@ -91,7 +91,7 @@ async fn sidecar_is_rejected_while_the_first_template_is_unknown() {
     assert!(refusal.contains("is invalid: spec.tls.renewBefore"), "{refusal}");
 
     // The resource is recreated without the version that its Secret has pinned.
-    apply(&mock, json!({"version": "0.2.0"})).await;
+    apply(&mock, json!({"version": "0.6.0"})).await;
     mock.remove(MEMBERS);
     ensemble(&mock, json!({}));
     let refusal = created(&mock, pod("web", SIDECAR)).await.expect_err("the spec has another version");
@@ -101,12 +101,12 @@ async fn sidecar_is_rejected_while_the_first_template_is_unknown() {
 #[tokio::test]
 async fn bad_spec_reaches_neither_sidecars_nor_backups() {
     let mock = Mock::start().await;
-    apply(&mock, json!({"version": "0.2.0"})).await;
+    apply(&mock, json!({"version": "0.6.0"})).await;
     finish_bootstrap(&mock);
     let before = followers(&mock).await;
-    assert_eq!(before[0]["spec"]["initContainers"][0]["image"], "quorate:0.2.0");
-    assert_eq!(before[0]["metadata"]["annotations"]["quorate.dev/injected"], "0.2.0");
-    assert_eq!(before[1]["spec"]["containers"][0]["image"], "quorate:0.2.0");
+    assert_eq!(before[0]["spec"]["initContainers"][0]["image"], "quorate:0.6.0");
+    assert_eq!(before[0]["metadata"]["annotations"]["quorate.dev/injected"], "0.6.0");
+    assert_eq!(before[1]["spec"]["containers"][0]["image"], "quorate:0.6.0");
     for spec in bad_specs() {
         apply(&mock, spec.clone()).await;
         assert_eq!(followers(&mock).await, before, "{spec}");
@@ -185,7 +185,7 @@ async fn default_requests_yield_to_a_later_limit_range_without_a_restart() {
 async fn sidecar_enforces_tenants_without_their_passwords() {
     for enabled in [false, true] {
         let mock = Mock::start().await;
-        apply(&mock, json!({"version": "0.3.0", "tenants": {"enabled": enabled}})).await;
+        apply(&mock, json!({"version": "0.6.0", "tenants": {"enabled": enabled}})).await;
         let [application, backup] = followers(&mock).await.map(|pod| pod.to_string());
         assert_eq!(application.contains("quorate.tenants=true"), enabled);
         assert!(!application.contains("-users") && !backup.contains("-users"));
@@ -197,7 +197,7 @@ async fn member_in_an_application_starts_without_the_secret_of_the_tenants() {
     let mock = Mock::start().await;
     application(&mock, "Parallel");
     let deployment = json!({"mode": "Sidecar", "statefulSet": "shop"});
-    apply(&mock, json!({"version": "0.3.0", "deployment": deployment, "tenants": {"enabled": true}})).await;
+    apply(&mock, json!({"version": "0.6.0", "deployment": deployment, "tenants": {"enabled": true}})).await;
     assert!(mock.take_requests().iter().all(|request| !request.path.contains("tenant-users")));
 
     let pod = created(&mock, pod("shop-1", MEMBER)).await.expect("the members have a template");

@@ -45,8 +45,8 @@ pub(in crate::plan) fn corrected(
     Some(corrected)
 }
 
-/// Returns the domains for which the members' certificate is issued. An earlier operator has applied a changed domain to the
-/// certificate and to new members, so both may be in use.
+/// Returns the domains for which the members' certificate is issued. A stored config may have members in two domains, since
+/// operators before 0.6 applied a changed one to new members.
 pub fn of_certificate(desired: &DesiredState, observed: &ObservedState) -> BTreeSet<String> {
     let identity = observed.identity.present().filter(|identity| identity.bootstrap.is_none());
     let members = identity.into_iter().flat_map(|identity| identity.members.members.values());

@@ -97,7 +97,7 @@ fn without(desired: &DesiredState, observed: &ObservedState, refusal: &Refusal) 
         [render::settings_key(desired), stable.clone()].into_iter().filter_map(|name| files.get(&name));
     let kept = accepted.map(|file| with_values_of(desired, refusal, file)).find(is_solved);
 
-    // An earlier operator has written the refused value into the file, or the file is lost.
+    // The stored file has the refused value already, or it is lost.
     let is_live = refusal.keys.iter().all(|key| LIVE_SETTINGS.contains(&key.as_str()));
     let defaults = || Some(with_values_of(desired, refusal, ""));
     kept.or_else(|| defaults().filter(|it| is_solved(it) && (is_live || render::settings_key(it) == stable)))

@@ -2,6 +2,7 @@
 
 pub(crate) mod balance;
 pub(crate) mod disruption;
+pub mod floor;
 pub(crate) mod listing;
 pub(crate) mod repair;
 pub(crate) mod restart_gate;

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use super::floor::OLDEST_VERSION;
 use super::repair::failure_reason;
 use super::{disruption, listing, restart_gate, standbys, stranded, version};
 use crate::base::ServerId;
@@ -313,13 +314,19 @@ fn soak(view: &EnsembleView<'_>) -> Option<RolloutPlan> {
 
 /// Returns whether a server has been healthy for long enough after its restart.
 pub fn is_settled(view: &EnsembleView<'_>, id: ServerId) -> bool {
-    view.is_healthy_for(id, view.desired.rollout.settle) || standbys::is_settled(view, id)
+    view.is_healthy_for(id, view.desired.rollout.settle)
+        || standbys::is_settled(view, id) && !view.is_too_old(id)
 }
 
-/// Returns the progress if a pod has failed, which stops the rollout.
+/// Returns the progress if a pod has failed or runs too old a program, which stops the rollout.
 fn failed(view: &EnsembleView<'_>, pod: &PodSummary) -> Option<RolloutPlan> {
-    let text = format!("pod {} has failed: {}", pod.name, failure_reason(view, pod)?);
-    Some(stalled(view, view.id_of(pod), text))
+    let id = view.id_of(pod);
+    let text = if view.is_too_old(id) {
+        format!("the image of pod {} is older than {OLDEST_VERSION}; correct spec.image", pod.name)
+    } else {
+        format!("pod {} has failed: {}", pod.name, failure_reason(view, pod)?)
+    };
+    Some(stalled(view, id, text))
 }
 
 /// Returns the progress if the API server refuses a missing pod, which stops the rollout.

@@ -18,6 +18,7 @@ mod copies;
 mod disruption;
 mod edits;
 mod empty_start;
+mod floor;
 mod hostile;
 mod listing;
 mod manifests;
@@ -25,7 +26,6 @@ mod memory_limits;
 mod recoveries;
 mod rollouts;
 pub(super) mod template_cache;
-mod tenants;
 mod versions;
 mod volumes;
 mod world;
@@ -69,29 +69,6 @@ fn check_script(path: &std::path::Path) {
         fs::write(path, format!("{story}---\n{trace}")).expect("a script can be written");
     } else {
         assert!(expected == trace, "{}:\n--- expected\n{expected}--- actual\n{trace}", path.display());
-    }
-}
-
-#[test]
-fn ensemble_of_an_earlier_operator_is_taken_over_without_a_restart() {
-    // The operators of these commits wrote these objects in their tests of `tests/golden/render`.
-    let data = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data");
-    let names = ["e0d202a", "8b9ffc1", "f70b9b6f", "4e78c043", "e90fbcd6", "c343ccc7", "60b5cee3"]
-        .map(|commit| ["defaults", "everything"].map(|spec| format!("{commit}/{spec}")));
-    let with_tenants = ["e90fbcd6/tenants", "c343ccc7/tenants", "60b5cee3/tenants"];
-    for name in names.as_flattened().iter().map(String::as_str).chain(with_tenants) {
-        let made = fs::read_to_string(format!("{data}/operator-{name}.yaml")).expect("the objects are there");
-        let (spec, objects) = made.split_once("---\n").expect("a spec, then its objects");
-        let mut world = World::new();
-        world.inherit(spec, objects);
-        world.upgrade("2.0.0");
-        world.settle(60);
-        world.run(60);
-        assert!(
-            !world.trace.contains("new template") && !world.trace.contains("template new"),
-            "{name}: {}",
-            world.trace
-        );
     }
 }
 

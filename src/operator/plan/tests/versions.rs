@@ -24,23 +24,23 @@ fn assert_held(world: &World, version: &str, stage: &str) {
 #[test]
 fn refusal_holds_across_hibernation() {
     for (spec, stage) in
-        [("{version: 0.1.0}", "DowngradeRefused"), ("{version: 0.20.0}", "VersionSkipRefused")]
+        [("{version: 0.6.0}", "DowngradeRefused"), ("{version: 0.20.0}", "VersionSkipRefused")]
     {
-        let world = after(&["{version: 0.3.0}", "{replicas: 0}", spec, "{replicas: 3}"]);
-        assert_held(&world, "0.3.0", stage);
+        let world = after(&["{version: 0.8.0}", "{replicas: 0}", spec, "{replicas: 3}"]);
+        assert_held(&world, "0.8.0", stage);
         assert!(world.leader.is_some());
     }
 }
 
 #[test]
 fn versions_that_never_ran_are_no_steps() {
-    let world = after(&["{version: 0.3.0}", "{replicas: 0}", "{version: 0.4.0}", "{version: 0.5.0}"]);
-    assert_held(&world, "0.4.0", "VersionSkipRefused");
+    let world = after(&["{version: 0.8.0}", "{replicas: 0}", "{version: 0.9.0}", "{version: 0.10.0}"]);
+    assert_held(&world, "0.9.0", "VersionSkipRefused");
 }
 
 #[test]
 fn failed_pod_is_not_repaired_with_a_refused_version() {
-    let mut world = after(&["{version: 0.3.0}", "{version: 0.20.0}"]);
+    let mut world = after(&["{version: 0.8.0}", "{version: 0.20.0}"]);
     world.drain("main-0");
     world.pass_time(30);
     assert!(!world.trace.contains("template new"), "{}", world.trace);
@@ -48,31 +48,12 @@ fn failed_pod_is_not_repaired_with_a_refused_version() {
 
 #[test]
 fn refused_version_is_forgotten_when_its_field_is_removed() {
-    assert_held(&after(&["{version: 0.3.0}", "{version: 0.20.0}", "{version: null}"]), "0.3.0", "Done");
+    assert_held(&after(&["{version: 0.8.0}", "{version: 0.20.0}", "{version: null}"]), "0.8.0", "Done");
 }
 
 #[test]
 fn new_ensemble_accepts_the_correction_of_its_version() {
-    assert_held(&after(&["{version: 0.30.0-broken}", "{version: 0.3.0}"]), "0.3.0", "Done");
-}
-
-#[test]
-fn rollback_is_refused_while_a_newer_field_is_in_use() {
-    let mut world = World::new();
-    world.nodes = 0;
-    world.spec(
-        "{version: 0.3.0, bootstrap: {restore: {allowEmpty: true, from: {s3: {url: 's3://backups'}}}}}",
-    );
-    world.pass_time(5);
-    world.spec("{version: 0.2.0}");
-    world.pass_time(5);
-    assert_held(&world, "0.3.0", "DowngradeRefused");
-    assert!(world.observe().status.rollout.message.contains("spec.bootstrap.restore.allowEmpty"));
-
-    // After the first leader the field has no effect.
-    (world.nodes, world.pace) = (3, 5);
-    world.quiet(500);
-    assert_held(&world, "0.2.0", "Done");
+    assert_held(&after(&["{version: 0.30.0-broken}", "{version: 0.8.0}"]), "0.8.0", "Done");
 }
 
 #[test]
@@ -86,28 +67,28 @@ fn stalled_upgrade_is_reverted_when_its_field_is_removed() {
 fn members_of_another_version_are_named_until_the_spec_is_corrected() {
     let matches =
         |world: &World| condition(&world.observe().status, "VersionMatches").cloned().expect("it is set");
-    let mut world = after(&["{replicas: 1, version: 3.9.3, image: {tag: 0.3.0}}"]);
+    let mut world = after(&["{replicas: 1, version: 3.9.3, image: {tag: 0.8.0}}"]);
     let other = matches(&world);
-    assert!(other.status == "False" && other.message.contains("pod main-0 runs 0.3.0"), "{other:?}");
+    assert!(other.status == "False" && other.message.contains("pod main-0 runs 0.8.0"), "{other:?}");
 
-    world.spec("{version: 0.3.0}");
+    world.spec("{version: 0.8.0}");
     world.quiet(60);
-    assert_held(&world, "0.3.0", "Done");
+    assert_held(&world, "0.8.0", "Done");
     assert_eq!(matches(&world).status, "True");
 }
 
 #[test]
 fn typo_during_the_first_start_is_refused_once_the_members_serve() {
     let mut world = World::new();
-    world.spec("{replicas: 1, version: 0.3.0}");
+    world.spec("{replicas: 1, version: 0.8.0}");
     world.pass_time(1);
     world.spec("{version: 0.30.0}");
     world.pass_time(30);
-    assert_held(&world, "0.3.0", "VersionSkipRefused");
+    assert_held(&world, "0.8.0", "VersionSkipRefused");
 
     world.spec("{version: null}");
     world.pass_time(1);
-    assert_held(&world, "0.3.0", "Done");
+    assert_held(&world, "0.8.0", "Done");
 }
 
 fn has_growth_refusal(world: &World) -> bool {
@@ -115,19 +96,14 @@ fn has_growth_refusal(world: &World) -> bool {
 }
 
 #[test]
-fn new_ensemble_refuses_growth_unless_its_servers_lack_the_setting() {
-    let mut world = after(&["{version: 0.3.0}"]);
+fn new_ensemble_refuses_growth_unless_the_spec_disables_it() {
+    let mut world = after(&["{}"]);
     assert!(has_growth_refusal(&world));
     world.delete_identity();
     assert!(has_growth_refusal(&world), "after the loss of the Secret");
 
-    for spec in [
-        "{version: 0.2.0, config: {refuseGrowth: true}}",
-        "{image: {tag: 0.2.0}}",
-        "{config: {refuseGrowth: false}}",
-    ] {
-        assert!(!has_growth_refusal(&after(&["{version: 0.3.0}", spec])), "{spec}");
-    }
+    world.spec("{config: {refuseGrowth: false}}");
+    assert!(!has_growth_refusal(&world));
 }
 
 #[test]

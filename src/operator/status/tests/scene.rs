@@ -221,7 +221,7 @@ impl StatusFixture {
 
         let report = MemberReport {
             plain_port: None,
-            plain_connections: None,
+            plain_connections: Default::default(),
             rejected_reload: None,
             conditions: Vec::new(),
             standby_phase: None,
@@ -242,7 +242,7 @@ impl StatusFixture {
             epoch: 0,
             leader_since_seconds: None,
             last_txn_time: None,
-            can_recover: true,
+            is_too_old: false,
             restored: None,
             last_zxid: Zxid(1),
             members: view.members.clone(),

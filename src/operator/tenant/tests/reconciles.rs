@@ -39,7 +39,7 @@ struct Cluster {
 
 async fn reply(
     member: &Mutex<TenantsReport>,
-    peers: &str,
+    (document, peers): (&str, &str),
     request: Request<Incoming>,
 ) -> Response<Full<Bytes>> {
     let (head, body) = request.into_parts();
@@ -47,7 +47,7 @@ async fn reply(
     let mut member = member.lock().unwrap();
     let (code, reply) = match (head.method.as_str(), head.uri.path().rsplit('/').next().unwrap()) {
         (_, "member") => {
-            let mut report: Value = serde_json::from_str(SAMPLE).unwrap();
+            let mut report: Value = serde_json::from_str(document).unwrap();
             (report["ensembleId"], report["fence"]) = (Value::Null, json!({}));
             report["config"]["content"] = json!(format!("server.1=a:2888:3888:participant;2181\n{peers}"));
             (200, report)
@@ -93,14 +93,14 @@ fn forbid(mock: &Mock, verb: &str, path: &str) {
 
 impl Cluster {
     async fn start() -> Cluster {
-        Cluster::with_version("0.3.0").await
+        Cluster::with_report(SAMPLE.to_owned()).await
     }
 
-    async fn with_version(version: &str) -> Cluster {
+    async fn with_report(document: String) -> Cluster {
         let mock = Mock::start().await;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ports = json!({"admin": listener.local_addr().unwrap().port()});
-        let spec = json!({"replicas": 1, "version": version, "tenants": {"enabled": true}, "network": {"ports": ports}});
+        let spec = json!({"replicas": 1, "tenants": {"enabled": true}, "network": {"ports": ports}});
         let (context, resource) = (operator(&mock).await, ensemble(&mock, spec));
         for _ in 0..3 {
             reconcile::run(&context, &resource, reconcile::ReconcileState::default()).await.1.unwrap();
@@ -109,10 +109,13 @@ impl Cluster {
         let labels = "{quorate.dev/ensemble: zk, quorate.dev/pool: voters}";
         let port = json!({"name": crate::render::SECURE_CLIENT, "containerPort": 2281});
         let pod = json!({"containers": [{"name": "server", "ports": [port]}]});
+        let set = mock.object("/apis/apps/v1/namespaces/shop/statefulsets/zk").unwrap();
+        let annotations = &set["spec"]["template"]["metadata"]["annotations"];
         mock.put(
             POD,
             yaml(&format!(
-                "{{apiVersion: v1, kind: Pod, metadata: {{labels: {labels}}}, spec: {pod}, status: {{podIP: 127.0.0.1}}}}"
+                "{{apiVersion: v1, kind: Pod, metadata: {{labels: {labels}, annotations: {annotations}}}, \
+                 spec: {pod}, status: {{podIP: 127.0.0.1}}}}"
             )),
         );
         until_async("the cache has the pod", async || {
@@ -126,7 +129,8 @@ impl Cluster {
         server.spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let peers = *shared.1.lock().unwrap();
-                let _ = http_server::serve(stream, |request| reply(&shared.0, peers, request)).await;
+                let _ =
+                    http_server::serve(stream, |request| reply(&shared.0, (&document, peers), request)).await;
             }
         });
         let clients = KubeClients::new(&mock.config()).unwrap();
@@ -269,12 +273,12 @@ async fn refused_writes_cause_one_event_and_leave_the_status_again() {
 }
 
 #[tokio::test]
-async fn tenant_names_the_version_that_lacks_tenants() {
-    let cluster = Cluster::with_version("0.2.0").await;
+async fn tenant_is_not_admitted_to_members_that_are_too_old() {
+    let cluster = Cluster::with_report(SAMPLE.replace(r#""conditions": [],"#, "")).await;
     cluster.mock.put(TENANT, manifest());
     cluster.reconcile().await;
     let status = cluster.mock.object(TENANT).unwrap()["status"].to_string();
-    assert!(status.contains("needs version 0.3, but the members have version 0.2.0"), "{status}");
+    assert!(status.contains("the ensemble is older than 0.6.0"), "{status}");
 }
 
 #[tokio::test]

@@ -20,8 +20,6 @@ enum Health {
     Down,
     /// In sync, but its clients have not had the time to return.
     Restarted,
-    /// In sync, with version 0.5.
-    Older,
 }
 
 #[derive(Clone, Default)]
@@ -48,9 +46,6 @@ impl Member {
         for rotation in report.rotations.iter_mut().flat_map(BTreeMap::values_mut) {
             rotation.old_password_connections = self.old_connections;
             rotation.awaits_clients = self.health == Health::Restarted;
-        }
-        if self.health == Health::Older {
-            (report.logins, report.rotations) = (fingerprints(self.loaded.as_ref()), None);
         }
         report
     }
@@ -226,12 +221,8 @@ fn each_request_rotates_once_whichever_writes_of_a_plan_are_lost() {
 }
 
 #[test]
-fn secret_waits_for_a_member_that_is_down_silent_or_older() {
-    for (health, text) in [
-        (Health::Down, "main-2 is down"),
-        (Health::Silent, "main-2 does not reply"),
-        (Health::Older, "main-2 is older than 0.6"),
-    ] {
+fn secret_waits_for_a_member_that_is_down_or_silent() {
+    for (health, text) in [(Health::Down, "main-2 is down"), (Health::Silent, "main-2 does not reply")] {
         let mut scene = Scene::new();
         let before = scene.world.secret("a_x").clone();
         scene.members[2].health = health;
@@ -301,16 +292,6 @@ fn each_finish_waits_for_the_mounts_of_idle_sidecars() {
         scene.world.clock += 30_000;
         assert_eq!(scene.settle(), "Finished");
     }
-}
-
-#[test]
-fn finish_waits_for_the_mounts_again_after_a_rollback() {
-    let (mut scene, _) = Scene::rotating();
-    scene.members[0].health = Health::Older;
-    assert_eq!(scene.finish("a/x").settle(), "Starting");
-
-    (scene.members[0].health, scene.pause_ms) = (Health::InSync, 0);
-    assert_eq!(scene.settle(), "FinishHeldBack");
 }
 
 #[test]
@@ -420,19 +401,8 @@ fn password_that_is_replaced_by_hand_cancels_the_rotation() {
 }
 
 #[test]
-fn rollback_of_a_member_puts_the_old_password_back_into_the_secret() {
-    let (mut scene, [old, next]) = Scene::rotating();
-    scene.members[2].health = Health::Older;
-    assert_eq!(scene.finish("a/x").settle(), "Starting");
-    assert_eq!((scene.accepting(&old), scene.world.password("a_x")), (3, old));
-
-    (scene.members[2].health, scene.members[2].old_connections) = (Health::InSync, 1);
-    assert_eq!((scene.settle().as_str(), scene.world.password("a_x")), ("FinishHeldBack", next));
-}
-
-#[test]
-fn rotation_that_the_operator_of_0_5_has_dropped_does_not_start_again() {
-    // That operator removes the file, hands out the key of the user, and keeps the keys and fields that it does not know.
+fn rotation_that_is_missing_in_the_stored_logins_does_not_start_again() {
+    // The file is gone, and the tenant's Secret has the present password again, while the status still has the rotation.
     let (mut scene, [old, next]) = Scene::rotating();
     let copy = scene.world.secret("a_x").clone();
     scene.users().remove(NEXT_FILE);

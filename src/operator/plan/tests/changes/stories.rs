@@ -236,7 +236,7 @@ fn rollout_waits_until_every_member_has_the_new_lines() {
 }
 
 #[test]
-fn unknown_port_of_an_older_member_holds_nothing_back_but_a_rejected_reload_does() {
+fn unknown_port_of_a_starting_member_holds_nothing_back_but_a_rejected_reload_does() {
     let world = created("{tls: {client: Required}}");
     let ready = |port: Option<PlainPort>, rejected: Option<&str>| {
         let mut observed = world.observe();

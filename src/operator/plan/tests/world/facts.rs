@@ -108,6 +108,7 @@ impl World {
             DataOrigin::Own => disk.has_followed || disk.config.is_some(),
         };
         let peers = server.link.filter(|(_, has_tls)| !has_tls).iter().count() as u64;
+        let version = &self.placements[&pod.uid].version;
 
         MemberReport {
             space: crate::base::DiskSpace::Enough,
@@ -127,7 +128,7 @@ impl World {
             epoch: follows.map_or(0, |(_, epoch, _)| epoch),
             leader_since_seconds: follows.map(|(_, _, since)| ((self.now_ms - since) / 1000) as u64),
             last_txn_time: None,
-            can_recover: true,
+            is_too_old: ["0.1.", "0.2.", "0.3.", "0.4.", "0.5."].iter().any(|old| version.starts_with(old)),
             restored: None,
             last_zxid: Zxid(has_data.into()),
             members: self.members.clone(),
@@ -137,7 +138,7 @@ impl World {
             connections: 0,
             source: is_standby.then(|| self.source_report(id)),
             fence: server.settings.contains("quorate.tenants=true").then(FenceReport::default),
-            version: self.placements[&pod.uid].version.clone(),
+            version: version.clone(),
             certificates: crate::tests::tls::reported(&server.settings, server.pair.as_ref()),
             disk: if disk.level || !self.members.is_voter(id) {
                 DiskState::Complete
@@ -148,7 +149,7 @@ impl World {
                 }
             },
             plain_port: Some(server.plain_port()),
-            plain_connections: Some(PlainConnections { clients: 0, peers }),
+            plain_connections: PlainConnections { clients: 0, peers },
             rejected_reload: server.rejected_reload.clone(),
             conditions: Vec::new(),
             standby_phase: is_standby.then(|| self.standby_phases.get(&id).copied().unwrap_or_default()),
