@@ -22,14 +22,12 @@ groups:
   - record: quorate:condition
     expr: quorate_condition{level!="Note"} unless on (job, instance) quorate_sidecar_connected
   # 1 for a member that serves, 0 for one that does not. A short election raises no condition, and gives no value.
-  # Servers before 0.6 have neither conditions nor shared settings.
   - record: quorate:member_serving
     expr: >-
       (
         0 * max without (code, level, peer) (quorate:condition{code=~"ServerHangs|DiskStalled"})
         or (uptime > 0) > bool 0
         or uptime == 0 and on (job, instance) quorate:condition{code!="PeerUnreachable"}
-        or uptime == 0 unless on (job, instance) quorate_shared_setting
       )
       and on (job, instance) quorate:member_up
       unless on (job, instance) quorate_source_connected
@@ -215,10 +213,7 @@ groups:
       description: Writes and deletes are refused once only the reserve is left. Free up space, or enlarge the volume (with the operator, in spec.storage).
       runbook: docs/operate/troubleshooting.md#diskfull
   - alert: QuorateSlowDisk
-    expr: >-
-      group without (code, level) (quorate:condition{code="DiskSlow"})
-      or rate(fsync_threshold_exceed_count[5m]) > 0.1
-      and on (job, instance) quorate:member_up unless on (job, instance) quorate_shared_setting
+    expr: group without (code, level) (quorate:condition{code="DiskSlow"})
     for: 10m
     labels: {severity: warning}
     annotations:
@@ -293,10 +288,7 @@ groups:
 
   # Clients, tenants and sidecars.
   - alert: QuorateClientsRejected
-    expr: >-
-      group without (code, level) (quorate:condition{code="ClientsRejected"})
-      or rate(connection_rejected[5m]) > 0.1
-      and on (job, instance) quorate:member_up unless on (job, instance) quorate_shared_setting
+    expr: group without (code, level) (quorate:condition{code="ClientsRejected"})
     for: 5m
     labels: {severity: warning}
     annotations:
@@ -323,9 +315,8 @@ groups:
       description: Its applications are locked out. On machines, renew its bundle, or the members' logins. With the operator, the condition Ready of the CoordinationTenant names the cause.
       runbook: docs/operate/troubleshooting.md#my-client-cannot-connect
   - alert: QuorateSidecarDisconnected
-    # A sidecar with a copy from before 0.6 has only its uptime.
     expr: >-
-      ({__name__=~"(sidecar_)?quorate_sidecar_connected"} == 0 or sidecar_uptime == 0)
+      {__name__=~"(sidecar_)?quorate_sidecar_connected"} == 0
       unless on (job, instance) {__name__=~"(sidecar_)?quorate_sidecar_login_refused"} == 1
       unless on (namespace, ensemble) quorate:quorum_lost{ensemble!=""}
     for: 2m

@@ -1,5 +1,5 @@
 # Tests for `promtool test rules`: each alert fires in its state after the configured time, and not before.
-# These cover the operator's metrics, and those that members before 0.6 have, too.
+# These cover the operator's metrics, and the members' disks, certificates and sources.
 rule_files: [../../../charts/quorate/files/alerts.yaml]
 evaluation_interval: 1m
 tests:
@@ -128,7 +128,7 @@ tests:
   # Writes stay refused until the free space exceeds the reserve by a quarter.
   - {series: 'disk_room{namespace="shop", pod="zk-0"}', values: '0x12 1x9'}
   - {series: 'disk_reserve_bytes{namespace="shop", pod="zk-0"}', values: '100x30'}
-  - {series: 'fsync_threshold_exceed_count{namespace="shop", pod="zk-0"}', values: '0+60x30'}
+  - {series: 'quorate_condition{namespace="shop", pod="zk-0", code="DiskSlow", level="Warning"}', values: '_ 1x29'}
   - {series: 'quorate_certificate_days_left{namespace="shop", pod="zk-0", key="members"}', values: '0 -1x9'}
   - {series: 'quorate_certificate_refused{namespace="shop", pod="zk-0", key="members"}', values: '1x19'}
   - {series: 'digest_mismatches_count{namespace="shop", pod="zk-0"}', values: '0x4 1x20'}
@@ -137,7 +137,7 @@ tests:
   - {series: 'quorate_source_connected{namespace="shop", pod="zk-1"}', values: '1x9'}
   - {series: 'quorate_source_age_seconds{namespace="shop", pod="zk-1"}', values: '1 8x8'}
   - {series: 'quorate_ensemble_condition{namespace="shop", ensemble="zk", condition="SourceInUse"}', values: '0 1x8'}
-  - {series: 'connection_rejected{namespace="shop", pod="zk-0"}', values: '0+60x30'}
+  - {series: 'quorate_condition{namespace="shop", pod="zk-0", code="ClientsRejected", level="Warning"}', values: '_ 1x29'}
   - {series: 'quorate_operator_acting{pod="a"}', values: '1x30'}
   alert_rule_test:
   - {eval_time: 12m, alertname: QuorateDiskFull, exp_alerts: []}

@@ -141,12 +141,13 @@ tests:
         description: Too few voters are available. `quorate status` (with the operator, `kubectl quorate status`) shows the cause for each.
         runbook: docs/operate/troubleshooting.md#noquorum
 
-- name: a lost quorum of members before 0.6, with the ZooKeeper chart
+- name: a lost quorum with the ZooKeeper chart
   interval: 1m
   input_series:
   - {series: 'up{job="zk-metrics", namespace="shop", pod="zk-0", instance="ip0"}', values: '1x20'}
   - {series: 'quorate_unsent_bytes{job="zk-metrics", namespace="shop", pod="zk-0", instance="ip0"}', values: '0x20'}
   - {series: 'uptime{job="zk-metrics", namespace="shop", pod="zk-0", instance="ip0"}', values: '9 0x20'}
+  - {series: 'quorate_condition{job="zk-metrics", namespace="shop", pod="zk-0", instance="ip0", code="NoQuorum", level="Outage"}', values: '_ 1x20'}
   promql_expr_test:
   - eval_time: 10m
     expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -449,7 +450,7 @@ tests:
   - {series: 'quorate_sidecar_connected{job="sidecars", instance="app1"}', values: '1 0x20'}
   - {series: 'quorate_sidecar_login_refused{job="sidecars", instance="app1"}', values: '0x20'}
   - {series: 'sidecar_quorate_sidecar_connected{job="q/quorate-tenant-sidecars", namespace="shop", tenant="cart", instance="ip7"}', values: '1 0x20'}
-  - {series: 'sidecar_uptime{job="q/quorate-sidecars", namespace="shop", ensemble="zk", instance="ip8"}', values: '9 0x20'}
+  - {series: 'sidecar_quorate_sidecar_connected{job="q/quorate-sidecars", namespace="shop", ensemble="zk", instance="ip8"}', values: '1 0x20'}
   - {series: 'up{job="copies", instance="app2"}', values: '1x20'}
   - {series: 'quorate_unsent_bytes{job="copies", instance="app2"}', values: '0x20'}
   - {series: 'uptime{job="copies", instance="app2"}', values: '9 0x20'}
