@@ -4,7 +4,9 @@ use std::fs;
 
 use super::world::{Network, World};
 use crate::desired_state::Pool;
+use crate::observe::observed_state::PodSummary;
 use crate::plan::effective_state;
+use crate::plan::view::template_hash;
 use crate::render;
 use crate::status::condition;
 
@@ -49,11 +51,14 @@ fn ensemble_of_the_last_release_is_taken_over_without_a_restart() {
         let (spec, objects) = sample(&format!("b4879e59/{name}"));
         let mut world = World::new();
         world.inherit(&spec, &objects);
+        let hash = template_hash(&world.sets[&Pool::Voters].template);
         world.upgrade("2.0.0");
         world.settle(60);
         world.run(60);
-        let trace = &world.trace;
-        assert!(!trace.contains("new template") && !trace.contains("template new"), "{name}: {trace}");
+
+        let is_kept = |pod: &PodSummary| pod.pool != Pool::Voters || pod.template_hash == hash;
+        assert!(world.pods.iter().all(is_kept), "{name}: {}", world.trace);
+        assert!(!world.trace.contains("new template"), "{name}: {}", world.trace);
     }
 }
 
@@ -80,11 +85,11 @@ fn ensemble_of_an_earlier_operator_keeps_its_identity_and_defaults_across_the_ju
 
         world.spec("{replicas: 0}");
         world.quiet(30);
-        world.spec(&format!("{{replicas: {}, version: 1.0.0}}", old_set.replicas));
+        world.spec(&format!("{{replicas: {}, version: 0.7.0}}", old_set.replicas));
         world.settle(120);
 
         let (identity, set) = (world.identity.as_ref().expect("it stays"), &world.sets[&Pool::Voters]);
-        assert!(versions(&world).iter().all(|version| version == "1.0.0"), "{name}: {}", world.trace);
+        assert!(versions(&world).iter().all(|version| version == "0.7.0"), "{name}: {}", world.trace);
         assert_eq!(identity.ensemble_id, old_identity.ensemble_id, "{name}");
         assert!(identity.super_password == old_identity.super_password, "{name}");
         assert_eq!(set.claims, old_set.claims, "{name}");
