@@ -4,7 +4,7 @@
 //! list, so the longest of a slice should come first.
 
 use crate::scenarios::losses::OperatorNode;
-use crate::scenarios::versions::{LAST_RELEASE, RELEASE_0_3, RELEASE_0_4};
+use crate::scenarios::versions::LAST_RELEASE;
 use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, curator, drift, edits,
@@ -56,17 +56,11 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "creation", Unlimited => sizes::create(namespace, coverage, report);
         /// The README's ensemble loses no write and no session through scaling, a typo in its resources, the correction, a
         /// rollback to the last release and an upgrade.
-        "readme-path", Limited, needs [LastRelease] => versions::readme_path(namespace, LAST_RELEASE, report);
-        /// The same with a rollback to 0.4.0, one release at a time.
-        "readme-path-04", Limited, needs [LastRelease, Release04] => versions::readme_path(namespace, RELEASE_0_4, report);
+        "readme-path", Limited, needs [LastRelease] => versions::readme_path(namespace, report);
         /// A rollout that needs an outage stalls until an administrator runs the command in the status.
         "accepted-outage", Unlimited => versions::accepted_outage(namespace);
         /// An ensemble of the last release that requires TLS and SASL is upgraded and rolled back.
-        "secured-rollback", Limited, needs [LastRelease] => versions::secured_rollback(namespace, LAST_RELEASE);
-        /// Such an ensemble of 0.4.0 is upgraded to this version, one release at a time, and rolled back in the same way.
-        "rollback-04", Limited, needs [LastRelease, Release04] => versions::secured_rollback(namespace, RELEASE_0_4);
-        /// The same for an ensemble of 0.3.0.
-        "rollback-03", Limited, needs [LastRelease, Release04, Release03] => versions::secured_rollback(namespace, RELEASE_0_3);
+        "secured-rollback", Limited, needs [LastRelease] => versions::secured_rollback(namespace);
         /// A pod that a quota refuses stalls the rollout, and a corrected spec reaches it.
         "refused-pods", Limited => versions::refused_pods(namespace, report);
         /// Growth beyond the memory limit is refused. Without that, members are OOM-killed; correcting `resources` is enough.
@@ -192,8 +186,6 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "applied-together", Limited => injection::applied_together(namespace, report);
         /// A refused version reaches neither sidecars nor backups.
         "refused-version", Limited, needs [LastRelease] => injection::refused_version(namespace, LAST_RELEASE);
-        /// The same for members of 0.4.0.
-        "refused-04", Limited, needs [Release04] => injection::refused_version(namespace, RELEASE_0_4);
         /// A killed sidecar restarts without its application; pods that start while the ensemble is hibernated are served later.
         "sidecar-faults", Limited => sidecars::faults(namespace, report);
         /// Behind a sidecar, an application with Curator's defaults holds a latch and writes through a rolling upgrade, scaling
@@ -266,9 +258,6 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// A corrected source reaches standbys without data, and a corrected domain and a new `tickTime` reach those with
         /// data, one at a time.
         "standby-changes", Limited => standbys::changes(namespace, report);
-        /// A plain port that the last release left open stays open after the operator's upgrade, until the command in the status
-        /// closes it. The operator of that release takes over in the middle of the next change.
-        "inherited-port", Exclusive, needs [LastRelease] => hardening::inherited_port(namespace, LAST_RELEASE, report);
     }
 
     // Installation of the operator, and faults of the operator and of the API server.
@@ -277,10 +266,10 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "installation", Exclusive => charts::install(namespace, report);
         /// One image with a digest in an overlay of Kustomize reaches the operator, members, backups and sidecars.
         "kustomize", Exclusive, needs [LastRelease] => images::kustomized(namespace, report, LAST_RELEASE);
-        /// Helm 4 upgrades the operator from the charts of 0.4.0 and the last release, and rolls back to both as the manual says.
-        "helm-4", Exclusive, needs [LastRelease, Release04] => helm::operator_releases(namespace, "helm", report);
+        /// Helm 4 upgrades the operator from the chart of the last release, and rolls it back, as the manual says.
+        "helm-4", Exclusive, needs [LastRelease] => helm::operator_releases(namespace, "helm", report);
         /// The same with Helm 3.
-        "helm-3", Exclusive, needs [Helm3, LastRelease, Release04] => helm::operator_releases(namespace, "helm3", report);
+        "helm-3", Exclusive, needs [Helm3, LastRelease] => helm::operator_releases(namespace, "helm3", report);
         /// Webhooks that were replaced or recreated get their CA back within seconds.
         "webhook-ca", Exclusive => webhooks::repaired(namespace, report);
         /// No update of a StatefulSet depends on the webhook's port, except a scale-down that leaves pods.
@@ -308,12 +297,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
         "old-definition", Exclusive => operator_faults::old_crd(namespace);
         /// An ensemble that uses a field of a newer operator stalls, and stays unchanged until an annotation names the field.
         "newer-definition", Exclusive => operator_faults::newer_crd(namespace);
-        /// An upgrade of the operator from the last release restarts no member.
-        "operator-upgrade", Exclusive, needs [LastRelease] => operator_faults::operator_upgrade(namespace, LAST_RELEASE);
-        /// An upgrade of the operator from 0.4.0 restarts no member.
-        "operator-04", Exclusive, needs [Release04] => operator_faults::operator_upgrade(namespace, RELEASE_0_4);
-        /// An upgrade of the operator from 0.3.0 restarts no member.
-        "operator-03", Exclusive, needs [Release03] => operator_faults::operator_upgrade(namespace, RELEASE_0_3);
+        /// The operator and then the members are upgraded from the last release, and both are rolled back. No write and no
+        /// session is lost, and neither change of the operator restarts a member.
+        "operator-upgrade", Exclusive, needs [LastRelease] => operator_faults::operator_upgrade(namespace, report);
         /// An ensemble and a namespace are deleted while no operator runs; PVCs are kept or deleted as specified.
         "deletion", Exclusive => faults::deletion(namespace);
     }

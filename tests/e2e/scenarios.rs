@@ -111,14 +111,10 @@ pub enum Requirement {
     Kazoo,
     /// Java's `keytool` on this machine.
     Keytool,
-    /// The image `quorate:0.5.0`, with the real program of that release.
+    /// The image `quorate:0.6.0`, with the real program of that release.
     LastRelease,
     /// The program `prometheus` on this machine.
     Prometheus,
-    /// The image `quorate:0.3.0`, with the real program of that release.
-    Release03,
-    /// The image `quorate:0.4.0`, with the real program of that release.
-    Release04,
     /// The image `seaweedfs:e2e`, an S3 store.
     SeaweedFs,
     /// The program `tcpdump` on this machine.

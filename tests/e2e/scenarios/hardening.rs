@@ -16,13 +16,8 @@ use tokio::time::timeout;
 
 use crate::scenarios::chaos::run_in_network;
 use crate::scenarios::injection::{check_sidecar, start_pod};
-use crate::scenarios::operator_faults::install_operator;
-use crate::scenarios::plugin::plugin;
-use crate::scenarios::rollouts::wait_for_approval_request;
 use crate::scenarios::tls::{certify_service_ip, ensure_phase, published_cas, restarts};
-use crate::scenarios::{
-    DEFAULT_STORAGE, FAST_ROLLOUT, READY_TIMEOUT, ROLLOUT_TIMEOUT, STATUS_TIMEOUT, issuers,
-};
+use crate::scenarios::{DEFAULT_STORAGE, FAST_ROLLOUT, READY_TIMEOUT, ROLLOUT_TIMEOUT, STATUS_TIMEOUT};
 use crate::support::checker::Checker;
 use crate::support::cluster::{
     condition, ensemble, json, kubectl, never, patch, pods, reaches, reports, restart_pod, settled, wait,
@@ -221,65 +216,4 @@ impl Hardening<'_> {
         }
         Ok(())
     }
-}
-
-/// The operator of `release` leaves the plain port open. This one reports that, and closes it only on command.
-pub async fn inherited_port(namespace: &str, release: &str, report: &Report) -> anyhow::Result<()> {
-    let result = with_inherited_port(namespace, release, report).await;
-    install_operator("dev").await?;
-    result
-}
-
-async fn with_inherited_port(namespace: &str, release: &str, report: &Report) -> anyhow::Result<()> {
-    install_operator(release).await?;
-    issuers::create_ensemble(namespace).await?;
-    patch(namespace, r#"{"tls": {"client": "Required"}}"#).await?;
-    settled(namespace, ROLLOUT_TIMEOUT).await?;
-    let checker = issuers::start_clients(namespace).await?;
-
-    let before = restarts(namespace).await?;
-    install_operator("dev").await?;
-    let advice = ["SpecNotApplied", "kubectl quorate rollout restart"];
-    reports(namespace, "Degraded", "True", &advice, STATUS_TIMEOUT).await?;
-    never(SEVERAL_RECONCILES * 2, || async {
-        Transport::Plain.ensure(namespace, Admission::Admitted).await?;
-        ensure!(condition(namespace, "Ready").await?.0 == "True", "the operator's upgrade has ended Ready");
-        Ok((restarts(namespace).await? != before).then_some("a member was restarted with the operator"))
-    })
-    .await?;
-
-    plugin(namespace, "rollout restart main").await?;
-    reaches(namespace, &["Ready"], ROLLOUT_TIMEOUT).await?;
-    Transport::Plain.ensure(namespace, Admission::PortClosed).await.context("after the restart")?;
-    reports(namespace, "Degraded", "False", &[], STATUS_TIMEOUT).await?;
-    let version = json(namespace, &["ens/main"]).await?["status"]["version"]["current"].take();
-    ensure!(version == release, "the members run {version}");
-    report.log("the inherited port is closed");
-
-    take_over(namespace, release).await.with_context(|| format!("the operator of {release} takes over"))?;
-    report.check_clients(Disruption::Restarts, &checker.end().await?)
-}
-
-/// Opens the plain port again. The operator of `release` takes over while only the leader still has to restart.
-async fn take_over(namespace: &str, release: &str) -> anyhow::Result<()> {
-    patch(namespace, r#"{"tls": {"client": "Both"}, "rollout": {"mode": "Supervised"}}"#).await?;
-    wait_for_approval_request(namespace, None).await?;
-    let ports = Transport::Plain.probe_members(namespace).await?;
-    let is_halfway = ports.contains(&Admission::PortClosed) && ports.contains(&Admission::Admitted);
-    ensure!(is_halfway, "the rollout waits with the plain ports {ports:?}");
-
-    install_operator(release).await?;
-    patch(namespace, r#"{"rollout": {"mode": "Automatic"}}"#).await?;
-    settled(namespace, ROLLOUT_TIMEOUT).await?;
-
-    // The earlier operator may have abandoned the change. Then this one must not be Ready without saying so.
-    install_operator("dev").await?;
-    patch(namespace, r#"{"rollout": {"settleSeconds": 2}}"#).await?;
-    reaches(namespace, &["Ready"], ROLLOUT_TIMEOUT).await?;
-    if Transport::Plain.ensure(namespace, Admission::Admitted).await.is_err() {
-        reports(namespace, "Degraded", "True", &["SpecNotApplied"], STATUS_TIMEOUT).await?;
-        plugin(namespace, "rollout restart main").await?;
-        reaches(namespace, &["Ready"], ROLLOUT_TIMEOUT).await?;
-    }
-    Transport::Plain.ensure(namespace, Admission::Admitted).await
 }

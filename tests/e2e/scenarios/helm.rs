@@ -1,4 +1,4 @@
-//! Scenarios that upgrade and roll back the real charts of earlier releases, with Helm 4 (`helm`) and Helm 3 (`helm3`).
+//! Scenarios that upgrade and roll back the real charts of the last release, with Helm 4 (`helm`) and Helm 3 (`helm3`).
 //!
 //! Invariants:
 //! * the operator of this checkout runs again at the end, even after a failure.
@@ -10,7 +10,7 @@ use quorate_local::temp_dir::TempDir;
 use serde_json::Value;
 
 use crate::scenarios::injection::{pod, without_operator};
-use crate::scenarios::versions::{LAST_RELEASE, RELEASE_0_4};
+use crate::scenarios::versions::{LAST_RELEASE, THIS_RELEASE};
 use crate::scenarios::webhooks::CONFIGURATION;
 use crate::scenarios::zookeeper_chart::{CHART, wait_for_members};
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, STATUS_TIMEOUT};
@@ -18,11 +18,10 @@ use crate::support::cluster::{ensemble, json, kubectl, patch, run, settled, unti
 use crate::support::guide::Guide;
 use crate::support::report::Report;
 
-const LAST_RELEASE_COMMIT: &str = "60b5cee3";
-const RELEASE_0_4_COMMIT: &str = "c343ccc7";
+const LAST_RELEASE_COMMIT: &str = "b4879e59";
 const OPERATOR_NAMESPACE: &str = "quorate-system";
 
-/// The program `helm` installs the operator of 0.4.0, upgrades it to this version, and rolls it back as the manual says.
+/// The program `helm` installs the operator of the last release, upgrades it to this version, and rolls it back as the manual says.
 pub async fn operator_releases(namespace: &str, helm: &str, report: &Report) -> anyhow::Result<()> {
     let delete_webhooks = async || kubectl(namespace, &["delete", CONFIGURATION, "--ignore-not-found"]).await;
     without_operator(async {
@@ -38,36 +37,22 @@ pub async fn operator_releases(namespace: &str, helm: &str, report: &Report) -> 
 }
 
 async fn upgrade_and_roll_back(namespace: &str, helm: &str, report: &Report) -> anyhow::Result<()> {
-    let (old, last) = (charts_of(RELEASE_0_4_COMMIT).await?, charts_of(LAST_RELEASE_COMMIT).await?);
-    let chart =
-        |charts: &TempDir| format!("quorate {:?} -n {OPERATOR_NAMESPACE}", charts.path().join("quorate"));
+    let charts = charts_of(LAST_RELEASE_COMMIT).await?;
+    let last = charts.path().join("quorate");
     let upgrading = Guide::open("docs/operate/upgrading.md", namespace).await?;
-    let older = Guide::open("docs/operate/older-releases.md", namespace).await?;
     let shell = async |commands: &str| {
-        upgrading.shell(&format!("helm() {{ command {helm} \"$@\"; }}; REVISION=1\n{commands}")).await
+        upgrading.shell(&format!("helm() {{ command {helm} \"$@\"; }};\n{commands}")).await
     };
 
-    shell(&format!("helm install {} --skip-crds --wait", chart(&old))).await?;
+    shell(&format!("helm install quorate {last:?} -n {OPERATOR_NAMESPACE} --skip-crds --wait")).await?;
     ensemble(namespace, &format!("{{replicas: 1, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
     let member = pod_uids(namespace).await?;
 
-    let to_last = format!("helm upgrade {} --reset-then-reuse-values", chart(&last));
-    let back_to_0_4 = older.first_block("Roll back the operator")?;
-    let current = env!("CARGO_PKG_VERSION");
-    for (commands, version) in [
-        (&*to_last, LAST_RELEASE),
-        // The operator of 0.5 owns a part of the webhook that 0.4 lacks.
-        (back_to_0_4, RELEASE_0_4),
-        (&*to_last, LAST_RELEASE),
-        (upgrading.first_block("Upgrade the operator")?, current),
-        (upgrading.first_block("Roll back the operator")?, LAST_RELEASE),
-        (back_to_0_4, RELEASE_0_4),
-        (&*to_last, LAST_RELEASE),
-        (upgrading.first_block("Upgrade the operator")?, current),
-        // This operator has ended that ownership, so Helm can remove the webhook by itself.
-        ("helm rollback quorate 1 -n quorate-system", RELEASE_0_4),
-    ] {
+    for (section, version) in
+        [("Upgrade the operator", THIS_RELEASE), ("Roll back the operator", LAST_RELEASE)]
+    {
+        let commands = upgrading.first_block(section)?;
         shell(commands).await?;
         expect_operator(namespace, version).await.with_context(|| format!("after {commands}"))?;
         report.log(format!("the operator of {version} injects sidecars"));
@@ -90,14 +75,12 @@ async fn expect_operator(namespace: &str, version: &str) -> anyhow::Result<()> {
     })
     .await?;
 
-    let webhooks = until("every webhook has a CA", STATUS_TIMEOUT, || async {
+    until("every webhook has a CA", STATUS_TIMEOUT, || async {
         let webhooks: Vec<Value> =
             serde_json::from_value(json(namespace, &[CONFIGURATION]).await?["webhooks"].take())?;
-        Ok(webhooks.iter().all(|one| one["clientConfig"]["caBundle"].is_string()).then_some(webhooks))
+        Ok(webhooks.iter().all(|one| one["clientConfig"]["caBundle"].is_string()).then_some(()))
     })
     .await?;
-    let has_tenants = webhooks.iter().any(|webhook| webhook["name"] == "tenants.quorate.dev");
-    ensure!(has_tenants == (version != RELEASE_0_4), "the webhooks are not those of {version}: {webhooks:?}");
 
     let create =
         ["-n", namespace, "create", "--dry-run=server", "-o=jsonpath={.spec.initContainers}", "-f=-"];

@@ -17,7 +17,7 @@ const TESTED_IMAGE: &str = "docker.io/library/quorate:dev";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// One entry of `images:` in an overlay reaches the operator, members, backups and both kinds of sidecar. After a rollback of the
-/// operator to `release`, the members keep their version, and the next upgrade gives them the digest again.
+/// operator to `release`, the members keep their version and their digest.
 pub async fn kustomized(namespace: &str, report: &Report, release: &str) -> anyhow::Result<()> {
     without_operator(async {
         let outcome = play(namespace, report, release).await;
@@ -50,21 +50,12 @@ async fn play(namespace: &str, report: &Report, release: &str) -> anyhow::Result
     // Only the pin has the version now.
     patch(namespace, r#"{"version": null}"#).await?;
     settled(namespace, READY_TIMEOUT).await?;
-    let by_tag = format!("{REPOSITORY}:{VERSION}");
-    add_name(&by_tag).await?;
     install(json!({"name": "quorate", "newTag": release})).await?;
-    wait_for_member(namespace, &by_tag).await.context("after the rollback")?;
-    report.log("the member keeps its version under the operator of the last release");
-
-    install(json!({"name": "quorate", "newName": REPOSITORY, "newTag": VERSION, "digest": digest})).await?;
-    wait_for_member(namespace, &by_digest).await.context("after the upgrade")
-}
-
-/// Waits until the only member runs this image.
-async fn wait_for_member(namespace: &str, image: &str) -> anyhow::Result<()> {
-    let has_image = || async { Ok((member(namespace).await?["image"] == image).then_some(())) };
-    until(&format!("the member has the image {image}"), CHANGE_TIMEOUT, has_image).await?;
-    settled(namespace, CHANGE_TIMEOUT).await.map(drop)
+    patch(namespace, r#"{"rollout": {"settleSeconds": 5}}"#).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
+    let image = member(namespace).await?["image"].take();
+    ensure!(image == by_digest, "the operator of the last release has changed the image to {image}");
+    Ok(())
 }
 
 /// Starts an ensemble, and everything that gets an image with it. Returns those containers, once each has run.

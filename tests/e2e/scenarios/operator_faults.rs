@@ -12,6 +12,7 @@ use anyhow::ensure;
 use serde_json::Value;
 
 use crate::scenarios::chaos::{self, Isolation};
+use crate::scenarios::versions::{LAST_RELEASE, THIS_RELEASE, roll_to};
 use crate::scenarios::volume_restores::message;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, address};
 use crate::support::checker::Checker;
@@ -145,9 +146,10 @@ async fn with_old_crd(namespace: &str) -> anyhow::Result<()> {
     until("the CRD has the field again", CHANGE_TIMEOUT, is_back).await
 }
 
-/// A new image of the operator restarts no member until the spec of the ensemble names that image, too.
-pub async fn operator_upgrade(namespace: &str, release: &str) -> anyhow::Result<()> {
-    let result = with_next_operator(namespace, release).await;
+/// The operator and then the members are upgraded from the last release, and rolled back in the opposite order, while clients
+/// write.
+pub async fn operator_upgrade(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    let result = upgrade_and_roll_back(namespace, report).await;
     crate::install().await?;
     result
 }
@@ -173,24 +175,32 @@ pub async fn install_operator(tag: &str) -> anyhow::Result<()> {
     .await
 }
 
-async fn with_next_operator(namespace: &str, release: &str) -> anyhow::Result<()> {
-    install_operator(release).await?;
+async fn upgrade_and_roll_back(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    install_operator(LAST_RELEASE).await?;
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
-    let version = format!("jsonpath={{.status.version.current}}={release}");
+    let version = format!("jsonpath={{.status.version.current}}={LAST_RELEASE}");
     wait(namespace, "ens/main", &version, READY_TIMEOUT).await?;
+    let checker = Checker::start(&address(namespace).await?).await?;
 
+    hand_over(namespace, "next", 9).await?;
+    for version in [THIS_RELEASE, LAST_RELEASE] {
+        roll_to(namespace, version).await?;
+        report.log(format!("the members run {version}"));
+    }
+    hand_over(namespace, LAST_RELEASE, 8).await?;
+    report.check_clients(Disruption::Restarts, &checker.end().await?)
+}
+
+/// Replaces the operator by that of the image with `tag`, and checks that it manages the ensemble and restarts no member.
+/// `settle_seconds` must be a new value, so that only the new operator can have seen the spec.
+async fn hand_over(namespace: &str, tag: &str, settle_seconds: u32) -> anyhow::Result<()> {
     let before = uids(namespace).await?;
-    install_operator("next").await?;
-    wait(namespace, "ens/main", "condition=VersionMatches", CHANGE_TIMEOUT).await?;
+    install_operator(tag).await?;
+    patch(namespace, &format!(r#"{{"rollout": {{"settleSeconds": {settle_seconds}}}}}"#)).await?;
+    settled(namespace, CHANGE_TIMEOUT).await?;
     cluster::never(SEVERAL_RECONCILES, || async {
         Ok((uids(namespace).await? != before).then_some("a member was restarted with the operator"))
-    })
-    .await?;
-    wait(namespace, "ens/main", "condition=Ready", CHANGE_TIMEOUT).await?;
-    patch(namespace, r#"{"image": {"tag": "next"}}"#).await?;
-    until("a member is restarted", CHANGE_TIMEOUT, || async {
-        Ok((uids(namespace).await? != before).then_some(()))
     })
     .await
 }

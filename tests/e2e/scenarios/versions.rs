@@ -1,4 +1,4 @@
-//! Scenarios with the real programs of earlier releases, and of rollouts that a mistake stalls.
+//! Scenarios with the real program of the last release, and of rollouts that a mistake stalls.
 
 use std::time::Duration;
 
@@ -14,17 +14,13 @@ use crate::support::cluster::{
 };
 use crate::support::report::{Disruption, Report};
 
-pub const RELEASE_0_3: &str = "0.3.0";
-pub const RELEASE_0_4: &str = "0.4.0";
-pub const LAST_RELEASE: &str = "0.5.0";
-const THIS_RELEASE: &str = env!("CARGO_PKG_VERSION");
-/// Every minor version, oldest first. The operator allows only steps between neighbours.
-const RELEASES: [&str; 4] = [RELEASE_0_3, RELEASE_0_4, LAST_RELEASE, THIS_RELEASE];
-/// How long a stalled rollout is watched. The operator of 0.2 gave up the next member after a minute.
+pub const LAST_RELEASE: &str = "0.6.0";
+pub const THIS_RELEASE: &str = env!("CARGO_PKG_VERSION");
+/// How long a stalled rollout is watched: longer than the operator waits for an election or for the scheduler.
 const STALL: Duration = Duration::from_secs(80);
 
-/// The README's ensemble is scaled, gets a typo and its correction, and goes to `release` and back, while clients write.
-pub async fn readme_path(namespace: &str, release: &str, report: &Report) -> anyhow::Result<()> {
+/// The README's ensemble is scaled, gets a typo and its correction, and goes to the last release and back, while clients write.
+pub async fn readme_path(namespace: &str, report: &Report) -> anyhow::Result<()> {
     cluster::apply(namespace, include_str!("../../../manifests/ensemble.yaml")).await?;
     settled(namespace, READY_TIMEOUT).await?;
     let checker = Checker::start(&address(namespace).await?).await?;
@@ -38,21 +34,19 @@ pub async fn readme_path(namespace: &str, release: &str, report: &Report) -> any
     patch(namespace, r#"{"resources": {"requests": {"memory": "512Mi"}}}"#).await?;
     settled(namespace, ROLLOUT_TIMEOUT).await?;
 
-    let (up, down) = steps_from(release);
-    for version in down.into_iter().chain(up) {
+    for version in [LAST_RELEASE, THIS_RELEASE] {
         roll_to(namespace, version).await?;
     }
     report.check_clients(Disruption::Restarts, &checker.end().await?)
 }
 
-/// An ensemble of `release` that requires TLS and SASL keeps its data through the upgrades to this version, and the rollbacks.
-pub async fn secured_rollback(namespace: &str, release: &str) -> anyhow::Result<()> {
+/// An ensemble of the last release that requires TLS and SASL keeps its data through an upgrade and a rollback.
+pub async fn secured_rollback(namespace: &str) -> anyhow::Result<()> {
     let secured = "tls: {client: Required}, auth: {clientSasl: Required}";
-    ensemble(namespace, &format!("{{version: {release}, {secured}}}")).await?;
+    ensemble(namespace, &format!("{{version: {LAST_RELEASE}, {secured}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
 
-    let (up, down) = steps_from(release);
-    for (step, version) in up.into_iter().chain(down).enumerate() {
+    for (step, version) in [THIS_RELEASE, LAST_RELEASE].into_iter().enumerate() {
         plugin(namespace, &format!("shell main create /before-{step} kept")).await?;
         roll_to(namespace, version).await?;
         let data = plugin(namespace, &format!("shell main get /before-{step}")).await?;
@@ -94,15 +88,8 @@ pub async fn accepted_outage(namespace: &str) -> anyhow::Result<()> {
     settled(namespace, ROLLOUT_TIMEOUT).await.map(drop)
 }
 
-/// Returns the versions that lead from `release` up to this one, and those that lead back down.
-fn steps_from(release: &str) -> (Vec<&'static str>, Vec<&'static str>) {
-    let first = RELEASES.iter().position(|known| *known == release).expect("the release is listed");
-    let path = &RELEASES[first..];
-    (path[1..].to_vec(), path.iter().rev().skip(1).copied().collect())
-}
-
 /// Rolls out a version, and checks that the servers report it.
-async fn roll_to(namespace: &str, version: &str) -> anyhow::Result<()> {
+pub async fn roll_to(namespace: &str, version: &str) -> anyhow::Result<()> {
     patch(namespace, &json!({"version": version}).to_string()).await?;
     wait(namespace, "ens/main", "condition=VersionMatches=False", CHANGE_TIMEOUT).await?;
     settled(namespace, ROLLOUT_TIMEOUT).await?;
