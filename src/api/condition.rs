@@ -97,6 +97,9 @@ codes! {
     /// The digests disagree with the tree, which may still be an error of ZooKeeper.
     DigestMismatch: Outage,
 
+    /// A member runs a Quorate whose reports this version does not understand.
+    VersionTooOld: Warning,
+
     // Causes on one machine.
     CertificateExpired: Outage,
     /// The event loop does not reply.

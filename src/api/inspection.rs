@@ -36,7 +36,7 @@ pub struct Session {
     /// Number of requests on this connection.
     pub requests: u64,
     pub ephemerals: u64,
-    /// Number of watches on this connection; `None` without a connection, and from servers before 0.4.
+    /// Number of watches on this connection; `None` without a connection.
     pub watches: Option<u64>,
     /// Whether the end of a rotation of its password would close its connection.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -88,8 +88,8 @@ pub struct ClientTraffic {
     pub client: Client,
     /// By the node that was asked for, or its child. The empty path has the rest: further children, and requests without a path.
     pub paths: BTreeMap<String, Counts>,
-    /// Number of its watches on any path at the end of the sample; `None` from servers before 0.4.
-    pub watches: Option<u64>,
+    /// Number of its watches on any path at the end of the sample.
+    pub watches: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! The errors of the admin port on which a tool or the operator acts.
 //!
 //! Invariants:
-//! * their texts are part of the protocol: a reply has no other code, and released tools recognize them.
+//! * their texts are part of the protocol: a reply has no other code, and the tools of the last release recognize them.
 
 use std::fmt;
 
@@ -61,7 +61,7 @@ impl std::error::Error for KnownRefusal {}
 mod tests {
     use super::*;
 
-    /// The servers of 0.2 and 0.3 send these texts, and their tools expect them. Tenants exist since 0.3.
+    /// The servers of 0.6.0 send these texts, and its tools expect them.
     #[test]
     fn refusals_of_released_versions_are_parsed_and_sent_unchanged() {
         let open_root = "users in the ACL of / do not count while any client may change that ACL: remove the permission `a` \

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * a key keeps its name and meaning; new keys may be added;
-//! * readers accept older and newer servers: they ignore unknown keys, use a default for missing ones, and get names such as
+//! * readers accept servers of other versions: they ignore unknown keys, use a default for missing ones, and get names such as
 //!   roles as strings, so that each decides whether it can do without one that it does not know.
 
 pub mod ports;
@@ -61,15 +61,15 @@ pub struct MemberDocument {
     pub serving: bool,
     /// Why it does not serve, with the remedy; `None` if it only waits for an election or a synchronization.
     pub waiting: Option<String>,
-    /// Why it accepts no clients, as `/readyz` says it; `None` if it does, and from an older server.
+    /// Why it accepts no clients, as `/readyz` says it; `None` if it does.
     pub reason: Option<String>,
-    /// The kind of that reason. Read it with [`MemberDocument::reason_code`], which also knows older servers.
+    /// The kind of that reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason_code: Option<ReasonCode>,
-    /// What is wrong, causes first; `None` from a server before 0.6.
+    /// What is wrong, causes first. Only a server that is too old to be supported leaves it out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conditions: Option<Vec<Condition>>,
-    /// The values of the settings that must be equal on all members, by key; empty from a server before 0.6.
+    /// The values of the settings that must be equal on all members, by key.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub shared_settings: BTreeMap<String, u64>,
     /// `None` if the history on its disk has no id.
@@ -83,7 +83,7 @@ pub struct MemberDocument {
     pub accepted_epoch: u32,
     pub leader_since_seconds: Option<u64>,
     pub last_zxid: String,
-    /// Empty if it is unknown; `None` from an older server.
+    /// Empty if it is unknown.
     pub last_txn_time: Option<String>,
     /// The backup that the server has restored at its start, and what it holds.
     pub restored: Option<String>,
@@ -91,7 +91,7 @@ pub struct MemberDocument {
     pub config: ConfigReport,
     /// Version of a proposed membership that is not committed yet.
     pub pending_config_version: Option<String>,
-    /// The `server.N` lines of that membership; `None` also from an older server.
+    /// The `server.N` lines of that membership.
     pub pending_config_content: Option<String>,
     /// On a leader: itself, and the learners that are in sync with it.
     pub synced: Vec<SyncedServer>,
@@ -104,21 +104,19 @@ pub struct MemberDocument {
     /// `None` unless the server follows another ensemble, or has followed one.
     #[serde(serialize_with = "serialize_source")]
     pub source: Option<SourceReport>,
-    /// `None` unless the server still follows that ensemble, and from an older server.
+    /// `None` unless the server still follows that ensemble.
     pub standby: Option<StandbyMembership>,
-    /// `None` if it has no admin port, and from an older server.
+    /// `None` if it has no admin port.
     pub admin_port: Option<u16>,
-    /// `None` if it has no such port, and from a server before 0.4.
+    /// `None` if it has no such port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secure_client_port: Option<u16>,
-    /// `None` from a server before 0.6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listeners: Option<ListenersReport>,
-    /// `None` from a server before 0.6.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plain_connections: Option<PlainConnections>,
-    /// Why it has rejected the last change of its configuration; `None` after a later reload succeeds, and from a server before
-    /// 0.6. It has no values of settings, since the report needs no token.
+    /// Why it has rejected the last change of its configuration; `None` after a later reload succeeds. It has no values of
+    /// settings, since the report needs no token.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rejected_reload: Option<String>,
     /// A sentence for each node that approaches the end of its sequence counter, or `jute.maxbuffer`.
@@ -135,10 +133,10 @@ pub struct MemberDocument {
     /// Why `quorate.refuseGrowth` has no effect, with the remedy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub growth_warning: Option<String>,
-    /// `None` without users for DIGEST-MD5, and from a server before 0.5.
+    /// `None` without users for DIGEST-MD5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub logins: Option<LoginsReport>,
-    /// `None` without users for DIGEST-MD5, and from a server before 0.6.
+    /// `None` without users for DIGEST-MD5.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rotations: Option<RotationsReport>,
     /// `None` unless the server enforces tenants.
@@ -229,12 +227,12 @@ pub struct PeerReport {
     pub reachable: bool,
     pub away_seconds: Option<u64>,
     pub reason: Option<String>,
-    /// `None` if its name resolves, and from a server before 0.5. It may still be reachable at its last address.
+    /// `None` if its name resolves. It may still be reachable at its last address.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dns_failure: Option<DnsFailure>,
 }
 
-/// The state of the disk. Only older servers leave a value out.
+/// The state of the disk.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct DiskReport {
@@ -278,7 +276,7 @@ pub struct ReachReport {
 #[serde(default, rename_all = "camelCase")]
 pub struct MemoryReport {
     pub tree_bytes: u64,
-    /// The largest tree that its memory limit allows; `None` without a limit, and from an older server.
+    /// The largest tree that its memory limit allows; `None` without a limit.
     pub tree_limit_bytes: Option<u64>,
     /// Whether it leads, and refuses writes that enlarge the tree.
     pub growth_refused: bool,
@@ -348,19 +346,13 @@ impl MemberDocument {
         self.peers.iter().filter_map(|peer| Some((ServerId(peer.id), peer.dns_failure.as_ref()?)))
     }
 
-    /// Returns the kind of the reason for which the server accepts no clients; `None` if it does.
-    pub fn reason_code(&self) -> Option<ReasonCode> {
-        self.reason_code
-            .or_else(|| Some(ReasonCode::of_released_text(self.reason.as_ref().or(self.waiting.as_ref())?)))
-    }
-
     /// Returns whether the server follows another ensemble.
     pub fn is_standby(&self) -> bool {
         self.source.as_ref().is_some_and(|source| source.clients.is_none())
     }
 
-    /// Returns the membership of the server's own ensemble, which for a standby is not that of its source. An older standby
-    /// reports none. An error names the key.
+    /// Returns the membership of the server's own ensemble, which for a standby is not that of its source. An error names
+    /// the key.
     pub fn own_members(&self) -> Result<EnsembleConfig, String> {
         if !self.is_standby() {
             return self.members();
@@ -390,10 +382,7 @@ impl MemberDocument {
 
 /// Parses the zxid under this key of a document. An error names the key.
 pub fn parse_zxid(key: &str, text: &str) -> Result<Zxid, String> {
-    // Before the first txn the zxid is -1, which is written as ffffffffffffffff.
-    let number = u64::from_str_radix(text.strip_prefix("0x").unwrap_or(text), 16);
-    let number = number.map_err(|_| format!("{key}: {text:?} is not a hexadecimal number"))?;
-    Ok(Zxid(number.cast_signed()))
+    text.parse().map_err(|_| format!("{key}: {text:?} is not a hexadecimal number"))
 }
 
 #[cfg(test)]
@@ -453,6 +442,7 @@ mod tests {
         }));
     }
 
+    /// A server that is too old must still be recognized, so that it can be named.
     #[test]
     fn documents_of_older_and_newer_servers_are_read() {
         let older = r#"{"apiVersion": 1, "ensembleId": null, "incarnation": null, "startMode": "Plain", "id": 2,

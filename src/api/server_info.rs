@@ -17,6 +17,8 @@ use crate::report::MemberDocument;
 
 /// Timeout for all requests to one server.
 pub const WAIT: Duration = Duration::from_secs(2);
+/// The oldest major and minor version of Quorate whose reports this one understands, and beside which it runs.
+pub const OLDEST_SUPPORTED: (u32, u32) = (0, 6);
 /// The reply to every word while a server has no leader.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 /// The end of the reply to a word that `4lw.commands.whitelist` does not contain.
@@ -185,7 +187,7 @@ impl ServerInfo {
         }
         let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
         let role = field("Mode").and_then(Role::parse).ok_or(UnavailableReason::Foreign)?;
-        let zxid = field("Zxid").and_then(zxid_of);
+        let zxid = field("Zxid").and_then(|text| text.parse::<Zxid>().ok());
         Ok(ServerInfo {
             role: Some(role),
             version: field("Zookeeper version").map(version),
@@ -209,12 +211,11 @@ impl ServerInfo {
 
     /// Returns why the server accepts no clients, in its own words and with the remedy.
     pub fn reason(&self) -> Option<&str> {
-        let report = self.report.as_ref()?;
-        report.reason.as_deref().or(report.waiting.as_deref())
+        self.report.as_ref()?.reason.as_deref()
     }
 
     pub fn reason_code(&self) -> Option<ReasonCode> {
-        self.report.as_ref()?.reason_code()
+        self.report.as_ref()?.reason_code
     }
 
     /// Returns why the other members cannot reach the server, with the remedy.
@@ -248,6 +249,15 @@ impl ServerInfo {
     /// Returns whether the server runs Quorate.
     pub fn is_quorate(&self) -> bool {
         self.version.as_ref().is_some_and(|version| version.starts_with("quorate"))
+    }
+
+    /// Returns whether the server runs a Quorate before [`OLDEST_SUPPORTED`].
+    pub fn is_too_old(&self) -> bool {
+        let minor_version = |text: &str| {
+            let mut numbers = text.strip_prefix("quorate ")?.split('.').map(|number| number.parse().ok());
+            Some((numbers.next()??, numbers.next()??))
+        };
+        self.version.as_deref().and_then(minor_version).is_some_and(|version| version < OLDEST_SUPPORTED)
     }
 
     /// Returns further four-letter words to query. `mntr` has the free disk space only in Quorate.
@@ -299,7 +309,7 @@ impl ServerInfo {
             role: Some(role),
             version: Some(format!("quorate {}", report.version)),
             epoch: Some(Epoch(report.epoch)),
-            zxid: zxid_of(&report.last_zxid),
+            zxid: report.last_zxid.parse().ok(),
             connections: Some(report.connections),
             disk_free_bytes: report.disk.free_bytes,
             disk_is_low: report.disk.room.as_ref().is_some_and(|room| room != "Enough"),
@@ -342,27 +352,15 @@ impl ServerInfo {
                 let ports = [own.client.as_ref().map(|client| client.port), secure_port];
                 let is_alone =
                     ensemble.members.values().filter(|member| member.hosts() == own.hosts()).count() == 1;
-
-                // A server before 0.4 reports that it has TLS for clients, but not on which port.
-                let mut certificates = self.report.iter().flat_map(|report| &report.certificates);
-                let may_be_secure_port = secure_port.is_none()
-                    && certificates.any(|certificate| certificate.ports == "clients")
-                    && own.hosts().contains(&address.host.as_str())
-                    && self.role == answer.role;
-                ports.contains(&Some(address.port))
-                    || is_alone && (own.client.is_none() || may_be_secure_port)
+                ports.contains(&Some(address.port)) || is_alone && own.client.is_none()
             }
             None => {
-                // Older standbys report no membership, and are observers to their clients.
-                let roles = (self.role, answer.role);
                 // A server whose id is not in the membership can still observe.
-                let is_outsider = roles == (Some(Role::Observer), Some(Role::Observer));
-                matches!(
-                    roles,
-                    (Some(Role::Standalone), Some(Role::Standalone))
-                        | (Some(Role::Standby), Some(Role::Observer))
-                ) && self.zxid >= answer.zxid
-                    || is_outsider && secure_port == Some(address.port)
+                match (self.role, answer.role) {
+                    (Some(Role::Standalone), Some(Role::Standalone)) => self.zxid >= answer.zxid,
+                    (Some(Role::Observer), Some(Role::Observer)) => secure_port == Some(address.port),
+                    _ => false,
+                }
             }
         }
     }
@@ -386,10 +384,6 @@ impl ServerInfo {
             ..own
         };
     }
-}
-
-fn zxid_of(text: &str) -> Option<Zxid> {
-    i64::from_str_radix(text.strip_prefix("0x")?, 16).ok().map(Zxid)
 }
 
 /// Returns product and version from `3.9.5-quorate-0.1.0, built on …` or `3.9.5-<commit>, built on …`.
@@ -515,9 +509,6 @@ mod tests {
 
         let mut info = report(1, "server.1=a:1:2;2181\nserver.2=b:1:2;2181");
         assert!(!is_of(&info, "a:2281"), "it has no TLS");
-        info.report.as_mut().unwrap().certificates =
-            serde_json::from_value(json!([{"ports": "clients"}])).unwrap();
-        assert!(is_of(&info, "a:2281") && !is_of(&info, "b:2281"), "as 0.3 reports");
         info.report.as_mut().unwrap().secure_client_port = Some(2282);
         assert!(is_of(&info, "a:2282") && is_of(&info, "a:2181") && !is_of(&info, "a:2281"));
     }

@@ -85,9 +85,8 @@ pub struct TenantsReport {
     pub tenants: Vec<TenantReport>,
     /// The users of `quorate.tenantUsers` that can log in, each with the SHA-256 of `USER:PASSWORD` in hex.
     pub logins: BTreeMap<String, String>,
-    /// Those of them that also have a next password; `None` from a server before 0.6.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rotations: Option<BTreeMap<String, UserRotation>>,
+    /// Those of them that also have a next password.
+    pub rotations: BTreeMap<String, UserRotation>,
 }
 
 /// The rotation of one user's password, as one member sees it.

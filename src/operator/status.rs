@@ -68,7 +68,7 @@ pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now
     let quorum = conditions::quorum(&view);
 
     // `since` survives in the status, so that the duration of an outage outlasts a restart of the operator.
-    let since = if old.quorum.state == quorum.health() { old.quorum.since.clone() } else { None };
+    let since = if old.quorum.state == quorum.health(&view) { old.quorum.since.clone() } else { None };
 
     let members = members(&view, plan);
     let of = |pool: Pool| observed.pods.iter().filter(move |pod| pod.pool == pool);
@@ -262,7 +262,7 @@ fn quorum_status(view: &EnsembleView<'_>, quorum: QuorumState, since: Time) -> Q
     let leader = view.leader;
     let pod = leader.and_then(|leader| view.pod_of(leader.id));
     QuorumStatus {
-        state: quorum.health().into(),
+        state: quorum.health(view).into(),
         required: required as i32,
         synced: synced as i32,
         can_lose: synced.saturating_sub(required) as i32,

@@ -29,7 +29,7 @@ pub struct SourceReport {
     pub age_seconds: Option<u64>,
     /// Why it cannot connect to each member, or why it has stopped following.
     pub errors: Vec<String>,
-    /// The kind of those errors. Read it with [`SourceReport::reason_code`], which also knows older servers.
+    /// The kind of those errors; `None` without any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason_code: Option<ReasonCode>,
     /// One sentence for each setting that differs.
@@ -45,27 +45,19 @@ pub struct SourceReport {
     pub uncounted: Vec<String>,
 }
 
-impl SourceReport {
-    /// Returns the kind of the errors; `None` without any.
-    pub fn reason_code(&self) -> Option<ReasonCode> {
-        self.reason_code.or_else(|| Some(ReasonCode::of_released_text(self.errors.first()?)))
-    }
-}
-
 /// The reply to the command `standby`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StandbyReport {
     pub id: i64,
     pub phase: StandbyPhase,
     /// Whether it has left its source without an exchange of members.
-    #[serde(default)]
     pub has_left: bool,
     /// Whether it is in sync with its source.
     pub is_connected: bool,
     pub is_serving: bool,
-    /// Whether its disk has every txn that it has stored; `None` from an older server, which counts as complete.
+    /// Whether its disk has every txn that it has stored.
     #[serde(rename = "is_whole")]
-    pub is_complete: Option<bool>,
+    pub is_complete: bool,
     pub last_zxid: i64,
     /// The last proposal that the source has announced to it.
     pub last_proposed: i64,
@@ -82,9 +74,8 @@ pub struct StandbyReport {
     /// Whether it has `skipACL=yes`.
     pub skips_acls: bool,
     /// Whether it refuses anonymous clients, and accepts those with any user of the scheme `digest`.
-    #[serde(default)]
     pub requires_digest: bool,
-    /// Why it does not serve, with the remedy; `None` if it does, and from an older server.
+    /// Why it does not serve, with the remedy; `None` if it does.
     pub reason: Option<String>,
     /// Why its settings allow no exchange of members; `None` if they do.
     pub no_exchange: Option<String>,
@@ -102,7 +93,7 @@ impl StandbyReport {
     }
 
     pub fn has_complete_disk(&self) -> bool {
-        self.has_data() && self.is_complete != Some(false)
+        self.has_data() && self.is_complete
     }
 }
 

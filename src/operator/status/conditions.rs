@@ -54,8 +54,9 @@ pub(super) enum QuorumState {
 
 impl QuorumState {
     /// Returns the value of `status.quorum.state`.
-    pub(super) fn health(self) -> QuorumHealth {
+    pub(super) fn health(self, view: &EnsembleView<'_>) -> QuorumHealth {
         match self {
+            QuorumState::Healthy if super::version::old_members(view).is_some() => QuorumHealth::Unknown,
             QuorumState::Healthy => QuorumHealth::Healthy,
             QuorumState::AtRisk => QuorumHealth::AtRisk,
             QuorumState::Lost => QuorumHealth::Lost,

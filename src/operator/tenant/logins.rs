@@ -80,5 +80,5 @@ pub fn is_accepted(report: &TenantsReport, user: &str, password: &str) -> bool {
 }
 
 fn next_login<'a>(report: &'a TenantsReport, user: &str) -> Option<&'a String> {
-    Some(&report.rotations.as_ref()?.get(user)?.next_login)
+    Some(&report.rotations.get(user)?.next_login)
 }

@@ -81,8 +81,7 @@ pub fn advance(
     let id = id_of(&user, &next);
     let (present_login, next_login) = (fingerprint(&user, &passwords.present), fingerprint(&user, &next));
     let loaded = |report: &TenantsReport| {
-        let rotation = report.rotations.as_ref().and_then(|rotations| rotations.get(&user));
-        let rotation = rotation.filter(|rotation| rotation.next_login == next_login);
+        let rotation = report.rotations.get(&user).filter(|rotation| rotation.next_login == next_login);
         rotation.filter(|_| report.logins.get(&user) == Some(&present_login)).cloned().ok_or(NOT_LOADED)
     };
     let gaps = Survey::of(state, tenant, |report| loaded(report).map(|_| 0)).gaps;

@@ -117,6 +117,7 @@ fn old_members_stay_untouched_but_their_certificate_is_renewed() {
     for kind in ["Ready", "Stalled", "SpecAccepted", "Degraded"] {
         assert_eq!(reason(&world, kind), "VersionTooOld", "{kind}");
     }
+    assert_eq!(world.status.quorum.state, crate::crd::QuorumHealth::Unknown);
 }
 
 #[test]

@@ -69,7 +69,7 @@ fn member_report(entries: &[TenantReport], users: Option<&Secret>) -> TenantsRep
     TenantsReport {
         tenants: entries.to_vec(),
         logins,
-        rotations: Some(texts.iter().filter_map(rotation).collect()),
+        rotations: texts.iter().filter_map(rotation).collect(),
     }
 }
 

@@ -239,8 +239,11 @@ fn secret_has_the_golden_texts_and_follows_the_ca() {
 #[test]
 fn ready_needs_the_login_on_every_member_in_sync() {
     let mut world = served("");
-    let outdated =
-        TenantsReport { tenants: world.entries.clone(), logins: yaml("a_x: other"), rotations: None };
+    let outdated = TenantsReport {
+        tenants: world.entries.clone(),
+        logins: yaml("a_x: other"),
+        rotations: Default::default(),
+    };
     for (report, refreshed) in [(None, 0), (Some(outdated), 1)] {
         world.state.members.as_mut().unwrap().in_sync.insert("main-1".to_owned(), report);
         assert_eq!(world.settle(), "LoginPending|a_x|/app");

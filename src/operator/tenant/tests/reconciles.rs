@@ -362,7 +362,7 @@ impl Cluster {
 
     fn count_old_connections(&self, count: u64) {
         let mut member = self.member.lock().unwrap();
-        member.rotations.as_mut().unwrap().get_mut("shop_app").unwrap().old_password_connections = count;
+        member.rotations.get_mut("shop_app").unwrap().old_password_connections = count;
     }
 }
 

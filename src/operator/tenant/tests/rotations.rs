@@ -43,7 +43,7 @@ struct Scene {
 impl Member {
     fn report(&self, entries: &[TenantReport]) -> TenantsReport {
         let mut report = member_report(entries, self.loaded.as_ref());
-        for rotation in report.rotations.iter_mut().flat_map(BTreeMap::values_mut) {
+        for rotation in report.rotations.values_mut() {
             rotation.old_password_connections = self.old_connections;
             rotation.awaits_clients = self.health == Health::Restarted;
         }
@@ -52,7 +52,7 @@ impl Member {
 
     fn accepts(&self, user: &str, password: &str) -> bool {
         let (report, login) = (self.report(&[]), secrets::fingerprint(user, password));
-        let next = report.rotations.and_then(|mut rotations| rotations.remove(user));
+        let next = report.rotations.get(user).cloned();
         report.logins.get(user) == Some(&login) || next.is_some_and(|next| next.next_login == login)
     }
 }

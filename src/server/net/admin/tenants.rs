@@ -107,7 +107,7 @@ async fn list(clients: &ClientPort) -> Result<Value, Refusal> {
     Ok(json!(TenantsReport {
         tenants: tenants.map_err(|error| unavailable(error.to_string()))?,
         logins: users.map(|users| users.accepted().tenant_fingerprints()).unwrap_or_default(),
-        rotations: Some(clients.user_rotations()),
+        rotations: clients.user_rotations(),
     }))
 }
 
