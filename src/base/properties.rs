@@ -1,9 +1,16 @@
 //! A parser for Java properties, the format of `zoo.cfg`, dynamic files and memberships.
 //!
 //! Invariants:
-//! * the result is that of Java's `Properties.load`, except that keys and values are trimmed.
+//! * the result is that of Java's `Properties.load`, except that keys and values are trimmed, and that Java reads the
+//!   bytes of a file as Latin-1.
 //!
 //! See also: interpreting keys (`config`, `ensemble_config`).
+
+use std::io;
+
+use crate::text;
+
+const COMMENT_MARKS: [char; 2] = ['#', '!'];
 
 /// One `key=value`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,26 +31,22 @@ pub struct PropertyError {
     pub line: u32,
 }
 
-/// Decodes a file: UTF-8, or UTF-16 as saved by editors on Windows, without the byte-order mark. Any other bytes are
-/// read as Latin-1, as in Java.
-pub fn decode_text(mut bytes: Vec<u8>) -> String {
-    match bytes.as_slice() {
-        [0xef, 0xbb, 0xbf, ..] => drop(bytes.drain(..3)),
-        [0xff, 0xfe, rest @ ..] => return utf_16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => return utf_16(rest, u16::from_be_bytes),
-        // Without a byte-order mark, the position of the first character's zero byte shows the byte order.
-        [1..=0xff, 0, ..] => return utf_16(&bytes, u16::from_le_bytes),
-        [0, 1..=0xff, ..] => return utf_16(&bytes, u16::from_be_bytes),
-        _ => {}
+/// Decodes a file, whose comments may hold any bytes.
+pub fn decode(bytes: impl AsRef<[u8]>) -> io::Result<String> {
+    let (text, mut is_continued) = (text::decode(bytes.as_ref()), false);
+    for (line, number) in lines(&text).zip(1u32..) {
+        let is_comment = !is_continued && line.trim_start_matches(is_blank).starts_with(COMMENT_MARKS);
+        if !is_comment && !text::is_text(line) {
+            // Saving the file as UTF-8 would change its meaning for ZooKeeper.
+            let problem = format!(
+                "line {number}: found bytes that are no text; keep the file in ASCII, and write the character as \
+                 \\uXXXX, such as \\u00e9 for é"
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
+        }
+        is_continued = !is_comment && ends_open(line);
     }
-    String::from_utf8(bytes)
-        .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect())
-}
-
-fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let (pairs, _) = bytes.as_chunks();
-    let units = pairs.iter().map(|pair| unit(*pair));
-    char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
+    Ok(text::with_placeholders(&text))
 }
 
 /// Returns the lines of a text. As in Java, a carriage return also ends a line.
@@ -57,7 +60,7 @@ pub fn parse(text: &str) -> Result<Vec<Property>, PropertyError> {
     let mut lines = lines(text).zip(1u32..);
     while let Some((first, line)) = lines.next() {
         let first = first.trim_start_matches(is_blank);
-        if first.is_empty() || first.starts_with(['#', '!']) {
+        if first.is_empty() || first.starts_with(COMMENT_MARKS) {
             continue;
         }
 
@@ -103,32 +106,32 @@ fn split(logical: &str, line: u32) -> Result<Property, PropertyError> {
 }
 
 fn unescape(text: &str) -> Option<String> {
-    let mut out = String::with_capacity(text.len());
+    // An escape is a unit of UTF-16, so a character beyond U+FFFF takes two.
+    let mut units = Vec::with_capacity(text.len());
     let mut chars = text.chars();
     while let Some(c) = chars.next() {
-        if c != '\\' {
-            out.push(c);
-            continue;
-        }
-
-        match chars.next() {
-            None => {}
-            Some('t') => out.push('\t'),
-            Some('n') => out.push('\n'),
-            Some('r') => out.push('\r'),
-            Some('f') => out.push('\u{c}'),
-            Some('u') => {
-                let digits: String = chars.by_ref().take(4).collect();
-                if digits.len() != 4 || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-                    return None;
+        let plain = match c {
+            '\\' => match chars.next() {
+                None => break,
+                Some('t') => '\t',
+                Some('n') => '\n',
+                Some('r') => '\r',
+                Some('f') => '\u{c}',
+                Some('u') => {
+                    let digits: String = chars.by_ref().take(4).collect();
+                    if digits.len() != 4 || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+                        return None;
+                    }
+                    units.push(u16::from_str_radix(&digits, 16).ok()?);
+                    continue;
                 }
-                let unit = u32::from_str_radix(&digits, 16).ok()?;
-                out.push(char::from_u32(unit).unwrap_or('\u{fffd}')); // an unpaired surrogate is not a character
-            }
-            Some(other) => out.push(other),
-        }
+                Some(other) => other,
+            },
+            c => c,
+        };
+        units.extend_from_slice(plain.encode_utf16(&mut [0; 2]));
     }
-    Some(out)
+    Some(String::from_utf16_lossy(&units))
 }
 
 #[cfg(test)]
@@ -162,26 +165,17 @@ mod tests {
     fn line_continuations_and_escapes_follow_java() {
         let pair = |key: &str, value: &str, line| (key.to_owned(), value.to_owned(), line);
         assert_eq!(pairs("a=1\rb=2\r\nc=\\\r3\r"), [pair("a", "1", 1), pair("b", "2", 2), pair("c", "3", 3)]);
-        assert_eq!(["é".as_bytes(), b"\xe9"].map(|bytes| decode_text(bytes.to_vec())), ["é", "é"]);
+        assert_eq!(pairs(r"a=\ud83d\ude00\u00e9é\ud83d"), [pair("a", "😀éé\u{fffd}", 1)]);
     }
 
     #[test]
-    fn common_editor_encodings_are_decoded() {
-        let text = "dataDir=/d\r\n# é\nclientPort=1\n";
-        let of_units = |turn: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(turn).collect::<Vec<u8>>();
-        let (little, big) = (of_units(u16::to_le_bytes), of_units(u16::to_be_bytes));
-        let marked = |mark: &[u8], bytes: &[u8]| [mark, bytes].concat();
-        for bytes in [
-            text.as_bytes().to_vec(),
-            marked(&[0xef, 0xbb, 0xbf], text.as_bytes()),
-            marked(&[0xff, 0xfe], &little),
-            marked(&[0xfe, 0xff], &big),
-            little,
-            big,
-        ] {
-            assert_eq!(decode_text(bytes.clone()), text, "{bytes:x?}");
+    fn bytes_that_are_no_text_are_harmless_only_in_comments() {
+        let text = decode(b"#\0\n ! \xe4\\\r# \xe4\na=\xc3\xa9").unwrap();
+        assert_eq!(pairs(&text), [("a".to_owned(), "é".to_owned(), 4)]);
+        for bytes in [&b"# a\rb=secret\xe9"[..], b"a=\\\n#secret\xe9", b"a=1\r\n\0"] {
+            let error = decode(bytes).unwrap_err().to_string();
+            assert!(error.starts_with("line 2:") && error.contains(r"\uXXXX") && !error.contains("secret"));
         }
-        assert_eq!(decode_text(Vec::new()), "");
     }
 
     #[test]

@@ -1,11 +1,98 @@
-//! Texts and numbers as people read them in a terminal.
+//! Texts as people write them in files, and texts and numbers as people read them in a terminal.
+//!
+//! The caller reads the bytes, and adds the name of the file to an error.
 
-/// Returns the text of a file without the byte order mark that editors on Windows put before it.
-pub fn without_bom(mut text: String) -> String {
-    if text.starts_with('\u{feff}') {
-        text.remove(0);
+use std::io::{self, BufRead};
+
+/// The problem with a line that fails [`is_text`]. It omits the line's content, which may be a password.
+pub const NOT_TEXT: &str = "found bytes that are no text; save it as UTF-8";
+
+/// The line, from 1, of bytes that are no text.
+#[derive(Clone, Copy, Debug, thiserror::Error, PartialEq, Eq)]
+#[error("line {0}: {NOT_TEXT}")]
+pub struct NotText(pub usize);
+
+impl From<NotText> for io::Error {
+    fn from(error: NotText) -> io::Error {
+        io::Error::new(io::ErrorKind::InvalidData, error)
     }
-    text
+}
+
+/// Decodes a text that a person may have written: as its byte order mark says, or else as UTF-8.
+///
+/// Malformed bytes become NUL, which tells them from a U+FFFD that is meant. The caller skips the comments of its
+/// format, and refuses the rest unless it [`is_text`].
+pub fn decode(bytes: &[u8]) -> String {
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    if is_malformed { mark_malformed(&text) } else { text.into_owned() }
+}
+
+/// Like [`decode`], for a stream. Yields each line with its end, and never waits for the next one.
+pub fn decode_lines(mut input: impl BufRead) -> impl Iterator<Item = io::Result<String>> {
+    let mut decoder = encoding_rs::UTF_8.new_decoder();
+    let (mut line, mut is_end) = (String::new(), false);
+    let mut complete = Vec::new().into_iter();
+    std::iter::from_fn(move || {
+        while complete.len() == 0 && !is_end {
+            let bytes = match input.fill_buf() {
+                Ok(bytes) => bytes,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Some(Err(error)),
+            };
+            is_end = bytes.is_empty();
+            let mut text = String::with_capacity(decoder.max_utf8_buffer_length(bytes.len())?);
+            let (_, length, is_malformed) = decoder.decode_to_string(bytes, &mut text, is_end);
+            input.consume(length);
+
+            let mut lines = Vec::new();
+            for part in if is_malformed { mark_malformed(&text) } else { text }.split_inclusive('\n') {
+                line += part;
+                if line.ends_with('\n') {
+                    lines.push(std::mem::take(&mut line));
+                }
+            }
+            complete = lines.into_iter();
+        }
+        complete.next().or_else(|| (!line.is_empty()).then(|| std::mem::take(&mut line))).map(Ok)
+    })
+}
+
+fn mark_malformed(text: &str) -> String {
+    text.replace(char::REPLACEMENT_CHARACTER, "\0")
+}
+
+/// Returns whether a part of a decoded text is free of NUL and of malformed bytes.
+pub fn is_text(part: &str) -> bool {
+    !part.contains('\0')
+}
+
+/// Returns a decoded text with U+FFFD for the bytes that are no text, so that its comments can be shown or written.
+pub fn with_placeholders(text: &str) -> String {
+    text.replace('\0', "\u{fffd}")
+}
+
+/// Decodes a file without comments: `fs::read(path).and_then(text::decode_strict)`.
+pub fn decode_strict(bytes: impl AsRef<[u8]>) -> io::Result<String> {
+    decode_commented(bytes, |_| false)
+}
+
+/// Decodes a file in which some lines are comments, and may hold any bytes. `is_comment` gets each line in turn.
+pub fn decode_commented(
+    bytes: impl AsRef<[u8]>,
+    mut is_comment: impl FnMut(&str) -> bool,
+) -> io::Result<String> {
+    let text = decode(bytes.as_ref());
+    match text.lines().position(|line| !is_comment(line.trim_start()) && !is_text(line)) {
+        Some(index) => Err(NotText(index + 1).into()),
+        None => Ok(with_placeholders(&text)),
+    }
+}
+
+/// Decodes a file whose first line is a value, such as a password or an id. The other lines are remarks.
+pub fn decode_first_line(bytes: impl AsRef<[u8]>) -> io::Result<String> {
+    let text = decode(bytes.as_ref());
+    let line = text.lines().next().unwrap_or_default();
+    if is_text(line) { Ok(line.to_owned()) } else { Err(NotText(1).into()) }
 }
 
 /// Returns a text of a user with escapes for the characters that would control a terminal, or reorder a line.
@@ -42,6 +129,39 @@ pub fn with_commas(number: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn utf_16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(unit).collect()
+    }
+
+    #[test]
+    fn byte_order_mark_selects_the_encoding_of_files_and_streams() {
+        let text = "é=\u{fffd}\r\n\n😀\u{a0a}";
+        let marked = format!("\u{feff}{text}");
+        let (little, big) = (utf_16(&marked, u16::to_le_bytes), utf_16(&marked, u16::to_be_bytes));
+        for bytes in [text.as_bytes(), marked.as_bytes(), &little, &big] {
+            assert_eq!(decode_strict(bytes).unwrap(), text);
+            for capacity in [1, 100] {
+                let lines = decode_lines(io::BufReader::with_capacity(capacity, bytes)).map(Result::unwrap);
+                assert_eq!(Vec::from_iter(lines), ["é=\u{fffd}\r\n", "\n", "😀\u{a0a}"]);
+            }
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_no_text_are_refused_outside_of_comments() {
+        let unpaired = [&utf_16("\u{feff}# a\nb", u16::to_le_bytes)[..], b"\x00\xd8"].concat();
+        let unmarked = utf_16("# a\nb", u16::to_le_bytes);
+        for bytes in [&b"# \xe9\0\ncaf\xe9"[..], b"a\nb\0", &unpaired, &unmarked] {
+            let error = decode_commented(bytes, |line| line.starts_with('#')).unwrap_err();
+            assert_eq!(error.to_string(), "line 2: found bytes that are no text; save it as UTF-8");
+            assert!(!is_text(&decode_lines(bytes).nth(1).unwrap().unwrap()));
+        }
+        let text = decode_commented(b" # \xe9\0\n\xc3\xa9", |line| line.starts_with('#'));
+        assert_eq!(text.unwrap(), " # \u{fffd}\u{fffd}\né");
+        assert_eq!(decode_first_line(b"a\r\n\xe9").unwrap(), "a");
+        assert!(decode_first_line(b"\xe9\na").is_err());
+    }
 
     #[test]
     fn digits_are_in_groups_of_three_from_the_right() {

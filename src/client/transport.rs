@@ -88,8 +88,8 @@ impl Transport {
 
     /// Reads zkCli's file: the properties of ZooKeeper's Java client.
     pub fn in_file(file: &Path) -> anyhow::Result<Transport> {
-        let text = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-        let properties = properties::parse(&properties::decode_text(text));
+        let text = std::fs::read(file).and_then(properties::decode);
+        let properties = properties::parse(&text.with_context(|| format!("cannot read {}", file.display()))?);
         let properties = properties.with_context(|| format!("cannot read {}", file.display()))?;
 
         let value = |key: &str| {
@@ -245,11 +245,6 @@ pub async fn close(session: Session) {
         }
     };
     let _ = timeout(CLOSE_WAIT, closed).await;
-}
-
-/// Returns the value in the text of a file with a password or a user: the first line, without an editor's byte order mark.
-pub fn first_line(text: &str) -> &str {
-    text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default()
 }
 
 /// Returns the user in a section of a JAAS file.

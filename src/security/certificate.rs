@@ -142,6 +142,15 @@ pub(crate) fn is_authority(certificate: &CertificateDer<'_>) -> bool {
     }
 }
 
+/// Decodes a PEM file. The lines between its sections are comments.
+pub fn decode_pem(bytes: impl AsRef<[u8]>) -> std::io::Result<String> {
+    let mut is_in_section = false;
+    quorate_base::text::decode_commented(bytes, |line| {
+        is_in_section = line.starts_with("-----BEGIN ") || is_in_section && !line.starts_with("-----END ");
+        !is_in_section
+    })
+}
+
 pub fn parse_pem(text: &str) -> Result<Vec<Certificate>, String> {
     let certificates = Certificate::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     certificates.map_err(|error| error.to_string())
@@ -251,11 +260,8 @@ fn text(value: &Any<'_>) -> Option<String> {
         Tag::PrintableString | Tag::Utf8String | Tag::Ia5String | Tag::GeneralString => {
             Some(String::from_utf8_lossy(bytes).into_owned())
         }
-        Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
-        Tag::BmpString => {
-            let units = bytes.chunks_exact(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
-            Some(char::decode_utf16(units).map(|unit| unit.unwrap_or(char::REPLACEMENT_CHARACTER)).collect())
-        }
+        Tag::T61String => Some(encoding_rs::mem::decode_latin1(bytes).into_owned()),
+        Tag::BmpString => Some(encoding_rs::UTF_16BE.decode_without_bom_handling(bytes).0.into_owned()),
         _ => None,
     }
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use crate::settings::Secret;
-use quorate_base::text::without_bom;
+use quorate_base::text::{self, NotText};
 
 /// ZooKeeper's login module for users with passwords.
 pub const DIGEST_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
@@ -36,6 +36,8 @@ pub enum JaasError {
         line: usize,
         expected: &'static str,
     },
+    #[error(transparent)]
+    NotText(#[from] NotText),
     #[error("it has no section {0}")]
     NoSection(String),
     #[error("line {line}: cannot read {path}: {reason}")]
@@ -108,7 +110,7 @@ fn resolve(value: String, line: usize) -> Result<Secret, JaasError> {
     let Some(path) = value.strip_prefix("${file:").and_then(|rest| rest.strip_suffix('}')) else {
         return expand(&value, line).map(Secret::new);
     };
-    match std::fs::read_to_string(path).map(without_bom) {
+    match std::fs::read(path).and_then(text::decode_strict) {
         Ok(text) => Ok(Secret::new(text.trim_end_matches(['\r', '\n']))),
         Err(error) => Err(JaasError::File { line, path: path.to_owned(), reason: error.to_string() }),
     }
@@ -137,9 +139,9 @@ fn expand(value: &str, line: usize) -> Result<String, JaasError> {
     Ok(expanded + rest)
 }
 
-/// Reads a JAAS file. As in Java it is UTF-8, and other bytes, such as in a comment, are no error.
+/// Reads a JAAS file. [`section`] refuses bytes that are no text, unless they are in a comment.
 pub fn read(file: &std::path::Path) -> std::io::Result<String> {
-    Ok(without_bom(String::from_utf8_lossy(&std::fs::read(file)?).into_owned()))
+    Ok(text::decode(&std::fs::read(file)?))
 }
 
 /// Returns the user and password in the section of a client.
@@ -169,6 +171,7 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
         let end_of_line = || rest.find(['\n', '\r']).unwrap_or(rest.len());
 
         // Each arm returns the number of bytes that it has consumed. Blanks and comments give no token.
+        let count = tokens.len();
         let length = match c {
             c if c.is_whitespace() => c.len_utf8(),
             '#' => end_of_line(),
@@ -200,6 +203,9 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
             }
         };
 
+        if tokens.len() > count && !text::is_text(&rest[..length]) {
+            return Err(NotText(line).into());
+        }
         rest = &rest[length..];
     }
 
@@ -280,6 +286,18 @@ mod tests {
         ] {
             let modules = section(&format!("A {{ a.B required x={written} ; }};"), "A").ok();
             assert_eq!(modules.as_ref().map(|modules| modules[0].options["x"].reveal()), value, "{written}");
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_no_text_are_harmless_only_in_comments() {
+        let parse = |value: &[u8]| {
+            let comments = b"# \xe9\nA { /* \0\n\xe9 */ a.B required // \xe9\n x=";
+            section(&text::decode(&[comments, value, b"; };"].concat()), "A")
+        };
+        assert_eq!(parse("é".as_bytes()).unwrap()[0].options["x"].reveal(), "é");
+        for value in [&b"\"caf\xe9\""[..], b"caf\xe9", b"'a\0'"] {
+            assert_eq!(parse(value), Err(NotText(4).into()));
         }
     }
 

@@ -18,7 +18,7 @@ use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKey
 
 use crate::settings::Secret;
 use crate::{encrypted_key, jks};
-use quorate_base::text::without_bom;
+use quorate_base::text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreFormat {
@@ -217,9 +217,9 @@ impl StoreSettings {
 
     fn password(&self) -> Result<Option<Secret>, String> {
         let Some(path) = &self.password_file else { return Ok(self.password.clone()) };
-        let text = std::fs::read_to_string(path).map(without_bom);
-        let text = text.map_err(|error| format!("password file {}: {error}", path.display()))?;
-        Ok(Some(Secret::new(text.lines().next().unwrap_or_default())))
+        let line = std::fs::read(path).and_then(text::decode_first_line);
+        let line = line.map_err(|error| format!("password file {}: {error}", path.display()))?;
+        Ok(Some(Secret::new(line)))
     }
 }
 
@@ -240,15 +240,13 @@ impl StoreContent {
     }
 
     fn add_pem(&mut self, bytes: &[u8], password: Option<&str>, purpose: StoreKind) -> Result<(), String> {
-        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-
-        // Lossy, since the text between the sections may have any encoding.
-        let text = String::from_utf8_lossy(bytes);
+        let text = crate::certificate::decode_pem(bytes).map_err(|error| error.to_string())?;
         if !text.contains("-----BEGIN ") {
-            return Err("it is not a PEM file; if it is a PKCS12 or JKS store, set its type".to_owned());
+            let advice = "if it is a PKCS12 or JKS store, set its type; if it is text, save it as UTF-8";
+            return Err(format!("it is not a PEM file; {advice}"));
         }
 
-        for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(bytes) {
+        for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()) {
             let (kind, der) = section.map_err(|error| error.to_string())?;
             if let Some(key) = PrivateKeyDer::from_pem(kind, der.clone()) {
                 self.keys.push(key);

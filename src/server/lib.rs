@@ -32,7 +32,7 @@ use std::process::ExitCode;
 pub use clock::random_id;
 pub use exit::{Failure, PortKind};
 pub use startup::limits::raise_open_files;
-pub use startup::{check, config_pointer, memory_limit};
+pub use startup::{check, config_pointer, memory_limit, misread_dirs};
 
 use crate::config::ConfigError;
 

@@ -16,6 +16,7 @@ pub(crate) mod loaded_data;
 pub(crate) mod log_volume;
 pub(crate) mod membership;
 pub mod memory_limit;
+pub mod misread_dirs;
 pub(crate) mod process;
 pub(crate) mod settings;
 pub(crate) mod start;

@@ -13,6 +13,7 @@ mod data_dirs;
 mod decoders;
 #[cfg(feature = "operator")]
 mod docs;
+mod encodings;
 mod full_disk;
 mod guests;
 mod hardening;

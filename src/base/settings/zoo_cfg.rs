@@ -86,6 +86,25 @@ impl ZooCfg {
         }
     }
 
+    /// Returns the file with [escapes](escape) for the characters of its settings that ZooKeeper would read differently.
+    pub fn with_escapes(&self) -> ZooCfg {
+        let mut file = self.clone();
+        for line in file.0.iter_mut().filter(|line| !is_plain(&line.text)) {
+            // The line is written anew, since only Quorate trims blanks beyond ASCII.
+            if let Some(Property { key, value, .. }) = properties::parse(&line.text).unwrap_or_default().pop()
+            {
+                let key = escape(&key).replace(' ', r"\ ").replace('=', r"\=").replace(':', r"\:");
+                line.text = format!("{key}={}", escape(&value));
+            }
+        }
+        file
+    }
+
+    /// Returns whether ZooKeeper, which reads Latin-1, finds the same settings in the file.
+    pub fn is_portable(&self) -> bool {
+        self.0.iter().all(|line| line.setting.is_none() || line.text.is_ascii())
+    }
+
     /// Returns the keys whose values differ, or that only one of the two files has.
     pub fn differences(&self, other: &ZooCfg) -> BTreeSet<String> {
         let (own, other) = (self.values(), other.values());
@@ -109,9 +128,23 @@ pub fn canonical_key(key: &str) -> &str {
     super::plain_name(key.strip_prefix("zookeeper.").filter(|plain| super::is_known(plain)).unwrap_or(key))
 }
 
-/// Returns a text as the value of a setting.
+/// Returns a text as the value of a setting, which ZooKeeper reads alike.
+///
+/// A character beyond U+FFFF, such as an emoji, stays as it is. ZooKeeper needs two escapes for it, which 0.6.0 would
+/// misread after a rollback.
 pub fn escape(text: &str) -> String {
-    text.replace('\\', r"\\").replace('\n', r"\n").replace('\r', r"\r")
+    let escaped = |c: char| match c {
+        '\\' => r"\\".to_owned(),
+        '\n' => r"\n".to_owned(),
+        '\r' => r"\r".to_owned(),
+        ' '..='~' | '\u{10000}'.. => c.to_string(),
+        _ => format!(r"\u{:04x}", u32::from(c)),
+    };
+    text.chars().map(escaped).collect()
+}
+
+fn is_plain(line: &str) -> bool {
+    line.is_ascii() && crate::text::is_text(line)
 }
 
 #[cfg(test)]
@@ -125,6 +158,17 @@ mod tests {
         let file = ZooCfg::parse(EDITED).unwrap();
         assert_eq!(file.to_string(), EDITED);
         assert_eq!(file.values(), [("a", "2"), ("list", "x,y")].into());
+    }
+
+    #[test]
+    fn escapes_keep_the_values_and_the_comments() {
+        let file =
+            ZooCfg::parse("# é\na = 1\n\u{a0}b=\\é\\\\é,\\\n  €\u{a0}\né\\ =\\u00e9\né\\:x 1").unwrap();
+        let escaped = file.with_escapes();
+        let expected = "# é\na = 1\nb=\\u00e9\\\\\\u00e9,\\u20ac\n\\u00e9=\\u00e9\n\\u00e9\\:x=1\n";
+        assert_eq!(escaped.to_string(), expected);
+        assert_eq!(ZooCfg::parse(expected).unwrap().values(), file.values());
+        assert!(escaped.is_portable() && !file.is_portable());
     }
 
     #[test]

@@ -261,6 +261,7 @@ impl DataDirArgs {
         let (data, log) = match (self.source(), &self.data_dir) {
             (Some(source), _) => {
                 let raw = source.read()?;
+                quorate_server::misread_dirs::check(&raw)?;
 
                 // Only this setting is validated: the others may be valid only on the server's machine.
                 let mut alone = RawConfig::default();

@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_base::text::without_bom;
+use quorate_base::text::decode_first_line;
 use quorate_base::{Address, EnsembleConfig, ServerId, SourceRecord};
 use quorate_client::transport::Transport;
 use quorate_server::config::RawConfig;
@@ -116,13 +116,8 @@ impl StoppedServer {
     }
 
     fn id(&self) -> Option<ServerId> {
-        std::fs::read_to_string(self.layout.data_dir.join("myid"))
-            .map(without_bom)
-            .ok()?
-            .trim()
-            .parse()
-            .ok()
-            .map(ServerId)
+        let line = std::fs::read(self.layout.data_dir.join("myid")).and_then(decode_first_line).ok()?;
+        line.trim().parse().ok().map(ServerId)
     }
 
     /// Returns the configured membership, and then the stored one.

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use quorate_base::Address;
-use quorate_base::properties::decode_text;
+use quorate_base::text::decode_strict;
 use quorate_tools::admin_address::{Admin, Scheme};
 use quorate_tools::admin_port::Credential;
 use quorate_tools::discovery::query::AdminPortChoice;
@@ -147,7 +147,7 @@ impl ContextFile {
     /// Reads the file. There are no contexts if it is missing, or in the closed home of another user, as after `su`.
     pub fn read() -> anyhow::Result<ContextFile> {
         let Some(path) = Self::path().filter(|path| path.exists()) else { return Ok(ContextFile::default()) };
-        let read = || match decode_text(fs::read(&path)?).trim_end() {
+        let read = || match decode_strict(fs::read(&path)?)?.trim_end() {
             "" => anyhow::Ok(ContextFile::default()),
             text => Ok(serde_json::from_str(text)?),
         };
@@ -165,7 +165,7 @@ impl ContextFile {
         let Some(path) = variable("QUORATE_CONTEXTS_FILE").filter(|path| path != "/dev/null") else {
             return Ok(());
         };
-        let flaw = match fs::read(&path).map(decode_text) {
+        let flaw = match fs::read(&path).and_then(decode_strict) {
             Ok(text) if text.trim().is_empty() => "is empty".to_owned(),
             Ok(_) => return Ok(()),
             Err(error) => format!("cannot be read: {error}"),

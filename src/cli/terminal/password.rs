@@ -8,17 +8,17 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use nix::sys::termios::{LocalFlags, SetArg, SpecialCharacterIndices, tcgetattr, tcsetattr};
-use quorate_client::transport;
+use quorate_base::text;
 use quorate_security::Secret;
 use quorate_tools::admin_port::Credential;
 
 /// The byte that a terminal sends for Ctrl-C.
 const INTERRUPT: u8 = 3;
 
-/// Returns the first line of a file with a password, without a byte order mark.
+/// Returns the first line of a file with a password.
 pub fn first_line(file: &Path) -> anyhow::Result<Secret> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let line = transport::first_line(&text);
+    let line = std::fs::read(file).and_then(text::decode_first_line);
+    let line = line.with_context(|| format!("cannot read {}", file.display()))?;
     if line.ends_with([' ', '\t']) {
         eprintln!("quorate: the password in {} ends in a blank, which counts as part of it", file.display());
     }
@@ -69,5 +69,6 @@ fn read_line() -> io::Result<String> {
         }
         bytes.push(byte[0]);
     }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    text::decode_strict(bytes)
+        .map_err(|_| io::Error::other("found bytes that are no text; set the terminal to UTF-8"))
 }

@@ -51,6 +51,18 @@ fn comments_in_a_pem_file_may_have_any_encoding() {
 }
 
 #[test]
+fn pem_file_may_be_utf_16_but_its_sections_must_be_text() {
+    let pem = std::fs::read_to_string(Path::new(STORES).join("authority.pem")).expect("it is there");
+    let wide = Vec::from_iter(format!("\u{feff}{pem}").encode_utf16().flat_map(u16::to_le_bytes));
+    let mut content = StoreContent::default();
+    content.add_pem(&wide, None, StoreKind::Trust).expect("a file with a byte order mark");
+    assert_eq!(content.trusted.len(), 1);
+
+    let damaged = b"\xe9\n-----BEGIN CERTIFICATE-----\nAA\xe9\n-----END CERTIFICATE-----\n";
+    assert_eq!(content.add_pem(damaged, None, StoreKind::Trust), Err(text::NotText(3).to_string()));
+}
+
+#[test]
 fn trust_stores_of_every_format_have_the_same_ca() {
     let expected = store("authority.pem", StoreFormat::Pem, None).trusted().expect("plain PEM");
     assert_eq!(certificate::subject(&expected.certificates[0]).as_deref(), Ok("CN=authority"));

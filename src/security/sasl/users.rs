@@ -9,7 +9,7 @@ use std::path::Path;
 use super::{NEXT_FILE, NextPasswords};
 use crate::jaas::LoginModule;
 use crate::settings::Secret;
-use quorate_base::text::without_bom;
+use quorate_base::text;
 
 /// Users and their passwords.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,7 +39,9 @@ impl Users {
             else {
                 continue;
             };
-            let password = std::fs::read_to_string(entry.path()).map(without_bom)?;
+            let password = std::fs::read(entry.path()).and_then(text::decode_strict).map_err(|error| {
+                io::Error::new(error.kind(), format!("{}: {error}", entry.path().display()))
+            })?;
             users.add(name, Secret::new(password.trim_end_matches(['\r', '\n'])));
         }
         Ok(users)

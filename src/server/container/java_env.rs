@@ -1,5 +1,7 @@
 //! The flags in `java.env`, a shell script that ZooKeeper's start script runs, and Quorate does not.
 
+use quorate_base::text::{NotText, is_text};
+
 /// A command of the script, without comments.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Statement {
@@ -26,6 +28,19 @@ pub(super) fn statements(script: &str) -> Vec<Statement> {
         statements.push(Statement { variable: variable.map(str::to_owned), text });
     }
     statements
+}
+
+/// Fails if a decoded script has bytes that are no text outside of its comments.
+pub(super) fn check_text(script: &str) -> Result<(), NotText> {
+    // Only the text before a line shows whether its `#` is quoted.
+    let mut end = 0;
+    for (line, number) in script.split_inclusive('\n').zip(1..) {
+        end += line.len();
+        if !is_text(line) && !split(&script[..end]).iter().all(|command| is_text(command)) {
+            return Err(NotText(number));
+        }
+    }
+    Ok(())
 }
 
 /// Splits a script at the semicolons and line ends that are not quoted.

@@ -12,6 +12,7 @@ use super::{harmless, is_about_security, java_env};
 use crate::config::{ConfigError, RawConfig, Setting, is_known, is_supported, loosens_security, plain_name};
 use crate::exit::{Failure, in_file};
 use quorate_base::settings::{self, keys};
+use quorate_base::text;
 
 /// The scripts beside `zoo.cfg` that set flags: two of ZooKeeper's start script, and that of Debian's package.
 const FILES: [&str; 3] = ["java.env", "zookeeper-env.sh", "environment"];
@@ -93,7 +94,11 @@ impl JavaFlags {
                     .push(format!("cannot search {} for Java properties: {error}", file.display()));
                 Vec::new()
             });
-            for (setting, is_certain) in of_script(&file, &String::from_utf8_lossy(&script)) {
+            let script = text::decode(&script);
+            if let Err(error) = java_env::check_text(&script) {
+                flags.unreadable.push(format!("{}: {error}", file.display()));
+            }
+            for (setting, is_certain) in of_script(&file, &text::with_placeholders(&script)) {
                 let origin = match (java_env.as_ref() == Some(&file), is_certain) {
                     (true, true) => Origin::Applicable,
                     (true, false) => Origin::Shell,
@@ -125,8 +130,10 @@ impl JavaFlags {
         environment: &mut Environment,
         dirs: &[PathBuf],
     ) -> Result<JavaFlags, Failure> {
+        // The properties of this script are applied. Those of the others are only reported, so a warning is enough.
         if let Some(file) = first_java_env(dirs) {
-            std::fs::File::open(&file).map_err(in_file(&file))?;
+            let check = |bytes: Vec<u8>| Ok(java_env::check_text(&text::decode(&bytes))?);
+            std::fs::read(&file).and_then(check).map_err(in_file(&file))?;
         }
         let flags = JavaFlags::find(dirs, |name| environment.take(name));
 

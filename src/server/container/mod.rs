@@ -25,11 +25,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::config::{ConfigError, RawConfig, Setting, is_known};
-use crate::exit::{Failure, in_written_file};
+use crate::exit::{Failure, if_exists, in_written_file};
 pub(crate) use ignored_properties::IgnoredProperties;
 use jvm_flags::JavaFlags;
 use quorate_base::settings::keys;
-use quorate_base::text::without_bom;
+use quorate_base::text;
 pub(crate) use survey::Survey;
 use variables::Environment;
 
@@ -161,20 +161,16 @@ impl Container {
 
         // An existing `myid` never changes. The default id is not written.
         let (file, (variable, id)) = (data_dir.join("myid"), &self.id);
-        match fs::read_to_string(&file).map(without_bom) {
-            Ok(stored) if stored.trim() != id && variable != "default" => {
-                tracing::warn!(
-                    "{variable} has no effect, since {} has the id {}",
-                    file.display(),
-                    stored.trim()
-                );
-                Ok(())
-            }
-            Err(_) if variable != "default" => {
-                fs::write(&file, format!("{id}\n")).map_err(in_written_file(&file))
-            }
-            Ok(_) | Err(_) => Ok(()),
+        if variable == "default" {
+            return Ok(());
         }
+        let Some(stored) = if_exists(&file, fs::read(&file).and_then(text::decode_first_line))? else {
+            return fs::write(&file, format!("{id}\n")).map_err(in_written_file(&file));
+        };
+        if stored.trim() != id {
+            tracing::warn!("{variable} has no effect, since {} has the id {}", file.display(), stored.trim());
+        }
+        Ok(())
     }
 }
 

@@ -312,7 +312,7 @@ fn is_member(word: &str) -> bool {
 }
 
 fn names_members(file: &Path) -> bool {
-    let text = fs::read_to_string(file).unwrap_or_default();
+    let text = quorate_base::text::decode(&fs::read(file).unwrap_or_default());
     text.lines().filter(|line| line.trim_start().starts_with("server.")).count() > 1
 }
 

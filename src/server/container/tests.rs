@@ -135,6 +135,36 @@ fn java_env_takes_effect_only_where_no_shell_is_needed() {
 }
 
 #[test]
+fn java_env_may_have_any_bytes_only_in_comments() {
+    let root = Root::with(&[("conf/java.env", "")]);
+    let settings = |script: &[u8]| {
+        fs::write(root.0.join("conf/java.env"), script).expect("a temporary file");
+        root.settings("")
+    };
+    let found = settings(b"# \xe9\nJVMFLAGS=-Dzookeeper.snapCount=5000 # \xe9").expect("it is valid");
+    assert!(found.contains("snapCount=5000"), "{found}");
+    let error = settings(b"# \xe9\nJVMFLAGS=\"\n# -Dzookeeper.audit.file=\xe9\"").expect_err("it is quoted");
+    assert!(error.ends_with(&format!("java.env: {}", text::NotText(3))), "{error}");
+}
+
+#[test]
+fn myid_is_written_only_if_there_is_none() {
+    let root = Root::with(&[]);
+    let container = Container { id: ("ZOO_MY_ID".to_owned(), "1".to_owned()), ..Container::default() };
+    let (data, file) = (root.0.join("data"), root.0.join("data/myid"));
+    container.prepare(&data, &data).expect("a new directory");
+    assert_eq!(fs::read(&file).expect("it was written"), b"1\n");
+
+    for (stored, is_readable) in
+        [(&b"\xff\xfe2\0\r\0\n\0"[..], true), (b"2\n# B\xfcro", true), (b"2\xe9", false)]
+    {
+        fs::write(&file, stored).expect("a temporary file");
+        assert_eq!(container.prepare(&data, &data).is_ok(), is_readable);
+        assert_eq!(fs::read(&file).expect("it is there"), stored);
+    }
+}
+
+#[test]
 fn mntr_is_a_default_of_bitnami_only() {
     let (root, words) = (Root::with(&[]), ["4lw.commands.whitelist=srvr, mntr"]);
     root.assert_has("ALLOW_ANONYMOUS_LOGIN=yes", &words);

@@ -10,7 +10,7 @@ use crate::config::{ConfigError, Setting};
 use crate::exit::{Failure, in_file};
 use quorate_base::settings::tls_keys::{CLIENT_SWITCH, QUORUM_SWITCH};
 use quorate_base::settings::{self, Key, Variable, ignored, keys};
-use quorate_base::text::without_bom;
+use quorate_base::text;
 
 /// Beginnings of the variables that only Bitnami's image has.
 const ONLY_BITNAMI: &str = "ALLOW_ANONYMOUS_LOGIN BITNAMI_ ZOO_ADMIN_SERVER_ ZOO_AUTOPURGE_INTERVAL \
@@ -57,7 +57,8 @@ impl Environment {
         };
         let files = values.extract_if(.., |name, _| name.ends_with("_FILE") && is_indirect(name));
         for (name, file) in Vec::from_iter(files) {
-            let text = std::fs::read_to_string(&file).map(without_bom).map_err(in_file(Path::new(&file)))?;
+            let text =
+                std::fs::read(&file).and_then(text::decode_strict).map_err(in_file(Path::new(&file)))?;
             values.insert(
                 name[..name.len() - "_FILE".len()].to_owned(),
                 text.trim_end_matches(['\r', '\n']).replace("\r\n", "\n"),

@@ -93,7 +93,8 @@ pub fn start(config: &Config) -> Result<(), Failure> {
 fn move_to_file(config: &Path) -> String {
     // `quorate setup install` leaves this file. The administrator's folder is named after the ensemble.
     let label = std::fs::read(config.with_file_name("member.json")).unwrap_or_default();
-    let label: serde_json::Value = serde_json::from_slice(&label).unwrap_or_default();
+    let label: serde_json::Value =
+        serde_json::from_str(&quorate_base::text::decode(&label)).unwrap_or_default();
     match label["ensemble"]["name"].as_str() {
         Some(name) => format!(
             "run `quorate setup set {name}/admin audit.file=audit.log`, then install the folders and restart the \

@@ -12,8 +12,9 @@ use tracing::warn;
 
 use super::renewal;
 use super::state::Relay;
+use quorate_base::text;
 use quorate_client::connect_string::ConnectString;
-use quorate_client::transport::{Transport, first_line};
+use quorate_client::transport::Transport;
 use quorate_relay::Bundle;
 use quorate_security::Secret;
 
@@ -50,9 +51,9 @@ impl BundleFiles {
         };
         let read =
             |name: &str| read_optional(name)?.filter(|bytes| !bytes.is_empty()).ok_or_else(|| missing(name));
-        let read_value = |name: &str, value_in: fn(&str) -> &str| {
-            let text = String::from_utf8(read(name)?).map_err(|error| unreadable(name, &error))?;
-            Some(value_in(&text).to_owned()).filter(|value| !value.is_empty()).ok_or_else(|| missing(name))
+        let read_value = |name: &str, decode: fn(Vec<u8>) -> io::Result<String>| {
+            let value = decode(read(name)?).map_err(|error| unreadable(name, &error))?;
+            if value.is_empty() { Err(missing(name)) } else { Ok(value) }
         };
 
         // A connect string may have a line for each address.
@@ -60,9 +61,9 @@ impl BundleFiles {
         let servers = if has_tls { SECURE_SERVERS } else { "connectString" };
         Ok(BundleFiles {
             trusted: has_tls.then(|| read(TRUSTED)).transpose()?,
-            connect_string: read_value(servers, |text| text.trim_start_matches('\u{feff}').trim())?,
-            user: read_value("username", first_line)?,
-            password: read_value("password", first_line)?,
+            connect_string: read_value(servers, |bytes| Ok(text::decode_strict(bytes)?.trim().to_owned()))?,
+            user: read_value("username", text::decode_first_line)?,
+            password: read_value("password", text::decode_first_line)?,
         })
     }
 

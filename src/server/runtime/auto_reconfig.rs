@@ -132,7 +132,7 @@ impl AutoReconfig {
     async fn listed(&self) -> Option<Ids> {
         let file = self.file.clone();
         let bytes = tokio::task::spawn_blocking(|| std::fs::read(file)).await.ok()?.ok()?;
-        let raw = RawConfig::parse("", &properties::decode_text(bytes)).ok()?;
+        let raw = RawConfig::parse("", &properties::decode(bytes).ok()?).ok()?;
         let ids = raw.settings().filter_map(|setting| setting.key.strip_prefix("server.")?.parse().ok());
         Some(ids.map(ServerId).collect::<Ids>()).filter(|ids| !ids.is_empty())
     }

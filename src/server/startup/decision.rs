@@ -23,7 +23,7 @@ use crate::startup::membership::{disk_of, layout_of};
 use crate::startup::settings;
 use quorate_api::exit_message::FOREIGN_DISK;
 use quorate_api::recovery::{RecoveryOrder, Sessions};
-use quorate_base::text::without_bom;
+use quorate_base::text;
 use quorate_base::{EnsembleConfig, Epoch, ServerId, SourceRecord};
 use quorate_storage::undo_restore::refuse_unfinished;
 use quorate_storage::{FileSystem, Layout, source_record, stopped};
@@ -312,7 +312,7 @@ fn check(stored: &DiskIdentity, ensemble_id: &str, config: &Config) -> Result<()
 
 /// Reads the ensemble's id from the first line, and from the others the ids of ensembles whose copied disks it accepts.
 fn read_ensemble_ids(path: &Path) -> Result<(String, Vec<String>), Failure> {
-    let text = std::fs::read_to_string(path).map(without_bom).map_err(in_file(path))?;
+    let text = std::fs::read(path).and_then(text::decode_strict).map_err(in_file(path))?;
     let id = text.lines().next().unwrap_or_default().trim();
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if id.is_empty() || id.len() > ENSEMBLE_ID_BYTES_MAX || !id.chars().all(is_allowed) {

@@ -125,7 +125,7 @@ impl DiskIdentity {
 /// Reads a file. Returns an empty text if there is none.
 pub(crate) fn read_optional(path: Option<&Path>) -> Result<String, Failure> {
     let Some(path) = path else { return Ok(String::new()) };
-    Ok(if_exists(path, std::fs::read_to_string(path))?.unwrap_or_default())
+    Ok(if_exists(path, std::fs::read(path).and_then(quorate_base::text::decode_strict))?.unwrap_or_default())
 }
 
 /// Reads an identity file. Returns `None` if it does not exist.

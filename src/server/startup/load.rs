@@ -24,10 +24,10 @@ use crate::net::admin::{AdminScope, AdminToken, HttpTimeouts};
 use crate::startup::credentials::{Authenticator, Credentials};
 use crate::startup::membership::layout_of;
 use crate::startup::super_user::SuperUser;
-use crate::startup::{memory_limit, stateful_set};
+use crate::startup::{memory_limit, misread_dirs, stateful_set};
 use quorate_api::report::UNLIMITED_GROWTH;
 use quorate_base::settings::keys;
-use quorate_base::{LogThrottle, Millis, ServerId, Zxid, properties};
+use quorate_base::{LogThrottle, Millis, ServerId, Zxid, properties, text};
 use quorate_datadir::past::LocalHistory;
 use quorate_storage::Layout;
 use quorate_storage::copy::uncompressed;
@@ -166,6 +166,9 @@ pub fn load(args: &ServerArgs) -> Result<LoadedConfig, Failure> {
         notes = set_defaults(&mut raw)?;
     }
 
+    // This comes before `myid`, which would be missing, too.
+    misread_dirs::check(&raw)?;
+
     // Only errors about ports need the id.
     load_beside(&raw, notes, container).map_err(|failure| failure.with_setting(&raw, ServerId(0)))
 }
@@ -252,14 +255,17 @@ fn set_defaults(raw: &mut RawConfig) -> Result<Vec<String>, Failure> {
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
-    std::fs::read(path).map(properties::decode_text).map_err(in_file(path))
+    std::fs::read(path).and_then(properties::decode).map_err(in_file(path))
 }
 
 fn read_my_id(raw: &RawConfig) -> Result<Option<(String, String)>, Failure> {
     let Some(dir) = raw.value(keys::DATA_DIR) else { return Ok(None) };
     let path = Path::new(dir).join("myid");
-    let bytes = if_exists(&path, std::fs::read(&path))?;
-    Ok(bytes.map(|bytes| (path.display().to_string(), properties::decode_text(bytes))))
+    let Some(bytes) = if_exists(&path, std::fs::read(&path))? else { return Ok(None) };
+    let name = path.display().to_string();
+    let line = text::decode_first_line(bytes)
+        .map_err(|error| ConfigError::new(&name, "", None, error.to_string()))?;
+    Ok(Some((name, line)))
 }
 
 /// Returns an absolute path. A relative one begins at the working directory.
@@ -276,7 +282,8 @@ fn host_name() -> Option<String> {
 
 /// Reads a secret from the first line of a file.
 pub fn read_secret(path: &Path) -> Result<String, Failure> {
-    let secret = read(path)?.lines().next().unwrap_or_default().trim().to_owned();
+    let line = std::fs::read(path).and_then(text::decode_first_line).map_err(in_file(path))?;
+    let secret = line.trim().to_owned();
     if secret.is_empty() {
         let source = io::Error::new(io::ErrorKind::InvalidData, "the first line is empty, expected a secret");
         return Err(in_file(path)(source));

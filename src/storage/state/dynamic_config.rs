@@ -4,6 +4,8 @@
 //! * every file is replaced atomically and durably, and the static file names a dynamic file that is durable;
 //! * if the static file's directory is not writable, the files are in `dataDir` under fixed names, and the static file
 //!   is not changed;
+//! * a rewritten static file means the same to ZooKeeper, which reads Latin-1. If no text does, the file is not changed
+//!   either;
 //! * the newest intact membership applies, whatever its file, and older ones are removed once it is durable.
 //!
 //! See also: parsing a membership (`base`), whether a start uses the stored one (`replica`).
@@ -13,14 +15,13 @@ use std::path::{Path, PathBuf};
 
 use crate::disk::{Disk, exists, parent, read_file, remove_file, replace_file, sync_dir, with_suffix};
 use crate::error::Error;
-use crate::layout::{EnsembleFiles, Layout};
+use crate::layout::Layout;
 use crate::state::record::MembershipSeal;
-use quorate_base::{EnsembleConfig, ServerId, Zxid, properties};
+use quorate_base::settings::{ZooCfg, escape};
+use quorate_base::{EnsembleConfig, ServerId, Zxid, properties, text};
 
 /// Base name of the dynamic files in `dataDir`.
 const NAME: &str = "quorate";
-/// The static file's assumed name if the server was started without one.
-const STATIC_DEFAULT: &str = "zoo.cfg";
 /// The part of a dynamic file's name before the version or "next".
 const DYNAMIC: &str = ".dynamic.";
 /// Suffix of the file that holds a proposed membership.
@@ -66,6 +67,13 @@ impl ConfigText {
         ConfigText { lines, version }
     }
 
+    /// Returns the membership with escapes for host names beyond ASCII, as ZooKeeper needs them in a file.
+    fn with_escapes(&self) -> ConfigText {
+        let escaped = ZooCfg::parse(&self.without_version()).map(|file| file.with_escapes().to_string());
+        let lines = escaped.map_or_else(|_| self.lines.clone(), |text| ConfigText::parse(&text).lines);
+        ConfigText { lines, version: self.version }
+    }
+
     fn seal(&self) -> MembershipSeal {
         MembershipSeal {
             version: self.version,
@@ -107,10 +115,11 @@ pub(crate) fn store(
 ) -> Result<Option<MembershipSeal>, Error> {
     let files = &layout.ensemble;
     if let Some(file) = &files.static_file {
-        let (current, proposed) = (ConfigText::parse(current), proposed.map(ConfigText::parse));
+        let parse = |text| ConfigText::parse(text).with_escapes();
+        let (current, proposed) = (parse(current), proposed.map(parse));
         match store_near_static_file(disk, file, files.me, &current, proposed.as_ref()) {
             Err(Error::Io { path, source, .. }) if cannot_change(&source) => {
-                tracing::debug!(path = %path.display(), error = %source, "membership is stored in dataDir: the static file's directory is not writable");
+                tracing::debug!(path = %path.display(), error = %source, "membership is stored in dataDir: the static file cannot be rewritten");
             }
             // A file left in dataDir would override later edits of the static file.
             done => return done.and_then(|()| keep_only(disk, layout, &[])).map(|()| None),
@@ -119,7 +128,7 @@ pub(crate) fn store(
     store_in_data(disk, layout, current, proposed).map(Some)
 }
 
-/// Stores the memberships in `dataDir`, under the file names of this release and this configuration.
+/// Stores the memberships in `dataDir`, under [`NAME`].
 pub(crate) fn store_in_data(
     disk: &dyn Disk,
     layout: &Layout,
@@ -128,20 +137,13 @@ pub(crate) fn store_in_data(
 ) -> Result<MembershipSeal, Error> {
     let (current, proposed) = (ConfigText::parse(current), proposed.map(ConfigText::parse));
 
-    // Earlier releases find only files named after the static file: the copy makes a downgrade possible.
-    let copy = Some(layout.data_dir.join(static_name(&layout.ensemble)));
-    let copy = copy.filter(|base| !has_key(disk, base, "dynamicConfigFile"));
-
-    let bases = Vec::from_iter([layout.data_dir.join(NAME)].into_iter().chain(copy));
+    let base = layout.data_dir.join(NAME);
+    let path = versioned(&base, current.version);
 
     // The new files are durable before the old ones go, so that a crash leaves at least one membership.
-    for base in &bases {
-        write(disk, &versioned(base, current.version), &current.without_version())?;
-        store_next(disk, base, proposed.as_ref())?;
-    }
-
-    let kept = bases.iter().flat_map(|base| [versioned(base, current.version), next(base)]);
-    keep_only(disk, layout, &kept.collect::<Vec<_>>())?;
+    write(disk, &path, current.without_version())?;
+    store_next(disk, &base, proposed.as_ref())?;
+    keep_only(disk, layout, &[path, next(&base)])?;
     Ok(current.seal())
 }
 
@@ -172,7 +174,7 @@ pub(crate) fn load(
     let (mut found, mut base, mut version) = (StoredMembership::default(), None, 0);
     for file in candidates.iter().rev().filter(|file| file.version.is_some()) {
         let is_named = Some(&file.path) == files.dynamic_file.as_ref();
-        let text = match read_current(disk, file) {
+        let text = match read_current(disk, file, files.dynamic_file.as_deref()) {
             Err(error) if error.is_damage() && !is_named => None,
             text => Some(text?),
         };
@@ -263,9 +265,9 @@ fn keep_only(disk: &dyn Disk, layout: &Layout, kept: &[PathBuf]) -> Result<(), E
     Ok(())
 }
 
-/// The dynamic files that a server stored in `dataDir`: under [`NAME`], or, by an earlier release, under the name of
-/// any static file. Excludes the file that the configuration names, and the files of a static file in `dataDir` that
-/// itself names a dynamic one.
+/// The dynamic files that a server stored in `dataDir`: under [`NAME`], or under the name of any static file. Stored data
+/// up to 0.6.0 has such files, and the oldest has no others. Excludes the file that the configuration names, and the
+/// files of a static file in `dataDir` that itself names a dynamic one.
 fn data_files(disk: &dyn Disk, layout: &Layout) -> Result<Vec<DynamicFile>, Error> {
     let dir = &layout.data_dir;
     let is_configured = |path: &Path| {
@@ -292,7 +294,7 @@ fn data_files(disk: &dyn Disk, layout: &Layout) -> Result<Vec<DynamicFile>, Erro
 
 /// Whether this is a properties file that contains a key with this prefix. Anything else, such as a directory, is not.
 fn has_key(disk: &dyn Disk, path: &Path, start: &str) -> bool {
-    let text = disk.read(path).map(properties::decode_text).unwrap_or_default();
+    let text = text::decode(&disk.read(path).unwrap_or_default());
     properties::parse(&text).is_ok_and(|all| all.iter().any(|property| property.key.starts_with(start)))
 }
 
@@ -306,39 +308,40 @@ fn store_near_static_file(
     proposed: Option<&ConfigText>,
 ) -> Result<(), Error> {
     let dynamic = versioned(file, current.version);
-    write(disk, &dynamic, &current.without_version())?;
-    // The dynamic file is durable before the static file names it.
-    reference_dynamic_file(disk, file, &dynamic, id, current)?;
+    let previous = disk.read(file).map_err(Error::io("read", file))?;
+    let new =
+        rewritten(&previous, &dynamic, &replaced_keys(id, current)).map_err(Error::io("rewrite", file))?;
+
+    // The dynamic file is durable before the static file names it. The first time, the original is kept as `.bak`.
+    write(disk, &dynamic, current.without_version())?;
+    if new.as_bytes() != previous {
+        let backup = with_suffix(file, ".bak");
+        if !exists(disk, &backup)? {
+            write(disk, &backup, &previous)?;
+        }
+        write(disk, file, new)?;
+    }
     store_next(disk, file, proposed)
 }
 
 fn store_next(disk: &dyn Disk, base: &Path, proposed: Option<&ConfigText>) -> Result<(), Error> {
     let path = next(base);
     match proposed {
-        Some(text) => write(disk, &path, &text.with_version()),
+        Some(text) => write(disk, &path, text.with_version()),
         None => remove_file(disk, &path),
     }
 }
 
-/// Rewrites the static file so that it names the dynamic one. The first time, the original is kept as `.bak`.
-fn reference_dynamic_file(
-    disk: &dyn Disk,
-    file: &Path,
-    dynamic: &Path,
-    id: ServerId,
-    current: &ConfigText,
-) -> Result<(), Error> {
-    let previous = properties::decode_text(disk.read(file).map_err(Error::io("read", file))?);
-    let new = edited(&previous, dynamic, &replaced_keys(id, current));
-    if new == previous {
-        return Ok(());
+/// Returns the [`edited`] static file, with the values that Quorate reads in a form that ZooKeeper reads alike. Fails if
+/// the file has become unreadable since the start, or if it has a character without such a form.
+fn rewritten(previous: &[u8], dynamic: &Path, replaced: &[&str]) -> io::Result<String> {
+    let text = edited(&properties::decode(previous)?, dynamic, replaced);
+    match ZooCfg::parse(&text).map(|file| file.with_escapes()) {
+        Ok(file) if file.is_portable() && dynamic.to_str().is_some() => Ok(file.to_string()),
+        Ok(_) | Err(_) => {
+            Err(io::Error::new(io::ErrorKind::InvalidData, "ZooKeeper would read it differently"))
+        }
     }
-
-    let backup = with_suffix(file, ".bak");
-    if !exists(disk, &backup)? {
-        write(disk, &backup, &previous)?;
-    }
-    write(disk, file, &new)
 }
 
 /// The keys of the static file whose values are in the server's own `server.N` line. Other keys stay: nothing else has
@@ -381,13 +384,8 @@ fn edited(old: &str, dynamic: &Path, replaced: &[&str]) -> String {
 
     let mut new: String =
         lines.iter().zip(kept).filter(|(_, kept)| *kept).map(|(line, _)| format!("{line}\n")).collect();
-    new.push_str(&format!("dynamicConfigFile={}\n", dynamic.display()));
+    new.push_str(&format!("dynamicConfigFile={}\n", escape(&dynamic.to_string_lossy())));
     new
-}
-
-fn static_name(files: &EnsembleFiles) -> &str {
-    let name = files.static_file.as_deref().and_then(Path::file_name).and_then(|name| name.to_str());
-    name.unwrap_or(STATIC_DEFAULT)
 }
 
 fn versioned(base: &Path, version: u64) -> PathBuf {
@@ -404,11 +402,15 @@ fn version_of(path: &Path) -> u64 {
     hex.and_then(|hex| u64::from_str_radix(hex, 16).ok()).unwrap_or(0)
 }
 
-/// Reads the current membership, whose version is the suffix of the file's name.
-fn read_current(disk: &dyn Disk, file: &DynamicFile) -> Result<ConfigText, Error> {
+/// Reads the current membership, whose version is the suffix of the file's name. A person may have written the file that
+/// the configuration has `named`.
+fn read_current(disk: &dyn Disk, file: &DynamicFile, named: Option<&Path>) -> Result<ConfigText, Error> {
     let path = &file.path;
-    let text =
-        read_text(disk, path)?.ok_or_else(|| Error::io("read", path)(io::ErrorKind::NotFound.into()))?;
+    let text = if named == Some(path) {
+        disk.read(path).and_then(properties::decode).map_err(Error::io("read", path))?
+    } else {
+        read_text(disk, path)?.ok_or_else(|| Error::io("read", path)(io::ErrorKind::NotFound.into()))?
+    };
     if text.lines().any(|line| line.trim_start().starts_with("version=")) {
         let expected = "no \"version=\" line: the version is the suffix of the file's name";
         return Err(Error::invalid_content(path, text.as_bytes(), expected));
@@ -416,6 +418,7 @@ fn read_current(disk: &dyn Disk, file: &DynamicFile) -> Result<ConfigText, Error
     Ok(ConfigText { version: file.version.unwrap_or(0), ..ConfigText::parse(&text) })
 }
 
+/// Reads a file that only servers write.
 fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, Error> {
     let Some(bytes) = read_file(disk, path)? else { return Ok(None) };
     let text = String::from_utf8(bytes).map(Some);
@@ -423,19 +426,19 @@ fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, Error> {
 }
 
 /// Replaces a file unless it has this content already.
-fn write(disk: &dyn Disk, path: &Path, text: &str) -> Result<(), Error> {
-    if disk.read(path).is_ok_and(|previous| previous == text.as_bytes()) {
+fn write(disk: &dyn Disk, path: &Path, content: impl AsRef<[u8]>) -> Result<(), Error> {
+    if disk.read(path).is_ok_and(|previous| previous == content.as_ref()) {
         // The process that wrote it may have died before the name was durable.
         return sync_dir(disk, parent(path));
     }
-    replace_file(disk, path, text.as_bytes()).map_err(Error::io("replace", path))
+    replace_file(disk, path, content.as_ref()).map_err(Error::io("replace", path))
 }
 
-/// Whether the file cannot be changed: its directory is read-only, missing or owned by another user, or the file is
-/// itself a mount point.
+/// Whether the file cannot be changed: its directory is read-only, missing or owned by another user, the file is
+/// itself a mount point, or its content cannot be [`rewritten`].
 fn cannot_change(err: &io::Error) -> bool {
-    use io::ErrorKind::{NotFound, PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
-    matches!(err.kind(), NotFound | PermissionDenied | ReadOnlyFilesystem | ResourceBusy)
+    use io::ErrorKind::{InvalidData, NotFound, PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
+    matches!(err.kind(), InvalidData | NotFound | PermissionDenied | ReadOnlyFilesystem | ResourceBusy)
 }
 
 #[cfg(test)]
@@ -511,8 +514,42 @@ mod tests {
         let disk = disk();
         disk.put(Path::new("/conf/zoo.cfg"), b"# \xe9\rserver.1=a:1:2\rtickTime=2000\r");
         store(&disk, &layout(Some("/conf/zoo.cfg"), None), "server.1=a:1:2\nversion=1", None).unwrap();
-        let edited = "# é\ntickTime=2000\n\ndynamicConfigFile=/conf/zoo.cfg.dynamic.1\n";
+        let edited = "# \u{fffd}\ntickTime=2000\n\ndynamicConfigFile=/conf/zoo.cfg.dynamic.1\n";
         assert_eq!(text(&disk, "/conf/zoo.cfg").as_deref(), Some(edited));
+    }
+
+    #[test]
+    fn rewritten_files_have_escapes_that_zookeeper_reads_alike() {
+        let config = "\u{feff}# é\r\ndataDir=/données\r\n";
+        for bytes in [config.as_bytes().to_vec(), config.encode_utf16().flat_map(u16::to_le_bytes).collect()]
+        {
+            let disk = disk();
+            disk.put(Path::new("/é/zoo.cfg"), &bytes);
+            store(&disk, &layout(Some("/é/zoo.cfg"), None), "server.1=hôte:1:2\nversion=1", None).unwrap();
+            let edited = "# é\ndataDir=/donn\\u00e9es\ndynamicConfigFile=/\\u00e9/zoo.cfg.dynamic.1\n";
+            assert_eq!(text(&disk, "/é/zoo.cfg").as_deref(), Some(edited));
+            assert_eq!(text(&disk, "/é/zoo.cfg.dynamic.1").as_deref(), Some(r"server.1=h\u00f4te:1:2"));
+            assert_eq!(disk.read(Path::new("/é/zoo.cfg.bak")).unwrap(), bytes);
+        }
+    }
+
+    #[test]
+    fn static_file_without_a_common_reading_is_not_rewritten() {
+        for bytes in [&b"dataDir=/donn\xe9es\n"[..], "dataDir=/😀\n".as_bytes()] {
+            let disk = disk();
+            disk.put(Path::new("/conf/zoo.cfg"), bytes);
+            store(&disk, &layout(Some("/conf/zoo.cfg"), None), MEMBERS, None).unwrap();
+            assert_eq!(disk.read(Path::new("/conf/zoo.cfg")).unwrap(), bytes);
+            assert_eq!([names(&disk, "/conf"), names(&disk, "/data")], [["zoo.cfg"], ["quorate.dynamic.1f"]]);
+        }
+    }
+
+    #[test]
+    fn named_dynamic_file_may_have_a_byte_order_mark_and_any_comment() {
+        let disk = disk();
+        disk.put(Path::new("/conf/d"), b"\xef\xbb\xbfserver.1=a:1:2\r\n# B\xfcro\r\n");
+        let (current, _) = found(&disk, &layout(Some("/conf/zoo.cfg"), Some("/conf/d")));
+        assert_eq!(EnsembleConfig::parse(&current.unwrap()), EnsembleConfig::parse(&member("a")));
     }
 
     #[test]
@@ -551,11 +588,7 @@ mod tests {
         store(&disk, &b, "server.1=a:1:2\nversion=20", None).unwrap();
         let after_all = (Some("server.1=a:1:2\nversion=20".to_owned()), None);
         assert_eq!(found(&disk, &a), after_all, "the settings are as before");
-        assert_eq!(
-            names(&disk, "/data"),
-            ["b.cfg.dynamic.20", "quorate.dynamic.20"],
-            "what is older is gone"
-        );
+        assert_eq!(names(&disk, "/data"), ["quorate.dynamic.20"], "what is older is gone");
     }
 
     #[test]
@@ -575,17 +608,17 @@ mod tests {
         let proposed = member("c") + "\nversion=200000009";
         assert_eq!(found(&disk, &layout), (Some(in_force), Some(proposed.clone())));
         store(&disk, &layout, &proposed, None).unwrap();
-        assert_eq!(names(&disk, "/data"), ["quorate.dynamic.200000009", "zoo-3.cfg.dynamic.200000009"]);
+        assert_eq!(names(&disk, "/data"), ["quorate.dynamic.200000009"]);
         assert_eq!(found(&disk, &self::layout(None, None)), (Some(proposed), None));
     }
 
     #[test]
-    fn start_under_another_name_keeps_a_copy_for_older_releases() {
+    fn membership_named_after_a_static_file_moves_to_the_fixed_name() {
         let disk = disk();
         disk.put(Path::new("/data/zoo-1.cfg.dynamic.7"), member("a").as_bytes());
         let layout = layout(Some("/conf/zoo-2.cfg"), None);
         store_in_data(&disk, &layout, &found(&disk, &layout).0.unwrap(), None).unwrap();
-        assert_eq!(names(&disk, "/data"), ["quorate.dynamic.7", "zoo-2.cfg.dynamic.7"]);
+        assert_eq!(names(&disk, "/data"), ["quorate.dynamic.7"]);
         assert_eq!(found(&disk, &layout), (Some(member("a") + "\nversion=7"), None));
     }
 

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 
 use super::bucket::Variables;
-use quorate_base::text::without_bom;
+use quorate_base::text::decode_commented;
 
 /// The keys in the files, and the variables that they stand for. Of two keys for a variable the first one wins.
 const KEYS: [(&str, &str); 9] = [
@@ -102,7 +102,8 @@ fn choose_endpoint(variables: &mut Variables, bucket: &str, style: Option<&str>)
 
 /// Returns the keys of a section in a file of the AWS command line; none if there is no file. A nested key is `outer.inner`.
 fn section(file: &Path, name: &str) -> anyhow::Result<BTreeMap<String, String>> {
-    let text = match std::fs::read_to_string(file).map(without_bom) {
+    let decode = |bytes| decode_commented(bytes, |line| line.starts_with(['#', ';']));
+    let text = match std::fs::read(file).and_then(decode) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         text => text.with_context(|| format!("cannot read {}", file.display()))?,
     };

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Cursor, Read, Seek, Write};
 
 use flate2::read::MultiGzDecoder;
+use quorate_base::text;
 use tempfile::SpooledTempFile;
 
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
@@ -62,31 +63,34 @@ impl InputFile {
 
     /// Returns whether the file begins with text that has JSON or a comment.
     pub fn is_export(&self) -> bool {
-        let is_text = self.utf16_decoder().is_some() || !self.start.contains(&0);
-        is_text && self.start.iter().any(|byte| b"{#".contains(byte))
+        // A comment may hold any bytes, and others get an error with their line.
+        let start = text::with_placeholders(&text::decode(&self.start));
+        let first = start.chars().find(|c| !c.is_whitespace() && *c != char::REPLACEMENT_CHARACTER);
+        let is_text = self.is_utf16() || !self.start.contains(&0) || matches!(first, Some('{' | '#' | '/'));
+        is_text && start.contains(['{', '#'])
     }
 
-    /// Windows PowerShell writes UTF-16 for `>`.
-    fn utf16_decoder(&self) -> Option<fn([u8; 2]) -> u16> {
-        match self.start[..] {
-            [0xff, 0xfe, ..] => Some(u16::from_le_bytes),
-            [0xfe, 0xff, ..] => Some(u16::from_be_bytes),
-            _ => None,
-        }
+    /// Windows PowerShell writes UTF-16 for `>`. UTF-8 needs no decoder, so a large export is read where it is.
+    fn is_utf16(&self) -> bool {
+        matches!(self.start[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
     }
 
     /// Returns the content as UTF-8, at an unspecified position.
     pub(super) fn into_text(self) -> io::Result<Box<dyn SeekableText>> {
-        let decoder = self.utf16_decoder();
-        if let (Some(file), None) = (self.plain, decoder) {
+        let is_utf16 = self.is_utf16();
+        if let (Some(file), false) = (self.plain, is_utf16) {
             return Ok(Box::new(file));
         }
 
         let mut input = BufReader::new(Cursor::new(self.start).chain(self.rest));
         let mut copy = BufWriter::new(SpooledTempFile::new(UNPACKED_BYTES_MAX));
-        match decoder {
-            Some(decode) => copy_utf16(input, decode, &mut copy)?,
-            None => _ = io::copy(&mut input, &mut copy)?,
+        if is_utf16 {
+            // A file that ends within a character counts as truncated.
+            for line in text::decode_lines(input) {
+                copy.write_all(line?.trim_end_matches('\0').as_bytes())?;
+            }
+        } else {
+            io::copy(&mut input, &mut copy)?;
         }
         Ok(Box::new(copy.into_inner()?))
     }
@@ -95,14 +99,4 @@ impl InputFile {
 fn read_start(input: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
     input.take(START_BYTES).read_to_end(&mut start).map(|_| start)
-}
-
-fn copy_utf16(input: impl io::BufRead, decode: fn([u8; 2]) -> u16, out: &mut impl Write) -> io::Result<()> {
-    let mut outcome = Ok(());
-    let mut bytes = input.bytes().map_while(|byte| byte.map_err(|error| outcome = Err(error)).ok());
-    for character in char::decode_utf16(std::iter::from_fn(|| Some(decode([bytes.next()?, bytes.next()?])))) {
-        out.write_all(character.map_err(io::Error::other)?.encode_utf8(&mut [0; 4]).as_bytes())?;
-    }
-    drop(bytes);
-    outcome
 }

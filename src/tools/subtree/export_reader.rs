@@ -10,7 +10,7 @@ use std::io::{BufRead as _, BufReader, ErrorKind, Seek as _, SeekFrom};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use quorate_base::path::{parent_of, validate};
-use quorate_base::text::printable;
+use quorate_base::text::{NOT_TEXT, is_text, printable};
 
 use super::encoding::{InputFile, SeekableText, UTF8_BOM};
 use super::export_file::{FORMAT_VERSION, Header, Record, Trailer};
@@ -39,6 +39,7 @@ impl Line {
                 ensure!(validate(path).is_ok(), "invalid path {}", printable(path));
                 Line::Header(header)
             }
+            Err(error) if !error.is_eof() && !str::from_utf8(text).is_ok_and(is_text) => bail!(NOT_TEXT),
             Err(_) if text.starts_with(br#"{"quorateExport""#) => {
                 bail!(
                     r#"the header is invalid or truncated; expected {{"quorateExport":1,"path":"/…"}} alone on its line"#

@@ -12,18 +12,36 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
-use quorate_base::properties::decode_text;
 use quorate_base::settings::ZooCfg;
+use quorate_base::{properties, text};
+use quorate_security::certificate::decode_pem;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// The inode and the time of each file. Every write changes them.
 pub type Versions = BTreeMap<PathBuf, (u64, Option<SystemTime>)>;
 
-/// Reads a text as the server does, in whichever encoding an editor has saved it.
+/// Reads a text as the server does. The name of the file shows which of its lines are comments.
 pub fn read(path: &Path) -> anyhow::Result<String> {
+    // A login may have any name.
+    let is_login = path.parent().is_some_and(|dir| dir.ends_with("apps"));
+    let name = path.file_name().filter(|_| !is_login).unwrap_or_default().to_string_lossy();
+    read_with(path, |bytes| match name.trim_end_matches(".new").rsplit('.').next().unwrap_or_default() {
+        "cfg" => properties::decode(bytes),
+        "pem" | "crt" | "key" => decode_pem(bytes),
+        "service" | "conf" | "deploy" => text::decode_commented(bytes, |line| line.starts_with(['#', ';'])),
+        _ => text::decode_strict(bytes),
+    })
+}
+
+/// Reads a properties file with any name.
+pub fn read_properties(path: &Path) -> anyhow::Result<String> {
+    read_with(path, properties::decode)
+}
+
+fn read_with(path: &Path, decode: impl FnOnce(Vec<u8>) -> io::Result<String>) -> anyhow::Result<String> {
     ensure!(path.is_file() || !path.exists(), "{} is not a regular file", path.display());
-    fs::read(path).map(decode_text).with_context(|| format!("cannot read {}", path.display()))
+    fs::read(path).and_then(decode).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Returns `None` for a missing file. A broken link is an error.
@@ -43,8 +61,10 @@ pub fn read_config(path: &Path) -> anyhow::Result<Option<ZooCfg>> {
     read_optional(path)?.map(|text| parse_config(&text, path)).transpose()
 }
 
+/// Parses a `zoo.cfg`, and adds the escapes with which ZooKeeper reads the same values when it is written again.
 pub fn parse_config(text: &str, path: &Path) -> anyhow::Result<ZooCfg> {
-    ZooCfg::parse(text).with_context(|| format!("cannot parse {}", path.display()))
+    let file = ZooCfg::parse(text).with_context(|| format!("cannot parse {}", path.display()))?;
+    Ok(file.with_escapes())
 }
 
 /// Removes a file, if it exists.

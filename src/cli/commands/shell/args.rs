@@ -19,7 +19,7 @@ use super::screen::{ColorWhen, Screen};
 use crate::arguments::command_line::option_length;
 use crate::arguments::time::{parse_duration, parse_duration_ms};
 use crate::connection::{ConnectionArgs, ConnectionOptions};
-use quorate_base::text::without_bom;
+use quorate_base::text::decode_strict;
 use quorate_client::connect_string::ConnectString;
 use quorate_security::Secret;
 
@@ -141,8 +141,8 @@ fn user_of_container() -> anyhow::Result<Option<(String, Secret)>> {
     let plain = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let variable = |name: &str| -> anyhow::Result<Option<String>> {
         let read = |file: String| {
-            std::fs::read_to_string(&file)
-                .map(without_bom)
+            std::fs::read(&file)
+                .and_then(decode_strict)
                 .with_context(|| format!("cannot read {name}_FILE={file}"))
         };
         let text = plain(&format!("{name}_FILE")).map(read).transpose()?.or_else(|| plain(name));

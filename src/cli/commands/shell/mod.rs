@@ -24,6 +24,7 @@ pub mod owners;
 pub mod quota;
 pub mod reconfig;
 pub mod screen;
+mod script;
 pub mod session;
 pub mod shortcuts;
 pub mod subtree;
@@ -127,14 +128,21 @@ fn uses_connection_options(command: &ParsedCommand) -> bool {
 }
 
 fn pipe(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
+    const UNREADABLE: &str = "cannot read standard input";
+    let lines = script::lines().context(UNREADABLE)?;
     let mut shell = Shell::new(args.connection(args.connector(), screen, StdinUse::Script)?, Input::Script)?;
     if let Err(code) = shell.begin() {
         return Ok(code);
     }
     shell.connection.print_state();
-    for line in io::stdin().lines() {
-        if shell.line(&line.context("cannot read standard input")?).is_break() {
-            break;
+    for line in lines {
+        match line {
+            Ok(line) if shell.line(&line).is_break() => break,
+            Ok(_) => {}
+            Err(error) => {
+                shell.close();
+                return Err(error).context(UNREADABLE);
+            }
         }
     }
     Ok(shell.close())

@@ -13,7 +13,7 @@ use super::execute::CommandRunner;
 use super::output::{CommandError, CommandOutput};
 use super::watches::{WatchKind, Watcher};
 use super::zkcli_format::{self, error_on};
-use quorate_base::text::without_bom;
+use quorate_base::properties;
 
 /// The node of the membership.
 const NODE: &str = "/zookeeper/config";
@@ -78,10 +78,12 @@ fn config_json(text: &str) -> Value {
 
 /// Returns the server lines of a dynamic configuration file, as `reconfig -members` takes them.
 fn members_of_file(path: &str) -> Result<String, String> {
-    let text = std::fs::read_to_string(path)
-        .map(without_bom)
+    let text = std::fs::read(path)
+        .and_then(properties::decode)
         .map_err(|error| format!("Error processing {path}: {error}"))?;
-    let servers = text.lines().map(str::trim).filter(|line| line.starts_with("server."));
+    let settings = properties::parse(&text).map_err(|error| format!("Error processing {path}: {error}"))?;
+    let servers = settings.iter().filter(|setting| setting.key.starts_with("server."));
+    let servers = servers.map(|server| format!("{}={}", server.key, server.value));
     Ok(servers.collect::<Vec<_>>().join(","))
 }
 

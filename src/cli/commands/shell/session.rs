@@ -94,7 +94,7 @@ impl Shell {
 
     /// Executes a line of input. Breaks if the line leaves the shell.
     pub fn line(&mut self, line: &str) -> ControlFlow<()> {
-        // Editors on Windows begin a script with a byte order mark.
+        // After `cat first second`, the byte order mark of the second script is in the middle of the input.
         let line = line.trim_start_matches('\u{feff}');
         let words = split(line);
         if words.is_empty() {

@@ -14,7 +14,7 @@ use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, StatusCode};
 
 use crate::net::lock;
-use quorate_base::text::without_bom;
+use quorate_base::text;
 use quorate_security::{backup_token, is_same_secret};
 
 /// The token of the admin port.
@@ -74,8 +74,7 @@ impl AdminToken {
 }
 
 fn first_line(file: &Path) -> io::Result<String> {
-    let token =
-        fs::read_to_string(file).map(without_bom)?.lines().next().unwrap_or_default().trim().to_owned();
+    let token = fs::read(file).and_then(text::decode_first_line)?.trim().to_owned();
     if token.is_empty() {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the first line is empty, expected a token"));
     }

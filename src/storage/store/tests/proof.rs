@@ -265,6 +265,8 @@ fn damaged_membership_is_read_from_its_copy_or_reported_as_lost() {
         let next = Some("server.1=a:1:2\nversion=6".to_owned());
         perform(&mut open(&disk).0, [Write::Ensemble { current: MEMBERS.to_owned(), proposed: next }])
             .unwrap();
+        // Stored data up to 0.6.0 has this copy.
+        disk.put(Path::new("/data/zoo.cfg.dynamic.5"), b"server.1=a:1:2\nserver.2=b:1:2");
         let found_after = |name: &str| {
             let path = Path::new("/data").join(name);
             damaged.map_or_else(|| disk.remove(&path).unwrap(), |text| disk.put(&path, text.as_bytes()));
