@@ -7,6 +7,7 @@
 //! See also: what `cargo fmt`, `cargo clippy` and `cargo doc` check.
 
 mod source;
+mod text;
 mod timing;
 
 use std::collections::BTreeMap;
@@ -130,12 +131,7 @@ const EXCEPTIONS: &[(&str, &str, &str, &str)] = &[
         "a report without state, whose fields `quorate_zab` has exported",
     ),
     ("fields", "src/zab/settings.rs", "Settings", "constants, whose fields `quorate_zab` has exported"),
-    (
-        "bool",
-        "src/cli/commands/shell/terminal.rs",
-        "highlight_prompt takes",
-        "the line editor's trait has it",
-    ),
+    ("bool", "src/cli/commands/shell/terminal.rs", "highlight_prompt takes", "rustyline's trait has it"),
     ("names", "src/cli/terminal/output.rs", "re-export", "`quorate_cli` has exported these paths"),
     ("names", "src/client/connection.rs", "re-export", "`quorate_cli` has exported these paths"),
     ("words", "tests/it/tidy.rs", "", "contains the words that it searches for"),
@@ -168,6 +164,7 @@ const RULES: &[Rule] = &[
     Rule { name: "fields", check: fields, sample: ("src/zab/a.rs", "<16 and 17 fields>") },
     Rule { name: "module doc", check: module_doc, sample: ("src/base/a.rs", "use std::fmt;\n") },
     Rule { name: "pure core", check: pure_core, sample: ("src/core/tree/a.rs", "use std::fs::File;\n") },
+    Rule { name: "text", check: text::check, sample: ("src/cli/a.rs", "fs::read_to_string(a);\n") },
     Rule { name: "tasks", check: tasks, sample: ("src/server/net/a.rs", "tokio::spawn(a);\n") },
     Rule { name: "errors", check: errors, sample: ("src/storage/a.rs", "fn a() -> anyhow::Result<()>;\n") },
     Rule { name: "names", check: names, sample: ("src/server/net/a.rs", "fn get_b() {}\n") },
@@ -339,7 +336,7 @@ fn bare_bool(source: &Source, found: &mut Vec<Violation>) {
 fn words(source: &Source, found: &mut Vec<Violation>) {
     for (at, line) in source.text.lines().enumerate() {
         for word in ["TODO", "FIXME", "XXX", "#[ignore", "todo!(", "unimplemented!("] {
-            if line.contains(word) {
+            if line.replace("uXXXX", "").contains(word) {
                 found.push(source.violation(at + 1, format!("{word} must not be committed")));
             }
         }
