@@ -82,6 +82,15 @@ impl Zxid {
     }
 }
 
+/// Parses the hexadecimal text that `Display` writes, also that of [`Zxid::NONE`]. The `0x` may be missing.
+impl std::str::FromStr for Zxid {
+    type Err = std::num::ParseIntError;
+
+    fn from_str(text: &str) -> Result<Zxid, Self::Err> {
+        Ok(Zxid(u64::from_str_radix(text.strip_prefix("0x").unwrap_or(text), 16)?.cast_signed()))
+    }
+}
+
 impl Epoch {
     /// The largest epoch that may be used.
     pub const MAX: Epoch = Epoch(0x7fff_fffe);
@@ -117,6 +126,7 @@ mod tests {
         assert_eq!((zxid.epoch(), zxid.counter()), (Epoch(3), 7));
         assert_eq!(zxid.next(), Zxid::new(Epoch(3), 8));
         assert_eq!(zxid.to_string(), "0x300000007");
+        assert_eq!([zxid, Zxid::NONE].map(|zxid| zxid.to_string().parse()), [Ok(zxid), Ok(Zxid::NONE)]);
         assert_eq!(Zxid::NONE.epoch(), Epoch(0));
         let may_precede = |epoch, counter| zxid.may_precede(Zxid::new(Epoch(epoch), counter));
         assert!(may_precede(3, 8) && may_precede(5, 1));

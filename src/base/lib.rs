@@ -3,7 +3,6 @@
 //! Invariants:
 //! * this crate uses no clock, file, socket or entropy.
 
-pub mod absence_advice;
 mod address;
 pub mod byte_chunks;
 mod digest_algorithm;

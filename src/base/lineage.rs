@@ -54,7 +54,7 @@ pub struct Lineage {
     pub origin: Origin,
 }
 
-/// The histories that have led to another one by recoveries and promotions, newest first. Release 0.2 records none.
+/// The histories that have led to another one by recoveries and promotions, newest first. Disks that 0.2 wrote have none.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Ancestors(Vec<LineageId>);
 

@@ -95,10 +95,8 @@ impl std::fmt::Debug for Credential {
 impl Credential {
     /// Reads a credential from the first line of a file.
     pub fn in_file(path: &Path) -> anyhow::Result<Credential> {
-        let text =
-            std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-        let parsed =
-            Credential::parse(text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default());
+        let line = std::fs::read(path).and_then(quorate_base::text::decode_first_line);
+        let parsed = Credential::parse(&line.with_context(|| format!("cannot read {}", path.display()))?);
         parsed.with_context(|| format!("cannot use the first line of {}", path.display()))
     }
 
@@ -164,23 +162,12 @@ impl AdminPort {
         self.member().await.is_some_and(|document| document.fence.is_some())
     }
 
-    /// Sends a POST request that changes nothing. It passes if the server accepts it, or only objects to its form, as
-    /// `is_form_error` decides by the status and the error. The credential is checked before the form.
-    pub async fn check(
-        &self,
-        name: &str,
-        is_form_error: fn(StatusCode, Option<&KnownRefusal>) -> bool,
-    ) -> anyhow::Result<()> {
-        let command = name.split('?').next().unwrap_or_default();
-        let check = async {
-            let reply = self.send_authorized(self.request(Method::POST, name).body(Bytes::new())?).await?;
-            let status = reply.head.status;
-            match result_of(command, reply).await {
-                Err(error) if !is_form_error(status, error.downcast_ref()) => Err(error),
-                Ok(_) | Err(_) => Ok(()),
-            }
-        };
-        check.await.with_context(|| format!("cannot run {command} on {}", self.host))
+    /// Checks that the server accepts the credential for a restore. It does so before it notices that the file is missing.
+    pub async fn check_restore(&self) -> anyhow::Result<()> {
+        match self.order(Method::POST, "restore").await {
+            Err(error) if error.downcast_ref() != Some(&KnownRefusal::EmptyRestore) => Err(error),
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Runs a command that needs a credential.

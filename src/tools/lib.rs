@@ -27,6 +27,7 @@ pub mod membership;
 pub mod peers;
 pub mod promote;
 pub mod recovery;
+pub mod shell_word;
 pub mod status;
 #[cfg(feature = "network")]
 pub mod subtree;

@@ -18,7 +18,7 @@ use quorate_api::recovery::{
     DiskEvidence, Mode, STOP_APPLICATIONS, Sessions, choose, describe, kept_sessions_warning, next_members,
     possible_loss, wait_step,
 };
-use quorate_api::report::{MemberDocument, parse_zxid};
+use quorate_api::report::MemberDocument;
 
 /// A member that still runs.
 pub struct RunningMember {
@@ -40,17 +40,14 @@ impl RunningMember {
 
     /// Like [`RunningMember::of_report`], for a report that is known to have every key.
     pub fn of_document(place: &str, report: &MemberDocument) -> Option<RunningMember> {
-        // An older server reports only whether its disk is complete, and no condition.
-        let of_older =
-            if report.disk.complete? { DiskCondition::Complete } else { DiskCondition::Incomplete };
         let disk = DiskEvidence {
             id: ServerId(report.id),
             place: place.to_owned(),
-            condition: report.disk.condition.as_deref().and_then(DiskCondition::parse).unwrap_or(of_older),
+            condition: DiskCondition::parse(report.disk.condition.as_deref()?)?,
             has_leader: report.serving,
             is_standby: report.is_standby(),
             epoch: Epoch(report.epoch),
-            last: parse_zxid("lastZxid", &report.last_zxid).ok()?,
+            last: report.last_zxid.parse().ok()?,
             history: report.history.as_ref().and_then(|history| LineageId::parse(&history.id)),
             members: report.own_members().ok()?,
             proposed: report.proposed_members().ok()?,

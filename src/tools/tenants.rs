@@ -17,7 +17,6 @@ use quorate_api::tenant::{
     RefusedClient, TenantChange, TenantMode, TenantQuota, TenantRemoval, TenantReport, TenantsReport,
 };
 use quorate_base::Address;
-use quorate_security::sasl::NEXT_FILE;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -144,13 +143,11 @@ async fn ask_tenants(port: &AdminPort, document: Value) -> anyhow::Result<Member
     let document: MemberDocument =
         serde_json::from_value(document).context("not an admin port of Quorate")?;
     ensure!(document.fence.is_some(), "tenants are off; set quorate.tenants=true, and restart the server");
-    let TenantsReport { tenants, mut logins, rotations } =
+    let TenantsReport { tenants, logins, rotations } =
         serde_json::from_value(port.call(Method::GET, "tenants", Vec::new()).await?)?;
     ensure!(document.serving, "the server has no leader");
 
-    // A server before 0.6 takes this file for a user.
-    logins.remove(NEXT_FILE);
-    let rotating_users = rotations.unwrap_or_default().into_keys().collect();
+    let rotating_users = rotations.into_keys().collect();
     Ok(MemberTenants { port: port.clone(), document, tenants, logins, rotating_users })
 }
 

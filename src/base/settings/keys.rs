@@ -56,7 +56,7 @@ table! {
     ALLOW_SASL_FAILED_CLIENTS = "allowSaslFailedClients".default("false").loosens(&["true"])
         .accepts(Domain::Switch);
     AUDIT_ENABLE = "audit.enable".parser(Flag).default("false").reload(Live);
-    // Not ZooKeeper's keys, but without Quorate's prefix: 0.5.0 does not start with an unknown key that has it.
+    // Not ZooKeeper's keys, although they lack Quorate's prefix. Users' files have these names.
     /// file for [the audit log](../operate/monitoring.md#the-audit-log). A relative path is below `dataDir`
     AUDIT_FILE = "audit.file".default_note("standard error");
     /// the space that this file and its nine predecessors may take together, in KiB; at least 1024

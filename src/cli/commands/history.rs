@@ -84,7 +84,7 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<ExitCode> {
     }
 
     // Always print how far back the history reaches: changes before that are unknown, not absent.
-    say!("{}", history.start())?;
+    say!("{}", history.start)?;
     for gap in &history.gaps {
         say!("{gap}")?;
     }

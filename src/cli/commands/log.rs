@@ -136,11 +136,11 @@ pub fn run(args: &LogArgs) -> anyhow::Result<ExitCode> {
 
 /// Parses a zxid in ZooKeeper's hexadecimal form, or as a decimal number.
 pub fn zxid(text: &str) -> Result<Zxid, String> {
-    let number = match text.strip_prefix("0x").or(text.strip_prefix("0X")) {
-        Some(hex) => i64::from_str_radix(hex, 16),
-        None => text.parse(),
+    let zxid = match text.strip_prefix("0x").or(text.strip_prefix("0X")) {
+        Some(hex) => hex.parse(),
+        None => text.parse().map(Zxid),
     };
-    number.map(Zxid).map_err(|_| "expected a zxid: 0x and hex digits, or a decimal number".to_owned())
+    zxid.map_err(|_| "expected a zxid: 0x and hex digits, or a decimal number".to_owned())
 }
 
 fn dump(args: &DumpArgs) -> io::Result<ExitCode> {

@@ -60,7 +60,7 @@ impl History {
         let (own_gaps, other_total) = (std::mem::take(&mut self.gaps), total(&other));
 
         // What neither member knows stays a gap.
-        let before_start = Gap { after: Reach::default(), until: other.start() };
+        let before_start = Gap { after: Reach::default(), until: other.start };
         for own in &own_gaps {
             for unknown in [&before_start].into_iter().chain(&other.gaps) {
                 let after = std::cmp::max_by_key(own.after, unknown.after, |after| after.zxid);
@@ -68,7 +68,7 @@ impl History {
                 self.gaps.extend((after.zxid < until.first_known() - 1).then_some(Gap { after, until }));
             }
         }
-        self.reach = self.gaps.last().map_or(self.start(), |gap| gap.until);
+        self.reach = self.gaps.last().map_or(self.start, |gap| gap.until);
 
         // The sort is stable, so the changes of a multi keep their order.
         let is_missing =
@@ -104,13 +104,7 @@ mod tests {
         let gaps = zxids.windows(2).filter(|pair| pair[0] + 1 < pair[1]);
         let gaps: Vec<Gap> = gaps.map(|pair| Gap { after: at(pair[0]), until: at(pair[1]) }).collect();
         let (start, changes) = (at(zxids[0]), zxids.iter().map(change).collect());
-        History {
-            changes,
-            omitted: 0,
-            reach: gaps.last().map_or(start, |gap| gap.until),
-            start: Some(start),
-            gaps,
-        }
+        History { changes, omitted: 0, reach: gaps.last().map_or(start, |gap| gap.until), start, gaps }
     }
 
     #[test]

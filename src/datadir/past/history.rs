@@ -109,23 +109,16 @@ pub struct History {
     pub omitted: u64,
     /// The txn from which on there is no gap.
     pub reach: Reach,
-    /// The oldest txn; `None` from a server before release 0.4.
-    #[serde(default)]
-    pub start: Option<Reach>,
+    /// The oldest txn, before which no change is known.
+    pub start: Reach,
     /// The times after `start` whose changes are unknown, oldest first.
-    #[serde(default)]
     pub gaps: Vec<Gap>,
 }
 
 impl History {
-    /// Returns the txn before which no change is known.
-    pub fn start(&self) -> Reach {
-        self.start.unwrap_or(self.reach)
-    }
-
     /// Returns whether every change after `since` is known, if that is what was asked for.
     pub fn is_complete_since(&self, since: Moment) -> bool {
-        let start = self.start();
+        let start = self.start;
         self.gaps.is_empty()
             && match since {
                 Moment::Time(time) => start.time_ms.is_some_and(|start| start <= time),
@@ -228,7 +221,7 @@ impl LocalHistory {
 
         let reach = gaps.last().map_or(start, |gap| gap.until);
         gaps.retain(|gap| query.since.is_none_or(|since| gap.ends_after(since)));
-        Ok(History { changes: changes.into(), omitted, reach, start: Some(start), gaps })
+        Ok(History { changes: changes.into(), omitted, reach, start, gaps })
     }
 }
 

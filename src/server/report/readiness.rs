@@ -2,12 +2,12 @@
 //!
 //! Invariants:
 //! * a reason has a short cause, and after a colon the details and the remedy;
-//! * the remedy fits the server: a standby is never sent to a recovery;
-//! * the texts do not change, since the tools of earlier releases search them.
+//! * the remedy fits the server: a standby is never sent to a recovery.
 //!
 //! See also: the reasons that the protocol knows (`waiting`), their kinds (`api::reason`), all that is wrong at once
 //! (`conditions`).
 
+mod absence_advice;
 pub(crate) mod waiting;
 
 use std::collections::BTreeSet;
@@ -17,7 +17,7 @@ use super::status_report::{Admission, StatusReport};
 use crate::net::client::port::ClientPort;
 use quorate_api::condition::ConditionCode;
 use quorate_api::reason::ReasonCode;
-use quorate_base::{ServerId, absence_advice};
+use quorate_base::ServerId;
 use quorate_zab::effects::ServerState;
 
 pub(super) const DRAINING: &str = "server is draining";

@@ -12,7 +12,6 @@ use std::{fs, io};
 
 use anyhow::{Context as _, bail, ensure};
 use hyper::body::Bytes;
-use quorate_api::refusal::KnownRefusal;
 use quorate_base::{Epoch, LineageId};
 use quorate_storage::copy::{UNCOMPRESSED_BYTES_MAX, uncompressed};
 use quorate_storage::restore::{Restored, epoch_after};
@@ -213,7 +212,7 @@ impl Backup {
         // The credential is checked first, since a refused upload shows only as a broken connection. Apache ZooKeeper
         // is not asked: it would count the check against its rate limit.
         if is_quorate {
-            port.check("restore", |_, refusal| refusal == Some(&KnownRefusal::EmptyRestore)).await?;
+            port.check_restore().await?;
         } else if mode == Mode::DryRun {
             console.warn("Apache ZooKeeper cannot check the credential without a restore");
         }

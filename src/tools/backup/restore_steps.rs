@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use crate::shell_word::shell_word;
 use anyhow::Context as _;
 use quorate_base::{Address, EnsembleConfig, Epoch, MemberRole, Millis, Zxid};
 use quorate_storage::restore::epoch_after;
@@ -171,8 +172,10 @@ impl RestoreSteps {
 
         for (id, member) in &self.members {
             let place = match &member.directories {
-                Some([data, log]) if data == log => format!("--data-dir {}", quoted(data)),
-                Some([data, log]) => format!("--data-dir {} --data-log-dir {}", quoted(data), quoted(log)),
+                Some([data, log]) if data == log => format!("--data-dir {}", shell_word(data)),
+                Some([data, log]) => {
+                    format!("--data-dir {} --data-log-dir {}", shell_word(data), shell_word(log))
+                }
                 None => "--config zoo.cfg".to_owned(),
             };
             // Writing to a string cannot fail.
@@ -210,7 +213,7 @@ impl RestoreSteps {
 
     /// Returns the step that lets each voter read the backup, and the command that restores it there.
     fn copy_step(&self, file: &Path, epoch: Epoch) -> (String, String) {
-        let source = quoted(file);
+        let source = shell_word(file);
         if is_url(file) {
             let text = format!(
                 "Export the variables of the bucket on each voter's host, and check them:\n\n     \
@@ -227,23 +230,13 @@ impl RestoreSteps {
         }
         let mut text = "Copy the backup to your home directory on each voter's host:\n\n".to_owned();
         for Member { host, .. } in self.members.values() {
-            let target = quoted(Path::new(&format!("{host}:{dir}/")));
-            let host = quoted(Path::new(host.trim_matches(['[', ']'])));
+            let target = shell_word(Path::new(&format!("{host}:{dir}/")));
+            let host = shell_word(Path::new(host.trim_matches(['[', ']'])));
             let _ = writeln!(text, "     ssh {host} mkdir -p -m 700 {dir} && scp -r {source} {target}");
         }
         let copy = Path::new(&dir).join(file.file_name().unwrap_or_default());
-        (text, format!("sudo quorate snapshot restore {}", quoted(&copy)))
+        (text, format!("sudo quorate snapshot restore {}", shell_word(&copy)))
     }
-}
-
-/// Quotes a path for a shell.
-fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-+:@%,=".contains(c);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        return text.into_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]
@@ -270,7 +263,7 @@ mod tests {
         for part in [
             "Stop every member, including observers: 1 on a, 2 on b, 3 on [::1].\n",
             "\n     sudo quorate snapshot restore restore-1000/copy --end-sessions --epoch 1000 --data-dir /data  # 1 on a\n",
-            "\n     sudo quorate snapshot restore restore-1000/copy --end-sessions --epoch 1000 --data-dir '/it'\\''s' --data-log-dir /log  # 2 on b\n",
+            "\n     sudo quorate snapshot restore restore-1000/copy --end-sessions --epoch 1000 --data-dir \"/it's\" --data-log-dir /log  # 2 on b\n",
             "\n     sudo quorate snapshot restore restore-1000/copy --end-sessions --epoch 1000 --config zoo.cfg  # 3 on [::1]\n",
             "\n     ssh ::1 mkdir -p -m 700 restore-1000 && scp -r /copy '[::1]:restore-1000/'\n",
             "\n   zoo.cfg: the configuration file of that member.",

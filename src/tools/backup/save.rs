@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a backup gets its name only once it is complete, durable and validated, and replaces a file only with `force`;
 //! * the tree is in memory once, and only until the backup is validated;
-//! * a backup has every ACL and session that its nodes refer to, so that older versions and ZooKeeper restore it, too;
+//! * a backup has every ACL and session that its nodes refer to, so that ZooKeeper restores it, too;
 //! * a backup that is stored and verified has succeeded, even if old ones cannot be deleted.
 
 use std::fs::{self, File};

@@ -120,7 +120,7 @@ pub(super) async fn ask_in_order(
     };
     let may_be_quorate = may_be_quorate(&info, fault.as_ref());
 
-    // Older servers, and those that enforce authentication or TLS, report only on their admin ports. A TLS
+    // ZooKeeper, and servers that enforce authentication or TLS, report only on their admin ports. A TLS
     // handshake with a distant or busy server may take all the remaining time.
     let wait = if may_be_quorate && transport.has_tls() { WAIT } else { ADMIN_WAIT };
     let deadline = deadline.min(Instant::now() + wait);

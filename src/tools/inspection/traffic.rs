@@ -159,8 +159,8 @@ impl Traffic {
         }
 
         let clients = self.samples.iter().flat_map(|sample| &sample.clients);
-        for ClientTraffic { client, watches, .. } in clients.filter(|one| view.includes(&one.client)) {
-            let Some(watches) = watches.filter(|_| view.by != Grouping::Path) else { continue };
+        let has_watch_count = |one: &&ClientTraffic| view.by != Grouping::Path && view.includes(&one.client);
+        for ClientTraffic { client, watches, .. } in clients.filter(has_watch_count) {
             let name = view.row_name(client, "");
             if view.sort == SortKey::Watches || rows.contains_key(&name) {
                 let row = rows.entry(name).or_insert_with_key(|name| view.empty_row(name, client));
@@ -192,8 +192,7 @@ mod tests {
         let counts = |&(path, reads, writes): &(&str, _, _)| {
             (path.to_owned(), Counts { reads, writes, ..Counts::default() })
         };
-        let clients =
-            vec![ClientTraffic { client, paths: paths.iter().map(counts).collect(), watches: None }];
+        let clients = vec![ClientTraffic { client, paths: paths.iter().map(counts).collect(), watches: 0 }];
         TrafficSample { interval_ms, clients, slowest: Vec::new() }
     }
 
@@ -221,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_clients_are_listed_by_their_watches_beside_those_of_older_servers() {
+    fn idle_clients_are_listed_by_their_watches() {
         let of = |client: &str| {
             format!(
                 r#"{{"interval_ms":1000,"slowest":[],"clients":[{{"session":"0x1","users":[],{client}}}]}}"#
@@ -230,7 +229,6 @@ mod tests {
         let paths =
             r#""paths":{"/x":{"reads":1,"writes":0,"bytes":0,"events":0,"errors":0,"slowest_micros":0}}"#;
         let samples = [
-            of(&format!(r#""address":"old:1",{paths}"#)),
             of(&format!(r#""address":"busy:1","watches":2,{paths}"#)),
             of(r#""address":"idle:1","watches":7,"paths":{}"#),
         ];
@@ -241,11 +239,8 @@ mod tests {
             rows.iter().map(|row| format!("{} {:?}", row.name, row.watches)).collect()
         };
 
-        assert_eq!(
-            rows(Grouping::Client, SortKey::Watches),
-            ["idle:1 Some(7)", "busy:1 Some(2)", "old:1 None"]
-        );
-        assert_eq!(rows(Grouping::Client, SortKey::Reads), ["busy:1 Some(2)", "old:1 None"]);
+        assert_eq!(rows(Grouping::Client, SortKey::Watches), ["idle:1 Some(7)", "busy:1 Some(2)"]);
+        assert_eq!(rows(Grouping::Client, SortKey::Reads), ["busy:1 Some(2)"]);
         assert_eq!(rows(Grouping::User, SortKey::Reads), ["(anonymous) Some(9)"]);
         assert_eq!(rows(Grouping::Path, SortKey::Reads), ["/x None"]);
     }

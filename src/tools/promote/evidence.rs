@@ -159,7 +159,7 @@ impl Evidence {
             );
         }
 
-        if let Some(partial) = following().find(|standby| standby.is_complete == Some(false)) {
+        if let Some(partial) = following().find(|standby| !standby.is_complete) {
             bail!(
                 "the disk of standby {} is not complete: wait until the followed ensemble has filled it",
                 partial.id
@@ -338,6 +338,7 @@ mod tests {
     fn standbys() -> Vec<StandbyReport> {
         let lines = (100..103).map(|id| format!("server.{id}=new{id}:2888:3888;2181")).collect::<Vec<_>>();
         let standby = |id: i64| StandbyReport {
+            is_complete: true,
             id,
             is_connected: true,
             is_serving: true,
@@ -432,9 +433,9 @@ mod tests {
         ] {
             assert!(losses.contains(part), "{losses}");
         }
-        lost[0].is_complete = Some(false);
+        lost[0].is_complete = false;
         assert!(evidence(&lost[..2]).check_force().is_err() && evidence(&lost).check_force().is_ok());
-        (lost[0].is_complete, lost[0].last_zxid) = (Some(true), 0);
+        (lost[0].is_complete, lost[0].last_zxid) = (true, 0);
         assert!(
             evidence(&lost[..2]).check_force().is_err_and(|error| error.to_string().contains("only 1 of 3"))
         );

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use hyper::{Method, StatusCode};
+use hyper::Method;
 use quorate_base::{Address, EnsembleConfig, ServerId};
 use quorate_core::proto::ErrorCode;
 use quorate_zab::{PROMOTION_PATH, PromotionStep};
@@ -121,8 +121,7 @@ impl StandbyPort for RemoteStandby {
             PromotionStep::Join => "check=join",
             PromotionStep::Force => "check=force",
         };
-        // An older server does not know this request.
-        self.port.check(&self.query(step), |status, _| status == StatusCode::BAD_REQUEST).await
+        self.port.order(Method::POST, &self.query(step)).await.map(drop)
     }
 
     async fn role(&self) -> Option<Role> {

@@ -35,6 +35,7 @@ impl StandbyPort for Standby<'_> {
 
     async fn report(&self) -> anyhow::Result<StandbyReport> {
         Ok(StandbyReport {
+            is_complete: true,
             id: self.id,
             last_zxid: self.last_zxid,
             future_members: vec!["the same lines".to_owned()],

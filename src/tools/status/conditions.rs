@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * a cause is listed once, at the member that has it, and before its effects;
-//! * the sentences of a current server are shown or left out, but never parsed or edited;
+//! * the sentences of a server are shown or left out, but never parsed or edited;
 //! * an ensemble that is not healthy has a next step;
 //! * no remedy deletes data, and a recovery comes only after the attempt to start the missing members.
 //!
@@ -10,10 +10,10 @@
 
 pub(super) mod comparison;
 pub(super) mod logins;
-pub(super) mod older;
 mod reachability;
 #[cfg(test)]
 pub(crate) mod tests;
+mod unreported;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -61,9 +61,9 @@ pub struct EnsembleCondition {
 }
 
 impl EnsembleOverview {
-    /// Returns whether clients can use the ensemble, and see the right data.
+    /// Returns whether clients can use the ensemble, and see the right data. A member that is too old cannot show that.
     pub fn is_healthy(&self) -> bool {
-        self.has_quorum() && !self.has_problems()
+        self.has_quorum() && !self.has_problems() && !self.rows.iter().any(|row| row.answer.info.is_too_old())
     }
 
     /// Returns whether clients may see wrong data, even with a quorum.
@@ -137,14 +137,16 @@ pub(super) fn name(row: &Row) -> String {
 
 /// Returns the conditions that a server reports, or that its other fields amount to.
 pub(super) fn of_row(overview: &EnsembleOverview, row: &Row) -> Vec<Condition> {
-    match row.report().map(|report| &report.conditions) {
-        Some(Some(conditions)) => conditions.clone(),
-        None if !row.answer.info.stall_conditions.is_empty() => row.answer.info.stall_conditions.clone(),
-        Some(None) | None => older::conditions(overview, row),
+    let info = &row.answer.info;
+    match row.report().and_then(|report| report.conditions.as_ref()) {
+        _ if info.is_too_old() => vec![unreported::too_old()],
+        Some(conditions) => conditions.clone(),
+        None if !info.stall_conditions.is_empty() => info.stall_conditions.clone(),
+        None => unreported::conditions(overview, row),
     }
 }
 
-/// Returns why a current server does not serve, if its own advice is wrong because the voters that it misses run.
+/// Returns why a server does not serve, if its own advice is wrong because the voters that it misses run.
 pub(super) fn corrected_reason(overview: &EnsembleOverview, row: &Row) -> Option<String> {
     let conditions = row.report()?.conditions.as_ref()?;
     conditions.iter().find_map(|it| Some(format!("{}; {}", it.cause, remedy_if_cut_off(overview, row, it)?)))

@@ -195,15 +195,14 @@ fn is_stopped(overview: &EnsembleOverview, row: &Row) -> bool {
 /// Returns why a server is a hole, and the remedy; `None` if it is not, or if that is unknown.
 fn flaw(row: &Row) -> Option<(String, &'static str)> {
     let info = &row.answer.info;
-    let is_old = |version: &str| ["quorate 0.1.", "quorate 0.2."].iter().any(|old| version.starts_with(old));
     match (&info.report, &info.version) {
         _ if row.is_standby() => Some((
             "is a standby, which holds all data".to_owned(),
             "let no tenant use the standbys, or stop them",
         )),
         (Some(report), _) if report.fence.is_some() => None,
-        (_, Some(version)) if !info.is_quorate() || is_old(version) => {
-            Some((format!("runs {version}, which cannot enforce"), "replace it with a current Quorate"))
+        (_, Some(version)) if !info.is_quorate() => {
+            Some((format!("runs {version}, which cannot enforce"), "replace it with Quorate"))
         }
         (Some(_), _) => Some((
             "does not enforce: it lacks quorate.tenants=true".to_owned(),
@@ -249,8 +248,7 @@ mod tests {
         assert!(Isolation::of(&overview).unwrap().is_isolated());
         for (version, report, flaw) in [
             ("zookeeper 3.9.5", None, "runs zookeeper 3.9.5, which cannot enforce"),
-            ("quorate 0.2.0", Some(MemberDocument::default()), "runs quorate 0.2.0, which cannot enforce"),
-            ("quorate 0.3.0", Some(MemberDocument::default()), "does not enforce"),
+            ("quorate 0.6.0", Some(MemberDocument::default()), "does not enforce"),
         ] {
             let info = &mut overview.rows[0].answer.info;
             (info.version, info.report) = (Some(version.to_owned()), report);

@@ -35,7 +35,7 @@ fn unnamed_voters(overview: &EnsembleOverview) -> Option<String> {
 }
 
 fn obstacle(overview: &EnsembleOverview, row: &Row) -> Option<String> {
-    if !row.claims_to_serve() || overview.misfit(row).is_some() {
+    if !row.claims_to_serve() || overview.misfit(row).is_some() || row.answer.info.is_too_old() {
         return Some(state(overview, row));
     }
     if row.report().is_some_and(|report| report.stopping) {

@@ -95,21 +95,20 @@ impl Rotation {
 }
 
 /// Returns the rotations of a server; `None` if it reports none.
-pub(super) fn rotations(row: &Row) -> Option<&RotationsReport> {
+fn rotations(row: &Row) -> Option<&RotationsReport> {
     row.report()?.rotations.as_ref().filter(|report| report.count > 0)
 }
 
 /// Returns whether a server could have a next password, and reports none.
 fn has_no_rotation(row: &Row) -> bool {
-    rotations(row).is_none() && row.report().is_some_and(|report| report.conditions.is_some())
+    rotations(row).is_none() && row.report().is_some()
 }
 
 /// Returns why a server is not known to accept the next passwords of `usual`.
 fn objection(row: &Row, usual: &RotationsReport) -> Option<&'static str> {
     match (rotations(row), row.report()) {
         (Some(own), _) => (own.hash != usual.hash).then_some("has other next passwords"),
-        (None, Some(_)) if has_no_rotation(row) => Some("has no next password"),
-        (None, Some(_)) => Some("is older than 0.6, and accepts no next password"),
+        (None, Some(_)) => Some("has no next password"),
         (None, None) => Some("has sent no report"),
     }
 }
@@ -156,7 +155,7 @@ pub(super) mod tests {
         type Change = fn(&mut EnsembleOverview);
         let cases: [(Change, &str); 5] = [
             (|it| it.rows[0].answer.info.report = None, "server 1 at a:2181 has sent no report"),
-            (|it| *report(it, 0) = Default::default(), "server 1 at a:2181 is older than 0.6"),
+            (|it| *report(it, 0) = Default::default(), "server 1 at a:2181 has no next"),
             (|it| report(it, 1).rotations = Some(Default::default()), "server 2 at b:2181 has no next"),
             (|it| report(it, 2).rotations.as_mut().unwrap().hash.push('x'), "server 3 at c:2181 has other"),
             (|it| it.ensemble = None, "the membership is unknown"),

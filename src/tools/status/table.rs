@@ -16,7 +16,7 @@ use quorate_base::{DiskCondition, MemberRole, ServerId};
 use serde_json::{Value, json};
 
 use super::conditions::comparison::problems;
-use super::conditions::{corrected_reason, logins, next_step, of_ensemble, of_row, older};
+use super::conditions::{corrected_reason, logins, next_step, of_ensemble, of_row};
 use super::isolation::Isolation;
 use super::overview::{EnsembleOverview, Row};
 use super::presence::Presence;
@@ -116,6 +116,9 @@ fn error(survey: &EnsembleOverview, row: &Row) -> Option<String> {
     if let Some(misfit) = survey.misfit(row) {
         return Some(misfit);
     }
+    if row.answer.info.is_too_old() {
+        return Some("runs, but its version is too old".to_owned());
+    }
     if !row.answer.info.stall_conditions.is_empty() {
         return Some("runs, but hangs".to_owned());
     }
@@ -144,30 +147,23 @@ fn error(survey: &EnsembleOverview, row: &Row) -> Option<String> {
 }
 
 /// Returns why a server accepts no clients, in few words. Its conditions below the table say more.
-fn short_reason(row: &Row, code: ReasonCode) -> &str {
+fn short_reason(row: &Row, code: ReasonCode) -> &'static str {
     let info = &row.answer.info;
-    match (code, info.reason()) {
-        (_, Some(reason)) if !is_current(row) => older::short_cause(reason),
-        (ReasonCode::Joining | ReasonCode::NoQuorum, _) => "no quorum",
-        (ReasonCode::Paused, _) => "paused",
-        (ReasonCode::Draining, _) => "server is draining",
-        (ReasonCode::DiskFull, _) => "disk full",
-        (ReasonCode::LeaseLapsed, _) => "lease lapsed",
-        (ReasonCode::SourceLost, _) => "standby without its source",
-        (ReasonCode::WeakerAuth, _) => "weaker authentication than the source",
-        (ReasonCode::AwaitingPeers, _) if row.is_standby() => "too few standbys follow",
-        (ReasonCode::AwaitingPeers, _) => "waiting for the observers",
-        (ReasonCode::Blocked, _)
-            if !row.is_standby() && info.condition().is_some_and(|it| !it.is_complete()) =>
-        {
+    match code {
+        ReasonCode::Joining | ReasonCode::NoQuorum => "no quorum",
+        ReasonCode::Paused => "paused",
+        ReasonCode::Draining => "server is draining",
+        ReasonCode::DiskFull => "disk full",
+        ReasonCode::LeaseLapsed => "lease lapsed",
+        ReasonCode::SourceLost => "standby without its source",
+        ReasonCode::WeakerAuth => "weaker authentication than the source",
+        ReasonCode::AwaitingPeers if row.is_standby() => "too few standbys follow",
+        ReasonCode::AwaitingPeers => "waiting for the observers",
+        ReasonCode::Blocked if !row.is_standby() && info.condition().is_some_and(|it| !it.is_complete()) => {
             "its disk is not complete, so it has no vote"
         }
-        (ReasonCode::Blocked, _) => "cannot serve, see below",
+        ReasonCode::Blocked => "cannot serve, see below",
     }
-}
-
-fn is_current(row: &Row) -> bool {
-    row.report().is_some_and(|report| report.conditions.is_some())
 }
 
 /// Returns the last column of the table.
@@ -329,10 +325,7 @@ pub fn notes(survey: &EnsembleOverview) -> Vec<String> {
 pub fn json(survey: &EnsembleOverview) -> Value {
     let member = |row: &Row| {
         let info = &row.answer.info;
-        let correct = |reason: &str| match is_current(row) {
-            true => corrected_reason(survey, row).unwrap_or_else(|| reason.to_owned()),
-            false => older::correct_advice(survey, row, reason),
-        };
+        let correct = |reason: &str| corrected_reason(survey, row).unwrap_or_else(|| reason.to_owned());
         json!({
             "id": row.id.map(|id| id.0),
             "address": address(row),

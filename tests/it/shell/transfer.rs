@@ -3,8 +3,8 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 
-use quorate_cli::connect_string::ConnectString;
-use quorate_cli::subtree::{Ensemble, Plan, Risks};
+use quorate_client::connect_string::ConnectString;
+use quorate_tools::subtree::{Ensemble, Plan, Risks};
 use serde_json::{Value, json};
 
 use super::run;

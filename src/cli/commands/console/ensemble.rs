@@ -105,7 +105,7 @@ pub async fn history(endpoint: &Endpoint, query: ChangeQuery) -> Result<Value, C
     let mut history = endpoint.members().history(&query).await.map_err(explain)?;
     history.changes.iter_mut().for_each(|change| strip_chroot(endpoint, &mut change.path));
     let (reach, gaps) =
-        (history.start().to_string(), Vec::from_iter(history.gaps.iter().map(ToString::to_string)));
+        (history.start.to_string(), Vec::from_iter(history.gaps.iter().map(ToString::to_string)));
     Ok(json!({"changes": history.changes, "omitted": history.omitted, "reach": reach, "gaps": gaps}))
 }
 

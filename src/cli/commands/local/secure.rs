@@ -8,12 +8,13 @@ use quorate_api::tenant::{TenantChange, TenantSpec};
 use quorate_base::settings::keys;
 use quorate_client::words;
 use quorate_local::{escape, write_member};
+use quorate_tools::shell_word::shell_word;
 use quorate_tools::tenants::TenantList;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{LOOK_EVERY, Member, Ports, ensemble_of, local_settings};
 use crate::commands::setup::{
-    AuditLog, CONTEXTS, Credentials, add_production_settings, add_security_settings, read_context, shell_word,
+    AuditLog, CONTEXTS, Credentials, add_production_settings, add_security_settings, read_context,
 };
 use crate::connection::Endpoint;
 use crate::terminal::output::say;

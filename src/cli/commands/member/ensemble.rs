@@ -150,9 +150,7 @@ impl LiveEnsemble {
         );
         for port in self.0.members().serving_ports(&view.overview).await {
             if port.member().await.is_some_and(|member| Some(ServerId(member.id)) == leader.id) {
-                port.transfer(to).await.context(
-                    "cannot transfer the leadership, for which a leader before 0.5 needs the admin token",
-                )?;
+                port.transfer(to).await.context("cannot transfer the leadership")?;
                 return self.settled(|view| view.leader() == Some(to)).await;
             }
         }

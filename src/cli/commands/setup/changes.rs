@@ -2,6 +2,7 @@
 
 use anyhow::{bail, ensure};
 use quorate_base::settings::{self, ZooCfg, escape, keys};
+use quorate_tools::shell_word::shell_word;
 
 use super::args::{RotateArgs, SetArgs};
 use super::credentials::{logins_in, random_text, remove_bundle};
@@ -9,7 +10,7 @@ use super::folders::{CONFIG, EnsembleFolders, Issuance};
 use super::merge::without_members;
 use super::next_steps::{
     print_app_steps, print_context_step, print_deploy_step, print_revocation_check, print_rotation_end,
-    print_rotation_steps, print_stop_step, report, shell_word,
+    print_rotation_steps, print_stop_step, report,
 };
 use super::standbys;
 use crate::commands::data_dirs::OutputFormat;

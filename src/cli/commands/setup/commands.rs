@@ -5,6 +5,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow, ensure};
 
+use quorate_tools::shell_word::shell_word;
+
 use super::args::{NewArgs, SetupArgs, SetupCommand};
 use super::changes;
 use super::context::{CONTEXTS, install_context};
@@ -14,7 +16,7 @@ use super::install::{OlderFolder, install_member};
 use super::merge::listed;
 use super::next_steps::{
     print_app_steps, print_context_step, print_deploy_step, print_membership_steps, print_next_bundles,
-    print_start_step, report, shell_word,
+    print_start_step, report,
 };
 use super::removed_machine::print_shut_out_steps;
 use super::roster::{Machine, Roster};

@@ -4,9 +4,10 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_tools::shell_word::shell_word;
+
 use super::files;
 use super::folders::EnsembleFolders;
-use super::next_steps::shell_word;
 
 const TEMPLATE: &str = include_str!("deploy.sh");
 /// Beside the script: its text without the user's edits.

@@ -5,7 +5,7 @@
 //!
 //! Invariants:
 //! * a stamp is random, so the label, which everybody on a machine can read, reveals nothing about a secret;
-//! * a label is never replaced by one with an earlier history, so 0.5 refuses the same old copies as before.
+//! * a label is never replaced by one with an earlier history, so a copy that was too old once stays so.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

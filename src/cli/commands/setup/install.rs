@@ -19,6 +19,7 @@ use quorate_security::TlsContext;
 use quorate_security::authority::IssuedCertificate;
 use quorate_security::certificate::{is_renewal_of, parse_pem, validity};
 use quorate_server::config::RawConfig;
+use quorate_tools::shell_word::shell_word;
 use serde_json::json;
 
 use super::credentials::{KEY_STORES, backup_of, logins_in};
@@ -157,7 +158,7 @@ impl Installation {
 
 /// Warns of the data directories that somebody else has created, and not given to the server's user or group.
 fn warn_of_read_only_dirs(dirs: &MemberDirs, (user, group): (u32, u32)) {
-    for dir in dirs.read_only_for(user, group).into_iter().map(super::shell_word) {
+    for dir in dirs.read_only_for(user, group).into_iter().map(shell_word) {
         eprintln!("warning: the server may be unable to write in {dir}; run `sudo chown {USER}: {dir}`");
     }
 }
@@ -241,7 +242,8 @@ impl Destination {
         let mut raw = RawConfig::parse(&path.display().to_string(), text)?;
         // The check has no host name to derive an id from.
         raw.take_from(&RawConfig::default(), |key| keys::MYID_OFFSET.matches(key));
-        let read = |name: &str| anyhow::Ok((name.to_owned(), files::read(&below(&self.root, name))?));
+        let read =
+            |name: &str| anyhow::Ok((name.to_owned(), files::read_properties(&below(&self.root, name))?));
         let dynamic = raw.value(keys::DYNAMIC_CONFIG_FILE).map(read).transpose();
         let warnings =
             dynamic.and_then(|dynamic| check_text(&raw, label.member.id, dynamic)).with_context(|| {

@@ -32,6 +32,5 @@ pub use args::{SetupArgs, parse_host};
 pub use commands::run;
 pub use context::{CONTEXTS, installed_ensemble, read_context};
 pub use credentials::Credentials;
-pub use next_steps::shell_word;
 pub use settings::CONFIG_DIR;
 pub use settings::{AuditLog, add_basic_settings, add_production_settings, add_security_settings};

@@ -1,8 +1,8 @@
 //! What the subcommands print after they have written the folders.
 
-use std::path::Path;
-
 use serde_json::json;
+
+use quorate_tools::shell_word::shell_word;
 
 use super::args::RotateArgs;
 use super::context::CONTEXTS;
@@ -175,11 +175,4 @@ pub fn print_rotation_end(
     print_deploy_step(folders, form)?;
     let flag = if args.abandon { "--abandon" } else { "--finish" };
     standbys::print_repeat_step("rotate-password", &format!("{app} {flag}"), form)
-}
-
-/// Returns a path as one word of a shell's command.
-pub fn shell_word(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    let is_plain = text.chars().all(|letter| letter.is_alphanumeric() || "/._-:".contains(letter));
-    if is_plain { text.into_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }

@@ -3,8 +3,9 @@
 //! New passwords alone do not. The machine can still follow the leader with its key, and then checks its clients against
 //! the old passwords.
 
+use quorate_tools::shell_word::shell_word;
+
 use super::folders::EnsembleFolders;
-use super::next_steps::shell_word;
 use super::roster::Machine;
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;

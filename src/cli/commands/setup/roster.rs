@@ -59,7 +59,7 @@ pub struct MemberLabel {
     pub same_as: BTreeSet<String>,
 }
 
-/// The roster, and what only the administrator's folder records. 0.4 and 0.5 drop the latter when they write the file.
+/// The roster, and what only the administrator's folder records. Folders of 0.4 and 0.5 lack the latter.
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AdminRecord {

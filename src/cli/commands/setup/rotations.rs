@@ -1,11 +1,11 @@
 //! The rotations of passwords: in the administrator's folder, in those of the machines, and on a machine.
 //!
 //! Invariants:
-//! * an application's bundle keeps the old password until the finish, since releases before 0.6 copy that password to
-//!   the machines with every command. The new one is in a second bundle;
+//! * an application's bundle keeps the old password until the finish, so it works on every machine at any time. The
+//!   new one is in a second bundle;
 //! * a password is replaced before its entry is dropped, so no state between the two refuses the new password;
-//! * a machine's folder keeps the file when the last entry is gone. A folder without the file, as an older release or an
-//!   incomplete copy leaves it, ends no rotation.
+//! * a machine's folder keeps the file when the last entry is gone. A folder without the file, as in an
+//!   incomplete copy, ends no rotation.
 //!
 //! See also: the file's format (`quorate_security::sasl::NextPasswords`), the subcommand (`changes`).
 

@@ -3,8 +3,9 @@
 //! Standbys check their clients against their own copies of the passwords, and forward the writes. So a password is
 //! revoked only once they have the change, too. No folder records whether there are any.
 
+use quorate_tools::shell_word::shell_word;
+
 use super::folders::EnsembleFolders;
-use super::next_steps::shell_word;
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;
 

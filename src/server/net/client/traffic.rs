@@ -118,7 +118,7 @@ pub fn add_watches(sample: &mut TrafficSample, clients: &ClientPort) {
 
     for traffic in &mut sample.clients {
         if let Some((_, count)) = holders.remove(&traffic.client.address) {
-            traffic.watches = Some(count);
+            traffic.watches = count;
         }
     }
 
@@ -126,7 +126,7 @@ pub fn add_watches(sample: &mut TrafficSample, clients: &ClientPort) {
     idle.sort_unstable_by_key(|(_, count)| std::cmp::Reverse(*count));
     sample.clients.extend(idle.into_iter().take(PATHS_MAX).map(|(client, count)| ClientTraffic {
         client: Client::clone(&client),
-        watches: Some(count),
+        watches: count,
         ..ClientTraffic::default()
     }));
 }
@@ -214,11 +214,7 @@ impl ClientRows {
             .into_iter()
             .map(|(path, counts)| (String::from_utf8_lossy(&path).into_owned(), counts));
         let rest = (self.rest != Counts::default()).then(|| (String::new(), self.rest));
-        ClientTraffic {
-            client: Client::clone(&self.client),
-            paths: paths.chain(rest).collect(),
-            watches: Some(0),
-        }
+        ClientTraffic { client: Client::clone(&self.client), paths: paths.chain(rest).collect(), watches: 0 }
     }
 }
 

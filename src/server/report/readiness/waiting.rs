@@ -1,11 +1,11 @@
 //! Puts the protocol's reasons for not serving into words.
 
-use super::{Reason, names};
+use super::{Reason, absence_advice, names};
 use crate::report::explanation::Explanation;
 use quorate_api::condition::ConditionCode;
 use quorate_api::reason::ReasonCode;
+use quorate_base::ServerId;
 use quorate_base::recovery::describe;
-use quorate_base::{ServerId, absence_advice};
 use quorate_zab::LeaderEpoch;
 use quorate_zab::waiting::{Awaited, Divergence, ElectionObstacle, OwnDisk, Waiting};
 
@@ -161,9 +161,8 @@ mod tests {
         Waiting::NoElection { obstacle, needs_reconfig: false }
     }
 
-    /// Tools apply `correct` to the text of any server, so both ways must give the same.
     #[test]
-    fn running_voter_replaces_the_advice_as_the_tools_do() {
+    fn running_voter_replaces_the_advice_to_recover_or_restore() {
         let ids = vec![ServerId(2)];
         let rivals =
             ElectionObstacle::RivalLineages { lineages: Vec::new(), of_other_ensembles: ids.clone() };
@@ -178,7 +177,9 @@ mod tests {
                 corrected.contains(". Keep all data: the client port of server 2 replies"),
                 "{corrected}"
             );
-            assert_eq!(corrected, absence_advice::correct(&text(None), &ids));
+            let is_drastic =
+                |text: &str| text.contains("quorate recover") || text.contains("restore a backup");
+            assert!(is_drastic(&text(None)) && !is_drastic(&corrected), "{corrected}");
         }
     }
 

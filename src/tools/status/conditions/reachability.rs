@@ -150,9 +150,8 @@ fn of_quorum(overview: &EnsembleOverview, reported: &Reported<'_>) -> Option<Con
         None => "name all members with --server, and start those that are stopped",
     };
 
-    // Current servers raise their own conditions if an election takes too long.
-    let is_current = |row: &Row| row.report().is_some_and(|report| report.conditions.is_some());
-    let is_watched = overview.members().any(|row| is_current(row) && !row.is_standby());
+    // Quorate's members raise their own conditions if an election takes too long.
+    let is_watched = overview.members().any(|row| row.report().is_some() && !row.is_standby());
     let level = if is_watched { ConditionLevel::Note } else { ConditionLevel::Outage };
     Some(Condition::new(NoLeader, "no server has a leader", remedy).with_level(level))
 }

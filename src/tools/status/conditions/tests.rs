@@ -5,10 +5,10 @@ use quorate_api::reason::ReasonCode;
 use quorate_api::report::{LineageReport, MemberDocument, PeerReport, SyncedServer};
 use quorate_api::server_info::UnavailableReason::{self, Closes, NoQuorum, Refused, Silent, Tls};
 use quorate_api::server_info::{Role, TlsCause, TlsFailure};
-use quorate_base::absence_advice::START_OR_RECOVER;
 
 use super::*;
 use crate::status::overview::tests::survey;
+use crate::status::restart_gate::obstacles;
 use crate::status::table::{json, summary, text};
 use ConditionCode as Code;
 
@@ -16,7 +16,7 @@ pub fn report(survey: &mut EnsembleOverview, index: usize) -> &mut MemberDocumen
     survey.rows[index].answer.info.report.get_or_insert_default()
 }
 
-/// Like [`survey`], but each server that replies has the report of a current server without conditions.
+/// Like [`survey`], but each server that replies has the report of Quorate, without any condition.
 pub fn current(answers: [Result<i64, UnavailableReason>; 3]) -> EnsembleOverview {
     let mut overview = survey(answers);
     let serving = Vec::from_iter(overview.rows.iter().filter(|row| row.serves()).filter_map(|row| row.id));
@@ -33,7 +33,7 @@ pub fn current(answers: [Result<i64, UnavailableReason>; 3]) -> EnsembleOverview
     overview
 }
 
-/// Lets the current server in the row `index` report a condition.
+/// Lets the server in the row `index` report a condition.
 pub fn add(overview: &mut EnsembleOverview, index: usize, code: Code, peer: Option<i64>) {
     let report = report(overview, index);
     let unreachable = peer.filter(|_| code == Code::PeerUnreachable);
@@ -117,7 +117,7 @@ fn voter_whose_address_has_another_server_is_not_counted() {
     // Without its membership, ZooKeeper does not tell who it is.
     survey.rows[0].answer.info.role = Some(Role::Observer);
     assert_eq!(summary(&survey), "quorum: 3 of 3 voters up, 3 leads");
-    survey.rows[0].answer.info.version = Some("quorate 0.5.0".to_owned());
+    survey.rows[0].answer.info.version = Some("quorate 0.6.0".to_owned());
     assert_eq!(summary(&survey), "quorum: 2 of 3 voters up, 3 leads");
     assert!(survey.is_healthy());
 
@@ -151,10 +151,9 @@ fn member_with_closed_ports_is_blamed_and_its_lack_of_a_quorum_is_only_its_own()
     for (index, peer) in [(0, 2), (0, 3), (1, 1), (2, 1)] {
         add(&mut overview, index, Code::PeerUnreachable, Some(peer));
     }
-    let own = report(&mut overview, 0);
-    (own.reason, own.reason_code) =
-        (Some(format!("no quorum. {START_OR_RECOVER}")), Some(ReasonCode::NoQuorum));
-    own.conditions.as_mut().unwrap().push(Condition::new(Code::NoQuorum, "no quorum", START_OR_RECOVER));
+    let (own, advice) = (report(&mut overview, 0), "Start the missing voters, or see `quorate recover`");
+    (own.reason, own.reason_code) = (Some(format!("no quorum. {advice}")), Some(ReasonCode::NoQuorum));
+    own.conditions.as_mut().unwrap().push(Condition::new(Code::NoQuorum, "no quorum", advice));
 
     assert_eq!(codes(&overview), [(Code::PeerUnreachable, Some(1)), (Code::NoQuorum, Some(1))]);
     assert_eq!(step(&overview), "end PeerUnreachable");
@@ -291,9 +290,10 @@ fn dns_is_the_next_step_unless_only_a_stopped_voter_has_no_name() {
         let mut survey = survey([Err(NoQuorum), Err(NoQuorum), Err(Refused)]);
         let dns_failure = Some(DnsFailure { code, message: "why".to_owned(), seconds: 1 });
         report(&mut survey, 0).peers = vec![PeerReport { id, dns_failure, ..PeerReport::default() }];
+        add(&mut survey, 0, Code::DnsFails, Some(id));
         let step = step(&survey);
-        assert_eq!(step.contains("repair DNS") && step.ends_with("at a:2181)"), is_dns, "{id} {code:?}");
-        assert!(text(&survey).contains(&format!("a:2181: cannot resolve the name of server {id} (why)")));
+        assert_eq!(step == "end DnsFails (server 1 at a:2181)", is_dns, "{id} {code:?}");
+        assert!(text(&survey).contains("a:2181: cause of DnsFails"));
     }
 }
 
@@ -305,40 +305,36 @@ fn ensemble_without_a_quorum_has_a_next_step() {
     add(&mut alone, 0, Code::CrashLoop, None);
     assert!(step(&alone).contains(": server 2, server 3."));
 
-    // An election between current servers is only a note, until they raise a condition.
+    // An election between Quorate's members is only a note, until they raise a condition.
     let electing = current([Err(NoQuorum), Err(NoQuorum), Err(NoQuorum)]);
     assert!(codes(&electing).is_empty() && step(&electing).starts_with("wait some seconds"));
 
-    let mut electing = survey([Err(NoQuorum), Err(NoQuorum), Err(NoQuorum)]);
+    let electing = survey([Err(NoQuorum), Err(NoQuorum), Err(NoQuorum)]);
     assert_eq!(codes(&electing), [(Code::NoLeader, None)]);
-    let mut give_reason = |index, code, text: &str| {
-        let report = report(&mut electing, index);
-        (report.reason_code, report.reason) = (Some(code), Some(text.to_owned()));
-        step(&electing)
-    };
-    assert!(give_reason(0, ReasonCode::Joining, "A text. It has no remedy").starts_with("wait some seconds"));
-    assert_eq!(give_reason(0, ReasonCode::NoQuorum, "few: why. Start"), "start (server 1 at a:2181)");
-    assert_eq!(give_reason(1, ReasonCode::Blocked, "disks: why. Run it"), "run it (server 2 at b:2181)");
 }
 
 #[test]
-fn warnings_of_an_older_server_become_conditions() {
+fn full_disks_of_servers_without_a_report_become_conditions() {
     let mut overview = survey([Ok(1), Ok(1), Ok(1)]);
     overview.rows[0].answer.info.disk_is_low = true;
-    *report(&mut overview, 0) = serde_json::from_value(serde_json::json!({
-        "listenWarning": "a", "aclWarning": "b", "growthWarning": "c; d", "rejectedReload": "e", "nearLimits": ["f"],
-        "unknownTlsKeys": ["g"], "memory": {"growthRefused": true}, "disk": {"leftEnsemble": true},
-        "certificates": [{"daysLeft": -1}], "source": {"differences": ["h"], "clients": 1},
-    }))
-    .unwrap();
-    let names =
-        Vec::from_iter(of_ensemble(&overview).iter().map(|it| it.condition.code.to_string())).join(" ");
-    assert_eq!(
-        names,
-        "StandaloneMember CertificateExpired DiskFull MemoryFull WrongListenAddress AclsLost SourceInUse \
-         SourceSettingsDiffer ReloadRejected UnknownTlsKey NodeNearLimit NoMemoryLimit"
-    );
+    assert_eq!(codes(&overview), [(Code::DiskFull, Some(1))]);
 
     overview.rows[1].answer.info.disk_is_low = true;
     assert!(codes(&overview).contains(&(Code::WritesRefused, None)));
+}
+
+#[test]
+fn member_before_0_6_is_never_healthy() {
+    for (version, is_too_old) in
+        [("0.5.0", true), ("0.1.0", true), ("0.6.0", false), ("0.10.0", false), ("1.0.0", false)]
+    {
+        for mut overview in [current([Ok(1), Ok(1), Ok(1)]), survey([Ok(1), Ok(1), Ok(1)])] {
+            overview.rows[0].answer.info.version = Some(format!("quorate {version}"));
+            let expected = Vec::from_iter(is_too_old.then_some((Code::VersionTooOld, Some(1))));
+            assert_eq!(codes(&overview), expected, "{version}");
+            assert_eq!(json(&overview)["healthy"], !is_too_old, "{version}");
+            assert_eq!(obstacles(&overview).is_empty(), !is_too_old, "{version}");
+            assert_eq!(text(&overview).contains("next step: upgrade all members to 0.6 first"), is_too_old);
+        }
+    }
 }

@@ -89,7 +89,7 @@ pub(super) fn standby(
         is_connected: standby.is_some_and(|standby| standby.is_connected),
         is_serving: report.is_serving(),
         reason: report.outage(clients),
-        is_complete: Some(zab.disk.condition.is_complete()),
+        is_complete: zab.disk.condition.is_complete(),
         last_zxid: zab.last_logged.0,
         last_proposed: standby.map_or(0, |standby| standby.last_proposed.0),
         age_ms: standby.and_then(|standby| standby.age).map(|age| age.0),

@@ -1,9 +1,6 @@
 //! The advice about voters that cannot be reached. It is wrong if one of them runs, which the election cannot know.
-//!
-//! Invariants:
-//! * the texts are those of 0.3, so that `quorate status` corrects the reasons of those servers, too.
 
-use crate::ServerId;
+use quorate_base::ServerId;
 
 /// For a member that merely lacks a quorum.
 pub const START_OR_RECOVER: &str = "Start the missing voters, or check their election ports. If their disks are lost for \
@@ -20,20 +17,11 @@ pub const CHOOSE_LINEAGE: &str = "If they are lost, stop the members, move versi
 
 /// Returns the advice that applies instead, given the unreachable voters that are known to run; `None` without any.
 pub fn keep_data(cut_off: &[ServerId]) -> Option<String> {
-    let names: Vec<String> = cut_off.iter().map(|id| format!("server {id}")).collect();
-    (!names.is_empty()).then(|| {
+    (!cut_off.is_empty()).then(|| {
         format!(
             "Keep all data: the client port of {} replies. Check where the election and quorum ports listen \
              (quorumListenOnAllIPs=true), the firewall, and the logs",
-            names.join(", ")
+            super::names(cut_off.iter().copied())
         )
     })
-}
-
-/// Returns `reason` with the advice of [`keep_data`]. This is for servers that report no conditions.
-pub fn correct(reason: &str, cut_off: &[ServerId]) -> String {
-    let Some(remedy) = keep_data(cut_off) else { return reason.to_owned() };
-    [START_OR_RECOVER, RECOVER, START_OR_RESTORE, CHOOSE_LINEAGE]
-        .iter()
-        .fold(reason.to_owned(), |reason, advice| reason.replace(advice, &remedy))
 }
