@@ -49,8 +49,8 @@ impl<T> SecretContent<T> {
 /// Returns the text of a key; `None` if it is missing or blank.
 pub fn text(data: &SecretData, key: &str) -> Result<Option<String>, String> {
     let Some(bytes) = data.get(key) else { return Ok(None) };
-    let text = std::str::from_utf8(&bytes.0).map_err(|_| format!("{key} is not UTF-8"))?;
-    Ok((!text.trim().is_empty()).then(|| text.to_owned()))
+    let text = quorate_base::text::decode_strict(&bytes.0).map_err(|error| format!("{key}: {error}"))?;
+    Ok((!text.trim().is_empty()).then_some(text))
 }
 
 /// Returns the text of a key that must be there.

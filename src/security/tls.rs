@@ -249,7 +249,7 @@ impl TlsContext {
     /// `peer_chain_pem` (PEM, leaf first, may have intermediates) both as a server and as a client certificate. It
     /// checks no host names.
     pub fn verify_peer(&self, peer_chain_pem: &str, now_ms: i64) -> Result<(), String> {
-        let chain = CertificateDer::pem_slice_iter(peer_chain_pem.trim_start_matches('\u{feff}').as_bytes());
+        let chain = CertificateDer::pem_slice_iter(peer_chain_pem.as_bytes());
         let chain = chain.collect::<Result<Vec<_>, _>>();
         let chain = chain.map_err(|error| format!("cannot read the certificate of the peer: {error}"))?;
         let (leaf, issuers) = chain.split_first().ok_or("the peer has no certificate")?;

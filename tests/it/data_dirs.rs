@@ -238,7 +238,9 @@ fn assert_opens_and_serves(sample: &Sample) {
 
 #[test]
 fn released_backup_and_export_open_whole() {
-    for release in ["quorate-4e78c043", "quorate-e90fbcd6", "quorate-c343ccc7", "quorate-60b5cee3", "quorate-b4879e59"] {
+    for release in
+        ["quorate-4e78c043", "quorate-e90fbcd6", "quorate-c343ccc7", "quorate-60b5cee3", "quorate-b4879e59"]
+    {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(release);
         let expected = fs::read_to_string(folder.join("export.jsonl")).unwrap();
         for file in ["file:backup.gz", "file:export.jsonl"] {
@@ -264,7 +266,11 @@ fn released_contexts_are_listed() {
 #[test]
 fn released_archive_is_read_by_history() {
     // The history has a gap after each archive, which begins at its last txn.
-    for (member, last) in [("quorate-c343ccc7/3", "0x500000009"), ("quorate-60b5cee3/3", "0x800000006"), ("quorate-b4879e59/3", "0x800000006")] {
+    for (member, last) in [
+        ("quorate-c343ccc7/3", "0x500000009"),
+        ("quorate-60b5cee3/3", "0x800000006"),
+        ("quorate-b4879e59/3", "0x800000006"),
+    ] {
         let (dir, _) = copy_of(member);
         let mut history = isolated(PROGRAM);
         history.args(["history", "/by-0.3", "--data-dir", "data", "--data-log-dir", "log"]);
