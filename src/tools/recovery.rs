@@ -298,13 +298,13 @@ mod tests {
     #[test]
     fn report_without_its_leader_id_or_epochs_is_refused() {
         let report = json!({
-            "id": 1, "serving": false, "epoch": 2, "acceptedEpoch": 3, "lastZxid": "0x200000005", "disk": {"complete": true},
+            "id": 1, "serving": false, "epoch": 2, "acceptedEpoch": 3, "lastZxid": "0x200000005", "disk": {"condition": "Whole"},
             "config": {"version": "0x1", "content": "server.1=a:1:2"},
             "pendingConfigVersion": "0x200000005", "pendingConfigContent": "server.1=a:1:2\nserver.2=b:1:2",
         });
         let member = RunningMember::of_report("a", report.clone()).unwrap();
         assert_eq!(member.disk.proposed.map(|proposed| proposed.members.len()), Some(2));
-        for key in ["id", "serving", "epoch", "acceptedEpoch"] {
+        for key in ["id", "serving", "epoch", "acceptedEpoch", "disk"] {
             let mut partial = report.clone();
             partial.as_object_mut().unwrap().remove(key);
             assert!(RunningMember::of_report("a", partial).is_none(), "{key}");

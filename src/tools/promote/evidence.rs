@@ -379,11 +379,9 @@ mod tests {
         let mut busy = complete;
         busy.iter_mut().for_each(|standby| standby.sessions_elsewhere.extend([7]));
         assert!(is_refused(&busy, "1 of the sessions, such as 0x7,"));
-        assert_eq!(
-            refusal(&[StandbyReport { is_connected: true, is_serving: true, ..StandbyReport::default() }]),
-            None,
-            "a standalone server"
-        );
+        let alone =
+            StandbyReport { is_connected: true, is_serving: true, is_complete: true, ..Default::default() };
+        assert_eq!(refusal(&[alone]), None, "a standalone server");
     }
 
     #[test]
