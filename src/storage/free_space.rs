@@ -8,11 +8,11 @@
 //! See also: the consequences of each level (`replica`), a write that fails nevertheless (`writer`).
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::disk::{Disk, Space};
+use super::disk::{Disk, Space, parent};
 use super::error::Error;
 use super::snapshot::Snapshots;
 use super::space::inventory::Volumes;
@@ -71,13 +71,16 @@ impl VolumeSpace {
 
 impl Snapshots {
     pub fn volumes(&self) -> Result<Volumes, Error> {
-        let volume = |dir: &PathBuf| -> Result<VolumeSpace, Error> {
+        let volume = |dir: &Path| -> Result<VolumeSpace, Error> {
             let space = self.disk.space(dir).map_err(Error::io("read the free space of", dir))?;
             let reserve_bytes = reserve_of(space, self.reserve_bytes);
             Ok(VolumeSpace { free_bytes: space.free_bytes, total_bytes: space.total_bytes, reserve_bytes })
         };
         let snapshots = volume(&self.dir)?;
-        Ok(Volumes::new(snapshots, if self.log_dir == self.dir { snapshots } else { volume(&self.log_dir)? }))
+        if self.log_dir == self.dir {
+            return Ok(Volumes::new(snapshots, snapshots));
+        }
+        Ok(Volumes::new(snapshots, volume(on_volume_of(&*self.disk, &self.log_dir))?))
     }
 
     /// Lets the next snapshot use most of the reserve, since a purge will then free more than that.
@@ -125,6 +128,11 @@ impl FreeSpaceMonitor {
         self.room = lowest.room;
         Ok(lowest)
     }
+}
+
+/// Returns `dir`, or its parent if it is missing: a member that has lost its log has no directory for it at first.
+pub(super) fn on_volume_of<'a>(disk: &dyn Disk, dir: &'a Path) -> &'a Path {
+    if disk.dir_exists(dir) { dir } else { parent(dir) }
 }
 
 /// The reserve on this file system, in bytes.

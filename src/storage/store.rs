@@ -15,7 +15,7 @@ use std::sync::atomic::AtomicU64;
 
 use super::disk::{Disk, DiskLock};
 use super::error::Error;
-use super::free_space::{FreeSpaceMonitor, FreeSpaceReport};
+use super::free_space::{FreeSpaceMonitor, FreeSpaceReport, on_volume_of};
 use super::layout::Layout;
 use super::log::Log;
 use super::snapshot::Snapshots;
@@ -23,7 +23,7 @@ use crate::disk::counting::CountingDisk;
 use crate::offline::restore;
 use crate::rewrite;
 use crate::startup::history::LoadTimes;
-use crate::startup::recover::{RecoveryInfo, prepare_dirs, recover};
+use crate::startup::recover::{RecoveryInfo, prepare_start, recover};
 use crate::state::committed_mark::CommittedMark;
 use crate::state::file::StateFile;
 use crate::state::standalone_mark::StandaloneMark;
@@ -121,7 +121,7 @@ impl Store {
         options: Options,
         contents: &StateDecoder<T>,
     ) -> Result<(Store, Recovered<T>), Error> {
-        prepare_dirs(&*disk, &layout, &options)?;
+        prepare_start(&*disk, &layout, &options)?;
         restore::warn_misplaced(&*disk, &layout);
         let locks = lock_dirs(&*disk, &layout)?;
 
@@ -131,8 +131,10 @@ impl Store {
             .with_reserve(options.reserve_bytes);
         let (recovered, state, info) = recover(&snapshots, &layout, &options, contents)?;
 
+        let dirs = layout.dirs().iter().map(|dir| on_volume_of(&*disk, dir).to_owned()).collect();
+        let free_space = FreeSpaceMonitor::new(disk.clone(), dirs, options.reserve_bytes);
+
         // The log continues in a new file: no process appends to one that an earlier process has written.
-        let free_space = FreeSpaceMonitor::new(disk.clone(), layout.dirs(), options.reserve_bytes);
         let has_peers = options.damage == OnDamage::Report;
         let log = Log::new(disk, layout.logs(), options, recovered.last_zxid());
         let store = Store {

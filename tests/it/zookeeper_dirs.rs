@@ -6,7 +6,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use crate::testkit::process::{Dir, ProgramOutput, Server, free_port, program, run_until_exit};
+use crate::testkit::process::{Dir, ProgramOutput, Server, free_port, program, run_until_exit, run_with};
 
 #[test]
 fn zookeeper_samples_keep_data_stats_and_acls() {
@@ -34,6 +34,31 @@ fn zookeeper_3_4_log_without_a_snapshot_needs_trust_empty() {
     let mut server = Server::start(&dir, &config(&dir, port), &[]);
     assert_replies("3.4.14", port);
     assert!(server.stop().success());
+}
+
+#[test]
+fn unmounted_log_volume_is_refused_until_it_is_mounted() {
+    let (dir, port) = (copy_sample("3.10.0", "snapshot."), free_port());
+    let config = format!("{}dataLogDir={}\n", config(&dir, port), dir.path("volume").display());
+    fs::create_dir(dir.path("volume")).unwrap();
+    for (status, output) in [run_until_exit(&dir, &config), run_with(&dir, &["--check", "zoo.cfg"])] {
+        assert!(status == Some(22) && output.contains("mount the volume of dataLogDir"), "{output}");
+    }
+
+    fs::rename(copy_sample("3.10.0", "log.").path("data"), dir.path("volume")).unwrap();
+    let mut server = Server::start(&dir, &config, &[]);
+    assert_replies("3.10.0", port);
+    assert!(server.stop().success());
+}
+
+#[test]
+fn snapshot_restored_by_hand_serves_once_the_log_has_a_directory() {
+    let (dir, port) = (copy_sample("3.10.0", "snapshot."), free_port());
+    let config = format!("{}dataLogDir={}\n", config(&dir, port), dir.path("volume").display());
+    assert!(run_until_exit(&dir, &config).1.contains("Create the directory only if"));
+
+    fs::create_dir_all(dir.path("volume/version-2")).unwrap();
+    assert!(Server::start(&dir, &config, &["fuzzy snapshot without a log"]).stop().success());
 }
 
 fn sample(version: &str) -> PathBuf {

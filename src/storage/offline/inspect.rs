@@ -204,7 +204,7 @@ pub fn check_dirs(disk: &dyn Disk, layout: &Layout, options: &Options) -> Result
 pub fn check_both_dirs(disk: &dyn Disk, layout: &Layout, options: &Options) -> Result<(), Error> {
     let evidence = crate::state::proof::Evidence::read(disk, layout)?;
     match (evidence.snapshots.is_empty(), evidence.logs.is_empty()) {
-        (false, true) => evidence.check_open_log(layout),
+        (false, true) => evidence.check_log_dir(disk, layout).and_then(|()| evidence.check_open_log(layout)),
         (true, false) if !options.trust_empty => {
             Err(Error::LogWithoutSnapshot { data: layout.snapshots(), log: layout.logs() })
         }

@@ -21,12 +21,31 @@ use crate::startup::replay::{apply_repairs, logs_for};
 use crate::startup::verdict::Verdict;
 use crate::state::dynamic_config::StoredMembership;
 use crate::state::file::StateFile;
+use crate::state::proof::Evidence;
 use crate::state::record::StateRecord;
 use crate::state::synced_mark::SyncedMark;
 use crate::state::{committed_mark, epochs};
 use crate::store::{OnDamage, Options};
 use crate::{rewrite, set_aside};
 use quorate_base::{BodyStream, DiskCondition, DiskState, Recovered, RecoveredSnapshot, StateDecoder, Zxid};
+
+/// Like [`prepare_dirs`], but leaves the directory of a lost log missing, so that every start notices the loss.
+pub(crate) fn prepare_start(disk: &dyn Disk, layout: &Layout, options: &Options) -> Result<(), Error> {
+    let (snapshots, logs) = (layout.snapshots(), layout.logs());
+    if options.dir_autocreate
+        && disk.dir_exists(&snapshots)
+        && !disk.dir_exists(&logs)
+        && let Err(damage) = Evidence::read(disk, layout)?.check_log_dir(disk, layout)
+    {
+        refuse_misplaced(disk, &snapshots, "log.", &logs)?;
+        return match options.damage {
+            OnDamage::Refuse => Err(damage.with_remedy()),
+            // For the lock. The log gets its directory once the damage is stored.
+            OnDamage::Report => create_dirs(disk, &layout.log_dir),
+        };
+    }
+    prepare_dirs(disk, layout, options)
+}
 
 /// Creates missing directories, and refuses misplaced files.
 pub(crate) fn prepare_dirs(disk: &dyn Disk, layout: &Layout, options: &Options) -> Result<(), Error> {
@@ -189,9 +208,10 @@ fn record_files<T>(
     options: &Options,
     verdict: &Verdict<T>,
 ) -> Result<(), Error> {
-    // With a record, a log that ends before the snapshot would no longer count as damage.
+    // With a record, a log that is missing or ends before the snapshot would no longer count as damage.
     let evidence = &verdict.evidence;
-    if evidence.record.is_some() || evidence.to_record().is_none() || verdict.history.lacks_log {
+    let lacks_log = verdict.history.lacks_log || !disk.dir_exists(&layout.logs());
+    if evidence.record.is_some() || evidence.to_record().is_none() || lacks_log {
         return Ok(());
     }
 

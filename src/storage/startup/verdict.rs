@@ -76,7 +76,8 @@ impl<T> Verdict<T> {
         let history = find_history(disk, layout, files, (rules, limits), contents)?;
 
         // The first damage is reported. The tree is checked only if the files are intact.
-        let checked = check_files(layout, options, &evidence, &history);
+        let checked = evidence.check_log_dir(disk, layout);
+        let checked = checked.and_then(|()| check_files(layout, options, &evidence, &history));
         let damage = interrupted.or(checked.err()).or(source_damage);
         let found = match damage {
             Some(damage) => Some((DiskCondition::Damaged, damage)),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, exists, remove_file};
 use crate::error::Error;
-use crate::layout::Layout;
+use crate::layout::{Layout, create_dirs};
 use crate::log::LogProgress;
 use crate::state::epochs;
 use crate::state::record::{MembershipSeal, StateRecord};
@@ -44,7 +44,9 @@ impl StateFile {
         self.reset_mark()?;
         self.save()?;
 
+        // After the record: until then, only the missing directory may show that the log is lost.
         let disk = &*self.disk;
+        create_dirs(disk, &self.layout.logs())?;
         epochs::write(disk, &self.layout.snapshots(), self.record.epochs)?;
         for marker in [self.layout.cut_marker(), self.layout.fix_marker()] {
             if exists(disk, &marker).unwrap_or(true) {

@@ -153,6 +153,20 @@ impl Evidence {
         history.replay.is_torn && history.replay.hole.is_none() && history.end().may_precede(self.synced)
     }
 
+    /// Checks that snapshots without a record have a directory for their log. Any snapshot is a valid history by itself,
+    /// also that of the empty tree, so nothing else shows that the volume of the log is not mounted.
+    pub(crate) fn check_log_dir(&self, disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
+        if self.record.is_some() || self.snapshots.is_empty() || disk.dir_exists(&layout.logs()) {
+            return Ok(());
+        }
+        let what = format!(
+            "this directory is missing, although {} has snapshots: mount the volume of dataLogDir. Create the directory \
+             only if these snapshots have no log, as after a restore by hand",
+            layout.snapshots().display()
+        );
+        Err(Error::lost(&layout.logs(), what))
+    }
+
     /// Checks that the log file which was being written is there.
     pub(crate) fn check_open_log(&self, layout: &Layout) -> Result<(), Error> {
         match self.record.as_ref().and_then(|record| record.open_log) {

@@ -54,6 +54,44 @@ fn missing_or_shorter_log_file_is_damage_until_it_is_put_back() {
     }
 }
 
+/// Returns a disk with the snapshot of the empty tree as ZooKeeper leaves it, and nothing of `dataLogDir`.
+fn without_log_volume() -> SimDisk {
+    let disk = SimDisk::new(1);
+    disk.put(&data("snapshot.0"), &written().read(&data("snapshot.0")).unwrap());
+    disk
+}
+
+#[test]
+fn missing_log_directory_is_damage_until_its_volume_is_mounted() {
+    let disk = without_log_volume();
+    assert!(refusal(&disk).contains("mount the volume of dataLogDir"));
+    assert!(!disk.dir_exists(Path::new("/log")));
+    for _ in 0..2 {
+        assert_eq!(condition(&disk), Damaged);
+    }
+
+    disk.put(&log("log.1"), &written().read(&log("log.1")).unwrap());
+    let (_, found) = open_with(&disk, member()).unwrap();
+    assert_eq!((found.state.condition, zxids(&found)), (Complete, vec![1, 2, 3, 4]));
+}
+
+#[test]
+fn member_without_a_log_directory_has_no_vote_until_it_is_refilled() {
+    for ops in 0.. {
+        let disk = without_log_volume();
+        let (mut store, _) = open_with(&disk, member()).unwrap();
+        store.free_space().unwrap();
+        disk.power_off_after(ops);
+        let done = perform(&mut store, [replace(8, OldFiles::Damaged), append(Zxid(9))]);
+        drop(store);
+        disk.crash();
+        assert_eq!(condition(&disk), Damaged, "{ops}");
+        if done.is_ok() {
+            break;
+        }
+    }
+}
+
 #[test]
 fn first_start_derives_the_links_of_existing_files() {
     let disk = without_state(three_epochs());
