@@ -7,13 +7,8 @@ pub trait Mechanism: std::fmt::Debug + Send + Sync {
     /// Starts an exchange with one client.
     fn begin(&self) -> Box<dyn Exchange>;
 
-    /// Checks the text `USER:PASSWORD`. It is always wrong if the mechanism has no passwords.
-    fn check_credential(&self, _credential: &str) -> CredentialState {
-        CredentialState::Wrong
-    }
-
-    /// Returns the login that the text `USER:PASSWORD` stands for, valid or not; `None` if the mechanism has no passwords.
-    fn login_of(&self, _credential: &str) -> Option<Login> {
+    /// Returns the login that the text `USER:PASSWORD` proves; `None` if it is wrong, or the mechanism has no passwords.
+    fn check_credential(&self, _credential: &str) -> Option<Login> {
         None
     }
 
@@ -31,17 +26,6 @@ pub struct Login {
     pub fingerprint: [u8; 32],
 }
 
-/// What a user's name and password are worth.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum CredentialState {
-    Valid {
-        user: String,
-    },
-    /// They were valid on this server earlier.
-    Revoked,
-    Wrong,
-}
-
 /// The server's end of an exchange.
 pub trait Exchange: std::fmt::Debug + Send {
     /// Handles the client's next token.
@@ -52,7 +36,7 @@ pub trait Exchange: std::fmt::Debug + Send {
         None
     }
 
-    /// Returns the login whose password the last token has proven. After [`SaslStep::Failed`], that login is revoked.
+    /// Returns the login whose password the last token has proven.
     fn proven_login(&self) -> Option<Login> {
         None
     }

@@ -11,7 +11,6 @@ pub(crate) mod housekeeper;
 pub(crate) mod inbox;
 pub(crate) mod listeners;
 pub(crate) mod loan;
-pub(crate) mod login_file;
 mod logins;
 mod member_logins;
 pub(crate) mod memory;

@@ -1,4 +1,4 @@
-//! What a server does with clients of SASL when a tenant's password is rotated or revoked.
+//! What a server does with clients of SASL when a tenant's password is rotated or revoked, or a login fails.
 //!
 //! See also: clients without SASL (`tls::digest_logins`), real clients (`tests/system/manual/test_revocation.py`).
 
@@ -12,6 +12,7 @@ use crate::testkit::process::{Dir, Server, free_port};
 use crate::testkit::wait::until;
 
 const ENFORCED: &str = "enforce.auth.enabled=true\nenforce.auth.schemes=sasl\n";
+const AUTH_FAILED: i32 = -115;
 const LOGIN_REQUIRED: i32 = -124;
 /// The xids with which a library and a sidecar of 0.5 log in.
 const LIBRARY: i32 = 1;
@@ -23,6 +24,7 @@ struct Site {
     port: u16,
     admin: u16,
     dir: Dir,
+    config: String,
 }
 
 impl Site {
@@ -43,10 +45,16 @@ impl Site {
             dir.data(),
             path = dir.path("").display()
         );
-        let site =
-            Site { server: Server::start(&dir, &config, &["next passwords refused"]), port, admin, dir };
+        let server = Server::start(&dir, &config, &["next passwords refused"]);
+        let site = Site { server, port, admin, dir, config };
         until("the server is ready", || http(admin, "GET /readyz", "").0 == 200);
         site
+    }
+
+    fn restart(&mut self) {
+        self.server.kill();
+        self.server = Server::start(&self.dir, &self.config, &[]);
+        until("the server is ready", || http(self.admin, "GET /readyz", "").0 == 200);
     }
 
     fn report(&self, path: &str) -> Value {
@@ -159,15 +167,17 @@ fn revoked_password_bars_its_resumed_session_without_a_reply() {
         site.dir.write("apps/shop", "new");
         assert!(shop.is_closed());
 
-        assert_eq!(site.resume(&shop, LIBRARY, "old"), None);
-        until("the session is barred", || site.is_barred(&shop));
+        until("the session is barred", || {
+            assert_eq!(site.resume(&shop, LIBRARY, "old"), None);
+            site.is_barred(&shop)
+        });
         site.dir.write("apps/shop", "old");
         until("the password is back", || site.resume(&shop, LIBRARY, "old") == Some(0));
     }
 }
 
 #[test]
-fn new_sessions_sidecars_and_strangers_get_a_reply_and_bar_nothing() {
+fn new_sessions_and_sidecars_get_a_reply_and_bar_nothing() {
     let site = Site::start(ENFORCED, None);
     let mut lagging = site.connect("old");
     site.dir.write("apps/shop", "new");
@@ -176,7 +186,6 @@ fn new_sessions_sidecars_and_strangers_get_a_reply_and_bar_nothing() {
 
     for _ in 0..3 {
         assert_eq!(site.resume(&lagging, SIDECAR, "old"), Some(LOGIN_REQUIRED));
-        assert_eq!(site.resume(&lagging, LIBRARY, "guess"), Some(LOGIN_REQUIRED));
     }
     assert_eq!(site.resume(&lagging, SIDECAR, "new"), Some(0));
 }
@@ -193,4 +202,70 @@ fn old_password_does_not_bar_a_session_that_has_the_new_one() {
         assert_eq!([(); 3].map(|()| site.resume(&client, LIBRARY, "old")), [None; 3]);
         until("the client is back", || site.resume(&client, LIBRARY, "new") == Some(0));
     }
+}
+
+#[test]
+fn password_that_was_replaced_during_a_restart_gets_no_reply_and_leaves_no_file() {
+    let mut site = Site::start(ENFORCED, None);
+    let shop = site.connect("old");
+    site.server.kill();
+    site.dir.write("apps/shop", "new");
+    site.dir.write("data/quorate-logins", "of 0.6.0");
+    site.restart();
+    assert!(!site.dir.path("data/quorate-logins").exists());
+
+    assert_eq!(site.resume(&shop, LIBRARY, "old"), None);
+    assert!(site.is_barred(&shop));
+    site.server.wait_for("give its client a valid login, or add its user here");
+    site.connect("new");
+    site.dir.write("apps/shop", "old");
+    until("the bar is lifted", || site.resume(&shop, LIBRARY, "old") == Some(0));
+}
+
+#[test]
+fn restart_without_a_scheme_bars_its_sessions_without_a_reply() {
+    let mut site = Site::start("", None);
+    let (shop, digest) = (site.connect("old"), Client::connect(site.port));
+    let plain = site.config.split("java.security").next().unwrap();
+    site.config = format!("{plain}DigestAuthenticationProvider.enabled=false\n");
+    site.restart();
+
+    assert_eq!(site.resume(&shop, LIBRARY, "old"), None);
+    site.server.wait_for("this server has no JAAS file");
+    let resume = || Client::reconnect(site.port, digest.session, &digest.password);
+
+    // A credential that the application adds later is no part of the reconnect.
+    let mut working = resume();
+    assert!(working.data("/").is_ok());
+    assert_eq!(working.authenticate("digest", "bob:b").unwrap(), AUTH_FAILED);
+    assert!(resume().authenticate("digest", "bob:b").is_err());
+    assert!(site.is_barred(&shop) && site.is_barred(&digest));
+}
+
+#[test]
+fn stranger_at_the_address_of_the_owner_bars_nothing() {
+    let site = Site::start(ENFORCED, None);
+    let mut owner = site.connect("old");
+    for _ in 0..3 {
+        assert_eq!(site.resume(&owner, LIBRARY, "guess"), None);
+        assert!(owner.is_closed());
+        owner = Client::reconnect(site.port, owner.session, &owner.password);
+        assert_eq!(log_in(&mut owner, LIBRARY, "old"), Some(0));
+    }
+}
+
+#[test]
+fn login_of_a_sidecar_does_not_keep_the_session_of_an_application_whose_own_login_fails() {
+    let site = Site::start(ENFORCED, None);
+    let mut link = site.connect("old");
+    until("the session is barred", || {
+        let Ok(mut next) = Client::try_reconnect(site.port, link.session, &link.password) else {
+            return true;
+        };
+        assert!(link.is_closed());
+        assert_eq!(log_in(&mut next, SIDECAR, "old"), Some(0));
+        assert_eq!(log_in(&mut next, LIBRARY, "earlier"), None);
+        link = next;
+        false
+    });
 }

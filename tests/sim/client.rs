@@ -449,6 +449,7 @@ impl Client {
 
         match pending.request {
             Request::Check { .. } => self.expects_close = true,
+            Request::Sasl => self.expects_close = false,
             Request::Sync if reply.err == 0 => self.floor = self.floor.max(pending.seen),
             Request::Close if reply.err == 0 => {
                 self.session = None;
@@ -534,6 +535,8 @@ impl Client {
         if let Request::Auth(user) = request {
             self.identities.add(user);
         }
+        // These servers have no SASL, so a login at a reconnect ends the connection instead of getting a reply.
+        self.expects_close |= request == Request::Sasl;
         let identities = self.identities;
         // A guest does not forward that a client is the administrator.
         let is_at_guest = self.guests.contains(&self.last_server);

@@ -195,6 +195,10 @@ impl ConnectionCore {
         self.id
     }
 
+    pub fn accepted_at(&self) -> Millis {
+        self.accepted_at
+    }
+
     /// Returns the granted session, if there is one.
     pub fn granted(&self) -> Option<NegotiatedSession> {
         match self.state {

@@ -1,23 +1,16 @@
-//! The passwords that a server accepts, and those that it has accepted earlier.
+//! The passwords that a server accepts.
 //!
 //! Invariants:
 //! * an ordinary user hides a tenant's user of the same name;
-//! * an empty password is never accepted: it is a template that was not filled in, and everybody knows it;
-//! * revoked passwords stay in memory, since only they can check a response of DIGEST-MD5. Only their hashes may be stored.
+//! * an empty password is never accepted: it is a template that was not filled in, and everybody knows it.
 //!
-//! See also: the exchange (`digest_md5`), the stored form (`login_history`).
+//! See also: the exchange (`digest_md5`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::login_history::LoginHistory;
-use super::{CredentialState, Login, TenantUsers, Users, login_fingerprint};
+use super::{Login, TenantUsers, Users, login_fingerprint};
 use crate::settings::Secret;
 use crate::{hex, is_same_secret};
-
-/// How many of a user's latest revoked passwords an exchange recognizes. Each costs two digests in every failed exchange.
-pub(super) const REVOKED_PER_USER_MAX: usize = 8;
-/// How many revoked passwords are remembered in all.
-const REVOKED_MAX: usize = 4096;
 
 #[derive(Debug)]
 pub struct AcceptedUsers {
@@ -25,12 +18,9 @@ pub struct AcceptedUsers {
     tenants: TenantUsers,
     /// The users that can log in, each with its present password, and then the next one if it has one.
     valid: BTreeMap<String, Vec<Password>>,
-    /// The passwords that were valid earlier in the life of this process, with their users, oldest first.
-    revoked: Vec<(String, Password)>,
-    history: LoginHistory,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 struct Password {
     text: Secret,
     fingerprint: [u8; 32],
@@ -43,18 +33,6 @@ impl AcceptedUsers {
 
     pub fn tenants(&self) -> &TenantUsers {
         &self.tenants
-    }
-
-    pub fn check(&self, login: &Login) -> CredentialState {
-        // The history is searched first, so that the time does not show whether the user exists.
-        let is_known = self.history.has(&login.fingerprint);
-        if self.is_valid(login) {
-            CredentialState::Valid { user: login.user.clone() }
-        } else if is_known {
-            CredentialState::Revoked
-        } else {
-            CredentialState::Wrong
-        }
     }
 
     pub fn is_valid(&self, login: &Login) -> bool {
@@ -91,24 +69,8 @@ impl AcceptedUsers {
             .collect()
     }
 
-    /// Returns whether any password has been revoked in the life of this process.
-    pub fn has_revoked(&self) -> bool {
-        !self.revoked.is_empty()
-    }
-
-    /// Returns the text by which a later process recognizes the present and the revoked logins.
-    pub fn history_text(&self) -> String {
-        self.history.to_text()
-    }
-
     pub(super) fn new(ordinary: Users) -> AcceptedUsers {
-        let mut users = AcceptedUsers {
-            ordinary,
-            tenants: TenantUsers::default(),
-            valid: BTreeMap::new(),
-            revoked: Vec::new(),
-            history: LoginHistory::new(),
-        };
+        let mut users = AcceptedUsers { ordinary, tenants: TenantUsers::default(), valid: BTreeMap::new() };
         users.update();
         users
     }
@@ -123,13 +85,6 @@ impl AcceptedUsers {
         self.update();
     }
 
-    pub(super) fn restore_history(&mut self, text: &str) {
-        let Some(mut history) = LoginHistory::parse(text) else { return };
-        history.record(self.revoked.iter().map(|(_, password)| &password.fingerprint));
-        self.history = history;
-        self.update();
-    }
-
     pub(super) fn names(&self) -> BTreeSet<&str> {
         self.ordinary.iter().chain(self.tenants.present().iter()).map(|(name, _)| name).collect()
     }
@@ -139,29 +94,14 @@ impl AcceptedUsers {
         self.valid_of(user).iter().map(|password| password.text.reveal())
     }
 
-    /// Returns the revoked passwords of a user, latest first.
-    pub(super) fn revoked_passwords(&self, user: &str) -> impl Iterator<Item = &str> {
-        let own = self.revoked.iter().rev().filter(move |(name, _)| name == user);
-        own.map(|(_, password)| password.text.reveal())
-    }
-
     fn valid_of(&self, user: &str) -> &[Password] {
         self.valid.get(user).map_or(&[], Vec::as_slice)
     }
 
-    /// Derives the valid passwords from the users, and remembers those that are no longer among them.
+    /// Derives the valid passwords from the users.
     fn update(&mut self) {
         let valid = self.names().into_iter().map(|user| (user.to_owned(), self.configured_passwords(user)));
-        let valid = BTreeMap::from_iter(valid.filter(|(_, passwords)| !passwords.is_empty()));
-
-        for (user, passwords) in std::mem::replace(&mut self.valid, valid) {
-            self.revoked.extend(passwords.into_iter().map(|password| (user.clone(), password)));
-        }
-        self.revoked
-            .retain(|(user, password)| self.valid.get(user).is_none_or(|valid| !valid.contains(password)));
-        self.revoked.drain(..self.revoked.len().saturating_sub(REVOKED_MAX));
-
-        self.history.record(self.valid.values().flatten().map(|password| &password.fingerprint));
+        self.valid = BTreeMap::from_iter(valid.filter(|(_, passwords)| !passwords.is_empty()));
     }
 
     fn configured_passwords(&self, user: &str) -> Vec<Password> {
@@ -198,13 +138,12 @@ mod tests {
         let connections = [vec![login("old")], vec![login("new")], vec![login("old"), login("new")], vec![]];
         let mut users = AcceptedUsers::new(Users::default());
         users.replace_tenants(shop("old", Some("new")));
-        assert!(connections.iter().all(|logins| users.keeps(logins)) && !users.has_revoked());
+        assert!(connections.iter().all(|logins| users.keeps(logins)));
         let is_old = connections.each_ref().map(|logins| users.with_old_password(logins).contains("shop"));
         assert_eq!(is_old, [true, false, false, false]);
 
         users.replace_tenants(shop("new", None));
         assert_eq!(connections.each_ref().map(|logins| !users.keeps(logins)), is_old);
-        assert_eq!(Vec::from_iter(users.revoked_passwords("shop")), ["old"]);
     }
 
     #[test]
@@ -212,12 +151,11 @@ mod tests {
         let mut users = AcceptedUsers::new(Users::default());
         users.replace_tenants(shop("old", Some("new")));
         users.replace_tenants(shop("old", None));
-        assert_eq!(users.check(&login("new")), CredentialState::Revoked);
-        assert_eq!(users.check(&login("guess")), CredentialState::Wrong);
+        assert!(!users.is_valid(&login("new")));
         assert!(!users.keeps(&[login("new")]) && users.keeps(&[login("new"), login("old")]));
 
         users.replace_tenants(shop("old", Some("new")));
-        assert!(users.is_valid(&login("new")) && users.revoked_passwords("shop").next().is_none());
+        assert!(users.is_valid(&login("new")));
     }
 
     #[test]
@@ -229,19 +167,5 @@ mod tests {
 
         users.replace_ordinary(shop("second", None).present().clone());
         assert!(users.keeps(&[login("first")]) && !users.is_valid(&login("first")));
-    }
-
-    #[test]
-    fn restored_history_recognizes_passwords_that_changed_during_a_restart() {
-        let [mut before, mut after] = [(); 2].map(|()| AcceptedUsers::new(Users::default()));
-        before.replace_tenants(shop("old", Some("next")));
-        after.replace_tenants(shop("new", None));
-        after.restore_history(&before.history_text());
-
-        assert_eq!(
-            ["old", "next"].map(|it| after.check(&login(it))),
-            [const { CredentialState::Revoked }; 2]
-        );
-        assert!(after.is_valid(&login("new")) && after.history.has(&login("new").fingerprint));
     }
 }

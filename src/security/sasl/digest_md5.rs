@@ -14,8 +14,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use md5::{Digest, Md5};
 
-use super::accepted_users::{AcceptedUsers, REVOKED_PER_USER_MAX};
-use super::{CredentialState, Exchange, Login, Mechanism, SaslStep, TenantUsers, Users, login_fingerprint};
+use super::accepted_users::AcceptedUsers;
+use super::{Exchange, Login, Mechanism, SaslStep, TenantUsers, Users, login_fingerprint};
 use crate::settings::Secret;
 use crate::{hex, random_bytes};
 
@@ -90,11 +90,6 @@ impl DigestMd5 {
         self.accepted_mut().replace_tenants(users);
     }
 
-    /// Adds the logins that an earlier process has stored: see [`AcceptedUsers::history_text`].
-    pub fn restore_history(&self, text: &str) {
-        self.accepted_mut().restore_history(text);
-    }
-
     fn accepted_mut(&self) -> RwLockWriteGuard<'_, AcceptedUsers> {
         self.users.write().unwrap_or_else(PoisonError::into_inner)
     }
@@ -117,12 +112,9 @@ impl Mechanism for DigestMd5 {
         Some((names.len(), hex(&login_fingerprint(&names.join("\n"), "")[..8])))
     }
 
-    fn check_credential(&self, credential: &str) -> CredentialState {
-        self.login_of(credential).map_or(CredentialState::Wrong, |login| self.accepted().check(&login))
-    }
-
-    fn login_of(&self, credential: &str) -> Option<Login> {
-        credential.split_once(':').map(|(user, password)| login(user, password))
+    fn check_credential(&self, credential: &str) -> Option<Login> {
+        let (user, password) = credential.split_once(':')?;
+        Some(login(user, password)).filter(|login| self.accepted().is_valid(login))
     }
 }
 
@@ -182,9 +174,6 @@ impl Exchange for Server {
         let Some((password, encode)) =
             proof.find_password::<2>(users.passwords(proof.user), field("response"))
         else {
-            let revoked = users.revoked_passwords(proof.user);
-            let revoked = proof.find_password::<REVOKED_PER_USER_MAX>(revoked, field("response"));
-            self.proven = revoked.map(|(password, _)| login(proof.user, password));
             return SaslStep::Failed("unknown user or wrong password");
         };
         self.proven = Some(login(proof.user, password));

@@ -9,7 +9,6 @@ mod accepted_users;
 mod digest_md5;
 #[cfg(feature = "kerberos")]
 mod gssapi;
-mod login_history;
 mod next_passwords;
 mod users;
 
@@ -18,7 +17,7 @@ pub use digest_md5::{Client, DigestMd5, SaslService, server_proof};
 #[cfg(feature = "kerberos")]
 pub use gssapi::Gssapi;
 pub use next_passwords::{NEXT_FILE, NextPasswords, login_fingerprint};
-pub use quorate_base::sasl::{CredentialState, Exchange, Login, Mechanism, SaslStep};
+pub use quorate_base::sasl::{Exchange, Login, Mechanism, SaslStep};
 pub use users::{TenantUsers, Users};
 
 /// How a Kerberos principal, `primary[/instance]@realm`, is mapped to an id.

@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -37,6 +36,8 @@ pub struct CredentialWatcher {
     ports: ServerTls,
     sasl: Option<(config::Sasl, Authenticator)>,
     logins: Logins,
+    /// Whether the client port has yet to learn of a change, as while the server starts.
+    has_new_users: bool,
     member_logins: MemberLogins,
     health: Arc<Health>,
     admin_token: Option<Arc<AdminToken>>,
@@ -56,6 +57,7 @@ impl CredentialWatcher {
             ports,
             sasl: loaded.config.security.sasl.clone().zip(authenticator),
             logins: Logins::default(),
+            has_new_users: false,
             member_logins: MemberLogins::default(),
             health,
             admin_token: loaded.admin_token.clone(),
@@ -64,8 +66,8 @@ impl CredentialWatcher {
         }
     }
 
-    /// Checks the files each second until `stop`, and notifies `checked` after each check.
-    pub async fn run(mut self, checked: Arc<Notify>, stop: CancellationToken) {
+    /// Checks the files each second until `stop`.
+    pub async fn run(mut self, stop: CancellationToken) {
         let check = async {
             loop {
                 sleep(CHECK_INTERVAL).await;
@@ -80,7 +82,6 @@ impl CredentialWatcher {
                         return warn!(%error, "credential watcher stopped; changed credentials are ignored until a restart");
                     }
                 }
-                checked.notify_one();
             }
         };
         stop.run_until_cancelled(check).await;
@@ -108,7 +109,13 @@ impl CredentialWatcher {
             info!("password of super replaced");
         }
         if let Some((sasl, Authenticator { users: Some(mechanism), .. })) = &self.sasl {
-            self.logins.reload(sasl, mechanism, self.health.clients().as_deref());
+            self.has_new_users |= self.logins.reload(sasl, mechanism);
+        }
+        if self.has_new_users
+            && let Some(clients) = self.health.clients()
+        {
+            clients.on_users_changed();
+            self.has_new_users = false;
         }
         self.member_logins.reload(&self.ports.members);
     }

@@ -1,4 +1,4 @@
-//! Reloads the SASL users of the JAAS file and of `quorate.tenantUsers`, and closes the connections of revoked logins.
+//! Reloads the SASL users of the JAAS file and of `quorate.tenantUsers`.
 //!
 //! Invariants:
 //! * a file that is empty, malformed or unreadable removes nobody;
@@ -9,7 +9,6 @@
 use tracing::{info, warn};
 
 use crate::config::Sasl;
-use crate::net::client::port::ClientPort;
 use crate::startup::credentials::{Accounts, read_accounts, read_next_passwords, read_tenant_users};
 use quorate_security::sasl::{DigestMd5, TenantUsers, Users};
 
@@ -26,16 +25,12 @@ pub struct Logins {
 struct LastRead<T>(Option<Result<T, String>>);
 
 impl Logins {
-    /// Reads the files again. `clients` is `None` while the server starts.
-    pub fn reload(&mut self, sasl: &Sasl, mechanism: &DigestMd5, clients: Option<&ClientPort>) {
-        self.reload_tenants(sasl, mechanism);
-        self.reload_ordinary(sasl, mechanism);
-
-        // At every check, since a connection shows its login only a moment after it has succeeded.
-        clients.into_iter().for_each(ClientPort::close_revoked);
+    /// Reads the files again. Returns whether the users have changed.
+    pub fn reload(&mut self, sasl: &Sasl, mechanism: &DigestMd5) -> bool {
+        self.reload_tenants(sasl, mechanism) | self.reload_ordinary(sasl, mechanism)
     }
 
-    fn reload_tenants(&mut self, sasl: &Sasl, mechanism: &DigestMd5) {
+    fn reload_tenants(&mut self, sasl: &Sasl, mechanism: &DigestMd5) -> bool {
         let current = mechanism.accepted().tenants().clone();
 
         // Unusable next passwords must not delay a revocation. The known ones stay while their present passwords do.
@@ -55,21 +50,23 @@ impl Logins {
                     Vec::from_iter(names(users.present()).filter(|name| users.next_password(name).is_some()));
                 info!(?revoked, ?rotating, "tenant users replaced");
                 mechanism.replace_tenant_users(users);
+                return true;
             }
             Some(Err(reason)) => warn!(reason, "new tenant users refused; keeping the old ones"),
             None => {}
         }
+        false
     }
 
     /// Reloads the JAAS file. A new password closes no connection, so that applications can adopt it one by one.
-    fn reload_ordinary(&mut self, sasl: &Sasl, mechanism: &DigestMd5) {
+    fn reload_ordinary(&mut self, sasl: &Sasl, mechanism: &DigestMd5) -> bool {
         let (current, file) = (mechanism.users(), sasl.file.display());
         let read = match read_accounts(sasl, None) {
             Ok(Some(Accounts::Users(users))) if sasl.file.is_dir() => {
                 Ok(fill_empty_passwords(users, &current))
             }
             Ok(Some(Accounts::Users(users))) => Ok(users),
-            Ok(Some(Accounts::Kerberos { .. })) => return,
+            Ok(Some(Accounts::Kerberos { .. })) => return false,
             Ok(None) => Err(format!("it has no section {}", sasl.section)),
             Err(reason) => Err(reason),
         };
@@ -81,10 +78,12 @@ impl Logins {
                 let revoked = Vec::from_iter(names(&current).filter(|name| !users.has(name)));
                 mechanism.replace(users);
                 info!(%file, ?revoked, "SASL users replaced");
+                return true;
             }
             Some(Err(reason)) => warn!(%file, reason, "new SASL users refused; keeping the old ones"),
             None => {}
         }
+        false
     }
 }
 
@@ -135,7 +134,7 @@ mod tests {
     use super::*;
     use quorate_security::Secret;
     use quorate_security::jaas::DIGEST_MODULE;
-    use quorate_security::sasl::{CredentialState, Mechanism as _, NEXT_FILE, NextPasswords, SaslService};
+    use quorate_security::sasl::{Mechanism as _, NEXT_FILE, NextPasswords, SaslService};
 
     /// Returns a function that runs a number of checks, and returns those of `credentials` that can log in.
     fn checker(
@@ -156,9 +155,8 @@ mod tests {
         let (mut logins, mechanism) =
             (Logins::default(), DigestMd5::new(SaslService::Clients, Users::default()));
         move |count| {
-            (0..count).for_each(|_| logins.reload(&sasl, &mechanism, None));
-            let is_valid =
-                |it: &&str| matches!(mechanism.check_credential(it), CredentialState::Valid { .. });
+            (0..count).for_each(|_| _ = logins.reload(&sasl, &mechanism));
+            let is_valid = |it: &&str| mechanism.check_credential(it).is_some();
             credentials.iter().copied().filter(is_valid).collect()
         }
     }

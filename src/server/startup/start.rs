@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::Signal;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
@@ -45,7 +45,6 @@ use crate::runtime::event_loop::EventLoop;
 use crate::runtime::housekeeper::Housekeeper;
 use crate::runtime::inbox::Inbox;
 use crate::runtime::listeners::{self, BoundPorts, Listeners};
-use crate::runtime::login_file::LoginFile;
 use crate::runtime::peer_transports::PeerTransports;
 use crate::runtime::reload::Reload;
 use crate::runtime::stop::{self, SHUTDOWN_TIMEOUT, TASK_ENDS};
@@ -103,7 +102,6 @@ pub fn serve(args: &ServerArgs, loaded: LoadedConfig, host: Host) -> Result<(), 
         resolver: Resolver::default(),
         addresses: Arc::default(),
         authenticator,
-        credentials_checked: Arc::default(),
         proxy: None,
         attempts: None,
         has_left_ensemble: false,
@@ -137,8 +135,6 @@ struct Startup {
     addresses: Arc<ListenAddresses>,
     /// SASL for clients; `None` if it is not configured.
     authenticator: Option<Authenticator>,
-    /// Notified after each check of the files with credentials.
-    credentials_checked: Arc<Notify>,
     /// The proxy on the client port of a guest; `None` for other servers.
     proxy: Option<Arc<EnsembleProxy>>,
     /// Counts the attempts of a guest to load the data; `None` for other servers.
@@ -167,7 +163,7 @@ impl Startup {
             self.authenticator.clone(),
             Arc::clone(&health),
         );
-        self.tasks.spawn(watcher.run(Arc::clone(&self.credentials_checked), self.shutdown.clone()));
+        self.tasks.spawn(watcher.run(self.shutdown.clone()));
         let has_own_process = reload_signal.is_some();
         self.tasks.spawn(reload.run(reload_signal, self.shutdown.clone()));
         self.tasks.spawn(memory::trim_periodically(Arc::clone(&health), self.shutdown.clone()));
@@ -266,10 +262,10 @@ impl Startup {
             opened.store.begin_member()?;
         }
         config_pointer::write(&self.loaded);
-        if let Some(users) = self.sasl_users() {
-            let file = LoginFile::load(&self.loaded.config.data_dir, users);
-            let task = file.run(Arc::clone(&self.credentials_checked));
-            self.tasks.spawn(self.shutdown.clone().run_until_cancelled_owned(task));
+
+        // 0.6.0 has stored hashes of passwords, which nothing reads. It writes them again after a rollback.
+        for name in ["quorate-logins", "quorate-logins.tmp"] {
+            drop(std::fs::remove_file(self.loaded.config.data_dir.join(name)));
         }
         self.build(opened, identity, health, ports).await.map(Some)
     }

@@ -148,15 +148,11 @@ fn other_commands_keep_a_rotation() {
 }
 
 #[test]
-fn revocation_says_to_stop_the_application_and_ends_both_passwords() {
+fn revocation_ends_both_passwords() {
     for (line, count) in [("setup new-password prod/admin shop", 1), ("setup remove-app prod/admin shop", 0)]
     {
         let (work, old, new) = Workspace::with_rotation();
-        let steps = work.run(line);
-        assert!(
-            ["stop the application", "prod/admin/deploy"].map(|it| steps.find(it).expect(it)).is_sorted()
-        );
-
+        work.run(line);
         work.run(INSTALL);
         assert_eq!(work.accepted(MACHINE, "shop").len(), count, "{line}");
         let mut texts =

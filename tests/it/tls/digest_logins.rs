@@ -116,9 +116,10 @@ fn wrong_password_gives_only_a_digest_identity() {
     site.server.wait_for("unknown user or wrong password");
 
     // Somebody who knows only a session's id cannot shut its client out.
-    let shop = connect_as(site.tls.port, &[SHOP]);
+    let mut shop = connect_as(site.tls.port, &[SHOP]);
     for _ in 0..3 {
         let mut stranger = Client::reconnect(site.tls.port, shop.session, &shop.password);
+        assert!(shop.is_closed());
         assert_eq!(stranger.authenticate("digest", "shop:guess").unwrap(), 0);
         assert!(stranger.data("/") == Err(LOGIN_REQUIRED) && stranger.is_closed());
     }
@@ -183,7 +184,6 @@ fn refused_session_resumes_once_its_login_is_back() {
 fn password_that_was_replaced_during_a_restart_bars_its_session() {
     let mut site = Site::start(ENFORCED);
     let shop = connect_as(site.tls.port, &[SHOP]);
-    until("the logins are stored", || site.dir.path("data/quorate-logins").exists());
     site.server.kill();
     site.dir.write("apps/shop", "new");
     site.server = Server::start(&site.dir, &site.config, &[]);

@@ -266,7 +266,7 @@ def test_leaked_passwords_are_revoked_while_the_application_is_stopped(admin):
 
     for contender in contenders:
         contender.stop()
-    admin.run("new-password prod/admin billing", "First stop the application")
+    admin.run("new-password prod/admin billing")
     admin.prod.install_folders()
     admin.wait_for_logins(accepted=[BUNDLE], refused=["old", "new"])
 

@@ -1,4 +1,4 @@
-"""A password is revoked while its application keeps running, against the advice of the guide."""
+"""A password is revoked while its application keeps running."""
 
 import json
 import re
@@ -13,7 +13,7 @@ from system.clients import examples
 from system.kit.clock import until, within
 from system.kit.programs import last_release
 from system.manual.contenders import LIBRARIES, Judge, Route
-from system.manual.production import CONFIG, CURL, DATA, Production, systemctl
+from system.manual.production import CONFIG, CURL, Production, systemctl
 
 SESSION_SECONDS = 10
 # How long the txns of a refused client are counted.
@@ -96,6 +96,23 @@ def test_holder_with_a_revoked_password_gets_lost(network, command):
     judge.check()
 
 
+def test_curator_gets_lost_if_its_password_is_replaced_during_a_restart(network):
+    prod = Production(network, has_application=False)
+    judge = Judge(prod, SESSION_SECONDS)
+    holder = judge.start("curator")
+    holder.take("job")
+
+    prod.desk.run("quorate setup new-password prod/admin shop")
+    systemctl("stop", *prod.members)
+    prod.install_folders()
+    systemctl("start", *prod.members)
+    prod.wait_for_members()
+
+    judge.start("curator").take("job")
+    judge.check()
+    holder.wait_for("LOST")
+
+
 def test_curator_gets_lost_where_failed_clients_are_allowed(network):
     prod = Production(network, has_application=False)
     for member in prod.members:
@@ -132,29 +149,6 @@ def test_old_digest_password_keeps_no_session_after_restarts(network, library, r
     assert has_expired
     assert rate <= 1.3
     assert client.poll() is None
-
-
-def test_member_without_the_stored_logins_slows_an_old_digest_password(network):
-    prod = Production(network, has_application=False)
-    _start_with_digest(prod, "go")
-    password = prod.desk.path("prod/admin/apps/shop/password").read_text()
-
-    prod.desk.run("quorate setup new-password prod/admin shop")
-    systemctl("stop", *prod.members)
-    for member in prod.members:
-        file = member.path(f"{DATA}/quorate-logins")
-        assert file.stat().st_mode & 0o777 == 0o600
-        assert re.fullmatch(r"([0-9a-f]{64}\n)+", file.read_text())
-        assert password not in file.read_text()
-        file.unlink()
-    prod.install_folders()
-    systemctl("start", *prod.members)
-    prod.wait_for_members()
-
-    # The lower limit shows that the client has kept trying.
-    rate = _txns_per_second(prod)
-    print(f"{rate:.2f} txns a second")
-    assert 0.2 < rate <= 1.3
 
 
 @pytest.mark.parametrize("sidecar", ["last_release", "this_version"])

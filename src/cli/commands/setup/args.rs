@@ -79,7 +79,7 @@ Examples:
   quorate setup rotate-password prod/admin shop
   quorate setup rotate-password prod/admin shop --finish")]
     RotatePassword(RotateArgs),
-    /// Revoke a leaked password at once, and write a new one. Stop the application first.
+    /// Revoke a leaked password at once, and write a new one.
     #[command(after_help = "\
 Examples:
   quorate setup new-password prod/admin shop
@@ -91,7 +91,7 @@ Examples:
         #[arg(value_parser = |name: &str| if name == "super" { Ok(name.to_owned()) } else { parse_app(name) })]
         user: String,
     },
-    /// Remove an application's login. Stop the application first. Its data stays.
+    /// Remove an application's login. Its data stays.
     #[command(after_help = "Examples:\n  quorate setup remove-app prod/admin billing")]
     RemoveApp {
         /// The administrator's folder.

@@ -10,7 +10,7 @@ use super::folders::{CONFIG, EnsembleFolders, Issuance};
 use super::merge::without_members;
 use super::next_steps::{
     print_app_steps, print_context_step, print_deploy_step, print_revocation_check, print_rotation_end,
-    print_rotation_steps, print_stop_step, report,
+    print_rotation_steps, report,
 };
 use super::standbys;
 use crate::commands::data_dirs::OutputFormat;
@@ -54,7 +54,6 @@ pub fn remove_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -
     }
 
     explain!(form, "removed the login of {app}; each member closes its connections once it has its folder")?;
-    print_stop_step(app, form)?;
     print_deploy_step(&folders, form)?;
     standbys::print_repeat_step("remove-app", app, form)?;
     print_revocation_check(&folders, form)?;
@@ -77,7 +76,6 @@ pub fn replace_password(mut folders: EnsembleFolders, user: &str, form: OutputFo
     report(&folders, app.as_slice(), form)?;
 
     explain!(form, "wrote a new password for {user}; each member accepts only that once it has its folder")?;
-    app.iter().try_for_each(|app| print_stop_step(app, form))?;
     print_deploy_step(&folders, form)?;
     let secrets: &[&str] = if app.is_some() { &["apps"] } else { &["super-password", "token"] };
     standbys::print_copy_step(&folders, secrets, form)?;
@@ -85,7 +83,7 @@ pub fn replace_password(mut folders: EnsembleFolders, user: &str, form: OutputFo
 
     if let Some(app) = app {
         let bundle = shell_word(&folders.credentials.bundle(&app));
-        return Ok(explain!(form, "\nGive {bundle} to the application, and start it")?);
+        return Ok(explain!(form, "\nGive {bundle} to the application, and restart it")?);
     }
     explain!(form, "\nWhoever is logged in as super stays so. Close those sessions, if there are any:")?;
     standbys::print_for_both(&folders, &["sessions close --user super"], form)?;

@@ -106,14 +106,6 @@ pub fn print_app_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat)
     Ok(explain!(form, "  quorate tenant add {app} --writer sasl:{app} --context {}", folders.roster.name)?)
 }
 
-/// Prints the step that comes before a member revokes the login of `app`.
-pub fn print_stop_step(app: &str, form: OutputFormat) -> anyhow::Result<()> {
-    Ok(explain!(
-        form,
-        "\nFirst stop the application {app}. Otherwise it may not notice that it loses its locks"
-    )?)
-}
-
 /// Prints the check that finds a machine which still accepts a revoked password or token.
 pub fn print_revocation_check(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
     // With --insecure there are no tenants, so the command would fail.
@@ -131,7 +123,7 @@ pub fn print_rotation_steps(folders: &EnsembleFolders, app: &str, form: OutputFo
     standbys::print_copy_step(folders, &[ADMIN_FILE], form)?;
     explain!(
         form,
-        "\nCheck that every member accepts the new password. Otherwise a lock can get two holders:"
+        "\nCheck that every member accepts the new password. Otherwise clients lose their sessions:"
     )?;
     standbys::print_for_both(folders, &["status"], form)?;
     explain!(

@@ -155,7 +155,7 @@ impl ConnectionCore {
 
     /// Handles a credential. It counts for every later request, and its reply keeps its place in the order. Returns
     /// `None` if the client expects another ensemble: then the connection closes without an error, so that the client
-    /// tries its next server.
+    /// tries its next server. So it does if the credential is refused at a reconnect.
     fn on_auth(&mut self, now: Millis, scheme: Option<&str>, auth: Option<&[u8]>) -> Option<LocalRequest> {
         let schemes = self.schemes();
         let accepted = LocalRequest::HeaderOnly { zxid: Zxid::ZERO, err: 0, then: AfterReply::KeepOpen };
@@ -185,6 +185,9 @@ impl ConnectionCore {
 
         if let Err(code) = added {
             self.service.meters.auth_failures.add(1);
+            if self.close_failed_reconnect() {
+                return None;
+            }
             return Some(self.refuse(code));
         }
         Some(accepted)

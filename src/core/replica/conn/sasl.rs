@@ -4,7 +4,7 @@
 //! * an identity counts for every request read after the last token, and for none before;
 //! * a client that fails the exchange gets an error and is disconnected, unless the settings let it stay without an
 //!   identity;
-//! * a revoked password on a resumed session gets no reply, except from a relay. Any reply stops the Java client, and
+//! * a login that fails at a reconnect gets no reply, except for a relay's own. Any reply stops the Java client, and
 //!   Curator would then never report that its session is lost;
 //! * a `digest` credential is a login only where the password was encrypted, and the client could not work otherwise.
 //!
@@ -15,11 +15,11 @@ use std::sync::Arc;
 use tracing::info;
 
 use super::{ConnectionCore, ConnectionPhase, Transport};
-use crate::proto::{ErrorCode, Id};
+use crate::proto::{ErrorCode, Id, Op};
 use crate::replica::event::{AfterReply, CloseMode, NegotiatedSession};
 use crate::replica::read::LocalRequest;
 use quorate_base::Millis;
-use quorate_base::sasl::{CredentialState, Exchange, Login, Mechanism, SaslStep};
+use quorate_base::sasl::{Exchange, Login, Mechanism, SaslStep};
 use quorate_base::text::printable;
 
 /// How many `digest` credentials of a connection are tried as logins. A wrong one does not end the connection, as a failed
@@ -52,16 +52,19 @@ pub(super) struct LoginState {
     /// The user in the last `digest` credential, for the log.
     digest_user: Option<Box<str>>,
     accepted: Vec<Login>,
-    revoked: Option<Box<RevokedLogin>>,
+    /// Whether a relay has logged in for its application.
+    has_relay_login: bool,
+    /// Whether a failed login has ended the connection of a resumed session.
+    has_failed: bool,
 }
 
-/// A login that was valid until its user was removed or got a new password.
-#[derive(Debug)]
-enum RevokedLogin {
-    /// It has ended the connection.
-    Sasl(Login),
-    /// It does not count if another credential admits the client, since it may be meant for ACLs.
-    Digest(Login),
+/// Whose login has failed on a resumed session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailedClient {
+    /// The session's owner, or a stranger who knows its id.
+    Unknown,
+    /// An application that also logs in itself, after its relay has.
+    BehindRelay,
 }
 
 impl LoginState {
@@ -101,11 +104,20 @@ impl ConnectionCore {
             Some(LocalRequest::Sasl { err: 0, token: token.map(Into::into), then: AfterReply::KeepOpen })
         };
 
-        // To clients, a reply without a token means that the server has no SASL.
-        let Some(sasl) = &service.settings.sasl else { return answer(None) };
+        // Only a relay logs in with a negative xid. It needs each reply, and may be back with a renewed bundle in time.
+        let is_relay = xid < 0;
+
+        let Some(sasl) = &service.settings.sasl else {
+            if !is_relay && self.close_failed_reconnect() {
+                self.record_failure(now, None, "this server has no JAAS file");
+                return None;
+            }
+            // To clients, a reply without a token means that the server has no SASL.
+            return answer(None);
+        };
 
         let mut exchange = self.login.exchange.take().unwrap_or_else(|| sasl.mechanism.begin());
-        let (reason, revoked) = match exchange.step(token) {
+        let reason = match exchange.step(token) {
             SaslStep::Challenge(token) => {
                 self.login.exchange = Some(exchange);
                 return answer(Some(token));
@@ -113,23 +125,17 @@ impl ConnectionCore {
             SaslStep::Done { token, user } => match self.add_auth(sasl.identities_of(&user)) {
                 Ok(()) => {
                     self.login.accept(exchange.proven_login());
+                    self.login.has_relay_login |= is_relay;
                     return answer(token);
                 }
-                Err(_) => ("too many identities", None),
+                Err(_) => "too many identities",
             },
-            SaslStep::Failed(reason) => (reason, exchange.proven_login()),
+            SaslStep::Failed(reason) => reason,
         };
 
-        service.meters.auth_failures.add(1);
-        if let Some(suppressed) = service.rejections.record(now) {
-            let (address, user) = (self.address, exchange.claimed_user().map(loggable));
-            info!(conn = %self.id, from = %address, user = user.as_deref(), reason, suppressed, "client failed to authenticate by SASL");
-        }
-
-        // Only a relay logs in with a negative xid. It needs the reply, and may be back with a renewed bundle in time.
-        if let Some(login) = revoked.filter(|_| xid >= 0 && self.has_resumed_global_session()) {
-            self.login.revoked = Some(Box::new(RevokedLogin::Sasl(login)));
-            self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+        // This also holds with `allowSaslFailedClients`, whose empty reply stops the Java client, too.
+        self.record_failure(now, exchange.claimed_user(), reason);
+        if !is_relay && self.close_failed_reconnect() {
             return None;
         }
 
@@ -157,18 +163,24 @@ impl ConnectionCore {
         let sasl = self.service.settings.sasl.as_ref().filter(|_| may_log_in)?;
         let credential = std::str::from_utf8(credential).ok()?;
 
-        let login = sasl.mechanism.login_of(credential);
-        match sasl.mechanism.check_credential(credential) {
-            CredentialState::Valid { user } => {
-                self.login.accept(login);
-                Some(sasl.identities_of(&user))
-            }
-            CredentialState::Revoked => {
-                self.login.revoked = Some(Box::new(RevokedLogin::Digest(login?)));
-                None
-            }
-            CredentialState::Wrong => None,
+        let login = sasl.mechanism.check_credential(credential)?;
+        let identities = sasl.identities_of(&login.user);
+        self.login.accept(Some(login));
+        Some(identities)
+    }
+
+    /// Closes the connection without a reply if the login that has failed is part of a reconnect, and returns whether it
+    /// is. Libraries log in before their first request, but a relay sends its own requests earlier.
+    pub(super) fn close_failed_reconnect(&mut self) -> bool {
+        let is_before_requests = self.last_operation.op == Op::CreateSession.as_wire()
+            || (self.login.has_relay_login && self.last_operation.xid == 0);
+        if !is_before_requests || !self.has_resumed_global_session() {
+            return false;
         }
+
+        self.login.has_failed = true;
+        self.state = ConnectionPhase::Closed(CloseMode::Immediate);
+        true
     }
 
     /// Returns the session for which the client has tried its logins, also after the connection has closed.
@@ -181,12 +193,11 @@ impl ConnectionCore {
         &self.login.accepted
     }
 
-    /// Returns the revoked login that has kept the client out, if there is one.
-    pub fn revoked_login(&self) -> Option<&Login> {
-        match self.login.revoked.as_deref()? {
-            RevokedLogin::Sasl(login) => Some(login),
-            RevokedLogin::Digest(login) => Some(login).filter(|_| !self.is_admitted),
-        }
+    /// Returns whose failed login has ended this connection, if it has resumed a session that may hold locks.
+    pub fn failed_client(&self) -> Option<FailedClient> {
+        let client =
+            if self.login.has_relay_login { FailedClient::BehindRelay } else { FailedClient::Unknown };
+        self.login.has_failed.then_some(client)
     }
 
     /// Returns how the connection ends after its last reply.
@@ -201,11 +212,12 @@ impl ConnectionCore {
 
     /// Records the refusal of a client that has tried to log in by `digest`. The credential itself is no failure, since a
     /// client of SASL may add one for its ACLs.
-    pub(super) fn record_failed_digest_login(&self, now: Millis) {
+    pub(super) fn record_failed_digest_login(&mut self, now: Millis) {
         if !self.has_failed_digest_login() {
             return;
         }
 
+        self.login.has_failed = self.has_resumed_global_session();
         self.service.meters.auth_failures.add(1);
         if let Some(suppressed) = self.service.rejections.record(now) {
             let reason = match self.transport {
@@ -214,6 +226,14 @@ impl ConnectionCore {
             };
             let user = self.login.digest_user.as_deref();
             info!(conn = %self.id, from = %self.address, user, reason, suppressed, "client failed to authenticate by digest");
+        }
+    }
+
+    fn record_failure(&self, now: Millis, user: Option<&str>, reason: &str) {
+        self.service.meters.auth_failures.add(1);
+        if let Some(suppressed) = self.service.rejections.record(now) {
+            let user = user.map(loggable);
+            info!(conn = %self.id, from = %self.address, user = user.as_deref(), reason, suppressed, "client failed to authenticate by SASL");
         }
     }
 

@@ -128,7 +128,7 @@ pub(super) async fn run(mut stream: AnyStream, proven: Vec<Id>, admitted: Connec
 
     // However the connection has ended, its watches and its share of the limits must be released.
     let now = (clients.server.clock)();
-    clients.record_logins(now, &connection.conn);
+    clients.record_logins(now, &connection.conn, connection.admitted.entry.from);
     connection.reservation = Reservation::default();
     connection.requests.disconnect(&mut connection.conn, now, &connection.admitted).await;
 

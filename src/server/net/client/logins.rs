@@ -1,6 +1,6 @@
 //! Compares the logins of the open connections with the passwords that are valid now.
 //!
-//! See also: changes of the users (`runtime::logins`), clients that return (`revoked_sessions`).
+//! See also: changes of the users (`runtime::logins`), clients that return (`barred_sessions`).
 
 use std::collections::BTreeMap;
 
@@ -13,16 +13,18 @@ use crate::net::lock;
 use quorate_security::sasl::NextPasswords;
 
 impl ClientPort {
-    /// Closes the connections of users for which none of their passwords is valid any more.
-    pub fn close_revoked(&self) {
-        let Some(users) = self.context.sasl_users.as_ref().filter(|users| users.accepted().has_revoked())
-        else {
-            return;
-        };
-        for (_, entry) in self.entries() {
-            if !users.accepted().keeps(&lock(&entry.logins)) {
-                entry.abort.cancel();
-            }
+    /// Closes the connections whose logins are revoked, and lets each barred session try its login again.
+    pub fn on_users_changed(&self) {
+        lock(&self.barred_sessions).lift_all((self.server.clock)());
+        self.entries().iter().for_each(|(_, entry)| self.close_if_revoked(entry));
+    }
+
+    /// Closes a connection if none of its passwords for one of its users is valid any more.
+    pub(super) fn close_if_revoked(&self, entry: &ConnectionEntry) {
+        if let Some(users) = &self.context.sasl_users
+            && !users.accepted().keeps(&lock(&entry.logins))
+        {
+            entry.abort.cancel();
         }
     }
 

@@ -13,6 +13,7 @@
 //! See also: executing requests (`replica`).
 
 pub mod accept;
+mod barred_sessions;
 mod connection;
 mod cork;
 pub mod ensemble_proxy;
@@ -20,7 +21,6 @@ mod frame_writer;
 mod frames;
 mod logins;
 mod mailbox;
-mod revoked_sessions;
 
 pub mod audit;
 pub mod connection_lists;

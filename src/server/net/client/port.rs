@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+use super::barred_sessions::BarredSessions;
 use super::entry::ConnectionEntry;
-use super::revoked_sessions::RevokedSessions;
 use super::traffic::TrafficProbes;
 use crate::config::{ConnectionSettings, X509};
 use crate::handle::ServerHandle;
@@ -57,7 +57,7 @@ pub struct ClientPort {
     pub(super) request_budget: RequestBudget,
     pub(super) shared_parts: SharedParts,
     pub(crate) refusals: SessionRefusals,
-    pub(super) revoked_sessions: Mutex<RevokedSessions>,
+    pub(super) barred_sessions: Mutex<BarredSessions>,
     pub traffic: TrafficProbes,
     pub recorder: SessionRecorder,
     is_serving: AtomicBool,
@@ -110,7 +110,7 @@ impl ClientPort {
             context,
             shared_parts: SharedParts::default(),
             refusals: SessionRefusals::default(),
-            revoked_sessions: Mutex::default(),
+            barred_sessions: Mutex::default(),
             traffic: TrafficProbes::default(),
             recorder: SessionRecorder::default(),
             is_serving: AtomicBool::new(false),

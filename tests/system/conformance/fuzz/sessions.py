@@ -342,6 +342,8 @@ class Sessions:
                 self.connect(s, o)
             if not self.ping(s, o):
                 self.connect(s, o)
+                # Quorate does not reply to a refused credential that is the first frame of a reconnect.
+                self.ping(s, o)
 
     def send_ops(self, s, ops):
         out, want = b"", {}

@@ -106,6 +106,9 @@ impl Connection {
         self.published_count = count;
         logins.clone_into(&mut lock(&self.admitted.entry.logins));
 
+        // The users may have changed between the login and now, when nobody else could see it.
+        self.admitted.clients.close_if_revoked(&self.admitted.entry);
+
         let infos = acl::client_infos(identities).into_iter();
         let named = infos.filter(|info| info.scheme != "ip" && !info.user.is_empty()).take(USERS_MAX);
         let users = named.map(|info| format!("{}:{:.USER_CHARS_MAX$}", info.scheme, info.user)).collect();

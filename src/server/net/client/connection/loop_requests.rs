@@ -108,7 +108,7 @@ impl LoopRequests {
                 Event::ClientConnected(_, request) => {
                     // The server's own connection resumes a barred session, to close it for an administrator.
                     let is_super = conn.identities().iter().any(|id| id.scheme == "super");
-                    if (!is_super && clients.is_revoked(request.session))
+                    if (!is_super && clients.is_barred(request.session, admitted.entry.from))
                         || !admitted.has_memory_for(request.session, conn.identities())
                         || !clients.try_admit_session(request.session)
                     {
