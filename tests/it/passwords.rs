@@ -8,6 +8,7 @@ use quorate_security::{Secret, hex};
 use serde_json::{Value, json};
 
 use crate::testkit::client::{Client, http};
+use crate::testkit::ensemble::authenticate;
 use crate::testkit::process::{Dir, Server, free_port};
 use crate::testkit::wait::until;
 
@@ -268,4 +269,24 @@ fn login_of_a_sidecar_does_not_keep_the_session_of_an_application_whose_own_logi
         link = next;
         false
     });
+}
+
+#[test]
+fn new_password_closes_the_connections_of_superusers_but_not_of_ordinary_users() {
+    let site = Site::start(&format!("{ENFORCED}superUser=root\n"), None);
+    let log_in = |user, password| {
+        let mut client = Client::connect(site.port);
+        (authenticate(&mut client, user, password) == 0).then_some(client)
+    };
+    let write = |password| ["users/bob", "users/root", "secret"].map(|file| site.dir.write(file, password));
+    write("secret");
+    until("the users are loaded", || log_in("bob", "secret").and(log_in("root", "secret")).is_some());
+    let mut clients = ["bob", "root", "super"].map(|user| log_in(user, "secret").unwrap());
+
+    // Requests keep the sessions from expiring, which would close the connections, too.
+    write("new");
+    until("only bob is connected", || {
+        clients.each_mut().map(|it| it.try_data("/").is_ok()) == [true, false, false]
+    });
+    assert!(log_in("bob", "new").is_some() && clients[0].data("/").is_ok());
 }

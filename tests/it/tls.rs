@@ -198,8 +198,19 @@ fn changed_super_password_needs_no_restart() {
     };
     assert_eq!((is_super("one"), is_super("two")), (true, false));
 
+    let [mut old, mut other] = ["super:one", "super:wrong"].map(|credential| {
+        let mut client = Client::connect(port);
+        client.authenticate("digest", credential).unwrap();
+        client
+    });
     dir.write("super", "two\n");
     server.wait_for("password of super replaced");
+
+    // Requests keep the sessions from expiring, which would close the connections, too.
+    until("the old password has lost its connection", || {
+        other.data("/").is_ok() && old.try_data("/").is_err()
+    });
+    assert!(other.data("/").is_ok());
     assert_eq!((is_super("one"), is_super("two")), (false, true));
     assert!(server.stop().success());
 }

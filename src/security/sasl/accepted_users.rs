@@ -40,10 +40,14 @@ impl AcceptedUsers {
     }
 
     /// Returns whether a connection with these logins may stay: one password of each of its users must still be valid.
-    /// An ordinary user need only exist, so that applications can adopt its new password one by one.
-    pub fn keeps(&self, logins: &[Login]) -> bool {
+    /// An ordinary user need only exist, so that applications can adopt its new password one by one. That does not hold
+    /// for `super`, which matches every `sasl` entry of an ACL, and for the `super_users`.
+    pub fn keeps(&self, logins: &[Login], super_users: &[String]) -> bool {
         let has_valid = |user: &str| logins.iter().any(|login| login.user == user && self.is_valid(login));
-        logins.iter().all(|login| self.ordinary.has(&login.user) || has_valid(&login.user))
+        let is_super = |user: &String| user == "super" || super_users.contains(user);
+        logins
+            .iter()
+            .all(|Login { user, .. }| has_valid(user) || (self.ordinary.has(user) && !is_super(user)))
     }
 
     /// Returns the users whose finished rotation would close a connection with these logins.
@@ -138,12 +142,12 @@ mod tests {
         let connections = [vec![login("old")], vec![login("new")], vec![login("old"), login("new")], vec![]];
         let mut users = AcceptedUsers::new(Users::default());
         users.replace_tenants(shop("old", Some("new")));
-        assert!(connections.iter().all(|logins| users.keeps(logins)));
+        assert!(connections.iter().all(|logins| users.keeps(logins, &[])));
         let is_old = connections.each_ref().map(|logins| users.with_old_password(logins).contains("shop"));
         assert_eq!(is_old, [true, false, false, false]);
 
         users.replace_tenants(shop("new", None));
-        assert_eq!(connections.each_ref().map(|logins| !users.keeps(logins)), is_old);
+        assert_eq!(connections.each_ref().map(|logins| !users.keeps(logins, &[])), is_old);
     }
 
     #[test]
@@ -152,7 +156,7 @@ mod tests {
         users.replace_tenants(shop("old", Some("new")));
         users.replace_tenants(shop("old", None));
         assert!(!users.is_valid(&login("new")));
-        assert!(!users.keeps(&[login("new")]) && users.keeps(&[login("new"), login("old")]));
+        assert!(!users.keeps(&[login("new")], &[]) && users.keeps(&[login("new"), login("old")], &[]));
 
         users.replace_tenants(shop("old", Some("new")));
         assert!(users.is_valid(&login("new")));
@@ -166,6 +170,6 @@ mod tests {
         assert!(users.tenant_fingerprints().is_empty() && users.next_fingerprints().is_empty());
 
         users.replace_ordinary(shop("second", None).present().clone());
-        assert!(users.keeps(&[login("first")]) && !users.is_valid(&login("first")));
+        assert!(users.keeps(&[login("first")], &[]) && !users.is_valid(&login("first")));
     }
 }

@@ -107,6 +107,7 @@ impl CredentialWatcher {
         }
         if self.super_user.as_ref().is_some_and(|user| user.reload()) {
             info!("password of super replaced");
+            self.has_new_users = true;
         }
         if let Some((sasl, Authenticator { users: Some(mechanism), .. })) = &self.sasl {
             self.has_new_users |= self.logins.reload(sasl, mechanism);

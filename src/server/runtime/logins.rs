@@ -58,7 +58,7 @@ impl Logins {
         false
     }
 
-    /// Reloads the JAAS file. A new password closes no connection, so that applications can adopt it one by one.
+    /// Reloads the JAAS file. A new password closes only the connections of a superuser.
     fn reload_ordinary(&mut self, sasl: &Sasl, mechanism: &DigestMd5) -> bool {
         let (current, file) = (mechanism.users(), sasl.file.display());
         let read = match read_accounts(sasl, None) {

@@ -19,7 +19,6 @@ pytestmark = pytest.mark.ci
 
 # Patterns of `PAGE: COMMAND` for the commands that this case leaves to others.
 RUN_ELSEWHERE = {
-    "applications: .*--user super": "test_leaks.py",
     "backup: .*(recover|copy.gz|>epoch)": "test_copies.py",
     "members: .*(rebuild|iptables|prod.old)": "test_removed_machine.py, and tests/it/setup.rs",
     "(upgrading|troubleshooting): (helm|kubectl|quorate crds)": "they are for Kubernetes",

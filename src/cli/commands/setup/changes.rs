@@ -85,8 +85,6 @@ pub fn replace_password(mut folders: EnsembleFolders, user: &str, form: OutputFo
         let bundle = shell_word(&folders.credentials.bundle(&app));
         return Ok(explain!(form, "\nGive {bundle} to the application, and restart it")?);
     }
-    explain!(form, "\nWhoever is logged in as super stays so. Close those sessions, if there are any:")?;
-    standbys::print_for_both(&folders, &["sessions close --user super"], form)?;
     Ok(explain!(
         form,
         "\nThe admin token is new, too. Your context needs no change; update any copy of {}, as for backups",

@@ -43,6 +43,8 @@ pub struct ConnectionEntry {
     pub(super) client: Mutex<Option<Arc<Client>>>,
     /// Every login by password that has succeeded.
     pub(super) logins: Mutex<Vec<Login>>,
+    /// The `digest` ids of a client that has become `super` by one of them.
+    pub(super) super_digests: Mutex<Vec<String>>,
 }
 
 impl ConnectionEntry {
@@ -60,6 +62,7 @@ impl ConnectionEntry {
             connection_stats: ConnectionStats::new((server.now)()),
             client: Mutex::default(),
             logins: Mutex::default(),
+            super_digests: Mutex::default(),
         }
     }
 

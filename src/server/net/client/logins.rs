@@ -21,11 +21,22 @@ impl ClientPort {
 
     /// Closes a connection if none of its passwords for one of its users is valid any more.
     pub(super) fn close_if_revoked(&self, entry: &ConnectionEntry) {
-        if let Some(users) = &self.context.sasl_users
-            && !users.accepted().keeps(&lock(&entry.logins))
-        {
+        if self.has_revoked_login(entry) || self.has_revoked_super_digest(entry) {
             entry.abort.cancel();
         }
+    }
+
+    fn has_revoked_login(&self, entry: &ConnectionEntry) -> bool {
+        let (Some(users), Some(sasl)) = (&self.context.sasl_users, &self.server.service.settings.sasl) else {
+            return false;
+        };
+        !users.accepted().keeps(&lock(&entry.logins), &sasl.super_users)
+    }
+
+    fn has_revoked_super_digest(&self, entry: &ConnectionEntry) -> bool {
+        let Some(valid) = &self.server.service.settings.schemes.super_digest else { return false };
+        let digests = lock(&entry.super_digests);
+        !digests.is_empty() && !digests.contains(&valid.current())
     }
 
     /// Returns whether the finish of a rotation would close this connection.

@@ -105,6 +105,11 @@ impl Connection {
         let Some(granted) = self.conn.granted().filter(|_| count != self.published_count) else { return };
         self.published_count = count;
         logins.clone_into(&mut lock(&self.admitted.entry.logins));
+        if identities.iter().any(|id| id.scheme == "super" && id.id.is_empty()) {
+            // The server's own connection may have a `digest` id, but one without a hash.
+            let digests = identities.iter().filter(|id| id.scheme == "digest" && id.id.contains(':'));
+            *lock(&self.admitted.entry.super_digests) = digests.map(|id| id.id.to_string()).collect();
+        }
 
         // The users may have changed between the login and now, when nobody else could see it.
         self.admitted.clients.close_if_revoked(&self.admitted.entry);
