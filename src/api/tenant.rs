@@ -28,6 +28,17 @@ pub struct TenantSpec {
     pub owner: Option<String>,
 }
 
+impl TenantSpec {
+    /// Returns this entry with a fence that admits nobody.
+    pub fn to_closed(&self) -> TenantSpec {
+        TenantSpec { mode: TenantMode::Enforce, writers: Vec::new(), readers: Vec::new(), ..self.clone() }
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.mode == TenantMode::Enforce && self.writers.is_empty() && self.readers.is_empty()
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TenantMode {
@@ -69,13 +80,15 @@ pub struct TenantChange {
     pub adopts_data: bool,
 }
 
-/// The order to remove a tenant.
+/// The order to remove a tenant. By default, a fence that protects data stays, with an entry that admits nobody.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TenantRemoval {
     /// The version that the entry must have.
     pub version: i32,
     pub deletes_data: bool,
+    /// Whether the fence goes although the data stays, which only its ACLs then protect.
+    pub opens_data: bool,
 }
 
 /// The tenants as one member sees them.

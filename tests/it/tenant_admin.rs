@@ -275,6 +275,30 @@ fn concurrent_tenants_never_overlap_and_data_is_deleted_in_batches() {
 }
 
 #[test]
+fn removal_keeps_the_fence_around_data_until_it_is_opened() {
+    let site = Site::new();
+    let _server = site.start(ON);
+    let (mut alice, mut stranger) = (site.login("alice", "a"), Client::connect(site.port));
+    let remove = |name: &str, removal: Value| {
+        site.request(&format!("DELETE /v1/tenants/{name}"), TOKEN, &removal.to_string()).0
+    };
+    assert_eq!(["a", "empty"].map(|name| site.put(name, &format!("/{name}"), None)), [200; 2]);
+    let trial = json!({"spec": {"path": "/trial", "mode": "report"}}).to_string();
+    assert_eq!(site.request("PUT /v1/tenants/trial", TOKEN, &trial).0, 200);
+    assert_eq!(["/a/x", "/trial/x"].map(|path| alice.create(path, b"")), [0; 2]);
+
+    let statuses =
+        ["a", "a", "empty", "empty", "trial", "trial"].map(|name| remove(name, json!({"version": 0})));
+    assert_eq!(statuses, [200, 200, 200, 404, 200, 404]);
+    assert_eq!((alice.data("/a/x"), stranger.data("/a/x")), (Err(NO_AUTH), Err(NO_AUTH)));
+    assert!(stranger.data("/trial/x").is_ok());
+
+    assert_eq!(remove("a", json!({"version": 1, "opensData": true, "deletesData": true})), 400);
+    assert_eq!(remove("a", json!({"version": 1, "opensData": true})), 200);
+    assert!(stranger.data("/a/x").is_ok());
+}
+
+#[test]
 fn removed_tenant_user_is_disconnected_and_no_other() {
     let site = Site::new();
     let logins = site.dir.path("logins");

@@ -112,6 +112,17 @@ pub const CHANGES: &[(&str, &str)] = &[
     ("quorate tenant remove solr --yes; quorate get /apps/solr/a", "…opens /apps/solr…tenants: none…\nsecret"),
     ("! quorate tenant add solr --path /apps/solr --writer sasl:bob 2>&1", "…--adopt…"),
     ("quorate tenant add solr --path /apps/solr --writer sasl:bob --adopt; ! quorate get /apps/solr/a", "…"),
+    (
+        "quorate tenant remove solr --yes; ! quorate get /apps/solr/a && ! quorate get /a --context solr",
+        "tenant solr closed…/apps/solr…--open-data\ntenants: 1, isolated…",
+    ),
+    ("! quorate tenant add b --path /apps/solr --writer sasl:alice --adopt 2>&1", "…add solr --path /apps/solr`…"),
+    (
+        "quorate tenant add solr --path /apps/solr --writer sasl:bob; quorate get /a --context solr",
+        "tenant solr added again…secret",
+    ),
+    ("quorate tenant remove solr --open-data --yes; quorate get /apps/solr/a", "…opens…tenants: none…\nsecret"),
+    ("quorate tenant add solr --path /apps/solr --writer sasl:bob --adopt", "…"),
     ("! quorate tenant remove solr --delete-data 2>&1", "…nothing was changed…deletes /apps/solr…"),
     ("quorate tenant remove solr --delete-data --dry-run; quorate get /a --context solr", "…would be…secret"),
     // The entry becomes one of the operator.
@@ -123,6 +134,7 @@ pub const CHANGES: &[(&str, &str)] = &[
     ("! quorate tenant remove solr --yes 2>&1", "…the CoordinationTenant search/solr…"),
     ("quorate tenant remove solr --delete-data --yes --force; quorate ls /apps", "…tenants: none…\n[]"),
     ("quorate tenant add slor --writer sasl:bob --adopt 2>&1", "warning: /slor had no data…(1 node, 0 B)…"),
+    ("quorate tenant remove slor --yes", "tenant slor removed; it has no data\ntenants: none…"),
 ];
 
 /// Shows that the tenant of [`SETUP`] has its data, its usage and its fence.

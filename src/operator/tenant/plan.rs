@@ -162,7 +162,7 @@ impl<'a> Planner<'a> {
                 ));
             }
             if let Some(entry) = state.entry_of(tenant) {
-                let removal = TenantRemoval { version: entry.version, deletes_data };
+                let removal = TenantRemoval { version: entry.version, deletes_data, opens_data: false };
                 self.claimed_entries.insert(entry.name.clone());
                 self.actions.push(TenantAction::DeleteData(entry.name.clone(), removal));
             }

@@ -23,7 +23,7 @@ pub struct TenantArgs {
 
 #[derive(Debug, clap::Subcommand)]
 pub enum TenantCommand {
-    /// Create a path that only certain identities can use.
+    /// Create a path that only certain identities can use, or reopen that of a removed tenant.
     #[command(after_help = "\
 Examples:
   quorate tenant add solr --writer sasl:solr --reader ip:10.0.0.0/8
@@ -40,9 +40,10 @@ Examples:
   quorate tenant set kafka --mode enforce
   quorate tenant set solr --writer sasl:solr2 --revoke sasl:solr --bytes none")]
     Set(SetArgs),
-    /// Remove a tenant, and either delete its data or leave that to its ACLs.
+    /// Remove a tenant. Its data stays closed to all but super, unless you delete or open it.
     #[command(after_help = "\
 Examples:
+  quorate tenant remove solr
   quorate tenant remove solr --delete-data --dry-run")]
     Remove(RemoveArgs),
 }
@@ -101,6 +102,9 @@ pub struct RemoveArgs {
     /// Delete the tenant's path and all nodes below it.
     #[arg(long)]
     pub delete_data: bool,
+    /// Lift the fence, so that only ACLs protect the data.
+    #[arg(long, conflicts_with = "delete_data")]
+    pub open_data: bool,
     /// Accept a tenant of the operator, whose resource is gone.
     #[arg(long)]
     pub force: bool,

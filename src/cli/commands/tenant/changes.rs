@@ -33,14 +33,11 @@ pub fn add(args: &AddArgs) -> anyhow::Result<()> {
 
     // The server checks these, too, but a dry run does not reach it.
     let mut list = fetch(&endpoint)?;
-    ensure!(!list.tenants.contains_key(name), "tenant {name} exists; change it with `quorate tenant set`");
-    for TenantReport { name, spec: TenantSpec { path, .. }, .. } in list.tenants.values() {
-        let overlaps = is_within(path, &spec.path) || is_within(&spec.path, path);
-        ensure!(!overlaps, "{} overlaps {path} of tenant {name}", spec.path);
-    }
+    let removed = check_vacancy(&list, name, &spec.path)?;
 
     warn_of_unknown_users(&list, &spec, &TenantSpec::default());
-    let change = TenantChange { spec, version: None, adopts_data: args.adopt };
+    let change =
+        TenantChange { spec, version: removed.as_ref().map(|it| it.version), adopts_data: args.adopt };
     if !confirm.dry_run {
         call(list.put(name, &change)).map_err(|error| match error.downcast_ref() {
             Some(KnownRefusal::PathExists(_)) if !args.adopt => {
@@ -51,12 +48,14 @@ pub fn add(args: &AddArgs) -> anyhow::Result<()> {
     }
 
     let mut done = format!("added at {}", change.spec.path);
-    if confirm.dry_run && !args.adopt {
+    if let Some(removed) = &removed {
+        done = format!("added again at {}", data_of(removed));
+    } else if confirm.dry_run && !args.adopt {
         done.push_str(", unless that path exists");
     } else if !confirm.dry_run && args.adopt {
         // A mistyped path is created, while the intended one stays open.
         let tenant = find(&fetch(&endpoint).context("the tenant was added, but cannot be listed")?, name)?;
-        if tenant.nodes <= 1 && tenant.bytes == 0 {
+        if is_empty(&tenant) {
             eprintln!("warning: {} had no data to adopt; is it the right path?", change.spec.path);
         }
         done = format!("added at {}", data_of(&tenant));
@@ -110,12 +109,79 @@ pub fn remove(args: &RemoveArgs) -> anyhow::Result<()> {
         check_unowned(&tenant)?;
     }
 
-    let effect = if args.delete_data { format!("deletes {}", data_of(&tenant)) } else { opening(&tenant) };
+    // The mode `report` has no fence that could stay.
+    let opens_data = !args.delete_data && (args.open_data || tenant.spec.mode == TenantMode::Report);
+    if !args.delete_data && !opens_data {
+        let effect = format!("closes {} to all but super", data_of(&tenant));
+        require_consent(&args.change, &target, &list, &effect)?;
+        return close(&args.change, &target, list, tenant);
+    }
+
+    let effect = if opens_data { opening(&tenant) } else { format!("deletes {}", data_of(&tenant)) };
     require_consent(&args.change, &target, &list, &effect)?;
     if !confirm.dry_run {
-        call(list.remove(name, TenantRemoval { version: tenant.version, deletes_data: args.delete_data }))?;
+        let removal = TenantRemoval { version: tenant.version, deletes_data: args.delete_data, opens_data };
+        call(list.remove(name, removal))?;
     }
     print_result(&args.change, &list, &tenant.spec, &format!("removed, which {effect}"))
+}
+
+/// Shuts everybody out of a tenant, and removes its entry if it has no data. A member of 0.6.0 would lift the fence at a
+/// removal, so the first step is a change.
+fn close(
+    args: &ChangeArgs,
+    target: &AdminTarget,
+    mut list: TenantList,
+    mut tenant: TenantReport,
+) -> anyhow::Result<()> {
+    let (name, spec) = (&args.name, tenant.spec.to_closed());
+    if !args.confirm.dry_run {
+        let change = TenantChange { spec: spec.clone(), version: Some(tenant.version), adopts_data: false };
+        call(list.put(name, &change))?;
+
+        // Only now can no client add data.
+        list = fetch(&target.endpoint).context("the tenant is closed, but cannot be listed")?;
+        tenant = find(&list, name)?;
+        ensure!(tenant.spec.is_closed(), "the tenant {name} has changed meanwhile; try again");
+        if is_empty(&tenant) {
+            call(list.remove(name, TenantRemoval { version: tenant.version, ..TenantRemoval::default() }))?;
+        }
+    }
+
+    let done = if is_empty(&tenant) {
+        "removed; it has no data".to_owned()
+    } else {
+        format!(
+            "closed, and stays listed: only super can use {}. To remove it, add --delete-data or --open-data",
+            data_of(&tenant)
+        )
+    };
+    print_result(args, &list, &spec, &done)
+}
+
+/// Fails if a tenant has the name or the path. Returns the entry that a removed tenant with both has left.
+fn check_vacancy(list: &TenantList, name: &str, path: &str) -> anyhow::Result<Option<TenantReport>> {
+    let is_removed = |tenant: &TenantReport| tenant.spec.is_closed() && tenant.spec.owner.is_none();
+    let overlaps = |it: &&TenantReport| is_within(&it.spec.path, path) || is_within(path, &it.spec.path);
+    let Some(other) = list.tenants.get(name).or_else(|| list.tenants.values().find(overlaps)) else {
+        return Ok(None);
+    };
+
+    let (other_name, other_path) = (printable(&other.name), printable(&other.spec.path));
+    if !is_removed(other) {
+        ensure!(other.name != name, "tenant {name} exists; change it with `quorate tenant set`");
+        bail!("{path} overlaps {other_path} of tenant {other_name}");
+    }
+    ensure!(
+        other.name == name && other.spec.path == path,
+        "the removed tenant {other_name} keeps {other_path} closed; reopen it with `quorate tenant add {other_name} \
+         --path {other_path}`, or run `quorate tenant remove {other_name}` with --delete-data or --open-data"
+    );
+    Ok(Some(other.clone()))
+}
+
+fn is_empty(tenant: &TenantReport) -> bool {
+    tenant.nodes <= 1 && tenant.bytes == 0
 }
 
 /// Warns of the SASL users that `spec` adds to `old`, and that no member has among the users of tenants.

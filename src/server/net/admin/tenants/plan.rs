@@ -4,7 +4,8 @@
 //! * each write of an entry raises the version of their parent, so a step fails if any tenant has changed since it was
 //!   planned;
 //! * a node that was planted in the place of an entry is deleted, and never sealed;
-//! * a tenant's data is deleted only while everybody is shut out, and its entry last.
+//! * a tenant's data is deleted only while everybody is shut out, and its entry last;
+//! * a fence around data is lifted only by an order to open that data.
 
 use hyper::StatusCode;
 use serde_json::json;
@@ -67,6 +68,9 @@ impl Planner {
         validate_name(name).map_err(invalid)?;
         if let Order::Change(change) = &order {
             validate_spec(&change.spec).map_err(invalid)?;
+        }
+        if let Order::Remove(TenantRemoval { deletes_data: true, opens_data: true, .. }) = order {
+            return Err(invalid("a removal either deletes the data or opens it"));
         }
         let entry_path = format!("{TENANTS_PATH}/{name}");
         Ok(Planner { name: name.to_owned(), entry_path, order, frame_bytes_max, created: None })
@@ -140,28 +144,28 @@ impl Planner {
     }
 
     fn remove(&self, tree: &Tree, removal: TenantRemoval, entry: &Entry<'_>) -> Result<Step, Refusal> {
-        let closed = TenantSpec {
-            mode: TenantMode::Enforce,
-            writers: Vec::new(),
-            readers: Vec::new(),
-            ..entry.spec.clone()
-        };
-        let is_closed = *entry.spec == closed;
+        // A fence in the mode `report` has refused nobody, and closing it would lock out live clients.
+        let keeps_fence = !removal.opens_data && entry.spec.mode == TenantMode::Enforce;
+        let (must_close, is_closed) = (removal.deletes_data || keeps_fence, entry.spec.is_closed());
 
-        // The first step of a removal with data raises the version itself.
-        let has_begun =
-            removal.deletes_data && is_closed && entry.stat.version == removal.version.wrapping_add(1);
+        // The step that closes the entry raises the version itself.
+        let has_begun = must_close && is_closed && entry.stat.version == removal.version.wrapping_add(1);
         if entry.stat.version != removal.version && !has_begun {
             return Err(self.outdated());
         }
 
-        let has_data_to_delete = removal.deletes_data && tree.node(&closed.path).is_some();
+        // Even an empty path is closed first, since its writers could fill it before the entry is deleted.
+        let node = tree.node(&entry.spec.path);
+        let has_data =
+            node.as_ref().is_some_and(|it| it.stat().data_length > 0 || it.children().next().is_some());
         let child = tree.node(&self.entry_path).and_then(|node| node.children().next());
-        Ok(if has_data_to_delete && is_closed {
-            self.delete_batch(tree, &closed.path)
-        } else if has_data_to_delete {
-            let writes = vec![raise_parent_version(tree), self.set_entry(entry, &closed)];
+        Ok(if must_close && !is_closed {
+            let writes = vec![raise_parent_version(tree), self.set_entry(entry, &entry.spec.to_closed())];
             self.prepare_parent(tree).unwrap_or(Step::Prepare(writes))
+        } else if removal.deletes_data && node.is_some() {
+            self.delete_batch(tree, &entry.spec.path)
+        } else if keeps_fence && has_data {
+            Step::Finish(vec![Write::Check { path: self.entry_path.clone(), version: entry.stat.version }])
         } else if let Some(child) = child {
             self.delete_batch(tree, &format!("{}/{child}", self.entry_path))
         } else {
