@@ -9,6 +9,8 @@ use super::{ErrorCode, EventKind, WatchedEvent};
 use quorate_base::Zxid;
 
 pub const PATH: &str = "/zookeeper/notice/.";
+/// The xid of a relay's own requests. A member replies to such a `setWatches` with the zxid of its tree.
+pub const RELAY_XID: i32 = -16;
 /// The reply of a member that will give notice.
 pub const REGISTERED: ErrorCode = ErrorCode::NodeExists;
 

@@ -209,6 +209,7 @@ impl Connection {
         self.outputs.extend(match self.tracker.on_reply(header) {
             ReplyUse::Forward => Some(Output::Reply(frame)),
             ReplyUse::Mask => Some(Output::Reply(frames::mask(&frame))),
+            ReplyUse::Restore(seen) => Some(Output::Reply(frames::with_zxid(&frame, seen))),
             ReplyUse::Challenge => {
                 self.tracker.is_logging_in = frames::data(&frame).is_some_and(|token| !token.is_empty());
                 Some(Output::Reply(frame))

@@ -1,5 +1,7 @@
 //! The relay's own requests, and the parts of replies that it reads.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use quorate_base::Zxid;
@@ -9,10 +11,12 @@ use quorate_proto::request::{ReadRequest, RequestHeader};
 use quorate_proto::{ErrorCode, EventKind, Op, ReplyHeader, Request, WatchedEvent, notice};
 
 /// The xid of the relay's own requests. Replies keep their order, so it would do no harm if the application used it, too.
-pub const OWN_XID: i32 = -16;
+pub const OWN_XID: i32 = notice::RELAY_XID;
 pub const CONFIG_PATH: &str = "/zookeeper/config";
 const EVENT_XID: i32 = -1;
 const HEADER_BYTES: usize = 16;
+/// Position of the zxid in a reply, after its xid.
+const ZXID_BYTES: Range<usize> = 4..12;
 
 /// A frame of a member.
 #[derive(Debug)]
@@ -77,6 +81,13 @@ pub fn is_close_session(request: &Bytes) -> bool {
 /// Returns the data in the reply to a `getData`; `None` if it has none.
 pub fn data(reply: &[u8]) -> Option<&[u8]> {
     Reader::new(reply.get(HEADER_BYTES..)?).slice("data").ok()?
+}
+
+/// Replaces the zxid of a reply.
+pub fn with_zxid(reply: &[u8], zxid: Zxid) -> Bytes {
+    let mut changed = reply.to_vec();
+    changed[ZXID_BYTES].copy_from_slice(&zxid.0.to_be_bytes());
+    changed.into()
 }
 
 /// Hides the members in the reply to a `getData` of the membership.

@@ -300,3 +300,30 @@ fn new_connection_prefers_the_bundle_and_a_move_the_membership() {
     assert_eq!(hosts(None)[..2], ["a", "alias"]);
     assert_eq!(hosts(Address::parse("c:2181").ok()), ["a", "b", "alias", "c"]);
 }
+
+#[test]
+fn set_watches_reply_repeats_the_zxid_that_the_application_has_seen() {
+    let mut connection = open(notice::REGISTERED);
+    let mut zxid_of_reply = |xid: i32, op: Op, body: Bytes, member_zxid: i64| {
+        let request = Writer::new().i32(xid).i32(op.as_wire()).raw(&body).take();
+        let sent = step(&mut connection, Input::Request(request));
+        let reply = |xid| Input::Reply(Link::Current, Writer::new().i32(xid).i64(member_zxid).i32(0).take());
+        let outputs = step(&mut connection, reply(xid));
+
+        // A read of the membership follows the first request.
+        sent.iter().skip(1).for_each(|_| _ = step(&mut connection, reply(frames::OWN_XID)));
+        let [Output::Reply(frame)] = &outputs[..] else { panic!("{outputs:?}") };
+        i64::from_be_bytes(*frame[4..].first_chunk().expect("a header"))
+    };
+    let restore = || Writer::new().i64(3).count(0).count(0).count(0).take();
+
+    // The member replies with the zxid of its tree, as ZooKeeper does.
+    assert_eq!(zxid_of_reply(1, Op::SetWatches, restore(), 7), 3);
+    assert_eq!(zxid_of_reply(-2, Op::Ping, Bytes::new(), 7), 7);
+    assert_eq!(zxid_of_reply(2, Op::SetWatches, restore(), 7), 3);
+    assert_eq!(zxid_of_reply(3, Op::WhoAmI, Bytes::new(), 8), 8);
+    assert_eq!(zxid_of_reply(4, Op::SetWatches, restore(), 9), 8);
+
+    // After a move, the member knows of no earlier reply.
+    assert_eq!(zxid_of_reply(5, Op::SetWatches, restore(), 3), 8);
+}

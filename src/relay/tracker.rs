@@ -26,6 +26,9 @@ pub enum ReplyUse {
     Forward,
     /// The application tracks the members, and must not find them.
     Mask,
+    /// The application restores watches, and has seen this zxid. A higher one would hide the changes of its other watches
+    /// after a further disconnect. The member may not know that, or what the application has seen before a move.
+    Restore(Zxid),
     /// The application begins a SASL login. A server without SASL replies with an empty token.
     Challenge,
     /// The relay has read the membership.
@@ -65,6 +68,8 @@ pub struct Tracker {
     pub is_logging_in: bool,
     /// Why the state can never be set up on another member.
     obstacle: Option<CloseReason>,
+    /// The highest zxid that the application has stored from a reply.
+    seen: Zxid,
     /// The highest zxid in a reply.
     pub zxid: Zxid,
     /// The requests without a reply, oldest first.
@@ -131,6 +136,9 @@ impl Tracker {
                 pending.change = remove.path.map(|path| WatchChange::Remove(remove.kind, path));
             }
             Some(Ok(Request::SetWatches(set) | Request::SetWatches2(set))) => {
+                if header.xid != OWN_XID {
+                    pending.reply_use = ReplyUse::Restore(set.relative_zxid);
+                }
                 self.on_set_watches(*set);
                 pending.change = Some(WatchChange::Restore);
             }
@@ -171,6 +179,14 @@ impl Tracker {
             (Some(WatchChange::Remove(kind, path)), 0) => self.watches.remove(kind, &path),
             (Some(WatchChange::Restore), err) if err != 0 => self.block(CloseReason::UnknownWatches),
             (Some(_) | None, _) => {}
+        }
+
+        if let ReplyUse::Restore(relative) = request.reply_use {
+            self.seen = self.seen.max(relative).min(self.zxid);
+            return ReplyUse::Restore(self.seen);
+        }
+        if ![OWN_XID, ReplyHeader::PING_XID].contains(&header.xid) {
+            self.seen = self.seen.max(header.zxid);
         }
         request.reply_use
     }

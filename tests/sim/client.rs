@@ -31,6 +31,8 @@ use crate::workload::Workload;
 const PING_XID: i32 = -2;
 const EVENT_XID: i32 = -1;
 const AUTH_XID: i32 = -4;
+/// The xid with which the reply to setWatches names the state that its events are checked against.
+const RELAY_XID: i32 = -16;
 
 /// An action that a client requests from the world.
 #[derive(Debug)]
@@ -341,6 +343,9 @@ impl Client {
         if self.watches.count() > 0 {
             let seen = self.session.as_ref().map_or(Zxid::ZERO, |session| session.last_zxid);
             let lists = self.watches.on_registering();
+
+            // This stands for the first of several requests, after whose reply the connection may break.
+            self.send(now, Request::SetWatches { seen, lists: Default::default() }, oracle, actions);
             self.send(now, Request::SetWatches { seen, lists }, oracle, actions);
         }
     }
@@ -421,6 +426,13 @@ impl Client {
         // Every event up to the reply's zxid must have arrived before the reply.
         let (id, is_read_only) = (session.id, session.is_read_only);
         match &pending.request {
+            Request::SetWatches { seen, .. } if pending.xid != RELAY_XID => {
+                assert!(
+                    reply.zxid == *seen,
+                    "watches: setWatches takes a client from {seen} to {}",
+                    reply.zxid
+                );
+            }
             Request::SetWatches { seen, .. } => {
                 self.watches.on_registered_again(&oracle.model, *seen, reply.zxid);
             }
@@ -526,6 +538,7 @@ impl Client {
         let xid = match request {
             Request::Ping => PING_XID,
             Request::Auth(_) => AUTH_XID,
+            Request::SetWatches { .. } if request.reflects_state() => RELAY_XID,
             _ => {
                 session.next_xid += 1;
                 session.next_xid - 1

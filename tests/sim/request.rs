@@ -238,7 +238,11 @@ impl Request {
 
     /// Returns whether the zxid of the reply belongs to a state of the tree.
     pub fn reflects_state(&self) -> bool {
-        !matches!(self, Request::Auth(_) | Request::Sasl | Request::Check { .. })
+        match self {
+            // With watches, it has the xid of a relay's own requests: see `client`.
+            Request::SetWatches { lists, .. } => lists.iter().any(|list| !list.is_empty()),
+            _ => !matches!(self, Request::Auth(_) | Request::Sasl | Request::Check { .. }),
+        }
     }
 
     /// Returns whether the request creates an ephemeral node, also in a multi.

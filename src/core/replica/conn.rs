@@ -22,6 +22,7 @@ mod prefetch;
 mod refusals;
 mod requests;
 pub mod sasl;
+mod seen_zxid;
 pub mod unsent;
 mod waiting_reads;
 
@@ -38,6 +39,7 @@ use self::counts::SentCounts;
 use self::keeper::Dialect;
 use self::refusals::RefusalRewriter;
 use self::sasl::LoginState;
+use self::seen_zxid::SeenZxid;
 use self::waiting_reads::WaitingRead;
 use super::event::{AfterReply, CloseMode, ConnectionMessage, Event, NegotiatedSession};
 use super::sessions::lease::SessionLease;
@@ -73,6 +75,7 @@ pub struct ConnectionCore {
     state: ConnectionPhase,
     dialect: Dialect,
     refusals: RefusalRewriter,
+    seen: SeenZxid,
     /// `None` before the session is granted, and if it needs no lease.
     lease: Option<Arc<SessionLease>>,
     accepted_at: Millis,
@@ -155,6 +158,7 @@ impl ConnectionCore {
             state: ConnectionPhase::Handshake,
             dialect: Dialect::ZooKeeper,
             refusals: RefusalRewriter::default(),
+            seen: SeenZxid::new(),
             lease: None,
             accepted_at: now,
             in_loop: 0,

@@ -9,6 +9,7 @@
 
 use std::sync::Arc;
 
+use super::seen_zxid::ZxidUse;
 use super::{ConnectionCore, ConnectionPhase, OUTPUT_HIGH_WATERMARK, READS_PER_HOLD};
 use crate::proto::reply_bytes::SHARED_BYTES_MIN;
 use crate::proto::response::{encode_reply, encode_reply_with};
@@ -44,8 +45,7 @@ impl ConnectionCore {
                 self.pending_bytes += bytes as usize;
                 if self.holds_reads && local.shows_tree() {
                     self.send_waiting_reads();
-                    let (kind, identities) = (RequestKind::Local(local), Arc::clone(self.auth_info.list()));
-                    return self.send(ClientRequest { xid, bytes, pending_bytes: bytes, kind, identities });
+                    return self.send_read(xid, local, bytes, Arc::clone(self.auth_info.list()));
                 }
                 let read = WaitingRead { xid, local, identities: None, bytes, arrived: now };
                 self.waiting_reads.push_back(read);
@@ -74,8 +74,7 @@ impl ConnectionCore {
 
         while let Some(WaitingRead { xid, local, identities, bytes, .. }) = self.waiting_reads.pop_front() {
             let identities = identities.unwrap_or_else(|| Arc::clone(self.auth_info.list()));
-            let kind = RequestKind::Local(local);
-            self.send(ClientRequest { xid, bytes, pending_bytes: bytes, kind, identities });
+            self.send_read(xid, local, bytes, identities);
         }
     }
 
@@ -93,7 +92,7 @@ impl ConnectionCore {
             self.drain(run.state);
             self.last_operation.zxid = run.state;
             let (frames, rest) = remaining.split_at(run.bytes);
-            self.refusals.copy(frames, &mut self.output.own);
+            self.refusals.copy(&self.seen.on_run(run, frames), &mut self.output.own);
             if let Some(reply) = &run.large {
                 encode_reply(reply.header, &reply.response, &mut self.output);
 
@@ -150,6 +149,12 @@ impl ConnectionCore {
         let bytes =
             self.service.tree.read(|tree| read::estimate_reply_bytes(tree, local, self.largest_bytes));
         bytes.min(self.service.settings.backlog_bytes_max())
+    }
+
+    fn send_read(&mut self, xid: i32, local: LocalRequest, bytes: u32, identities: Arc<Vec<Id>>) {
+        self.seen.on_submitted(self.in_loop, ZxidUse::of(xid, &local));
+        let kind = RequestKind::Local(local);
+        self.send(ClientRequest { xid, bytes, pending_bytes: bytes, kind, identities });
     }
 
     fn send(&mut self, request: ClientRequest) {
@@ -267,7 +272,8 @@ impl ConnectionCore {
             && let Ok(node) = read::data(tree, &context, request, hint)
                 .map_err(|code| failure = Some(LocalRequest::Error(code)))
         {
-            let header = ReplyHeader { xid: read.xid, zxid: tree.last_processed(), err: 0 };
+            let zxid = self.seen.on_reply(ZxidUse::of(read.xid, &read.local), tree.last_processed());
+            let header = ReplyHeader { xid: read.xid, zxid, err: 0 };
             self.begin_reply(header.zxid, read.arrived);
             let path = request.path.as_deref().unwrap_or_default();
             self.counts.namespaces.add_read(path, node.data().map_or(0, <[u8]>::len));
@@ -287,7 +293,9 @@ impl ConnectionCore {
         }
 
         // A `getData` that has failed above is not repeated, since a fence would count it twice.
-        let reply = read::execute(tree, &context, read.xid, failure.as_ref().unwrap_or(&read.local), hint);
+        let mut reply =
+            read::execute(tree, &context, read.xid, failure.as_ref().unwrap_or(&read.local), hint);
+        reply.header.zxid = self.seen.on_reply(ZxidUse::of(read.xid, &read.local), reply.header.zxid);
         self.begin_reply(tree.last_processed(), read.arrived);
         read::count(tree, &read.local, &reply, &mut self.counts.namespaces);
         if reply.response.is_large() {

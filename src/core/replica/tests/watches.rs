@@ -1,6 +1,6 @@
 //! Watches: which changes fire them, and when their events arrive.
 
-use super::test_ensemble::TestEnsemble;
+use super::test_ensemble::{TestEnsemble, sync};
 use super::*;
 
 const CREATED: i32 = 1;
@@ -342,6 +342,75 @@ fn set_watches_fires_missed_changes() {
     server.request(other, create(1, "/missing", 0));
     let expected = [event(DATA_CHANGED, "/same"), event(CREATED, "/gone"), event(CHILDREN_CHANGED, "/same")];
     assert_eq!(new_events(&mut server, id), expected);
+}
+
+/// Returns a `setWatches` with one data watch.
+fn restore(xid: i32, seen: i64, path: &str) -> Bytes {
+    request(xid, Op::SetWatches, |writer| {
+        writer.i64(seen).count(1).string(path).count(0).count(0);
+    })
+}
+
+fn reply_zxids(frames: &[Frame]) -> Vec<i64> {
+    frames.iter().filter(|frame| frame.event().is_none()).map(|frame| frame.zxid).collect()
+}
+
+#[test]
+fn second_disconnect_during_set_watches_loses_no_event() {
+    let mut server = TestServer::new();
+    let writer = server.client();
+    server.frames(writer, ["/a", "/b"].map(|path| create(1, path, 0)));
+    let mut seen = server.zxid().0;
+    server.frames(writer, ["/a", "/b"].map(|path| set_data(1, path, b"", -1)));
+
+    // Each connection breaks after one reply, whose zxid the client stores.
+    for path in ["/a", "/b"] {
+        let id = server.client();
+        server.frames(id, [auth("a:b"), empty_request(-2, Op::Ping)]);
+        let frames = server.request(id, restore(1, seen, path));
+        assert_eq!(events(&frames), [event(DATA_CHANGED, path)]);
+        seen = frames.last().expect("a reply").zxid;
+        server.disconnect(id);
+    }
+}
+
+#[test]
+fn set_watches_reply_has_the_zxid_of_the_last_ordinary_reply() {
+    let mut server = TestServer::new();
+    let (id, other) = (server.client(), server.client());
+    for ordinary in [create(1, "/n", 0), read(1, Op::GetData, "/n", Watch::No), sync(1)] {
+        let last = server.request_one(id, ordinary).zxid;
+        server.request(other, set_data(1, "/n", b"", -1));
+        assert_eq!(reply_zxids(&server.request(id, restore(2, 1, "/n"))), [last]);
+    }
+    assert_eq!(reply_zxids(&server.request(id, restore(2, i64::MAX, "/n"))), [server.zxid().0]);
+}
+
+#[test]
+fn own_requests_of_a_relay_get_the_zxid_of_the_tree_and_do_not_count_as_seen() {
+    use crate::proto::notice::{PATH, RELAY_XID};
+
+    let mut ensemble = TestEnsemble::new();
+    let old = ensemble.client(1);
+    let seen = ensemble.request(old, create(1, "/n", 0))[0].zxid;
+
+    // The pending write holds the relay's read, so the event loop replies to the requests behind it.
+    (1..=3).for_each(|id| ensemble.stall_disk(id));
+    ensemble.frames(old, [set_data(2, "/n", b"", -1)]);
+    let (new, _) = ensemble.resume_session(2, ensemble.session(old));
+    let own_read = |path, watch| read(RELAY_XID, Op::GetData, path, watch);
+    ensemble.frames(new, [own_read(PATH, Watch::Yes), restore(1, seen - 1, "/n")]);
+    assert_eq!(reply_zxids(&ensemble.replies(new)), [seen, seen - 1]);
+
+    let exists = read(1, Op::Exists, "/n", Watch::No);
+    ensemble
+        .frames(new, [own_read("/n", Watch::No), restore(1, seen - 1, "/n"), restore(RELAY_XID, seen, "/n")]);
+    ensemble.frames(new, [exists.clone(), restore(1, seen - 1, "/n"), exists]);
+    ensemble.resume_disks();
+    let zxids = reply_zxids(&ensemble.replies(new));
+    let state = zxids[0];
+    assert!(state > seen);
+    assert_eq!(zxids, [state, seen - 1, state, state, state, state]);
 }
 
 /// Behaviour 146: setWatches2 registers persistent and recursive watches without firing them.

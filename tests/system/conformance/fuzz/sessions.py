@@ -212,7 +212,8 @@ class Sessions:
             d.update({"is": "reply", "op": op, "xid": xid, "err": ERR.get(err, err)})
             if zxid > 0:
                 self.last = max(self.last, zxid)
-            d["zxid"] = self.zxid(zxid)
+            # To these, ZooKeeper replies with the zxid of its tree, and Quorate with the client's own.
+            d["zxid"] = None if op in ("setWatches", "setWatches2") else self.zxid(zxid)
             if r.rest():
                 p = r.p
                 try:
