@@ -240,7 +240,9 @@ impl Client {
         if self.phase == ClientPhase::Done {
             return;
         }
-        self.lost_connections += u64::from(self.is_live() && !self.expects_close);
+        // These servers have no SASL, so a login at a reconnect ends the connection instead of getting a reply.
+        let is_logging_in = self.pending.iter().any(|pending| pending.request == Request::Sasl);
+        self.lost_connections += u64::from(self.is_live() && !self.expects_close && !is_logging_in);
         self.forget_connection();
         self.phase = ClientPhase::Disconnected(now + Micros::of_ms(5 + self.rng.below(60)));
     }
@@ -461,7 +463,6 @@ impl Client {
 
         match pending.request {
             Request::Check { .. } => self.expects_close = true,
-            Request::Sasl => self.expects_close = false,
             Request::Sync if reply.err == 0 => self.floor = self.floor.max(pending.seen),
             Request::Close if reply.err == 0 => {
                 self.session = None;
@@ -548,8 +549,6 @@ impl Client {
         if let Request::Auth(user) = request {
             self.identities.add(user);
         }
-        // These servers have no SASL, so a login at a reconnect ends the connection instead of getting a reply.
-        self.expects_close |= request == Request::Sasl;
         let identities = self.identities;
         // A guest does not forward that a client is the administrator.
         let is_at_guest = self.guests.contains(&self.last_server);
