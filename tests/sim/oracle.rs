@@ -305,7 +305,13 @@ impl Oracle {
                 self.order.on_sync(session, reply.xid, reply.zxid);
             } else if matches!(
                 sent.request,
-                Request::Get { .. } | Request::Exists { .. } | Request::Children { .. }
+                Request::Get { .. }
+                    | Request::Exists { .. }
+                    | Request::Children { .. }
+                    | Request::MultiRead(_)
+                    | Request::GetAcl { .. }
+                    | Request::Ephemerals { .. }
+                    | Request::Count { .. }
             ) && !sent.is_read_only
             {
                 self.order.on_read(session, reply.xid, reply.zxid);

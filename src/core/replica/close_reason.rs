@@ -39,6 +39,8 @@ pub enum CloseReason {
     SessionNotGranted,
     #[error("the new leader has refused the claim of the session")]
     ClaimRefused,
+    #[error("the new leader cannot tell whether the session has moved")]
+    MovesUnknown,
     #[error("a write is in doubt")]
     WriteInDoubt,
     #[error("half of the session timeout has passed")]
@@ -69,9 +71,8 @@ impl CloseReason {
         match self {
             // A leader replies only to committed writes, which every later leader has.
             LeadershipEnded => CloseMode::Graceful,
-            OwnDiskFull | MalformedMulti | SessionUnknown | SessionMoved | WriteInDoubt | HalfTimeout => {
-                CloseMode::Graceful
-            }
+            OwnDiskFull | MalformedMulti | SessionUnknown | SessionMoved | MovesUnknown | WriteInDoubt
+            | HalfTimeout => CloseMode::Graceful,
             NotServing | RoleEnded | Restore | ClientAhead | LeaseLapsed | DisksFull | SessionEnded
             | Replaced | TimeoutTooLong | SessionNotGranted | ClaimRefused | NoLeaderInTime | NotMember
             | SnapshotNeeded | DiskHangs | ClaimsNotAccepted | EpochMissed | KeeperFlagsMissing

@@ -213,9 +213,8 @@ impl Replica {
             self.hold_reads(now, conn, session, grant.info);
         }
 
-        // The client may have read on a newer connection, of which the new leader knows nothing.
         if !grant.info.is_some_and(|info| info.has_all_moves) {
-            self.drop_writes_in_doubt(|_, _| true);
+            self.on_moves_unknown();
         }
     }
 

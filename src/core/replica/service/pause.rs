@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! * a write takes effect at most once, and in the order of its client;
+//! * a global session keeps its connection into a new epoch only if that epoch's history has every move;
 //! * no write, sync or renewal leaves before every kept connection has its session from the new leader;
 //! * a connection waits for half of its timeout at most, and longer than a second or two only for a new epoch.
 //!
@@ -168,6 +169,17 @@ impl Replica {
         }
     }
 
+    /// Handles a leader whose history may lack a move of the previous epoch. A client may then have read on a newer
+    /// connection, and any write of its kept one would follow that read, also a write that has not arrived yet.
+    pub(crate) fn on_moves_unknown(&mut self) {
+        // Within one epoch, the leader has decided each move itself. A local session cannot move.
+        if self.is_in_next_epoch() {
+            self.drop_clients_where(CloseReason::MovesUnknown, |replica, client| {
+                replica.is_global(client.session)
+            });
+        }
+    }
+
     /// Sends the requests that have waited for the end of a pause.
     pub(super) fn send_paused_requests(&mut self, now: Now, pause: Pause) {
         let Pause { since, in_flight, waiting, .. } = pause;
@@ -249,7 +261,7 @@ impl Replica {
     }
 
     /// Closes the connection of each session that has a write in doubt for which `is_final` holds, and drops its writes.
-    pub(crate) fn drop_writes_in_doubt(&mut self, is_final: impl Fn(&Replica, &ClientWrite) -> bool) {
+    fn drop_writes_in_doubt(&mut self, is_final: impl Fn(&Replica, &ClientWrite) -> bool) {
         let Some(pause) = self.serving.pause().filter(|pause| pause.cause == PauseCause::Loss) else {
             return;
         };

@@ -2,7 +2,7 @@
 
 use quorate_core::replica::CloseReason;
 
-use super::{GUEST, SERVERS, holder, run_with_clients, set, setup, writer};
+use super::{GUEST, REGISTER, SERVERS, holder, run_with_clients, set, setup, writer};
 use crate::nemesis::Crash;
 use crate::network::Slot;
 use crate::queue::Micros;
@@ -29,21 +29,26 @@ fn write_in_doubt_is_not_sent_again() {
 }
 
 #[test]
-fn write_in_doubt_is_not_sent_again_after_a_voter_has_restarted() {
+fn delayed_write_never_follows_a_read_whose_move_is_lost() {
     run_with_clients(setup(0), "restarted witness", 0, |world| {
         let ([leader, follower, restarted], before) = (world.voters(), world.serials());
-        world.separate(&[follower], &[leader]);
-        world.request(writer(follower), set(10));
-        world.run_for_ms(10);
+        let client = writer(follower);
+        world.delay_client(client, Micros::of_s(3));
+        world.request(client, set(10));
 
-        // It may have had the only other copy of a move's record, in memory.
+        // Besides the leader, only one voter gets the record of the move, and has it only in memory.
+        world.separate(&[follower], &[leader]);
+        world.servers[restarted.0].sync_extra = Micros::of_s(1);
+        world.move_unnoticed(client, leader);
+        world.complete(client, Request::Get { path: REGISTER.into(), watch: false });
+
         world.crash(restarted, Crash::Kill);
         world.crash(leader, Crash::Kill);
-        world.open_all();
+        world.servers[restarted.0].sync_extra = Micros(0);
         world.start(restarted);
-        world.run_for_ms(2_000);
-        world.assert_closed(&before, &[writer(follower)], CloseReason::WriteInDoubt);
-        world.assert_kept(&before, &[holder(follower)]);
+        world.run_for_ms(4_000);
+        world.assert_closed(&before, &[client, holder(follower)], CloseReason::MovesUnknown);
+        world.open_all();
     });
 }
 
