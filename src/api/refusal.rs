@@ -10,6 +10,10 @@ use crate::report::{EMPTY_RESTORE, OPEN_ROOT};
 const PATH_EXISTS: &str = " exists already";
 /// Follows the time in the refusal of [`KnownRefusal::AmbiguousTime`].
 pub const AMBIGUOUS: &str = "is ambiguous, since the clock in the log runs backwards around it";
+/// Part of each refusal for a missing credential. Tools show such a refusal instead of their own advice.
+pub const TOKEN_ADVICE: &str = "The token is in the file of quorate.adminTokenFile. Without that setting it is in \
+                                dataDir/quorate-token, where `quorate` finds it if you run it on the server's machine, as the \
+                                server's user or with sudo. Otherwise use --auth-file, or with curl the header Authorization";
 /// Apache ZooKeeper has the same text.
 const UNKNOWN_COMMAND: &str = "Unknown command: ";
 

@@ -16,6 +16,7 @@ mod encrypted_key;
 pub mod jaas;
 mod jks;
 mod key_store;
+pub mod local_token;
 pub mod sasl;
 mod settings;
 mod short_key;

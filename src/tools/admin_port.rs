@@ -21,12 +21,14 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::admin_address::{AdminAddress, Scheme};
+use crate::local_token::LocalToken;
 use crate::recovery::RunningMember;
 use quorate_api::http::{self, AnyStream, Reply};
-use quorate_api::refusal::KnownRefusal;
+use quorate_api::refusal::{KnownRefusal, TOKEN_ADVICE};
 use quorate_api::report::{LINEAGE_HEADER, MemberDocument};
 use quorate_api::server_info::Role;
 use quorate_client::transport::Transport;
+use quorate_security::local_token::ConnectionEnds;
 use quorate_security::{HandshakeError, HandshakeFault};
 
 /// Timeout for connecting.
@@ -63,13 +65,15 @@ pub struct AdminPort {
 )]
 pub(crate) struct RateLimited;
 
-/// The source of the credential for commands that need one.
+/// The source of the credential for commands that need one. The token of a server on this machine comes first, unless
+/// another token is given.
 #[derive(Clone, Debug)]
 pub enum Login {
-    /// The scheme `ip`, which authenticates by the client's address.
+    /// The scheme `ip`, with which ZooKeeper and Quorate 0.6.0 apply the ACL of `/` to the client's address.
     ByAddress,
-    /// The scheme `ip`; if the server refuses that, the credential that this function returns for the server's address.
-    Prompt(fn(&str) -> anyhow::Result<Credential>),
+    /// The scheme `ip`; if the server refuses that, the credential that this function returns for the server's address
+    /// and its advice.
+    Prompt(fn(&str, Option<&str>) -> anyhow::Result<Credential>),
     Given(Credential),
 }
 
@@ -129,7 +133,8 @@ impl AdminPort {
     /// Runs a command that needs no credential. An error if the server is not serving.
     pub async fn ask(&self, name: &str) -> anyhow::Result<Value> {
         let ask = async {
-            let reply = self.send(self.request(Method::GET, name).body(Bytes::new())?, ANSWER_WAIT).await?;
+            let reply =
+                self.send(self.request(Method::GET, name).body(Bytes::new())?, None, ANSWER_WAIT).await?;
             let (status, fields) = (reply.head.status, fields_of(reply).await?);
             ensure!(status.is_success(), "unexpected response status {status}");
             Ok(fields)
@@ -253,61 +258,90 @@ impl AdminPort {
 
     /// Sends a request with a credential, and returns a reply that does not refuse it. Prompts at most once.
     async fn send_authorized(&self, mut request: Request<Bytes>) -> anyhow::Result<Reply> {
+        let is_refusal =
+            |reply: &Reply| matches!(reply.head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
+
+        // A proof fails if the port is forwarded, and the file is that of another server with the same `dataDir`.
+        if let Some(token) = self.local_token().await {
+            let reply = self.send(request.clone(), Some(&token), COPY_WAIT).await?;
+            if !is_refusal(&reply) {
+                return Ok(reply);
+            }
+        }
+
         let by_address = Credential("ip".to_owned());
         let (mut credential, mut prompt) = match &self.login {
             Login::ByAddress => (by_address, None),
             Login::Prompt(prompt) => (by_address, Some(prompt)),
             Login::Given(credential) => (credential.clone(), None),
         };
-
         loop {
             let value = credential.0.parse().context("the credential is not a valid header value")?;
             request.headers_mut().insert(AUTHORIZATION, value);
-            let reply = self.send(request.clone(), COPY_WAIT).await?;
-            if !matches!(reply.head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            let reply = self.send(request.clone(), None, COPY_WAIT).await?;
+            if !is_refusal(&reply) {
                 return Ok(reply);
             }
 
+            let fields = json_of(reply).await.unwrap_or_default();
+            let error = fields["error"].as_str().unwrap_or_default();
             let Some(prompt) = prompt.take() else {
-                // Only this refusal has another remedy than a credential.
-                let error = json_of(reply)
-                    .await
-                    .ok()
-                    .and_then(|fields| KnownRefusal::parse(fields["error"].as_str()?));
-                ensure!(error != Some(KnownRefusal::OpenRoot), KnownRefusal::OpenRoot);
-                ensure!(
-                    !credential.0.starts_with("Bearer "),
-                    "the server refuses this token; --auth-file needs the one in its quorate.adminTokenFile"
-                );
-                let sasl = self.transport.user().map(|_| "; a SASL user does not count on the admin port");
-                ensure!(
-                    !self.has_tenants().await,
-                    "with tenants on, only super and the admin token administer: use --auth-file with a file that \
-                     contains digest super:PASSWORD, or Bearer TOKEN{}",
-                    sasl.unwrap_or_default()
-                );
-                ensure!(
-                    !credential.0.starts_with("digest super:"),
-                    "all permissions on / are required, and the server does not accept this password of super; the admin port \
-                     knows only the one of quorate.superPasswordFile or the super digest, not that of a JAAS file"
-                );
-                bail!(
-                    "all permissions on / are required: use --auth-file with a file that contains digest USER:PASSWORD, or \
-                     Bearer TOKEN with the admin token{}. While / is open to everyone, other machines need super \
-                     (quorate.superPasswordFile) or that token (quorate.adminTokenFile)",
-                    sasl.unwrap_or_default()
-                );
+                return Err(self.explain_refusal(&credential, error).await);
             };
-            credential = prompt(&self.host)?;
+            credential = prompt(&self.host, error.contains(TOKEN_ADVICE).then_some(error))?;
         }
     }
 
-    /// Sends one request. The head of the reply must arrive within `wait`.
-    async fn send(&self, request: Request<Bytes>, wait: Duration) -> anyhow::Result<Reply> {
+    /// Returns the token that the server has written, if this process may read it and has not been given a token.
+    pub(crate) async fn local_token(&self) -> Option<LocalToken> {
+        match &self.login {
+            Login::Given(credential) if credential.of_client().is_none() => None,
+            Login::Given(_) | Login::ByAddress | Login::Prompt(_) => LocalToken::find(self).await,
+        }
+    }
+
+    /// Returns how to get in, after the server has refused `credential` with the text `error`.
+    async fn explain_refusal(&self, credential: &Credential, error: &str) -> anyhow::Error {
+        let sasl = self.transport.user().map_or("", |_| "; a SASL user does not count on the admin port");
+        if KnownRefusal::parse(error) == Some(KnownRefusal::OpenRoot) {
+            KnownRefusal::OpenRoot.into()
+        } else if credential.0.starts_with("Bearer ") {
+            anyhow!(
+                "the server refuses this token; --auth-file needs the one in its quorate.adminTokenFile. Without that \
+                 setting, each start of the server writes another one to dataDir/quorate-token"
+            )
+        } else if credential.0.starts_with("digest super:") {
+            anyhow!(
+                "the server does not accept this password of super; the admin port knows only the one of \
+                 quorate.superPasswordFile or the super digest, not that of a JAAS file"
+            )
+        } else if error.contains(TOKEN_ADVICE) {
+            anyhow!("{error}{sasl}")
+        } else if self.has_tenants().await {
+            anyhow!(
+                "with tenants on, only super and the admin token administer: use --auth-file with a file that contains \
+                 digest super:PASSWORD, or Bearer TOKEN{sasl}"
+            )
+        } else {
+            anyhow!(
+                "all permissions on / are required: use --auth-file with a file that contains digest USER:PASSWORD, or \
+                 Bearer TOKEN with the admin token{sasl}. While / is open to everyone, other machines need super \
+                 (quorate.superPasswordFile) or that token (quorate.adminTokenFile)"
+            )
+        }
+    }
+
+    /// Sends one request, with the proof of `token`. The head of the reply must arrive within `wait`.
+    async fn send(
+        &self,
+        mut request: Request<Bytes>,
+        token: Option<&LocalToken>,
+        wait: Duration,
+    ) -> anyhow::Result<Reply> {
         let transport = self.scheme.transport(&self.transport);
         ensure!(self.scheme != Scheme::Https || transport.has_tls(), "https needs --tls-ca");
         let stream = timeout(CONNECT_WAIT, self.connect(&transport)).await;
-        let stream = match stream.context("connection timed out")? {
+        let (stream, ends) = match stream.context("connection timed out")? {
             // A bad certificate is no reason to suggest plain text.
             Err(error) if error.downcast_ref().map(HandshakeError::fault) == Some(HandshakeFault::NotTls) => {
                 bail!(
@@ -318,6 +352,9 @@ impl AdminPort {
             }
             stream => stream?,
         };
+        if let Some(token) = token {
+            request.headers_mut().insert(AUTHORIZATION, token.proof(ends).parse()?);
+        }
 
         let reply = timeout(wait, http::send(stream, request)).await.context("response timed out")?;
         let tls = if transport.has_tls() { "" } else { " If it has TLS, use https:// and --tls-ca" };
@@ -326,20 +363,25 @@ impl AdminPort {
         })
     }
 
-    async fn connect(&self, transport: &Transport) -> anyhow::Result<AnyStream> {
+    async fn connect(&self, transport: &Transport) -> anyhow::Result<(AnyStream, ConnectionEnds)> {
         let Address { host, port } = Address::parse(&self.host).map_err(anyhow::Error::msg)?;
-        if let Some(socket) = self.loopback {
-            let connect = async { transport.encrypt(TcpStream::connect(socket).await?, &host).await };
-            return connect.await.with_context(|| format!("cannot connect to {socket}"));
-        }
+        let target = self.loopback.map_or_else(|| self.host.clone(), |socket| socket.to_string());
+        let is_localhost = self.loopback.is_some()
+            || host == "localhost"
+            || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
 
-        let is_localhost = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        transport.connect(&self.host).await.map_err(|error| match error.downcast_ref().map(io::Error::kind) {
-            Some(io::ErrorKind::ConnectionRefused) if !is_localhost => anyhow!(
-                "{error:#}; if the server runs with admin.serverAddress=127.0.0.1, use --admin localhost:{port} on its machine"
+        let stream = match TcpStream::connect(&target).await {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && !is_localhost => bail!(
+                "cannot connect to {target}: {error}; if the server runs with admin.serverAddress=127.0.0.1, use --admin \
+                 localhost:{port} on its machine"
             ),
-            _ => error,
-        })
+            stream => stream.with_context(|| format!("cannot connect to {target}"))?,
+        };
+        stream.set_nodelay(true)?;
+        let ends = ConnectionEnds { client: stream.local_addr()?, server: stream.peer_addr()? };
+
+        let stream = transport.encrypt(stream, &host).await;
+        Ok((stream.with_context(|| format!("cannot connect to {target} with TLS"))?, ends))
     }
 }
 

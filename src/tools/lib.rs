@@ -22,6 +22,8 @@ pub mod discovery;
 pub mod environment;
 #[cfg(feature = "network")]
 pub mod inspection;
+#[cfg(feature = "network")]
+mod local_token;
 pub mod membership;
 #[cfg(feature = "network")]
 pub mod peers;

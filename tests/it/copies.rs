@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 
 use quorate_security::backup_token;
 
-use crate::testkit::client::{Client, http, query};
+use crate::testkit::client::{Client, http, query, token_header};
 use crate::testkit::files::{Peer, server_lines};
 use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, run_until_exit};
 
@@ -124,7 +124,8 @@ fn standalone_server_is_restored_from_any_backup_format() {
     // The admin port also accepts the compressed file.
     let sent = std::fs::read(files.dir.path("copy.gz")).unwrap();
     let mut request = format!(
-        "POST /commands/restore HTTP/1.0\r\nAuthorization: ip\r\nContent-Length: {}\r\n\r\n",
+        "POST /commands/restore HTTP/1.0\r\n{}Content-Length: {}\r\n\r\n",
+        token_header(files.admin),
         sent.len()
     )
     .into_bytes();
@@ -136,17 +137,18 @@ fn standalone_server_is_restored_from_any_backup_format() {
 }
 
 #[test]
-fn backup_requires_all_permissions() {
+fn backup_without_the_token_requires_the_password_of_super() {
     let files = ServerFiles::alone(&format!("DigestAuthenticationProvider.superDigest={SUPER}\n"));
     let mut server = files.spawn();
     server.wait_until_serving();
-    let (admin, client) = (files.admin, files.port);
-    let shell = format!("shell --server 127.0.0.1:{client} setAcl / world:anyone:r");
-    files.run(&shell).expect_success();
+    let admin = files.admin;
+
+    // As for another user, the token cannot be read.
+    files.dir.remove("data/quorate-token");
 
     let save = format!("snapshot save copy --admin 127.0.0.1:{admin}");
     let reason = files.run(&save).expect_failure(1);
-    assert!(reason.contains("use --auth-file with a file that contains digest USER:PASSWORD"), "{reason}");
+    assert!(reason.contains("with sudo. Otherwise use --auth-file"), "{reason}");
 
     // A wrong password is refused, and the right one is accepted.
     files.dir.write("wrong", "digest super:wrong\n");
@@ -164,7 +166,7 @@ fn backup_requires_all_permissions() {
     let running = child.spawn().unwrap();
     drop(child);
     let mut shown = Vec::new();
-    while !shown.ends_with(b"on /: ") {
+    while !shown.ends_with(b"of an administrator: ") {
         let mut byte = [0];
         terminal.read_exact(&mut byte).unwrap();
         shown.extend(byte);
@@ -175,7 +177,7 @@ fn backup_requires_all_permissions() {
     // Reading fails once the other end of the terminal is closed.
     let _ = terminal.read_to_end(&mut shown);
     let shown = String::from_utf8(shown).unwrap();
-    assert!(!shown.contains("test"), "{shown}");
+    assert!(shown.contains("with sudo") && !shown.contains("test"), "{shown}");
 
     let reason =
         files.run(&format!("snapshot save other --admin 127.0.0.1:{}", free_port())).expect_failure(1);
@@ -193,6 +195,7 @@ fn admin_port_in_a_pod_does_not_bypass_client_port_authentication() {
     let mut files = ServerFiles::alone(&format!("DigestAuthenticationProvider.superDigest={SUPER}\n"));
     files.dir.write("token", "sesame\n");
     files.config += &format!("quorate.adminTokenFile={}\n", files.dir.path("token").display());
+    files.config += "admin.snapshot.enabled=true\n";
     let mut server = Server::spawn_in_pod(&files.dir, &files.config, &["admin command refused"]);
     server.wait_until_serving();
 

@@ -179,12 +179,14 @@ fn sessions_close_ends_global_and_local_sessions_on_every_member() {
     let dir = Dir::new();
     let settings = format!(
         "tickTime=2000\ninitLimit=10\nsyncLimit=15\nlocalSessionsEnabled=true\nlocalSessionsUpgradingEnabled=true\n\
-         {LONG_SESSIONS}{}",
+         4lw.commands.whitelist=srvr,cons\n{LONG_SESSIONS}{}",
         super_user(&dir)
     );
     let files = EnsembleFiles::new((1..=3).map(Peer::new), &settings).with_admin_ports();
     let mut servers = [0, 1, 2].map(|at| files.spawn(at, "", &["admin command refused"]));
     servers.iter_mut().for_each(Server::wait_until_serving);
+    // As on another machine, only the password counts.
+    files.dirs.iter().for_each(|dir| dir.remove("data/quorate-token"));
     let port = |at: usize| files.peers[at % 3].client;
     let close = |credential: &str, arguments: &[&str]| {
         dir.write("auth", credential);

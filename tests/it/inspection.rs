@@ -11,7 +11,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::testkit::client::{Client, http, query};
+use crate::testkit::client::{Client, http, query, token_header};
 use crate::testkit::ensemble::spawn_members_with_admin_ports;
 use crate::testkit::process::{Dir, PROGRAM, ProgramOutput, Server, free_port, isolated};
 
@@ -149,7 +149,7 @@ fn member_without_leader_contact_rejects_history_queries() {
     members.iter_mut().for_each(|member| member.server.wait_until_serving());
     let report: Value = serde_json::from_str(&query(members[0].port, "memb")).unwrap();
     let admin = u16::try_from(report["adminPort"].as_u64().unwrap()).unwrap();
-    let history = || http(admin, "GET /commands/history?path=/", "Authorization: ip\r\n").1;
+    let history = || http(admin, "GET /commands/history?path=/", &token_header(admin)).1;
     assert!(history().contains("changes"));
 
     members[1].server.pause();
@@ -218,10 +218,8 @@ fn history_and_past_tree_are_read_from_the_files_of_zookeeper() {
 fn top_needs_the_credential_of_cons_and_history_that_of_an_administrator() {
     let status =
         |fixture: &Fixture, command: &str| http(fixture.admin, &format!("GET /commands/{command}"), "").0;
-    let (closed, open) = (
-        Fixture::start("", Server::spawn_in_pod),
-        Fixture::start("4lw.commands.whitelist=*\n", Server::spawn_in_pod),
-    );
+    let (closed, open) =
+        (Fixture::start("", Server::spawn), Fixture::start("4lw.commands.whitelist=*\n", Server::spawn));
     for command in ["traffic?ms=1", "sessions", "session_records?ids=0x1", "watchers?path=/"] {
         assert_eq!([status(&closed, command), status(&open, command)], [401, 200], "{command}");
     }
@@ -235,7 +233,7 @@ fn top_needs_the_credential_of_cons_and_history_that_of_an_administrator() {
     let (_, reply) = http(
         local.admin,
         "GET /commands/history_file?name=..%2Fquorate.lock&bytes=9",
-        "Authorization: ip\r\n",
+        &token_header(local.admin),
     );
     assert!(reply.contains("no such snapshot or log"), "{reply}");
 }

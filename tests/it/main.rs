@@ -1,6 +1,7 @@
 //! Tests over real sockets, scripts and the tidy rules.
 #![allow(clippy::unwrap_used)] // the location of a panic shows what went wrong
 
+mod admin_token;
 mod bench;
 mod command_list;
 mod command_surface;

@@ -8,7 +8,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use crate::testkit::client::{Client, query};
+use crate::testkit::client::{Client, query, token_header};
 use crate::testkit::files::{EnsembleFiles, Peer};
 use crate::testkit::process::{Dir, Server, free_port};
 use crate::testkit::wait::until;
@@ -205,14 +205,13 @@ fn autopurge_runs_at_startup() {
 }
 
 #[test]
-fn snapshot_command_needs_all_permissions_and_is_rate_limited() {
+fn snapshot_command_needs_a_credential_and_is_rate_limited() {
     let fixture = Fixture::new();
     let auth = "Authorization: digest super:test\r\n";
     let error = |status, more| fixture.command(status, "snapshot?streaming=false", more)["error"].clone();
 
-    assert_eq!(error(401, ""), "Auth info is missing for the command");
-    for wrong in ["Authorization: nosuch super:test\r\n", "Authorization: digest\r\n"] {
-        assert_eq!(error(401, wrong), "Not authenticated", "{wrong}");
+    for wrong in ["", "Authorization: nosuch super:test\r\n", "Authorization: digest\r\n"] {
+        assert!(error(401, wrong).to_string().contains("requires the admin token"), "{wrong}");
     }
 
     let (head, body) = fixture.http(fixture.admin, "GET", "/zk/snapshot", auth);
@@ -333,7 +332,7 @@ fn leader_reports_its_observer_links() {
     let _client = Client::connect(peers[1].client);
 
     let command = |name: &str| {
-        let (_, body) = send(admin, "GET", &format!("/commands/{name}"), "", &[]);
+        let (_, body) = send(admin, "GET", &format!("/commands/{name}"), &token_header(admin), &[]);
         serde_json::from_slice::<serde_json::Value>(&body).unwrap()
     };
 

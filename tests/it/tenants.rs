@@ -71,7 +71,7 @@ const MISTAKES: &[(&str, &str)] = &[
     ("! quorate tenant set solr --revoke sasl:bbo 2>&1", "…it has [sasl:bob]"),
     (
         "! quorate tenant list --context solr 2>&1",
-        "…only super and the admin token administer: use --auth-file…",
+        "…requires the admin token or the password of super…use --auth-file…",
     ),
 ];
 

@@ -341,9 +341,9 @@ fn member_certificate_replaces_the_admin_token() {
     keys.issue_for("stranger", &["elsewhere"], within(86_400));
 
     let drain = |port: u16| http(port, "POST /v1/drain", "").0;
-    assert_eq!(drain(admin), 403, "without TLS");
-    assert_eq!(drain(keys.tunnel(admin, None).port), 403, "without a certificate");
-    assert_eq!(drain(keys.tunnel(admin, Some("stranger")).port), 403, "with another host's");
+    assert_eq!(drain(admin), 401, "without TLS");
+    assert_eq!(drain(keys.tunnel(admin, None).port), 401, "without a certificate");
+    assert_eq!(drain(keys.tunnel(admin, Some("stranger")).port), 401, "with another host's");
 
     let member = keys.tunnel(admin, Some("member"));
     let (_, report) = http(member.port, "GET /v1/member", "");

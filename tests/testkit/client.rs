@@ -48,6 +48,13 @@ pub fn http(port: u16, request: &str, headers: &str) -> (u16, String) {
     (status, body.to_owned())
 }
 
+/// Returns the header with the token that the server at this admin port has written.
+pub fn token_header(admin: u16) -> String {
+    let reply: serde_json::Value = serde_json::from_str(&http(admin, "GET /v1/token-file", "").1).unwrap();
+    let token = std::fs::read_to_string(reply["file"].as_str().unwrap()).unwrap();
+    format!("Authorization: Bearer {}\r\n", token.trim())
+}
+
 pub struct Client {
     stream: TcpStream,
     xid: i32,

@@ -35,11 +35,12 @@ pub fn prompt_sasl_password(user: &str) -> anyhow::Result<Secret> {
     Ok(Secret::new(password))
 }
 
-/// Asks for a credential for the admin port of `host`.
-pub fn prompt_credential(host: &str) -> anyhow::Result<Credential> {
+/// Asks for a credential for the admin port of `host`, after showing that server's advice.
+pub fn prompt_credential(host: &str, advice: Option<&str>) -> anyhow::Result<Credential> {
     // The lock keeps any progress out of the prompt.
     let _screen = io::stderr().lock();
-    let prompt = format!("USER:PASSWORD for {host}, of a user with all permissions on /: ");
+    advice.iter().for_each(|advice| eprintln!("{host}: {advice}"));
+    let prompt = format!("Token or USER:PASSWORD for {host}, of an administrator: ");
     let line = prompt_password(&prompt).context("cannot read a password")?;
     eprintln!();
     Credential::parse(&line)

@@ -398,8 +398,8 @@ pub enum FourLetterWords {
 pub struct AdminSettings {
     /// `admin.serverAddress` and `admin.serverPort`. Default all addresses, 8080.
     pub listen: ListenAddress,
-    /// `quorate.adminTokenFile`: a file whose first line is the bearer token for `POST /v1/…`; `None` refuses all of
-    /// these requests.
+    /// `quorate.adminTokenFile`: a file whose first line is the bearer token. `None`: the server writes one at each
+    /// start.
     pub token_file: Option<PathBuf>,
     /// `admin.commandURL`: path prefix of ZooKeeper's commands, with a leading and without a trailing slash.
     pub command_url: String,

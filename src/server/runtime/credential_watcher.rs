@@ -40,7 +40,7 @@ pub struct CredentialWatcher {
     has_new_users: bool,
     member_logins: MemberLogins,
     health: Arc<Health>,
-    admin_token: Option<Arc<AdminToken>>,
+    admin_token: Arc<AdminToken>,
     super_user: Option<Arc<SuperUser>>,
     /// The remaining days of each port's revocation lists at the last check, to warn once a day.
     list_days: BTreeMap<&'static str, Option<i64>>,
@@ -60,7 +60,7 @@ impl CredentialWatcher {
             has_new_users: false,
             member_logins: MemberLogins::default(),
             health,
-            admin_token: loaded.admin_token.clone(),
+            admin_token: Arc::clone(&loaded.admin_token),
             super_user: loaded.super_user.clone(),
             list_days: BTreeMap::new(),
         }
@@ -102,7 +102,7 @@ impl CredentialWatcher {
             reload_stores(port, tls);
         }
 
-        if self.admin_token.as_ref().is_some_and(|token| token.reload()) {
+        if self.admin_token.reload() {
             info!("admin token replaced");
         }
         if self.super_user.as_ref().is_some_and(|user| user.reload()) {

@@ -27,7 +27,7 @@ use quorate_base::settings::keys;
 use quorate_base::{EnsembleConfig, SourceRecord};
 use quorate_storage::inspect::{check_both_dirs, check_dirs};
 use quorate_storage::stopped::stored_membership;
-use quorate_storage::{Error, FileSystem, Layout, OnDamage, Options, source_record};
+use quorate_storage::{Error, FileSystem, LOCK_FILE, Layout, OnDamage, Options, source_record};
 
 /// Checks the configuration, and prints notes and warnings if it can be used.
 pub fn run(args: &ServerArgs) -> Result<(), Failure> {
@@ -60,6 +60,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
     {
         text += &format!("{line}\n");
     }
+    text.extend(root_users_note(&loaded).map(|line| format!("{line}\n")));
     text.extend(listen_warning(&loaded.config, &stored).map(|line| line + "\n"));
     text.extend(certificate_warnings(&loaded).iter().map(|condition| format!("{condition}\n")));
     let text = match args.json {
@@ -89,6 +90,23 @@ fn check_lost_files(loaded: &LoadedConfig, layout: &Layout) -> Result<Option<Str
         Err(error) if on_damage == OnDamage::Refuse => Err(error.into()),
         checked => Ok(checked.err().map(|error| error.to_string())),
     }
+}
+
+/// Returns how to keep ZooKeeper's recipe for backups, if the data is that of a server that has accepted it unasked.
+fn root_users_note(loaded: &LoadedConfig) -> Option<&'static str> {
+    let config = &loaded.config;
+    let is_decided = loaded.raw.value(keys::ADMIN_SNAPSHOT_ENABLED).is_some() || config.access.tenants;
+    if is_decided || config.admin.is_none() || config.guest.is_some() {
+        return None;
+    }
+
+    // ZooKeeper leaves no lock file, and Quorate 0.6.0 no token.
+    let lacks_token = loaded.admin_token.generated_file().is_some_and(|file| !file.exists());
+    let is_taken_over = lacks_token || !config.data_dir.join(LOCK_FILE).exists();
+    (is_taken_over && config.data_dir.join("version-2").exists()).then_some(
+        "if your backups log in to the admin port as a user in the ACL of /, add admin.snapshot.enabled=true, and for \
+         restores admin.restore.enabled=true; otherwise only the admin token and super count",
+    )
 }
 
 fn certificate_warnings(loaded: &LoadedConfig) -> Vec<Condition> {

@@ -46,8 +46,8 @@ pub struct LoadedConfig {
     pub warnings: Vec<String>,
     /// `None` if the user `super` has no password.
     pub super_user: Option<Arc<SuperUser>>,
-    /// The token of the admin port for requests that change something; without it they are all refused.
-    pub admin_token: Option<Arc<AdminToken>>,
+    /// The token of the admin port.
+    pub admin_token: Arc<AdminToken>,
     pub credentials: Credentials,
     /// What the variables and volumes of a container have contributed; `None` without `--container`.
     pub(crate) container: Option<Container>,
@@ -70,6 +70,11 @@ impl LoadedConfig {
                 snapshot: admin.snapshot_enabled.then(limit),
                 restore: admin.restore_enabled.then(limit),
                 interval: admin.copy_interval,
+                for_root_users: Vec::from_iter(
+                    [("snapshot", keys::ADMIN_SNAPSHOT_ENABLED), ("restore", keys::ADMIN_RESTORE_ENABLED)]
+                        .into_iter()
+                        .filter_map(|(name, key)| self.raw.value(key).map(|_| name)),
+                ),
             }
         };
         let Layout { data_dir, log_dir, .. } = layout_of(self);
@@ -86,14 +91,11 @@ impl LoadedConfig {
         }
     }
 
-    /// Returns which requests the admin port serves, and to whom.
+    /// Returns which requests the admin port serves.
     pub fn admin_scope(&self) -> AdminScope {
-        // Kubernetes sets this variable in every container. Other runtimes may forward published ports from loopback.
-        let is_in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() || self.container.is_some();
         match self.config.guest {
             Some(_) => AdminScope::Sidecar,
-            None if is_in_pod => AdminScope::Pod,
-            None => AdminScope::Machine,
+            None => AdminScope::Server,
         }
     }
 
@@ -208,8 +210,10 @@ fn load_beside(
     // Read every secret now, so that an unusable file stops the start before anything has changed.
     let super_user = SuperUser::load(&config.access)?.map(Arc::new);
     let token_file = config.admin.as_ref().and_then(|admin| admin.token_file.as_deref());
-    let load_token = |path: &Path| AdminToken::load(path).map(Arc::new).map_err(in_file(path));
-    let admin_token = token_file.map(load_token).transpose()?;
+    let admin_token = Arc::new(match token_file {
+        Some(path) => AdminToken::load(path).map_err(in_file(path))?,
+        None => AdminToken::in_data_dir(&config.data_dir),
+    });
     let mut credentials = Credentials::load(&config, raw)?;
     warnings.extend(credentials.sasl_warning(&config));
     notes.extend(config.security.host_names_note(raw));

@@ -262,6 +262,9 @@ impl Startup {
             opened.store.begin_member()?;
         }
         config_pointer::write(&self.loaded);
+        if self.loaded.config.admin.is_some() && self.loaded.config.guest.is_none() {
+            self.loaded.admin_token.generate();
+        }
 
         // 0.6.0 has stored hashes of passwords, which nothing reads. It writes them again after a rollback.
         for name in ["quorate-logins", "quorate-logins.tmp"] {
@@ -439,7 +442,7 @@ impl Startup {
             health: Arc::clone(health),
             disk: Arc::clone(disk),
             scope: self.loaded.admin_scope(),
-            token: self.loaded.admin_token.clone(),
+            token: Arc::clone(&self.loaded.admin_token),
             trusts_members: config.security.admin_trusts_members,
             commands: Arc::new(self.loaded.commands()),
             live: Arc::clone(&self.live),

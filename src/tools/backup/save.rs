@@ -24,7 +24,7 @@ use super::missing_acls::MissingAcls;
 use super::name::{BackupName, EnsembleId};
 use super::retention::{Line, OldestNode, link};
 use super::stopped_server;
-use crate::admin_port::{AdminPort, RateLimited};
+use crate::admin_port::{AdminPort, Login, RateLimited};
 use crate::environment::Console;
 use quorate_api::date;
 use quorate_api::recovery::Mode;
@@ -147,6 +147,15 @@ impl NewBackup {
                 break;
             }
         }
+
+        // Without a given credential, only the servers whose tokens this process can read are sure to accept it.
+        let mut has_token = Vec::new();
+        for port in ports.iter().filter(|port| !matches!(port.login, Login::Given(_))) {
+            if ports.len() > 1 && port.local_token().await.is_some() {
+                has_token.push(port.host.clone());
+            }
+        }
+        ports.sort_by_key(|port| !has_token.contains(&port.host));
 
         let file = TempFile::of(&self.file)?;
         let (last, others) = ports.split_last().context("no admin port")?;

@@ -52,15 +52,22 @@ pub async fn find(
 }
 
 pub fn is_on_this_machine(server: &ServerReply) -> bool {
+    server.sockets.iter().any(is_own_address)
+}
+
+/// Returns whether `to` is an address of this machine.
+pub fn is_own_address(to: &SocketAddr) -> bool {
     // Connecting a UDP socket sends nothing. It selects a source address, which for an own address is the same one.
-    let source = |to: &SocketAddr| {
+    let source = || {
         let any =
             if to.is_ipv4() { IpAddr::from(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
         let probe = UdpSocket::bind((any, 0))?;
         probe.connect(to)?;
         probe.local_addr()
     };
-    server.sockets.iter().any(|to| to.ip().is_loopback() || source(to).is_ok_and(|from| from.ip() == to.ip()))
+    to.ip().to_canonical().is_loopback()
+        || to.ip().is_unspecified()
+        || source().is_ok_and(|from| from.ip() == to.ip())
 }
 
 async fn is_report_of(server: &ServerReply, report: &ServerInfo, deadline: Instant) -> bool {

@@ -6,7 +6,7 @@
 //! See also: the grammar of `--admin` (`admin_address`), conclusions from the replies (`status`).
 
 mod admin_ports;
-mod loopback;
+pub(crate) mod loopback;
 mod port_checks;
 pub mod query;
 pub mod survey;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{Fixture, http};
-use crate::testkit::client::Client;
+use crate::testkit::client::{Client, token_header};
 use crate::testkit::process::{Dir, Server};
 
 /// Starts a server whose txns 2 and 3 create `/app` and `/other`. Each of `writes` then stores its own zxid in a node,
@@ -108,7 +108,7 @@ fn clock_that_is_still_ahead_of_the_callers_is_refused() {
     let fixture = with_times(&[("/app", 10), ("/app", 3_600_020)], 2);
     for (caller_ms, is_refused) in [(40, true), (3_600_040, false)] {
         let request = format!("GET /commands/history_files?at=1970-01-01T00:00:00.030Z&now={caller_ms}");
-        let (_, reply) = http(fixture.admin, &request, "Authorization: ip\r\n");
+        let (_, reply) = http(fixture.admin, &request, &token_header(fixture.admin));
         assert_eq!(reply.contains("is ambiguous"), is_refused, "{reply}");
     }
 }

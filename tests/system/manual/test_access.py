@@ -30,14 +30,17 @@ def test_client_that_adds_itself_to_an_open_root_is_no_administrator(network):
     desk.run(
         "quorate shell --server zk1 -e 'addauth digest eve:x' -e 'setAcl / world:anyone:cdrwa,auth::cdrwa'"
     )
-    desk.run(
-        "quorate snapshot save tree.gz --admin zk1:8080 --auth-file eve",
-        "remove the permission `a`",
-        status=1,
-    )
+    save = "quorate snapshot save tree.gz --admin zk1:8080"
+    desk.run(f"{save} --auth-file eve", "only with admin.snapshot.enabled=true", status=1)
+    restart([host], "admin.snapshot.enabled=true")
+    serve([host])
+    desk.run(f"{save} --auth-file eve", "remove the permission `a`", status=1)
 
-    # A user of the server's own machine needs no credential, whichever of its addresses it names.
-    host.run("quorate snapshot save tree.gz --admin zk1:8080")
+    # On the server's machine, only an account that can read the token gets in, whichever address it names.
+    host.run("cp -L $(command -v quorate) /var/lib/program")
+    nobody = "cd / && HOME=/ setpriv --reuid=65534 --regid=65534 --clear-groups /var/lib/program"
+    host.run(f"{nobody} history / --admin localhost:8080", "with sudo", status=1)
+    host.run(save)
     desk.run("quorate snapshot save tree.gz --admin zk1:2181", "not the client port", status=1)
 
 

@@ -15,8 +15,15 @@ use super::files;
 use super::settings::DATA_DIR;
 
 /// The names in a data directory that are no sign of nodes or votes, also with the ending `.tmp` or `.old`.
-const NOT_DATA: [&str; 6] =
-    ["myid", "lost+found", "quorate.lock", "quorate-logins", "quorate-running", "quorate-sessions"];
+const NOT_DATA: [&str; 7] = [
+    "myid",
+    "lost+found",
+    "quorate.lock",
+    "quorate-logins",
+    "quorate-running",
+    "quorate-sessions",
+    "quorate-token",
+];
 
 /// The `dataDir` and the `dataLogDir` of a `zoo.cfg`.
 pub struct MemberDirs {

@@ -172,10 +172,10 @@ fn replace_prompt(mut ports: Vec<AdminPort>, login: &Login) -> Vec<AdminPort> {
     ports
 }
 
-fn prompt_and_remember(host: &str) -> anyhow::Result<Credential> {
+fn prompt_and_remember(host: &str, advice: Option<&str>) -> anyhow::Result<Credential> {
     // The lock keeps the progress out of the prompt.
     let _screen = std::io::stderr().lock();
-    let credential = prompt_credential(host)?;
+    let credential = prompt_credential(host, advice)?;
     *TYPED.lock().unwrap_or_else(PoisonError::into_inner) = Some(credential.clone());
     Ok(credential)
 }

@@ -84,7 +84,7 @@ const NAMES: &[(&str, &[&str])] = &[
 ];
 /// The commands that change more than counters, which need the method POST.
 const BY_POST: &[&str] = &["close_sessions", "promote", "restore", "shed_connections"];
-/// Commands that need more than [`Access::Remote`], each with its four-letter word. If the word is allowed, so is the
+/// Commands that need more than [`Access::Public`], each with its four-letter word. If the word is allowed, so is the
 /// command. These commands list paths, which ACLs may hide, or ids of sessions, with which a session can be taken over;
 /// or they reset counters.
 const BY_WORD: &[(&str, &str)] = &[
@@ -189,9 +189,9 @@ impl Commands {
         {
             return refusal;
         }
-        let audience = clients
-            .as_ref()
-            .map_or(Audience::Everybody, |clients| authorization::audience_of(&command, &clients.server));
+        let audience = clients.as_ref().map_or(Audience::Everybody, |clients| {
+            authorization::audience(command.access, command.request.headers(), command.from, clients)
+        });
         self.open(name, command.request.uri().query(), audience, clients).await
     }
 

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::{Bytes, Incoming};
+use hyper::header::AUTHORIZATION;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Method, Request, StatusCode};
@@ -44,8 +45,10 @@ use crate::net::tls::{Accepted, HANDSHAKE_TIMEOUT, PortTls, ServerTls};
 use crate::report::fence::Audience;
 use crate::report::member_document::admin_report;
 use crate::report::{conditions, metrics};
+use quorate_api::refusal::TOKEN_ADVICE;
 use quorate_base::ServerId;
 use quorate_core::tree::tenant::is_within;
+use quorate_security::local_token::ConnectionEnds;
 
 /// Maximum number of connections, not counting file transfers. A further one replaces an older one.
 const CONNECTIONS_MAX: usize = 64;
@@ -63,10 +66,10 @@ pub struct AdminContext {
     pub health: Arc<Health>,
     /// The identity of the disk; empty until it is known, and if identities are not configured.
     pub disk: Arc<OnceLock<DiskInfo>>,
-    /// Which requests are served, and to whom.
+    /// Which requests are served.
     pub scope: AdminScope,
-    /// The token for requests that change something. `None` refuses them unless they come with a member's certificate.
-    pub token: Option<Arc<AdminToken>>,
+    /// The token for requests that change something, or show data.
+    pub token: Arc<AdminToken>,
     /// Whether a certificate that names a member replaces the token.
     pub trusts_members: bool,
     /// ZooKeeper's commands.
@@ -208,8 +211,7 @@ async fn serve(
     let _ended = state.stop.clone().drop_guard();
     let (tls, accepts) = port.tls(&context.tls);
 
-    // A caller on this machine may also connect to an address other than loopback. Its own address is then the same.
-    let is_local = stream.local_addr().is_ok_and(|own| own.ip().to_canonical() == from.ip());
+    let Ok(own_address) = stream.local_addr() else { return };
 
     let accepted = tokio::select! {
         () = state.stop.cancelled() => return,
@@ -224,7 +226,7 @@ async fn serve(
     let names_member = |certificate| context.tls.members.names_member(certificate);
     let caller = Caller {
         address: from.ip(),
-        is_local: is_local || from.ip().is_loopback(),
+        ends: ConnectionEnds { client: from, server: own_address },
         is_member: context.trusts_members && certificate.as_ref().is_some_and(names_member),
     };
 
@@ -280,7 +282,7 @@ async fn answer(
 
     // ZooKeeper's commands check the credentials themselves, by their own rules.
     if let (HttpPort::Admin, Some(name)) = (port, context.commands.name_in(&path)) {
-        let access = Access::for_caller(caller, context.scope, request.headers(), context.token.as_deref());
+        let access = Access::for_caller(caller, request.headers(), &context.token);
         let request = CommandRequest { name, request, from: caller.address, access };
         return context.commands.answer(request, context.health.clients()).await;
     }
@@ -292,6 +294,7 @@ async fn answer(
         (HttpPort::Admin, "/startupz") if is_reading => Ok(probe(context.health.has_started())),
         (HttpPort::Admin, "/readyz") if is_reading => Ok(ready(context).await),
         (HttpPort::Admin, "/v1/member") if is_reading => member(context, request.headers(), caller).await,
+        (HttpPort::Admin, "/v1/token-file") if is_reading => Ok(token_file(&context.token)),
         (HttpPort::Admin, path) if is_within(path, tenants::ROUTE) => {
             tenants::answer(context, request, caller).await.map(|reply| json_answer(StatusCode::OK, &reply))
         }
@@ -325,11 +328,15 @@ async fn change(
     let is_super = |clients: Arc<ClientPort>| {
         authorization::is_super(request.headers(), caller.address, &clients.server)
     };
-    let is_trusted =
-        caller.is_member || path == "/v1/transfer" && context.health.clients().is_some_and(is_super);
+    let is_trusted = Access::for_caller(caller, request.headers(), &context.token) == Access::Full
+        || path == "/v1/transfer" && context.health.clients().is_some_and(is_super);
     if !is_trusted {
-        let checked = AdminToken::check(context.token.as_deref(), request.headers());
-        checked.map_err(|(status, reason)| (status, reason.to_owned()))?;
+        let cause = match request.headers().get(AUTHORIZATION) {
+            Some(value) if value.as_bytes().starts_with(b"Bearer ") => "invalid token",
+            Some(_) | None if path == "/v1/transfer" => authorization::NO_ADMINISTRATOR,
+            Some(_) | None => "missing header Authorization: Bearer TOKEN",
+        };
+        return Err((StatusCode::UNAUTHORIZED, format!("{cause}. {TOKEN_ADVICE}")));
     }
 
     let invalid = |reason: &str| (StatusCode::BAD_REQUEST, reason.to_owned());
@@ -406,13 +413,18 @@ async fn member(
     };
     let mut document = admin_report(context, &report, &clients);
 
-    let access = Access::for_caller(caller, context.scope, headers, context.token.as_deref());
+    let access = Access::for_caller(caller, headers, &context.token);
     if authorization::audience(access, headers, caller.address, &clients) == Audience::Administrator {
         document.acl_warning = acl_monitor::warning(&clients.server, Audience::Administrator);
         document.near_limits =
             clients.server.findings.near_limits.borrow().iter().map(limit_monitor::describe).collect();
     }
     Ok(json_answer(StatusCode::OK, &json!(document)))
+}
+
+/// Serves `GET /v1/token-file`: tells the tools on this machine where the server has written its token.
+fn token_file(token: &AdminToken) -> HttpResponse {
+    json_answer(StatusCode::OK, &json!({"file": token.generated_file().map(|file| file.to_string_lossy())}))
 }
 
 /// Serves `POST /v1/transfer`: transfers leadership, and replies with the new leader.
@@ -490,8 +502,8 @@ mod tests {
         let context = AdminContext {
             health: Arc::new(Health::new(|| Millis(0))),
             disk: Arc::default(),
-            scope: AdminScope::Machine,
-            token: Some(Arc::new(AdminToken::of("secret"))),
+            scope: AdminScope::Server,
+            token: Arc::new(AdminToken::of("secret")),
             trusts_members: false,
             commands: Arc::new(Commands {
                 url: "/commands".to_owned(),

@@ -50,14 +50,14 @@ pub(super) async fn answer(
         return Err(conflict("tenants are off; set quorate.tenants=true on every member, and restart them"));
     }
 
-    let access = Access::for_caller(caller, context.scope, request.headers(), context.token.as_deref());
+    let access = Access::for_caller(caller, request.headers(), &context.token);
     if let Err((status, error)) =
         check_administrator(access, request.headers(), caller.address, &clients.server)
     {
         if let Some(suppressed) = context.tls.admin.record_rejection() {
             warn!(from = %caller.address, name = "tenants", error, suppressed, "admin command refused");
         }
-        return Err((status, error.to_owned()));
+        return Err((status, error));
     }
 
     let name = request.uri().path().get(ROUTE.len() + 1..).unwrap_or_default().to_owned();

@@ -3,11 +3,11 @@
 //! In: requests with `Authorization: SCHEME CREDENTIAL`. Out: 401, 403, 429, 503, or the result.
 //!
 //! Invariants:
-//! * a caller without the token or a member's certificate must hold every permission on `/`, or be super; the token for
-//!   backups is enough for snapshots;
-//! * on this machine, the permissions of `world:anyone` count, as for clients; elsewhere only those of named users;
-//! * a named user counts only while no anonymous client could have added its entry;
-//! * with tenants, neither the ACL of `/` nor the caller's machine counts;
+//! * a caller needs the token, a member's certificate or the password of super; the token for backups is enough for
+//!   snapshots;
+//! * a user in the ACL of `/` counts only for `snapshot` and `restore`, only if the configuration enables that command
+//!   explicitly, and never with tenants: while `/` is open, any client can close it with its own user;
+//! * even then, the user counts only while no anonymous client may change that ACL;
 //! * a disabled command is refused before it uses up a permit.
 //!
 //! See also: the copy of the tree (`snapshot_transfer`).
@@ -27,9 +27,11 @@ use tracing::{info, warn};
 use super::{CommandRequest, Commands, HttpResponse, NOT_SERVING, refused, success};
 use crate::handle::ServerHandle;
 use crate::net::admin::access::Access;
+use crate::net::admin::http::Refusal;
 use crate::net::client::port::ClientPort;
 use crate::net::dial::human_duration;
 use crate::report::fence::{self, Audience};
+use quorate_api::refusal::TOKEN_ADVICE;
 use quorate_api::report::{EMPTY_RESTORE, OPEN_ROOT};
 use quorate_base::{LogThrottle, Millis};
 use quorate_core::proto::{Acl, Id, perms};
@@ -50,25 +52,21 @@ pub struct CommandLimits {
     pub restore: Option<LogThrottle>,
     /// `admin.rateLimiterIntervalInMS`: that interval. Default 5 min.
     pub interval: Millis,
+    /// The commands that the configuration enables explicitly, which a user in the ACL of `/` may run.
+    pub for_root_users: Vec<&'static str>,
 }
 
 impl Default for CommandLimits {
     fn default() -> CommandLimits {
         let interval = Millis(300_000);
         let limit = || Some(LogThrottle::new(interval));
-        CommandLimits { snapshot: limit(), restore: limit(), interval }
+        CommandLimits { snapshot: limit(), restore: limit(), interval, for_root_users: Vec::new() }
     }
 }
 
-/// The reason why a credential is not sufficient: status and text.
-type Refusal = (StatusCode, &'static str);
-/// The refusal for callers in pods and on other machines.
-const NO_USER: &str = "in pods and from other machines this command requires the admin token, or the password of super or \
-                       of a user with all permissions in the ACL of /; world:anyone and addresses do not count. Pass it \
-                       to `quorate` with --auth-file, to curl in the header Authorization";
-/// The refusal of a server with tenants.
-const NO_ADMINISTRATOR: &str = "with tenants this command requires the admin token or the password of super; the ACL of / \
-                                does not count. Pass it to `quorate` with --auth-file, to curl in the header Authorization";
+/// The start of the refusal for a caller who is no administrator.
+pub(in crate::net::admin) const NO_ADMINISTRATOR: &str =
+    "this command requires the admin token or the password of super";
 
 impl CommandLimits {
     /// Returns the reply to a request over the rate limit.
@@ -96,8 +94,8 @@ impl Commands {
         let Some(clients) = clients else {
             return refused(StatusCode::OK, name, NOT_SERVING);
         };
-        if let Err((status, error)) = authorize(&command, &clients.server) {
-            return refuse(&command, (status, error), &clients.server);
+        if let Err(refusal) = self.authorize(&command, &clients.server) {
+            return refuse(&command, refusal, &clients.server);
         }
 
         // A standby is promoted also when it has lost its source, and does not serve.
@@ -122,6 +120,41 @@ impl Commands {
             }
             _ => self.inspection.answer(name, request.uri().query(), Audience::Administrator, &clients).await,
         }
+    }
+
+    /// Checks that the caller is an administrator, or has another credential that is enough for this command.
+    fn authorize(&self, command: &CommandRequest<'_>, server: &ServerHandle) -> Result<(), Refusal> {
+        let (name, headers) = (command.name, command.request.headers());
+        if command.access == Access::Backup && name == "snapshot" {
+            return Ok(());
+        }
+        let Err((status, error)) = check_administrator(command.access, headers, command.from, server) else {
+            return Ok(());
+        };
+        if !["snapshot", "restore"].contains(&name) || fence::has_tenants(&server.service) {
+            return Err((status, error));
+        }
+
+        // ZooKeeper's recipe for backups: a user with all permissions on the root.
+        let root_users = "A user with all permissions in the ACL of /";
+        if !self.limits.for_root_users.contains(&name) {
+            return Err((
+                status,
+                format!("{error}. {root_users} counts only with admin.{name}.enabled=true in zoo.cfg"),
+            ));
+        }
+        let identities = authenticate(headers, command.from, server).unwrap_or_default();
+        server.service.tree.read(|tree| {
+            let root = tree.node("/").expect("the root always exists").acl();
+            match is_named_user(root, &identities) {
+                // While the ACL is open, any client could have added itself to it, so its users prove nothing.
+                true if is_open(server.service.settings.acl_check, root) => {
+                    Err((status, OPEN_ROOT.to_owned()))
+                }
+                true => Ok(()),
+                false => Err((status, format!("{error}. {root_users} counts, too"))),
+            }
+        })
     }
 
     async fn snapshot(&self, query: Option<&str>, access: Access, server: &ServerHandle) -> HttpResponse {
@@ -182,35 +215,28 @@ impl Commands {
 }
 
 /// Returns the refusal of a command whose four-letter word is not allowed, or `None` if the word is allowed or the
-/// caller has all permissions.
+/// caller is an administrator.
 pub(super) fn check_word(
     command: &CommandRequest<'_>,
     word: &str,
     server: &ServerHandle,
 ) -> Option<HttpResponse> {
     // The caller chooses the path of these two, so even their numbers would show what is behind a fence.
-    if fence::has_tenants(&server.service) && ["traffic", "watchers"].contains(&command.name) {
-        return authorize(command, server).err().map(|refusal| refuse(command, refusal, server));
-    }
-
-    let is_trusted = command.access == Access::Local && !fence::is_enabled(&server.service);
-    if is_trusted || server.four_letter.allows(word) {
+    let is_fenced = ["traffic", "watchers"].contains(&command.name) && fence::has_tenants(&server.service);
+    if !is_fenced && server.four_letter.allows(word) {
         return None;
     }
-    let (status, error) = authorize(command, server).err()?;
-    let error = format!("{error}. Or allow {word} in 4lw.commands.whitelist");
-    Some(refuse(command, (status, &error), server))
+    let (status, error) =
+        check_administrator(command.access, command.request.headers(), command.from, server).err()?;
+    let error = if is_fenced { error } else { format!("{error}. Or allow {word} in 4lw.commands.whitelist") };
+    Some(refuse(command, (status, error), server))
 }
 
-fn refuse(
-    command: &CommandRequest<'_>,
-    (status, error): (StatusCode, &str),
-    server: &ServerHandle,
-) -> HttpResponse {
+fn refuse(command: &CommandRequest<'_>, (status, error): Refusal, server: &ServerHandle) -> HttpResponse {
     if let Some(suppressed) = server.tls.admin.record_rejection() {
         warn!(from = %command.from, name = command.name, error, suppressed, "admin command refused");
     }
-    refused(status, command.name, error)
+    refused(status, command.name, &error)
 }
 
 /// Checks that the caller has the admin token, a member's certificate or the password of `super`.
@@ -223,11 +249,12 @@ pub(in crate::net::admin) fn check_administrator(
     if access == Access::Full {
         return Ok(());
     }
-    match authenticate(headers, from, server) {
-        Some(identities) if identities.iter().any(|id| id.scheme == "super") => Ok(()),
-        Some(_) => Err((StatusCode::FORBIDDEN, NO_ADMINISTRATOR)),
-        None => Err((StatusCode::UNAUTHORIZED, NO_ADMINISTRATOR)),
-    }
+    let status = match authenticate(headers, from, server) {
+        Some(identities) if identities.iter().any(|id| id.scheme == "super") => return Ok(()),
+        Some(_) => StatusCode::FORBIDDEN,
+        None => StatusCode::UNAUTHORIZED,
+    };
+    Err((status, format!("{NO_ADMINISTRATOR}. {TOKEN_ADVICE}")))
 }
 
 pub(in crate::net::admin) fn audience(
@@ -238,11 +265,6 @@ pub(in crate::net::admin) fn audience(
 ) -> Audience {
     check_administrator(access, headers, from, &clients.server)
         .map_or(Audience::Everybody, |()| Audience::Administrator)
-}
-
-/// Returns the reader of a command's reply. Whoever may use the guarded commands administers.
-pub(super) fn audience_of(command: &CommandRequest<'_>, server: &ServerHandle) -> Audience {
-    authorize(command, server).map_or(Audience::Everybody, |()| Audience::Administrator)
 }
 
 /// Returns whether a request has the password of `super`.
@@ -261,62 +283,14 @@ fn authenticate(headers: &HeaderMap, from: IpAddr, server: &ServerHandle) -> Opt
     server.service.settings.schemes.authenticate(Some(scheme), credential, from).ok()
 }
 
-/// Checks that the caller has all permissions on the root. The error is the refusal.
-fn authorize(command: &CommandRequest<'_>, server: &ServerHandle) -> Result<(), Refusal> {
-    let (service, headers) = (&server.service, command.request.headers());
-
-    // A local caller gets ZooKeeper's texts. Any other one gets a text that explains the stricter rules.
-    let (missing, not_authenticated, not_authorized) = match command.access {
-        Access::Full => return Ok(()),
-        Access::Backup if command.name == "snapshot" => return Ok(()),
-        access if fence::is_enabled(service) => {
-            return check_administrator(access, headers, command.from, server);
-        }
-        Access::Local => ("Auth info is missing for the command", "Not authenticated", "Not authorized"),
-        Access::Backup | Access::Remote => (NO_USER, NO_USER, NO_USER),
-    };
-
-    if !headers.contains_key(AUTHORIZATION) {
-        return Err((StatusCode::UNAUTHORIZED, missing));
-    }
-    let identities =
-        authenticate(headers, command.from, server).ok_or((StatusCode::UNAUTHORIZED, not_authenticated))?;
-
-    // The user `super` always passes. So does a local caller, if the ACL of `/` grants everything to its address or to
-    // everybody.
-    let check = service.settings.acl_check;
-    service.tree.read(|tree| {
-        let root = tree.node("/").expect("the root always exists").acl();
-        let is_local = command.access == Access::Local;
-        if identities.iter().any(|id| id.scheme == "super")
-            || is_local && holds_all(check, root, &[acl::ip_id(command.from)])
-        {
-            return Ok(());
-        }
-
-        // While the ACL is open, any client could have added itself to it, so its users prove nothing.
-        match is_named_user(root, &identities, is_local.then_some(command.from)) {
-            true if is_open(check, root) => Err((StatusCode::FORBIDDEN, OPEN_ROOT)),
-            true => Ok(()),
-            false => Err((StatusCode::FORBIDDEN, not_authorized)),
-        }
-    })
-}
-
-fn holds_all(check: AclCheck, root: &[Acl], identities: &[Id]) -> bool {
+/// Returns whether this ACL grants everything to a user by name.
+fn is_named_user(root: &[Acl], identities: &[Id]) -> bool {
+    let entries: Vec<Acl> = root.iter().filter(|entry| !is_anonymous(entry)).cloned().collect();
     let all_perms = [perms::READ, perms::WRITE, perms::CREATE, perms::DELETE, perms::ADMIN];
-    all_perms.into_iter().all(|perm| acl::allows(check, root, perm, identities))
-}
-
-/// Returns whether this ACL grants everything to a user by name. For a caller on this machine, with this address, the
-/// permissions of everybody add to those of the user.
-fn is_named_user(root: &[Acl], identities: &[Id], local: Option<IpAddr>) -> bool {
-    let entries: Vec<Acl> =
-        root.iter().filter(|entry| local.is_some() || !is_anonymous(entry)).cloned().collect();
-    let identities: Vec<Id> = identities.iter().cloned().chain(local.map(acl::ip_id)).collect();
 
     // An empty ACL allows everything, so it is no proof of a user.
-    !entries.is_empty() && holds_all(AclCheck::Enforced, &entries, &identities)
+    !entries.is_empty()
+        && all_perms.into_iter().all(|perm| acl::allows(AclCheck::Enforced, &entries, perm, identities))
 }
 
 /// Returns whether a client without a password may change this ACL.
@@ -365,11 +339,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_users_whom_the_acl_names_may_do_everything_from_elsewhere() {
+    fn only_users_whom_the_acl_names_have_all_permissions() {
         let entry = |perms, scheme: &str, id: &str| Acl { perms, id: Id::new(scheme, id) };
         let (world, network) = (entry(31, "world", "anyone"), entry(31, "ip", "10.0.0.0/8"));
         let bob = [Id::new("digest", "bob:x")];
-        let named = |acl: &[Acl], ids: &[Id]| is_named_user(acl, ids, None);
+        let named = |acl: &[Acl], ids: &[Id]| is_named_user(acl, ids);
         let address = [Id::new("ip", "10.0.0.1")];
         for acl in [&[world.clone()][..], &[network.clone(), world.clone()], &[]] {
             assert!(!named(acl, &bob) && !named(acl, &address) && !named(acl, &[]), "{acl:?}");
