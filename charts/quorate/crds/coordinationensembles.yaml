@@ -590,7 +590,7 @@ spec:
                     nullable: true
                     type: array
                   history:
-                    description: 'History that a purge keeps for `quorate history` and `quorate undo`. Default: only that of the retained snapshots.'
+                    description: 'History that a purge keeps for `quorate history` and `quorate undo`. Default: a day, while the volume has room.'
                     nullable: true
                     properties:
                       maxSizeMebibytes:
@@ -2960,6 +2960,9 @@ spec:
                   mixed:
                     description: Whether members currently run different versions.
                     type: boolean
+                  supportedImage:
+                    description: An image whose tag or version looks older than 0.6.0, although its members have reported a later one.
+                    type: string
                   target:
                     description: Version that is being rolled out.
                     type: string

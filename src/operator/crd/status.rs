@@ -224,6 +224,9 @@ pub struct VersionStatus {
     pub target: String,
     /// Whether members currently run different versions.
     pub mixed: bool,
+    /// An image whose tag or version looks older than 0.6.0, although its members have reported a later one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub supported_image: String,
 }
 
 /// Progress of the rollout.

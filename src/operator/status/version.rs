@@ -3,7 +3,7 @@
 use super::conditions::NewCondition;
 use super::messages;
 use crate::crd::{ConditionType, VersionStatus};
-use crate::plan::floor::OLDEST_VERSION;
+use crate::plan::floor::{self, OLDEST_VERSION};
 use crate::plan::{EnsembleView, Reason, current_version};
 
 /// Reason of conditions while members are older than the operator supports.
@@ -16,6 +16,7 @@ pub(super) fn status(view: &EnsembleView<'_>) -> VersionStatus {
         mixed: current != view.desired.version && !view.observed.pods.is_empty(),
         current,
         target: target(view).to_owned(),
+        supported_image: floor::supported_image(view.desired, view.observed),
     }
 }
 

@@ -26,9 +26,12 @@ pub fn blocker(desired: &DesiredState, observed: &ObservedState) -> Option<Strin
     }
 
     let target = PinnedStatus::new(&desired.version, &desired.image);
+    let is_old_name = |named: &PinnedStatus| {
+        is_too_old(named, desired) && named.reference() != observed.status.version.supported_image
+    };
     let is_stopped = observed.pods.is_empty() && observed.sets.values().all(|set| set.replicas == 0);
     if is_stopped {
-        return is_too_old(&target, desired).then(|| {
+        return is_old_name(&target).then(|| {
             format!(
                 "version {} with image {} is older than {OLDEST_VERSION}, so the operator starts no member; set spec.version, \
                  and spec.image if it names a tag or a digest, to {OLDEST_VERSION} or later",
@@ -40,16 +43,13 @@ pub fn blocker(desired: &DesiredState, observed: &ObservedState) -> Option<Strin
     let reported =
         |pod: &&PodSummary| observed.reports.get(&pod.name).is_some_and(|report| report.is_too_old);
     let old_pods: Vec<&PodSummary> = observed.pods.iter().filter(reported).collect();
-    let has_stable_template = |pod: &&PodSummary| {
-        let stable = observed.sets.get(&pod.pool).and_then(|set| set.stable.as_ref());
-        stable.is_none_or(|stable| template_hash(stable) == pod.template_hash)
-    };
 
     // Versions and tags count only while no member disproves them. A sole old pod may be the first one of a rollout.
     let has_newer_member = observed.reports.values().any(|report| !report.is_too_old);
     let mut named = stable_template_version(observed).into_iter().chain([target]);
-    let seems_old = old_pods.len() > 1 || named.any(|version| is_too_old(&version, desired));
-    let is_frozen = old_pods.iter().any(has_stable_template) || seems_old && !has_newer_member;
+    let seems_old = old_pods.len() > 1 || named.any(|version| is_old_name(&version));
+    let is_frozen =
+        old_pods.iter().any(|pod| has_stable_template(pod, observed)) || seems_old && !has_newer_member;
     is_frozen.then(|| {
         format!(
             "the members are older than {OLDEST_VERSION}, so the operator only renews their certificates. Go back to the \
@@ -57,6 +57,24 @@ pub fn blocker(desired: &DesiredState, observed: &ObservedState) -> Option<Strin
             offline_remedy(desired).unwrap_or_default()
         )
     })
+}
+
+/// Returns the image whose name looks too old, but whose members have disproved that; empty if there is none. The status keeps
+/// it for the time when no member reports, as in an outage that the operator must repair.
+pub fn supported_image(desired: &DesiredState, observed: &ObservedState) -> String {
+    let is_proof = |pod: &PodSummary| {
+        has_stable_template(pod, observed) && observed.reports.get(&pod.name).is_some_and(|it| !it.is_too_old)
+    };
+    match stable_template_version(observed) {
+        Some(stable) if !is_too_old(&stable, desired) => String::new(),
+        Some(stable) if observed.pods.iter().any(is_proof) => stable.reference(),
+        Some(_) | None => observed.status.version.supported_image.clone(),
+    }
+}
+
+fn has_stable_template(pod: &PodSummary, observed: &ObservedState) -> bool {
+    let stable = observed.sets.get(&pod.pool).and_then(|set| set.stable.as_ref());
+    stable.is_none_or(|stable| template_hash(stable) == pod.template_hash)
 }
 
 /// Returns the remedy with an outage; `None` if stopping all members would lose their data.

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use super::floor::names_old_release;
 use crate::crd::{
     ConditionReason, ConditionStatus, ConditionType, CoordinationEnsemble, EnsemblePhase, PinnedStatus,
     RolloutMode,
@@ -20,7 +21,7 @@ use crate::validate::{Defaults, pinned};
 pub enum UpgradeState {
     /// The ensemble has that version already, or its spec sets the version.
     NotNeeded,
-    /// The ensemble has an older version, but is not ready, or its rollouts are paused.
+    /// The ensemble has an older version, but is not ready, its rollouts are paused, or its members are too old.
     Blocked,
     /// The ensemble has an older version and can be upgraded.
     Pending,
@@ -71,13 +72,17 @@ impl UpgradeState {
         let is_rolling =
             resource.spec.deployment.is_none() && status.rollout.target_hash != status.rollout.stable_hash;
 
+        // The status may be that of the previous operator, for which such members were ready.
+        let is_too_old =
+            names_old_release(&status.version.current, None) && status.version.supported_image.is_empty();
+
         // A resource needs an upgrade if it would be validated with another version once its status pins none.
         let mut forgetful = resource.clone();
         unpin_version(&mut forgetful);
         match pinned(resource, defaults) == pinned(&forgetful, defaults) {
             true if is_rolling && !is_paused => UpgradeState::InProgress,
             true => UpgradeState::NotNeeded,
-            false if is_ready && !is_rolling && !is_paused => UpgradeState::Pending,
+            false if is_ready && !is_rolling && !is_paused && !is_too_old => UpgradeState::Pending,
             false => UpgradeState::Blocked,
         }
     }
@@ -137,6 +142,8 @@ mod tests {
         assert_eq!(UpgradeState::of(&resource, &defaults), UpgradeState::Pending, "only a disk is full");
         resource.status.as_mut().expect("set above").conditions[0].reason = "MemoryFull".to_owned();
         assert_eq!(UpgradeState::of(&resource, &defaults), UpgradeState::Pending, "only the memory is full");
+        resource.status.as_mut().expect("set above").version.current = "0.5.0".to_owned();
+        assert_eq!(UpgradeState::of(&resource, &defaults), UpgradeState::Blocked, "the members are too old");
         unpin_version(&mut resource);
         assert_eq!(pinned(&resource, &defaults).version, "0.2.0");
         assert_eq!(UpgradeState::of(&resource, &defaults), UpgradeState::NotNeeded);

@@ -201,3 +201,29 @@ fn names_that_are_no_old_release_raise_no_alarm_even_without_reports() {
         assert_eq!((world.pods.len(), reason(&world, "SpecAccepted")), (3, "Accepted"), "{spec}");
     }
 }
+
+#[test]
+fn old_name_that_the_members_have_disproved_raises_no_alarm_in_an_outage() {
+    let (spec, objects) = sample("b4879e59/defaults");
+    let mut world = World::new();
+    let as_private = objects.replace(r#""image":"quorate:1","#, r#""image":"quorate:0.3.1-corp","#);
+    world.inherit(&spec, &as_private.replace("image: quorate:1\n", "image: quorate:0.3.1-corp\n"));
+    world.spec("{image: {tag: 0.3.1-corp}}");
+
+    // The samples have no pods yet. The operator that has started them did not record the image.
+    "quorate:0.3.1-corp".clone_into(&mut world.status.version.supported_image);
+    for _ in 0..20 {
+        world.placements.values_mut().for_each(|placement| placement.version = "0.6.0".to_owned());
+        world.pass_time(3);
+    }
+    world.status.version.supported_image.clear();
+    world.pass_time(5);
+    assert_eq!(reason(&world, "SpecAccepted"), "Accepted", "{}", world.trace);
+
+    world.network = Network::Cut;
+    world.pass_time(60);
+    assert_eq!(reason(&world, "SpecAccepted"), "Accepted");
+    world.status.version.supported_image.clear();
+    world.pass_time(5);
+    assert_eq!(reason(&world, "SpecAccepted"), "VersionTooOld");
+}
