@@ -23,7 +23,7 @@ use std::process::{Child, Command, Stdio};
 use nix::sys::signal::Signal;
 
 use crate::data_dirs::copy_all;
-use crate::testkit::process::{Dir, PROGRAM, Server, isolated, signal};
+use crate::testkit::process::{Dir, PROGRAM, isolated, signal};
 
 const PACKAGED_CONFIG: &str = include_str!("../../manifests/artifacts/deb/zoo.cfg");
 const PACKAGED_UNIT: &str = include_str!("../../manifests/artifacts/deb/quorate.service");

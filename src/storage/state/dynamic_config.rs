@@ -118,6 +118,9 @@ pub(crate) fn store(
         let parse = |text| ConfigText::parse(text).with_escapes();
         let (current, proposed) = (parse(current), proposed.map(parse));
         match store_near_static_file(disk, file, files.me, &current, proposed.as_ref()) {
+            Err(Error::Io { path, source, .. }) if source.kind() == io::ErrorKind::InvalidData => {
+                tracing::warn!(path = %path.display(), error = %source, "membership is stored in dataDir, where ZooKeeper does not find it");
+            }
             Err(Error::Io { path, source, .. }) if cannot_change(&source) => {
                 tracing::debug!(path = %path.display(), error = %source, "membership is stored in dataDir: the static file cannot be rewritten");
             }
@@ -437,8 +440,8 @@ fn write(disk: &dyn Disk, path: &Path, content: impl AsRef<[u8]>) -> Result<(), 
 /// Whether the file cannot be changed: its directory is read-only, missing or owned by another user, the file is
 /// itself a mount point, or its content cannot be [`rewritten`].
 fn cannot_change(err: &io::Error) -> bool {
-    use io::ErrorKind::{InvalidData, NotFound, PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
-    matches!(err.kind(), InvalidData | NotFound | PermissionDenied | ReadOnlyFilesystem | ResourceBusy)
+    use io::ErrorKind::{NotFound, PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
+    matches!(err.kind(), NotFound | PermissionDenied | ReadOnlyFilesystem | ResourceBusy)
 }
 
 #[cfg(test)]

@@ -17,6 +17,15 @@ fn folder_of_a_release_gets_the_script_with_its_next_command() {
 }
 
 #[test]
+fn script_may_have_bytes_that_are_no_text() {
+    let work = Workspace::with_ensemble();
+    let edited = [work.read(SCRIPT).as_bytes(), b"echo done # B\xfcro\n"].concat();
+    std::fs::write(work.0.path(SCRIPT), &edited).unwrap();
+    work.run("setup add-member prod/admin zk4");
+    assert_eq!(std::fs::read(work.0.path("prod/admin/deploy.old-1")).unwrap(), edited);
+}
+
+#[test]
 fn edited_script_stays_until_the_members_change_and_is_then_copied() {
     let work = Workspace::with_ensemble();
     assert!(!work.run("setup add-member prod/admin zk4").contains("warning"));

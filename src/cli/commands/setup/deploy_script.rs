@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
 use quorate_tools::shell_word::shell_word;
 
 use super::files;
@@ -27,10 +28,10 @@ pub fn write(folders: &EnsembleFolders) -> anyhow::Result<()> {
 
     let script = path(folders);
     let unedited = script.with_file_name(UNEDITED);
-    let original = files::read_optional(&unedited)?;
-    let is_edited = |found: &String| *found != text && Some(found) != original.as_ref();
-    if let Some(edited) = files::read_optional(&script)?.filter(is_edited) {
-        if original.as_ref() == Some(&text) {
+    let original = read_script(&unedited)?;
+    let is_edited = |found: &Vec<u8>| found != text.as_bytes() && Some(found) != original.as_ref();
+    if let Some(edited) = read_script(&script)?.filter(is_edited) {
+        if original.as_deref() == Some(text.as_bytes()) {
             return Ok(());
         }
         let copy = files::free_name(&script)?;
@@ -39,4 +40,12 @@ pub fn write(folders: &EnsembleFolders) -> anyhow::Result<()> {
     }
     files::write_as(&script, text.as_bytes(), 0o700, None)?;
     files::write(&unedited, text)
+}
+
+/// Returns `None` for a missing file. Only the shell interprets a script, so it may have any bytes.
+fn read_script(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).with_context(|| format!("cannot read {}", path.display())),
+    }
 }

@@ -29,7 +29,7 @@ pub fn read(path: &Path) -> anyhow::Result<String> {
     read_with(path, |bytes| match name.trim_end_matches(".new").rsplit('.').next().unwrap_or_default() {
         "cfg" => properties::decode(bytes),
         "pem" | "crt" | "key" => decode_pem(bytes),
-        "service" | "conf" | "deploy" => text::decode_commented(bytes, |line| line.starts_with(['#', ';'])),
+        "service" | "conf" => text::decode_commented(bytes, |line| line.starts_with(['#', ';'])),
         _ => text::decode_strict(bytes),
     })
 }
