@@ -43,7 +43,11 @@ impl SessionLog {
             encode(&connected(), self.bytes_max / 2, &mut lines)?;
         }
         encode(records, self.bytes_max, &mut lines)?;
-        File::options().create(true).append(true).open(&self.current)?.write_all(&lines)
+        quorate_storage::file_options(&self.current)
+            .create(true)
+            .append(true)
+            .open(&self.current)?
+            .write_all(&lines)
     }
 
     /// Returns the records of these sessions, oldest first.

@@ -121,8 +121,8 @@ pub(crate) mod counting;
 #[cfg(target_os = "linux")]
 mod direct;
 pub mod limited;
+pub(crate) mod modes;
 mod owner;
-pub(crate) mod private_dir;
 
 /// The lock lives as long as the file is open.
 impl DiskLock for File {}
@@ -156,7 +156,7 @@ impl Disk for FileSystem {
 
     fn create(&self, path: &Path) -> io::Result<Box<dyn DiskFile>> {
         owner::prepare_file(path);
-        Ok(Box::new(File::create(path)?))
+        Ok(Box::new(modes::file_options(path).create(true).truncate(true).open(path)?))
     }
 
     #[cfg(target_os = "linux")]
@@ -236,7 +236,7 @@ impl Disk for FileSystem {
     }
 
     fn create_private_dir(&self, dir: &Path) -> io::Result<()> {
-        private_dir::create(dir).map(|()| owner::transfer_dir(dir))
+        modes::create_dir(dir).map(|()| owner::transfer_dir(dir))
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
@@ -256,7 +256,7 @@ impl Disk for FileSystem {
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
         owner::prepare_file(path);
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
+        let file = modes::file_options(path).create(true).truncate(false).open(path)?;
         match file.try_lock() {
             Ok(()) => Ok(Box::new(file)),
             Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),

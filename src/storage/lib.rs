@@ -21,6 +21,7 @@
 //! | `version-2/quorate-committed` | the same | `committed_mark` |
 //! | `version-2/quorate-cut`, `quorate-fixed` | empty | `offline` |
 //! | `quorate-sessions`, `.old` in `dataDir` | lines of JSON | `datadir::session_log` |
+//! | `quorate-ensemble` in `dataDir` | one line of text | `quorate setup install`, `quorate local` |
 //! | `quorate-source` in `dataDir` | text | `source_record` |
 //! | `<zoo.cfg>.dynamic.<version>`, `.next`, `.bak` | properties | `dynamic_config` |
 //! | `quorate.dynamic.<version>`, `.next` in `dataDir` | properties | `dynamic_config` |
@@ -51,11 +52,11 @@ mod store;
 mod writer;
 
 pub use batch_writer::DiskReport;
-pub use disk::private_dir::create_data_dir;
+pub use disk::modes::{close_to_others, create_data_dir, file_options};
 pub use disk::{Disk, FileSystem};
 pub use error::Error;
 pub use free_space::{FreeSpaceReport, VolumeSpace};
-pub use layout::{EnsembleFiles, LOCK_FILE, Layout};
+pub use layout::{ENSEMBLE_ID_FILE, EnsembleFiles, LOCK_FILE, Layout};
 pub use offline::{inspect, past, restore, stopped, undo_restore};
 #[cfg(any(test, feature = "sim"))]
 pub use sim_disk::SimDisk;

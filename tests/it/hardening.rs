@@ -1,6 +1,7 @@
 //! What a secured ensemble needs of its servers: a closed root, a health check with TLS, private directories, and ways
 //! to remove a client.
 
+use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
@@ -149,6 +150,50 @@ fn new_data_directory_is_private_unless_that_locks_out_a_pod() {
         let new = ["data/version-2", "data/shared/log", "data/shared/log/version-2"];
         assert_eq!(new.map(mode), [mode("data/usual") & !removed; 3], "{volume:o}");
     }
+}
+
+/// Returns the files and directories below `dir` to which other users have any access.
+fn open_to_others(dir: &std::path::Path) -> Vec<String> {
+    let mut names = Vec::new();
+    for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.metadata().is_ok_and(|file| file.permissions().mode() & 0o007 != 0) {
+            names.push(path.file_name().unwrap().display().to_string());
+        }
+        if path.is_dir() {
+            names.extend(open_to_others(&path));
+        }
+    }
+    names
+}
+
+#[test]
+fn new_and_existing_files_are_closed_to_others_unless_that_locks_out_a_pod() {
+    let (dir, port) = (Dir::new(), free_port());
+    let (data, config) = (dir.path("data"), standalone(&dir, port));
+    let serve = |spawn: fn(&Dir, &str, &[&str]) -> Server, path| {
+        let mut server = spawn(&dir, &config, &[]);
+        server.wait_until_serving();
+        assert_eq!(Client::connect(port).create(path, b"secret"), 0);
+        let open = open_to_others(&data);
+        assert!(server.stop().success());
+        BTreeSet::from_iter(open.into_iter().chain(open_to_others(&data)))
+    };
+    assert_eq!(serve(Server::spawn, "/first"), BTreeSet::new());
+
+    // As ZooKeeper or 0.6.0 leave them, beside a file of the administrator.
+    dir.write("data/quorate-notes", "");
+    let files = ["version-2", "version-2/log.1", "quorate-sessions", "quorate-notes"];
+    files
+        .iter()
+        .for_each(|name| fs::set_permissions(data.join(name), Permissions::from_mode(0o775)).unwrap());
+    let in_pod = serve(Server::spawn_in_pod, "/second");
+    assert!(
+        ["version-2", "log.1", "quorate-sessions"].iter().all(|name| in_pod.contains(*name)),
+        "{in_pod:?}"
+    );
+
+    assert_eq!(serve(Server::spawn, "/third"), BTreeSet::from(["quorate-notes".to_owned()]));
+    assert_eq!(data.join("version-2/log.1").metadata().unwrap().permissions().mode() & 0o777, 0o770);
 }
 
 #[test]

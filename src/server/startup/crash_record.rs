@@ -4,6 +4,7 @@
 //! * it only feeds a condition, so it is never synced, and an error is ignored.
 
 use std::fs;
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 /// How long a crash is remembered. Kubernetes waits up to five minutes between two starts.
@@ -27,7 +28,9 @@ impl CrashRecord {
             let recent = times.filter(|time| (now_ms - MEMORY_MS..=now_ms).contains(time));
             std::iter::once(now_ms).chain(recent).take(CRASHES_MAX).collect()
         });
-        drop(fs::write(&self.0, crashes.iter().map(|time| format!("{time}\n")).collect::<String>()));
+        let text: String = crashes.iter().map(|time| format!("{time}\n")).collect();
+        let file = quorate_storage::file_options(&self.0).create(true).truncate(true).open(&self.0);
+        drop(file.and_then(|mut file| file.write_all(text.as_bytes())));
         crashes.len() as u64
     }
 

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::info;
+use tracing::{info, warn};
 
 use crate::clock;
 use crate::config::{Config, EmptyDiskVote, ServerMode};
@@ -70,6 +70,11 @@ pub fn open(
         .with_limit(&layout.data_dir, storage.data_dir_bytes_max)
         .with_limit(&layout.log_dir, storage.log_dir_bytes_max);
     let (store, mut recovered) = Store::open(Arc::new(disk), layout, options, &Tree::contents())?;
+    for dir in [&config.data_dir, &config.data_log_dir] {
+        if let Err(error) = quorate_storage::close_to_others(dir) {
+            warn!(%error, "other users may read this server's files; run chmod o= on them as their owner");
+        }
+    }
 
     // An empty disk without the bootstrap token may replace one that had acknowledged txns.
     if start_mode == Some(StartMode::Join) && recovered.state.condition.is_complete() {

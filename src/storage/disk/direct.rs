@@ -3,7 +3,7 @@
 //! Invariants:
 //! * on a file system without `O_DIRECT` the writes go through the page cache, without an error.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
@@ -28,8 +28,8 @@ enum IoMode {
 
 /// Creates a file, or truncates an existing one.
 pub(super) fn create(path: &Path) -> io::Result<Box<dyn DiskFile>> {
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).custom_flags(OFlag::O_DIRECT.bits());
+    let mut options = super::modes::file_options(path);
+    options.create(true).truncate(true).custom_flags(OFlag::O_DIRECT.bits());
     match options.open(path) {
         Err(err) if is_refusal(&err) => {
             tracing::debug!(file = %path.display(), "no direct I/O: the file system does not support O_DIRECT");

@@ -22,7 +22,7 @@ pub(super) fn prepare_file(path: &Path) {
     let dir = parent(path);
     if let Some(owner) = users_parent(path)
         && (path.ends_with(LOCK_FILE) || dir.ends_with(VERSION_DIR) || dir.join(LOCK_FILE).exists())
-        && let Ok(file) = File::create_new(path)
+        && let Ok(file) = super::modes::file_options(path).create_new(true).open(path)
     {
         transfer(&file, path, &owner);
     }
