@@ -182,7 +182,7 @@ fn admin_commands_match_four_letter_words() {
 }
 
 #[test]
-fn autopurge_runs_at_startup() {
+fn autopurge_runs_at_startup_and_keeps_a_day_by_default() {
     let (dir, port) = (Dir::new(), free_port());
     let config =
         |more| format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n{more}", dir.data());
@@ -196,7 +196,14 @@ fn autopurge_runs_at_startup() {
     }
     client.close();
     assert!(server.stop().success());
+
+    // A stop waits for the purge of the start.
     let mut server = Server::start(&dir, &config("autopurge.purgeInterval=1\n"), &[]);
+    assert_eq!(Client::connect(port).create("/last", b""), 0);
+    assert!(server.stop().success());
+    assert!(dir.path("data/version-2/log.1").exists());
+
+    let mut server = Server::start(&dir, &config("autopurge.purgeInterval=1\nquorate.historyTime=0\n"), &[]);
     server.wait_for("old snapshots and logs purged");
     let is_snapshot = |name: &String| name.starts_with("snapshot.");
     let count = dir.names("data/version-2").into_iter().filter(is_snapshot).count();

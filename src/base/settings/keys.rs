@@ -303,8 +303,8 @@ table! {
     /// maximum size of the files that are kept only for `quorate.historyTime`, in MiB
     HISTORY_SIZE_IN_MB = "quorate.historySizeInMb".default("1024").reload(LiveInPods);
     /// the [history](../operate/tools.md#keep-more-history) that a purge keeps: hours, or a number with
-    /// `s`, `m`, `h` or `d`
-    HISTORY_TIME = "quorate.historyTime".default("0").reload(LiveInPods);
+    /// `s`, `m`, `h` or `d`; 0 for none
+    HISTORY_TIME = "quorate.historyTime".default("24h").reload(LiveInPods);
     /// whether clients [stay connected through an election](../develop/guarantees.md#elections-and-clients). Sidecars follow their
     /// ensemble
     KEEP_CONNECTIONS = "quorate.keepConnections".default("true");

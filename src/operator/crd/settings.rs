@@ -51,7 +51,7 @@ pub struct ConfigSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = "^[0-9]{1,4}h$"))]
     pub purge_interval: Option<String>,
-    /// History that a purge keeps for `quorate history` and `quorate undo`. Default: only that of the retained snapshots.
+    /// History that a purge keeps for `quorate history` and `quorate undo`. Default: a day, while the volume has room.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<HistorySpec>,
     /// Give ClickHouse the extensions of ClickHouse Keeper. Default: false.

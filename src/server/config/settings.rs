@@ -320,9 +320,10 @@ pub struct StorageSettings {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistorySettings {
-    /// `quorate.historyTime`: how far back the tree can be built after a purge. `None` (0, the default) keeps nothing
-    /// more.
+    /// `quorate.historyTime`: how far back the tree can be built after a purge. `None` (0) keeps nothing more.
     pub time: Option<Millis>,
+    /// Whether that key is set.
+    pub is_explicit: bool,
     /// `quorate.historySizeInMb`: maximum size of the files that are kept only for that.
     pub bytes_max: u64,
 }

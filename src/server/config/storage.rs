@@ -59,6 +59,7 @@ impl ConfigValidator<'_> {
             snapshots_kept: kept.max(3),
             history: HistorySettings {
                 time: self.hours(keys::HISTORY_TIME),
+                is_explicit: self.raw.setting(keys::HISTORY_TIME).is_some(),
                 bytes_max: self.number(keys::HISTORY_SIZE_IN_MB, 0..=u64::MAX >> 20) << 20,
             },
         }

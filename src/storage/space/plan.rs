@@ -61,6 +61,11 @@ pub(super) fn next_step(files: &Inventory, goal: &Goal) -> Step {
 fn keep_house(files: &Inventory, server: &Housekeeping) -> Rule {
     let is_short = files.volumes.tightest().is_some() && (server.is_refusing || files.spare_bytes() == 0);
     let is_purge_wanted = server.is_purge_due || is_short;
+
+    // On a tight volume, the default history must not take the room of the next logs and snapshots.
+    let has_room = !is_short && fitting_from(files) == Some(Zxid::NONE);
+    let server = &Housekeeping { history: server.history.filter(|it| it.is_explicit || has_room), ..*server };
+
     if is_short && server.scope() == PurgeScope::Redundant {
         remove_damaged(files)?;
     }
@@ -178,11 +183,7 @@ fn keep_what_fits(files: &Inventory, server: &Housekeeping) -> Rule {
         remove_archived(Sacrifice::Expired, expired_archive(files, keep, server.history))?;
     }
 
-    // Each kind may take as much as stays usable. On a shared volume that leaves a third for the next log and snapshot.
-    let fitting = oldest_where(files, |kept, freed| {
-        kept.snapshots <= files.volumes.snapshots.usable_bytes().saturating_add(freed.snapshots)
-            && kept.log <= files.volumes.log.usable_bytes().saturating_add(freed.log)
-    });
+    let fitting = fitting_from(files);
     if fitting != Some(Zxid::NONE) {
         remove_archived(Sacrifice::Archive, files.archived())?;
     }
@@ -211,6 +212,15 @@ fn keep_what_fits(files: &Inventory, server: &Housekeeping) -> Rule {
     let oldest_kept = fitting.map_or(limit, |fitting| wanted.max(fitting).min(limit));
     let sacrifice = if oldest_kept > configured { Sacrifice::Retained } else { Sacrifice::Expired };
     remove(files, sacrifice, &older_than(&files.snapshots, &files.logs, oldest_kept), second)
+}
+
+/// Returns the oldest snapshot, or -1 for all files, from which on the files fit their volumes.
+fn fitting_from(files: &Inventory) -> Option<Zxid> {
+    // Each kind may take as much as stays usable. On a shared volume that leaves a third for the next log and snapshot.
+    oldest_where(files, |kept, freed| {
+        kept.snapshots <= files.volumes.snapshots.usable_bytes().saturating_add(freed.snapshots)
+            && kept.log <= files.volumes.log.usable_bytes().saturating_add(freed.log)
+    })
 }
 
 /// Reduces the files to one snapshot if that can let writes resume, and names the remedy if it does not.

@@ -92,7 +92,10 @@ fn history_is_retained_for_its_time_within_its_space() {
     let retained = |since_ms, bytes_max| {
         let files = store_after(&SimDisk::new(1), &"ars".repeat(10)).snapshots();
         files
-            .keep_house(&Housekeeping { history: Some(Retention { since_ms, bytes_max }), ..purging() })
+            .keep_house(&Housekeeping {
+                history: Some(Retention { since_ms, bytes_max, is_explicit: false }),
+                ..purging()
+            })
             .unwrap();
         snapshots(&files)
     };
@@ -100,6 +103,23 @@ fn history_is_retained_for_its_time_within_its_space() {
     assert_eq!(retained(500, u64::MAX), [8, 9, 10]);
     assert_eq!(retained(0, 0), [8, 9, 10]);
     assert_eq!(retained(0, 5 * UNIT / 2), [6, 7, 8, 9, 10]);
+}
+
+#[test]
+fn default_history_is_given_up_silently_on_a_tight_volume() {
+    let purge = |history: Option<Retention>| {
+        let disk = SimDisk::new(1);
+        let files = store_after(&disk, &"ars".repeat(10)).snapshots();
+        leave_free(&disk, 4 * UNIT);
+        let purged = files.keep_house(&Housekeeping { history, ..purging() }).unwrap();
+        (snapshots(&files), purged.removals[0].sacrifice)
+    };
+    let history = |is_explicit| Some(Retention { since_ms: 0, bytes_max: u64::MAX, is_explicit });
+    assert_eq!(purge(None), (vec![8, 9, 10], Sacrifice::Expired));
+    assert_eq!(purge(history(false)), purge(None));
+
+    let (kept, sacrifice) = purge(history(true));
+    assert!(kept.len() > 3 && sacrifice == Sacrifice::Retained, "{kept:?} {sacrifice:?}");
 }
 
 #[test]

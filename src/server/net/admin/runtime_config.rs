@@ -279,10 +279,11 @@ mod tests {
                    snapSizeLimitInKb=19\nthrottled_op_wait_time=20\nquorate.historySizeInMb=21\n\
                    quorate.historyTime=22m\n";
         let usual = live("").values().expect("the settings are valid");
-        for text in ["", odd] {
+        // The default history gives way sooner than the same value in a file.
+        for (text, changed) in [("quorate.historyTime=24h\n", 0), (odd, keys().count())] {
             let shown = live(text).values().expect("the settings are valid");
             let differing = shown.iter().filter(|(key, value)| usual.get(*key) != Some(value)).count();
-            assert_eq!(differing, if text.is_empty() { 0 } else { keys().count() }, "{shown:?}");
+            assert_eq!(differing, changed, "{shown:?}");
             let mut written = read("");
             for (key, value) in &shown {
                 let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);

@@ -154,8 +154,11 @@ fn random_goal(rng: &mut Rng, model: &Model) -> (Goal, PurgeScope) {
     let server = Housekeeping {
         is_purging: rng.below(5) > 0,
         snapshots_kept: rng.below(6) as usize,
-        history: (rng.below(2) == 0)
-            .then(|| Retention { since_ms: rng.below(40) as i64, bytes_max: rng.below(300 * MIB) }),
+        history: (rng.below(2) == 0).then(|| Retention {
+            since_ms: rng.below(40) as i64,
+            bytes_max: rng.below(300 * MIB),
+            is_explicit: rng.below(2) == 0,
+        }),
         is_purge_due: rng.below(2) == 0,
         is_refusing: model.files.volumes.missing_bytes() > 0,
         state,
@@ -255,7 +258,7 @@ fn tree_of_a_tenth_never_stops_writes() {
         let needed_after = (rng.below(2) == 0).then_some(Zxid::NONE);
         let state =
             LogState { tree_bytes, needed_after, scope: PurgeScope::Redundant, ..LogState::default() };
-        let history = Some(Retention { since_ms: 0, bytes_max: u64::MAX });
+        let history = Some(Retention { since_ms: 0, bytes_max: u64::MAX, is_explicit: true });
         let mut server =
             Housekeeping { is_purging: true, snapshots_kept: 100, history, state, ..Housekeeping::default() };
         while model.last.0 < 1_500 {

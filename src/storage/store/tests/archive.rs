@@ -164,14 +164,20 @@ fn purge_counts_archived_snapshots_and_keeps_them_for_the_history_time() {
 
     // The time of each txn is 0.
     snapshot(&mut store, 22);
-    assert_eq!(purge(&store, Some(Retention { since_ms: -1, bytes_max: u64::MAX }), None), all);
+    assert_eq!(
+        purge(&store, Some(Retention { since_ms: -1, bytes_max: u64::MAX, is_explicit: true }), None),
+        all
+    );
     assert_eq!(purge(&store, None, Some(Zxid::NONE)), all, "a download is running");
     assert_eq!(purge(&store, None, None), "snapshot.4 log.1 log.5");
 
     perform(&mut store, appends(23..=23)).unwrap();
     snapshot(&mut store, 23);
     assert_eq!(store.snapshots().purgeable(3).unwrap().len(), 3);
-    assert_eq!(purge(&store, Some(Retention { since_ms: 1, bytes_max: u64::MAX }), None), "");
+    assert_eq!(
+        purge(&store, Some(Retention { since_ms: 1, bytes_max: u64::MAX, is_explicit: true }), None),
+        ""
+    );
     assert_eq!(past(&disk), [21, 22, 23]);
 }
 
