@@ -8,6 +8,7 @@
 //!
 //! See also: the steps of a recovery (`tools::recovery`), the files (`storage::stopped`, `storage::restore`).
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -25,6 +26,10 @@ use quorate_zab::{Reconfig, Standing};
 use crate::snapshot::replay;
 use quorate_api::date::compact;
 use quorate_api::recovery::{DiskEvidence, Sessions};
+
+/// Why a recovery must accept a disk that [would serve alone](MemberDisk::would_serve_alone).
+const SERVES_ALONE: &str = "its disk is that of an ensemble's member, and the other members may have later writes. Stop them for \
+    good, or keep this server away from them: once they meet, its data replaces theirs";
 
 /// The directories of a server.
 #[derive(Clone, Debug)]
@@ -83,7 +88,7 @@ pub struct StoppedMember<F> {
     pub has_sessions: bool,
     /// The longest session timeout that its configuration allows.
     pub session_timeout_max: Millis,
-    /// What is damaged or missing.
+    /// What is damaged or missing, or may be.
     pub damage: Vec<String>,
     /// The file at whose damage the usable history ends.
     pub damaged_file: Option<PathBuf>,
@@ -191,6 +196,25 @@ impl MemberDisk {
         StartMembership::new(settings, &recovered)
     }
 
+    /// Returns whether these settings let the disk of an ensemble's member serve without the other members: standalone,
+    /// or as a quorum by itself. A damaged record shows nothing.
+    pub fn would_serve_alone(&self, settings: &Settings) -> Result<bool, Error> {
+        let StartMembership { effective, lost, .. } = self.membership(settings);
+        let (disk, layout, zab) = (&*self.disk, &self.layout, &settings.zab);
+        let is_sole_voter = effective.ensemble.is_quorum(&BTreeSet::from([zab.id]));
+        let found = match effective.source {
+            // A guest never votes, and a disk that has lost its membership has no vote.
+            _ if zab.standing == Standing::Guest || lost.is_some() => Ok(false),
+            MembershipSource::Alone => stopped::is_member_disk(disk, layout),
+            // Without recorded peers, the disk may always have been that of the only voter.
+            MembershipSource::Configuration | MembershipSource::Stored if is_sole_voter => {
+                stopped::has_recorded_peers(disk, layout, effective.ensemble.version)
+            }
+            MembershipSource::Configuration | MembershipSource::Stored => Ok(false),
+        };
+        found.or_else(|error| if error.is_damage() { Ok(false) } else { Err(error) })
+    }
+
     /// Reads the disk for a recovery, also a damaged one. `config_file` is named in its instructions.
     pub fn read(
         &self,
@@ -206,12 +230,17 @@ impl MemberDisk {
         let history = found.state.lineage.map(|lineage| lineage.id);
         let tree = replay(found);
 
+        let is_alone = self.would_serve_alone(settings)?;
         let condition = match stored {
             _ if membership.lost.is_some() => DiskCondition::Damaged,
+            // It may lack txns that the other members have committed, or even all of them.
+            DiskCondition::Complete if is_alone && tree.zxid() > Zxid::ZERO => DiskCondition::Incomplete,
+            DiskCondition::Complete if is_alone => DiskCondition::Damaged,
             DiskCondition::Complete if tree.zxid() <= Zxid::ZERO => DiskCondition::Empty,
             stored => stored,
         };
         let lost = membership.lost.map(|version| format!("its membership of version {version} is lost"));
+        let findings = lost.into_iter().chain(is_alone.then(|| SERVES_ALONE.to_owned()));
         let disk = DiskEvidence {
             id: settings.zab.id,
             place: self.layout.data_dir.display().to_string(),
@@ -241,7 +270,7 @@ impl MemberDisk {
                 Some(Error::Damaged { path, .. }) => Some(path.clone()),
                 _ => None,
             },
-            damage: damage.map(|damage| damage.to_string()).into_iter().chain(lost).collect(),
+            damage: damage.map(|damage| damage.to_string()).into_iter().chain(findings).collect(),
             config_file: config_file.to_owned(),
             missing_lines: lines.into_iter().filter(|(is_set, _)| !is_set).map(|(_, line)| line).collect(),
             lacks_super: false,

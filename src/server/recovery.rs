@@ -31,7 +31,7 @@ pub fn read_member(source: &ConfigSource) -> Result<StoppedMember<ReadFiles>, Fa
     let (settings, options) = (settings::of_replica(&loaded, None, None), options_of(&loaded.config));
     let member = disk_of(&layout_of(&loaded)).read(&settings, &options, file, clock::now().wall_ms / 1000);
 
-    // A standalone server needs no quorum, so it has something to recover only if its disk is damaged.
+    // A standalone server needs no quorum, so it has something to recover only if its disk is damaged or a member's.
     let is_intact = member.as_ref().ok().is_none_or(|member| member.damage.is_empty());
     if matches!(loaded.config.mode, ServerMode::Standalone) && is_intact {
         // A disk that could not be read may still be damaged.

@@ -26,10 +26,12 @@ use crate::startup::history::LoadTimes;
 use crate::startup::recover::{RecoveryInfo, prepare_start, recover};
 use crate::state::committed_mark::CommittedMark;
 use crate::state::file::StateFile;
+use crate::state::record::PeerVoters;
 use crate::state::standalone_mark::StandaloneMark;
 use crate::state::{dynamic_config, source_record};
 use quorate_base::{
-    Compression, DiskState, Millis, OldFiles, Recovered, SnapshotBody, StateDecoder, Write, WriteSeq, Zxid,
+    Compression, DiskState, EnsembleConfig, Millis, OldFiles, Recovered, SnapshotBody, StateDecoder, Write,
+    WriteSeq, Zxid,
 };
 
 /// How a start handles damage that may have hit acknowledged txns, and a wrong tree.
@@ -95,6 +97,8 @@ pub struct Store {
     state: StateFile,
     committed: CommittedMark,
     standalone: StandaloneMark,
+    /// The peers in the effective membership; `None` if this is no member.
+    peers: Option<PeerVoters>,
     durable: WriteSeq,
     free_space: FreeSpaceMonitor,
     failure: Option<Error>,
@@ -142,6 +146,7 @@ impl Store {
             counting,
             committed: CommittedMark::new(snapshots.clone()),
             standalone: StandaloneMark::default(),
+            peers: None,
             snapshots,
             log,
             state,
@@ -194,15 +199,23 @@ impl Store {
         }
     }
 
-    /// Notes that a standalone server runs on this member's disk. Its first txn leaves a mark for the next member.
+    /// Notes that the history is a standalone server's own, whatever epoch it reaches.
     pub fn begin_standalone(&mut self) {
-        self.standalone = StandaloneMark::Create;
+        self.state.note_peers(PeerVoters::default());
     }
 
-    /// Notes that a member runs on this disk. If it has that mark, a leader's snapshot sets the files aside.
-    pub fn begin_member(&mut self) -> Result<(), Error> {
+    /// Notes that a member runs on this disk. Its peers are recorded with each epoch and membership that it adopts. If
+    /// the disk has run standalone, a leader's snapshot sets the files aside.
+    pub fn begin_member(&mut self, members: &EnsembleConfig) -> Result<(), Error> {
         self.standalone = StandaloneMark::of_member(&*self.snapshots.disk, &self.layout)?;
+        self.peers = Some(PeerVoters::new(members, self.layout.ensemble.me));
         Ok(())
+    }
+
+    /// Records the peers at once, for a disk that was [a member's](crate::stopped::is_member_disk) before this start.
+    /// The record that the start has written hides that Apache ZooKeeper wrote the epoch files.
+    pub fn confirm_member(&mut self) -> Result<(), Error> {
+        self.peers.clone().map_or(Ok(()), |peers| self.state.add_peers(peers))
     }
 
     /// How long recovery took when the store was opened.
@@ -306,7 +319,7 @@ impl Store {
         }
         replaced?;
 
-        self.standalone.update(&*self.snapshots.disk, &self.layout, zxid)?;
+        self.standalone.update(&*self.snapshots.disk, &self.layout)?;
         self.log.reset(zxid);
         Ok(())
     }
@@ -315,14 +328,14 @@ impl Store {
     fn perform_one(&mut self, seq: WriteSeq, write: &Write) -> Result<(), Error> {
         match write {
             Write::Append { zxid, txn } => {
-                self.standalone.update(&*self.snapshots.disk, &self.layout, self.log.last())?;
+                self.standalone.update(&*self.snapshots.disk, &self.layout)?;
                 self.log.append(*zxid, txn)?;
             }
             Write::Epochs(new) => {
                 // History first: votes are ordered by epoch, so a server with a later epoch but without its initial
                 // history could win an election, and committed txns would be lost.
                 self.sync_log()?;
-                self.state.set_epochs(*new)?;
+                self.state.set_epochs(*new, self.peers.as_ref())?;
             }
             Write::Truncate(zxid) => {
                 // Without txns to remove, the current file can be continued.
@@ -339,7 +352,10 @@ impl Store {
                 self.sync_log()?;
                 let seal =
                     dynamic_config::store(&*self.snapshots.disk, &self.layout, current, proposed.as_deref())?;
-                self.state.set_membership(seal)?;
+                if let (Some(peers), Ok(members)) = (&mut self.peers, EnsembleConfig::parse(current)) {
+                    *peers = PeerVoters::new(&members, self.layout.ensemble.me);
+                }
+                self.state.set_ensemble(seal, self.peers.clone())?;
             }
             Write::State(state) => {
                 // A complete disk has a vote, which needs the complete history.

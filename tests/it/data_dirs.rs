@@ -18,7 +18,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use crate::testkit::client::{Client, query};
-use crate::testkit::process::{Dir, PROGRAM, Server, free_port, isolated};
+use crate::testkit::process::{Dir, PROGRAM, Server, free_port, isolated, run_until_exit};
 
 /// The client ports of the members, by number.
 const PORTS: [u16; 3] = [28_871, 28_872, 28_873];
@@ -312,7 +312,7 @@ fn released_standby_promoted_restored_and_recovered_disks_serve() {
 }
 
 #[test]
-fn member_disk_serves_standalone_and_then_seeds_an_ensemble() {
+fn disk_that_ran_standalone_still_serves_and_then_seeds_an_ensemble() {
     // The log contains the reconfig; the file with the membership is a copy of the first member's.
     let ((dir, _), (first, _)) = (member(&SAMPLES[0], 3), member(&SAMPLES[0], 1));
     let stored = "data/zoo-5f3a.cfg.dynamic.10000002a";
@@ -320,6 +320,8 @@ fn member_disk_serves_standalone_and_then_seeds_an_ensemble() {
     let [port, quorum, election]: [u16; 3] = std::array::from_fn(|_| free_port());
     let config = format!("dataDir={}\nclientPort={port}\nadmin.enableServer=false\n", dir.data());
 
+    assert_eq!(run_until_exit(&dir, &config).0, Some(78));
+    dir.write("data/version-2/quorate-standalone", "100000044\n");
     let mut server = Server::start(&dir, &config, &["standalone on the disk of an ensemble's member"]);
     assert!(server.has_logged("standalone on the disk of an ensemble's member"));
     let unused = dir.path(stored).display().to_string();

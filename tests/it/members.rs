@@ -4,7 +4,7 @@
 
 use crate::testkit::client::Client;
 use crate::testkit::files::{EnsembleFiles, Peer};
-use crate::testkit::process::{ProgramOutput, Server, program, run_with};
+use crate::testkit::process::{ProgramOutput, Server, program, run_until_exit, run_with};
 use crate::testkit::wait::{REPLY_LIMIT, retry_if_slow};
 
 /// Warnings of members that do not start or stop at the same moment.
@@ -60,6 +60,89 @@ fn growth_from_a_standalone_server_logs_no_error() {
     assert!(servers.iter().any(|server| server.has_logged("begins with the data of a standalone server")));
 }
 
+/// Returns the configuration of the first member with only its own line.
+fn sole_voter(files: &EnsembleFiles) -> String {
+    let config = files.config(0);
+    let is_kept = |line: &&str| !line.starts_with("server.") || line.starts_with("server.1=");
+    String::from_iter(config.lines().filter(is_kept).map(|line| format!("{line}\n")))
+        + "standaloneEnabled=false\n"
+}
+
+/// Checks that a start of the first member with `config` is refused, like `--check`. Returns the command that both name.
+fn assert_refused_alone(files: &EnsembleFiles, config: &str) -> Vec<String> {
+    let dir = &files.dirs[0];
+    let outcomes = [run_until_exit(dir, config), run_with(dir, &["--check", "zoo.cfg"])];
+    for (status, output) in &outcomes {
+        assert!(*status == Some(78) && output.contains("put its server.N lines back"), "{output}");
+    }
+    let command = outcomes[1].1.split('`').nth(1).unwrap();
+    command.split(' ').skip(1).chain(["--yes"]).map(str::to_owned).collect()
+}
+
+fn run_beside_first(files: &EnsembleFiles, command: &[String]) -> String {
+    ProgramOutput::new(program().args(command).current_dir(files.dirs[0].path("")).output().unwrap())
+        .expect_success()
+}
+
+#[test]
+fn member_disk_serves_alone_only_after_recover() {
+    for alone in [standalone, sole_voter] {
+        let files = three_members();
+        let [mut first, mut others @ ..] = start_all(&files, |_| String::new(), &[]);
+        assert_eq!(client(&files, 0).create("/shared", b""), 0);
+        assert!(first.stop().success());
+        assert_eq!(client(&files, 1).create("/missed", b""), 0);
+
+        // With its lines, it rejoins.
+        assert_refused_alone(&files, &alone(&files));
+        let mut first = Server::start(&files.dirs[0], &files.config(0), &COMING_AND_GOING);
+        assert!(client(&files, 0).data("/missed").is_ok());
+        assert!(first.stop().success());
+        stop_all(&mut others);
+
+        let recover = assert_refused_alone(&files, &alone(&files));
+        assert!(run_beside_first(&files, &recover).contains("the other members may have later writes"));
+        for path in ["/first", "/second"] {
+            let mut server = Server::start(&files.dirs[0], &alone(&files), &["set aside", "no voter"]);
+            let mut client = client(&files, 0);
+            assert!(client.data("/missed").is_ok() && client.create(path, b"") == 0);
+            assert!(server.stop().success());
+        }
+    }
+}
+
+#[test]
+fn former_member_of_zookeeper_serves_standalone_after_recover() {
+    let files = three_members();
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/zookeeper-3.9.5/member");
+    crate::data_dirs::copy_all(sample.as_ref(), &files.dirs[0].path("data"));
+
+    run_beside_first(&files, &assert_refused_alone(&files, &standalone(&files)));
+    let mut server = Server::start(&files.dirs[0], &standalone(&files), &["set aside"]);
+    assert_eq!(client(&files, 0).create("/alone", b""), 0);
+    assert!(server.stop().success());
+}
+
+#[test]
+fn sole_voter_and_standalone_server_change_into_each_other() {
+    let files = three_members();
+    for (number, alone) in [standalone, sole_voter, standalone, sole_voter].into_iter().enumerate() {
+        let mut server = Server::start(&files.dirs[0], &alone(&files), &["no voter"]);
+        assert_eq!(client(&files, 0).create(&format!("/{number}"), b""), 0);
+        assert!(server.stop().success());
+    }
+}
+
+/// Leaves the mark with which 0.6.0 began to run the first member standalone.
+fn mark_standalone(files: &EnsembleFiles) {
+    let dir = &files.dirs[0];
+    dir.write("alone.cfg", &standalone(files));
+    let mut check = program();
+    check.args(["log", "check", "--json", "--config"]).arg(dir.path("alone.cfg"));
+    let report: serde_json::Value = serde_json::from_slice(&check.output().unwrap().stdout).unwrap();
+    dir.write("data/version-2/quorate-standalone", report["last"].as_str().unwrap().trim_start_matches("0x"));
+}
+
 /// Runs the first member as a standalone server. Returns whether its log, `--check` and `status` have the warning.
 fn run_standalone(files: &EnsembleFiles, writes: usize) -> [bool; 3] {
     let dir = &files.dirs[0];
@@ -80,7 +163,7 @@ fn run_standalone(files: &EnsembleFiles, writes: usize) -> [bool; 3] {
 }
 
 #[test]
-fn standalone_start_of_a_member_warns_and_the_overruled_members_log_an_error() {
+fn disk_that_ran_standalone_warns_and_the_overruled_members_log_an_error() {
     let files = three_members();
 
     // The lowest id does not lead, so the others stay in its epoch when it stops.
@@ -91,6 +174,7 @@ fn standalone_start_of_a_member_warns_and_the_overruled_members_log_an_error() {
     assert_eq!(client(&files, 1).create("/overruled", b""), 0);
     assert!(client(&files, 2).data("/overruled").is_ok());
     others.iter_mut().for_each(Server::kill);
+    mark_standalone(&files);
     assert_eq!(run_standalone(&files, 20), [true; 3]);
 
     // The first member has the most txns. The third one starts last, so that no leader is elected without the first.
@@ -120,6 +204,7 @@ fn standalone_txns_are_set_aside_and_never_become_the_past_of_the_ensemble() {
     let [mut first, mut others @ ..] = start_all(&files, |_| String::new(), &[]);
     assert_eq!(client(&files, 0).create("/shared", b""), 0);
     assert!(first.stop().success());
+    mark_standalone(&files);
     run_standalone(&files, 3);
 
     // The others get so far ahead that the first member needs a snapshot, above its own last txn.

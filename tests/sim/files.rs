@@ -9,7 +9,9 @@
 
 use std::sync::Arc;
 
-use quorate_base::{DiskSpace, LogPosition, LogState, Recovered, TxnBatch, Write, WriteSeq, Zxid};
+use quorate_base::{
+    DiskSpace, EnsembleConfig, LogPosition, LogState, Recovered, TxnBatch, Write, WriteSeq, Zxid,
+};
 use quorate_core::tree::{Tree, TreeSnapshot};
 use quorate_storage::{Error, Housekeeping, Layout, OnDamage, Options, SimDisk, Snapshots, Store};
 
@@ -81,6 +83,11 @@ impl Files {
         let snapshots = store.snapshots();
         snapshots.set_housekeeping(housekeeping(LogState::default()));
         Ok((Files { store, snapshots }, recovered))
+    }
+
+    /// Lets the files record the peers of a member that starts with this membership.
+    pub fn begin_member(&mut self, members: &EnsembleConfig) -> Result<(), Error> {
+        self.store.begin_member(members)
     }
 
     /// Makes a batch durable.

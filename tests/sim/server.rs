@@ -239,8 +239,15 @@ impl Server {
     /// Recovers the data on its disk, as a start does.
     pub fn open(&mut self, setup: &Setup) -> Result<(Files, Recovered<Tree>), Error> {
         self.set_faults();
-        let on_damage = self.member_disk().membership(&setup.settings(self.id)).on_damage;
-        Files::open(&self.disk, self.layout(), self.empty_disk, self.log_format, on_damage)
+        let (disk, settings) = (self.member_disk(), setup.settings(self.id));
+        let is_refused = disk.would_serve_alone(&settings).unwrap_or(false);
+        assert!(!is_refused, "liveness: server {} is refused, since it would serve alone", self.id);
+
+        let start = disk.membership(&settings);
+        let (mut files, recovered) =
+            Files::open(&self.disk, self.layout(), self.empty_disk, self.log_format, start.on_damage)?;
+        files.begin_member(&start.effective.ensemble)?;
+        Ok((files, recovered))
     }
 
     /// Returns its disk, as the administrator's tools reach it.

@@ -44,6 +44,8 @@ Pass --end-sessions unless the applications are stopped: a client that keeps its
 If that disk is damaged or has a wrong tree, what is usable of it is accepted as a new lineage. This also works for a
 standalone server, and without reconfigEnabled=true: the membership then stays as it is.
 
+It also lets the disk of a former member serve with a configuration that is standalone, or has no other voter.
+
 --admin names running members that the command does not find by itself. Variables and the current context are ignored;
 --context supplies only TLS.
 
@@ -100,7 +102,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     servers.iter().for_each(|server| server.add_peers(&mut known));
     for disk in stopped.iter().map(|member| &member.disk) {
         known.own.push(disk.id);
-        known.memberships.extend([Some(disk.members.clone()), disk.proposed.clone()].into_iter().flatten());
+        known.memberships.extend(disk.memberships().filter(|it| !it.members.is_empty()).cloned());
     }
     let peers = block_on(known.ask(&transport, out))??;
 

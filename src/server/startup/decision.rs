@@ -4,6 +4,7 @@
 //! * the decision only reads small files, so `--check` reaches the same one, even beside a running server;
 //! * a disk of another ensemble or of another server is rejected before any of its files changes;
 //! * the data of a retired disk is never used again: its files are moved into another directory;
+//! * the disk of an ensemble's member serves alone only after a recovery, a restore or a `reconfig`;
 //! * an empty disk votes only if the token names this server, this disk was never in sync with an ensemble, and no peer
 //!   has shown that the ensemble has data.
 //!
@@ -88,6 +89,12 @@ impl StartDecision {
         }
 
         check_named(config, &ensemble)?;
+
+        // A disk that the operator has copied or recovered begins another ensemble.
+        let change = disk.as_ref().map(|plan| &plan.change);
+        if !is_retired && !matches!(change, Some(DiskChange::Keep { former_id: Some(_), .. })) {
+            check_not_alone(loaded, layout)?;
+        }
         Ok(StartDecision { disk, has_left_source: matches!(record, Some(Ok(Some(SourceRecord::Left(_))))) })
     }
 
@@ -279,6 +286,35 @@ fn check_named(config: &Config, ensemble: &EnsembleConfig) -> Result<(), Failure
     let location = config.data_dir.join("myid").display().to_string();
     let expected = "the id of a server that has a server.N line";
     Err(ConfigError::new(location, "myid", Some(&mode.id.to_string()), expected).into())
+}
+
+/// Refuses to serve the disk of an ensemble's member without the other members. It may lack their writes, and they would
+/// lack its own, so one side would lose acknowledged writes when they meet again.
+fn check_not_alone(loaded: &LoadedConfig, layout: &Layout) -> Result<(), Failure> {
+    if !disk_of(layout).would_serve_alone(&settings::of_replica(loaded, None, None))? {
+        return Ok(());
+    }
+
+    let config = &loaded.config;
+    let role = match config.mode {
+        // Its history has left that of the ensemble already, and it may be the only one that is in use.
+        ServerMode::Standalone if stopped::has_run_standalone(&FileSystem, layout)? => return Ok(()),
+        ServerMode::Standalone => "a standalone server",
+        ServerMode::Ensemble(_) => "a quorum by itself",
+    };
+    let command = match config.file.display().to_string() {
+        _ if loaded.container.is_some() => "`quorate recover --container --end-sessions`".to_owned(),
+        file if file.is_empty() => {
+            "`quorate recover FILE --end-sessions`, with these settings in FILE".to_owned()
+        }
+        file => format!("`quorate recover {file} --end-sessions`"),
+    };
+    Err(Failure::WrongEnsemble(format!(
+        "{} has the data of an ensemble's member, but the configuration makes this server {role}, so writes could be \
+         lost. If the ensemble still exists, put its server.N lines back. To continue with this disk alone, stop all \
+         members, and run {command}",
+        config.data_dir.display()
+    )))
 }
 
 /// Removes ZooKeeper's file `initialize`, which lets an empty disk vote. On a disk with an identity only the token

@@ -45,11 +45,14 @@ pub fn disk_of(layout: &Layout) -> MemberDisk {
     MemberDisk { disk: Arc::new(FileSystem), layout: layout.clone() }
 }
 
-/// Returns whether a server is configured as standalone, although its disk has been a member's. An error of the disk is
-/// ignored here: the start reports it.
+/// Returns whether a server's disk has been a member's. An error of the disk is ignored here: the start reports it.
+pub fn was_member(loaded: &LoadedConfig) -> bool {
+    is_member_disk(&FileSystem, &layout_of(loaded)).unwrap_or(false)
+}
+
+/// Returns whether a server is configured as standalone, although its disk has been a member's.
 pub fn has_left_ensemble(loaded: &LoadedConfig) -> bool {
-    matches!(loaded.config.mode, ServerMode::Standalone)
-        && is_member_disk(&FileSystem, &layout_of(loaded)).unwrap_or(false)
+    matches!(loaded.config.mode, ServerMode::Standalone) && was_member(loaded)
 }
 
 /// Determines and logs the effective membership at the start, and updates its files.

@@ -65,6 +65,7 @@ use quorate_api::report::STANDALONE_MEMBER;
 use quorate_base::{Millis, WriteSeq};
 use quorate_core::replica::Replica;
 use quorate_core::replica::event::Event;
+use quorate_datadir::member_disk::StartMembership;
 use quorate_security::sasl::DigestMd5;
 use quorate_storage::Layout;
 
@@ -250,16 +251,24 @@ impl Startup {
         }
 
         // Before the first write, which hides that Apache ZooKeeper has written the epoch files.
-        self.has_left_ensemble = membership::has_left_ensemble(&self.loaded);
+        let was_member = membership::was_member(&self.loaded);
+        let is_standalone = matches!(self.loaded.config.mode, ServerMode::Standalone);
+        self.has_left_ensemble = was_member && is_standalone;
         if self.has_left_ensemble {
             warn!("{STANDALONE_MEMBER}");
         }
 
         let mut opened = self.open(identity.as_ref()).await?;
-        if self.has_left_ensemble {
-            opened.store.begin_standalone();
-        } else if !matches!(self.loaded.config.mode, ServerMode::Standalone) {
-            opened.store.begin_member()?;
+        if !is_standalone {
+            let settings = settings::of_replica(&self.loaded, None, None);
+            opened
+                .store
+                .begin_member(&StartMembership::new(&settings, &opened.recovered).effective.ensemble)?;
+        }
+        match (is_standalone, was_member) {
+            (true, false) => opened.store.begin_standalone(),
+            (false, true) => opened.store.confirm_member()?,
+            (true, true) | (false, false) => {}
         }
         config_pointer::write(&self.loaded);
         if self.loaded.config.admin.is_some() && self.loaded.config.guest.is_none() {

@@ -15,7 +15,7 @@ use crate::state::dynamic_config::{self, StoredMembership};
 use crate::state::proof::Evidence;
 use crate::state::record::{StateRecord, state_path, store_refusal};
 use crate::state::synced_mark::SyncedMark;
-use crate::state::{epochs, source_record};
+use crate::state::{epochs, source_record, standalone_mark};
 use crate::store::lock_dirs;
 use quorate_base::{DiskCondition, EnsembleConfig, Epoch, Epochs, Origin, SourceRecord, Zxid};
 
@@ -44,6 +44,7 @@ pub fn mark_condition(disk: &dyn Disk, layout: &Layout, condition: DiskCondition
         let end = evidence.named_zxids().max().unwrap_or(Zxid::NONE);
         record = StateRecord {
             membership: record.membership,
+            peers: record.peers.clone(),
             ..StateRecord::new(record.state.clone(), record.epochs, end)
         };
     }
@@ -89,36 +90,78 @@ pub fn stored_membership(disk: &dyn Disk, layout: &Layout) -> Result<StoredMembe
     dynamic_config::load(disk, layout, Evidence::read(disk, layout)?.membership())
 }
 
-/// Returns whether the history on a disk has been that of an ensemble since it was last restored, recovered or promoted.
-/// An epoch alone does not show that: a standalone server takes the epoch of any snapshot that it is given.
+/// Returns whether the history on a disk has been that of several servers since it was last restored or recovered. A
+/// standby's is not, until it is promoted.
 pub fn is_member_disk(disk: &dyn Disk, layout: &Layout) -> Result<bool, Error> {
-    let evidence = Evidence::read(disk, layout)?;
-    let (lineage, epoch) = (evidence.state.lineage, evidence.epoch_files.current.unwrap_or_default());
+    let Some(served) = ServedHistory::read(disk, layout)? else { return Ok(false) };
+    match served.record.as_ref().and_then(|record| record.peers.as_ref()) {
+        Some(peers) => Ok(!peers.ids.is_empty()),
+        None => served.has_had_leader(disk, layout),
+    }
+}
 
-    // The first leader of a history has a later epoch than the history began with.
-    let promoted_in = match source_record::source_record(disk, layout)? {
-        Some(SourceRecord::Following { .. } | SourceRecord::Joined { .. }) => return Ok(false),
-        Some(SourceRecord::Left(epoch)) => epoch,
-        None => Epoch(0),
-    };
-    if epoch <= lineage.map_or(promoted_in, |lineage| lineage.epoch.max(promoted_in)) {
-        return Ok(false);
+/// Returns whether the disk has recorded other voters, which no later membership has replaced: `version` is that of the
+/// membership with which its server would start.
+pub fn has_recorded_peers(disk: &dyn Disk, layout: &Layout, version: Zxid) -> Result<bool, Error> {
+    let peers = ServedHistory::read(disk, layout)?.and_then(|served| served.record?.peers);
+    Ok(peers.is_some_and(|peers| !peers.ids.is_empty() && peers.version >= version))
+}
+
+/// Returns whether a member's disk has txns from a time in which it ran as a standalone server.
+pub fn has_run_standalone(disk: &dyn Disk, layout: &Layout) -> Result<bool, Error> {
+    standalone_mark::is_marked(disk, layout)
+}
+
+/// What the small files show about the servers that have served a history.
+struct ServedHistory {
+    record: Option<StateRecord>,
+    /// The epoch in `currentEpoch`.
+    epoch: Epoch,
+    /// The epoch at which the server has left a source; 0 if it had none.
+    promoted_in: Epoch,
+}
+
+impl ServedHistory {
+    /// Returns `None` for a standby, whose history is that of its source.
+    fn read(disk: &dyn Disk, layout: &Layout) -> Result<Option<ServedHistory>, Error> {
+        let promoted_in = match source_record::source_record(disk, layout)? {
+            Some(SourceRecord::Following { .. } | SourceRecord::Joined { .. }) => return Ok(None),
+            Some(SourceRecord::Left(epoch)) => epoch,
+            None => Epoch(0),
+        };
+        let evidence = Evidence::read(disk, layout)?;
+        let epoch = evidence.epoch_files.current.unwrap_or_default();
+
+        // A stale record still holds if Apache ZooKeeper has only added txns, without a new leader.
+        let stale = || StateRecord::load(disk, &layout.snapshots()).ok().flatten();
+        let record = evidence.record.or_else(|| stale().filter(|record| record.epochs.current == epoch));
+        Ok(Some(ServedHistory { record, epoch, promoted_in }))
     }
 
-    let stored = stored_membership(disk, layout)?.current;
-    if let Some(members) = stored.and_then(|(text, _)| EnsembleConfig::parse(&text).ok()) {
-        return Ok(members.members.len() > 1);
-    }
+    /// Returns whether a history without recorded peers has had a leader, who is not known to have been the only voter.
+    /// An epoch alone does not show that: a standalone server takes the epoch of any snapshot that it is given.
+    fn has_had_leader(&self, disk: &dyn Disk, layout: &Layout) -> Result<bool, Error> {
+        // The first leader of a history has a later epoch than the history began with.
+        let lineage = self.record.as_ref().and_then(|record| record.state.lineage);
+        if self.epoch <= lineage.map_or(self.promoted_in, |lineage| lineage.epoch.max(self.promoted_in)) {
+            return Ok(false);
+        }
 
-    let has_id = exists(disk, &layout.data_dir.join("myid")).unwrap_or(false);
-    Ok(match lineage.map(|lineage| lineage.origin) {
-        // Only a leader names these histories.
-        Some(Origin::Empty | Origin::Unknown | Origin::Promotion(_)) => true,
-        // A standalone server also reaches a later epoch, once it has used all zxids of its own.
-        Some(Origin::Restore | Origin::Recovery(_)) => has_id,
-        // Apache ZooKeeper keeps no record, and writes epoch files only as a member.
-        None => has_id && evidence.record.is_none(),
-    })
+        let stored = stored_membership(disk, layout)?.current;
+        if let Some(members) = stored.and_then(|(text, _)| EnsembleConfig::parse(&text).ok()) {
+            return Ok(members.members.len() > 1);
+        }
+
+        let has_id = exists(disk, &layout.data_dir.join("myid")).unwrap_or(false);
+        Ok(match lineage.map(|lineage| lineage.origin) {
+            // Only a leader names these histories.
+            Some(Origin::Empty | Origin::Unknown | Origin::Promotion(_)) => true,
+            // A standalone server also reaches a later epoch, once it has used all zxids of its own.
+            Some(Origin::Restore | Origin::Recovery(_)) => has_id,
+            // Apache ZooKeeper keeps no record, and writes epoch files only as a member.
+            None => has_id && self.record.is_none(),
+        })
+    }
 }
 
 /// Stores a membership in `dataDir`. The files of one that is damaged are renamed.

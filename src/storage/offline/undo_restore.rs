@@ -248,8 +248,8 @@ fn read_locked<T>(
     let (end, newest) = (history.end(), present.named_zxids().max().unwrap_or(Zxid::ZERO));
     let Epochs { accepted, current } = old.epochs(end);
     let epochs = Epochs { accepted: accepted.max(present.epochs(newest).accepted), current };
-    let record =
-        StateRecord { membership: present.membership(), links, ..StateRecord::new(old.state, epochs, end) };
+    let (membership, peers) = (present.membership(), old.record.and_then(|record| record.peers));
+    let record = StateRecord { membership, peers, links, ..StateRecord::new(old.state, epochs, end) };
 
     let tree = history.snapshot.ok_or_else(|| unusable("it has no snapshot".to_owned()))?.body;
     files.retain(|file| zxid_of(file).is_some());

@@ -106,6 +106,7 @@ impl<T> Verdict<T> {
         let mut record = StateRecord::new(self.state.clone(), self.epochs, end);
         record.is_synced = options.force_sync;
         record.membership = self.membership.seal;
+        record.peers = known.and_then(|known| known.peers.clone());
         record.links = known.map(|known| known.links.clone()).unwrap_or_default();
 
         if self.damage.is_some() {

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::layout::{Layout, create_dirs};
 use crate::log::LogProgress;
 use crate::state::epochs;
-use crate::state::record::{MembershipSeal, StateRecord};
+use crate::state::record::{MembershipSeal, PeerVoters, StateRecord};
 use crate::state::synced_mark::SyncedMark;
 use quorate_base::{DiskCondition, DiskState, Epochs, OldFiles, Zxid};
 
@@ -97,10 +97,15 @@ impl StateFile {
         self.save()
     }
 
-    /// Stores the epochs in the record, and then in their own files.
-    pub(crate) fn set_epochs(&mut self, new: Epochs) -> Result<(), Error> {
+    /// Stores the epochs in the record, and then in their own files. `peers` are those of the effective membership.
+    pub(crate) fn set_epochs(&mut self, new: Epochs, peers: Option<&PeerVoters>) -> Result<(), Error> {
         epochs::check_change(self.record.epochs, new)?;
-        let is_changed = std::mem::replace(&mut self.record.epochs, new) != new;
+        let mut is_changed = std::mem::replace(&mut self.record.epochs, new) != new;
+
+        // A promise alone does not make the history theirs: an ensemble that never had a leader can still be given up.
+        if let Some(peers) = peers.filter(|_| new.current == new.accepted) {
+            is_changed |= self.note_peers(peers.clone());
+        }
         let save = || if is_changed { self.save() } else { Ok(()) };
         epochs::write_after(&*self.disk, &self.layout.snapshots(), new, save)
     }
@@ -113,6 +118,34 @@ impl StateFile {
 
         // The record is first stored by `establish`, which then includes this seal.
         if self.is_established { self.save() } else { Ok(()) }
+    }
+
+    /// Like [`set_membership`](Self::set_membership), with the peers of that membership.
+    pub(crate) fn set_ensemble(
+        &mut self,
+        seal: Option<MembershipSeal>,
+        peers: Option<PeerVoters>,
+    ) -> Result<(), Error> {
+        let is_changed = peers.is_some_and(|peers| self.note_peers(peers));
+        if is_changed && seal == self.record.membership { self.save() } else { self.set_membership(seal) }
+    }
+
+    /// Changes the peers, which the next change of the record stores. Returns whether they were others.
+    pub(crate) fn note_peers(&mut self, peers: PeerVoters) -> bool {
+        let former = self.record.peers.replace(peers);
+        former != self.record.peers
+    }
+
+    /// Stores the peers if the record has none. A full or damaged disk puts that off until the first write.
+    pub(crate) fn add_peers(&mut self, peers: PeerVoters) -> Result<(), Error> {
+        if self.record.peers.is_some() {
+            return Ok(());
+        }
+        self.note_peers(peers);
+        match self.is_established.then(|| self.save()) {
+            Some(Err(error)) if !error.is_full() => Err(error),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Returns whether the files match the record. They do not on a damaged disk, before its first write.

@@ -6,12 +6,14 @@
 //!
 //! See also: when the record is written (`state::file`), what it proves (`proof`).
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::disk::{Disk, exists, read_file, remove_file, replace_file};
 use crate::error::Error;
 use quorate_base::{
-    Ancestors, DiskCondition, DiskState, Epoch, Epochs, Lineage, LineageId, OldFiles, ServerId, Zxid,
+    Ancestors, DiskCondition, DiskState, EnsembleConfig, Epoch, Epochs, Lineage, LineageId, OldFiles,
+    ServerId, Zxid,
 };
 
 pub(crate) const STATE: &str = "quorate-state";
@@ -26,6 +28,8 @@ pub(crate) struct StateRecord {
     pub epochs: Epochs,
     /// The membership in `dataDir`; `None` if none is stored there.
     pub membership: Option<MembershipSeal>,
+    /// `None` if no server that records them has served this history.
+    pub peers: Option<PeerVoters>,
     /// A txn that the history reaches; -1 without any history.
     pub end: Zxid,
     /// Whether the log is synced, without which a crash may lose the txns up to `end`.
@@ -48,6 +52,25 @@ pub(crate) struct MembershipSeal {
     pub checksum: Option<u32>,
 }
 
+/// The other voters with which a server has last served its history.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PeerVoters {
+    /// The version of that membership.
+    pub version: Zxid,
+    /// Empty if the server was standalone, or a quorum by itself.
+    pub ids: BTreeSet<ServerId>,
+}
+
+impl PeerVoters {
+    pub(crate) fn new(members: &EnsembleConfig, me: ServerId) -> PeerVoters {
+        let mut ids = BTreeSet::new();
+        if !members.is_quorum(&BTreeSet::from([me])) {
+            ids.extend(members.voters().map(|voter| voter.id).filter(|id| *id != me));
+        }
+        PeerVoters { version: members.version, ids }
+    }
+}
+
 /// The first txn of a log file, and the txn before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogLink {
@@ -63,6 +86,7 @@ impl StateRecord {
             state,
             epochs,
             membership,
+            peers: None,
             end,
             is_synced: true,
             rewriting,
@@ -126,6 +150,10 @@ impl StateRecord {
             Some(checksum) => format!("membership {version:x} {checksum:08x}"),
             None => format!("membership {version:x} -"),
         }));
+        if let Some(PeerVoters { version, ids }) = &self.peers {
+            let ids = String::from_iter(ids.iter().map(|id| format!(" {id}")));
+            lines.push(format!("peers {:x}{ids}", version.0));
+        }
         lines.push(format!("end {:x} {}", self.end.0, if self.is_synced { "synced" } else { "unsynced" }));
         lines.extend(self.rewriting.map(|zxid| format!("rewriting {:x}", zxid.0)));
         match self.old_files {
@@ -168,6 +196,11 @@ impl StateRecord {
                 "membership" => {
                     let checksum = u32::from_str_radix(second, 16).ok();
                     record.membership = Some(MembershipSeal { version: hex(first)?, checksum });
+                }
+                "peers" => {
+                    let ids = second.split_whitespace().map(|id| id.parse().ok().map(ServerId));
+                    record.peers =
+                        Some(PeerVoters { version: zxid(first)?, ids: ids.collect::<Option<_>>()? });
                 }
                 "end" => (record.end, record.is_synced) = (zxid(first)?, second == "synced"),
                 "rewriting" => record.rewriting = Some(zxid(value)?),
@@ -233,7 +266,7 @@ mod tests {
 
     const TEXT: &str = "condition Foreign 3 7\nhistory 00000000000000ab 2 restore\n\
         ancestors 0000000000000002 0000000000000001\nquorate-after 3\nstandalone-after 4\nepochs 5 4\n\
-        membership 100000000 0000002a\nend 400000009 synced\nrewriting 400000010\nold damaged\n\
+        membership 100000000 0000002a\npeers 100000000 2 3\nend 400000009 synced\nrewriting 400000010\nold damaged\n\
         log 400000001\nlink 400000001 300000002\n";
 
     fn record() -> StateRecord {
@@ -243,6 +276,7 @@ mod tests {
         let epochs = Epochs { accepted: Epoch(5), current: Epoch(4) };
         StateRecord {
             membership: Some(MembershipSeal { version: 1 << 32, checksum: Some(42) }),
+            peers: Some(PeerVoters { version: Zxid(1 << 32), ids: [2, 3].map(ServerId).into() }),
             rewriting: Some(Zxid(0x4_0000_0010)),
             old_files: OldFiles::Damaged,
             open_log: Some(Zxid(0x4_0000_0001)),
@@ -265,7 +299,9 @@ mod tests {
     fn record_round_trips_in_its_stored_format() {
         assert_eq!(record().text(), format!("{TEXT}crc {:08x}\n", crc32fast::hash(TEXT.as_bytes())));
         let empty = StateRecord::new(DiskState::default(), Epochs::default(), Zxid::NONE);
-        for record in [record(), StateRecord { is_synced: false, ..empty }] {
+        for record in
+            [record(), StateRecord { is_synced: false, peers: Some(PeerVoters::default()), ..empty }]
+        {
             assert_eq!(StateRecord::parse(&record.text()), Some(record));
         }
     }

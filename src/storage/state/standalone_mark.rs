@@ -5,7 +5,7 @@
 //! hex, so that this server can warn the others if it wins.
 //!
 //! Invariants:
-//! * the mark is durable before the first such txn is written;
+//! * no server creates the mark: releases up to 0.6.0 have left it;
 //! * it goes when a member continues the log, or has set it aside. It never changes a vote.
 
 use std::path::PathBuf;
@@ -24,25 +24,20 @@ const FILE: &str = "quorate-standalone";
 pub(crate) enum StandaloneMark {
     #[default]
     Keep,
-    /// The server is standalone, on a member's disk.
-    Create,
     /// The server is a member again, and has found the mark.
     Remove,
 }
 
 impl StandaloneMark {
     pub(crate) fn of_member(disk: &dyn Disk, layout: &Layout) -> Result<StandaloneMark, Error> {
-        Ok(if exists(disk, &path(layout))? { StandaloneMark::Remove } else { StandaloneMark::Keep })
+        Ok(if is_marked(disk, layout)? { StandaloneMark::Remove } else { StandaloneMark::Keep })
     }
 
-    /// Creates or removes the file, if that is due. The log ends with `last`.
+    /// Removes the file, if that is due.
     #[inline]
-    pub(crate) fn update(&mut self, disk: &dyn Disk, layout: &Layout, last: Zxid) -> Result<(), Error> {
+    pub(crate) fn update(&mut self, disk: &dyn Disk, layout: &Layout) -> Result<(), Error> {
         match std::mem::take(self) {
             StandaloneMark::Keep => Ok(()),
-            // An earlier run has left the ensemble's history already.
-            StandaloneMark::Create if exists(disk, &path(layout))? => Ok(()),
-            StandaloneMark::Create => store(disk, layout, last),
             StandaloneMark::Remove => remove_file(disk, &path(layout)),
         }
     }
@@ -66,6 +61,11 @@ impl StandaloneMark {
             | OldFiles::Damaged => old,
         }
     }
+}
+
+/// Returns whether a member's disk has run standalone, and no member has continued its log since.
+pub(crate) fn is_marked(disk: &dyn Disk, layout: &Layout) -> Result<bool, Error> {
+    exists(disk, &path(layout))
 }
 
 /// Returns the txn before the standalone ones of a log that ends with `last`; `None` without the mark.

@@ -1,4 +1,4 @@
-"""Members that return after they ran standalone, as in docs/operate/failures.md."""
+"""Members that return after the last release ran them standalone, as in docs/operate/failures.md."""
 
 import copy
 
@@ -6,6 +6,7 @@ import pytest
 
 from system.disks.steps import SETTINGS, all_files, converge, damage_txn, leader, quorate, start, write
 from system.disks.test_damage import assert_disk_has_no_vote
+from system.kit.programs import last_release
 from system.kit.writer import assert_served
 from system.soak.client import CREATE, Client, Model, Request
 
@@ -16,6 +17,7 @@ STANDALONE_WRITES = 2000
 def run_standalone(member, prefix: str = "alone", **settings) -> list[str]:
     """Serves the disk of a stopped member without its `server.N` lines. Returns the paths of new nodes."""
     server = copy.copy(member)
+    server.program = last_release()
     server.config = member.directory / "standalone.cfg"
     server.settings = {key: value for key, value in member.settings.items() if not key.startswith("server.")}
     server.settings |= {"standaloneEnabled": "true", "reconfigEnabled": "false", "clientPort": member.port}

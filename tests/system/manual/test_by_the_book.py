@@ -218,6 +218,7 @@ def test_read_the_data_of_one_member(network):
     member.stop()
     member.run(as_migrated(command("operate/failures", " copy")))
     member.run(command("operate/failures", ">alone.cfg"))
+    member.run(command("operate/failures", "alone.cfg --yes"))
     member.start(command("operate/failures", "--config alone.cfg"))
     member.run_until("quorate ls / --server localhost:12181", "kept-0")
     assert not member.mode(), "applications can reach the copy"

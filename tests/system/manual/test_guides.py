@@ -378,6 +378,7 @@ def read_one_member(prod, guide):
 
     guide.run(" copy", on=host)
     guide.run(">alone.cfg", on=host)
+    guide.run("alone.cfg --yes", on=host)
     append(host, "alone.cfg", pages.settings(guide.page, "superPasswordFile"))
     host.start(guide.command("--config alone.cfg"))
     shell = "quorate shell --server localhost:12181"

@@ -3,7 +3,9 @@
 //! See also: damage that the files show by themselves (`damage`).
 
 use super::*;
-use crate::offline::stopped::accept_epoch;
+use crate::offline::stopped::{
+    accept_epoch, has_recorded_peers, has_run_standalone, is_member_disk, stored_membership,
+};
 use crate::offline::{TruncateAt, plan_truncation, truncate_in_place};
 use DiskCondition::{Complete, Damaged, Empty, Incomplete, LogLost, Restored, WrongTree};
 use quorate_base::{Lineage, LineageId, Origin};
@@ -248,19 +250,93 @@ fn digests_are_strict_for_txns_that_quorate_has_logged_and_after_a_fix() {
 #[test]
 fn member_learns_where_its_disk_began_to_run_standalone() {
     let disk = written();
-    for zxid in [9, 10] {
-        let (mut store, _) = open(&disk);
-        store.begin_standalone();
-        perform(&mut store, appends(zxid..=zxid)).unwrap();
-    }
+    disk.put(&data("quorate-standalone"), b"6\n");
 
     // The record keeps it after the mark has gone.
-    for zxid in [11, 12] {
+    for zxid in [9, 10] {
         let (mut store, found) = open_with(&disk, member()).unwrap();
-        assert_eq!(found.state.standalone_after, Some(Zxid(8)));
-        store.begin_member().unwrap();
+        assert_eq!(found.state.standalone_after, Some(Zxid(6)));
+        store.begin_member(&voters(3, 0)).unwrap();
         perform(&mut store, appends(zxid..=zxid)).unwrap();
+        assert!(!has_run_standalone(&disk, &layout()).unwrap());
     }
+}
+
+fn voters(count: i64, version: u32) -> EnsembleConfig {
+    let lines = String::from_iter((1..=count).map(|id| format!("server.{id}=zk{id}:1:2\n")));
+    EnsembleConfig::parse(&format!("{lines}version={version:x}")).unwrap()
+}
+
+/// Starts a member with these voters, and performs the writes.
+fn run_member(disk: &SimDisk, members: &EnsembleConfig, writes: Vec<Write>) -> Result<WriteSeq, Error> {
+    let (mut store, _) = open_with(disk, member())?;
+    store.begin_member(members)?;
+    perform(&mut store, writes)
+}
+
+fn is_member(disk: &SimDisk) -> bool {
+    is_member_disk(disk, &layout()).unwrap()
+}
+
+#[test]
+fn peers_are_recorded_with_an_adopted_epoch_but_not_with_a_promise() {
+    let (disk, three) = (written(), voters(3, 0));
+    run_member(&disk, &three, vec![Write::Epochs(Epochs { accepted: Epoch(1), current: Epoch(0) })]).unwrap();
+    assert!(!is_member(&disk));
+
+    run_member(&disk, &three, vec![epochs(1)]).unwrap();
+    mark_condition(&disk, &layout(), LogLost).unwrap();
+    drop(open_with(&disk, member()));
+    assert!(is_member(&disk) && has_recorded_peers(&disk, &layout(), Zxid::ZERO).unwrap());
+}
+
+#[test]
+fn reconfig_to_one_voter_leaves_a_disk_that_starts_after_power_loss_at_any_point() {
+    let (three, one) = (voters(3, 5), voters(1, 9));
+    let reconfig = |to: &EnsembleConfig| Write::Ensemble { current: to.to_string(), proposed: None };
+    let whole = written();
+    run_member(&whole, &three, vec![reconfig(&three), epochs(1)]).unwrap();
+
+    for ops in 0.. {
+        let disk = whole.copy(ops);
+        disk.power_off_after(ops);
+        let done = run_member(&disk, &three, vec![reconfig(&one)]);
+        disk.crash();
+        let stored = stored_membership(&disk, &layout()).unwrap().current.unwrap().0;
+        let stored = EnsembleConfig::parse(&stored).unwrap();
+        assert_eq!(has_recorded_peers(&disk, &layout(), stored.version).unwrap(), stored == three, "{ops}");
+        if done.is_ok() {
+            assert!(!is_member(&disk));
+            break;
+        }
+    }
+}
+
+#[test]
+fn zookeepers_member_stays_one_after_a_start_without_a_leader() {
+    let disk = without_state(three_epochs());
+    disk.put(Path::new("/data/myid"), b"1");
+    assert!(is_member(&disk));
+
+    let (mut store, _) = open_with(&disk, member()).unwrap();
+    store.begin_member(&voters(3, 0)).unwrap();
+    store.confirm_member().unwrap();
+    assert!(is_member(&disk));
+}
+
+#[test]
+fn standalone_server_with_an_epoch_is_no_member_after_zookeeper_has_continued_its_log() {
+    let disk = written();
+    disk.put(Path::new("/data/myid"), b"1");
+    let (mut store, _) = open(&disk);
+    store.begin_standalone();
+    perform(&mut store, [append(Zxid::new(Epoch(1), 1))]).unwrap();
+    drop(store);
+    drop(open(&disk));
+
+    disk.put(&log("log.100000007"), b"");
+    assert!(!is_member(&disk));
+    assert!(is_member(&without_state(disk)), "only the record shows it");
 }
 
 #[test]
