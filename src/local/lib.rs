@@ -9,7 +9,7 @@ pub mod temp_dir;
 
 use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -83,6 +83,16 @@ pub fn write_member(id: u16, data: &Path, config: &Path, settings: &str) -> io::
     let write = |path: &Path, text: &str| fs::write(path, text).map_err(cannot("write", path.display()));
     write(&data.join("myid"), &format!("{id}\n"))?;
     write(config, settings)
+}
+
+/// Gives the members with these data directories a new ensemble id, so that they ignore the servers that have had their
+/// ports. None of them may run.
+pub fn write_ensemble_id(data_dirs: impl IntoIterator<Item = PathBuf>) -> io::Result<()> {
+    let id = u128::from_be_bytes(quorate_security::random_bytes());
+    data_dirs.into_iter().try_for_each(|dir| {
+        let path = dir.join(quorate_storage::ENSEMBLE_ID_FILE);
+        fs::write(&path, format!("{id:032x}\n")).map_err(cannot("write", path.display()))
+    })
 }
 
 /// Returns whether the server with this client port serves.

@@ -16,6 +16,8 @@ use quorate_base::{Compression, ServerId, Zxid};
 pub(super) const VERSION_DIR: &str = "version-2";
 /// The name of the lock file in `dataDir` and in `dataLogDir`.
 pub const LOCK_FILE: &str = "quorate.lock";
+/// The file beside `myid` with the id of the server's ensemble. Apache ZooKeeper does not read it.
+pub const ENSEMBLE_ID_FILE: &str = "quorate-ensemble";
 /// The name of [`Layout::cut_marker`].
 pub(super) const CUT_MARKER: &str = "quorate-cut";
 /// The name of [`Layout::fix_marker`].

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::disk::{Disk, exists, parent, replace_file, sync_dir};
+use super::disk::{Disk, exists, parent, remove_file, replace_file, sync_dir};
 use super::error::Error;
 use super::layout::{
     CUT_MARKER, FIX_MARKER, Layout, NamedFile, VERSION_DIR, create_dirs, list_logs, list_snapshots,
@@ -308,6 +308,11 @@ pub fn initialize(
             disk.remove(&path).map_err(Error::io("remove", &path))?;
         }
         sync_dir(disk, dir)?;
+    }
+
+    // Without its data, the server may be meant for another ensemble.
+    if existing_dir.is_some() {
+        remove_file(disk, &layout.data_dir.join(crate::ENSEMBLE_ID_FILE))?;
     }
 
     // `initialize` comes last: it allows a vote with an empty disk, so everything else must be in place.

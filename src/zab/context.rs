@@ -115,7 +115,7 @@ impl ZabContext {
     pub(super) fn extension(&self) -> QuorateExtension {
         let sessions = (self.settings.standing == Standing::Guest).then_some(SessionId::NONE);
         QuorateExtension {
-            ensemble_id: self.ensemble_id().cloned(),
+            ensemble_id: self.link_ensemble_id().cloned(),
             sessions,
             lineage: self.disk.lineage(),
             ancestors: self.disk.ancestors().clone(),
@@ -124,9 +124,17 @@ impl ZabContext {
         }
     }
 
+    /// The ensemble id that this server sends and expects. An exchange of members leads from one id to another, so those
+    /// who are between the two ensembles have none: a standby that has joined its source, and the members that it replaces.
+    pub(super) fn ensemble_id(&self) -> Option<&String> {
+        let has_joined = self.standby.is_some() && !self.is_following();
+        let is_between = has_joined || self.membership.is_replaced_in_exchange(self.id());
+        self.settings.ensemble_id.as_ref().filter(|_| !is_between)
+    }
+
     /// The id of the ensemble that this server replicates from. That of a standby's source is unknown.
-    fn ensemble_id(&self) -> Option<&String> {
-        self.settings.ensemble_id.as_ref().filter(|_| !self.is_following())
+    fn link_ensemble_id(&self) -> Option<&String> {
+        self.ensemble_id().filter(|_| !self.is_following())
     }
 
     /// This server's relationship to the ensemble that it replicates from.
@@ -151,7 +159,7 @@ impl ZabContext {
 
     /// Whether a peer belongs to another ensemble: both servers have an ensemble id, and they differ.
     pub(super) fn is_other_ensemble(&self, mark: Option<&QuorateExtension>) -> bool {
-        match (mark.and_then(|mark| mark.ensemble_id.as_ref()), self.ensemble_id()) {
+        match (mark.and_then(|mark| mark.ensemble_id.as_ref()), self.link_ensemble_id()) {
             (Some(theirs), Some(ours)) => theirs != ours,
             (None, _) | (_, None) => false,
         }

@@ -150,6 +150,14 @@ impl Zab {
         Zab { role: StandbyRole::of(role, &ctx), ctx }
     }
 
+    /// Records the membership in the configuration. It shows an exchange of members that preceded this start.
+    pub fn set_configured_members(&mut self, configured: &EnsembleConfig) {
+        // The membership of a standby is that of its source.
+        if self.ctx.standby.is_none() {
+            self.ctx.membership.record_predecessor(configured);
+        }
+    }
+
     /// Processes one input. [`Zab::finish_step`] must follow.
     pub fn step(&mut self, now: Now, input: Input) {
         self.ctx.clock.set(now);

@@ -31,6 +31,8 @@ pub(super) struct Membership {
     current: EnsembleConfig,
     proposed: Option<EnsembleConfig>,
     reconfig: Reconfig,
+    /// Whether a committed membership is known to have shared no server with an earlier one.
+    was_exchanged: bool,
 }
 
 impl Membership {
@@ -39,7 +41,7 @@ impl Membership {
         proposed: Option<EnsembleConfig>,
         reconfig: Reconfig,
     ) -> Membership {
-        let mut membership = Membership { current, proposed: None, reconfig };
+        let mut membership = Membership { current, proposed: None, reconfig, was_exchanged: false };
         if let Some(proposed) = proposed {
             membership.propose(proposed);
         }
@@ -70,6 +72,18 @@ impl Membership {
     /// Whether a server has a vote in either membership.
     pub(super) fn is_voter(&self, id: ServerId) -> bool {
         self.current.is_voter(id) || self.proposed.as_ref().is_some_and(|proposed| proposed.is_voter(id))
+    }
+
+    /// Whether an exchange of all members, committed or proposed, leaves this server out.
+    pub(super) fn is_replaced_in_exchange(&self, id: ServerId) -> bool {
+        let is_proposed =
+            self.proposed.as_ref().is_some_and(|proposed| are_disjoint(&self.current, proposed));
+        (self.was_exchanged || is_proposed) && !self.last_seen().members.contains_key(&id)
+    }
+
+    /// Compares the committed membership with an earlier one.
+    pub(super) fn record_predecessor(&mut self, earlier: &EnsembleConfig) {
+        self.was_exchanged |= are_disjoint(earlier, &self.current);
     }
 
     /// Whether these servers are a quorum of the committed membership, and also of a proposed one: it may be committed
@@ -111,7 +125,8 @@ impl Membership {
         let is_newer = self.reconfig == Reconfig::Enabled && ensemble.version > self.current.version;
         if is_newer {
             self.proposed = self.proposed.take().filter(|proposed| proposed.version > ensemble.version);
-            self.current = ensemble;
+            let earlier = std::mem::replace(&mut self.current, ensemble);
+            self.record_predecessor(&earlier);
         }
         is_newer
     }
@@ -126,6 +141,10 @@ impl Membership {
         let proposed = self.proposed.as_ref().map(EnsembleConfig::to_string);
         Write::Ensemble { current: self.current.to_string(), proposed }
     }
+}
+
+fn are_disjoint(one: &EnsembleConfig, other: &EnsembleConfig) -> bool {
+    one.members.keys().all(|id| !other.members.contains_key(id))
 }
 
 /// Whether a txn changes the membership.
@@ -173,6 +192,19 @@ mod tests {
         assert!(membership.may_commit(Zxid(8), &set(&[1, 3])));
         assert!(membership.activate(ensemble(&[1, 2, 3], 7)) && membership.proposed().is_none());
         assert!(!membership.activate(ensemble(&[1], 5)) && !membership.propose(ensemble(&[1], 7)));
+    }
+
+    #[test]
+    fn only_an_exchange_of_all_members_counts_as_one() {
+        for (next, is_exchange) in [([2, 3, 4], false), ([4, 5, 6], true)] {
+            let mut membership = Membership::new(ensemble(&[1, 2, 3], 0), None, Reconfig::Enabled);
+            membership.propose(ensemble(&next, 7));
+            assert_eq!(membership.is_replaced_in_exchange(ServerId(1)), is_exchange);
+            membership.activate(ensemble(&next, 7));
+            membership.activate(ensemble(&[4, 5], 8));
+            assert_eq!(membership.is_replaced_in_exchange(ServerId(1)), is_exchange);
+            assert!(!membership.is_replaced_in_exchange(ServerId(4)));
+        }
     }
 
     #[test]

@@ -55,7 +55,7 @@ pub struct Settings {
     pub epoch_txns_max: u32,
     /// Maximum number of txns that one step delivers. Default [`PORTION_TXNS`].
     pub portion_txns: usize,
-    /// The identity of the ensemble; `None` if none is configured.
+    /// The identity of the ensemble; `None` if this server knows none.
     pub ensemble_id: Option<String>,
 }
 

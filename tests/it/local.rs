@@ -108,6 +108,9 @@ fn command(dir: &Dir, members: u16, base_port: u16) -> Command {
 fn three_local_members_share_a_tree_and_stop_together() {
     let dir = Dir::new();
     let mut local = Local::start(&dir, 3);
+    let [first, others @ ..] = [1, 2, 3]
+        .map(|id| std::fs::read(dir.path(&format!("local/member-{id}/data/quorate-ensemble"))).unwrap());
+    assert!(!first.is_empty() && others.iter().all(|id| *id == first), "the members have one ensemble id");
 
     for member in 1..=3 {
         assert_eq!(local.client(member).create(&format!("/of-{member}"), b"x"), 0);

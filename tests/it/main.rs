@@ -28,6 +28,7 @@ mod logs;
 mod manifests;
 mod member_report;
 mod members;
+mod new_disks;
 #[cfg(feature = "operator")]
 mod objects;
 mod observers;

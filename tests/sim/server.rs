@@ -291,7 +291,9 @@ impl Server {
 
         let now = self.clock.now(at);
         let mut settings = restarts::settings(setup.settings(self.id), self.incarnation);
-        settings.zab.ensemble_id = setup.has_ensemble_ids.then(|| self.ensemble.to_string());
+        let is_standby = setup.standing(self.id) == Standing::Standby;
+        let ensemble_id = if is_standby { "standbys".to_owned() } else { self.ensemble.to_string() };
+        settings.zab.ensemble_id = setup.has_ensemble_ids.then_some(ensemble_id);
         if self.ensemble > 0 {
             let addresses = settings.ensemble.members.values_mut().flat_map(|member| &mut member.addresses);
             addresses.for_each(|address| address.host.push_str(".second"));

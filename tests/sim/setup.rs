@@ -97,7 +97,7 @@ pub struct Setup {
     pub hides_lineage_ids: bool,
     /// Number of servers of a second ensemble on the same network. They have the last slots, and the ids of the first servers.
     pub neighbours: usize,
-    /// Whether each ensemble has an ensemble id.
+    /// Whether each ensemble has an ensemble id of its own, also that of the standbys.
     pub has_ensemble_ids: bool,
     /// Whether a snapshot takes longer than the run.
     pub has_endless_snapshots: bool,

@@ -155,6 +155,8 @@ pub fn run(args: &LocalArgs) -> anyhow::Result<ExitCode> {
         keys.map_or(LocalSecurity::Plain, LocalSecurity::Tls)
     };
 
+    quorate_local::write_ensemble_id(members.iter().map(Member::data_dir))?;
+
     // Each member locks its own directories when it starts.
     drop(locks);
 

@@ -40,6 +40,8 @@ pub struct LoadedConfig {
     pub raw: RawConfig,
     /// The inputs besides the settings: the dynamic file, `myid` and the host name.
     pub found: HostInputs,
+    /// The ensemble id beside `myid`; `None` if there is none.
+    pub(crate) ensemble_id: Option<String>,
     /// Log lines about defaults that a user may not expect.
     pub notes: Vec<String>,
     /// Warnings about the settings, one line each.
@@ -207,6 +209,8 @@ fn load_beside(
     config.data_dir = absolute(&config.data_dir);
     config.data_log_dir = absolute(&config.data_log_dir);
 
+    let ensemble_id = read_ensemble_id(&config)?;
+
     // Read every secret now, so that an unusable file stops the start before anything has changed.
     let super_user = SuperUser::load(&config.access)?.map(Arc::new);
     let token_file = config.admin.as_ref().and_then(|admin| admin.token_file.as_deref());
@@ -226,7 +230,18 @@ fn load_beside(
     }
 
     let raw = raw.clone();
-    Ok(LoadedConfig { config, raw, found, notes, warnings, super_user, admin_token, credentials, container })
+    Ok(LoadedConfig {
+        config,
+        raw,
+        found,
+        ensemble_id,
+        notes,
+        warnings,
+        super_user,
+        admin_token,
+        credentials,
+        container,
+    })
 }
 
 /// Sets the defaults of a server without a configuration file: its ports are open to this machine only, and its data is
@@ -270,6 +285,16 @@ fn read_my_id(raw: &RawConfig) -> Result<Option<(String, String)>, Failure> {
     let line = text::decode_first_line(bytes)
         .map_err(|error| ConfigError::new(&name, "", None, error.to_string()))?;
     Ok(Some((name, line)))
+}
+
+/// Reads the id that `quorate setup install` or `quorate local` has given to a member.
+fn read_ensemble_id(config: &Config) -> Result<Option<String>, Failure> {
+    if config.guest.is_some() || matches!(config.mode, ServerMode::Standalone) {
+        return Ok(None);
+    }
+    let path = config.data_dir.join(quorate_storage::ENSEMBLE_ID_FILE);
+    let line = if_exists(&path, std::fs::read(&path).and_then(text::decode_first_line))?;
+    Ok(line.map(|line| line.trim().to_owned()).filter(|id| !id.is_empty()))
 }
 
 /// Returns an absolute path. A relative one begins at the working directory.

@@ -55,7 +55,7 @@ pub fn of_replica(
                 tail_bytes_max: if config.guest.is_some() { GUEST_TAIL_BYTES } else { shares.log_tail },
                 epoch_txns_max: Zxid::LAST_COUNTER,
                 portion_txns: zab::PORTION_TXNS,
-                ensemble_id: identity.map(|identity| identity.ensemble_id.clone()),
+                ensemble_id: identity.map(|it| &it.ensemble_id).or(loaded.ensemble_id.as_ref()).cloned(),
             };
             (zab, mode.members.clone(), mode.snapshot_size_factor)
         }

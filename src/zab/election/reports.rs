@@ -95,7 +95,7 @@ impl ZabContext {
             disk: self.disk_summary(),
             lineage: self.disk.lineage(),
             ancestors: self.disk.ancestors().clone(),
-            ensemble_id: self.settings.ensemble_id.clone(),
+            ensemble_id: self.ensemble_id().cloned(),
             proposed,
         })
     }

@@ -69,7 +69,7 @@ pub struct PeerReport {
     pub disk: DiskSummary,
     pub lineage: Option<Lineage>,
     pub ancestors: Ancestors,
-    /// `None` if none is configured.
+    /// `None` if the sender has none, or takes part in an exchange of members.
     pub ensemble_id: Option<String>,
     /// The text of a membership that is proposed but not committed.
     pub proposed: Option<String>,
@@ -255,6 +255,11 @@ impl Notification {
             DiskSummary { condition, epoch, last, history: None }
         };
         self.report.as_ref().map(|report| report.disk).or(self.history.map(of_history))
+    }
+
+    /// The last txn that the sender shows to exist: on its disk, or on that of its candidate.
+    pub(crate) fn last_txn(&self) -> Zxid {
+        self.disk().map_or(self.vote.zxid, |disk| disk.last.max(self.vote.zxid))
     }
 
     /// The membership that the sender knows as proposed.

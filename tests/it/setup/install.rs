@@ -256,3 +256,28 @@ fn merged_settings_are_checked_before_any_change() {
         assert!(output.lines().any(|it| it.starts_with("warning: ") && it.contains(warning)), "{output}");
     }
 }
+
+#[test]
+fn install_gives_each_member_the_id_of_its_ensemble_also_after_a_release_or_a_rebuild() {
+    let id_of = |work: &Workspace, folder: &str| {
+        let record: serde_json::Value =
+            serde_json::from_str(&work.read(&format!("{folder}/admin/ensemble.json"))).unwrap();
+        format!("{}\n", record["id"].as_str().unwrap())
+    };
+    let file = "m1/var/lib/quorate/quorate-ensemble";
+    for release in RELEASES {
+        let work = Workspace::with_released_ensemble(release);
+        work.run("setup install prod/127.0.0.1 --root m1");
+        assert_eq!(work.read(file), id_of(&work, "prod"), "{release}");
+    }
+
+    // The disk is a copy from another ensemble.
+    let work = Workspace::with_used_member();
+    let file = format!("{DATA}/quorate-ensemble");
+    work.write(&file, "other\n");
+    assert!(work.run(INSTALL).contains("had the id of another ensemble"));
+    assert_eq!(work.read(&file), id_of(&work, "prod"));
+
+    work.run("setup rebuild again m/etc/quorate");
+    assert_eq!(work.read(&file), id_of(&work, "again"));
+}

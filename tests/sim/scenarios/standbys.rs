@@ -38,7 +38,11 @@ const FAR_EPOCH: u32 = 1_000;
 fn run_variants(name: &str, count: u64, hides_lineage_ids: bool, scenario: impl Fn(&mut World)) {
     for variant in variants(count) {
         run_with_setup(
-            Setup { hides_lineage_ids, ..setup_with_histories(3, variant) },
+            Setup {
+                hides_lineage_ids,
+                has_ensemble_ids: variant % 2 == 1,
+                ..setup_with_histories(3, variant)
+            },
             name,
             variant,
             |world| {
@@ -232,6 +236,23 @@ fn exchange_under_faults_keeps_acknowledged_writes_of_both_ensembles() {
         world.crash_each(&SOURCE, Crash::Power);
         world.writers[at_source].servers = STANDBYS.into();
         world.check_standbys();
+    });
+}
+
+#[test]
+fn members_that_an_exchange_replaces_follow_standbys_with_another_ensemble_id() {
+    let setup = Setup { has_ensemble_ids: true, ..setup_with_histories(3, 0) };
+    run_with_setup(setup, "exchange of ids", 0, |world| {
+        world.await_serving(&[SOURCE, STANDBYS].concat());
+        let outcome = world.promote(exchange(), &[]);
+        let members = world.replica(SOURCE[0]).expect("the source runs").inspect().ensemble;
+        assert!(members.is_voter(world.servers[STANDBYS[0].0].id), "no exchange: {outcome:?}");
+        world.add_writer(&SOURCE, 5);
+        world.await_writes(10);
+
+        world.crash_each(&SOURCE, Crash::Kill);
+        world.restart(&SOURCE);
+        world.await_serving(&SOURCE);
     });
 }
 

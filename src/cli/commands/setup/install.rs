@@ -112,6 +112,7 @@ pub fn install_member(
 
     let Machine { id, host, .. } = &label.member;
     has_news |= dirs.prepare(*id, user, group)?;
+    has_news |= dirs.label(&label.ensemble.id, user, group)?;
     user.zip(group).into_iter().for_each(|ids| warn_of_read_only_dirs(&dirs, ids));
     if is_first && has_data {
         eprintln!(

@@ -1,7 +1,7 @@
 //! The data directories of a member, as `quorate setup install` finds and prepares them.
 //!
 //! Invariants:
-//! * they get nothing but a missing `myid`, and that only if `dataDir` has no data;
+//! * they get nothing but the ensemble's id and a missing `myid`, the latter only if `dataDir` has no data;
 //! * an existing directory keeps its owner and mode, except the unit's own, which systemd gives to the server anyway.
 
 use std::fs::{self, Permissions};
@@ -10,13 +10,15 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use quorate_base::settings::{Key, ZooCfg, keys};
+use quorate_storage::ENSEMBLE_ID_FILE;
 
 use super::files;
 use super::settings::DATA_DIR;
 
 /// The names in a data directory that are no sign of nodes or votes, also with the ending `.tmp` or `.old`.
-const NOT_DATA: [&str; 7] = [
+const NOT_DATA: [&str; 8] = [
     "myid",
+    ENSEMBLE_ID_FILE,
     "lost+found",
     "quorate.lock",
     "quorate-logins",
@@ -145,6 +147,27 @@ impl MemberDirs {
             );
         }
         Ok(is_changed)
+    }
+
+    /// Gives the member its ensemble's `id`, which the server reads at its next start. Returns whether that was missing.
+    pub fn label(&self, id: &str, user: Option<u32>, group: Option<u32>) -> anyhow::Result<bool> {
+        let path = self.data.join(ENSEMBLE_ID_FILE);
+        let found = files::read_optional(&path)?;
+        if found.as_ref().is_some_and(|found| found.trim() == id) {
+            return Ok(false);
+        }
+
+        if found.is_some() && self.has_data()? {
+            eprintln!(
+                "warning: {} had the id of another ensemble; if the other members have that one, too, install their \
+                 folders, and then restart all members together",
+                path.display()
+            );
+        }
+        files::write_as(&path, format!("{id}\n").as_bytes(), 0o640, group)?;
+        lchown(&path, user, group)
+            .with_context(|| format!("cannot change the owner of {}", path.display()))?;
+        Ok(true)
     }
 
     /// Returns the directories whose mode does not let this user and group write.

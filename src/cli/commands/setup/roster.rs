@@ -20,7 +20,7 @@ const CERTAIN: &str = "change-";
 #[serde(rename_all = "camelCase")]
 pub struct Roster {
     pub name: String,
-    /// A random text, which tells ensembles of the same name apart.
+    /// A random text, which tells ensembles of the same name apart. The members compare it, too.
     pub id: String,
     pub secure: bool,
     /// The highest id so far. That of a removed member is not reused, since its disk may come back.

@@ -60,6 +60,7 @@ impl Replica {
             source: recovered.source,
         };
         let mut zab = Zab::new(now, settings.zab.clone(), current, proposed, zab_recovered, seed);
+        zab.set_configured_members(&settings.ensemble);
         zab.set_memory_limit(settings.memory.limit_bytes);
 
         let mut written = Namespaces::default();

@@ -2,7 +2,8 @@
 //!
 //! Invariants:
 //! * a stranger's word changes nothing on this disk;
-//! * a missing id makes no stranger;
+//! * a missing id alone makes no stranger;
+//! * a membership is adopted only from a server that shares the ensemble id, a history or another member;
 //! * a history that a quorum of this server's own voters follows is the ensemble's, whatever this disk has.
 //!
 //! See also: the rules (`docs/internals/replication.md`), acting on other peers (`reports`, `election`).
@@ -15,6 +16,7 @@ use tracing::warn;
 use super::{PeerDisks, REPORT_MS};
 use crate::context::ZabContext;
 use crate::election::vote::{Notification, PeerState};
+use crate::membership::Reconfig;
 use crate::settings::Standing;
 use crate::waiting::ElectionObstacle;
 use quorate_base::{
@@ -55,17 +57,30 @@ impl PeerLineage {
 }
 
 impl PeerDisks {
-    /// Records the history of a notification's sender. Returns `false` if the sender has another ensemble id.
+    /// Records the history of a notification's sender. Returns `false` if the sender belongs to another ensemble.
     pub(crate) fn admit_notification(
         ctx: &mut ZabContext,
         from: ServerId,
         notification: &Notification,
     ) -> bool {
         let report = notification.report.as_deref();
-        let ids = report.and_then(|it| it.ensemble_id.as_ref()).zip(ctx.settings.ensemble_id.as_ref());
+        let ids = report.and_then(|it| it.ensemble_id.as_ref()).zip(ctx.ensemble_id());
         let is_admitted = ids.is_none_or(|(theirs, ours)| theirs == ours);
         if !is_admitted && let Some(suppressed) = ctx.rejections.record(ctx.now()) {
             warn!(peer = %from, suppressed, "ignoring a server with another ensemble id; check the server lines of both ensembles");
+        }
+
+        if ids.is_none()
+            && let Some(theirs) = unrelated_membership(ctx, notification)
+        {
+            if let Some(suppressed) = ctx.rejections.record(ctx.now()) {
+                warn!(
+                    peer = %from, members = theirs.lines().join(" "), suppressed,
+                    "ignoring a server whose membership shares no other member with this server's; if that is its \
+                     ensemble, stop this server, move version-2 and any *.dynamic.* aside, and put those server lines into zoo.cfg"
+                );
+            }
+            return false;
         }
 
         // Only voters are recorded, which limits the size of the records.
@@ -221,6 +236,53 @@ impl PeerDisks {
     }
 }
 
+/// The sender's membership, if this server would give up its own for it, although nothing shows that the two belong to
+/// one ensemble. That the sender lists this server shows nothing: every ensemble that has had its address does.
+fn unrelated_membership(ctx: &ZabContext, notification: &Notification) -> Option<EnsembleConfig> {
+    // With fixed members, this server dials only its own, however their lines are spelled. A standby has its own checks.
+    // And a sole voter without an id could never recognize the ensemble that has grown from it.
+    let is_fixed = ctx.membership.reconfig() == Reconfig::Disabled;
+    if is_fixed || ctx.standby.is_some() || ctx.is_sole_voter() && ctx.ensemble_id().is_none() {
+        return None;
+    }
+
+    // The lineages decide if they are related, or if this disk does not yield to the other one.
+    let named = notification.report.as_ref().and_then(|it| Some((it.lineage?, &it.ancestors)));
+    let is_related = own_lineage(ctx).zip(named).is_some_and(|(own, other)| !are_unrelated(ctx, own, other));
+    if is_related || ctx.peers.is_from_stranger(ctx, notification) {
+        return None;
+    }
+
+    // The sender's txns would cost a disk without any its first vote.
+    let theirs = EnsembleConfig::parse(notification.config.as_deref()?).ok()?;
+    let outranks = ctx.disk_summary().last <= Zxid::ZERO && notification.last_txn() > Zxid::ZERO;
+    let is_newer = theirs.version > ctx.membership.current().version;
+    ((is_newer || outranks) && !shares_other_member(ctx, &theirs)).then_some(theirs)
+}
+
+/// Whether `theirs` has another member with the id and an address that this server knows, or has no address to compare.
+fn shares_other_member(ctx: &ZabContext, theirs: &EnsembleConfig) -> bool {
+    let others = theirs.members.values().filter(|member| member.id != ctx.id());
+    let listed = others.flat_map(|member| member.addresses.iter().map(|address| (member.id, address)));
+    let mut listed = listed.filter(|(_, address)| !is_wildcard(address)).peekable();
+
+    let is_known = |(id, address): (ServerId, &PeerAddress)| {
+        let own = [ctx.membership.current(), ctx.membership.last_seen()];
+        let mut known = own.iter().filter_map(|own| own.members.get(&id)).flat_map(|it| &it.addresses);
+        known.any(|known| is_same_election_port(known, address))
+    };
+    listed.peek().is_none() || listed.any(is_known)
+}
+
+/// Whether two addresses name one port. Apache ZooKeeper spells out the zeros of an IPv6 address.
+fn is_same_election_port(one: &PeerAddress, other: &PeerAddress) -> bool {
+    let is_same_host = match (one.host.parse::<IpAddr>(), other.host.parse::<IpAddr>()) {
+        (Ok(one), Ok(other)) => one == other,
+        (_, _) => one.host.eq_ignore_ascii_case(&other.host),
+    };
+    is_same_host && one.election_port == other.election_port
+}
+
 /// Whether two lineages are foreign to each other, and neither may be an ancestor of the other.
 fn are_unrelated(ctx: &ZabContext, one: LineageWithAncestors<'_>, other: LineageWithAncestors<'_>) -> bool {
     let awaits_promotion = ctx.standby.is_some() || ctx.disk.epochs().current < ctx.disk.epoch_min();
@@ -245,13 +307,16 @@ fn own_lineage(ctx: &ZabContext) -> Option<LineageWithAncestors<'_>> {
     Some((ctx.disk.lineage()?, ctx.disk.ancestors()))
 }
 
-/// Whether `theirs` list a server at an address that it has in `own`, or at none. A server may list itself as 0.0.0.0.
+/// Whether `theirs` list a server at an address that it has in `own`, or at none.
 fn has_same_address(id: ServerId, own: &EnsembleConfig, theirs: &[EnsembleConfig]) -> bool {
-    let is_wildcard =
-        |address: &PeerAddress| address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
     let listed = theirs.iter().filter_map(|config| config.members.get(&id)).flat_map(|it| &it.addresses);
     let listed: Vec<&PeerAddress> = listed.filter(|address| !is_wildcard(address)).collect();
     let is_known =
         |address: &&PeerAddress| own.members.get(&id).is_some_and(|it| it.addresses.contains(address));
     listed.is_empty() || listed.iter().any(is_known)
+}
+
+/// Whether the host is one like 0.0.0.0, as which a server may list itself.
+fn is_wildcard(address: &PeerAddress) -> bool {
+    address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
 }
