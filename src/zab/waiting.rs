@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::context::ZabContext;
 use crate::disk::LeaderEpoch;
+use crate::election::bootstrap_vote::BootstrapVote;
 use crate::membership::Reconfig;
 use crate::standby::Standby;
 use quorate_base::{DiskCondition, DiskSummary, Epoch, LineageId, Millis, ServerId, Zxid};
@@ -26,6 +27,8 @@ pub enum Waiting {
     TooFewStandbys,
     /// The disk is damaged, and there is no other member.
     OnlyCopyDamaged,
+    /// The disk of the only known voter is empty, and members that a reconfig has added may still dial it.
+    UnknownMembers,
     /// The ensemble serves without the history on this disk, which ends at `last` in the epoch `current`.
     Refused {
         by: LeaderEpoch,
@@ -115,6 +118,9 @@ impl ZabContext {
 
         if self.is_alone() && !self.disk.is_usable() {
             return Some(Waiting::OnlyCopyDamaged);
+        }
+        if matches!(self.disk.bootstrap, BootstrapVote::Alone(_)) {
+            return Some(Waiting::UnknownMembers);
         }
         if let Some(by) = self.refusal() {
             return Some(Waiting::Refused {

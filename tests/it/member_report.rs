@@ -43,6 +43,7 @@ fn listeners_are_the_bound_addresses_after_a_reconfig_and_a_restart() {
     let peer = Peer::new(1).with_client_address(ClientAddress::PortOnly);
     let settings = format!("{LIMITS}reconfigEnabled=true\nstandaloneEnabled=false\nskipACL=yes\n");
     let files = EnsembleFiles::new([peer], &settings).with_admin_ports();
+    files.dirs[0].write("data/initialize", "");
     let client = || report(files.admin_ports[0])["listeners"]["client"].clone();
     let reconfig = |from: Peer, to: Peer| {
         let (address, line) = (format!("127.0.0.1:{}", from.client), to.to_string());

@@ -483,6 +483,7 @@ fn unauthorized_reconfig_names_the_credential() {
     let settings =
         "tickTime=200\ninitLimit=150\nsyncLimit=50\nstandaloneEnabled=false\nreconfigEnabled=true\n";
     let files = EnsembleFiles::new([Peer::new(1)], settings);
+    files.dirs[0].write("data/initialize", "");
     let mut server = Server::start(&files.dirs[0], &files.config(0), &[]);
     let address = format!("127.0.0.1:{}", files.peers[0].client);
     let added = format!("2=127.0.0.1:{}:{}:observer;1", free_port(), free_port());

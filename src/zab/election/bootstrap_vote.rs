@@ -17,6 +17,9 @@
 //! the first start of a new ensemble. With it, data is lost only if a majority of the disks is lost while the token is
 //! still valid, and every other voter is silent for the whole time.
 //!
+//! A sole voter has nobody to ask. But with `reconfigEnabled=true` its ensemble may have grown since its configuration was
+//! written. So unless a token says that the ensemble is new, it waits for [`ALONE_WAIT`], in which such members dial it.
+//!
 //! Invariants:
 //! * this applies only to disks that never took part in an epoch; all others vote normally;
 //! * the decision not to vote is permanent with a token: `server::identity` stores it on disk.
@@ -31,10 +34,14 @@ use tracing::{info, warn};
 use crate::context::ZabContext;
 use crate::election::vote::{Notification, PeerState};
 use crate::machine::Zab;
+use crate::membership::Reconfig;
 use quorate_base::{Epoch, Millis, ServerId, Zxid};
 
 /// How long a server with a token waits for silent peers: longer than the restart of a node.
 const TOKEN_WAIT: Millis = Millis(120_000);
+/// How long a sole voter waits for members that it does not know. They dial a lost peer every 10 to 11 s, and then need
+/// a handshake.
+const ALONE_WAIT: Millis = Millis(13_000);
 
 /// Whether a server with an empty disk votes.
 #[derive(Debug, Default)]
@@ -48,6 +55,8 @@ pub(crate) enum BootstrapVote {
         /// The server votes from then on, even if some voters are silent; `None` without a token.
         until: Option<Millis>,
     },
+    /// The server is the only voter that it knows, and votes from this time on.
+    Alone(Millis),
     /// The ensemble has data that this disk lacks, so the token does not apply.
     Revoked,
 }
@@ -58,15 +67,23 @@ impl Zab {
     pub fn defer_bootstrap_vote(&mut self, token: Option<&BTreeSet<ServerId>>) {
         let ctx = &mut self.ctx;
         let is_blank = ctx.log_tail.last() == Zxid::ZERO && ctx.disk.epochs().current == Epoch(0);
+        if !ctx.disk.is_complete() || !is_blank {
+            return;
+        }
+
         let mut awaited = ctx.membership.voters();
         awaited.retain(|id| *id != ctx.id() && token.is_none_or(|listed| listed.contains(id)));
 
-        if ctx.disk.is_complete() && is_blank && !awaited.is_empty() {
+        let may_have_grown = ctx.membership.reconfig() == Reconfig::Enabled && !ctx.is_alone();
+        if !awaited.is_empty() {
             if !ctx.is_following() {
                 info!(?awaited, "empty disk: asking the other servers for data before voting");
             }
             let until = token.map(|_| ctx.now() + TOKEN_WAIT);
             ctx.disk.defer_vote(BootstrapVote::Deferred { awaited, until });
+        } else if token.is_none() && may_have_grown && ctx.is_sole_voter() {
+            info!(wait = %ALONE_WAIT, "empty disk: waiting for members that a reconfig may have added before voting");
+            ctx.disk.defer_vote(BootstrapVote::Alone(ctx.now() + ALONE_WAIT));
         }
     }
 
@@ -79,13 +96,10 @@ impl Zab {
 impl ZabContext {
     /// Evaluates a peer's notification. Returns whether this server votes from now on.
     pub(crate) fn on_bootstrap_notification(&mut self, from: ServerId, notification: &Notification) -> bool {
-        let BootstrapVote::Deferred { awaited, until } = &mut self.disk.bootstrap else { return false };
-
-        // A vote may carry another server's zxid, so a txn in either the vote or the sender's disk proves that data
-        // exists.
-        let last =
-            notification.disk().map_or(notification.vote.zxid, |disk| disk.last.max(notification.vote.zxid));
-        if last > Zxid::ZERO {
+        let is_undecided =
+            matches!(self.disk.bootstrap, BootstrapVote::Deferred { .. } | BootstrapVote::Alone(_));
+        let last = notification.last_txn();
+        if is_undecided && last > Zxid::ZERO {
             warn!(
                 %from, zxid = %last,
                 "the ensemble has data and this disk is empty: not voting until synced from a leader"
@@ -94,6 +108,7 @@ impl ZabContext {
             return false;
         }
 
+        let BootstrapVote::Deferred { awaited, until } = &mut self.disk.bootstrap else { return false };
         if notification.state != PeerState::Looking {
             // The peer has a leader, which this server can join instead of voting. The time limit starts again.
             *until = until.map(|_| self.clock.now() + TOKEN_WAIT);
@@ -132,12 +147,27 @@ impl ZabContext {
 
     /// Whether the time limit for silent servers has passed, so that this server votes from now on.
     pub(crate) fn on_bootstrap_tick(&mut self) -> bool {
-        let BootstrapVote::Deferred { awaited, until } = &self.disk.bootstrap else { return false };
-        let is_over = until.is_some_and(|until| self.clock.now() >= until);
-        if is_over {
-            warn!(silent = ?awaited, "voting with an empty disk although some servers listed in the bootstrap token are silent");
-            self.disk.allow_vote();
+        let now = self.now();
+        match &self.disk.bootstrap {
+            BootstrapVote::Deferred { awaited, until: Some(until) } if now >= *until => {
+                warn!(silent = ?awaited, "voting with an empty disk although some servers listed in the bootstrap token are silent");
+            }
+            // The voters that it has learned of are proof of a reconfig, even if none of them reports again.
+            BootstrapVote::Alone(_) if !self.is_sole_voter() => {
+                self.disk.bootstrap = BootstrapVote::Revoked;
+                return false;
+            }
+            BootstrapVote::Alone(until) if now >= *until => {
+                info!("no other member has reported: beginning a new ensemble")
+            }
+            BootstrapVote::Allowed
+            | BootstrapVote::Deferred { .. }
+            | BootstrapVote::Alone(_)
+            | BootstrapVote::Revoked => {
+                return false;
+            }
         }
-        is_over
+        self.disk.allow_vote();
+        true
     }
 }

@@ -121,3 +121,42 @@ fn disk_with_data_adopts_a_membership_without_its_peers_only_from_its_own_lineag
         assert_eq!(solo.has_adopted(), has_lineage);
     }
 }
+
+fn pass(solo: &mut Solo, span_ms: u64) {
+    for _ in 0..span_ms / STEP {
+        solo.now += STEP;
+        solo.tell(Input::Tick);
+    }
+}
+
+#[test]
+fn sole_voter_with_an_empty_disk_begins_an_ensemble_only_after_the_longest_pause_between_dials() {
+    let mut solo = new_disk(ensemble(&[1], &[]), None, Reconfig::Enabled);
+    pass(&mut solo, 12_000);
+    assert_eq!(solo.zab.inspect().waiting, Some(crate::waiting::Waiting::UnknownMembers));
+    pass(&mut solo, 2_000);
+    assert!(solo.zab.status().is_serving());
+}
+
+#[test]
+fn sole_voter_that_has_heard_of_other_voters_once_never_votes_with_its_empty_disk() {
+    let mut solo = new_disk(ensemble(&[1], &[]), None, Reconfig::Enabled);
+    solo.tell(from_leader(ensemble(&[1, 2, 3], &[]), None));
+    pass(&mut solo, 20_000);
+    assert!(solo.has_adopted() && !solo.zab.inspect().has_vote);
+}
+
+#[test]
+fn sole_voter_does_not_wait_with_a_token_or_fixed_members_or_when_standalone() {
+    let token = BTreeSet::from([id(1)]);
+    for (reconfig, standalone_enabled, token) in [
+        (Reconfig::Enabled, false, Some(&token)),
+        (Reconfig::Disabled, false, None),
+        (Reconfig::Enabled, true, None),
+    ] {
+        let settings = Settings { reconfig, standalone_enabled, ..settings() };
+        let mut solo = Solo::started(settings, ensemble(&[1], &[]), token);
+        pass(&mut solo, 2 * STEP);
+        assert!(solo.zab.status().is_serving(), "{reconfig:?} {standalone_enabled} {token:?}");
+    }
+}

@@ -33,6 +33,11 @@ const VARIANTS: u64 = 12;
 fn run_variants(name: &str, count: u64, change: impl Fn(Setup) -> Setup, scenario: impl Fn(&mut World)) {
     for variant in variants(count) {
         run_with_setup(change(setup_with_histories(0, variant)), name, variant, |world| {
+            // A founder without other members first waits for some.
+            if world.setup.founders == 1 {
+                world.run_for_ms(13_000);
+            }
+
             // Until then a new connection repeats the notifications of the first election, with their empty disks.
             world.await_serving(&VOTERS);
             world.run_until(world.queue.now() + VOTE_AGE_MAX);
@@ -267,7 +272,14 @@ fn founder_with_a_new_disk_joins_the_ensemble_that_has_grown() {
         assert_eq!(world.servers[founder.0].empty_disk, EmptyDisk::AsksPeers);
         world.await_writes(5);
 
+        // The others reach it only after the longest pause between their dials.
+        let routes = world.routes(|from, to| from == founder || to == founder);
+        world.cut(routes, Micros::of_s(10));
         world.start(founder);
+        assert!(
+            !world.run_within(Micros::of_s(10), |world| world.is_serving(founder)),
+            "it serves an empty tree"
+        );
         world.wait_until("it follows", |world| world.voter_count(founder) == 3 && world.is_serving(founder));
         assert!(world.replica(others[0]).is_some_and(|it| it.inspect().ensemble.is_voter(ServerId(1))));
         world.check_members(&VOTERS);

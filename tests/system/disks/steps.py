@@ -21,6 +21,7 @@ SETTINGS = OPEN | {
     "reconfigEnabled": "true",
     "standaloneEnabled": "false",
 }
+AUTOCREATE = "db.autocreate"
 SYNC_LIMIT_SECONDS = SETTINGS["tickTime"] * SETTINGS["syncLimit"] / 1000
 # How long a case watches for something that must not happen. An election takes a fraction of it.
 WATCH_SECONDS = 3
@@ -28,6 +29,9 @@ WATCH_SECONDS = 3
 
 def configure(site, name="server", ids=(1, 2, 3), observers=(), hosts=(), **settings):
     """Returns the members of an ensemble that does not run yet. A single one is not standalone."""
+    if len(ids) == 1 and not observers:
+        # Otherwise its empty disk first waits for members that it does not know.
+        settings = {AUTOCREATE: "true"} | settings
     options = {"ids": ids, "observers": observers, "hosts": hosts, "settings": SETTINGS | settings}
     servers = list(Ensemble(site, name=name, has_log_disk=True, has_client_addresses=True, **options))
     for server in servers:
@@ -216,6 +220,8 @@ def grow_from_one_server(site):
         server.role = "observer"
         server.add_lines([first, server])
     start([first])
+    for server in servers:
+        del server.settings[AUTOCREATE]
     start(others)
     voters = ",".join(server.line("participant") for server in others)
     in_session(first, lambda client: client.reconfig(joining=voters) == 0)

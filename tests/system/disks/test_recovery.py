@@ -130,6 +130,7 @@ def test_lost_static_members_do_not_elect_beside_the_recovered_one(site):
 
 def test_disk_lost_during_a_reconfig_is_refilled(site):
     servers = voter, joining = configure(site, ids=[1], observers=[2])
+    voter.settings["db.autocreate"] = "true"
     start(servers)
     paths = write(joining, "node")
 

@@ -21,7 +21,7 @@ def machine_with_folder(network):
 
 def test_repeated_install_touches_only_a_file_with_a_wrong_owner(network):
     host = machine_with_folder(network)
-    host.run(INSTALL)
+    host.run(f"{INSTALL} && touch /var/lib/quorate/initialize")
     host.start("quorate server /etc/quorate/zoo.cfg")
     host.run_until("quorate status", "leads")
     versions = "find /etc/quorate /etc/systemd/system/quorate* -printf '%p %i %C@\\n' | sort"

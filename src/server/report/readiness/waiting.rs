@@ -50,6 +50,10 @@ pub(super) fn explain(waiting: &Waiting, id: ServerId, network_remedy: Option<&s
             );
             blocked(ConditionCode::DisksIncomplete, Explanation::new(cause, ": ", remedy))
         }
+        Waiting::UnknownMembers => Reason::joining(
+            ConditionCode::NoLeader,
+            "not serving: this disk is empty, so it waits some seconds for members that a reconfig may have added",
+        ),
         Waiting::Refused { by: LeaderEpoch { leader, epoch }, current, last } => {
             let cause = format!(
                 "this member stays out: the ensemble serves epoch {epoch} under leader {leader} without the data on this disk \
