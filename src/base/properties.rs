@@ -39,8 +39,8 @@ pub fn decode(bytes: impl AsRef<[u8]>) -> io::Result<String> {
         if !is_comment && !text::is_text(line) {
             // Saving the file as UTF-8 would change its meaning for ZooKeeper.
             let problem = format!(
-                "line {number}: found bytes that are no text; keep the file in ASCII, and write the character as \
-                 \\uXXXX, such as \\u00e9 for é"
+                "line {number}: found bytes that are no text; save the file as ASCII, and write any other character \
+                 as \\uXXXX, such as \\u00e9 for é"
             );
             return Err(io::Error::new(io::ErrorKind::InvalidData, problem));
         }
