@@ -129,7 +129,8 @@ pub fn condition_name(condition: DiskCondition) -> &'static str {
     match condition {
         DiskCondition::Complete => "complete",
         DiskCondition::Empty => "empty",
-        DiskCondition::Restored | DiskCondition::Incomplete => "being filled",
+        DiskCondition::Restored => "being filled",
+        DiskCondition::Incomplete => "incomplete",
         DiskCondition::LogLost => "log lost",
         DiskCondition::Damaged => "damaged",
         DiskCondition::WrongTree => "wrong tree",

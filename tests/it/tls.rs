@@ -23,6 +23,7 @@ use crate::testkit::files::Peer;
 use crate::testkit::keys::{TestCertificates, within};
 use crate::testkit::learners::guest_config;
 use crate::testkit::process::{Dir, Server, free_port, run_until_exit};
+use crate::testkit::wait::until;
 
 /// Returns whether the server replies to `srvr`. Errors are ignored, since a rejected connection may be reset.
 fn replies_to_srvr(port: u16) -> bool {

@@ -22,6 +22,7 @@ RUN_ELSEWHERE = {
     "backup: .*(recover|copy.gz|>epoch)": "test_copies.py",
     "members: .*(rebuild|iptables|prod.old)": "test_removed_machine.py, and tests/it/setup.rs",
     "(upgrading|troubleshooting): (helm|kubectl|quorate crds)": "they are for Kubernetes",
+    "upgrading: git show": "it only prints the manual of an earlier commit",
 }
 
 
