@@ -80,7 +80,7 @@ pub struct TenantChange {
     pub adopts_data: bool,
 }
 
-/// The order to remove a tenant. By default, a fence that protects data stays, with an entry that admits nobody.
+/// The order to remove a tenant. By default, its fence stays, with an entry that admits nobody.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TenantRemoval {

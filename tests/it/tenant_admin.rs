@@ -289,7 +289,8 @@ fn removal_keeps_the_fence_around_data_until_it_is_opened() {
 
     let statuses =
         ["a", "a", "empty", "empty", "trial", "trial"].map(|name| remove(name, json!({"version": 0})));
-    assert_eq!(statuses, [200, 200, 200, 404, 200, 404]);
+    assert_eq!(statuses, [200, 200, 200, 200, 200, 404]);
+    assert_eq!(stranger.create("/empty/x", b""), NO_AUTH);
     assert_eq!((alice.data("/a/x"), stranger.data("/a/x")), (Err(NO_AUTH), Err(NO_AUTH)));
     assert!(stranger.data("/trial/x").is_ok());
 

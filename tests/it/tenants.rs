@@ -134,7 +134,8 @@ pub const CHANGES: &[(&str, &str)] = &[
     ("! quorate tenant remove solr --yes 2>&1", "…the CoordinationTenant search/solr…"),
     ("quorate tenant remove solr --delete-data --yes --force; quorate ls /apps", "…tenants: none…\n[]"),
     ("quorate tenant add slor --writer sasl:bob --adopt 2>&1", "warning: /slor had no data…(1 node, 0 B)…"),
-    ("quorate tenant remove slor --yes", "tenant slor removed; it has no data\ntenants: none…"),
+    ("quorate tenant remove slor --yes; ! quorate create /slor/a", "tenant slor closed, and stays listed…"),
+    ("quorate tenant remove slor --delete-data --yes", "…tenants: none…"),
 ];
 
 /// Shows that the tenant of [`SETUP`] has its data, its usage and its fence.

@@ -61,6 +61,9 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<ExitCode> {
         false => call(endpoint.members().history(&query))?,
     };
 
+    if history.changes.iter().any(|change| change.session != 0 && change.address.is_none()) {
+        crate::terminal::members::warn_of_silent(&history.silent);
+    }
     if let Some(since @ Moment::Time(_)) = args.since {
         eprintln!("quorate: changes since {}", since.describe());
     }

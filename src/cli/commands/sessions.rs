@@ -68,28 +68,26 @@ pub fn run(args: &SessionsArgs) -> anyhow::Result<ExitCode> {
             say!("{}", printable_json(&output::with_camel_case(serde_json::to_value(session)?).to_string()))?;
         }
     } else {
-        // The connection may be on a member that was left out.
-        if !sessions.silent.is_empty() {
-            for session in sessions.items.iter_mut().filter(|session| session.member == Session::NO_MEMBER) {
-                session.member = "unknown".to_owned();
-            }
-        }
-        output::print(to_table(&sessions.items).as_bytes())?;
+        output::print(to_table(&sessions.items, &sessions.silent).as_bytes())?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn to_table(sessions: &[Session]) -> String {
+/// Formats sessions that were listed without the members in `silent`.
+fn to_table(sessions: &[Session], silent: &[String]) -> String {
     let head =
         ["SESSION", "MEMBER", "ADDRESS", "USER", "TIMEOUT", "EPHEMERALS", "REQUESTS", "WATCHES", "CONNECTED"];
-    let lines: Vec<_> = [head.map(str::to_owned)].into_iter().chain(sessions.iter().map(row)).collect();
+    let rows = sessions.iter().map(|session| row(session, silent));
+    let lines: Vec<_> = [head.map(str::to_owned)].into_iter().chain(rows).collect();
     table(&lines)
 }
 
-fn row(session: &Session) -> [String; 9] {
+fn row(session: &Session, silent: &[String]) -> [String; 9] {
+    // The connection may be on a member that was left out.
+    let is_unknown = session.member == Session::NO_MEMBER && !silent.is_empty();
     [
         format!("{:#x}", session.id),
-        session.member.clone(),
+        if is_unknown { "unknown".to_owned() } else { session.member.clone() },
         if session.address.is_empty() { "-".to_owned() } else { session.address.clone() },
         users_cell(&session.users) + if session.old_password { " (old password)" } else { "" },
         format!("{} s", session.timeout_ms as f64 / 1_000.0),

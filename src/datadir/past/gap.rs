@@ -104,7 +104,14 @@ mod tests {
         let gaps = zxids.windows(2).filter(|pair| pair[0] + 1 < pair[1]);
         let gaps: Vec<Gap> = gaps.map(|pair| Gap { after: at(pair[0]), until: at(pair[1]) }).collect();
         let (start, changes) = (at(zxids[0]), zxids.iter().map(change).collect());
-        History { changes, omitted: 0, reach: gaps.last().map_or(start, |gap| gap.until), start, gaps }
+        History {
+            changes,
+            omitted: 0,
+            reach: gaps.last().map_or(start, |gap| gap.until),
+            start,
+            gaps,
+            silent: Vec::new(),
+        }
     }
 
     #[test]

@@ -113,6 +113,9 @@ pub struct History {
     pub start: Reach,
     /// The times after `start` whose changes are unknown, oldest first.
     pub gaps: Vec<Gap>,
+    /// The reason for each member that has not named its clients.
+    #[serde(skip)]
+    pub silent: Vec<String>,
 }
 
 impl History {
@@ -221,7 +224,7 @@ impl LocalHistory {
 
         let reach = gaps.last().map_or(start, |gap| gap.until);
         gaps.retain(|gap| query.since.is_none_or(|since| gap.ends_after(since)));
-        Ok(History { changes: changes.into(), omitted, reach, start, gaps })
+        Ok(History { changes: changes.into(), omitted, reach, start, gaps, silent: Vec::new() })
     }
 }
 

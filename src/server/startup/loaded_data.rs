@@ -72,7 +72,7 @@ pub fn open(
     let (store, mut recovered) = Store::open(Arc::new(disk), layout, options, &Tree::contents())?;
     for dir in [&config.data_dir, &config.data_log_dir] {
         if let Err(error) = quorate_storage::close_to_others(dir) {
-            warn!(%error, "other users may read this server's files; run chmod o= on them as their owner");
+            warn!(%error, "other users may read this server's files; give them to the server's user with chown -R, and restart it");
         }
     }
 

@@ -11,14 +11,15 @@ use std::path::Path;
 
 use super::parent;
 use crate::error::Error;
-use crate::layout::{LOCK_FILE, VERSION_DIR};
+use crate::layout::{ENSEMBLE_ID_FILE, LOCK_FILE, VERSION_DIR};
 
 const SETGID: u32 = 0o2000;
 /// The bits of a mode for users who are neither the owner nor in the group.
 const OTHERS: u32 = 0o007;
 /// The starts of the names that a server uses beside `version-2`.
-const OWN_NAMES: [&str; 6] = [
+const OWN_NAMES: [&str; 7] = [
     LOCK_FILE,
+    ENSEMBLE_ID_FILE,
     "quorate.dynamic.",
     "quorate-identity",
     "quorate-running",

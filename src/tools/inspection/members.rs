@@ -64,7 +64,7 @@ impl Members {
         // A session without a connection gets the client that was recorded last. A login takes precedence, since the
         // client of a removed user still connects, and then fails to log in.
         let absent = sessions.values().filter(|session| session.connected_ms.is_none());
-        let records = ports.records(&absent.map(|session| session.id).collect()).await;
+        let records = ports.records(&absent.map(|session| session.id).collect()).await.items;
         let (logins, others): (Vec<_>, Vec<_>) =
             records.into_iter().partition(|record| !record.client.users.is_empty());
         for session in sessions.values_mut().filter(|session| session.connected_ms.is_none()) {
@@ -108,7 +108,9 @@ impl Members {
             }
         }
 
-        history.name_clients(ports.records(&history.sessions()).await);
+        let Replies { items, silent } = ports.records(&history.sessions()).await;
+        history.name_clients(items);
+        history.silent = silent;
         Ok(history)
     }
 
@@ -155,14 +157,19 @@ impl Replies<AdminPort> {
             .map_err(|error| if is_missing { MissingCommand(error).into() } else { error })
     }
 
-    /// Returns the records of these sessions. They only add names, so a member that does not reply is ignored.
-    async fn records(&self, sessions: &BTreeSet<i64>) -> Vec<SessionRecord> {
+    /// Returns the records of these sessions. They only add names, so a member that does not reply is no error.
+    async fn records(&self, sessions: &BTreeSet<i64>) -> Replies<SessionRecord> {
         let ids: Vec<String> = sessions.iter().map(|id| format!("{id:#x}")).collect();
-        let mut records = Vec::new();
+        let mut records = Replies { items: Vec::new(), silent: Vec::new() };
         for ids in ids.chunks(IDS_PER_REQUEST) {
             let command = format!("session_records?ids={}", ids.join(","));
-            let replies = self.ask_all::<Vec<SessionRecord>>(&command, Duration::ZERO).await;
-            records.extend(replies.into_iter().flat_map(|replies| replies.items).flatten());
+            match self.ask_all::<Vec<SessionRecord>>(&command, Duration::ZERO).await {
+                Ok(Replies { items, silent }) => {
+                    records.items.extend(items.into_iter().flatten());
+                    records.silent = silent;
+                }
+                Err(error) => records.silent = vec![format!("{error:#}")],
+            }
         }
         records
     }

@@ -150,7 +150,8 @@ impl LiveEnsemble {
         );
         for port in self.0.members().serving_ports(&view.overview).await {
             if port.member().await.is_some_and(|member| Some(ServerId(member.id)) == leader.id) {
-                port.transfer(to).await.context("cannot transfer the leadership")?;
+                let failure = || format!("the leader at {} did not transfer its leadership", port.host);
+                port.transfer(to).await.with_context(failure)?;
                 return self.settled(|view| view.leader() == Some(to)).await;
             }
         }

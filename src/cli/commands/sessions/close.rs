@@ -72,7 +72,7 @@ pub fn run(args: &CloseArgs) -> anyhow::Result<ExitCode> {
         let ids = Vec::from_iter(ids.iter().map(|id| format!("{id:#x}")));
         print_result(args.form, &json!({"sessions": ids, "closed": closed, "dryRun": args.confirm.dry_run}))
     };
-    explain!(args.form, "{}", to_table(&sessions).trim_end())?;
+    explain!(args.form, "{}", to_table(&sessions, &silent).trim_end())?;
     if args.confirm.dry_run {
         report(0)?;
         return Ok(ExitCode::SUCCESS);

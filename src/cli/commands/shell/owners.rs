@@ -80,11 +80,11 @@ impl OwnerTable {
         let users = session.map(|session| session.users.join(",")).filter(|users| !users.is_empty());
 
         // A session and its nodes stay until its timeout after the client has gone.
-        let member = match session.filter(|session| session.member != Session::NO_MEMBER) {
-            Some(session) => session.member.clone(),
-            None if self.silent.is_empty() => "none (disconnected)".to_owned(),
-            None => format!("unknown ({})", self.silent.join("; ")),
+        let (member, no_user) = match session.filter(|session| session.member != Session::NO_MEMBER) {
+            Some(session) => (session.member.as_str(), "none"),
+            None if self.silent.is_empty() => ("none (disconnected)", "none"),
+            None => ("unknown (a member is left out; see `quorate sessions`)", "unknown"),
         };
-        [address.unwrap_or("unknown").to_owned(), users.unwrap_or_else(|| "none".to_owned()), member]
+        [address.unwrap_or("unknown"), users.as_deref().unwrap_or(no_user), member].map(str::to_owned)
     }
 }

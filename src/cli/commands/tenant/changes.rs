@@ -55,7 +55,7 @@ pub fn add(args: &AddArgs) -> anyhow::Result<()> {
     } else if !confirm.dry_run && args.adopt {
         // A mistyped path is created, while the intended one stays open.
         let tenant = find(&fetch(&endpoint).context("the tenant was added, but cannot be listed")?, name)?;
-        if is_empty(&tenant) {
+        if tenant.nodes <= 1 && tenant.bytes == 0 {
             eprintln!("warning: {} had no data to adopt; is it the right path?", change.spec.path);
         }
         done = format!("added at {}", data_of(&tenant));
@@ -114,7 +114,7 @@ pub fn remove(args: &RemoveArgs) -> anyhow::Result<()> {
     if !args.delete_data && !opens_data {
         let effect = format!("closes {} to all but super", data_of(&tenant));
         require_consent(&args.change, &target, &list, &effect)?;
-        return close(&args.change, &target, list, tenant);
+        return close(&args.change, list, &tenant);
     }
 
     let effect = if opens_data { opening(&tenant) } else { format!("deletes {}", data_of(&tenant)) };
@@ -126,36 +126,18 @@ pub fn remove(args: &RemoveArgs) -> anyhow::Result<()> {
     print_result(&args.change, &list, &tenant.spec, &format!("removed, which {effect}"))
 }
 
-/// Shuts everybody out of a tenant, and removes its entry if it has no data. A member of 0.6.0 would lift the fence at a
-/// removal, so the first step is a change.
-fn close(
-    args: &ChangeArgs,
-    target: &AdminTarget,
-    mut list: TenantList,
-    mut tenant: TenantReport,
-) -> anyhow::Result<()> {
-    let (name, spec) = (&args.name, tenant.spec.to_closed());
+/// Shuts everybody out of a tenant. That is sent as a change, since a member of 0.6.0 would lift the fence at a removal.
+fn close(args: &ChangeArgs, mut list: TenantList, tenant: &TenantReport) -> anyhow::Result<()> {
+    let spec = tenant.spec.to_closed();
     if !args.confirm.dry_run {
         let change = TenantChange { spec: spec.clone(), version: Some(tenant.version), adopts_data: false };
-        call(list.put(name, &change))?;
-
-        // Only now can no client add data.
-        list = fetch(&target.endpoint).context("the tenant is closed, but cannot be listed")?;
-        tenant = find(&list, name)?;
-        ensure!(tenant.spec.is_closed(), "the tenant {name} has changed meanwhile; try again");
-        if is_empty(&tenant) {
-            call(list.remove(name, TenantRemoval { version: tenant.version, ..TenantRemoval::default() }))?;
-        }
+        call(list.put(&args.name, &change))?;
     }
 
-    let done = if is_empty(&tenant) {
-        "removed; it has no data".to_owned()
-    } else {
-        format!(
-            "closed, and stays listed: only super can use {}. To remove it, add --delete-data or --open-data",
-            data_of(&tenant)
-        )
-    };
+    let done = format!(
+        "closed, and stays listed: only super can use {}. To remove it, add --delete-data or --open-data",
+        data_of(tenant)
+    );
     print_result(args, &list, &spec, &done)
 }
 
@@ -178,10 +160,6 @@ fn check_vacancy(list: &TenantList, name: &str, path: &str) -> anyhow::Result<Op
          --path {other_path}`, or run `quorate tenant remove {other_name}` with --delete-data or --open-data"
     );
     Ok(Some(other.clone()))
-}
-
-fn is_empty(tenant: &TenantReport) -> bool {
-    tenant.nodes <= 1 && tenant.bytes == 0
 }
 
 /// Warns of the SASL users that `spec` adds to `old`, and that no member has among the users of tenants.

@@ -226,10 +226,9 @@ pub(super) fn check_word(
     if !is_fenced && server.four_letter.allows(word) {
         return None;
     }
-    let (status, error) =
+    let refusal =
         check_administrator(command.access, command.request.headers(), command.from, server).err()?;
-    let error = if is_fenced { error } else { format!("{error}. Or allow {word} in 4lw.commands.whitelist") };
-    Some(refuse(command, (status, error), server))
+    Some(refuse(command, refusal, server))
 }
 
 fn refuse(command: &CommandRequest<'_>, (status, error): Refusal, server: &ServerHandle) -> HttpResponse {

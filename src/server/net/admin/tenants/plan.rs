@@ -5,7 +5,7 @@
 //!   planned;
 //! * a node that was planted in the place of an entry is deleted, and never sealed;
 //! * a tenant's data is deleted only while everybody is shut out, and its entry last;
-//! * a fence around data is lifted only by an order to open that data.
+//! * a fence is lifted only by an order to open or to delete its data.
 
 use hyper::StatusCode;
 use serde_json::json;
@@ -154,17 +154,15 @@ impl Planner {
             return Err(self.outdated());
         }
 
-        // Even an empty path is closed first, since its writers could fill it before the entry is deleted.
+        // Even an empty path stays closed: without the fence, anybody could write there.
         let node = tree.node(&entry.spec.path);
-        let has_data =
-            node.as_ref().is_some_and(|it| it.stat().data_length > 0 || it.children().next().is_some());
         let child = tree.node(&self.entry_path).and_then(|node| node.children().next());
         Ok(if must_close && !is_closed {
             let writes = vec![raise_parent_version(tree), self.set_entry(entry, &entry.spec.to_closed())];
             self.prepare_parent(tree).unwrap_or(Step::Prepare(writes))
         } else if removal.deletes_data && node.is_some() {
             self.delete_batch(tree, &entry.spec.path)
-        } else if keeps_fence && has_data {
+        } else if keeps_fence && node.is_some() {
             Step::Finish(vec![Write::Check { path: self.entry_path.clone(), version: entry.stat.version }])
         } else if let Some(child) = child {
             self.delete_batch(tree, &format!("{}/{child}", self.entry_path))
