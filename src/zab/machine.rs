@@ -342,6 +342,9 @@ impl Zab {
         if !PeerDisks::admit_notification(&mut self.ctx, from, &notification) {
             return None;
         }
+        if self.ctx.ignores_new_disk(&notification) {
+            return None;
+        }
         let is_stranger = self.ctx.peers.is_from_stranger(&self.ctx, &notification);
 
         // The message of a standby is not a vote. A promoted member replies to its inquiry.

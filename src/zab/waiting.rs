@@ -29,6 +29,8 @@ pub enum Waiting {
     OnlyCopyDamaged,
     /// The disk of the only known voter is empty, and members that a reconfig has added may still dial it.
     UnknownMembers,
+    /// This voter has a membership that shares no other member with this server's.
+    UnrelatedMembership(ServerId),
     /// The ensemble serves without the history on this disk, which ends at `last` in the epoch `current`.
     Refused {
         by: LeaderEpoch,
@@ -128,6 +130,9 @@ impl ZabContext {
                 current: self.disk.epochs().current,
                 last: self.log_tail.last(),
             });
+        }
+        if let Some(voter) = self.peers.unrelated_voter(self.now()) {
+            return Some(Waiting::UnrelatedMembership(voter));
         }
         if let Some(obstacle) = self.peers.election_obstacle(self) {
             let is_foreign = matches!(self.disk.condition(), DiskCondition::Foreign { .. });

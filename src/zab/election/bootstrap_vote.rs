@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | a txn, by any peer | the ensemble has data that this disk lost: no vote until synced from a leader |
 //! | no txn, by every other voter, all looking for a leader | the server votes |
-//! | a leader | the server joins it as any learner does; the vote is still deferred |
+//! | a leader, or no other voter in the peer's membership | the server joins that leader as any learner does; the vote is still deferred |
 //! | nothing, by some voter | the vote is deferred |
 //! | a txn, by a voter that is a standby | this server lacks `quorate.follow`: no vote, even if none was deferred |
 //!
@@ -35,7 +35,7 @@ use crate::context::ZabContext;
 use crate::election::vote::{Notification, PeerState};
 use crate::machine::Zab;
 use crate::membership::Reconfig;
-use quorate_base::{Epoch, Millis, ServerId, Zxid};
+use quorate_base::{EnsembleConfig, Epoch, Millis, ServerId, Zxid};
 
 /// How long a server with a token waits for silent peers: longer than the restart of a node.
 const TOKEN_WAIT: Millis = Millis(120_000);
@@ -94,6 +94,14 @@ impl Zab {
 }
 
 impl ZabContext {
+    /// Whether the sender has no data, and gets no reply because this server is about to lead alone. The sender would take
+    /// the reply for consent to begin an ensemble, which would then have a second leader.
+    pub(crate) fn ignores_new_disk(&self, notification: &Notification) -> bool {
+        matches!(self.disk.bootstrap, BootstrapVote::Alone(_))
+            && notification.state == PeerState::Looking
+            && notification.last_txn() == Zxid::ZERO
+    }
+
     /// Evaluates a peer's notification. Returns whether this server votes from now on.
     pub(crate) fn on_bootstrap_notification(&mut self, from: ServerId, notification: &Notification) -> bool {
         let is_undecided =
@@ -108,9 +116,10 @@ impl ZabContext {
             return false;
         }
 
+        let is_from_sole_voter = is_from_sole_voter(from, notification);
         let BootstrapVote::Deferred { awaited, until } = &mut self.disk.bootstrap else { return false };
-        if notification.state != PeerState::Looking {
-            // The peer has a leader, which this server can join instead of voting. The time limit starts again.
+        if notification.state != PeerState::Looking || is_from_sole_voter {
+            // The peer has a leader or elects itself, so this server must not begin an ensemble. The time limit starts again.
             *until = until.map(|_| self.clock.now() + TOKEN_WAIT);
             return false;
         }
@@ -170,4 +179,10 @@ impl ZabContext {
         self.disk.allow_vote();
         true
     }
+}
+
+/// Whether the sender's own membership has no other voter.
+fn is_from_sole_voter(from: ServerId, notification: &Notification) -> bool {
+    let Some(Ok(config)) = notification.config.as_deref().map(EnsembleConfig::parse) else { return false };
+    config.voters().all(|voter| voter.id == from)
 }

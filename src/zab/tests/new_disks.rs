@@ -160,3 +160,40 @@ fn sole_voter_does_not_wait_with_a_token_or_fixed_members_or_when_standalone() {
         assert!(solo.zab.status().is_serving(), "{reconfig:?} {standalone_enabled} {token:?}");
     }
 }
+
+/// The notification of a server with an empty disk and this membership.
+fn from_new_disk(from: i64, members: EnsembleConfig) -> Input {
+    let notification = Notification {
+        state: PeerState::Looking,
+        vote: Vote { leader: id(from), zxid: Zxid::ZERO, round: 1, epoch: 0 },
+        version: 2,
+        config: Some(members.to_string()),
+        history: None,
+        report: Some(Box::new(report(DiskCondition::Complete, Epoch(0), None))),
+    };
+    Input::Vote(id(from), notification)
+}
+
+#[test]
+fn waiting_sole_voter_does_not_reply_to_a_new_disk() {
+    let mut solo = new_disk(ensemble(&[1], &[]), None, Reconfig::Enabled);
+    solo.tell(from_new_disk(2, ensemble(&[1, 2, 3], &[])));
+    assert!(solo.votes.is_empty(), "{:?}", solo.votes);
+}
+
+#[test]
+fn empty_disk_of_a_sole_voter_is_no_consent_to_begin_an_ensemble() {
+    for (voters_of_3, has_vote) in [(&[1, 2, 3][..], true), (&[3], false)] {
+        let mut solo = new_disk(ensemble(&[1, 2, 3], &[]), None, Reconfig::Enabled);
+        solo.tell(from_new_disk(2, ensemble(&[1, 2, 3], &[])));
+        solo.tell(from_new_disk(3, ensemble(voters_of_3, &[])));
+        assert_eq!(solo.zab.inspect().has_vote, has_vote, "{voters_of_3:?}");
+    }
+}
+
+#[test]
+fn voter_with_an_unrelated_membership_is_named_as_the_reason() {
+    let mut solo = new_disk(ensemble(&[1, 2, 3], &[]), None, Reconfig::Enabled);
+    solo.tell(from_leader(members_on(["far2", "far3"]), None));
+    assert_eq!(solo.zab.inspect().waiting, Some(crate::waiting::Waiting::UnrelatedMembership(id(3))));
+}

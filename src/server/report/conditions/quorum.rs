@@ -21,7 +21,7 @@ use quorate_api::reason::ReasonCode;
 use quorate_base::wire::DecodeError;
 use quorate_base::{Address, DiskCondition, Member, ServerId};
 use quorate_zab::effects::ServerState;
-use quorate_zab::waiting::FailedSyncs;
+use quorate_zab::waiting::{FailedSyncs, Waiting};
 
 pub(super) fn conditions(report: &StatusReport, clients: &ClientPort) -> Vec<Condition> {
     let standing = if clients.server.service.is_guest { Standing::Guest } else { Standing::Member };
@@ -158,8 +158,9 @@ fn of_reason(report: &StatusReport, reason: Reason, standing: Standing) -> Condi
     if let Some(failed) = &zab.failed_syncs {
         return cannot_follow(failed, report.link_fault.as_ref());
     }
-    if zab.is_syncing {
-        return condition.with_level(ConditionLevel::Note); // a large tree takes long, and a stalled transfer times out
+    // Both end by themselves: a large tree takes long, but a stalled transfer times out.
+    if zab.is_syncing || zab.waiting == Some(Waiting::UnknownMembers) {
+        return condition.with_level(ConditionLevel::Note);
     }
     if standing == Standing::Guest {
         let remedy = "check the ensemble with `quorate status`, and that this server reaches the members' quorum ports";

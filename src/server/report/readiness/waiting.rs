@@ -54,6 +54,14 @@ pub(super) fn explain(waiting: &Waiting, id: ServerId, network_remedy: Option<&s
             ConditionCode::NoLeader,
             "not serving: this disk is empty, so it waits some seconds for members that a reconfig may have added",
         ),
+        Waiting::UnrelatedMembership(voter) => {
+            let cause = format!(
+                "not joining server {voter}: apart from this server, their server lines have no id and address in common"
+            );
+            let remedy = "If that is this server's ensemble, stop this server, move version-2 and any *.dynamic.* aside, \
+                          and put the lines of `quorate member list` into zoo.cfg";
+            blocked(ConditionCode::CannotFollow, Explanation::new(cause, ". ", remedy))
+        }
         Waiting::Refused { by: LeaderEpoch { leader, epoch }, current, last } => {
             let cause = format!(
                 "this member stays out: the ensemble serves epoch {epoch} under leader {leader} without the data on this disk \

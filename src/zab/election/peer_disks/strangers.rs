@@ -33,6 +33,8 @@ pub(super) struct PeerLineages {
     peers: BTreeMap<ServerId, PeerLineage>,
     /// The voters whose last notification had another ensemble id.
     of_other_ensembles: BTreeSet<ServerId>,
+    /// The voter that was last ignored for its membership, and when.
+    unrelated: Option<(ServerId, Millis)>,
 }
 
 #[derive(Debug)]
@@ -57,6 +59,12 @@ impl PeerLineage {
 }
 
 impl PeerDisks {
+    /// A voter that this server has just ignored, because their memberships share no other member.
+    pub(crate) fn unrelated_voter(&self, now: Millis) -> Option<ServerId> {
+        let (voter, at) = self.lineages.unrelated?;
+        (now <= at + REPORT_MS).then_some(voter)
+    }
+
     /// Records the history of a notification's sender. Returns `false` if the sender belongs to another ensemble.
     pub(crate) fn admit_notification(
         ctx: &mut ZabContext,
@@ -79,6 +87,9 @@ impl PeerDisks {
                     "ignoring a server whose membership shares no other member with this server's; if that is its \
                      ensemble, stop this server, move version-2 and any *.dynamic.* aside, and put those server lines into zoo.cfg"
                 );
+            }
+            if ctx.membership.is_voter(from) {
+                ctx.peers.lineages.unrelated = Some((from, ctx.now()));
             }
             return false;
         }
