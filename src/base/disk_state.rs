@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use crate::{Ancestors, Epoch, Lineage, LineageId, ServerId, Zxid};
+use crate::{Ancestors, DroppedZxids, Epoch, Lineage, LineageId, ServerId, Zxid};
 
 /// Whether a disk has every txn that its server has acknowledged, and if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -36,6 +36,7 @@ pub struct DiskState {
     /// `None` if no Quorate leader has named the history.
     pub lineage: Option<Lineage>,
     pub ancestors: Ancestors,
+    pub dropped: DroppedZxids,
     /// The zxid after which every leader of this history, up to the current epoch, is known to have run Quorate.
     pub quorate_after: Option<Zxid>,
     /// The txn after which a member's disk has continued this history as a standalone server. In the rest of that epoch,

@@ -8,6 +8,7 @@ pub mod byte_chunks;
 mod digest_algorithm;
 mod digest_rule;
 mod disk_state;
+mod dropped_zxids;
 pub mod durable;
 pub mod ensemble_config;
 pub mod id;
@@ -32,6 +33,7 @@ pub use byte_chunks::ByteChunks;
 pub use digest_algorithm::DigestAlgorithm;
 pub use digest_rule::DigestRule;
 pub use disk_state::{DiskCondition, DiskState, DiskSummary, OldFiles};
+pub use dropped_zxids::DroppedZxids;
 pub use durable::{
     ApplyTxn, BodyStream, CheckTxn, Compression, DiskSpace, Epochs, LogPosition, Recovered,
     RecoveredSnapshot, SnapshotBody, SourceRecord, StateDecoder, TxnBatch, Write, WriteSeq,

@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_base::{
-    Branch, DiskCondition, EnsembleConfig, Epoch, LineageId, Millis, Origin, Recovered, SourceRecord, Zxid,
+    Branch, DiskCondition, DroppedZxids, EnsembleConfig, Epoch, LineageId, Millis, Origin, Recovered,
+    SourceRecord, Zxid,
 };
 use quorate_core::replica::Settings;
 use quorate_core::replica::membership::{EffectiveMembership, MembershipSource};
@@ -84,8 +85,6 @@ pub struct StoppedMember<F> {
     pub accepted: Epoch,
     /// The last txn that a damaged disk is known to have had; otherwise 0.
     pub reached: Zxid,
-    /// Whether its tree has sessions.
-    pub has_sessions: bool,
     /// The longest session timeout that its configuration allows.
     pub session_timeout_max: Millis,
     /// What is damaged or missing, or may be.
@@ -264,7 +263,6 @@ impl MemberDisk {
             disk,
             accepted: epochs.accepted.max(membership.lost.unwrap_or_default().epoch()),
             reached,
-            has_sessions: !tree.sessions().is_empty(),
             session_timeout_max: settings.timeouts.max,
             damaged_file: match damage.as_ref().map(Error::cause) {
                 Some(Error::Damaged { path, .. }) => Some(path.clone()),
@@ -291,7 +289,7 @@ impl MemberDisk {
         let (found, _) = read_remains(disk, layout, &Options::default(), &Tree::contents())?;
         let is_standby = self.is_standby();
         let is_faithful = found.state.condition != DiskCondition::WrongTree && found.snapshot.is_some();
-        let (lineage, epoch_min) = (found.state.lineage, epoch);
+        let (lineage, dropped, epoch_min) = (found.state.lineage, found.state.dropped.clone(), epoch);
         let mut tree = replay(found);
 
         // A tree that may be wrong continues no other disk, whose files must therefore be kept.
@@ -310,7 +308,7 @@ impl MemberDisk {
         let copy =
             BackupInfo { digest, saved_digest: digest, last: tree.zxid(), epoch: None, epoch_min, origin };
         stopped::create_missing_dirs(disk, layout)?;
-        let restored = restore(Arc::clone(&self.disk), layout, copy, |out| image.write_body(out))?;
+        let restored = restore(Arc::clone(&self.disk), layout, copy, &dropped, |out| image.write_body(out))?;
         if is_standby {
             stopped::leave_source(disk, layout, restored.zxid.epoch())?;
         }
@@ -329,7 +327,9 @@ impl MemberDisk {
         // After the sessions have ended, so that every version of this command gives a member the same digest.
         tree.repair_sessions();
         let image = tree.image();
-        restore(Arc::clone(&self.disk), &self.layout, copy, |out| image.write_body(out))
+        restore(Arc::clone(&self.disk), &self.layout, copy, &DroppedZxids::default(), |out| {
+            image.write_body(out)
+        })
     }
 
     /// Returns the first zxid and the history that [`MemberDisk::restore`] would begin. Changes no file.

@@ -167,10 +167,11 @@ impl Store {
     pub fn perform(&mut self, batch: &[(WriteSeq, Write)]) -> Result<WriteSeq, Error> {
         let first = self.blocked.map_or(WriteSeq(0), |blocked| blocked.seq);
         self.unless_failed(|store| {
-            for (seq, write) in batch.iter().filter(|(seq, _)| *seq >= first) {
+            let mut writes = batch.iter().filter(|(seq, _)| *seq >= first).peekable();
+            while let Some((seq, write)) = writes.next() {
                 // A start leaves a damaged disk as it is. Its verdict is stored before anything else changes.
                 store.state.establish()?;
-                store.perform_one(*seq, write)?;
+                store.perform_one(*seq, write, writes.peek().map(|(_, next)| next))?;
             }
 
             // One sync for all appends of the batch. The other writes are durable already.
@@ -324,8 +325,8 @@ impl Store {
         Ok(())
     }
 
-    /// Performs one write. It is durable on return, unless it is an append.
-    fn perform_one(&mut self, seq: WriteSeq, write: &Write) -> Result<(), Error> {
+    /// Performs one write. It is durable on return, unless it is an append, or the `next` one of its batch stores it.
+    fn perform_one(&mut self, seq: WriteSeq, write: &Write, next: Option<&Write>) -> Result<(), Error> {
         match write {
             Write::Append { zxid, txn } => {
                 self.standalone.update(&*self.snapshots.disk, &self.layout)?;
@@ -360,7 +361,14 @@ impl Store {
             Write::State(state) => {
                 // A complete disk has a vote, which needs the complete history.
                 self.sync_log()?;
-                self.state.set_state(DiskState::clone(state))?;
+
+                // Each election changes the state and the epochs. They share a file, and its syncs delay the election.
+                match next {
+                    Some(Write::Epochs(new)) if *new != self.state.epochs() => {
+                        self.state.note_state(DiskState::clone(state))
+                    }
+                    Some(_) | None => self.state.set_state(DiskState::clone(state))?,
+                }
             }
             Write::Source(record) => {
                 // A server that has left its source cannot get the txns before this write from there again.

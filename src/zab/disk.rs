@@ -8,6 +8,8 @@
 //!
 //! See also: the conditions (`docs/internals/disks.md`), their proof (`quorate-storage`).
 
+mod dropped;
+
 use tracing::{error, info, warn};
 
 use super::context::ZabContext;
@@ -16,8 +18,8 @@ use crate::codec::packet::Packet;
 use crate::election::bootstrap_vote::BootstrapVote;
 use crate::election::vote::{Vote, raw_epoch};
 use quorate_base::{
-    Ancestors, Branch, Continuity, DiskCondition, DiskState, DiskSummary, Epoch, Epochs, Lineage, LineageId,
-    MemberRole, Millis, OldFiles, Origin, ServerId, SnapshotBody, Write, Zxid,
+    Ancestors, Branch, Continuity, DiskCondition, DiskState, DiskSummary, DroppedZxids, Epoch, Epochs,
+    Lineage, LineageId, MemberRole, Millis, OldFiles, Origin, ServerId, SnapshotBody, Write, Zxid,
 };
 
 /// The round in the notifications of a server without a vote. Apache ZooKeeper repeats its own vote at intervals of up
@@ -34,6 +36,8 @@ pub(super) struct OwnDisk {
     reached: Zxid,
     /// The last txn that an earlier run is known to have applied.
     last_applied: Zxid,
+    /// The last applied txn that this process has set aside, since its leader had dropped it.
+    pub(super) dropped_txn: Option<Zxid>,
     /// When the tree was last found to be wrong.
     wrong_at: Option<Millis>,
     /// What an empty disk waits for before it counts as that of a new ensemble.
@@ -53,6 +57,7 @@ pub(super) struct LeaderHistory {
     /// `None` if it has no id.
     pub lineage: Option<Lineage>,
     pub ancestors: Ancestors,
+    pub dropped: DroppedZxids,
     /// See [`DiskState::standalone_after`].
     pub standalone_after: Option<Zxid>,
 }
@@ -267,12 +272,26 @@ impl ZabContext {
     /// whose digests are always wrong must not send one tree after the other.
     pub(super) fn on_wrong_tree(&mut self) -> Millis {
         warn!(
-            "tree digest mismatch; this server will not vote or serve clients until a leader replaces its tree"
+            "tree digest mismatch; this server will not vote or serve clients until its tree is confirmed or replaced"
         );
         self.give_up_vote(DiskCondition::WrongTree);
         let now = self.now();
         let is_repeated = self.disk.wrong_at.replace(now).is_some_and(|at| now.since(at) < self.init_limit());
         if is_repeated { self.sync_limit() } else { Millis(0) }
+    }
+
+    /// Like [`on_wrong_tree`](Self::on_wrong_tree), for a tree that no quorum can confirm, even after a restart.
+    pub(super) fn on_tree_refuted(&mut self) -> Millis {
+        // One write stores this together with the condition.
+        (self.dispute.own, self.disk.state.quorate_after) = (None, None);
+        self.on_wrong_tree()
+    }
+
+    /// Records that a quorum has the same tree at `zxid`. The digests of that txn's epoch then prove nothing.
+    pub(super) fn on_tree_confirmed(&mut self, zxid: Zxid) {
+        let quorate_after = Some(Zxid::new(zxid.epoch(), Zxid::LAST_COUNTER));
+        let condition = DiskCondition::Complete;
+        self.store_state(DiskState { condition, quorate_after, ..self.disk.state.clone() });
     }
 
     /// Replaces the history with a snapshot of a leader, whose tree is installed.
@@ -284,8 +303,10 @@ impl ZabContext {
         snapshot: (SnapshotBody, u64),
     ) {
         let is_overwritten = self.is_overwritten_by(&history);
-        let LeaderHistory { lineage, ancestors, standalone_after } = history;
-        if is_overwritten {
+        let LeaderHistory { lineage, ancestors, dropped, standalone_after } = history;
+        let dropped_txn = self.applied_txn_in(&dropped).filter(|txn| self.may_lose_txns_up_to(*txn, lineage));
+        self.disk.dropped_txn = dropped_txn.or(self.disk.dropped_txn);
+        if is_overwritten || dropped_txn.is_some() {
             self.on_foreign(from.leader, from.epoch);
         }
 
@@ -321,10 +342,12 @@ impl ZabContext {
         if self.disk.lineage() != lineage {
             self.set_lineage(None, Ancestors::default());
         }
+        self.set_dropped(self.dropped().shared_with(&dropped));
 
         // The snapshot replaces damaged or foreign files, but does not make the disk complete: `on_in_epoch` does that,
         // after NEWLEADER.
         let (body, digest) = snapshot;
+        self.dispute.own = None;
         let seq = self.effects.write(Write::Replace { zxid, body, digest, old });
         self.log_tail.replace(zxid, seq);
 
@@ -337,7 +360,14 @@ impl ZabContext {
             | DiskCondition::Foreign { .. } => DiskCondition::Incomplete,
         };
         (self.disk.reached, self.disk.last_applied) = (Zxid::ZERO, Zxid::ZERO);
-        self.store_state(DiskState { condition, lineage, ancestors, quorate_after: None, standalone_after });
+        self.store_state(DiskState {
+            condition,
+            lineage,
+            ancestors,
+            dropped,
+            quorate_after: None,
+            standalone_after,
+        });
     }
 
     /// Whether a history that replaces this one may lack a txn up to `applied`. A recovery or a promotion has all txns up
@@ -359,8 +389,8 @@ impl ZabContext {
                 OldFiles::Replaced
             }
             (_, Continuity::Unknown) => OldFiles::Superseded,
-            // The leader's tree may be the wrong one.
-            (DiskCondition::WrongTree, Continuity::Continues) => OldFiles::Replaced,
+            // The leader's tree may be the wrong one. The store keeps the first such copy for good.
+            (DiskCondition::WrongTree, Continuity::Continues) => OldFiles::Superseded,
             // A source whose disks have all gone back in time keeps its id.
             (_, Continuity::Continues) if self.is_following() => OldFiles::Superseded,
             (_, Continuity::Continues) => OldFiles::Deleted,
@@ -395,7 +425,7 @@ impl ZabContext {
 
     /// Like [`set_lineage`](Self::set_lineage), for a log that a leader continues.
     pub(super) fn continue_history(&mut self, history: LeaderHistory) {
-        let LeaderHistory { lineage, ancestors, standalone_after } = history;
+        let LeaderHistory { lineage, ancestors, standalone_after, .. } = history;
         let standalone_after = standalone_after.max(self.disk.standalone_after());
         self.store_state(DiskState { lineage, ancestors, standalone_after, ..self.disk.state.clone() });
     }

@@ -79,6 +79,8 @@ pub struct ZabStatus {
     pub disk: DiskSummary,
     /// The history on this disk; `None` if it has no id.
     pub lineage: Option<Lineage>,
+    /// The last applied txn that this process has set aside, since its leader had dropped it.
+    pub dropped_txn: Option<Zxid>,
     /// Why this server does not serve; `None` if it only waits for an election or a synchronization.
     pub waiting: Option<Waiting>,
     /// Whether a leader or an observer master has accepted this learner, which is not serving yet.
@@ -170,6 +172,7 @@ impl ZabStatus {
             transferring: None,
             disk: ctx.disk_summary(),
             lineage: ctx.disk.lineage(),
+            dropped_txn: ctx.disk.dropped_txn,
             waiting: ctx.waiting(),
             is_syncing: false,
             failed_syncs: ctx.search.failed_syncs(ctx.now(), ctx.status()),

@@ -16,6 +16,7 @@ pub(super) struct Standalone;
 impl Standalone {
     /// Starts the role, and commits the whole recovered history.
     pub(super) fn start(ctx: &mut ZabContext) -> Standalone {
+        ctx.drop_as_standalone();
         ctx.log_tail.commit(ctx.log_tail.last());
         Standalone::finish_step(ctx);
         Standalone

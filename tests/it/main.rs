@@ -14,6 +14,7 @@ mod data_dirs;
 mod decoders;
 #[cfg(feature = "operator")]
 mod docs;
+mod dropped_zxids;
 mod encodings;
 mod full_disk;
 mod guests;

@@ -35,16 +35,29 @@ impl World {
     pub fn send(&mut self, process: Process, link: LinkId, mut packet: Packet) {
         if let Packet::LeaderInfo { mark: Some(mark), .. } = &mut packet {
             mark.lineage.take_if(|_| self.setup.hides_lineage_ids);
+            if self.setup.hides_dropped_zxids(process.slot) {
+                mark.dropped = Default::default();
+            }
         }
         self.put(process, link, Item::Packet(packet));
     }
 
     /// Sends a process's tree.
     pub fn send_snapshot(&mut self, process: Process, link: LinkId, image: &TreeSnapshot) {
-        let packet = Packet::Snap { zxid: image.zxid(), body: image.to_body() };
+        let mut body = Vec::new();
+        let written = image.write_body(&mut body);
+        let packet = Packet::Snap { zxid: image.zxid(), body: body.into() };
         self.syncs.count(&packet, None);
         self.invariants.check(&self.observed, process.slot, &ServerEvent::Sent(link, &packet));
-        self.put(process, link, Item::Packet(packet));
+        if written.is_ok() {
+            return self.put(process, link, Item::Packet(packet));
+        }
+
+        // A real link ends before the end of a corrupt tree.
+        let running = self.servers[process.slot.0].running.as_ref().expect("a stepping process runs");
+        if let Some((number, _)) = running.links.get(&link).copied() {
+            self.break_link(number);
+        }
     }
 
     /// Closes a link. The other end sees it after everything that was sent.

@@ -207,6 +207,11 @@ impl Setup {
         self.read_only == Switch::On && self.local_sessions != SessionMode::Global
     }
 
+    /// Returns whether a server sends no dropped zxids to its learners, like ZooKeeper or 0.6.0 in a mixed ensemble.
+    pub fn hides_dropped_zxids(&self, slot: Slot) -> bool {
+        !self.has_histories && self.seed.is_multiple_of(3) && slot.0.is_multiple_of(2)
+    }
+
     pub fn rules(&self) -> Rules {
         Rules {
             local_sessions: self.local_sessions,

@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 
 use quorate_base::{Millis, Write};
 use quorate_core::replica::{Admission, Effect, Event};
+use quorate_core::tree::Tree;
 use quorate_zab::Input;
 
 use crate::invariants::sessions::Heartbeat;
@@ -75,6 +76,7 @@ impl World {
             self.queue.after(span, SimEvent::Deliver(process, Box::new(Event::Tick)));
         }
         self.perform_effects(process, effects, events);
+        self.restart_if_corrupt(slot);
     }
 
     /// Performs effects that a process has returned for something other than an event.
@@ -155,6 +157,10 @@ impl World {
             });
         }
         self.invariants.on_stepped(&mut self.observed, slot, summary);
+        if let Some(running) = self.servers[slot.0].running.as_ref().filter(|running| running.serves) {
+            let shown = running.replica.service().tree.read(Tree::last_processed);
+            self.invariants.dropped_zxids.on_shown(slot, shown);
+        }
         self.replay_commits_from(known);
 
         if let Some(Err(invariant)) =

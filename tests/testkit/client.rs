@@ -61,6 +61,8 @@ pub struct Client {
     pub session: i64,
     pub timeout: i32,
     pub password: Vec<u8>,
+    /// The highest zxid in the replies that it has waited for one by one.
+    pub last_zxid: i64,
 }
 
 impl Client {
@@ -74,12 +76,26 @@ impl Client {
 
     /// Like `reconnect`, for a server that may close the connection without a reply.
     pub fn try_reconnect(port: u16, session: i64, password: &[u8]) -> std::io::Result<Client> {
+        Client::try_resume(port, (session, password), 0)
+    }
+
+    /// Presents this session on a new connection, with the last zxid that it has seen, as client libraries do.
+    pub fn resume(&self, port: u16) -> std::io::Result<Client> {
+        Client::try_resume(port, (self.session, &self.password), self.last_zxid)
+    }
+
+    /// Like `try_reconnect`, for a client that has seen `last_zxid`.
+    pub fn try_resume(
+        port: u16,
+        (session, password): (i64, &[u8]),
+        last_zxid: i64,
+    ) -> std::io::Result<Client> {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-        let mut client = Client { stream, xid: 0, session: 0, timeout: 0, password: Vec::new() };
+        let mut client = Client { stream, xid: 0, session: 0, timeout: 0, password: Vec::new(), last_zxid };
         let mut request = Vec::new();
         request.extend(0i32.to_be_bytes());
-        request.extend(0i64.to_be_bytes());
+        request.extend(last_zxid.to_be_bytes());
         request.extend(SESSION_TIMEOUT_MS.to_be_bytes());
         request.extend(session.to_be_bytes());
         request.extend(buffer(password));
@@ -269,6 +285,7 @@ impl Client {
             reply = self.receive()?;
         }
         assert_eq!(reply[..4], self.xid.to_be_bytes());
+        self.last_zxid = self.last_zxid.max(i64::from_be_bytes(reply[4..12].try_into().unwrap()));
         Ok((i32::from_be_bytes(reply[12..16].try_into().unwrap()), reply[16..].to_vec()))
     }
 

@@ -3,6 +3,7 @@
 //! Invariants:
 //! * an invalid snapshot changes nothing;
 //! * no client sees the new tree before it is durable, and new zxids are above every zxid that clients have seen;
+//! * no session outlives the restore;
 //! * a member of an ensemble accepts only its leader's tree.
 //!
 //! See also: reading a snapshot file (`storage`), authorization (`net::admin`).
@@ -32,8 +33,9 @@ pub enum RestoreError {
 }
 
 impl Replica {
-    /// Replaces tree and history by a snapshot whose last txn is `last`. The snapshot's sessions get their full
-    /// timeouts. Clients are disconnected, and are served again once the last write of the returned effects is durable.
+    /// Replaces tree and history by a snapshot whose last txn is `last`. All sessions end, since their clients may rely
+    /// on later txns. Clients are disconnected, and are served again once the last write of the returned effects is
+    /// durable.
     pub fn restore(&mut self, now: Now, last: Zxid, mut body: Bytes) -> Result<Vec<Effect>, RestoreError> {
         if self.status.current() != ServerState::Standalone {
             return Err(RestoreError::NotStandalone);
@@ -47,9 +49,12 @@ impl Replica {
         let zxid = next.max(last);
         let mut tree = Tree::from_body(zxid, body.clone(), None)?;
 
-        // A fuzzy snapshot of Apache ZooKeeper may lack ACLs and sessions, and there is no log to replay here.
-        if tree.has_dangling_references() {
+        // A fuzzy snapshot of Apache ZooKeeper may lack ACLs and sessions, and there is no log to replay here. The
+        // repair comes first, so that the nodes of a missing session are deleted, too.
+        let saved_digest = tree.digest();
+        if tree.has_dangling_references() || !tree.sessions().is_empty() {
             tree.repair_sessions();
+            tree.end_sessions(last);
             body = tree.image().to_body();
         }
 
@@ -60,7 +65,7 @@ impl Replica {
         let digest = tree.digest();
         self.replace_tree(tree);
 
-        self.zab.restore(now, zxid, body.into(), digest);
+        self.zab.restore(now, (last, zxid), body.into(), digest, saved_digest);
         self.process_zab_effects(now);
         self.clients.flush_all(&self.service.tree, &mut self.effects);
         Ok(self.effects.drain(..).collect())

@@ -219,7 +219,7 @@ impl Replica {
     }
 
     /// Tells a client that its session has expired. `read_only` is the byte of its connect request.
-    fn refuse(&mut self, conn: ConnId, read_only: Option<bool>) {
+    pub(crate) fn refuse(&mut self, conn: ConnId, read_only: Option<bool>) {
         let refusal = ConnectResponse::refused(read_only.map(|_| self.is_read_only()));
         self.send_to_client(conn, ConnectionMessage::Connected(refusal));
     }

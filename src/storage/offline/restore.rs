@@ -26,7 +26,9 @@ use crate::state::record::{StateRecord, refusal_path, state_path};
 use crate::state::synced_mark::mark_path;
 use crate::state::{dynamic_config, epochs, source_record, standalone_mark};
 use crate::store::{Options, lock_dirs, lock_used_dirs};
-use quorate_base::{Compression, DiskCondition, DiskState, Epoch, Epochs, Lineage, LineageId, Origin, Zxid};
+use quorate_base::{
+    Compression, DiskCondition, DiskState, DroppedZxids, Epoch, Epochs, Lineage, LineageId, Origin, Zxid,
+};
 
 /// A restored tree begins in the next epoch that is a multiple of this. Members whose epochs differ by some elections
 /// choose the same one, and a member that missed the restore is behind all of them.
@@ -69,11 +71,13 @@ pub fn epoch_after(known: Epoch) -> Option<Epoch> {
     next.filter(|epoch| *epoch <= Epoch::MAX)
 }
 
-/// Makes a copy the history of a stopped server. `body` writes sessions, ACL table, nodes and end marker.
+/// Makes a copy the history of a stopped server. `dropped` has the zxids that the history of the copy is known to have
+/// left out. `body` writes sessions, ACL table, nodes and end marker.
 pub fn restore(
     disk: Arc<dyn Disk>,
     layout: &Layout,
     copy: BackupInfo,
+    dropped: &DroppedZxids,
     body: impl Fn(&mut dyn io::Write) -> io::Result<()>,
 ) -> Result<Restored, Error> {
     let files = Snapshots::new(disk, layout.snapshots(), layout.logs(), Compression::None);
@@ -112,7 +116,8 @@ pub fn restore(
     let epochs = Epochs { accepted: epoch, current: epoch };
     let succeeded = old.state.lineage.filter(|_| matches!(copy.origin, Origin::Recovery(_)));
     let ancestors = old.state.ancestors.of_successor(succeeded);
-    let state = DiskState { ancestors, ..DiskState::new(DiskCondition::Complete, lineage) };
+    let dropped = dropped.continued(copy.last, Epoch(0), zxid);
+    let state = DiskState { ancestors, dropped, ..DiskState::new(DiskCondition::Complete, lineage) };
     let record = StateRecord::new(state, epochs, zxid);
     dynamic_config::remove_proposed(disk, layout)?;
     StateRecord { membership: old.membership(), ..record }.store(disk, &dir)?;
@@ -260,7 +265,7 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn restored(disk: &SimDisk, layout: &Layout, copy: BackupInfo) -> Result<Restored, Error> {
-        restore(Arc::new(disk.clone()), layout, copy, |out| out.write_all(COPY))
+        restore(Arc::new(disk.clone()), layout, copy, &DroppedZxids::default(), |out| out.write_all(COPY))
     }
 
     pub(crate) fn names(disk: &SimDisk, layout: &Layout) -> BTreeSet<PathBuf> {

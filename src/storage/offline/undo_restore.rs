@@ -32,7 +32,9 @@ use crate::state::record::{REFUSAL, STATE, StateRecord, refusal_path, state_path
 use crate::state::{committed_mark, synced_mark};
 use crate::store::{lock_dirs, lock_used_dirs};
 use crate::{archive, rewrite};
-use quorate_base::{DigestRule, DiskCondition, DiskState, Epochs, Lineage, Origin, StateDecoder, Zxid};
+use quorate_base::{
+    DigestRule, DiskCondition, DiskState, DroppedZxids, Epochs, Lineage, Origin, StateDecoder, Zxid,
+};
 
 const COPY_PREFIX: &str = "replaced-";
 const JOURNAL_PREFIX: &str = "quorate-undo.";
@@ -68,6 +70,10 @@ impl<T> OldHistory<T> {
     /// Returns `None` if no Quorate leader has named the history.
     pub fn lineage(&self) -> Option<Lineage> {
         self.record.state.lineage
+    }
+
+    pub fn dropped(&self) -> &DroppedZxids {
+        &self.record.state.dropped
     }
 }
 

@@ -86,7 +86,17 @@ impl StateFile {
         self.save()
     }
 
+    pub(crate) fn condition(&self) -> DiskCondition {
+        self.record.state.condition
+    }
+
     pub(crate) fn set_state(&mut self, state: DiskState) -> Result<(), Error> {
+        self.note_state(state);
+        self.save()
+    }
+
+    /// Changes the state, which the next change of the record stores.
+    pub(crate) fn note_state(&mut self, state: DiskState) {
         let condition = match state.condition {
             // Each start decides whether an empty disk may vote.
             DiskCondition::Empty if self.record.end <= Zxid::ZERO => DiskCondition::Complete,
@@ -94,7 +104,10 @@ impl StateFile {
             other => other,
         };
         self.record.state = DiskState { condition, ..state };
-        self.save()
+    }
+
+    pub(crate) fn epochs(&self) -> Epochs {
+        self.record.epochs
     }
 
     /// Stores the epochs in the record, and then in their own files. `peers` are those of the effective membership.

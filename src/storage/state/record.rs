@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use crate::disk::{Disk, exists, read_file, remove_file, replace_file};
 use crate::error::Error;
 use quorate_base::{
-    Ancestors, DiskCondition, DiskState, EnsembleConfig, Epoch, Epochs, Lineage, LineageId, OldFiles,
-    ServerId, Zxid,
+    Ancestors, DiskCondition, DiskState, DroppedZxids, EnsembleConfig, Epoch, Epochs, Lineage, LineageId,
+    OldFiles, ServerId, Zxid,
 };
 
 pub(crate) const STATE: &str = "quorate-state";
@@ -143,6 +143,9 @@ impl StateRecord {
         if !self.state.ancestors.is_empty() {
             lines.push(format!("ancestors {}", self.state.ancestors));
         }
+        if !self.state.dropped.is_empty() {
+            lines.push(format!("dropped {}", self.state.dropped));
+        }
         lines.extend(self.state.quorate_after.map(|zxid| format!("quorate-after {:x}", zxid.0)));
         lines.extend(self.state.standalone_after.map(|zxid| format!("standalone-after {:x}", zxid.0)));
         lines.push(format!("epochs {} {}", self.epochs.accepted, self.epochs.current));
@@ -190,6 +193,7 @@ impl StateRecord {
                 "condition" => record.state.condition = DiskCondition::parse(value)?,
                 "history" => record.state.lineage = Some(Lineage::parse(value)?),
                 "ancestors" => record.state.ancestors = Ancestors::parse(value)?,
+                "dropped" => record.state.dropped = DroppedZxids::parse(value)?,
                 "quorate-after" => record.state.quorate_after = Some(zxid(value)?),
                 "standalone-after" => record.state.standalone_after = Some(zxid(value)?),
                 "epochs" => record.epochs = Epochs { accepted: epoch(first)?, current: epoch(second)? },
@@ -265,7 +269,8 @@ mod tests {
     use quorate_base::Origin;
 
     const TEXT: &str = "condition Foreign 3 7\nhistory 00000000000000ab 2 restore\n\
-        ancestors 0000000000000002 0000000000000001\nquorate-after 3\nstandalone-after 4\nepochs 5 4\n\
+        ancestors 0000000000000002 0000000000000001\ndropped 5-9 300000002-400000000\n\
+        quorate-after 3\nstandalone-after 4\nepochs 5 4\n\
         membership 100000000 0000002a\npeers 100000000 2 3\nend 400000009 synced\nrewriting 400000010\nold damaged\n\
         log 400000001\nlink 400000001 300000002\n";
 
@@ -286,6 +291,7 @@ mod tests {
                     condition,
                     lineage,
                     ancestors,
+                    dropped: DroppedZxids::parse("5-9 300000002-400000000").unwrap(),
                     quorate_after: Some(Zxid(3)),
                     standalone_after: Some(Zxid(4)),
                 },

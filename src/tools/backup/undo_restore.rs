@@ -5,7 +5,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use quorate_base::{Branch, Epoch, LineageId, Origin};
+use quorate_base::{Branch, DroppedZxids, Epoch, LineageId, Origin};
 use quorate_core::tree::{Tree, Txn};
 use quorate_storage::restore::{BackupInfo, restore};
 use quorate_storage::undo_restore::{UndoJournal, UndoRequest, exchange, read_old};
@@ -25,35 +25,33 @@ pub struct RestoreUndo {
     request: UndoRequest,
     /// `None` if an interrupted run has checked it.
     tree: Option<Tree>,
+    /// The zxids that the old history has left out.
+    dropped: DroppedZxids,
 }
 
 impl RestoreUndo {
     /// Reads the old data. Changes nothing.
     pub fn prepare(layout: &Layout, request: UndoRequest) -> Result<RestoreUndo, Error> {
-        let (copy, kept_as, lineage, tree) = match UndoJournal::find(&FileSystem, layout)? {
+        let (copy, kept_as, lineage, tree, dropped) = match UndoJournal::find(&FileSystem, layout)? {
             Some(journal) if request.copy.is_none_or(|copy| copy == journal.copy) => {
-                (journal.copy, journal.kept_as, None, None)
+                (journal.copy, journal.kept_as, None, None, DroppedZxids::default())
             }
             Some(_) | None => {
                 let mut old = read_old(&FileSystem, layout, request, &Tree::contents())?;
                 let lineage = old.lineage().filter(|_| request.has_peers).map(|lineage| lineage.id);
+                let dropped = old.dropped().clone();
                 for (_, txn) in old.txns {
                     old.tree.apply(&Txn::decode(txn).expect("txns are validated when they are read"));
                 }
-                (old.copy, old.kept_as, lineage, Some(old.tree))
+                (old.copy, old.kept_as, lineage, Some(old.tree), dropped)
             }
         };
-        Ok(RestoreUndo { copy, kept_as, lineage, layout: layout.clone(), request, tree })
+        Ok(RestoreUndo { copy, kept_as, lineage, layout: layout.clone(), request, tree, dropped })
     }
 
     /// Returns whether this only completes an earlier run.
     pub fn is_interrupted(&self) -> bool {
         self.tree.is_none()
-    }
-
-    /// Returns whether sessions may come back with the old data.
-    pub fn may_have_sessions(&self) -> bool {
-        self.tree.as_ref().is_none_or(|tree| !tree.sessions().is_empty())
     }
 
     pub fn apply(self) -> Result<(), Error> {
@@ -66,7 +64,8 @@ impl RestoreUndo {
         let (digest, origin) = (image.digest(), Origin::Recovery(Branch { predecessor: None, zxid: last }));
         let info =
             BackupInfo { digest, saved_digest: digest, last, epoch: None, epoch_min: Epoch(0), origin };
-        restore(Arc::new(FileSystem), &self.layout, info, |out| image.write_body(out)).map(drop)
+        restore(Arc::new(FileSystem), &self.layout, info, &self.dropped, |out| image.write_body(out))
+            .map(drop)
     }
 }
 

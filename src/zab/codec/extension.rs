@@ -6,7 +6,7 @@
 use crate::codec::packet::{QuorateExtension, ResumeInfo, WriteRoom};
 use quorate_base::identity::Id;
 use quorate_base::wire::{Reader, Writer};
-use quorate_base::{Ancestors, DiskSpace, Epoch, Lineage, SessionId, Zxid};
+use quorate_base::{Ancestors, DiskSpace, DroppedZxids, Epoch, Lineage, SessionId, Zxid};
 
 /// The start of Quorate's extension of LearnerInfo and LEADERINFO. Apache ZooKeeper ignores everything after its own
 /// fields.
@@ -29,6 +29,8 @@ const PROGRESS_SCHEME: &str = "quorate-disk-progress";
 const LINEAGE_SCHEME: &str = "quorate-history";
 /// The scheme of the identity with the ancestors of that history.
 const ANCESTORS_SCHEME: &str = "quorate-ancestors";
+/// The scheme of the identity with the zxids that this history has left out.
+const DROPPED_SCHEME: &str = "quorate-dropped";
 /// The scheme of the identity with the txn after which that history has those of a standalone server.
 const STANDALONE_SCHEME: &str = "quorate-standalone";
 /// The scheme of the identity by which a leader offers the operations of ClickHouse Keeper.
@@ -81,9 +83,11 @@ pub(super) fn with_identities(mark: QuorateExtension, identities: &[Id]) -> Quor
     let lineage = find(LINEAGE_SCHEME).and_then(|identity| Lineage::parse(&identity.id));
     let keeper_flags = find(KEEPER_SCHEME).and_then(|identity| u16::from_str_radix(&identity.id, 16).ok());
     let ancestors = find(ANCESTORS_SCHEME).and_then(|identity| Ancestors::parse(&identity.id));
+    let dropped = find(DROPPED_SCHEME).and_then(|identity| DroppedZxids::parse(&identity.id));
     QuorateExtension {
         lineage,
         ancestors: ancestors.unwrap_or_default(),
+        dropped: dropped.unwrap_or_default(),
         standalone_after: find(STANDALONE_SCHEME).and_then(|identity| identity.id.parse().ok()).map(Zxid),
         keeper_flags,
         accepts_renewals: find(RENEWALS_SCHEME).is_some(),
@@ -115,6 +119,7 @@ pub(super) fn identities_of(mark: &QuorateExtension) -> impl Iterator<Item = Id>
         mark.witness_of.map(|epoch| (WITNESS_SCHEME, epoch.0.to_string())),
         flag(mark.has_no_alternative, NO_ALTERNATIVE_SCHEME),
         mark.standalone_after.map(|zxid| (STANDALONE_SCHEME, zxid.0.to_string())),
+        (!mark.dropped.is_empty()).then(|| (DROPPED_SCHEME, mark.dropped.to_string())),
     ];
     identities.into_iter().flatten().map(|(scheme, id)| Id::new(scheme, id))
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use quorate_base::identity::Id;
-use quorate_base::{Ancestors, DiskSpace, Epoch, Lineage, ServerId, SessionId, Zxid};
+use quorate_base::{Ancestors, DiskSpace, DroppedZxids, Epoch, Lineage, ServerId, SessionId, Zxid};
 
 /// A proposed txn. The protocol decodes only its header, reconfigs, and the txn that promotes standbys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +76,8 @@ pub struct QuorateExtension {
     pub lineage: Option<Lineage>,
     /// In LEADERINFO: the ancestors of that history.
     pub ancestors: Ancestors,
+    /// In LEADERINFO: the zxids that this history has left out, up to the proposed epoch.
+    pub dropped: DroppedZxids,
     /// In LEADERINFO: the txn after which that history has those of a standalone server.
     pub standalone_after: Option<Zxid>,
     /// In LEADERINFO: the leader's feature flags of ClickHouse Keeper, whose operations a forwarded multi may then

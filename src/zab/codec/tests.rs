@@ -212,6 +212,11 @@ fn a_mark() -> impl Strategy<Value = Option<Box<QuorateExtension>>> {
             client_policy: client_policy.flatten(),
             lineage,
             ancestors: quorate_base::Ancestors::default().of_successor(lineage),
+            dropped: quorate_base::DroppedZxids::default().continued(
+                Zxid(keeper_flags.unwrap_or(0).into()),
+                Epoch(0),
+                Zxid(1 << 32),
+            ),
             standalone_after: keeper_flags.map(|flags| Zxid(flags.into())),
             keeper_flags,
             accepts_renewals: keeper_flags.is_some(),

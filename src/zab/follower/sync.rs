@@ -127,10 +127,11 @@ impl Follower {
         }
 
         // A leader whose disk 0.2 wrote has no ancestors on record.
-        let QuorateExtension { lineage, ancestors, standalone_after, .. } = *mark.unwrap_or_default();
+        let QuorateExtension { lineage, ancestors, dropped, standalone_after, .. } =
+            *mark.unwrap_or_default();
         let named = Some(ancestors).filter(|it| lineage.is_some() && !it.is_empty());
         let ancestors = named.unwrap_or_else(|| ctx.ancestors_of(lineage));
-        self.history = LeaderHistory { lineage, ancestors, standalone_after };
+        self.history = LeaderHistory { lineage, ancestors, dropped, standalone_after };
     }
 
     /// Leaves a leader that this server cannot follow now, and looks for one again after a pause.
@@ -162,7 +163,7 @@ impl Follower {
     /// Processes DIFF, TRUNC or SNAP: reduces this server's history to its common part with the leader's, or replaces
     /// it.
     pub(super) fn on_sync_start(&mut self, ctx: &mut ZabContext, packet: Packet) -> Option<ZabRole> {
-        if let Some(next) = Standby::check_source(ctx, self.history.lineage, &packet) {
+        if let Some(next) = Standby::check_source(ctx, &self.history, &packet) {
             return Some(next);
         }
 
@@ -258,6 +259,7 @@ impl Follower {
         if self.history.lineage.is_some() {
             ctx.continue_history(self.history.clone());
         }
+        ctx.set_dropped(self.history.dropped.clone());
         self.phase = FollowerPhase::Syncing(SyncProgress::new(ctx, committed));
     }
 

@@ -243,6 +243,7 @@ impl Leader {
             Box::new(QuorateExtension {
                 lineage,
                 ancestors,
+                dropped: ctx.dropped_as_leader(self.epoch),
                 accepts_renewals: true,
                 accepts_claims: true,
                 accepts_ranges: true,
@@ -371,6 +372,7 @@ impl Leader {
         // The id comes before the epoch, so that no disk has that epoch under the id of its predecessor.
         ctx.set_lineage(self.lineage, ctx.ancestors_of(self.lineage));
         ctx.record_leader(self.epoch, LeaderProduct::Quorate);
+        ctx.set_dropped(ctx.dropped_as_leader(self.epoch));
 
         // The current epoch is written only now: it tells later elections that this disk has the epoch's initial
         // history.

@@ -8,8 +8,8 @@ use crate::election::Looking;
 use crate::follower::Follower;
 use crate::standalone::Standalone;
 use quorate_base::{
-    Ancestors, DiskCondition, Lineage, LineageId, LinkId, Millis, Now, OldFiles, Origin, SessionId,
-    SnapshotBody, Write, Zxid,
+    Ancestors, DiskCondition, DroppedZxids, Epoch, Lineage, LineageId, LinkId, Millis, Now, OldFiles, Origin,
+    SessionId, SnapshotBody, Write, Zxid,
 };
 
 impl Zab {
@@ -23,17 +23,28 @@ impl Zab {
         }
     }
 
-    /// Standalone: replaces the history with a snapshot whose tree is installed.
-    pub fn restore(&mut self, now: Now, zxid: Zxid, body: SnapshotBody, digest: u64) {
+    /// Standalone: replaces the history with a snapshot whose tree is installed, and which gets `zxid`. `last` is the last
+    /// txn of the backup, and `saved_digest` its digest before its sessions ended.
+    pub fn restore(
+        &mut self,
+        now: Now,
+        (last, zxid): (Zxid, Zxid),
+        body: SnapshotBody,
+        digest: u64,
+        saved_digest: u64,
+    ) {
         assert!(matches!(self.role, ZabRole::Standalone(_)), "a member's history belongs to its ensemble");
         self.ctx.clock.set(now);
 
         // After a crash the files may be those of either history, so they have no id until the snapshot is durable.
         self.ctx.set_lineage(None, Ancestors::default());
+
+        // If the old files stay, their next start removes this range, which ends above them.
+        self.ctx.set_dropped(DroppedZxids::default().continued(last, Epoch(0), zxid));
         let seq = self.ctx.effects.write(Write::Replace { zxid, body, digest, old: OldFiles::Replaced });
         self.ctx.log_tail.replace(zxid, seq);
 
-        let id = LineageId::of_restore(digest, [digest, zxid.0.cast_unsigned()]);
+        let id = LineageId::of_restore(saved_digest, [digest, zxid.0.cast_unsigned()]);
         let lineage =
             Lineage { id, epoch: zxid.epoch().max(self.ctx.disk.epochs().current), origin: Origin::Restore };
         self.ctx.set_lineage(Some(lineage), Ancestors::default());
@@ -144,7 +155,7 @@ impl Zab {
         self.enter(next);
     }
 
-    /// Reacts to a txn whose digest proves this tree wrong: the server stops serving and voting until a leader has
+    /// Reacts to a digest that proves this tree wrong: the server stops serving and voting until a leader has
     /// replaced the tree. A standalone server has no other copy, so its next start refuses the data.
     pub fn on_digest_mismatch(&mut self, now: Now) {
         self.ctx.clock.set(now);
@@ -155,7 +166,7 @@ impl Zab {
         {
             return;
         }
-        let pause = self.ctx.on_wrong_tree();
+        let pause = self.ctx.on_tree_refuted();
 
         // A follower returns within a tick, so that its leader keeps the quorum.
         let next = match self.role.follower() {

@@ -11,12 +11,13 @@ use tracing::info;
 
 use crate::codec::packet::{Packet, Proposal};
 use crate::context::ZabContext;
+use crate::disk::LeaderHistory;
 use crate::election::{Looking, Pause};
 use crate::follower::Follower;
 use crate::machine::{Zab, ZabRole};
 use crate::standby::Standby;
 use crate::waiting::{Divergence, Waiting};
-use quorate_base::{Continuity, DiskCondition, Lineage, Millis, Now, ServerId, Zxid};
+use quorate_base::{Continuity, DiskCondition, Millis, Now, ServerId, Zxid};
 
 #[derive(Debug)]
 pub(crate) enum StandbyRole {
@@ -112,16 +113,17 @@ impl Standby {
     /// Checks the first packet of a synchronization with the source. Returns the next role if this standby refuses it.
     pub(crate) fn check_source(
         ctx: &mut ZabContext,
-        lineage: Option<Lineage>,
+        source: &LeaderHistory,
         packet: &Packet,
     ) -> Option<ZabRole> {
         let committed = Standby::last_from_source(ctx)?;
 
         // A foreign history stops this standby until its restart. So does a source that would remove committed txns.
-        let divergence = match (ctx.continuity(lineage), packet) {
+        let divergence = match (ctx.continuity(source.lineage), packet) {
             (_, Packet::Ping(_)) => return None,
             (Continuity::Foreign, _) => Divergence::OtherLineage,
             (Continuity::Branched, _) => Divergence::Branched,
+            (_, _) if ctx.applied_txn_in(&source.dropped).is_some() => Divergence::LacksTxns,
             (_, Packet::Diff(_, anchor) | Packet::Trunc(_, anchor)) if !ctx.log_tail.agrees(*anchor) => {
                 Divergence::OtherTxns
             }

@@ -12,6 +12,7 @@
 pub mod agreement;
 pub mod compatibility;
 pub mod digests;
+pub mod dropped_zxids;
 pub mod durability;
 pub mod ephemerals;
 pub mod epoch_order;
@@ -82,6 +83,8 @@ pub struct Invariants {
     pub digests: digests::Digests,
     /// In a run with several histories, the checks that replace those of one history.
     pub histories: Option<histories::Histories>,
+    /// The zxids that clients can have seen, and those that count as dropped.
+    pub dropped_zxids: dropped_zxids::ShownZxids,
     epoch_order: epoch_order::EpochOrder,
     durability: durability::Durability,
     pub messages: messages::Messages,
@@ -93,13 +96,15 @@ pub struct Invariants {
 impl Invariants {
     pub fn new(setup: &Setup) -> Invariants {
         let histories = setup.has_histories.then(|| histories::Histories::new(setup.servers));
-        Invariants { histories, ..Invariants::default() }
+        let dropped_zxids = dropped_zxids::ShownZxids::new(setup);
+        Invariants { histories, dropped_zxids, ..Invariants::default() }
     }
 
     /// Checks an action of a server. `observed` has everything before it.
     pub fn check(&mut self, observed: &Observations, slot: Slot, event: &ServerEvent<'_>) {
         self.messages.check(slot, event);
         self.compatibility.check(slot, event);
+        self.dropped_zxids.check(slot, event);
         if let Some(histories) = &mut self.histories {
             return histories.check(observed, slot, event);
         }

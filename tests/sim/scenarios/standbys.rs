@@ -193,6 +193,7 @@ fn promotion_keeps_every_connection() {
         let connections =
             |world: &World| world.writers[..3].iter().map(|writer| writer.connections).sum::<u64>();
         let before = connections(world);
+        world.invariants.dropped_zxids.check_from(STANDBYS[0]);
         world.promote(leave(), &[]).expect("the promotion succeeds");
         world.check_standbys();
 
@@ -208,6 +209,8 @@ fn promotion_keeps_every_connection() {
 #[test]
 fn promotion_under_faults_keeps_acknowledged_writes() {
     run_variants("promotion", VARIANTS_WITH_FAULTS, false, |world| {
+        world.invariants.dropped_zxids.check_from(STANDBYS[0]);
+
         // Two standbys may lag, while the third one acknowledges writes.
         if world.rng.below(2) == 0 {
             world.slow_down(&STANDBYS[1..], 3);
@@ -223,6 +226,7 @@ fn promotion_under_faults_keeps_acknowledged_writes() {
 #[test]
 fn exchange_under_faults_keeps_acknowledged_writes_of_both_ensembles() {
     run_variants("exchange", VARIANTS_WITH_FAULTS, false, |world| {
+        world.invariants.dropped_zxids.check_from(STANDBYS[0]);
         let at_source = world.add_writer(&SOURCE, 5);
         // A trial reconfig, three joins, and the reconfig. Without an exchange, writes at the source would be abandoned.
         world.promote_through_faults(&exchange(), 5);

@@ -3,6 +3,7 @@
 //! Invariants:
 //! * one session has one connection on this server;
 //! * a client whose session ended loses its connection;
+//! * a client that has seen a dropped txn does not get its session back;
 //! * a session is never both local and global;
 //! * the leader orders the upgrade of a local session before the write that needs it.
 //!
@@ -44,6 +45,11 @@ impl Replica {
     fn admit_or_defer(&mut self, now: Now, client: DeferredClient) {
         if self.is_paused() && now.mono < client.deadline {
             return self.clients.defer(client);
+        }
+
+        // This comes before the check for a client that is ahead: no server will ever have that txn.
+        if self.has_seen_dropped_txn(&client.request) {
+            return self.refuse_client_of_dropped_txn(now, client.conn, &client.request);
         }
 
         // A member refuses a client that has seen later txns, which then tries another server. The client of a guest
@@ -128,6 +134,23 @@ impl Replica {
         }
 
         self.resume_session(now, conn, request, new_client(request.session, SessionKind::Replicated));
+    }
+
+    /// Returns whether a client resumes a session in which it has seen a txn that the history has dropped. It may hold a
+    /// lock that the tree does not have.
+    fn has_seen_dropped_txn(&self, request: &ConnectRequest) -> bool {
+        request.session != SessionId::NONE
+            && self.may_serve(request)
+            && self.zab.has_dropped(request.last_zxid_seen)
+    }
+
+    /// Tells such a client that its session has expired. The session is not extended, so its nodes go at its timeout.
+    fn refuse_client_of_dropped_txn(&mut self, now: Now, conn: ConnId, request: &ConnectRequest) {
+        if let Some(suppressed) = self.service.rejections.record(now.mono) {
+            let seen = request.last_zxid_seen;
+            info!(%conn, %seen, suppressed, "refusing a session as expired: its client has seen a txn that the history has dropped");
+        }
+        self.refuse(conn, request.read_only);
     }
 
     /// Returns whether a client has seen txns that this server lacks.

@@ -1,7 +1,7 @@
 //! The conditions of a server's disk space, memory, tree and settings.
 
 use quorate_api::condition::{Condition, ConditionCode};
-use quorate_base::DiskSpace;
+use quorate_base::{DiskSpace, Zxid};
 use quorate_zab::WriteRoom;
 
 use crate::handle::ServerHandle;
@@ -58,8 +58,17 @@ fn of_disk(report: &StatusReport, server: &ServerHandle) -> Vec<Condition> {
         let cause = format!("keeps {size_mb} MiB of data that was set aside");
         let remedy = "see its log for the files, and keep them until you are sure that no write is missing";
         conditions.push(Condition::new(ConditionCode::DataSetAside, cause, remedy));
+        conditions.extend(replica.zab.dropped_txn.map(of_dropped_txn));
     }
     conditions
+}
+
+fn of_dropped_txn(last: Zxid) -> Condition {
+    Condition::new(
+        ConditionCode::TxnsDropped,
+        format!("has set aside txns up to {last} that it had applied, and that the ensemble has dropped"),
+        "look for lost writes in those files with `quorate log dump`, then move them off the volume, or restart the member",
+    )
 }
 
 fn of_memory(report: &StatusReport) -> Vec<Condition> {

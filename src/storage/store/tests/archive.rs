@@ -145,7 +145,8 @@ fn archive_ends_with_its_lineage_or_its_successor() {
     drop(store);
     let (epoch, epoch_min, origin) = (None, Epoch(0), Origin::Restore);
     let copy = BackupInfo { digest: 9, saved_digest: 9, last: Zxid(4), epoch, epoch_min, origin };
-    restore(Arc::new(disk.clone()), &layout(), copy, |out| out.write_all(OTHER)).unwrap();
+    restore(Arc::new(disk.clone()), &layout(), copy, &Default::default(), |out| out.write_all(OTHER))
+        .unwrap();
     assert_eq!(archive(&disk), [""; 0]);
 }
 

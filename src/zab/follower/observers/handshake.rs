@@ -73,6 +73,7 @@ impl Follower {
         let mark = mark.map(|_| if is_guest { ctx.extension_for_guest() } else { ctx.extension() });
         let mark = mark.map(|mark| {
             Box::new(QuorateExtension {
+                dropped: ctx.dropped().clone(),
                 accepts_renewals: self.accepted.renewals,
                 accepts_claims: self.accepted.claims,
                 has_resume_info: self.accepted.resume_info,
