@@ -30,22 +30,14 @@ pub enum Mode {
 /// What a recovery does with the sessions on the disk that it keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sessions {
-    /// They continue. A client does not notice if the txn that gave it a lock is lost.
+    /// They continue, except that a client which has seen a dropped txn is told that its session has expired.
     Keep,
     /// They end, and their ephemeral nodes are deleted.
     End,
 }
 
-/// The remedy for a command that cannot end the sessions.
-pub const STOP_APPLICATIONS: &str = "stop the applications first";
-
-/// Returns the warning of a command that may lose writes, and keeps the sessions.
-pub fn kept_sessions_warning(remedy: &str) -> String {
-    format!("the sessions continue, so a lock can get two holders; {remedy}")
-}
-
-/// Returns the step that precedes the start of a member whose sessions have ended. Their locks are free at once, whereas
-/// an expiry would have left each holder its session timeout to give up.
+/// Returns the step that precedes the start of a restored or recovered member. Locks are then free at once, whereas an
+/// expiry would have left each holder its session timeout to give up.
 pub fn wait_step(session_timeout_max: Millis) -> String {
     format!(
         "Unless the applications are stopped, wait for the longest session timeout, so that they give up their locks:\n\n     \

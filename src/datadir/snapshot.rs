@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use quorate_api::recovery::Sessions;
 use quorate_base::Zxid;
 use quorate_core::tree::{NodeRef, Tree, Txn};
 use quorate_storage::copy::write_snapshot;
@@ -36,14 +37,21 @@ impl Loaded {
         format!("{nodes} nodes with {bytes} bytes of data, and {sessions} sessions, up to {last}")
     }
 
-    /// Returns the tree as an uncompressed snapshot, unless every running server can restore the file as it is.
-    pub fn into_repaired(mut self) -> Option<Vec<u8>> {
-        if self.summary.last_processed.is_some() && !self.is_fuzzy() && !self.tree.has_dangling_references() {
+    /// Returns the tree as an uncompressed snapshot, unless a running server can restore the file as it is.
+    pub fn into_upload(mut self, sessions: Sessions) -> Option<Vec<u8>> {
+        let is_exact =
+            self.summary.last_processed.is_some() && !self.is_fuzzy() && !self.tree.has_dangling_references();
+        if is_exact && (sessions == Sessions::Keep || self.tree.sessions().is_empty()) {
             return None;
         }
+
+        let last = self.last_zxid();
         self.tree.repair_sessions();
+        if sessions == Sessions::End {
+            self.tree.end_sessions(last);
+        }
         let image = self.tree.image();
-        let content = encode_snapshot(Vec::new(), self.last_zxid(), self.digest, |out| image.write_body(out));
+        let content = encode_snapshot(Vec::new(), last, image.digest(), |out| image.write_body(out));
         Some(content.expect("writing to memory cannot fail"))
     }
 

@@ -125,8 +125,7 @@ pub enum Error {
 const SHOWN_CHARS: usize = 64;
 /// The remedy for any damage on a server without peers.
 const RESTORE_OR_RECOVER: &str = "restore a backup with `quorate snapshot restore`, or continue with what is left with \
-    `quorate recover CONFIG` (in a container without a zoo.cfg, `quorate recover --container`); pass --end-sessions to \
-    either, unless the applications are stopped";
+    `quorate recover CONFIG` (in a container without a zoo.cfg, `quorate recover --container`)";
 /// The remedy for any damage on a server with peers.
 const START: &str =
     "just start the server, and change none of its files: it gets the data from the other members";

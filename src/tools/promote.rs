@@ -23,7 +23,6 @@ use self::evidence::Evidence;
 use self::exchange::no_exchange;
 use self::network::{Network, StandbyPort};
 use crate::environment::{Clock, Console};
-use quorate_api::recovery::{STOP_APPLICATIONS, kept_sessions_warning};
 use quorate_api::report::standby::{StandbyPhase, StandbyReport};
 use quorate_api::server_info::Role;
 
@@ -195,7 +194,6 @@ impl<N: Network, C: Clock> Promotion<'_, N, C> {
             async |port| unless_promoted(port, StandbyPort::check(port, &PromotionStep::Force).await).await;
         try_join_all(reachable.iter().map(|(_, port)| check(*port))).await?;
         self.console.print(&evidence.losses())?;
-        self.console.warn(&kept_sessions_warning(STOP_APPLICATIONS));
         if self.options.dry_run {
             return self.console.print("ready: the standbys would be promoted without the followed ensemble");
         }

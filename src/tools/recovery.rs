@@ -15,8 +15,7 @@ use serde_json::Value;
 use crate::environment::Console;
 use crate::membership::is_pod;
 use quorate_api::recovery::{
-    DiskEvidence, Mode, STOP_APPLICATIONS, Sessions, choose, describe, kept_sessions_warning, next_members,
-    possible_loss, wait_step,
+    DiskEvidence, Mode, Sessions, choose, describe, next_members, possible_loss, wait_step,
 };
 use quorate_api::report::MemberDocument;
 
@@ -121,7 +120,7 @@ pub fn recover(
     console.print(&format!(
         "Server {id} becomes the only voter. Keep the lost members stopped until it runs: together they could elect a leader."
     ))?;
-    announce_sessions(kept, sessions, console)?;
+    announce_sessions(sessions, console)?;
     if mode == Mode::DryRun {
         return Ok(());
     }
@@ -146,19 +145,15 @@ pub fn recover(
         files.retire(epoch)?;
         console.print(&format!("the data of server {} is set aside in {}/stale-*", disk.id, disk.place))?;
     }
-    print_wait_step(kept, sessions, console)?;
+    print_wait_step(kept, console)?;
     console.print(&next_steps(kept, members))
 }
 
 /// Prints the steps that are left after an earlier run, and fails.
 fn repeat_steps(done: &StoppedMember<impl MemberFiles>, console: &dyn Console) -> anyhow::Result<()> {
-    // A txn after the snapshot shows that the member has served since. Then it is too late for either advice.
-    match (&done.disk.time, done.has_sessions) {
-        (Some(_), _) => {}
-        (None, true) => {
-            console.warn(&kept_sessions_warning(&format!("a second run ends none, so {STOP_APPLICATIONS}")))
-        }
-        (None, false) => print_wait_step(done, Sessions::End, console)?,
+    // A txn after the snapshot shows that the member has served since. Then it is too late to wait.
+    if done.disk.time.is_none() {
+        print_wait_step(done, console)?;
     }
     console.print(&next_steps(done, done.disk.members.clone()))?;
     bail!("server {} is recovered already: take these steps", done.disk.id)
@@ -185,7 +180,7 @@ fn accept(
     console.print(&format!(
         "The data of {name} up to {last} is accepted as it is, as a new lineage. The membership does not change."
     ))?;
-    announce_sessions(kept, sessions, console)?;
+    announce_sessions(sessions, console)?;
     if mode == Mode::DryRun {
         return Ok(());
     }
@@ -197,7 +192,7 @@ fn accept(
         "{name} continues in epoch {epoch}; its old files are kept in version-2, as replaced-N.*"
     ))?;
 
-    print_wait_step(kept, sessions, console)?;
+    print_wait_step(kept, console)?;
     let start = format!("\nStart it:\n\n     {}", kept.start_command());
     if members.voters().all(|voter| voter.id == *id) {
         return console.print(&start);
@@ -209,30 +204,15 @@ fn accept(
 }
 
 /// Says what happens to the sessions, while the administrator can still change that.
-fn announce_sessions(
-    kept: &StoppedMember<impl MemberFiles>,
-    sessions: Sessions,
-    console: &dyn Console,
-) -> anyhow::Result<()> {
-    match sessions {
-        Sessions::End => console.print("All sessions end, and their ephemeral nodes are deleted.")?,
-        Sessions::Keep if kept.has_sessions => {
-            console.warn(&kept_sessions_warning(&format!("add --end-sessions, or {STOP_APPLICATIONS}")));
-        }
-        Sessions::Keep => {}
-    }
-    Ok(())
+fn announce_sessions(sessions: Sessions, console: &dyn Console) -> anyhow::Result<()> {
+    console.print(match sessions {
+        Sessions::End => "All sessions end, and their ephemeral nodes are deleted.",
+        Sessions::Keep => "The sessions continue, unless their clients have seen a write that is lost.",
+    })
 }
 
-fn print_wait_step(
-    kept: &StoppedMember<impl MemberFiles>,
-    sessions: Sessions,
-    console: &dyn Console,
-) -> anyhow::Result<()> {
-    match sessions {
-        Sessions::End => console.print(&format!("\n{}", wait_step(kept.session_timeout_max))),
-        Sessions::Keep => Ok(()),
-    }
+fn print_wait_step(kept: &StoppedMember<impl MemberFiles>, console: &dyn Console) -> anyhow::Result<()> {
+    console.print(&format!("\n{}", wait_step(kept.session_timeout_max)))
 }
 
 fn confirm(prompt: &str, id: ServerId, mode: Mode, console: &dyn Console) -> anyhow::Result<()> {

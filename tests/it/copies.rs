@@ -517,7 +517,7 @@ fn backup_seeds_a_new_ensemble_but_not_a_lost_disk() {
 }
 
 #[test]
-fn restore_keeps_the_digest_and_closes_sessions_only_on_request() {
+fn restore_ends_the_sessions_unless_it_is_told_to_keep_them() {
     let files = ServerFiles::alone("");
     let mut server = Server::start(&files.dir, &files.config, &[]);
     let mut client = Client::connect(files.port);
@@ -533,16 +533,16 @@ fn restore_keeps_the_digest_and_closes_sessions_only_on_request() {
             .to_owned()
     };
     let restore = |flags: &str| {
-        let restored = files.run(&format!("snapshot restore tree --data-dir data{flags}"));
-        assert_eq!(restored.stderr.contains("two holders"), flags.is_empty(), "{}", restored.stderr);
-        restored.expect_success().split(' ').next().unwrap().to_owned()
+        let output = files.run(&format!("snapshot restore tree --data-dir data{flags}")).expect_success();
+        output.split(' ').next().unwrap().to_owned()
     };
 
-    assert_eq!(digest(&restore("")), digest("tree"));
+    assert_eq!(digest(&restore(" --keep-sessions")), digest("tree"));
 
-    let stderr = files.run("snapshot restore tree --end-sessions").expect_failure(1);
+    let stderr = files.run("snapshot restore tree --keep-sessions").expect_failure(1);
     assert!(stderr.contains("a stopped server"), "{stderr}");
-    let ended = restore(" --end-sessions");
+    let (explicit, ended) = (digest(&restore(" --end-sessions")), restore(""));
+    assert_eq!(digest(&ended), explicit);
     assert!(files.run(&format!("snapshot check {ended}")).expect_success().contains("the digest matches"));
 
     let _server = Server::start(&files.dir, &files.config, &[]);

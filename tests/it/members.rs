@@ -112,6 +112,21 @@ fn member_disk_serves_alone_only_after_recover() {
 }
 
 #[test]
+fn refusal_to_serve_alone_asks_for_a_file_with_the_settings_of_the_command_line() {
+    let files = three_members();
+    let (dir, config) = (&files.dirs[0], standalone(&files));
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/zookeeper-3.9.5/member");
+    crate::data_dirs::copy_all(sample.as_ref(), &dir.path("data"));
+
+    // The file alone names another directory.
+    let data_dir = config.lines().find(|line| line.starts_with("dataDir=")).unwrap();
+    dir.write("zoo.cfg", &config.replace(data_dir, "dataDir=other"));
+    let (status, output) = run_with(dir, &["zoo.cfg", data_dir]);
+    assert_eq!(status, Some(78), "{output}");
+    assert!(output.contains("`quorate recover FILE`, with these settings in FILE"), "{output}");
+}
+
+#[test]
 fn former_member_of_zookeeper_serves_standalone_after_recover() {
     let files = three_members();
     let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/zookeeper-3.9.5/member");

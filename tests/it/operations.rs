@@ -267,18 +267,19 @@ fn restore_on_a_standalone_server_survives_a_crash() {
     assert_eq!((status.as_str(), &reply["last_zxid"]), ("200", &taken.into()), "{reply}");
     assert!(fixture.client.is_closed());
 
-    // The session and its nodes are part of the snapshot.
+    // The session is part of the snapshot, and has ended with its nodes.
     let (session, password) = (fixture.client.session, fixture.client.password.clone());
-    let mut client = Client::reconnect(fixture.port, session, &password);
-    assert_eq!(client.session, session);
+    assert_eq!(Client::reconnect(fixture.port, session, &password).session, 0);
+    let mut client = Client::connect(fixture.port);
     let shows = |client: &mut Client| ["/node", "/mine", "/later", "/after"].map(|path| client.data(path));
-    let mut expected = [Ok(b"x".to_vec()), Ok(Vec::new()), Err(-101), Err(-101)];
+    let mut expected = [Ok(b"x".to_vec()), Err(-101), Err(-101), Err(-101)];
     assert_eq!(shows(&mut client), expected);
     assert_eq!(client.create("/after", b"z"), 0);
 
     fixture.server.kill();
     let mut server = Server::start(&fixture.dir, &fixture.config, &[]);
-    let mut client = Client::reconnect(fixture.port, session, &password);
+    assert_eq!(Client::reconnect(fixture.port, session, &password).session, 0);
+    let mut client = Client::connect(fixture.port);
     expected[3] = Ok(b"z".to_vec());
     assert_eq!(shows(&mut client), expected);
     client.close();

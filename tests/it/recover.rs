@@ -164,12 +164,10 @@ fn assert_session_has_ended(ensemble: &Disks, holder: &Client) {
 }
 
 #[test]
-fn end_sessions_reaches_a_peer_at_the_same_zxid_by_a_snapshot() {
+fn default_end_of_sessions_reaches_a_peer_at_the_same_zxid_by_a_snapshot() {
     let (ensemble, holder) = stopped_with_lock();
-    let arguments = [&ensemble.file(1), "--end-sessions", "--yes"];
-    let first = recover(&arguments, "");
-    assert!(!first.stderr.contains("two holders"), "{}", first.stderr);
-    assert!(first.expect_success().contains("\n     sleep 40\n"));
+    let arguments = [&ensemble.file(1), "--yes"];
+    assert!(recover(&arguments, "").expect_success().contains("\n     sleep 40\n"));
 
     let files = ensemble.dir(1).names("data/version-2");
     let second = recover(&arguments, "");
@@ -202,14 +200,9 @@ fn interrupted_recovery_with_end_sessions_can_be_repeated() {
 }
 
 #[test]
-fn recover_keeps_the_sessions_by_default_and_warns_before_it_asks() {
+fn keep_sessions_keeps_the_lock_of_a_client_that_has_lost_nothing() {
     let (ensemble, holder) = stopped_with_lock();
-    let file = ensemble.file(1);
-    let stderr = recover(&[&file], "no\n").expect_failure(1);
-    assert!(stderr.contains("a lock can get two holders; add --end-sessions"), "{stderr}");
-    assert!(!recover(&[&file], "1\n").expect_success().contains("sleep"));
-    let stderr = recover(&[&file, "--end-sessions"], "1\n").expect_failure(1);
-    assert!(stderr.contains("a second run ends none"), "{stderr}");
+    recover(&[&ensemble.file(1), "--keep-sessions", "--yes"], "").expect_success();
 
     let _server = ensemble.start(&[1]);
     let mut resumed = Client::reconnect(ensemble.0.peers[0].client, holder.session, &holder.password);
@@ -248,8 +241,10 @@ fn recover_picks_the_newer_disk_whether_or_not_its_server_runs() {
 #[test]
 fn recover_without_reconfig_names_the_missing_config_lines() {
     let ensemble = Disks::new(3, "");
-    let servers = ensemble.start(&[1, 2, 3]);
+    let mut servers = ensemble.start(&[1, 2, 3]);
     ensemble.create("/kept", &[1]);
+    // The other two are a quorum, so only a clean stop brings the txn onto this disk for certain.
+    servers[0].stop();
     drop(servers);
     let stderr = recover(&[&ensemble.file(1)], "1\n").expect_failure(1);
     assert!(stderr.contains("reconfigEnabled=true and standaloneEnabled=false"), "{stderr}");
@@ -267,6 +262,8 @@ fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
     let ensemble = Disks::new(3, &format!("{DYNAMIC}{identity}"));
 
     let mut servers = ensemble.start(&[1, 2, 3]);
+    let mut holder = ensemble.client(1);
+    assert_eq!(holder.create_ephemeral("/lock"), 0);
     ensemble.create("/kept", &[1, 2, 3]);
     servers[0].stop();
     ensemble.create("/lost", &[2, 3]);
@@ -284,6 +281,7 @@ fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
     for id in [2, 3] {
         let mut client = ensemble.client(id);
         assert!(client.data("/kept").is_ok() && client.data("/lost").is_err());
+        assert_eq!(client.data("/lock"), Err(-101), "the sessions continue");
         assert!(ensemble.dir(id).names("data").iter().any(|name| name.starts_with("stale-")));
     }
 
@@ -322,7 +320,7 @@ fn recover_accepts_a_damaged_disk_without_reconfig_and_the_ensemble_continues() 
     let advice = ProgramOutput::new(save).expect_failure(22);
     assert!(advice.contains("another voter") && !advice.contains("just start"), "{advice}");
 
-    let text = recover(&[&ensemble.file(1), &ensemble.file(2), "--end-sessions"], "1\n").expect_success();
+    let text = recover(&[&ensemble.file(1), &ensemble.file(2)], "1\n").expect_success();
     assert!(text.contains("damaged") && text.contains("recovers by itself once every voter runs"), "{text}");
     let _servers = ensemble.start(&[1, 2, 3]);
     for id in 1..=3 {

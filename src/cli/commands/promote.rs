@@ -55,8 +55,8 @@ pub struct PromoteArgs {
     /// Promote the standbys although clients use the followed ensemble. What these write from now on is missing in the new one.
     #[arg(long)]
     abandon_clients: bool,
-    /// Promote a majority of the standbys without the followed ensemble, which is lost. Its last writes may be missing,
-    /// while the sessions continue, so stop the applications first.
+    /// Promote a majority of the standbys without the followed ensemble, which is lost. Its last writes may be missing.
+    /// The session of a client that has seen one of those expires.
     #[arg(long)]
     force: bool,
     /// Use TLS on the admin ports only, and trust the certificate authorities in this PEM file.

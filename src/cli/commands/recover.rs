@@ -39,7 +39,7 @@ Asks the other members, and refuses if one of them has a leader. Shows what each
 and asks for a confirmation. Then the member with the latest data is the only voter, and the others start with empty disks.
 No file is deleted.
 
-Pass --end-sessions unless the applications are stopped: a client that keeps its session does not notice a lost lock.
+All sessions end, so that clients take their locks again.
 
 If that disk is damaged or has a wrong tree, what is usable of it is accepted as a new lineage. This also works for a
 standalone server, and without reconfigEnabled=true: the membership then stays as it is.
@@ -50,9 +50,9 @@ It also lets the disk of a former member serve with a configuration that is stan
 --context supplies only TLS.
 
 Examples:
-  quorate recover /etc/zookeeper/zoo.cfg --end-sessions --dry-run
-  quorate recover /etc/zookeeper/zoo.cfg --end-sessions
-  quorate recover --container --end-sessions    with the variables and volumes of the stopped container")]
+  quorate recover /etc/zookeeper/zoo.cfg --dry-run
+  quorate recover /etc/zookeeper/zoo.cfg
+  quorate recover --container    with the variables and volumes of the stopped container")]
 pub struct RecoverArgs {
     /// Configuration files of the stopped members whose disks are on this machine.
     #[arg(value_name = "FILE", required_unless_present = "container")]
@@ -60,15 +60,32 @@ pub struct RecoverArgs {
     /// Take the member from the variables and volumes of this container, as the server does.
     #[arg(long, conflicts_with = "files")]
     container: bool,
-    /// End all sessions, and delete their ephemeral nodes.
-    #[arg(long)]
-    end_sessions: bool,
+    #[command(flatten)]
+    sessions: SessionArgs,
     #[command(flatten)]
     confirm: ConfirmArgs,
     #[command(flatten)]
     form: OutputFormat,
     #[command(flatten)]
     connection: ConnectionArgs,
+}
+
+/// What a recovery or a restore does with the sessions.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct SessionArgs {
+    /// End all sessions, and delete their ephemeral nodes. This is the default.
+    #[arg(long)]
+    end_sessions: bool,
+    /// Keep the sessions of a stopped server. One whose client has seen a lost write still expires, unless a server runs
+    /// Apache ZooKeeper or 0.6.0.
+    #[arg(long, conflicts_with = "end_sessions")]
+    keep_sessions: bool,
+}
+
+impl SessionArgs {
+    pub fn choice(self) -> Sessions {
+        if self.keep_sessions { Sessions::Keep } else { Sessions::End }
+    }
 }
 
 /// Runs `quorate recover`.
@@ -137,7 +154,7 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<ExitCode> {
     }
 
     let activity = Cell::new(args.confirm.yes.then(|| Activity::start("recovering")));
-    let sessions = if args.end_sessions { Sessions::End } else { Sessions::Keep };
+    let sessions = args.sessions.choice();
     recover(&stopped, &running, sessions, args.confirm.mode(), &RecoveryConsole { out, activity })?;
 
     let disks = stopped.iter().map(|member| &member.disk).map(|disk| {

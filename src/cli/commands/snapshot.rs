@@ -95,11 +95,13 @@ A running standalone server is restored at once. For an ensemble the command pri
 directories of its members, and exits with status 2. Each step restores the data directories of one stopped member, and
 keeps the old files. It is refused while another member serves.
 
+All sessions end, so that clients take their locks again. --keep-sessions must be the same for every member.
+
 Examples:
   quorate snapshot restore tree.gz
   quorate snapshot restore s3://backups/zookeeper
   quorate snapshot restore tree.gz --admin zk1:8080,zk2:8080,zk3:8080
-  quorate snapshot restore tree.gz --config /etc/zookeeper/zoo.cfg --end-sessions --epoch 1000
+  quorate snapshot restore tree.gz --config /etc/zookeeper/zoo.cfg --epoch 1000
   quorate snapshot restore --undo --config /etc/zookeeper/zoo.cfg")]
     Restore(Box<RestoreArgs>),
     /// List the backups in a directory or bucket, oldest first.

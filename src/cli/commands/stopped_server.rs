@@ -22,7 +22,7 @@ use quorate_client::connect_string::ConnectString;
 /// The remedy for a member whose tree cannot be read.
 const READ_ANOTHER: &str = "read the data of another voter. Start this server only if the other members still serve: \
     it then gets the data from them. If every voter is damaged, accept the newest one with \
-    `quorate recover CONFIG --end-sessions`";
+    `quorate recover CONFIG`";
 
 /// Where a server gets its data from if its disk is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -94,7 +94,7 @@ Examples:
     /// Continue with the latest disk that is left, after the quorum was lost for good
     #[command(after_help = "\
 Shows what each disk holds and which writes may be missing, and asks for a confirmation. Nothing is deleted.
-The sessions continue, so stop the applications first.
+All sessions end, so that clients take their locks again.
 
 Examples:
   quorate kubectl recover main")]

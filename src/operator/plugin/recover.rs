@@ -15,10 +15,8 @@ use tokio::time::timeout;
 use super::Print;
 use super::cluster::Cluster;
 use super::confirm::ConfirmFlags;
-use super::output::{Output, print_stderr};
-use crate::api::recovery::{
-    DiskEvidence, RecoveryOrder, STOP_APPLICATIONS, choose, describe, kept_sessions_warning, possible_loss,
-};
+use super::output::Output;
+use crate::api::recovery::{DiskEvidence, RecoveryOrder, choose, describe, possible_loss};
 use crate::base::DiskCondition;
 use crate::base::Zxid;
 use crate::base::recovery::next_epoch;
@@ -69,7 +67,7 @@ pub(super) async fn run(
     let seen = status.highest_zxid_seen.parse().unwrap_or(Zxid(0));
     let seen = all.iter().map(|disk| disk.last).fold(seen, Zxid::max);
     print(&format!("{}\n", possible_loss(&disks, best, seen)))?;
-    print_stderr(&format!("quorate: {}\n", kept_sessions_warning(STOP_APPLICATIONS)));
+    print("All sessions end. Members that run 0.6.0 keep them: then stop the applications first.\n")?;
 
     let pod = &best.place;
     let kept = reports.iter().find(|(_, report)| report.id == best.id && !report.is_too_old);

@@ -89,7 +89,7 @@ fn restore_advice(view: &EnsembleView<'_>) -> Option<String> {
 
 fn recovery_advice(view: &EnsembleView<'_>) -> String {
     format!(
-        "the latest txns are on a disk that is not complete: keep every PVC, stop the applications, and run \
+        "the latest txns are on a disk that is not complete: keep every PVC, and run \
          `kubectl quorate recover {}`",
         view.desired.name
     )
@@ -104,7 +104,7 @@ fn way_out(view: &EnsembleView<'_>) -> String {
     let awaited: Vec<String> = awaited_voters(view).iter().map(describe).collect();
     format!(
         "they wait for {}, whose disks may have the only copy of the data: restore the node or volume, and keep every PVC; if \
-         these disks are lost for good, stop the applications, and run `kubectl quorate recover {}`",
+         these disks are lost for good, run `kubectl quorate recover {}`",
         awaited.join(", "),
         view.desired.name
     )
@@ -178,7 +178,7 @@ pub(super) fn quorum_lost_message(view: &EnsembleView<'_>) -> String {
         text = format!("{text}; {}", recovery_advice(view));
     } else if nodes::lost(view).is_some() {
         text = format!(
-            "{text}; if their disks are lost for good, stop the applications, and run `kubectl quorate recover {}`",
+            "{text}; if their disks are lost for good, run `kubectl quorate recover {}`",
             view.desired.name
         );
     }

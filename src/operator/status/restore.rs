@@ -112,8 +112,7 @@ pub(super) fn adoption(view: &EnsembleView<'_>, pod: &PodSummary) -> Option<Stri
     let id = pod.foreign_id().filter(|_| view.is_bootstrapping())?;
     Some(format!(
         "the disk of pod {} has the data of an ensemble whose Secret is missing. To continue with the data on these disks, \
-         stop the applications, and run: \
-         kubectl annotate -n {} ens/{} quorate.dev/copy-of={id}",
+         run: kubectl annotate -n {} ens/{} quorate.dev/copy-of={id}",
         pod.name, view.desired.namespace, view.desired.name
     ))
 }

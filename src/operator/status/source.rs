@@ -62,7 +62,7 @@ fn connected(view: &EnsembleView<'_>, sources: &[&SourceReport]) -> NewCondition
         let name = &view.desired.name;
         text += &match view.reports.values().any(|report| report.last_zxid > Zxid::ZERO) {
             true => format!(
-                ". If that ensemble is lost for good, stop the applications, and promote the members with `kubectl quorate \
+                ". If that ensemble is lost for good, promote the members with `kubectl quorate \
                  promote {name} --force`"
             ),
             false => ". The members have no data yet: check bootstrap.follow, and that membership.myidOffset gives them other ids than \

@@ -15,6 +15,9 @@ use super::spelling;
 use quorate_base::properties::{self, Property};
 use quorate_base::settings::{is_ignored_with_prefix, is_known};
 
+/// The `file` of a setting that was an argument of the program.
+const COMMAND_LINE: &str = "command line";
+
 /// One setting as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
@@ -118,12 +121,16 @@ impl RawConfig {
 
     /// Adds `key=value` from the command line, which overrides the file.
     pub fn set(&mut self, text: &str) -> Result<(), ConfigError> {
-        let file = "command line";
         let Some((key, value)) = text.split_once('=') else {
-            return Err(ConfigError::new(file, text, Some(""), "KEY=VALUE"));
+            return Err(ConfigError::new(COMMAND_LINE, text, Some(""), "KEY=VALUE"));
         };
-        self.add(Setting::without_line(file, key, value));
+        self.add(Setting::without_line(COMMAND_LINE, key, value));
         Ok(())
+    }
+
+    /// Returns whether a setting came from the command line.
+    pub fn has_arguments(&self) -> bool {
+        self.settings().any(|setting| setting.file == COMMAND_LINE)
     }
 
     /// Adds a value that came with a request. It overrides the file, and is validated as in strict mode.

@@ -186,7 +186,7 @@ impl DiskPlan {
             }
             DiskChange::Keep { former_id, recovery, log } => {
                 if let Some(epoch) = recovery {
-                    let first = disk_of(layout).begin_epoch(epoch, Sessions::Keep)?.zxid;
+                    let first = disk_of(layout).begin_epoch(epoch, Sessions::End)?.zxid;
                     tracing::warn!(%first, "recovery: this disk continues in a new epoch");
                 } else if let Some(from) = &former_id {
                     tracing::info!(from, to = identity.ensemble_id, "copied disk: ensemble id replaced");
@@ -302,19 +302,31 @@ fn check_not_alone(loaded: &LoadedConfig, layout: &Layout) -> Result<(), Failure
         ServerMode::Standalone => "a standalone server",
         ServerMode::Ensemble(_) => "a quorum by itself",
     };
-    let command = match config.file.display().to_string() {
-        _ if loaded.container.is_some() => "`quorate recover --container --end-sessions`".to_owned(),
-        file if file.is_empty() => {
-            "`quorate recover FILE --end-sessions`, with these settings in FILE".to_owned()
-        }
-        file => format!("`quorate recover {file} --end-sessions`"),
-    };
+    let command = recover_command(loaded);
     Err(Failure::WrongEnsemble(format!(
         "{} has the data of an ensemble's member, but the configuration makes this server {role}, so writes could be \
          lost. If the ensemble still exists, put its server.N lines back. To continue with this disk alone, stop all \
          members, and run {command}",
         config.data_dir.display()
     )))
+}
+
+/// Returns the recovery after which a member's disk serves alone. That command reads no settings from its command line.
+fn recover_command(LoadedConfig { raw, container, .. }: &LoadedConfig) -> String {
+    let has_file = !raw.file().is_empty();
+    if raw.has_arguments() || (!has_file && container.is_none()) {
+        return "`quorate recover FILE`, with these settings in FILE".to_owned();
+    }
+    match container {
+        // Without a file and without peers, the tool refuses the volume of a member (`check_same_server`).
+        Some(_) if !has_file => {
+            "`quorate recover --container` with this container's former variables, and with \
+             ZOO_CFG_EXTRA='reconfigEnabled=true standaloneEnabled=false'"
+                .to_owned()
+        }
+        Some(_) => "`quorate recover --container`".to_owned(),
+        None => format!("`quorate recover {}`", raw.file()),
+    }
 }
 
 /// Removes ZooKeeper's file `initialize`, which lets an empty disk vote. On a disk with an identity only the token

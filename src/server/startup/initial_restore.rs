@@ -97,7 +97,7 @@ async fn run_process(config: &Config, backup: &str) -> Result<RestoreReport, Str
         "--min-epoch",
         &assigned_epoch(config).to_string(),
     ]);
-    command.arg("--end-sessions").arg("--data-dir").arg(&config.data_dir);
+    command.arg("--data-dir").arg(&config.data_dir);
     if config.data_log_dir != config.data_dir {
         command.arg("--data-log-dir").arg(&config.data_log_dir);
     }

@@ -25,7 +25,7 @@ use super::stopped_server;
 use crate::admin_port::AdminPort;
 use crate::environment::Console;
 use crate::peers::{KnownPeers, Peers};
-use quorate_api::recovery::{Mode, STOP_APPLICATIONS, kept_sessions_warning};
+use quorate_api::recovery::{Mode, Sessions};
 use quorate_api::report::STANDBY_RESTORE;
 use quorate_client::transport::Transport;
 use quorate_datadir::member_disk::{MemberDisk, RestoreOptions, SavedTree};
@@ -150,9 +150,10 @@ impl Backup {
         }
         console.print(&format!("lineage: {}, which must be the same on every member", restored.history))?;
         if options.epoch.is_none() {
-            let sessions = if options.end_sessions { "--end-sessions " } else { "" };
+            // Even the default is named: 0.6.0 on another host would keep the sessions, and compute another lineage.
+            let sessions = if options.end_sessions { "--end-sessions" } else { "--keep-sessions" };
             console.print(&format!(
-                "if this server is a member of an ensemble, restore every other member with {sessions}--epoch {} before \
+                "if this server is a member of an ensemble, restore every other member with {sessions} --epoch {} before \
                  starting any",
                 restored.zxid.epoch()
             ))?;
@@ -170,12 +171,9 @@ impl Backup {
         confirm: impl AsyncFnOnce(&AdminPort, &str) -> anyhow::Result<()>,
         console: &dyn Console,
     ) -> anyhow::Result<RestoreOutcome> {
-        // Frees the tree, since the whole file may be read into memory below.
         let (holds, epoch) = (loaded.contents(), loaded.last_zxid().epoch());
-        let has_sessions = !loaded.tree.sessions().is_empty();
-        let repaired = loaded.into_repaired();
 
-        let mut is_quorate = false;
+        let (mut is_quorate, mut in_upload) = (false, Sessions::End);
         for port in ports {
             let report = port.member().await;
             ensure!(
@@ -183,6 +181,12 @@ impl Backup {
                 "not restored: {STANDBY_RESTORE}"
             );
             is_quorate = report.is_some();
+
+            // Apache ZooKeeper and 0.6.0 keep the sessions of an upload. Later servers end them, and derive the lineage
+            // from the unchanged backup.
+            if report.is_some_and(|report| !report.version.starts_with("0.6.")) {
+                in_upload = Sessions::Keep;
+            }
         }
 
         if let Some(ensemble) = RestoreSteps::ask(ports, console).await? {
@@ -198,8 +202,10 @@ impl Backup {
             bail!("standalone servers are restored one at a time; give one with --admin")
         };
 
+        // The tree is freed before the whole file may be read into memory.
         let file = self.local.path();
-        let content = repaired
+        let content = loaded
+            .into_upload(in_upload)
             .map_or_else(|| fs::read(file), Ok)
             .and_then(|content| uncompressed(&Bytes::from(content)));
         let content = content.with_context(|| format!("cannot read {}", file.display()))?;
@@ -217,11 +223,6 @@ impl Backup {
             console.warn("Apache ZooKeeper cannot check the credential without a restore");
         }
 
-        if has_sessions {
-            console.warn(&kept_sessions_warning(&format!(
-                "{STOP_APPLICATIONS}, or stop the server and restore with --config and --end-sessions"
-            )));
-        }
         confirm(port, &holds).await?;
         if mode == Mode::DryRun {
             console.print(&format!("ready: {} would hold {holds}", port.host))?;
@@ -232,7 +233,10 @@ impl Backup {
         if is_quorate {
             console.warn("the old data is kept: on the stopped server, `quorate snapshot restore --undo` brings it back");
         }
-        console.print(&format!("{} holds {holds}; its clients reconnect", port.host))?;
+        console.print(&format!(
+            "{} holds {holds}; all sessions have ended, and its clients reconnect",
+            port.host
+        ))?;
         Ok(RestoreOutcome::Restored)
     }
 }

@@ -222,7 +222,7 @@ impl Evidence {
         ensure!(
             found >= needed,
             "only {found} of {} standbys are reachable and have complete data, and {needed} are needed. If the others are \
-             lost for good, stop the standbys, and run `quorate recover --end-sessions` with their zoo.cfg or --container",
+             lost for good, stop the standbys, and run `quorate recover` with their zoo.cfg or --container",
             voters.len().max(1)
         );
 

@@ -124,7 +124,7 @@ impl Console for World {
     }
 
     fn warn(&self, line: &str) {
-        assert!(line.starts_with("the sessions continue"), "{line}");
+        panic!("unexpected warning: {line}");
     }
 
     fn read_line(&self) -> std::io::Result<String> {

@@ -48,7 +48,6 @@ pub async fn two_disks_lost(namespace: &str, report: &Report) -> anyhow::Result<
         chaos::cut_power(node).await?;
     }
 
-    // The manual's first step.
     drop(application);
     let recovered = without_nodes(namespace, kept, report).await;
     let deleted = kubectl(namespace, &["delete", &format!("pvc/data-{replaced}"), "--wait=false"]).await;
@@ -77,20 +76,21 @@ pub async fn two_disks_lost(namespace: &str, report: &Report) -> anyhow::Result<
 async fn without_nodes(namespace: &str, kept: &str, report: &Report) -> anyhow::Result<()> {
     let status = || async { Ok::<_, anyhow::Error>(json(namespace, &["ens/main"]).await?["status"].take()) };
     until("the status names the command", CHANGE_TIMEOUT, || async {
-        let advice = "stop the applications, and run `kubectl quorate recover main`";
+        let advice = "run `kubectl quorate recover main`";
         Ok(status().await?.to_string().contains(advice).then_some(()))
     })
     .await?;
     let epoch = status().await?["highestEpochSeen"].as_i64().context("the status has no epoch")?;
     let refusal = recover(namespace, "yes\n").await.err().context("recovered without the confirmation")?;
     ensure!(refusal.to_string().contains("expected you to type main"), "{refusal}");
-    ensure!(refusal.to_string().contains("stop the applications first"), "no warning: {refusal}");
     let begun = Instant::now();
     let text = recover(namespace, "main\n").await?;
     report
         .log(format!("serves {:.0} s after the command was started:\n{text}", begun.elapsed().as_secs_f64()));
     ensure!(
-        text.contains(&format!("{kept} becomes the only voter")) && text.contains("may be missing"),
+        text.contains(&format!("{kept} becomes the only voter"))
+            && text.contains("may be missing")
+            && text.contains("All sessions end"),
         "{text}"
     );
     let now = status().await?["highestEpochSeen"].as_i64().context("the status has no epoch")?;

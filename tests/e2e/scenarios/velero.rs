@@ -46,7 +46,7 @@ pub async fn restored_twice(namespace: &str, report: &Report) -> anyhow::Result<
         let old = tenant.connect(SESSION_TIMEOUT).await?;
         let before = create(&old, "/lost").await?;
 
-        // The manual's first step. `old` holds no lock, and shows what a client learns that was not stopped.
+        // The application restarts. `old` holds no lock, and shows what a client learns that keeps running.
         drop(application);
         let deleted = Instant::now();
         delete_namespace(namespace, CHANGE_TIMEOUT).await?;

@@ -96,7 +96,7 @@ pub async fn recovered(namespace: &str) -> anyhow::Result<()> {
         .await?;
     restart_all(namespace).await?;
     let recover = ["-n", namespace, "exec", "-i", "zk-zookeeper-1", "--", "/proc/1/exe", "recover"];
-    let options = ["/etc/quorate/config/complete.cfg", "--end-sessions"];
+    let options = ["/etc/quorate/config/complete.cfg"];
     let steps = run("kubectl", &[&recover[..], &options].concat(), "2\n").await?;
     ensure!(steps.contains("Start all members") && !steps.contains("reconfig -add"), "{steps}");
 

@@ -66,12 +66,12 @@ def contents(nodes: dict) -> dict:
     }
 
 
-def restore_members(site, file, products, name: str, *flags) -> dict:
+def restore_members(site, file, products, name: str) -> dict:
     """Returns the tree of a restored ensemble. Its first member runs the last release."""
     servers = Ensemble(site, [Q, *products], name=name, first_port=24200, settings=SETTINGS)
     servers[1].program = last_release()
     for server in servers:
-        succeed("snapshot", "restore", file, "--data-dir", server.data_dir, "--epoch", "1000", *flags)
+        succeed("snapshot", "restore", file, "--data-dir", server.data_dir, "--epoch", "1000")
     servers.start(highest_leads=True)
 
     # ZooKeeper would give the id of a lost ACL to one of these. Each txn also has the leader's digest.
@@ -207,7 +207,7 @@ def test_backup_under_writes_is_restored_and_imported(site, ensemble, as_super, 
 
         if rounds > 1:
             products = [Q, Z] if number % 2 else [Z38, Q]
-            assert restore_members(site, file, products, f"round{number}-", "--end-sessions") == imported
+            assert restore_members(site, file, products, f"round{number}-") == imported
 
 
 @pytest.fixture
@@ -266,6 +266,30 @@ def test_running_server_takes_a_backup_that_lacks_acls(site, ensemble, as_super,
     assert contents(tree(server)) == RESTORED
 
 
+@pytest.mark.parametrize("kind", ["quorate", "last release", "zookeeper"])
+def test_restore_of_a_running_server_ends_the_sessions(site, ensemble, as_super, kind):
+    server, backup = (
+        standalone(ensemble, Z if kind == "zookeeper" else Q, "server", 24100),
+        site.directory / "b",
+    )
+    if kind == "last release":
+        server.program = last_release()
+        server.restart()
+        serve([server])
+    holder = Client(server)
+    assert (holder.create("/kept"), holder.create("/lock", is_ephemeral=True)) == (OK, OK)
+
+    succeed("snapshot", "save", backup, *admin(server), *as_super)
+    succeed("snapshot", "restore", backup, *admin(server), *as_super)
+    serve([server])
+    with Client(server) as client:
+        assert sorted(client.children("/")) == ["kept", "zookeeper"]
+    holder.disconnect()
+    resumed = Client(server, resume=holder)
+    resumed.disconnect()
+    assert resumed.timeout_ms == 0
+
+
 @CI
 def test_restore_over_http_closes_lost_acls(ensemble, fuzzy):
     server = standalone(ensemble, Q, "server", 24100)
@@ -308,18 +332,24 @@ def test_lost_acls_are_named_until_they_are_set(site, fuzzy):
 
 
 @CI
-def test_last_release_restores_the_same_tree(site, fuzzy):
+@pytest.mark.parametrize(
+    ("old_flags", "new_flags"), [(["--end-sessions"], []), ([], ["--keep-sessions"])], ids=["end", "keep"]
+)
+def test_last_release_restores_the_same_tree(site, fuzzy, old_flags, new_flags):
     source, backup = site.directory / "source", site.directory / "backup.gz"
     (source / "version-2").mkdir(parents=True)
     fuzzy.rename(source / "version-2" / fuzzy.name)
     succeed("snapshot", "save", backup, "--data-dir", source, "--data-log-dir", source)
 
-    snapshots = []
-    for name, program in ("old", last_release()), ("new", QUORATE):
+    snapshots, lineages = [], set()
+    for name, program, flags in ("old", last_release(), old_flags), ("new", QUORATE, new_flags):
         (directory := site.directory / name).mkdir()
-        subprocess.run([program, "snapshot", "restore", backup, "--data-dir", directory], check=True)
+        command = [program, "snapshot", "restore", backup, "--data-dir", directory, *flags]
+        output = subprocess.run(command, check=True, capture_output=True, text=True).stdout
+        lineages.add(re.search("lineage: .*", output)[0])
         snapshots += directory.glob("version-2/snapshot.*")
     assert snapshots[0].name == snapshots[1].name
+    assert len(lineages) == 1, lineages
     succeed("snapshot", "diff", *snapshots)
 
 

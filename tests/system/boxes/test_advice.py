@@ -80,6 +80,25 @@ def test_two_new_members_of_three_begin_and_one_is_recovered(site, box, volume):
     assert_served([first.serve()], paths)
 
 
+@pytest.mark.ci
+def test_member_without_its_peers_serves_alone_after_the_advised_recovery(site, box, volume):
+    hosts = {number: site.add_host() for number in (1, 2)}
+    lines = " ".join(f"server.{number}={host.address}:2888:3888;2181" for number, host in hosts.items())
+    first, second = (
+        box({"ZOO_MY_ID": n, "ZOO_SERVERS": lines}, {"/data": volume(f"zk{n}")}, host=hosts[n]).start()
+        for n in hosts
+    )
+    paths = write(first.serve(), "kept")
+    second.stop()
+    first.stop()
+
+    alone = box(mounts=first.mounts, host=first.host)
+    advice = re.search("`(.*)` with this container's former variables, and with (.*')", alone.refusal())
+    first.env.update([shlex.split(advice[2])[0].split("=", 1)])
+    first.run(*advice[1].split(), "--yes")
+    assert_served([alone.serve()], paths)
+
+
 def test_way_back_to_the_old_image_and_forth_again(site, box, volume):
     data, log = volume("zk"), volume("zk-log")
     server = box(mounts={"/data": data}).serve()

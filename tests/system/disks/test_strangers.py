@@ -145,8 +145,6 @@ def test_copies_of_running_directories_name_recover(site):
 
     spawn(servers)
     assert_waiting_for_recovery(servers, paths)
-    assert (
-        "copies of running servers' directories, run `quorate recover --end-sessions`" in servers[0].output()
-    )
+    assert "copies of running servers' directories, run `quorate recover`" in servers[0].output()
     recover_ensemble(servers)
     assert_served(servers, paths)

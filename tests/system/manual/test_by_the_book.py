@@ -152,8 +152,7 @@ def test_back_up_and_restore_a_standalone_server(network):
     later = write(host, "later")
     desk.run(
         command("migrate/own-configuration", "restore tree.gz --admin zk1:8080 --auth-file super"),
-        "two holders; stop the applications first, or stop the server",
-        "its clients reconnect",
+        "all sessions have ended, and its clients reconnect",
     )
     assert_served([host], kept)
     assert not root_paths(host) & set(later)
@@ -253,7 +252,7 @@ def test_restore_copies_of_running_directories(network):
     def step(end):
         return as_migrated(command("operate/backup", end)).removeprefix("sudo ")
 
-    named.run(step("zoo.cfg --end-sessions"), typed=number + "\n")
+    named.run(step("recover /etc/quorate/zoo.cfg"), typed=number + "\n")
     named.run(step("--force --config /etc/quorate/zoo.cfg"))
     named.run(step(">epoch"))
     for host in hosts:
@@ -291,7 +290,7 @@ def test_recover_from_one_disk(network):
         as_migrated(command("operate/failures", "--dry-run")),
         "server 2 at zk2:2181 does not reply: connection refused",
     )
-    steps = kept.run(as_migrated(command("operate/failures", "--end-sessions")), typed="1\n")
+    steps = kept.run(as_migrated(command("operate/failures", "recover /etc/quorate/zoo.cfg")), typed="1\n")
 
     kept.start(*printed(steps, "quorate server"))
     serve([kept])

@@ -317,7 +317,7 @@ def restore(prod, guide):
     prod.stop_application()
     systemctl("stop", *prod.members)
     for host in prod.members:
-        guide.run("--undo", "got back", "stop the applications first", on=host)
+        guide.run("--undo", "got back", on=host)
     systemctl("start", *prod.members)
     prod.desk.run_until("quorate get /shop/welcome", "world")
 
@@ -355,7 +355,7 @@ def recover(prod, guide):
 
     systemctl("stop", kept)
     guide.run("--dry-run", f"{lost[0]}:2281 does not reply", on=kept)
-    steps = guide.run("--end-sessions", on=kept, typed=kept.name[-1] + "\n")
+    steps = guide.run("recover " + CONFIG, on=kept, typed=kept.name[-1] + "\n")
     prepare_new_disks(prod, Guide("backup", prod.desk), lost)
     systemctl("start", kept)
     prod.desk.run_until("quorate status", "1 of 1 voters up")

@@ -117,7 +117,7 @@ def test_commands_for_members_send_a_standby_to_the_promotion(network):
     first.run_until(RECOVER + " --dry-run", "start them, and run `quorate promote --force`", status=1)
 
     first.start()
-    desk.run_until(promote("--force --dry-run >/dev/null"), "two holders; stop the applications first")
+    desk.run_until(promote("--force --dry-run"), "would be promoted")
     assert json.loads(desk.run(promote("--force") + " --json 2>/dev/null"))["promoted"]
     assert_served(standbys, paths)
 

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use anyhow::ensure;
 use quorate_api::exit_message;
-use quorate_api::recovery::{STOP_APPLICATIONS, kept_sessions_warning};
+use quorate_api::recovery::Sessions;
 use quorate_api::report::{RestoreReport, STANDBY_RESTORE};
 use quorate_base::Epoch;
 use quorate_datadir::member_disk::RestoreOptions;
@@ -25,6 +25,7 @@ use serde_json::{Value, json};
 use super::backup::stopped_server_group;
 use super::undo_restore;
 use crate::commands::data_dirs::{DataDirArgs, OutputFormat, Purpose, describe};
+use crate::commands::recover::SessionArgs;
 use crate::commands::stopped_server::ServerKind;
 use crate::connection::ConnectionArgs;
 use crate::connection::admin_target::{AdminTarget, peer_transport};
@@ -43,9 +44,10 @@ pub struct RestoreArgs {
     #[arg(value_name = "FILE", required_unless_present = "undo")]
     file: Option<PathBuf>,
     /// Bring back the data from before the last restore of a stopped server, or that of its files `replaced-N.*`. The
-    /// present data is kept. The old sessions come back, so stop the applications first.
+    /// present data is kept. Sessions whose clients have seen the restored data expire.
     #[arg(long, value_name = "N", require_equals = true, requires = "stopped")]
-    #[arg(conflicts_with_all = ["file", "epoch", "min_epoch", "end_sessions", "report", "server", "admin"])]
+    #[arg(conflicts_with_all = ["file", "epoch", "min_epoch", "report", "server", "admin"])]
+    #[arg(conflicts_with_all = ["end_sessions", "keep_sessions"])]
     undo: Option<Option<u32>>,
     #[command(flatten)]
     directories: DataDirArgs,
@@ -55,9 +57,8 @@ pub struct RestoreArgs {
     /// First epoch after the restore, unless the backup or the server has reached it.
     #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "epoch", hide = true)]
     min_epoch: u32,
-    /// End the sessions of the backup, and delete their ephemeral nodes. Only for a stopped server; the same for every member.
-    #[arg(long, conflicts_with_all = ["server", "admin", "auth_file"])]
-    end_sessions: bool,
+    #[command(flatten)]
+    sessions: SessionArgs,
     #[command(flatten)]
     confirm: ConfirmArgs,
     /// For a starting server: print only the result, as JSON, also if the restore fails.
@@ -102,7 +103,7 @@ impl RestoreArgs {
         RestoreOptions {
             epoch: self.epoch.map(Epoch),
             epoch_min: Epoch(self.min_epoch),
-            end_sessions: self.end_sessions,
+            end_sessions: self.sessions.choice() == Sessions::End,
         }
     }
 }
@@ -150,11 +151,6 @@ fn restore_stopped(args: &RestoreArgs, file: &Path, out: &Transcript) -> anyhow:
     }
 
     warn_of_root_owner([&layout.data_dir, &layout.log_dir], out);
-    if !args.end_sessions && !loaded.tree.sessions().is_empty() {
-        out.warn(&kept_sessions_warning(&format!(
-            "restore every member with --end-sessions, or {STOP_APPLICATIONS}"
-        )));
-    }
 
     let mut result = announce(&loaded, args.confirm, out);
     result["epoch"] = json!(epoch.0);
@@ -184,8 +180,8 @@ fn restore_stopped(args: &RestoreArgs, file: &Path, out: &Transcript) -> anyhow:
 fn restore_running(args: &RestoreArgs, file: &Path, out: &Transcript) -> anyhow::Result<RestoreOutcome> {
     let (backup, loaded) = read(file, out)?;
     ensure!(
-        !args.end_sessions,
-        "--end-sessions needs the directories of a stopped server: --config or --data-dir, or --container"
+        args.sessions.choice() == Sessions::End,
+        "--keep-sessions needs the directories of a stopped server: --config or --data-dir, or --container"
     );
 
     let target = AdminTarget::resolve(&args.connection)?;

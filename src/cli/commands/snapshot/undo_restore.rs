@@ -3,7 +3,6 @@
 //! See also: the files (`storage::undo_restore`).
 
 use anyhow::{bail, ensure};
-use quorate_api::recovery::{STOP_APPLICATIONS, kept_sessions_warning};
 use quorate_api::report::STANDBY_RESTORE;
 use quorate_server::check::check_writable;
 use quorate_storage::undo_restore::UndoRequest;
@@ -45,10 +44,6 @@ pub fn run(
     let lineage = undo.lineage.map(|id| id.to_string());
     if let Some(lineage) = &lineage {
         out.print(&format!("lineage: {lineage}, which must be the same on every member"))?;
-    }
-
-    if undo.may_have_sessions() {
-        out.warn(&kept_sessions_warning(STOP_APPLICATIONS));
     }
 
     // The server cannot start before an interrupted run is completed, whatever its peers do.

@@ -346,7 +346,7 @@ fn changed_timeout_limits_apply_to_new_sessions() {
 }
 
 #[test]
-fn restored_snapshot_is_served_once_durable_and_zxids_continue() {
+fn restored_snapshot_is_served_once_durable_without_sessions_and_zxids_continue() {
     let mut server = TestServer::new();
     let id = server.client();
     let session = server.session(id);
@@ -371,11 +371,10 @@ fn restored_snapshot_is_served_once_durable_and_zxids_continue() {
     assert!(server.replica.snapshot_now().is_none(), "the disk still has the old history");
     server.step(Event::Zab(Input::Synced(*written)));
     assert_eq!(server.replica.snapshot_now().map(|image| image.zxid()), Some(*zxid));
-    let back = server.accept();
-    server.frames(back, [reconnect(session)]);
-    assert_eq!(server.take(back).len(), 41, "the snapshot has the session");
+    assert!(server.replica.service().tree.read(|tree| tree.sessions().is_empty()));
+    let back = server.client();
     server.frames(back, [read(1, Op::Exists, "/a", Watch::No), create(2, "/b", 0), create(3, "/b", 0)]);
     let frames = server.replies(back);
-    assert_eq!(frames.iter().map(|frame| frame.err).collect::<Vec<_>>(), [0, 0, -110]);
+    assert_eq!(frames.iter().map(|frame| frame.err).collect::<Vec<_>>(), [-101, 0, -110]);
     assert!(frames[1].zxid > zxid.0);
 }

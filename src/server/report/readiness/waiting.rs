@@ -46,7 +46,7 @@ pub(super) fn explain(waiting: &Waiting, id: ServerId, network_remedy: Option<&s
         Waiting::OnlyCopyDamaged => {
             let (cause, remedy) = (
                 "this disk is damaged, and has the only copy",
-                "stop this server, and run `quorate recover --end-sessions`",
+                "stop this server, and run `quorate recover`",
             );
             blocked(ConditionCode::DisksIncomplete, Explanation::new(cause, ": ", remedy))
         }
@@ -153,12 +153,12 @@ fn explain_recovery(own: OwnDisk, awaited: &Awaited, network_remedy: Option<&str
             format!("no voter has a complete disk with the latest txns ({})", describe(disks)),
             format!(
                 "Correct the cause in the logs, or accept the data that is left: stop server {best}, and run \
-                 `quorate recover --end-sessions` with its zoo.cfg or --container, and with the others in --admin"
+                 `quorate recover` with its zoo.cfg or --container, and with the others in --admin"
             ),
         ),
         Awaited::Data => (
             "no disk has data".to_owned(),
-            "Correct dataDir and dataLogDir, or run `quorate snapshot restore --end-sessions`".to_owned(),
+            "Correct dataDir and dataLogDir, or run `quorate snapshot restore`".to_owned(),
         ),
     };
     blocked(ConditionCode::DisksIncomplete, Explanation::new(format!("{own}: {rest}"), ". ", remedy))
@@ -200,7 +200,7 @@ mod tests {
         let Reason { kind, code, explanation } = explain(&awaiting(Awaited::Data), ServerId(1), None);
         let (cause, remedy) = (
             "too few disks are complete for a quorum: no disk has data",
-            "orrect dataDir and dataLogDir, or run `quorate snapshot restore --end-sessions`",
+            "orrect dataDir and dataLogDir, or run `quorate snapshot restore`",
         );
         assert_eq!((kind, explanation.to_string()), (ReasonCode::Blocked, format!("{cause}. C{remedy}")));
         assert_eq!(explanation.to_condition(code).to_string(), format!("{cause}; c{remedy}"));
