@@ -12,7 +12,8 @@ use crate::{Millis, Zxid};
 pub struct DigestRule {
     /// `syncLimit`: after this time between two txns, the leader has applied the first one.
     pub gap: Millis,
-    /// The txns after the first zxid and up to the second, whose digests are never wrong.
+    /// The txns after the first zxid and up to the second, whose digests are never wrong. If the first one ends an epoch,
+    /// a quorum has overruled that epoch's leader, and no earlier digest proves anything.
     pub strict: Option<(Zxid, Zxid)>,
 }
 
@@ -20,9 +21,18 @@ impl DigestRule {
     /// The rule by which every mismatch counts.
     pub const STRICT: DigestRule = DigestRule { gap: Millis(0), strict: Some((Zxid::NONE, Zxid(i64::MAX))) };
 
+    /// Returns whether the snapshot at `zxid` is known to be Quorate's. ZooKeeper's may have a part of the next txn, and
+    /// then contradicts its own digest.
+    pub fn is_snapshot_exact(self, zxid: Zxid) -> bool {
+        self != DigestRule::STRICT && self.is_proof(zxid, None)
+    }
+
     /// Returns whether a mismatch at `zxid` proves a wrong tree. It has `outlasted` the gap before that txn, if any.
     pub fn is_proof(self, zxid: Zxid, outlasted: Option<Millis>) -> bool {
-        self.strict.is_some_and(|(after, last)| after < zxid && zxid <= last)
-            || outlasted.is_some_and(|gap| gap >= self.gap)
+        match self.strict {
+            Some((after, last)) if after < zxid && zxid <= last => true,
+            Some((after, _)) if zxid <= after && after.counter() == Zxid::LAST_COUNTER => false,
+            Some(_) | None => outlasted.is_some_and(|gap| gap >= self.gap),
+        }
     }
 }

@@ -200,6 +200,8 @@ pub struct StateDecoder<T> {
     pub check: CheckTxn,
     pub apply: ApplyTxn<T>,
     pub verify: VerifyDigests<T>,
+    /// Whether a tree that was just read differs from the digest in its snapshot.
+    pub contradicts_digest: fn(&T) -> bool,
 }
 
 impl StateDecoder<ByteChunks> {
@@ -212,6 +214,7 @@ impl StateDecoder<ByteChunks> {
             check: |_, _| Ok(()),
             apply: |_, _, _, _| Ok(()),
             verify: |_, _, _| Ok(()),
+            contradicts_digest: |_| false,
         }
     }
 }

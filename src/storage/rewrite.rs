@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use super::disk::{Disk, exists, read_file, remove_file, replace_file, sync_dir};
 use super::error::Error;
 use super::layout::{Layout, NamedFile, list_logs, list_snapshots, snapshot_path};
-use super::set_aside::{CopyKind, SetAside};
+use super::set_aside::{self, CopyKind, SetAside};
 use super::snapshot::{SnapshotMeta, Snapshots};
 use crate::archive::{self, ArchiveLabel};
 use crate::log::{format, sync};
@@ -24,7 +24,7 @@ use crate::state::file::StateFile;
 use crate::state::record::StateRecord;
 use crate::state::source_record;
 use crate::undo_restore::refuse_unfinished;
-use quorate_base::{Compression, OldFiles, SnapshotBody, Zxid};
+use quorate_base::{Compression, DiskCondition, OldFiles, SnapshotBody, Zxid};
 
 /// The temporary name of a snapshot that will replace the history.
 const REPLACEMENT: &str = "quorate-replacement.tmp";
@@ -73,6 +73,11 @@ pub(super) fn replace(
     let disk = &*snapshots.disk;
     let dir = layout.snapshots();
     let compression = snapshots.compression;
+
+    // The first copy of a wrong tree stays, since it may be the right one. Further repairs must not fill the disk.
+    let is_repair = old == OldFiles::Superseded && state.condition() == DiskCondition::WrongTree;
+    let is_first_repair = is_repair && set_aside::copies(disk, layout, "replaced-")?.is_empty();
+    let old = if is_first_repair { OldFiles::Replaced } else { old };
 
     // The snapshot is written under a temporary name first. If that fails, the old history is untouched.
     let (replacement, meta) = (dir.join(REPLACEMENT), SnapshotMeta { zxid, digest, compression });

@@ -11,6 +11,7 @@
 
 pub(crate) mod bootstrap_vote;
 mod campaign;
+pub(crate) mod dispute;
 pub(crate) mod exclusions;
 pub(crate) mod peer_disks;
 pub(crate) mod reports;

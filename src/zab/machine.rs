@@ -376,6 +376,9 @@ impl Zab {
             if let Some(next) = self.on_report(from, &notification) {
                 return Some(next);
             }
+            if let Some(next) = self.on_reported_digest(from, &notification) {
+                return Some(next);
+            }
             if self.ctx.membership.is_voter(from) && from != self.ctx.id() {
                 self.ctx.search.exclusions.on_notification(from, &notification);
             }

@@ -155,7 +155,9 @@ impl World {
         let written = running.files.snapshot(&image, running.replica.log_state());
         let is_full = self.servers[process.slot.0].full_at.is_some();
         match written {
-            Err(err) if !(err.is_full() && is_full) => self.on_disk_error(process.slot, &err),
+            Err(err) if !(err.is_full() && is_full || image.is_corrupt()) => {
+                self.on_disk_error(process.slot, &err)
+            }
             // The server continues without the snapshot.
             Ok(()) | Err(_) => self.step(process, Event::SnapshotEnded),
         }

@@ -47,6 +47,7 @@ mod stops;
 mod tier;
 mod trace;
 mod traffic;
+mod tree_faults;
 mod wire;
 mod workload;
 mod world;

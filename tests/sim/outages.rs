@@ -10,9 +10,7 @@
 //!
 //! See also: recovery once all faults are over (`run`).
 
-use bytes::Bytes;
 use quorate_base::Write;
-use quorate_core::tree::Tree;
 use quorate_zab::effects::ServerState;
 
 use crate::faults::FaultKind;
@@ -22,17 +20,11 @@ use crate::network::Slot;
 use crate::observations::ServerSummary;
 use crate::queue::Micros;
 use crate::server::Server;
+use crate::tree_faults::{TREE_FAULTS, TreeFault};
 use crate::world::{Repair, SimEvent, World};
 
 /// Interval between two checks whether the ensemble serves.
 const CHECK_INTERVAL: Micros = Micros::of_ms(50);
-/// The node that differs in a wrong tree. No client reads it, and no txn changes it.
-const WRONG_NODE: &[u8] = b"\0\0\0\x0a/zookeeper";
-/// Offset of the lowest byte of the node's `ctime` in a snapshot, from the end of its path: after empty data,
-/// the ACL and two zxids.
-const CTIME_END: usize = 4 + 8 + 2 * 8 + 7;
-/// Txns that the epoch must have left when a tree is changed, so that one has a digest. Errors have none.
-const TXNS_LEFT_MIN: u32 = 16;
 
 /// A fault from which the ensemble must recover.
 #[derive(Clone, Copy, Debug)]
@@ -191,7 +183,7 @@ impl World {
     }
 
     /// Ends all other faults, so that trees can be changed once every member serves. This happens once in a
-    /// run, since a server that repeatedly gets wrong trees requests another only every ten minutes.
+    /// run, since a flipped bit may stay unnoticed until its end.
     pub fn prepare_wrong_trees(&mut self) {
         if self.steady_voters().is_some() && !self.invariants.digests.has_wrong_tree() {
             self.begin_outage(FaultKind::WrongTree, &[]);
@@ -199,29 +191,24 @@ impl World {
     }
 
     /// Changes the trees of the leader, of one follower or of all of them. Returns whether that was possible.
-    fn corrupt_trees(&mut self) -> bool {
+    pub fn corrupt_trees(&mut self) -> bool {
         let (Some(voters), Some(leader)) = (self.steady_voters(), self.leader()) else { return false };
         if !voters.contains(&leader) {
             return false;
         }
 
+        let fault = TREE_FAULTS[self.rng.below(TREE_FAULTS.len() as u64) as usize];
         let followers: Vec<Slot> = voters.into_iter().filter(|slot| *slot != leader).collect();
-        let (wrong, down): (&[Slot], Option<Slot>) = match self.rng.below(4) {
-            0 => (&[leader], None),
-            1 => (&followers[..1], None),
-            2 => (&followers, None),
-            _ => (&followers[..1], Some(followers[1])),
+        let (wrong, down): (&[Slot], Option<Slot>) = match self.rng.below(6) {
+            0 | 1 => (&[leader], None),
+            2 => (&followers[..1], None),
+            3 => (&followers, None),
+            4 => (&followers[..1], Some(followers[1])),
+            // A leader whose tree matches its digest would give it to the only follower, and the two are a quorum.
+            _ if fault == TreeFault::Diverged => return false,
+            _ => (&[leader], Some(followers[1])),
         };
-
-        // Txns that a leader has not applied refer to positions in its tree.
-        let has_applied = |slot: &Slot| {
-            let server = self.observed.server(*slot);
-            server.written.last() == server.delivered() && server.delivered().counter() > 0
-        };
-        // Only a later txn's digest shows the change, and it must come before an election. A wrong tree that wins replaces the
-        // right ones, which is a known limit of the server.
-        let proposed = self.observed.server(leader).written.last().counter();
-        if !wrong.iter().all(has_applied) || proposed > self.setup.epoch_txns_max - TXNS_LEFT_MIN {
+        if !wrong.iter().all(|slot| self.can_corrupt_tree(*slot)) {
             return false;
         }
 
@@ -230,26 +217,8 @@ impl World {
             self.crash(slot, Crash::Kill);
             self.queue.after(Micros(self.setup.tick.0 * 6), SimEvent::Repair(Repair::Start(slot)));
         }
-        wrong.iter().for_each(|slot| self.corrupt_tree(*slot));
+        wrong.iter().for_each(|slot| self.corrupt_tree(*slot, fault));
         true
-    }
-
-    /// Changes one byte of a tree in memory.
-    pub fn corrupt_tree(&mut self, slot: Slot) {
-        let Some(running) = &self.servers[slot.0].running else { return };
-        let delta = running.replica.service().tree.write(|tree| {
-            let mut body = tree.image().to_body().to_vec();
-            let at = body.windows(WRONG_NODE.len()).position(|bytes| bytes == WRONG_NODE);
-            body[at.expect("every tree has this node") + WRONG_NODE.len() + CTIME_END] ^= 1;
-            let mut wrong =
-                Tree::from_body(tree.zxid(), Bytes::from(body), None).expect("only a time was changed");
-            wrong.begin_epoch(tree.last_processed().epoch());
-            let delta = wrong.digest().wrapping_sub(tree.digest());
-            *tree = wrong;
-            delta
-        });
-        assert!(delta != 0, "the digest does not notice the change");
-        self.invariants.digests.on_wrong_tree(slot, delta);
     }
 
     /// Returns whether every process of a member serves, with the right tree.

@@ -23,6 +23,7 @@ use crate::tree::{
 use quorate_base::{DiskCondition, Now};
 use quorate_zab::ServerState;
 use quorate_zab::packet::Proposal;
+use quorate_zab::vote::TreeDigest;
 
 /// Number of txns that are applied under one write lock of the tree. Connections read in between, and wait for at most
 /// a few dozen microseconds.
@@ -201,6 +202,20 @@ impl Replica {
         self.zab.disk_condition() == DiskCondition::WrongTree
     }
 
+    /// Returns whether the nodes contradict the tree's own digest. The files have none of that corruption, so the process
+    /// must restart before it handles another event.
+    pub fn needs_restart(&self) -> bool {
+        self.needs_restart
+    }
+
+    /// Adds `delta` to the digests of a leader's next txns. For simulations of corrupt memory.
+    #[doc(hidden)]
+    pub fn shift_proposed_digest(&mut self, delta: u64) {
+        if let ServingRole::Leading(leading) = &mut self.role {
+            leading.shift_digest(delta);
+        }
+    }
+
     /// Restores this server's membership in `/zookeeper/config` after a reconfig of its former source was applied. That
     /// reconfig is in the log, but older than the membership, whose version is the start of an epoch.
     fn restore_config(&mut self, now: Now, applied: &[PendingTxn]) {
@@ -238,8 +253,23 @@ impl Replica {
         self.drop_client_if_moved(*origin, txn);
         self.mark_if_superseded(txn);
 
-        if applied.raises_doubt || applied.mismatch.is_some() {
+        if (applied.raises_doubt || applied.mismatch.is_some()) && !self.needs_restart {
             self.on_digest_mismatch(now, applied);
+        }
+    }
+
+    /// Checks the nodes against the tree's own digest. This reads all of them, so it is only for a server that does not serve.
+    pub(super) fn verify_tree(&mut self) {
+        self.needs_restart |= self.committed_tree(Tree::image).write_body(&mut std::io::sink()).is_err();
+    }
+
+    /// Finds out whether this tree or the txn's digest is wrong. No quorum is needed to overrule corrupt nodes.
+    fn dispute_digest(&mut self, now: Now, digest: TreeDigest) {
+        self.verify_tree();
+        if !self.needs_restart {
+            // If the tree is confirmed, later starts should not have to replay the wrong digests.
+            self.snapshots.require_after(self.zab.last_logged());
+            self.zab.dispute_digest(now, digest);
         }
     }
 
@@ -251,7 +281,11 @@ impl Replica {
             Some(DigestMismatch { expected, found, .. }) => {
                 error!(%zxid, expected, found, "tree digest mismatch");
                 self.revoke_lease();
-                self.zab.on_digest_mismatch(now);
+                if self.zab.can_dispute(zxid) && self.zab.disk_condition().is_complete() {
+                    self.dispute_digest(now, TreeDigest { zxid, digest: found });
+                } else {
+                    self.zab.on_digest_mismatch(now);
+                }
             }
             None if applied.raises_doubt => {
                 if let Some(suppressed) = self.digest_warnings.record(now.mono) {

@@ -67,6 +67,7 @@ pub struct Replica {
     pub(super) received_snapshot: Option<ReceivedSnapshot>,
     transfer: Transfer,
     has_backlog: bool,
+    pub(super) needs_restart: bool,
 }
 
 /// The client of this server that waits for a txn.
@@ -230,6 +231,12 @@ impl Replica {
     }
 
     fn on_tick(&mut self, now: Now) {
+        // Copies of the tree are verified in other threads.
+        self.needs_restart |= self.committed_tree(Tree::is_corrupt);
+        if self.zab.take_doubt() {
+            self.verify_tree();
+        }
+
         let was_at_rest = self.zab.is_at_rest();
         self.zab.step(now, Input::Tick);
         if self.zab.is_at_rest() && !was_at_rest {

@@ -159,6 +159,12 @@ impl OutstandingChanges {
         self.digest
     }
 
+    /// Adds `delta` to the digest, as the overwriting of a corrupt node does.
+    pub fn shift_digest(&mut self, delta: u64) {
+        self.digest = self.digest.wrapping_add(delta);
+        self.digest_before = self.digest_before.wrapping_add(delta);
+    }
+
     /// Returns the outstanding state of a path: `Some(None)` if it will be deleted.
     fn get(&self, path: &str) -> Option<Option<&NodeState>> {
         let index = self.find(hash_of(path), path)?;

@@ -29,14 +29,25 @@ impl Tree {
         txns.iter().try_for_each(|(zxid, txn)| copy.apply_logged(*zxid, txn.clone(), rule))
     }
 
+    /// Returns the first txn of the log that proves this tree wrong, and the tree's digest after it. `txns` are those that
+    /// the start has not applied.
+    pub fn first_contradiction(&self, txns: &[(Zxid, Bytes)], rule: DigestRule) -> Option<(Zxid, u64)> {
+        let mut copy = self.clone();
+        let _ = txns.iter().try_for_each(|(zxid, txn)| copy.apply_logged(*zxid, txn.clone(), rule));
+        copy.apply_state.mismatches.first_proof
+    }
+
     /// Applies a txn of the log. An error describes a digest that proves the tree wrong.
     pub(super) fn apply_logged(&mut self, zxid: Zxid, txn: Bytes, rule: DigestRule) -> Result<(), String> {
         let txn = Txn::decode(txn).map_err(|error| format!("the txn {zxid} cannot be decoded: {error}"))?;
         self.repack_during_replay();
         match self.apply(&txn).mismatch.filter(|mismatch| rule.is_proof(zxid, mismatch.outlasted)) {
-            Some(DigestMismatch { found, expected, .. }) => Err(format!(
-                "tree digest mismatch after txn {zxid}: found {found:#x}, expected {expected:#x}"
-            )),
+            Some(DigestMismatch { found, expected, .. }) => {
+                self.apply_state.mismatches.first_proof.get_or_insert((zxid, found));
+                Err(format!(
+                    "tree digest mismatch after txn {zxid}: found {found:#x}, expected {expected:#x}"
+                ))
+            }
             None => Ok(()),
         }
     }

@@ -6,6 +6,7 @@ mod changes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 pub(super) use self::changes::NewChild;
 use super::apply::ApplyState;
@@ -55,6 +56,8 @@ pub struct Tree {
     pub(super) freed_bytes: u64,
     pub(super) in_doubt: bool,
     pub(super) mismatch_count: u64,
+    /// Set by an image whose nodes contradict its digest, in the thread that writes it.
+    pub(super) is_corrupt: Arc<AtomicBool>,
     size_bytes: u64,
     /// A reusable buffer for packing nodes.
     node_buffer: Vec<u8>,
@@ -119,6 +122,7 @@ impl Tree {
             freed_bytes: 0,
             in_doubt: false,
             mismatch_count: 0,
+            is_corrupt: Arc::default(),
             size_bytes: 0,
             node_buffer: Vec::new(),
         }

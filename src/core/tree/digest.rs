@@ -37,14 +37,48 @@ fn part(path: &str, prefix: u32, stat: &StatPersisted) -> u32 {
         return 0;
     }
 
-    // The order of the fields is that of ZooKeeper's digest, not that of a stored stat. The CRC continues from
-    // `prefix`.
-    let mut record = FixedRecord::<60>::default();
-    record.i64(stat.czxid.0).i64(stat.mzxid.0).i64(stat.pzxid.0).i64(stat.ctime).i64(stat.mtime);
-    record.i32(stat.version).i32(stat.cversion).i32(stat.aversion).i64(stat.ephemeral_owner);
+    // The CRC continues from `prefix`.
+    let mut record = FixedRecord::default();
+    encode_stat(stat, &mut record);
     let mut hasher = Hasher::new_with_initial(prefix);
     hasher.update(record.bytes());
     hasher.finalize()
+}
+
+/// Encodes a stat in the order of ZooKeeper's digest, which is not that of a stored stat.
+#[inline(always)]
+fn encode_stat(stat: &StatPersisted, record: &mut FixedRecord<60>) {
+    record.i64(stat.czxid.0).i64(stat.mzxid.0).i64(stat.pzxid.0).i64(stat.ctime).i64(stat.mtime);
+    record.i32(stat.version).i32(stat.cversion).i32(stat.aversion).i64(stat.ephemeral_owner);
+}
+
+/// The digest of the nodes that are copied, computed from their bytes instead of their stored checksums.
+#[derive(Default)]
+pub(super) struct ContentDigest {
+    pub sum: u64,
+    /// Never updated. Cloning it saves the detection of the processor's features.
+    hasher: Hasher,
+    buffer: Vec<u8>,
+}
+
+impl ContentDigest {
+    /// Adds a node. The root has the empty path.
+    pub fn add(&mut self, path: &[u8], data: Option<&[u8]>, stat: &StatPersisted) {
+        if path.starts_with(b"/zookeeper/") {
+            return;
+        }
+        let mut record = FixedRecord::default();
+        encode_stat(stat, &mut record);
+
+        // The CRC is much faster for one long input than for three short ones.
+        self.buffer.clear();
+        self.buffer.extend_from_slice(path);
+        self.buffer.extend_from_slice(data.unwrap_or_default());
+        self.buffer.extend_from_slice(record.bytes());
+        let mut hasher = self.hasher.clone();
+        hasher.update(&self.buffer);
+        self.sum = self.sum.wrapping_add(u64::from(hasher.finalize()));
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -28,6 +28,8 @@ pub(super) struct MismatchRecord {
     known_count: u64,
     /// The last txn whose mismatch was no known error; 0 for none.
     last_unexplained: Zxid,
+    /// The first txn of a replayed log that proves the tree wrong, and the tree's digest after it.
+    pub(super) first_proof: Option<(Zxid, u64)>,
 }
 
 /// Consecutive digests that differ.

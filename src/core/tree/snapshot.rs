@@ -4,7 +4,8 @@
 //! * creating an image copies one pointer per 16,384 nodes and the list of sessions; later changes of the tree do not
 //!   affect it;
 //! * an image needs additional memory only for nodes that are changed while it exists;
-//! * parents are written before their children.
+//! * parents are written before their children;
+//! * a body whose nodes contradict the digest gets no end marker, so no reader accepts it.
 //!
 //! See also: files, seals and the sections after the end marker (`storage`).
 
@@ -13,11 +14,13 @@ pub(super) mod loader;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 
 use self::loader::TreeLoader;
 use super::data_tree::{ROOT, Tree};
+use super::digest::ContentDigest;
 use super::node::Node;
 use super::paths::path_by;
 use super::tables::acl_table::{Entry, OPEN};
@@ -41,6 +44,7 @@ pub struct TreeSnapshot {
 pub(super) struct View {
     zxid: Zxid,
     digest: u64,
+    is_corrupt: Arc<AtomicBool>,
     sessions: Vec<(SessionId, i32)>,
     pub acls: Frozen<Entry>,
     pub nodes: Frozen<Node>,
@@ -71,20 +75,33 @@ impl TreeSnapshot {
         self.view.digest
     }
 
-    /// Writes the snapshot's body in chunks, without holding a lock.
+    /// Returns whether a copy of this image's tree has failed its verification.
+    pub fn is_corrupt(&self) -> bool {
+        self.view.is_corrupt.load(Ordering::Relaxed)
+    }
+
+    /// Writes the snapshot's body in chunks, without holding a lock. If the nodes contradict the digest, it fails and marks
+    /// the tree as [corrupt](Tree::is_corrupt).
     pub fn write_body(&self, out: &mut dyn io::Write) -> io::Result<()> {
         let mut writer = Writer::new();
         self.encode_sessions(&mut writer);
         self.encode_acls(&mut writer, out)?;
-        self.encode_nodes(&mut writer, out)?;
+        let (found, expected) = (self.encode_nodes(&mut writer, out)?, self.digest());
+        if found != expected {
+            self.view.is_corrupt.store(true, Ordering::Relaxed);
+            return Err(io::Error::other(format!(
+                "the tree is corrupt in memory: its nodes have the digest {found:#x} instead of {expected:#x}"
+            )));
+        }
+
         writer.string(END);
         out.write_all(&writer.bytes)
     }
 
-    /// Returns the snapshot's body in memory.
+    /// Returns the snapshot's body in memory, for a tree that was just built. Panics if it is corrupt.
     pub fn to_body(&self) -> Bytes {
         let mut body = Vec::new();
-        self.write_body(&mut body).expect("writing to memory cannot fail");
+        self.write_body(&mut body).expect("a new tree matches its digest");
         Bytes::from(body)
     }
 
@@ -109,7 +126,9 @@ impl TreeSnapshot {
         Ok(())
     }
 
-    fn encode_nodes(&self, writer: &mut Writer, out: &mut dyn io::Write) -> io::Result<()> {
+    /// Returns the digest of the nodes as they were written.
+    fn encode_nodes(&self, writer: &mut Writer, out: &mut dyn io::Write) -> io::Result<u64> {
+        let mut digest = ContentDigest::default();
         let nodes = &self.view.nodes;
         let mut done = vec![false; nodes.end() as usize];
         let mut waiting = Vec::new();
@@ -124,15 +143,22 @@ impl TreeSnapshot {
                 number = self.node(number).parent();
             }
             while let Some(number) = waiting.pop() {
-                self.encode_node(number, &mut parent_path, writer);
+                self.encode_node(number, &mut parent_path, writer, &mut digest);
                 flush_if_full(writer, out)?;
             }
         }
-        Ok(())
+        Ok(digest.sum)
     }
 
-    fn encode_node(&self, number: u32, parent_path: &mut ParentPath, writer: &mut Writer) {
+    fn encode_node(
+        &self,
+        number: u32,
+        parent_path: &mut ParentPath,
+        writer: &mut Writer,
+        digest: &mut ContentDigest,
+    ) {
         let (parts, stat) = self.node(number).unpack();
+        let path_start = writer.bytes.len() + size_of::<i32>();
 
         // The root has the empty path, since `/` is the end marker.
         if number == ROOT {
@@ -143,6 +169,7 @@ impl TreeSnapshot {
             writer.count(base.len() + 1 + parts.name.len());
             writer.raw(base.as_bytes()).u8(b'/').raw(parts.name);
         }
+        digest.add(&writer.bytes[path_start..], parts.data, &stat);
 
         let acl = self.view.acls.at(parts.acl).expect("a node's list is in the same view");
         writer.buffer(parts.data).i64(acl.id);
@@ -185,11 +212,23 @@ impl Tree {
             view: Arc::new(View {
                 zxid: self.zxid,
                 digest: self.digest,
+                is_corrupt: Arc::clone(&self.is_corrupt),
                 sessions: self.sessions.iter().map(|(session, timeout_ms)| (*session, *timeout_ms)).collect(),
                 acls: self.acls.freeze(),
                 nodes: self.nodes.freeze(),
             }),
         }
+    }
+
+    /// Returns whether a copy has shown that the nodes contradict the digest, as after a flipped bit.
+    pub fn is_corrupt(&self) -> bool {
+        self.is_corrupt.load(Ordering::Relaxed)
+    }
+
+    /// Adds `delta` to the digest, which then contradicts the nodes. For simulations of corrupt memory.
+    #[doc(hidden)]
+    pub fn shift_digest(&mut self, delta: u64) {
+        self.digest = self.digest.wrapping_add(delta);
     }
 
     /// Returns the functions that decode snapshots and txns when a server starts.
@@ -210,6 +249,7 @@ impl Tree {
             check: Txn::check,
             apply: Tree::apply_logged,
             verify: Tree::verify,
+            contradicts_digest: Tree::is_digest_unverified,
         }
     }
 

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use crate::clock;
 use crate::monitors::stage_timer::StageTimer;
@@ -177,6 +177,14 @@ impl Driver {
             for effect in self.replica.step(now, event) {
                 self.executor.perform(effect);
             }
+            if self.replica.needs_restart() {
+                error!(
+                    "the tree is corrupt in memory; restarting to rebuild it from this server's files. Test this \
+                     machine's memory"
+                );
+                crate::exit::re_exec();
+            }
+
             // After each event, since the next one may start a periodic snapshot.
             if !self.snapshot_requests.is_empty() {
                 self.start_requested_snapshot();

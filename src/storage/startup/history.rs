@@ -147,7 +147,7 @@ fn try_snapshot<T>(
         let send_log = move || read_log(&mut |txns| drop(sender.send(txns)));
         let reader = thread::Builder::new().name("replay".to_owned()).spawn_scoped(scope, send_log);
 
-        let mut read = timed(|| read_snapshot(disk, file, contents));
+        let mut read = timed(|| read_snapshot(disk, file, contents, limits.digests));
         let mut take = |txns| {
             if let Ok(Ok((snapshot, _))) = &mut read.0 {
                 window.extend(txns, &mut snapshot.body);
@@ -223,6 +223,7 @@ fn read_snapshot<T>(
     disk: &dyn Disk,
     file: &NamedFile,
     contents: &StateDecoder<T>,
+    rule: DigestRule,
 ) -> Result<Result<(RecoveredSnapshot<T>, Sections), String>, Error> {
     // The file is read twice. Only its end has the checksum, and a damaged length could make the decoder wait for
     // gigabytes.
@@ -237,5 +238,8 @@ fn read_snapshot<T>(
     let decoded = snapshot::stream_body(disk, file, &sections, |body| {
         (contents.read)(RecoveredSnapshot { zxid, body, digest })
     })?;
+    if rule.is_snapshot_exact(zxid) && decoded.as_ref().is_ok_and(contents.contradicts_digest) {
+        return Ok(Err("its nodes contradict its digest".to_owned()));
+    }
     Ok(decoded.map(|body| (RecoveredSnapshot { zxid, body, digest }, sections)))
 }

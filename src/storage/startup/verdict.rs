@@ -90,9 +90,16 @@ impl<T> Verdict<T> {
         let reached = if damage.is_some() { reached(disk, &evidence, &history) } else { Zxid::ZERO };
         epochs.accepted = epochs.accepted.max(reached.epoch().min(Epoch::MAX));
 
+        // A quorum may confirm a wrong tree that has a `quorate_after`, which makes its disk complete.
+        let may_lack_txns = condition == Some(DiskCondition::WrongTree)
+            && !matches!(evidence.state.condition, DiskCondition::Complete | DiskCondition::WrongTree);
         let state = DiskState {
             condition: condition.unwrap_or(evidence.state.condition),
-            quorate_after: quorate_after(options, &evidence, history.end()),
+            quorate_after: if may_lack_txns {
+                None
+            } else {
+                quorate_after(options, &evidence, history.end())
+            },
             standalone_after: standalone_mark::load(disk, layout, history.end())?
                 .or(evidence.state.standalone_after),
             ..evidence.state.clone()

@@ -11,7 +11,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use quorate_base::{Fingerprint, Lineage, Zxid};
 use quorate_client::connect_string::ConnectString;
 use quorate_core::tree::{LostAclWarning, Tree};
@@ -181,8 +181,16 @@ impl NewBackup {
         let loaded = load_checked(&self.whole.0)?;
         let mut missing = MissingAcls::of(&loaded.tree);
 
-        // A snapshot of Quorate is exact, so the server does not have these ACLs either.
         let port = sources.ports.iter().find(|port| port.host == host).context("no admin port")?;
+
+        // Only ZooKeeper's snapshots are fuzzy.
+        if loaded.tree.is_digest_unverified() && port.member().await.is_some() {
+            bail!(
+                "the snapshot of {host} contradicts its digest; restart that server, and test its machine's memory"
+            );
+        }
+
+        // A snapshot of Quorate is exact, so the server does not have these ACLs either.
         if missing.is_complete() || port.member().await.is_some() {
             return self.finish(loaded, lineage);
         }

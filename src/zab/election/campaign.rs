@@ -215,8 +215,8 @@ impl Campaign {
         let vote = ballot.vote;
         let is_me = vote.leader == ctx.id();
 
-        // After failures to join this leader, the replies to a later vote count.
-        if let Some(until) = ctx.search.pause_end(ctx.now(), vote.leader) {
+        // After failures to join this leader, or a dispute about its digest, the replies to a later vote count.
+        if let Some(until) = ctx.search.pause_end(ctx.now(), vote.leader).max(ctx.dispute_end()) {
             self.resend_at = self.resend_at.min(until);
             return None;
         }

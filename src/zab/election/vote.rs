@@ -7,6 +7,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
+pub use super::dispute::TreeDigest;
 use quorate_base::wire::{DecodeError, Reader, Writer};
 use quorate_base::{
     Address, Ancestors, DiskCondition, DiskSummary, EnsembleConfig, Epoch, Lineage, ServerId, Zxid,
@@ -73,6 +74,8 @@ pub struct PeerReport {
     pub ensemble_id: Option<String>,
     /// The text of a membership that is proposed but not committed.
     pub proposed: Option<String>,
+    /// The sender's tree, if it contradicts the digest in a txn.
+    pub disputed: Option<TreeDigest>,
 }
 
 /// The relationship of a notification's sender to the ensemble in its configuration.
@@ -306,6 +309,7 @@ impl PeerReport {
         out.string(&condition.to_string()).i64(raw_epoch(epoch)).i64(last.0);
         out.buffer(lineage.as_deref().map(str::as_bytes)).buffer(self.proposed.as_deref().map(str::as_bytes));
         out.buffer(self.ensemble_id.as_deref().map(str::as_bytes)).string(&self.ancestors.to_string());
+        self.disputed.iter().for_each(|disputed| disputed.encode(out));
     }
 
     fn decode(reader: &mut Reader) -> Option<PeerReport> {
@@ -322,14 +326,8 @@ impl PeerReport {
         let proposed = reader.string("proposed membership").ok()?;
         let ensemble_id = reader.string("ensemble id").ok()?;
         let ancestors = reader.string("ancestors").ok()?.and_then(|text| Ancestors::parse(&text));
-        Some(PeerReport {
-            role,
-            disk,
-            lineage,
-            ancestors: ancestors.unwrap_or_default(),
-            ensemble_id,
-            proposed,
-        })
+        let (ancestors, disputed) = (ancestors.unwrap_or_default(), TreeDigest::decode(reader));
+        Some(PeerReport { role, disk, lineage, ancestors, ensemble_id, proposed, disputed })
     }
 }
 
@@ -469,7 +467,8 @@ mod tests {
         parts.prop_map(|(role, (condition, epoch, last), lineage, ensemble_id, proposed)| {
             let (history, ancestors) = (lineage.map(|it| it.id), Ancestors::default().of_successor(lineage));
             let disk = DiskSummary { condition, epoch: Epoch(epoch), last: Zxid(last), history };
-            Box::new(PeerReport { role, disk, lineage, ancestors, ensemble_id, proposed })
+            let disputed = history.map(|id| TreeDigest { zxid: Zxid(last), digest: id.0 });
+            Box::new(PeerReport { role, disk, lineage, ancestors, ensemble_id, proposed, disputed })
         })
     }
 

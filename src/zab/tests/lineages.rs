@@ -33,7 +33,15 @@ pub(super) fn disk_of_lineage_1(condition: DiskCondition) -> Disk {
 pub(super) fn report(condition: DiskCondition, epoch: Epoch, lineage: Option<Lineage>) -> PeerReport {
     let disk = DiskSummary { condition, epoch, last: Zxid::ZERO, history: lineage.map(|it| it.id) };
     let ancestors = Ancestors::default();
-    PeerReport { role: PeerRole::Member, disk, lineage, ancestors, ensemble_id: None, proposed: None }
+    PeerReport {
+        role: PeerRole::Member,
+        disk,
+        lineage,
+        ancestors,
+        ensemble_id: None,
+        proposed: None,
+        disputed: None,
+    }
 }
 
 #[test]
@@ -93,7 +101,7 @@ fn snapshot_archives_only_files_that_its_history_continues() {
         (DiskCondition::Complete, Some(lineage(2, recovered_at(zxid(1)))), OldFiles::Replaced),
         (DiskCondition::Complete, other, OldFiles::Replaced),
         (DiskCondition::Complete, None, OldFiles::Superseded),
-        (DiskCondition::WrongTree, same, OldFiles::Replaced),
+        (DiskCondition::WrongTree, same, OldFiles::Superseded),
         (DiskCondition::Damaged, same, OldFiles::Damaged),
     ] {
         let mut solo = Solo::on_disk(ensemble(&[1, 2, 3], &[]), disk_of_lineage_1(condition));

@@ -23,6 +23,8 @@ pub struct Digests {
     wrong: BTreeMap<Slot, u64>,
     /// The changes that faults have made to trees.
     changes: BTreeSet<u64>,
+    /// The servers whose trees they have changed.
+    changed: BTreeSet<Slot>,
 }
 
 impl Digests {
@@ -31,6 +33,12 @@ impl Digests {
         let wrong = self.wrong.entry(slot).or_default();
         *wrong = wrong.wrapping_add(delta);
         self.changes.insert(*wrong);
+        self.changed.insert(slot);
+    }
+
+    /// Returns whether a fault has ever changed this server's tree.
+    pub fn was_changed(&self, slot: Slot) -> bool {
+        self.changed.contains(&slot)
     }
 
     /// Returns whether a fault has ever changed a tree.

@@ -19,7 +19,8 @@ use crate::replica::snapshot_scheduler::SnapshotScheduler;
 use crate::session::ids::SessionIds;
 use crate::session::{LocalSessions, SessionMode};
 use crate::tree::Tree;
-use quorate_base::{DiskCondition, Epoch, LogThrottle, Millis, Now, Recovered, Zxid};
+use quorate_base::{DigestRule, DiskCondition, Epoch, LogThrottle, Millis, Now, Recovered, Zxid};
+use quorate_zab::vote::TreeDigest;
 use quorate_zab::{Reconfig, Standing, Zab, ZabRecovered};
 
 impl Replica {
@@ -50,6 +51,7 @@ impl Replica {
             recovered.state.condition = DiskCondition::Damaged;
         }
 
+        let disputed = disputed_digest(&tree, &recovered);
         let zab_recovered = ZabRecovered {
             epochs: recovered.epochs,
             state: recovered.state,
@@ -62,6 +64,9 @@ impl Replica {
         let mut zab = Zab::new(now, settings.zab.clone(), current, proposed, zab_recovered, seed);
         zab.set_configured_members(&settings.ensemble);
         zab.set_memory_limit(settings.memory.limit_bytes);
+        if let Some(digest) = disputed.filter(|digest| zab.can_dispute(digest.zxid)) {
+            zab.dispute_digest(now, digest);
+        }
 
         let mut written = Namespaces::default();
 
@@ -99,6 +104,7 @@ impl Replica {
             received_snapshot: None,
             transfer: Transfer::default(),
             has_backlog: false,
+            needs_restart: false,
         })
     }
 }
@@ -126,6 +132,17 @@ fn tree_of(recovered: &mut Recovered<Tree>, source: MembershipSource) -> Result<
         }
         Some(_) | None => Ok((tree, zxid)),
     }
+}
+
+/// Returns the digest with which a wrong tree contradicts its log, since a quorum may have the same one.
+fn disputed_digest(tree: &Tree, recovered: &Recovered<Tree>) -> Option<TreeDigest> {
+    if recovered.state.condition != DiskCondition::WrongTree {
+        return None;
+    }
+    let strict = Some((recovered.state.quorate_after?, Zxid(i64::MAX)));
+    let (zxid, digest) =
+        tree.first_contradiction(&recovered.txns, DigestRule { gap: Millis(u64::MAX), strict })?;
+    Some(TreeDigest { zxid, digest })
 }
 
 fn schedule_snapshots(

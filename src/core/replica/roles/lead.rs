@@ -136,6 +136,11 @@ impl Leading {
         }
     }
 
+    /// See [`OutstandingChanges::shift_digest`].
+    pub fn shift_digest(&mut self, delta: u64) {
+        self.in_flight.shift_digest(delta);
+    }
+
     /// Removes applied txns from the outstanding changes, and closed sessions from the tracker.
     pub fn on_applied(&mut self, applied: &[ApplyResult]) {
         if let Some(last) = applied.last() {

@@ -15,6 +15,17 @@ fn fresh_tree_snapshot_matches_zookeeper() {
     assert_eq!(read.image().to_body(), tree.image().to_body());
 }
 
+#[test]
+fn copy_of_a_corrupt_tree_fails_and_cannot_be_loaded() {
+    let mut tree = Tree::new();
+    tree.shift_digest(1);
+    let mut written = Vec::new();
+    assert!(!tree.is_corrupt());
+    assert!(tree.image().write_body(&mut written).is_err());
+    assert!(tree.is_corrupt());
+    assert!(Tree::from_body(Zxid::ZERO, Bytes::from(written), None).is_err());
+}
+
 fn body(acl_id: i64, paths: &[&str]) -> Bytes {
     let mut writer = Writer::new();
     writer.count(0).count(0);

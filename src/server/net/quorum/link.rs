@@ -435,8 +435,9 @@ async fn write_snapshot(writer: &LinkWriter, image: TreeSnapshot, stats: &LinkSt
         writer.half.write_all(&mut chunk).await?;
     }
 
+    producer.await.map_err(io::Error::other)??;
     info!(peer = %stats.peer_name(), sent_bytes, "snapshot sent");
-    producer.await.map_err(io::Error::other)?
+    Ok(())
 }
 
 /// Sends everything that is written to it in chunks. Blocks while the channel is full.

@@ -73,7 +73,10 @@ impl EffectExecutor {
                 Err(Error::HistoryReplaced { .. }) => {
                     info!(%zxid, "snapshot dropped: data replaced")
                 }
-                Err(error) if requester.is_some() => warn!(%zxid, %error, "snapshot failed"),
+                // The event loop reacts to a corrupt tree.
+                Err(error) if requester.is_some() || image.is_corrupt() => {
+                    warn!(%zxid, %error, "snapshot failed")
+                }
                 Err(error) if error.is_full() => {
                     warn!(%zxid, %error, "no disk space for a snapshot; the log continues without it")
                 }

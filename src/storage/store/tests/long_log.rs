@@ -32,6 +32,7 @@ fn contents() -> StateDecoder<Vec<i64>> {
             Ok(())
         },
         verify: |_, _, _| Ok(()),
+        contradicts_digest: |_| false,
     }
 }
 

@@ -224,6 +224,23 @@ fn wrong_tree_is_reported_or_refused() {
 }
 
 #[test]
+fn snapshot_that_contradicts_its_digest_is_skipped_unless_zookeeper_may_have_written_it() {
+    let base = |disk: SimDisk| {
+        let contents = StateDecoder {
+            empty: Bytes::new(),
+            read: |snapshot| Ok(snapshot.zxid),
+            check: |_, _| Ok(()),
+            apply: |_, _, _, _| Ok(()),
+            verify: |_, _, _| Ok(()),
+            contradicts_digest: |zxid| *zxid == Zxid(4),
+        };
+        Store::open(Arc::new(disk), layout(), options(), &contents).unwrap().1.snapshot.unwrap().zxid
+    };
+    assert_eq!(base(written()), Zxid::ZERO);
+    assert_eq!(base(without_state(written())), Zxid(4));
+}
+
+#[test]
 fn digests_are_strict_for_txns_that_quorate_has_logged_and_after_a_fix() {
     let is_refused = |disk: &SimDisk| {
         let verify = |_: Option<&_>, txns: &[(Zxid, Bytes)], rule: quorate_base::DigestRule| {

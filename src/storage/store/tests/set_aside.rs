@@ -36,6 +36,19 @@ fn deleted_files_and_the_empty_tree_leave_no_copy() {
 }
 
 #[test]
+fn repeated_repairs_of_a_wrong_tree_keep_three_copies_across_restarts() {
+    let disk = written();
+    for zxid in [100, 200, 300, 400, 500] {
+        let (mut store, _) = open_with(&disk, member()).unwrap();
+        let (wrong, complete) =
+            (set_condition(DiskCondition::WrongTree), set_condition(DiskCondition::Complete));
+        perform(&mut store, [wrong, replace(zxid, OldFiles::Superseded), complete]).unwrap();
+    }
+    assert_eq!(kept(&disk, "replaced-1.log").len(), 2, "the first copy has the original files");
+    assert_eq!((kept(&disk, "replaced-2").len(), kept(&disk, "superseded-").len()), (0, 2));
+}
+
+#[test]
 fn two_superseded_copies_with_the_most_data_stay() {
     let disk = written();
     let (mut store, _) = open(&disk);
