@@ -309,14 +309,17 @@ fn member_and_standby_keep_an_applied_txn_that_an_older_disk_has_lost() {
     drop(servers);
     revert_disk(reverted);
 
-    // After so many txns the leader sends a snapshot above the lost one.
-    let _servers = members.start(&[0, 1]);
+    // A start keeps only the last MiB of its log in memory, so the leader sends a snapshot above the lost txn.
+    let servers = members.start(&[0, 1]);
     let mut writer = Client::connect(members.port(0));
-    assert_eq!(writer.set("/node", b"later"), 0);
-    writer.begin_creates("/later-", 700);
-    assert_eq!(writer.wait_for_replies(700), [0; 700]);
-    let returned = members.start(&[2]);
-    assert!(returned[0].has_error("set aside as replaced-N") && !returned[0].has_logged("goes back below"));
+    (0..6).for_each(|_| assert_eq!(writer.set("/node", &vec![0; 500_000]), 0));
+    members.sync(&[0, 1]);
+    drop(servers);
+    let _servers = members.start(&[0, 1]);
+    let mut returned = members.0.spawn(2, "", &[]);
+    returned.wait_for("set aside as replaced-N");
+    assert!(!returned.has_logged("goes back below"), "the leader has not sent a later snapshot");
+    returned.wait_until_serving();
     until("the member has the condition", || members.reports_dropped_txns(2));
     let names = keeper.names("data/version-2").into_iter().filter(|name| name.starts_with("replaced-"));
     let files = Vec::from_iter(names.map(|name| keeper.path("data/version-2").join(name)));
