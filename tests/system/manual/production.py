@@ -216,6 +216,18 @@ class DeployedProduction(Production):
         Guide("../migrate/new-servers", self.desk).run("deploy --start")
 
 
+def restore_copies(prod, guide):
+    """Takes the steps of the manual for stopped members whose disks are older copies."""
+    first, *others = prod.members
+    guide.run("--force --config " + CONFIG, "copy.gz holds", on=first)
+    guide.run(">epoch", on=first)
+    for host in others:
+        host.run(f"cp {first.directory}/copy.gz {first.directory}/epoch .")
+    for host in prod.members:
+        guide.run('"$(cat epoch)"', "lineage: ", on=host)
+    systemctl("start", *prod.members)
+
+
 def systemctl(action, *hosts):
     for host in hosts:
         host.run(f"sudo systemctl {action} quorate")

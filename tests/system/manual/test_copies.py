@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from system.kit.client import OK, Client
 from system.kit.clock import until
 from system.manual.procedures import give_votes
-from system.manual.production import CONFIG, DATA, Guide, Production, systemctl
+from system.manual.production import CONFIG, DATA, Guide, Production, restore_copies, systemctl
 
 BUNDLE = "prod/admin/apps/shop"
 START_OF_2026 = 1_767_225_600
@@ -28,15 +28,15 @@ def test_restored_copies_continue_above_all_earlier_zxids(network):
     for _ in range(2):
         old = write_in_later_epoch(prod)
         put_in_place(prod, "atomic")
-        restore(prod, guide)
+        restore_copies(prod, guide)
         check(prod, holder, old)
 
     old = write_in_later_epoch(prod)
     put_in_place(prod, "torn")
     first = prod.members[0]
     guide.run("--force --config " + CONFIG, "quorate recover", on=first, status=22)
-    steps = guide.run(CONFIG + " --end-sessions", on=first, typed="1\n")
-    restore(prod, guide)
+    steps = guide.run("recover " + CONFIG, on=first, typed="1\n")
+    restore_copies(prod, guide)
     prod.desk.run_until("quorate status | grep -c 'observer.*serves'", "2")
     give_votes(prod.desk, steps)
     check(prod, holder, old)
@@ -74,17 +74,6 @@ def put_in_place(prod, copy):
     systemctl("stop", *prod.members)
     for host in prod.members:
         host.run(f"rm -r {DATA} && cp -a {copy} {DATA}")
-
-
-def restore(prod, guide):
-    first, *others = prod.members
-    guide.run("--force --config " + CONFIG, "copy.gz holds", on=first)
-    guide.run(">epoch", on=first)
-    for host in others:
-        host.run(f"cp {first.directory}/copy.gz {first.directory}/epoch .")
-    for host in prod.members:
-        guide.run('"$(cat epoch)"', "lineage: ", on=host)
-    systemctl("start", *prod.members)
 
 
 def check(prod, holder, old):
