@@ -1,5 +1,5 @@
 # The operator, as a base for your overlay. One entry of `images:` for the name `quorate` there sets the image of the operator, and
-# with it that of members, backups and sidecars. Apply crds/ first. See docs/kubernetes/operator.md.
+# with it that of members, backups and sidecars. Apply crds/ first. See docs/reference/operator-options.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

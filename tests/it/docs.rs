@@ -48,7 +48,7 @@ const REFERENCE_INTRODUCTION: &str = "\
 <!-- Generated from the CRD by `UPDATE_GOLDENFILES=1 cargo test`. To change a text, edit src/operator/crd. -->
 
 `kubectl explain coordinationensemble.spec` prints the same descriptions. \
-[Changes of the spec](../kubernetes/ensembles.md#changes-of-the-spec) shows which fields restart the members, and which \
+[Changes of the spec](ensemble-rules.md#changes-of-the-spec) shows which fields restart the members, and which \
 cannot be changed. The [conditions](../kubernetes/conditions.md#conditions) have their own page.
 ";
 
@@ -419,6 +419,15 @@ fn upgrades_of_the_chart_keep_its_values() {
     assert_eq!(upgrades.iter().find(drops), None);
 }
 
+/// `tests/e2e` runs the commands in the manifest's comment.
+#[test]
+fn secure_example_has_the_commands_of_its_manifest() {
+    let manifest = source("manifests/ensemble-secure.yaml");
+    let commands = Vec::from_iter(manifest.lines().filter_map(|line| line.strip_prefix("#   ")));
+    let block = format!("```sh\n{}\n```", commands.join("\n"));
+    assert!(source("docs/kubernetes/access.md").contains(&block), "the page lacks {block}");
+}
+
 #[test]
 fn reference_is_generated_from_the_crd() {
     assert_generated("docs/reference/crd.md", &reference());
@@ -426,7 +435,7 @@ fn reference_is_generated_from_the_crd() {
 
 #[test]
 fn table_of_changes_covers_every_spec_field() {
-    let page = Page::read("docs/kubernetes/ensembles.md");
+    let page = Page::read("docs/reference/ensemble-rules.md");
     let table = page.text.lines().skip_while(|line| !line.starts_with("| A change |"));
     let names: Vec<&str> = table.take_while(|line| line.starts_with('|')).flat_map(quoted).collect();
     let spec = schema("ensembles", "spec");

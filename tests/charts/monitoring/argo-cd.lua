@@ -1,7 +1,7 @@
 -- Runs the manual's health check for Argo CD on the operator's statuses, which `cargo test` keeps current in statuses.txt.
 -- Run it in the root of the repository with Lua 5.1, the version that Argo CD implements.
 
-local page = assert(io.open("docs/kubernetes/operator.md")):read("*a")
+local page = assert(io.open("docs/kubernetes/platforms.md")):read("*a")
 local script = assert(page:match("quorate.dev_CoordinationEnsemble: |\n(.-)```"), "the page has no health check")
 local check = assert(loadstring(script, "health check"))
 

@@ -16,7 +16,7 @@ use crate::support::cluster::{apply, json, kubectl, run, settled, until, wait};
 use crate::support::guide::Guide;
 use crate::support::report::Report;
 
-const PAGE: &str = "docs/kubernetes/operator.md";
+const PAGE: &str = "docs/kubernetes/quick-start.md";
 
 /// The only section that is not run: `tests/e2e/run` has loaded an image with the same name.
 const LOAD_IMAGE: &str = "Load the image";

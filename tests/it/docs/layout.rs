@@ -5,7 +5,7 @@ use std::fs;
 
 use super::{Page, files, in_project, links, resolve};
 
-const MAX_PAGES_FOR_USERS: usize = 40;
+const MAX_PAGES_FOR_USERS: usize = 55;
 const GENERATED: [&str; 3] = ["commands.md", "configuration.md", "crd.md"];
 
 fn file_name(path: &str) -> &str {

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::Situation;
 
 const FIELDS: &str = include_str!("../../../../../tests/golden/changes.yaml");
-const MANUAL: &str = include_str!("../../../../../docs/kubernetes/ensembles.md");
+const MANUAL: &str = include_str!("../../../../../docs/reference/ensemble-rules.md");
 /// The fields with a type of Kubernetes that has properties. Each counts as one.
 const EMBEDDED: [&str; 4] = ["resources", "pod.affinity", "pod.overrides", "backup.podOverrides"];
 
