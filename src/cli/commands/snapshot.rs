@@ -287,7 +287,8 @@ fn show_checked(path: &Path, loaded: &Loaded, form: OutputFormat) -> Result<(), 
         (Some(reaches), _) => format!("fuzzy: a restore may lack changes of the last txns, up to {reaches}"),
         (None, Some((zxid, _))) if tree.is_digest_unverified() => {
             format!(
-                "fuzzy: the digest at {zxid} does not match, as is usual for a busy ZooKeeper; a restore may have a part of the next txn"
+                "fuzzy: the digest at {zxid} does not match, as is usual for a busy ZooKeeper; a restore may have a part of the next txn. \
+                 If Quorate wrote this file, its tree was corrupt"
             )
         }
         (None, Some(_)) => "the digest matches".to_owned(),
