@@ -1,5 +1,6 @@
 """A bit that flips in the memory of a server: docs/internals/disks.md#wrong-trees."""
 
+import contextlib
 import re
 import time
 from pathlib import Path
@@ -8,7 +9,7 @@ import pytest
 
 from system.disks.steps import SETTINGS, configure, quorate, spawn, start, until, write
 from system.kit.client import OK, Client
-from system.kit.ensemble import OPEN, Ensemble, by_role, kill, paused, serve
+from system.kit.ensemble import OPEN, Ensemble, by_role, kill, serve
 from system.kit.writer import Writer, assert_served, in_session
 
 INIT_LIMIT_SECONDS = SETTINGS["tickTime"] * SETTINGS["initLimit"] / 1000
@@ -31,14 +32,17 @@ def resident_ranges(pid):
 def flip_bit(server):
     """Turns RIGHT into WRONG in the tree of a server. Only there does the data directly follow the name."""
     node = PATH[1:].encode() + RIGHT
-    with paused([server]), open(f"/proc/{server.process.pid}/mem", "r+b", buffering=0) as memory:
+    # The server keeps running, since a frozen leader is replaced.
+    with open(f"/proc/{server.process.pid}/mem", "r+b", buffering=0) as memory:
         for addresses in resident_ranges(server.process.pid):
             for address in addresses[::PIECE_BYTES]:
-                memory.seek(address)
-                piece = memory.read(min(PIECE_BYTES + len(node), addresses.stop - address))
-                for match in re.finditer(node, piece):
-                    memory.seek(address + match.end() - len(RIGHT))
-                    memory.write(WRONG)
+                # It may have unmapped the range meanwhile.
+                with contextlib.suppress(OSError):
+                    memory.seek(address)
+                    piece = memory.read(min(PIECE_BYTES + len(node), addresses.stop - address))
+                    for match in re.finditer(node, piece):
+                        memory.seek(address + match.end() - len(RIGHT))
+                        memory.write(WRONG)
 
 
 def values(servers):
@@ -74,6 +78,7 @@ def test_followers_overrule_a_leader_that_overwrites_a_flipped_node(site):
     writer = Writer(site, followers)
     client = Client(followers[0])
     corrupt(leader)
+    assert leader.mode() == "leader"
 
     began = time.monotonic()
     client.send_set(PATH, b"seats=6")
