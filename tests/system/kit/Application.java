@@ -71,13 +71,14 @@ class Application {
         for (Thread thread : threads) thread.join();
     }
 
+    /** An application that closes its own session has given up its turn, although its threads end a moment later. */
     boolean isHolding() {
-        return isHolding;
+        return isHolding && !isClosed;
     }
 
     boolean isLeading() {
         LeaderLatch current = latch;
-        return current != null && current.hasLeadership();
+        return current != null && current.hasLeadership() && !isClosed;
     }
 
     /** Returns whether Curator's EnsembleTracker has replaced the servers by client addresses from `server.N` lines. */

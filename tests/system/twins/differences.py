@@ -42,7 +42,7 @@ DIFFERENCES = {
         "slow-failover-leader-3s": _waits(45),
     },
     "disk reserve": {"full-all-14s": {"write_wait": 20}},
-    "running copies": {"copy-all": {"administrator": 1, **_waits(40)}},
+    "running copies": {"copy-all": {"administrator": 1, "expired": 18, **_waits(40)}},
     "empty disks": {"grow-standalone-late": _waits(35)},
 }
 

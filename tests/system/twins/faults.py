@@ -140,7 +140,7 @@ def restore_copy(play: Play, who: str) -> None:
     start(members)
     play.settle(lambda: _recover(play))
     if who == "all":
-        # In either product the copies bring back released locks, which last as long as their sessions.
+        # In ZooKeeper the copies bring back released locks, which last as long as their sessions.
         play.clients.restart_applications()
 
 
