@@ -13,7 +13,6 @@ use super::membership::{Membership, membership_of};
 use super::settings::{Settings, Standing};
 use super::standby::{ID_OFFSET, Standby};
 use crate::codec::packet::{Packet, QuorateExtension};
-use crate::election::dispute::Dispute;
 use crate::election::peer_disks::PeerDisks;
 use crate::election::search::LeaderSearch;
 use crate::election::vote::{Vote, raw_epoch};
@@ -45,7 +44,6 @@ pub(super) struct ZabContext {
     pub(super) delivery: Delivery,
     pub(super) search: LeaderSearch,
     pub(super) peers: PeerDisks,
-    pub(super) dispute: Dispute,
     /// Limits the log lines that any connection can cause.
     pub(super) rejections: LogThrottle,
 }
@@ -82,7 +80,6 @@ impl ZabContext {
             resources: Resources::new(),
             search: LeaderSearch::new(vote),
             peers: PeerDisks::default(),
-            dispute: Dispute::default(),
             rejections: LogThrottle::default(),
         }
     }

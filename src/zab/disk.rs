@@ -18,6 +18,7 @@ use super::context::ZabContext;
 use super::settings::Standing;
 use crate::codec::packet::Packet;
 use crate::election::bootstrap_vote::BootstrapVote;
+use crate::election::dispute::Dispute;
 use crate::election::vote::{Vote, raw_epoch};
 use quorate_base::{
     Ancestors, Branch, Continuity, DiskCondition, DiskState, DiskSummary, DroppedZxids, Epoch, Epochs,
@@ -42,6 +43,7 @@ pub(super) struct OwnDisk {
     pub(super) dropped_txn: Option<Zxid>,
     /// When the tree was last found to be wrong.
     wrong_at: Option<Millis>,
+    pub(super) dispute: Dispute,
     /// What an empty disk waits for before it counts as that of a new ensemble.
     pub(super) bootstrap: BootstrapVote,
 }
@@ -323,7 +325,7 @@ impl ZabContext {
         // The snapshot replaces damaged or foreign files, but does not make the disk complete: `on_in_epoch` does that,
         // after NEWLEADER.
         let (body, digest) = snapshot;
-        self.dispute.own = None;
+        self.disk.dispute.own = None;
         let seq = self.effects.write(Write::Replace { zxid, body, digest, old });
         self.log_tail.replace(zxid, seq);
 

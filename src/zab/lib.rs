@@ -57,6 +57,7 @@ pub use codec::packet;
 pub use codec::packet::{Claim, ForwardedRequest, Packet, Proposal, ResumeInfo, Ticket, WriteRoom};
 pub use disk::LeaderEpoch;
 pub use effects::{Effect, SendOrder, ServerState, ZabEvent};
+pub use election::dispute::TreeDigest;
 pub use election::vote;
 pub use election::vote::{Notification, PeerState, Vote};
 pub use guests::GUEST_SCHEMES;

@@ -22,8 +22,8 @@ use crate::tree::{
 };
 use quorate_base::{DiskCondition, Now};
 use quorate_zab::ServerState;
+use quorate_zab::TreeDigest;
 use quorate_zab::packet::Proposal;
-use quorate_zab::vote::TreeDigest;
 
 /// Number of txns that are applied under one write lock of the tree. Connections read in between, and wait for at most
 /// a few dozen microseconds.

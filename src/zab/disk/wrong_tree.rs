@@ -23,7 +23,7 @@ impl ZabContext {
     /// Like [`on_wrong_tree`](Self::on_wrong_tree), for a tree that no quorum can confirm, even after a restart.
     pub(crate) fn on_tree_refuted(&mut self) -> Millis {
         // One write stores this together with the condition.
-        (self.dispute.own, self.disk.state.quorate_after) = (None, None);
+        (self.disk.dispute.own, self.disk.state.quorate_after) = (None, None);
         self.on_wrong_tree()
     }
 

@@ -54,21 +54,22 @@ pub(crate) struct Dispute {
 impl ZabContext {
     /// The time until which this server joins no leader, since that leader's tree may be the wrong one.
     pub(crate) fn dispute_end(&self) -> Option<Millis> {
-        let is_open = self.disk.condition() == DiskCondition::WrongTree && self.now() < self.dispute.until;
-        is_open.then_some(self.dispute.until)
+        let is_open =
+            self.disk.condition() == DiskCondition::WrongTree && self.now() < self.disk.dispute.until;
+        is_open.then_some(self.disk.dispute.until)
     }
 
     /// Whether a quorum has this digest.
     fn is_confirmed(&self, digest: TreeDigest) -> bool {
-        let own = self.dispute.own.map(|own| (self.id(), own));
-        let all = self.dispute.reported.iter().map(|(id, digest)| (*id, *digest)).chain(own);
+        let own = self.disk.dispute.own.map(|own| (self.id(), own));
+        let all = self.disk.dispute.reported.iter().map(|(id, digest)| (*id, *digest)).chain(own);
         let agreeing: BTreeSet<_> = all.filter(|(_, other)| *other == digest).map(|(id, _)| id).collect();
         self.membership.is_quorum(&agreeing)
     }
 
     /// Returns the vote to this disk if a quorum confirms its tree.
     fn settle_dispute(&mut self) {
-        let Some(own) = self.dispute.own else { return };
+        let Some(own) = self.disk.dispute.own else { return };
         if self.disk.condition() == DiskCondition::WrongTree && self.is_confirmed(own) {
             warn!(zxid = %own.zxid, "a quorum has the same tree, so the txn's digest was wrong; voting again");
             self.on_tree_confirmed(own.zxid);
@@ -93,7 +94,7 @@ impl Zab {
         ctx.clock.set(now);
         let is_found_by_start = ctx.disk.condition() == DiskCondition::WrongTree;
         let pause = if is_found_by_start { Millis(0) } else { ctx.on_wrong_tree() };
-        (ctx.dispute.own, ctx.dispute.until) = (Some(digest), ctx.now() + ctx.ticks(1).max(pause));
+        (ctx.disk.dispute.own, ctx.disk.dispute.until) = (Some(digest), ctx.now() + ctx.ticks(1).max(pause));
 
         if !is_found_by_start {
             ctx.settle_dispute();
@@ -108,9 +109,9 @@ impl Zab {
         if !matches!(self.role, ZabRole::Looking(_)) {
             return false;
         }
-        let disputed = self.ctx.dispute.reported.values().map(|digest| digest.zxid);
+        let disputed = self.ctx.disk.dispute.reported.values().map(|digest| digest.zxid);
         let Some(last) = disputed.filter(|zxid| self.has_agreed(*zxid)).max() else { return false };
-        std::mem::replace(&mut self.ctx.dispute.verified, last) != last
+        std::mem::replace(&mut self.ctx.disk.dispute.verified, last) != last
     }
 
     /// Whether this server has applied the txn `zxid` without a dispute.
@@ -125,13 +126,13 @@ impl Zab {
         notification: &Notification,
     ) -> Option<ZabRole> {
         let Some(digest) = notification.report.as_ref().and_then(|report| report.disputed) else {
-            self.ctx.dispute.reported.remove(&from);
+            self.ctx.disk.dispute.reported.remove(&from);
             return None;
         };
         if !self.ctx.membership.is_voter(from) || from == self.ctx.id() {
             return None;
         }
-        self.ctx.dispute.reported.insert(from, digest);
+        self.ctx.disk.dispute.reported.insert(from, digest);
 
         let has_agreed = self.has_agreed(digest.zxid);
         let ctx = &mut self.ctx;

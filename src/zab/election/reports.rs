@@ -97,7 +97,7 @@ impl ZabContext {
             ancestors: self.disk.ancestors().clone(),
             ensemble_id: self.ensemble_id().cloned(),
             proposed,
-            disputed: self.dispute.own,
+            disputed: self.disk.dispute.own,
         })
     }
 

@@ -7,7 +7,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-pub use super::dispute::TreeDigest;
+use super::dispute::TreeDigest;
 use quorate_base::wire::{DecodeError, Reader, Writer};
 use quorate_base::{
     Address, Ancestors, DiskCondition, DiskSummary, EnsembleConfig, Epoch, Lineage, ServerId, Zxid,

@@ -20,7 +20,7 @@ use crate::session::ids::SessionIds;
 use crate::session::{LocalSessions, SessionMode};
 use crate::tree::Tree;
 use quorate_base::{DigestRule, DiskCondition, Epoch, LogThrottle, Millis, Now, Recovered, Zxid};
-use quorate_zab::vote::TreeDigest;
+use quorate_zab::TreeDigest;
 use quorate_zab::{Reconfig, Standing, Zab, ZabRecovered};
 
 impl Replica {
