@@ -175,6 +175,34 @@ def full_disks(stage: Stage):
         yield
 
 
+def older_disk(stage: Stage):
+    """Member 2 returns to an older copy while member 1 lags, so only member 3 has a write."""
+    services, second = stage.services, stage.host(2)
+    services[1].stop()
+    services[2].stop()
+    second.run(f"cp -a {DATA} {DATA}.copy")
+    services[2].start()
+    until("the write succeeds", lambda: stage.write_as_new_client(3) is Write.SUCCEEDS)
+
+    # A member marks its applied txns within a second.
+    time.sleep(2)
+    services[3].stop()
+    services[2].stop()
+    second.run(f"rm -r {DATA} && mv {DATA}.copy {DATA}")
+    services[1].start()
+    services[2].start()
+
+    # The new epoch must not be below that of member 3.
+    for _ in range(2):
+        until("the others serve", lambda: stage.write_as_new_client(1) is Write.SUCCEEDS)
+        services[2].stop()
+        services[2].start()
+    until("the others serve", lambda: stage.write_as_new_client(1) is Write.SUCCEEDS)
+    services[3].start()
+    yield
+    stage.host(3).run(f"find {DATA} -name 'replaced-*' -delete")
+
+
 def no_room_for_snapshot(stage: Stage):
     _grow_tree(stage, 10)
     for host in stage.members:

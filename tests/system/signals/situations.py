@@ -111,6 +111,10 @@ SITUATIONS = [
               "Warning MemberNotServing", effects="NoLeader 3, CannotFollow 3", closed="3"),
     Situation("full_disks", (actions.full_disks,), "WritesRefused, DiskFull 123", "move other files",
               "DiskFull DiskNearlyFull", write=Write.IS_REFUSED),
+    Situation("older_disk", (actions.older_disk,), "TxnsDropped 3", "log dump",
+              "Warning MemberDown PeerUnreachable QuorumLost MemberNotServing NoMemberReplies",
+              effects="MemberDown, PeerUnreachable, NoQuorum, NoLeader, LeaderChanges, NotReachableFromHere",
+              says=ALL_UP),
     Situation("no_room_for_snapshot", (actions.no_room_for_snapshot,), "SnapshotFails 123", "enlarge",
               "Warning", settings=("quorate.diskReserveInKb=1024",)),
 
