@@ -154,14 +154,14 @@ fn report_damage<T>(cause: &Error, verdict: &Verdict<T>) {
             %cause, reached = %verdict.reached,
             "this disk has no snapshot, which is normal only for ZooKeeper 3.4: this member has no vote until a leader has \
              replaced its data, and its files are kept. If no leader is elected, set snapshot.trust.empty=true if ZooKeeper \
-             3.4 never wrote a snapshot here, and otherwise run `quorate recover --end-sessions`"
+             3.4 never wrote a snapshot here, and otherwise run `quorate recover`"
         );
     } else {
         tracing::error!(
             %cause, reached = %verdict.reached,
             "data on this disk is damaged or missing: this member has no vote until a leader has replaced its data, and \
              its files are kept. If no leader is elected, as after a restore from copies of running servers' \
-             directories, run `quorate recover --end-sessions`"
+             directories, run `quorate recover`"
         );
     }
 }
