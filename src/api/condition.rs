@@ -169,7 +169,7 @@ codes! {
     NotIsolated: Warning,
     /// A server gets all data, and is neither a member, a standby nor a sidecar.
     NonMemberFollows: Warning,
-    /// A member has set aside txns that it had applied, and that the ensemble has dropped.
+    /// A member has set aside txns that it had applied, and that the ensemble may have dropped.
     TxnsDropped: Warning,
     AclsLost: Warning,
     /// Clients still use the ensemble that this one has replaced.

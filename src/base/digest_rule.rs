@@ -27,11 +27,17 @@ impl DigestRule {
         self != DigestRule::STRICT && self.is_proof(zxid, None)
     }
 
+    /// Returns whether a quorum has found the digests up to `zxid` wrong, and this server's tree right.
+    pub fn is_overruled(self, zxid: Zxid) -> bool {
+        let Some((after, _)) = self.strict else { return false };
+        zxid <= after && after.counter() == Zxid::LAST_COUNTER
+    }
+
     /// Returns whether a mismatch at `zxid` proves a wrong tree. It has `outlasted` the gap before that txn, if any.
     pub fn is_proof(self, zxid: Zxid, outlasted: Option<Millis>) -> bool {
         match self.strict {
             Some((after, last)) if after < zxid && zxid <= last => true,
-            Some((after, _)) if zxid <= after && after.counter() == Zxid::LAST_COUNTER => false,
+            Some(_) if self.is_overruled(zxid) => false,
             Some(_) | None => outlasted.is_some_and(|gap| gap >= self.gap),
         }
     }

@@ -39,7 +39,7 @@ pub(super) struct OwnDisk {
     reached: Zxid,
     /// The last txn that an earlier run is known to have applied.
     last_applied: Zxid,
-    /// The last applied txn that this process has set aside, since its leader had dropped it.
+    /// The last applied txn that this process has set aside, since its leader may have dropped it.
     pub(super) dropped_txn: Option<Zxid>,
     /// When the tree was last found to be wrong.
     wrong_at: Option<Millis>,
@@ -307,6 +307,7 @@ impl ZabContext {
                 "the leader's data may lack txns that this server has applied: its files are set aside as replaced-N.*; \
                  check them for lost writes with `quorate log dump`"
             );
+            self.disk.dropped_txn = Some(applied);
         }
 
         // Until the txns after the tree are durable, too, this disk may lack what its server has acknowledged.

@@ -342,7 +342,8 @@ impl Zab {
         if !PeerDisks::admit_notification(&mut self.ctx, from, &notification) {
             return None;
         }
-        if self.ctx.ignores_new_disk(&notification) {
+        let is_handled = self.ctx.on_new_disk_while_alone(from, &notification);
+        if is_handled {
             return None;
         }
         let is_stranger = self.ctx.peers.is_from_stranger(&self.ctx, &notification);

@@ -29,6 +29,8 @@ pub enum Waiting {
     OnlyCopyDamaged,
     /// The disk of the only known voter is empty, and members that a reconfig has added may still dial it.
     UnknownMembers,
+    /// The disk of the only known voter is empty, and this peer lists other voters that can elect a leader without it.
+    OtherVoters(ServerId),
     /// This voter has a membership that shares no other member with this server's.
     UnrelatedMembership(ServerId),
     /// The ensemble serves without the history on this disk, which ends at `last` in the epoch `current`.
@@ -123,6 +125,9 @@ impl ZabContext {
         }
         if matches!(self.disk.bootstrap, BootstrapVote::Alone(_)) {
             return Some(Waiting::UnknownMembers);
+        }
+        if let BootstrapVote::Contested(peer) = self.disk.bootstrap {
+            return Some(Waiting::OtherVoters(peer));
         }
         if let Some(by) = self.refusal() {
             return Some(Waiting::Refused {

@@ -57,6 +57,8 @@ pub(crate) enum BootstrapVote {
     },
     /// The server is the only voter that it knows, and votes from this time on.
     Alone(Millis),
+    /// The server is the only voter that it knows, but this peer lists it beside voters that can elect a leader without it.
+    Contested(ServerId),
     /// The ensemble has data that this disk lacks, so the token does not apply.
     Revoked,
 }
@@ -94,18 +96,30 @@ impl Zab {
 }
 
 impl ZabContext {
-    /// Whether the sender has no data, and gets no reply because this server is about to lead alone. The sender would take
-    /// the reply for consent to begin an ensemble, which would then have a second leader.
-    pub(crate) fn ignores_new_disk(&self, notification: &Notification) -> bool {
-        matches!(self.disk.bootstrap, BootstrapVote::Alone(_))
-            && notification.state == PeerState::Looking
-            && notification.last_txn() == Zxid::ZERO
+    /// Handles the notification of a server without data while this server is the only voter that it knows. Returns whether
+    /// it did. The sender gets no reply, which it would take for consent to begin an ensemble with a second leader.
+    pub(crate) fn on_new_disk_while_alone(&mut self, from: ServerId, notification: &Notification) -> bool {
+        let is_alone = matches!(self.disk.bootstrap, BootstrapVote::Alone(_) | BootstrapVote::Contested(_));
+        if !is_alone || notification.state != PeerState::Looking || notification.last_txn() > Zxid::ZERO {
+            return false;
+        }
+
+        // ZooKeeper and 0.6.0 need no such consent.
+        if let Some(Ok(theirs)) = notification.config.as_deref().map(EnsembleConfig::parse) {
+            let others = theirs.voters().map(|voter| voter.id).filter(|id| *id != self.id()).collect();
+            if theirs.is_voter(self.id()) && theirs.is_quorum(&others) {
+                self.disk.bootstrap = BootstrapVote::Contested(from);
+            }
+        }
+        true
     }
 
     /// Evaluates a peer's notification. Returns whether this server votes from now on.
     pub(crate) fn on_bootstrap_notification(&mut self, from: ServerId, notification: &Notification) -> bool {
-        let is_undecided =
-            matches!(self.disk.bootstrap, BootstrapVote::Deferred { .. } | BootstrapVote::Alone(_));
+        let is_undecided = matches!(
+            self.disk.bootstrap,
+            BootstrapVote::Deferred { .. } | BootstrapVote::Alone(_) | BootstrapVote::Contested(_)
+        );
         let last = notification.last_txn();
         if is_undecided && last > Zxid::ZERO {
             warn!(
@@ -162,7 +176,7 @@ impl ZabContext {
                 warn!(silent = ?awaited, "voting with an empty disk although some servers listed in the bootstrap token are silent");
             }
             // The voters that it has learned of are proof of a reconfig, even if none of them reports again.
-            BootstrapVote::Alone(_) if !self.is_sole_voter() => {
+            BootstrapVote::Alone(_) | BootstrapVote::Contested(_) if !self.is_sole_voter() => {
                 self.disk.bootstrap = BootstrapVote::Revoked;
                 return false;
             }
@@ -172,6 +186,7 @@ impl ZabContext {
             BootstrapVote::Allowed
             | BootstrapVote::Deferred { .. }
             | BootstrapVote::Alone(_)
+            | BootstrapVote::Contested(_)
             | BootstrapVote::Revoked => {
                 return false;
             }

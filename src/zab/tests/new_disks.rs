@@ -182,6 +182,18 @@ fn waiting_sole_voter_does_not_reply_to_a_new_disk() {
 }
 
 #[test]
+fn sole_voter_never_begins_beside_new_disks_that_are_a_quorum_without_it() {
+    let contested = Some(crate::waiting::Waiting::OtherVoters(id(2)));
+    for (voters_of_2, waiting) in [(&[1, 2][..], None), (&[1, 2, 3], contested)] {
+        let mut solo = new_disk(ensemble(&[1], &[]), None, Reconfig::Enabled);
+        solo.tell(from_new_disk(2, ensemble(voters_of_2, &[])));
+        pass(&mut solo, 20_000);
+        assert_eq!(solo.zab.status().is_serving(), waiting.is_none());
+        assert_eq!(solo.zab.inspect().waiting, waiting);
+    }
+}
+
+#[test]
 fn empty_disk_of_a_sole_voter_is_no_consent_to_begin_an_ensemble() {
     for (voters_of_3, has_vote) in [(&[1, 2, 3][..], true), (&[3], false)] {
         let mut solo = new_disk(ensemble(&[1, 2, 3], &[]), None, Reconfig::Enabled);

@@ -118,7 +118,7 @@ impl Replica {
             last_processed: tree.last_processed(),
             digest,
             digest_mismatch_count: tree.differing_digest_count(),
-            mismatch_since: tree.mismatch_since(),
+            mismatch_since: tree.mismatch_since().filter(|zxid| !self.zab.digest_rule().is_overruled(*zxid)),
             node_count: tree.node_count(),
             size_bytes: tree.size_bytes(),
             ephemeral_count: tree.ephemeral_owners().map(|(_, count)| count).sum(),

@@ -66,7 +66,9 @@ fn of_disk(report: &StatusReport, server: &ServerHandle) -> Vec<Condition> {
 fn of_dropped_txn(last: Zxid) -> Condition {
     Condition::new(
         ConditionCode::TxnsDropped,
-        format!("has set aside txns up to {last} that it had applied, and that the ensemble has dropped"),
+        format!(
+            "has set aside txns up to {last} that it had applied, and that the ensemble may have dropped"
+        ),
         "look for lost writes in those files with `quorate log dump`, then move them off the volume, or restart the member",
     )
 }

@@ -54,6 +54,13 @@ pub(super) fn explain(waiting: &Waiting, id: ServerId, network_remedy: Option<&s
             ConditionCode::NoLeader,
             "not serving: this disk is empty, so it waits some seconds for members that a reconfig may have added",
         ),
+        Waiting::OtherVoters(peer) => {
+            let cause = format!(
+                "not beginning an ensemble: this server is the only voter in its server lines, but server {peer} lists others"
+            );
+            let remedy = "Give all members the same server.N lines, and restart this one";
+            blocked(ConditionCode::NoLeader, Explanation::new(cause, ". ", remedy))
+        }
         Waiting::UnrelatedMembership(voter) => {
             let cause = format!(
                 "not joining server {voter}: apart from this server, their server lines have no id and address in common"
