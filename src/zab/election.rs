@@ -141,8 +141,9 @@ impl Looking {
 
     /// Decides after the final wait, and resends the vote at growing intervals.
     pub(super) fn on_tick(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
-        if ctx.on_bootstrap_tick() {
-            // This server has just gained its vote, so it begins a round in which it is counted.
+        let has_gained_vote = ctx.on_bootstrap_tick();
+        if has_gained_vote {
+            // This server begins a round in which it is counted.
             *self = Looking::start(ctx);
         }
 
@@ -152,12 +153,15 @@ impl Looking {
 
         let Some(campaign) = &mut self.campaign else { return self.begin(ctx) };
         let now = ctx.now();
-        if campaign.decide_at.is_some_and(|at| now >= at) {
+        if let Some(at) = campaign.decide_at
+            && now >= at
+        {
             return Some(campaign.decide(ctx, campaign.proposal));
         }
 
         // The votes that this server has ignored may not come again in this round.
-        if campaign.decide_at.is_none() && ctx.search.exclusions.expire(now) {
+        if campaign.decide_at.is_none() && ctx.search.exclusions.is_expired(now) {
+            ctx.search.exclusions.expire(now);
             return Some(ZabRole::Looking(Looking::start(ctx)));
         }
 
@@ -186,7 +190,8 @@ impl Looking {
     ) -> Option<ZabRole> {
         // A notification may remove what keeps this server from voting: a deferred first vote, or a missing report of
         // another disk.
-        if ctx.on_bootstrap_notification(from, &notification) {
+        let has_gained_vote = ctx.on_bootstrap_notification(from, &notification);
+        if has_gained_vote {
             *self = Looking::start(ctx);
             if let Some(next) = self.begin(ctx) {
                 return Some(next);
@@ -246,9 +251,10 @@ impl Looking {
         if !ctx.membership.is_voter(notification.vote.leader) {
             // A server that only a proposed membership gives a vote has no candidate yet, and waits for votes of its
             // own round.
-            let is_ahead =
-                notification.state == PeerState::Looking && notification.vote.round > ctx.search.round();
-            return is_ahead.then(|| campaign.on_round(ctx, notification.vote.round)).flatten();
+            if notification.state == PeerState::Looking && notification.vote.round > ctx.search.round() {
+                return campaign.on_round(ctx, notification.vote.round);
+            }
+            return None;
         }
 
         let ballot = Ballot { vote: notification.vote, state: notification.state };

@@ -35,7 +35,7 @@ use crate::context::ZabContext;
 use crate::election::vote::{Notification, PeerState};
 use crate::machine::Zab;
 use crate::membership::Reconfig;
-use quorate_base::{EnsembleConfig, Epoch, Millis, ServerId, Zxid};
+use quorate_base::{Epoch, Millis, ServerId, Zxid};
 
 /// How long a server with a token waits for silent peers: longer than the restart of a node.
 const TOKEN_WAIT: Millis = Millis(120_000);
@@ -72,14 +72,17 @@ impl Zab {
         }
 
         let mut awaited = ctx.membership.voters();
-        awaited.retain(|id| *id != ctx.id() && token.is_none_or(|listed| listed.contains(id)));
+        awaited.remove(&ctx.id());
+        if let Some(listed) = token {
+            awaited.retain(|id| listed.contains(id));
+        }
 
         let may_have_grown = ctx.membership.reconfig() == Reconfig::Enabled && !ctx.is_alone();
         if !awaited.is_empty() {
             if !ctx.is_following() {
                 info!(?awaited, "empty disk: asking the other servers for data before voting");
             }
-            let until = token.map(|_| ctx.now() + TOKEN_WAIT);
+            let until = if token.is_some() { Some(ctx.now() + TOKEN_WAIT) } else { None };
             ctx.disk.defer_vote(BootstrapVote::Deferred { awaited, until });
         } else if token.is_none() && may_have_grown && ctx.is_sole_voter() {
             info!(wait = %ALONE_WAIT, "empty disk: waiting for members that a reconfig may have added before voting");
@@ -120,13 +123,16 @@ impl ZabContext {
         let BootstrapVote::Deferred { awaited, until } = &mut self.disk.bootstrap else { return false };
         if notification.state != PeerState::Looking || is_from_sole_voter {
             // The peer has a leader or elects itself, so this server must not begin an ensemble. The time limit starts again.
-            *until = until.map(|_| self.clock.now() + TOKEN_WAIT);
+            if let Some(until) = until {
+                *until = self.clock.now() + TOKEN_WAIT;
+            }
             return false;
         }
 
-        if !awaited.remove(&from) {
+        if !awaited.contains(&from) {
             return false;
         }
+        awaited.remove(&from);
         let is_last = awaited.is_empty();
         if is_last {
             self.disk.allow_vote();
@@ -141,7 +147,8 @@ impl ZabContext {
     /// begin an empty ensemble in the place of the standbys.
     pub(crate) fn on_bootstrap_standby(&mut self, from: ServerId, notification: &Notification) -> bool {
         let is_blank = self.log_tail.last() == Zxid::ZERO && self.disk.epochs().accepted == Epoch(0);
-        let has_data = notification.report.as_ref().is_some_and(|report| report.disk.last > Zxid::ZERO);
+        let Some(report) = &notification.report else { return false };
+        let has_data = report.disk.last > Zxid::ZERO;
         let is_revoked = matches!(self.disk.bootstrap, BootstrapVote::Revoked);
 
         // Only a voter's empty disk is a danger. If this server is a standby itself, it takes part in no election.
@@ -183,6 +190,6 @@ impl ZabContext {
 
 /// Whether the sender's own membership has no other voter.
 fn is_from_sole_voter(from: ServerId, notification: &Notification) -> bool {
-    let Some(Ok(config)) = notification.config.as_deref().map(EnsembleConfig::parse) else { return false };
+    let Some(config) = notification.membership() else { return false };
     config.voters().all(|voter| voter.id == from)
 }

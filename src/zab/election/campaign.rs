@@ -233,7 +233,8 @@ impl Campaign {
         }
 
         // The followers of a new leader decide soon, and tell a server without a vote only when it asks.
-        let is_new = self.established.insert(from, ballot).is_none_or(|earlier| earlier.vote != vote);
+        let earlier = self.established.insert(from, ballot);
+        let is_new = earlier.map(|earlier| earlier.vote) != Some(vote);
         if is_new && self.own_vote.zxid == Zxid::NONE {
             self.interval = RESEND_MIN_MS;
             self.resend_at = self.resend_at.min(ctx.now() + RESEND_MIN_MS);

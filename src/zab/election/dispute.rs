@@ -55,7 +55,7 @@ impl ZabContext {
     /// The time until which this server joins no leader, since that leader's tree may be the wrong one.
     pub(crate) fn dispute_end(&self) -> Option<Millis> {
         let is_open = self.disk.condition() == DiskCondition::WrongTree && self.now() < self.dispute.until;
-        is_open.then_some(self.dispute.until)
+        if is_open { Some(self.dispute.until) } else { None }
     }
 
     /// Whether a quorum has this digest.
@@ -110,7 +110,9 @@ impl Zab {
         }
         let disputed = self.ctx.dispute.reported.values().map(|digest| digest.zxid);
         let Some(last) = disputed.filter(|zxid| self.has_agreed(*zxid)).max() else { return false };
-        std::mem::replace(&mut self.ctx.dispute.verified, last) != last
+        let is_due = self.ctx.dispute.verified != last;
+        self.ctx.dispute.verified = last;
+        is_due
     }
 
     /// Whether this server has applied the txn `zxid` without a dispute.
@@ -137,7 +139,10 @@ impl Zab {
         let ctx = &mut self.ctx;
         if !ctx.disk.is_complete() {
             ctx.settle_dispute();
-            return ctx.disk.is_complete().then(|| ZabRole::Looking(Looking::start(ctx)));
+            if !ctx.disk.is_complete() {
+                return None;
+            }
+            return Some(ZabRole::Looking(Looking::start(ctx)));
         }
         if !has_agreed || !ctx.is_confirmed(digest) {
             return None;

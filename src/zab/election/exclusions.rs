@@ -2,7 +2,8 @@
 //!
 //! A voter that could not join the winner *excludes* it: for a while it adopts no vote for that candidate. A winner that its
 //! voters have not joined *steps aside*: it waits before it votes again, which also helps voters that exclude nobody, such as
-//! Apache ZooKeeper. It tells them so, and they tell it once they have another leader.
+//! Apache ZooKeeper. The winner sends a notification without a candidate. Each voter replies once another leader is
+//! established.
 //!
 //! Invariants:
 //! * to the other servers, an exclusion looks like lost notifications, and a wait like a slow server. So neither is a
@@ -33,7 +34,8 @@ pub(crate) struct Exclusions {
     waiting: BTreeSet<ServerId>,
     /// Whether a voter runs Apache ZooKeeper.
     has_apache_voter: bool,
-    /// The leaders of the last failures, newest first. It has room for a minority, so one that has recovered drops out.
+    /// The leaders of the last failures, newest first. The length is at most a minority of the voters, so newer
+    /// failures push out a leader that has recovered.
     failed: VecDeque<ServerId>,
     excluded: BTreeSet<ServerId>,
     until: Millis,
@@ -50,9 +52,16 @@ impl Exclusions {
         self.excluded.contains(&candidate)
     }
 
-    /// Ends the exclusions if their time is up. Returns whether there were any.
-    pub(crate) fn expire(&mut self, now: Millis) -> bool {
-        now >= self.until && !std::mem::take(&mut self.excluded).is_empty()
+    /// Whether there are exclusions whose time is up.
+    pub(crate) fn is_expired(&self, now: Millis) -> bool {
+        now >= self.until && !self.excluded.is_empty()
+    }
+
+    /// Ends the exclusions if their time is up.
+    pub(crate) fn expire(&mut self, now: Millis) {
+        if now >= self.until {
+            self.excluded.clear();
+        }
     }
 
     pub(super) fn on_elected(&mut self) {
@@ -87,7 +96,8 @@ impl Exclusions {
         self.has_apache_voter |= notification.disk().is_none();
     }
 
-    /// Handles a connection that this server no longer waits for. After a timeout, it shows that connections are only slow.
+    /// Handles a connection that this server no longer waits for. If a dial has timed out before, the network is slow:
+    /// ends the exclusions, and raises the connect wait to `initLimit`.
     pub(crate) fn on_late_connection(&mut self) {
         if self.has_timed_out() {
             (self.timeout_count, self.until) = (u32::MAX, Millis(0));
@@ -140,11 +150,14 @@ impl ZabContext {
         let exclusions = &mut self.search.exclusions;
         let mut remaining = exclusions.present.clone();
         remaining.insert(own_id);
-        let is_dispensable = |id: &ServerId| {
+        exclusions.excluded.clear();
+        for id in &exclusions.failed {
             remaining.remove(id);
-            self.membership.is_quorum(&remaining)
-        };
-        exclusions.excluded = exclusions.failed.iter().copied().take_while(is_dispensable).collect();
+            if !self.membership.is_quorum(&remaining) {
+                break;
+            }
+            exclusions.excluded.insert(*id);
+        }
 
         if exclusions.contains(leader) {
             info!(%leader, duration = %span, "cannot join the elected leader; ignoring votes for it");
@@ -233,8 +246,9 @@ mod tests {
         let mut ctx = server(3, &[2, 3]);
         for span in [3_000, 6_000, 6_000] {
             assert_eq!(excluded_after(&mut ctx, 3), [3]);
-            assert!(!ctx.search.exclusions.expire(ctx.now() + Millis(span - 1)));
-            assert!(ctx.search.exclusions.expire(ctx.now() + Millis(span)));
+            assert!(!ctx.search.exclusions.is_expired(ctx.now() + Millis(span - 1)));
+            assert!(ctx.search.exclusions.is_expired(ctx.now() + Millis(span)));
+            ctx.search.exclusions.expire(ctx.now() + Millis(span));
             assert!(!ctx.search.exclusions.contains(ServerId(3)));
         }
 

@@ -36,35 +36,45 @@ impl Zab {
 
     /// Acts on a newer history or membership in a member's notification. Returns the next role if this one has to end.
     pub(crate) fn on_report(&mut self, from: ServerId, notification: &Notification) -> Option<ZabRole> {
-        let ctx = &mut self.ctx;
+        let newer = self.ctx.newer_membership(notification);
 
-        let newer = notification.config.as_deref().and_then(|text| EnsembleConfig::parse(text).ok());
-        let newer = newer.filter(|members| members.version > ctx.membership.current().version);
-
-        let outdated = ctx.outdated_history(from, notification);
-        let outdated = outdated.or_else(|| ctx.outdated_membership(newer.as_ref()?, notification));
+        let mut outdated = self.ctx.outdated_history(from, notification);
+        if outdated.is_none()
+            && let Some(members) = &newer
+        {
+            outdated = self.ctx.outdated_membership(members, notification);
+        }
         if let Some(reason) = outdated {
             warn!(peer = %from, "giving up the vote until a leader has replaced the data on this disk: {reason}");
             let epoch = notification.disk().unwrap_or(notification.vote.as_disk()).epoch;
-            ctx.on_foreign(from, epoch);
+            self.ctx.on_foreign(from, epoch);
         }
 
-        // A leader has every membership of its history, and sends it to its learners. One that is just proposed here
-        // may be committed a moment later.
-        let is_news = |members: &EnsembleConfig| match &self.role {
-            ZabRole::Looking(_) => true,
-            ZabRole::Leading(_) => members.version > ctx.membership.last_seen().version,
-            ZabRole::Following(follower) => {
-                follower.is_in_broadcast() && members.version.epoch() > ctx.disk.epochs().current
-            }
-            ZabRole::Standalone(_) | ZabRole::Standby(_) => false,
-        };
-
-        let newer = newer.filter(|members| outdated.is_some() || is_news(members));
-        let has_changed = newer.is_some_and(|members| ctx.adopt_membership(members));
+        let mut has_changed = false;
+        if let Some(members) = newer
+            && (outdated.is_some() || self.is_news(&members))
+        {
+            has_changed = self.ctx.adopt_membership(members);
+        }
 
         // With other members, the votes and acknowledgements so far were counted against the wrong quorum.
-        (has_changed || outdated.is_some()).then(|| ZabRole::Looking(Looking::start(ctx)))
+        if has_changed || outdated.is_some() {
+            return Some(ZabRole::Looking(Looking::start(&mut self.ctx)));
+        }
+        None
+    }
+
+    /// Whether this role would not get a newer membership by itself. A leader has every membership of its history, and
+    /// sends it to its learners. One that is just proposed here may be committed a moment later.
+    fn is_news(&self, members: &EnsembleConfig) -> bool {
+        match &self.role {
+            ZabRole::Looking(_) => true,
+            ZabRole::Leading(_) => members.version > self.ctx.membership.last_seen().version,
+            ZabRole::Following(follower) => {
+                follower.is_in_broadcast() && members.version.epoch() > self.ctx.disk.epochs().current
+            }
+            ZabRole::Standalone(_) | ZabRole::Standby(_) => false,
+        }
     }
 }
 
@@ -113,27 +123,41 @@ impl ZabContext {
 
     /// Whether this server is a standby, and the sender has left the source without an exchange.
     pub(crate) fn has_left_source(&self, notification: &Notification) -> bool {
+        if self.standby.is_none() {
+            return false;
+        }
+        let Some(members) = notification.membership() else { return false };
+
         // Only the membership of an exchange continues the epochs of the source.
-        let has_jumped = |text: &str| {
-            EnsembleConfig::parse(text)
-                .is_ok_and(|it| it.version.epoch() >= Standby::epoch_after_source(self))
-        };
-        self.standby.is_some() && notification.config.as_deref().is_some_and(has_jumped)
+        members.version.epoch() >= Standby::epoch_after_source(self)
+    }
+
+    /// The sender's membership, if it is newer than the committed one of this server.
+    fn newer_membership(&self, notification: &Notification) -> Option<EnsembleConfig> {
+        let members = notification.membership()?;
+        if members.version > self.membership.current().version { Some(members) } else { None }
     }
 
     /// Why a peer's history has replaced the one on this complete disk; `None` if it has not.
     fn outdated_history(&self, from: ServerId, notification: &Notification) -> Option<&'static str> {
-        let report =
-            notification.report.as_ref().filter(|_| self.disk.is_complete() && self.is_member_id(from))?;
-        let own_id = self.disk.lineage().map(|own| own.id);
+        if !self.disk.is_complete() || !self.is_member_id(from) {
+            return None;
+        }
+        let report = notification.report.as_ref()?;
+        let other = report.lineage?;
+        let is_descendant = match self.disk.lineage() {
+            Some(own) if own.id == other.id => return None,
+            Some(own) => other.descends_from(&report.ancestors, own.id),
+            None => false,
+        };
 
         // A restore on a single member by mistake must not stop an ensemble, so the new history needs a leader first.
-        let other =
-            report.lineage.filter(|other| Some(other.id) != own_id && report.disk.epoch > other.epoch)?;
+        if report.disk.epoch <= other.epoch {
+            return None;
+        }
 
         // A recovery that is no stranger replaces this history if it descends from it, or began later. A restore may be
         // that of any ensemble, so the election decides, in which a sole voter would always win.
-        let is_descendant = own_id.is_some_and(|id| other.descends_from(&report.ancestors, id));
         let is_later = notification.has_leader() && other.epoch > self.disk.epochs().current;
         match other.origin {
             Origin::Recovery(_) if is_later || is_descendant => {
@@ -164,7 +188,10 @@ impl ZabContext {
         // A server that is a quorum by itself takes part in every reconfig. If this disk does not know one, it is not
         // the disk that took part.
         if self.membership.reconfig() == Reconfig::Enabled {
-            return self.is_sole_voter().then_some(
+            if !self.is_sole_voter() {
+                return None;
+            }
+            return Some(
                 "the membership has changed, which this server must have acknowledged on another disk",
             );
         }
@@ -174,7 +201,7 @@ impl ZabContext {
             && notification.has_leader()
             && notification.vote.leader != self.search.vote().leader
             && notification.vote.epoch >= self.search.vote().epoch;
-        has_other_leader.then_some("another leader serves a newer membership")
+        if has_other_leader { Some("another leader serves a newer membership") } else { None }
     }
 
     /// Adopts a newer membership from a notification. Returns whether its members differ.

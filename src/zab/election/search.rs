@@ -40,8 +40,13 @@ struct Failures {
 impl Failures {
     /// Returns the failures after one more.
     fn after(earlier: Option<Failures>, now: Millis, leader: ServerId) -> Failures {
-        let earlier = earlier.filter(|failed| failed.leader == leader && failed.is_recent(now));
-        Failures { leader, count: earlier.map_or(1, |failed| failed.count.saturating_add(1)), last_at: now }
+        let count = match earlier {
+            Some(failed) if failed.leader == leader && failed.is_recent(now) => {
+                failed.count.saturating_add(1)
+            }
+            Some(_) | None => 1,
+        };
+        Failures { leader, count, last_at: now }
     }
 
     fn is_recent(&self, now: Millis) -> bool {
@@ -136,7 +141,8 @@ impl LeaderSearch {
     }
 
     pub(crate) fn sees_new_epoch(&self, now: Millis) -> bool {
-        self.new_epoch_seen_at.is_some_and(|at| now.since(at) < NEW_EPOCH_SIGN_MS)
+        let Some(at) = self.new_epoch_seen_at else { return false };
+        now.since(at) < NEW_EPOCH_SIGN_MS
     }
 
     pub(crate) fn on_leader_lost(&mut self, now: Millis, leader: ServerId) {
@@ -145,7 +151,8 @@ impl LeaderSearch {
 
     /// Returns the leader whose link has just broken. An election does not wait for its vote.
     pub(crate) fn lost_leader(&self, now: Millis) -> Option<ServerId> {
-        self.lost_leader.filter(|(_, at)| now.since(*at) < LOST_LEADER_MS).map(|(id, _)| id)
+        let (leader, at) = self.lost_leader?;
+        if now.since(at) < LOST_LEADER_MS { Some(leader) } else { None }
     }
 
     /// Makes the next rounds begin with `vote`, which is for this server's successor.
@@ -155,7 +162,8 @@ impl LeaderSearch {
     }
 
     pub(crate) fn hint(&self, now: Millis) -> Option<Vote> {
-        self.hint.filter(|(_, until)| now < *until).map(|(vote, _)| vote)
+        let (vote, until) = self.hint?;
+        if now < until { Some(vote) } else { None }
     }
 
     /// Whether clients are waiting for this server to find another observer master.
@@ -174,7 +182,9 @@ impl LeaderSearch {
 
     /// Records an attempt that has ended without a link. Returns whether that has happened too often for a coincidence.
     pub(crate) fn on_dial_abandoned(&mut self, now: Millis, leader: ServerId) -> bool {
-        self.failed_dials.insert(Failures::after(self.failed_dials, now, leader)).count >= FAILURES_MIN
+        let failed = Failures::after(self.failed_dials, now, leader);
+        self.failed_dials = Some(failed);
+        failed.count >= FAILURES_MIN
     }
 
     pub(crate) fn on_handshake_succeeded(&mut self) {
@@ -205,7 +215,10 @@ impl LeaderSearch {
     pub(crate) fn failed_syncs(&self, now: Millis, status: ServerState) -> Option<FailedSyncs> {
         let (failed, last_at) = self.failed_syncs_in_total.as_ref()?;
         let is_trying = matches!(status, ServerState::Joining(_)) || now.since(*last_at) <= RECENT_MS;
-        (failed.count >= FAILURES_MIN && is_trying && !status.is_serving()).then(|| failed.clone())
+        if failed.count < FAILURES_MIN || !is_trying || status.is_serving() {
+            return None;
+        }
+        Some(failed.clone())
     }
 
     /// Forgets the failures with a server that no longer leads, since it may win the next election.
@@ -216,13 +229,19 @@ impl LeaderSearch {
 
     /// The end of the pause before the next link to an established leader; `None` if this server may connect now.
     pub(crate) fn pause_end(&self, now: Millis, leader: ServerId) -> Option<Millis> {
-        let of_handshakes = self.refusals(now).map(|failed| (failed, PAUSE_MS));
-        let of_syncs = self.failed_syncs.filter(|failed| failed.count > 1);
-        let of_syncs =
-            of_syncs.map(|failed| (failed, doubled(FIRST_SYNC_PAUSE_MS, failed.count - 2).min(PAUSE_MS)));
-
-        let pauses = of_handshakes.into_iter().chain(of_syncs).filter(|(failed, _)| failed.leader == leader);
-        pauses.map(|(failed, pause)| failed.last_at + pause).max().filter(|end| now < *end)
+        let mut end = now;
+        if let Some(failed) = self.refusals(now)
+            && failed.leader == leader
+        {
+            end = end.max(failed.last_at + PAUSE_MS);
+        }
+        if let Some(failed) = self.failed_syncs
+            && failed.leader == leader
+            && failed.count > 1
+        {
+            end = end.max(failed.last_at + doubled(FIRST_SYNC_PAUSE_MS, failed.count - 2).min(PAUSE_MS));
+        }
+        if now < end { Some(end) } else { None }
     }
 
     /// The leader that keeps closing this server's links before LEADERINFO.

@@ -265,6 +265,11 @@ impl Notification {
         self.disk().map_or(self.vote.zxid, |disk| disk.last.max(self.vote.zxid))
     }
 
+    /// The sender's committed membership; `None` if it has sent none, or an invalid one.
+    pub(crate) fn membership(&self) -> Option<EnsembleConfig> {
+        EnsembleConfig::parse(self.config.as_deref()?).ok()
+    }
+
     /// The membership that the sender knows as proposed.
     pub(crate) fn proposed(&self) -> Option<EnsembleConfig> {
         EnsembleConfig::parse(self.report.as_ref()?.proposed.as_deref()?).ok()
@@ -273,7 +278,10 @@ impl Notification {
 
 /// Removes a block with this start from the front of `bytes`; `None` for any other data.
 fn take_block<T>(bytes: &mut Bytes, start: &[u8; 8], decode: fn(&mut Reader) -> Option<T>) -> Option<T> {
-    let mut reader = bytes.starts_with(start).then(|| Reader::new(bytes.slice(start.len()..)))?;
+    if !bytes.starts_with(start) {
+        return None;
+    }
+    let mut reader = Reader::new(bytes.slice(start.len()..));
     let block = decode(&mut reader)?;
     *bytes = reader.rest();
     Some(block)

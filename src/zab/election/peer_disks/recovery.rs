@@ -149,7 +149,11 @@ impl PeerDisks {
 
         // A voter that has not reported counts as complete: silence alone must not start a new history.
         let mut complete = voters.clone();
-        complete.retain(|id| disks.get(id).is_none_or(|disk| disk.condition.is_complete()));
+        for (id, disk) in &disks {
+            if !disk.condition.is_complete() {
+                complete.remove(id);
+            }
+        }
 
         // A voter may have had every report before this server did. Its promise shows that it voted under a mandate.
         let has_mandate = complete != voters && promised >= self.recovery_epoch(ctx);
@@ -174,8 +178,10 @@ impl PeerDisks {
     pub(crate) fn election_obstacle(&self, ctx: &ZabContext) -> Option<ElectionObstacle> {
         if ctx.status() == ServerState::Looking {
             let delay = ctx.disk_delay();
-            let stall = (delay > ctx.sync_limit()).then_some(ElectionObstacle::DiskStalled(delay));
-            if let Some(obstacle) = stall.or_else(|| self.stranger_obstacle(ctx)) {
+            if delay > ctx.sync_limit() {
+                return Some(ElectionObstacle::DiskStalled(delay));
+            }
+            if let Some(obstacle) = self.stranger_obstacle(ctx) {
                 return Some(obstacle);
             }
         }
@@ -225,11 +231,28 @@ impl PeerDisks {
     /// Adopts the membership that the best disk has proposed. Its server needs a quorum of that one, too, and this disk
     /// may have lost the reconfig that makes it a voter.
     fn adopt_proposed_membership(ctx: &mut ZabContext, disks: &BTreeMap<ServerId, DiskSummary>) {
-        let best = best_voter(disks, &ctx.membership.voters()).filter(|_| !ctx.disk.is_complete());
-        let proposed = best.and_then(|best| ctx.peers.recovery.reports.get(&best)?.proposed.clone());
-        if let Some(proposed) = proposed.filter(|it| it.version > ctx.membership.last_seen().version) {
+        if ctx.disk.is_complete() {
+            return;
+        }
+        let Some(best) = best_voter(disks, &ctx.membership.voters()) else { return };
+        let Some(report) = ctx.peers.recovery.reports.get(&best) else { return };
+        if let Some(proposed) = report.proposed.clone()
+            && proposed.version > ctx.membership.last_seen().version
+        {
             ctx.set_proposed_membership(proposed);
         }
+    }
+
+    /// Whether a voter has reported its disk, or a candidate whose disk is at least as good.
+    fn is_disk_known(&self, voter: ServerId, disks: &BTreeMap<ServerId, DiskSummary>) -> bool {
+        if disks.contains_key(&voter) {
+            return true;
+        }
+        let Some(report) = self.recovery.reports.get(&voter) else { return false };
+        let Some(candidate) = disks.get(&report.owner) else { return false };
+
+        // The candidate may have lost data since the vote. Then the voter may have the best history.
+        candidate.rank() >= report.disk.rank()
     }
 
     fn next_recovery_phase(
@@ -256,14 +279,8 @@ impl PeerDisks {
             return RecoveryPhase::NotNeeded;
         }
 
-        // The candidate of another voter may have lost data since. Then that voter may have the best history.
-        let is_known = |voter: &ServerId| {
-            let is_covered = |report: &DiskReport| {
-                disks.get(&report.owner).is_some_and(|disk| disk.rank() >= report.disk.rank())
-            };
-            disks.contains_key(voter) || self.recovery.reports.get(voter).is_some_and(is_covered)
-        };
-        let missing: BTreeSet<ServerId> = voters.iter().copied().filter(|voter| !is_known(voter)).collect();
+        let mut missing = voters.clone();
+        missing.retain(|voter| !self.is_disk_known(*voter, disks));
         if !missing.is_empty() {
             return RecoveryPhase::AwaitingVoters(missing);
         }

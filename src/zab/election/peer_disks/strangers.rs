@@ -20,8 +20,8 @@ use crate::membership::Reconfig;
 use crate::settings::Standing;
 use crate::waiting::ElectionObstacle;
 use quorate_base::{
-    Ancestors, Continuity, DiskCondition, EnsembleConfig, Lineage, Millis, Origin, PeerAddress, ServerId,
-    Zxid,
+    Ancestors, Continuity, DiskCondition, EnsembleConfig, Lineage, LineageId, Millis, Origin, PeerAddress,
+    ServerId, Zxid,
 };
 
 /// A history with an id.
@@ -53,8 +53,28 @@ struct PeerLineage {
 }
 
 impl PeerLineage {
+    fn new(at: Millis, notification: &Notification) -> PeerLineage {
+        let report = notification.report.as_deref();
+        let disk = notification.disk().unwrap_or(notification.vote.as_disk());
+        let leader = notification.vote.leader;
+        let has_leader = notification.state != PeerState::Looking && leader != ServerId::NOBODY;
+        PeerLineage {
+            has_report: report.is_some(),
+            lineage: report.and_then(|report| report.lineage),
+            ancestors: report.map(|report| report.ancestors.clone()).unwrap_or_default(),
+            complete_up_to: if disk.condition.is_complete() { Some(disk.last) } else { None },
+            leader: if has_leader { Some(leader) } else { None },
+            config: notification.config.clone(),
+            at,
+        }
+    }
+
     fn named(&self) -> Option<LineageWithAncestors<'_>> {
         Some((self.lineage?, &self.ancestors))
+    }
+
+    fn has_lineage(&self, id: LineageId) -> bool {
+        matches!(self.lineage, Some(lineage) if lineage.id == id)
     }
 }
 
@@ -62,7 +82,7 @@ impl PeerDisks {
     /// A voter that this server has just ignored, because their memberships share no other member.
     pub(crate) fn unrelated_voter(&self, now: Millis) -> Option<ServerId> {
         let (voter, at) = self.lineages.unrelated?;
-        (now <= at + REPORT_MS).then_some(voter)
+        if now <= at + REPORT_MS { Some(voter) } else { None }
     }
 
     /// Records the history of a notification's sender. Returns `false` if the sender belongs to another ensemble.
@@ -71,71 +91,68 @@ impl PeerDisks {
         from: ServerId,
         notification: &Notification,
     ) -> bool {
-        let report = notification.report.as_deref();
-        let ids = report.and_then(|it| it.ensemble_id.as_ref()).zip(ctx.ensemble_id());
-        let is_admitted = ids.is_none_or(|(theirs, ours)| theirs == ours);
-        if !is_admitted && let Some(suppressed) = ctx.rejections.record(ctx.now()) {
-            warn!(peer = %from, suppressed, "ignoring a server with another ensemble id; check the server lines of both ensembles");
-        }
-
-        if ids.is_none()
-            && let Some(theirs) = unrelated_membership(ctx, notification)
-        {
-            if let Some(suppressed) = ctx.rejections.record(ctx.now()) {
-                warn!(
-                    peer = %from, members = theirs.lines().join(" "), suppressed,
-                    "ignoring a server whose membership shares no other member with this server's; if that is its \
-                     ensemble, stop this server, move version-2 and any *.dynamic.* aside, and put those server lines into zoo.cfg"
-                );
+        let peer_id = notification.report.as_ref().and_then(|report| report.ensemble_id.as_ref());
+        match (peer_id, ctx.ensemble_id()) {
+            (Some(peer_id), Some(own_id)) if peer_id == own_id => {}
+            (Some(_), Some(_)) => {
+                PeerDisks::on_other_ensemble(ctx, from);
+                return false;
             }
-            if ctx.membership.is_voter(from) {
-                ctx.peers.lineages.unrelated = Some((from, ctx.now()));
+            // Without both ids, the memberships decide.
+            (None, _) | (_, None) => {
+                if let Some(theirs) = unrelated_membership(ctx, notification) {
+                    PeerDisks::on_unrelated_membership(ctx, from, &theirs);
+                    return false;
+                }
             }
-            return false;
         }
 
-        // Only voters are recorded, which limits the size of the records.
-        if !ctx.membership.is_voter(from)
-            && !ctx.standby.as_ref().is_some_and(|it| it.own_members().is_voter(from))
-        {
-            return is_admitted;
+        if is_recorded(ctx, from) {
+            let peer = PeerLineage::new(ctx.now(), notification);
+            ctx.peers.lineages.of_other_ensembles.remove(&from);
+            ctx.peers.lineages.peers.insert(from, peer);
         }
-        if !is_admitted {
-            ctx.peers.lineages.of_other_ensembles.insert(from);
-            return false;
-        }
-
-        let disk = notification.disk().unwrap_or(notification.vote.as_disk());
-        let leader = notification.vote.leader;
-        let peer = PeerLineage {
-            has_report: report.is_some(),
-            lineage: report.and_then(|report| report.lineage),
-            ancestors: report.map(|report| report.ancestors.clone()).unwrap_or_default(),
-            complete_up_to: disk.condition.is_complete().then_some(disk.last),
-            leader: (notification.state != PeerState::Looking && leader != ServerId::NOBODY)
-                .then_some(leader),
-            config: notification.config.clone(),
-            at: ctx.now(),
-        };
-        ctx.peers.lineages.of_other_ensembles.remove(&from);
-        ctx.peers.lineages.peers.insert(from, peer);
         true
     }
 
+    fn on_other_ensemble(ctx: &mut ZabContext, from: ServerId) {
+        if let Some(suppressed) = ctx.rejections.record(ctx.now()) {
+            warn!(peer = %from, suppressed, "ignoring a server with another ensemble id; check the server lines of both ensembles");
+        }
+        if is_recorded(ctx, from) {
+            ctx.peers.lineages.of_other_ensembles.insert(from);
+        }
+    }
+
+    fn on_unrelated_membership(ctx: &mut ZabContext, from: ServerId, theirs: &EnsembleConfig) {
+        if let Some(suppressed) = ctx.rejections.record(ctx.now()) {
+            warn!(
+                peer = %from, members = theirs.lines().join(" "), suppressed,
+                "ignoring a server whose membership shares no other member with this server's; if that is its \
+                 ensemble, stop this server, move version-2 and any *.dynamic.* aside, and put those server lines into zoo.cfg"
+            );
+        }
+        if ctx.membership.is_voter(from) {
+            ctx.peers.lineages.unrelated = Some((from, ctx.now()));
+        }
+    }
+
     pub(crate) fn is_from_stranger(&self, ctx: &ZabContext, notification: &Notification) -> bool {
-        let named = notification.report.as_ref().and_then(|it| Some((it.lineage?, &it.ancestors)));
-        named.is_some_and(|history| self.is_strange(ctx, history))
+        let Some(history) = sender_lineage(notification) else { return false };
+        self.is_strange(ctx, history)
     }
 
     /// Whether this voter has recently reported the history of a stranger.
     pub(crate) fn is_stranger(&self, ctx: &ZabContext, voter: ServerId) -> bool {
-        let named = self.recent_peers(ctx).find(|(id, _)| *id == voter).and_then(|(_, peer)| peer.named());
-        named.is_some_and(|history| self.is_strange(ctx, history))
+        let Some((_, peer)) = self.recent_peers(ctx).find(|(id, _)| *id == voter) else { return false };
+        let Some(history) = peer.named() else { return false };
+        self.is_strange(ctx, history)
     }
 
     /// Whether a server with this history is a stranger.
     pub(crate) fn is_strange(&self, ctx: &ZabContext, other: LineageWithAncestors<'_>) -> bool {
-        if !own_lineage(ctx).is_some_and(|own| are_unrelated(ctx, own, other)) {
+        let Some(own) = own_lineage(ctx) else { return false };
+        if !are_unrelated(ctx, own, other) {
             return false;
         }
 
@@ -151,12 +168,14 @@ impl PeerDisks {
 
     /// The history on this disk, if this voter has last reported the same one.
     pub(crate) fn lineage_shared_with(&self, ctx: &ZabContext, voter: ServerId) -> Option<Lineage> {
-        self.lineages.peers.get(&voter)?.lineage.filter(|theirs| ctx.disk.lineage() == Some(*theirs))
+        let theirs = self.lineages.peers.get(&voter)?.lineage;
+        if theirs == ctx.disk.lineage() { theirs } else { None }
     }
 
     /// Whether a learner that expects this history of its leader has meant another server than this one.
     pub(crate) fn is_misdialed(&self, ctx: &ZabContext, expected: Lineage) -> bool {
-        own_lineage(ctx).is_some_and(|own| are_unrelated(ctx, own, (expected, &Ancestors::default())))
+        let Some(own) = own_lineage(ctx) else { return false };
+        are_unrelated(ctx, own, (expected, &Ancestors::default()))
     }
 
     /// Whether the complete disks of two voters have unrelated lineages.
@@ -174,13 +193,19 @@ impl PeerDisks {
         }
 
         let complete = self.complete_voters(ctx);
-        let has_quorum = |one: LineageWithAncestors<'_>| {
-            let related =
-                complete.iter().filter(|(_, it)| it.is_none_or(|other| !are_unrelated(ctx, one, other)));
-            ctx.membership.is_quorum(&related.map(|(id, _)| *id).collect())
-        };
-        if complete.values().flatten().copied().any(has_quorum) {
-            return self.strange_leader(ctx);
+        for one in complete.values().flatten() {
+            let mut related = BTreeSet::new();
+            for (id, history) in &complete {
+                match history {
+                    Some(other) if are_unrelated(ctx, *one, *other) => {}
+                    Some(_) | None => {
+                        related.insert(*id);
+                    }
+                }
+            }
+            if ctx.membership.is_quorum(&related) {
+                return self.strange_leader(ctx);
+            }
         }
 
         let lineages = complete.iter().filter_map(|(id, it)| Some((*id, (*it)?.0.id))).collect();
@@ -200,32 +225,50 @@ impl PeerDisks {
 
     /// Whether this voter has reported a complete log that has the txn `zxid`. One that ends in a later epoch may lack it.
     pub(crate) fn has_reported_txn(&self, voter: ServerId, zxid: Zxid) -> bool {
-        let last = self.lineages.peers.get(&voter).and_then(|peer| peer.complete_up_to);
-        last.is_some_and(|last| last.epoch() == zxid.epoch() && last >= zxid)
+        let Some(peer) = self.lineages.peers.get(&voter) else { return false };
+        let Some(last) = peer.complete_up_to else { return false };
+        last.epoch() == zxid.epoch() && last >= zxid
     }
 
-    /// Whether a quorum of this server's own voters has this history and a leader. Apache ZooKeeper reports no history, and
-    /// has that of its leader.
+    /// Whether a quorum of this server's own voters has this history and a leader.
     fn is_followed_by_quorum(&self, ctx: &ZabContext, lineage: Lineage) -> bool {
-        let has_history = |peer: &PeerLineage| peer.lineage.is_some_and(|it| it.id == lineage.id);
-        let leaders = self.recent_peers(ctx).filter(|(_, peer)| has_history(peer));
-        leaders.filter_map(|(_, peer)| peer.leader).any(|leader| {
-            let follows =
-                |peer: &PeerLineage| peer.leader == Some(leader) && (has_history(peer) || !peer.has_report);
-            let following = || self.recent_peers(ctx).filter(|(_, peer)| follows(peer));
-            let theirs: Vec<EnsembleConfig> = following()
-                .filter(|(_, peer)| has_history(peer))
-                .filter_map(|(_, peer)| EnsembleConfig::parse(peer.config.as_ref()?).ok())
-                .collect();
+        for (_, peer) in self.recent_peers(ctx) {
+            if let Some(leader) = peer.leader
+                && peer.has_lineage(lineage.id)
+                && self.has_quorum(ctx, leader, lineage.id)
+            {
+                return true;
+            }
+        }
+        false
+    }
 
-            // All members of another ensemble dial a reused address, and their ids may be those of these voters.
-            let is_quorum_of = |own: &EnsembleConfig| {
-                let ids = following().map(|(id, _)| id);
-                own.is_quorum(&ids.filter(|id| has_same_address(*id, own, &theirs)).collect())
-            };
-            is_quorum_of(ctx.membership.current())
-                || ctx.membership.proposed().is_some_and(is_quorum_of)
-                || ctx.standby.as_ref().is_some_and(|standby| is_quorum_of(standby.own_members()))
+    /// Whether a quorum of this server's own voters follows `leader` with this history.
+    fn has_quorum(&self, ctx: &ZabContext, leader: ServerId, lineage: LineageId) -> bool {
+        let mut following = Vec::new();
+        let mut theirs = Vec::new();
+        for (id, peer) in self.recent_peers(ctx).filter(|(_, peer)| peer.leader == Some(leader)) {
+            if peer.has_lineage(lineage) {
+                following.push(id);
+                if let Some(Ok(members)) = peer.config.as_deref().map(EnsembleConfig::parse) {
+                    theirs.push(members);
+                }
+            } else if !peer.has_report {
+                // Apache ZooKeeper reports no history, and has that of its leader.
+                following.push(id);
+            }
+        }
+
+        let mut memberships = vec![ctx.membership.current()];
+        memberships.extend(ctx.membership.proposed());
+        if let Some(standby) = &ctx.standby {
+            memberships.push(standby.own_members());
+        }
+
+        // All members of another ensemble dial a reused address, and their ids may be those of these voters.
+        memberships.into_iter().any(|own| {
+            let known = following.iter().copied().filter(|id| has_same_address(*id, own, &theirs));
+            own.is_quorum(&known.collect())
         })
     }
 
@@ -234,16 +277,35 @@ impl PeerDisks {
         &'a self,
         ctx: &'a ZabContext,
     ) -> BTreeMap<ServerId, Option<LineageWithAncestors<'a>>> {
-        let own = ctx.disk.is_complete().then(|| (ctx.id(), ctx.log_tail.last(), own_lineage(ctx)));
-        let peers =
-            self.recent_peers(ctx).filter_map(|(id, peer)| Some((id, peer.complete_up_to?, peer.named())));
-        let voters = peers.chain(own).filter(|(id, ..)| ctx.membership.is_voter(*id));
-        voters.map(|(id, last, history)| (id, history.filter(|_| last > Zxid::ZERO))).collect()
+        let mut voters = BTreeMap::new();
+        let mut add = |id: ServerId, last: Zxid, history: Option<LineageWithAncestors<'a>>| {
+            if ctx.membership.is_voter(id) {
+                voters.insert(id, if last > Zxid::ZERO { history } else { None });
+            }
+        };
+
+        for (id, peer) in self.recent_peers(ctx) {
+            if let Some(last) = peer.complete_up_to {
+                add(id, last, peer.named());
+            }
+        }
+        if ctx.disk.is_complete() {
+            add(ctx.id(), ctx.log_tail.last(), own_lineage(ctx));
+        }
+        voters
     }
 
     fn recent_peers(&self, ctx: &ZabContext) -> impl Iterator<Item = (ServerId, &PeerLineage)> {
         let peers = self.lineages.peers.iter().map(|(id, peer)| (*id, peer));
         peers.filter(|(id, peer)| *id != ctx.id() && ctx.now().since(peer.at) <= REPORT_MS)
+    }
+}
+
+/// Whether a server's lineage is recorded. Only those of voters are, which limits the size of the records.
+fn is_recorded(ctx: &ZabContext, id: ServerId) -> bool {
+    match &ctx.standby {
+        Some(standby) if standby.own_members().is_voter(id) => true,
+        Some(_) | None => ctx.membership.is_voter(id),
     }
 }
 
@@ -258,31 +320,31 @@ fn unrelated_membership(ctx: &ZabContext, notification: &Notification) -> Option
     }
 
     // The lineages decide if they are related, or if this disk does not yield to the other one.
-    let named = notification.report.as_ref().and_then(|it| Some((it.lineage?, &it.ancestors)));
-    let is_related = own_lineage(ctx).zip(named).is_some_and(|(own, other)| !are_unrelated(ctx, own, other));
-    if is_related || ctx.peers.is_from_stranger(ctx, notification) {
+    if let (Some(own), Some(other)) = (own_lineage(ctx), sender_lineage(notification))
+        && (!are_unrelated(ctx, own, other) || ctx.peers.is_strange(ctx, other))
+    {
         return None;
     }
 
     // The sender's txns would cost a disk without any its first vote.
-    let theirs = EnsembleConfig::parse(notification.config.as_deref()?).ok()?;
+    let theirs = notification.membership()?;
     let outranks = ctx.disk_summary().last <= Zxid::ZERO && notification.last_txn() > Zxid::ZERO;
     let is_newer = theirs.version > ctx.membership.current().version;
-    ((is_newer || outranks) && !shares_other_member(ctx, &theirs)).then_some(theirs)
+    if (is_newer || outranks) && !shares_other_member(ctx, &theirs) { Some(theirs) } else { None }
 }
 
 /// Whether `theirs` has another member with the id and an address that this server knows, or has no address to compare.
 fn shares_other_member(ctx: &ZabContext, theirs: &EnsembleConfig) -> bool {
     let others = theirs.members.values().filter(|member| member.id != ctx.id());
     let listed = others.flat_map(|member| member.addresses.iter().map(|address| (member.id, address)));
-    let mut listed = listed.filter(|(_, address)| !is_wildcard(address)).peekable();
+    let listed: Vec<_> = listed.filter(|(_, address)| !is_wildcard(address)).collect();
 
     let is_known = |(id, address): (ServerId, &PeerAddress)| {
         let own = [ctx.membership.current(), ctx.membership.last_seen()];
         let mut known = own.iter().filter_map(|own| own.members.get(&id)).flat_map(|it| &it.addresses);
         known.any(|known| is_same_election_port(known, address))
     };
-    listed.peek().is_none() || listed.any(is_known)
+    listed.is_empty() || listed.into_iter().any(is_known)
 }
 
 /// Whether two addresses name one port. Apache ZooKeeper spells out the zeros of an IPv6 address.
@@ -318,16 +380,23 @@ fn own_lineage(ctx: &ZabContext) -> Option<LineageWithAncestors<'_>> {
     Some((ctx.disk.lineage()?, ctx.disk.ancestors()))
 }
 
+fn sender_lineage(notification: &Notification) -> Option<LineageWithAncestors<'_>> {
+    let report = notification.report.as_ref()?;
+    Some((report.lineage?, &report.ancestors))
+}
+
 /// Whether `theirs` list a server at an address that it has in `own`, or at none.
 fn has_same_address(id: ServerId, own: &EnsembleConfig, theirs: &[EnsembleConfig]) -> bool {
     let listed = theirs.iter().filter_map(|config| config.members.get(&id)).flat_map(|it| &it.addresses);
     let listed: Vec<&PeerAddress> = listed.filter(|address| !is_wildcard(address)).collect();
-    let is_known =
-        |address: &&PeerAddress| own.members.get(&id).is_some_and(|it| it.addresses.contains(address));
-    listed.is_empty() || listed.iter().any(is_known)
+    if listed.is_empty() {
+        return true;
+    }
+    let Some(member) = own.members.get(&id) else { return false };
+    listed.into_iter().any(|address| member.addresses.contains(address))
 }
 
 /// Whether the host is one like 0.0.0.0, as which a server may list itself.
 fn is_wildcard(address: &PeerAddress) -> bool {
-    address.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+    matches!(address.host.parse::<IpAddr>(), Ok(ip) if ip.is_unspecified())
 }
