@@ -95,7 +95,7 @@ mod tests {
     use quorate_base::{Write, Zxid};
 
     #[test]
-    fn stall_begins_anew_with_progress_and_ends_with_the_sync() {
+    fn disk_progress_resets_the_stall_timer_and_sync_clears_it() {
         let (mut resources, mut effects) = (Resources::new(), Effects::default());
         let seq = effects.write(Write::Truncate(Zxid(1)));
         resources.sample_disk(Millis(100), &effects);

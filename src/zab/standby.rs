@@ -173,7 +173,7 @@ impl Zab {
             PromotionStep::Follow if ctx.settings.source.is_none() => {
                 return Err(PromotionError::NoStandby);
             }
-            // It may have acknowledged that reconfig, and then the source counts on it.
+            // This standby may have acknowledged the reconfig that gave it a vote, so the source may need it for a quorum.
             PromotionStep::Follow if ctx.membership.is_voter(ctx.settings.id) => {
                 return Err(PromotionError::HasVote);
             }

@@ -69,7 +69,7 @@ pub(crate) enum Refusal<'a> {
 pub struct Tenants {
     by_name: BTreeMap<Arc<str>, Arc<Tenant>>,
     by_path: FxHashMap<Arc<str>, Arc<Tenant>>,
-    /// The same as `by_path`, for the rare questions from above.
+    /// The tenants sorted by path, to find those below a given path.
     in_path_order: BTreeMap<Arc<str>, Arc<Tenant>>,
     /// Bit `n` is set if a path may have `n + 1` components. Only prefixes of these lengths are looked up.
     depths: u64,

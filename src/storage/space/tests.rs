@@ -265,7 +265,7 @@ fn damaged_snapshot_goes_first_only_if_the_log_covers_it() {
 }
 
 #[test]
-fn only_snapshot_is_read_again_although_it_was_valid() {
+fn purge_reverifies_the_last_snapshot_before_deleting_older_ones() {
     let disk = SimDisk::new(1);
     let files = store_after(&disk, "arSarSarSa").snapshots();
     files.purge(3).unwrap();
@@ -275,7 +275,7 @@ fn only_snapshot_is_read_again_although_it_was_valid() {
 }
 
 #[test]
-fn files_of_others_and_those_set_aside_stay() {
+fn purge_keeps_foreign_and_set_aside_files() {
     let disk = SimDisk::new(1);
     let files = store_after(&disk, "arSarSarSa").snapshots();
     let others =

@@ -81,7 +81,7 @@ fn automatic_recovery_sets_data_loss_possible_until_it_is_checked() {
 }
 
 #[test]
-fn voters_that_wait_for_a_command_name_it() {
+fn quorum_lost_message_names_the_recover_command() {
     let mut scene = StatusFixture::settled();
     scene.lose_leader();
     ["main-0", "main-1"].iter().for_each(|pod| lose_data(&mut scene, pod, &[]));
