@@ -54,7 +54,7 @@ impl World {
         }
 
         // A real server tries a port that refuses for about as long as that interval.
-        let at = if state == PortState::Open { arrival } else { now + SYN_INTERVAL };
+        let at = if state.accepts() { arrival } else { now + SYN_INTERVAL };
         self.queue.at(at, SimEvent::Dialed(Dial { process, to, port, deadline: now + limit, awaits_tcp }));
     }
 
@@ -73,7 +73,7 @@ impl World {
             self.step(process, Event::Zab(Input::Dialing(id, DialPhase::TcpFinished)));
         }
 
-        let acceptor = self.process(to).filter(|_| state == PortState::Open && process.slot != to);
+        let acceptor = self.process(to).filter(|_| state.accepts() && process.slot != to);
         let (Some(acceptor), true) = (acceptor, self.is_current(process)) else {
             self.step(process, Event::Zab(Input::DialFailed(id)));
             return;

@@ -9,10 +9,12 @@
 //!
 //! See also: opening links (`dials`), delays and cuts (`network`), their causes (`nemesis`).
 
+use bytes::BytesMut;
 use quorate_base::{LinkId, ServerId};
 use quorate_core::replica::Event;
 use quorate_core::tree::TreeSnapshot;
 use quorate_zab::Input;
+use quorate_zab::codec::encoder;
 use quorate_zab::packet::Packet;
 use quorate_zab::vote::Notification;
 
@@ -29,6 +31,16 @@ pub const VOTE_AGE_MAX: Micros = Micros::of_ms(2_500);
 
 /// Size of the parts in which a snapshot arrives.
 const SNAPSHOT_PART_BYTES: usize = 701;
+/// Interval at which a real server reports that a long packet is still arriving.
+const PROGRESS_INTERVAL: Micros = Micros::of_ms(100);
+/// Delay of a packet that vanishes. It is longer than any run, but the end of the fault delivers the packet.
+const VANISHED: Micros = Micros::of_s(100_000);
+
+fn size_of(packet: &Packet) -> usize {
+    let mut bytes = BytesMut::new();
+    encoder::encode(packet, &mut bytes);
+    bytes.len()
+}
 
 impl World {
     /// Sends a packet.
@@ -84,15 +96,40 @@ impl World {
     }
 
     /// Sends an item from one end of a link to the other.
-    pub fn put_on(&mut self, number: usize, from: Side, item: Item) {
+    pub fn put_on(&mut self, number: usize, from: Side, mut item: Item) {
         let now = self.queue.now();
         let Some(link) = self.links[number].as_mut() else { return };
         let (sender, receiver) = (link.end(from).process.slot, link.end(from.other()).process.slot);
         let due = self.network.arrival(now, sender, receiver);
         // A busy server reads several packets at once.
         let due = Micros(due.0.next_multiple_of(self.setup.read_interval.0));
+        let (route, end) = (*self.network.route(sender, receiver), *link.end(from.other()));
         let pipe = link.pipe_to(from.other());
-        let at = pipe.send(due.max(pipe.last + self.network.route(sender, receiver).interval), item);
+        let mut due = due.max(pipe.last + route.interval);
+
+        // A leader uses no extension with a learner that has sent none.
+        if let Item::Packet(Packet::LearnerInfo { mark, .. }) = &mut item
+            && [sender, receiver].iter().any(|slot| self.servers[slot.0].looks_like_zookeeper)
+        {
+            *mark = None;
+        }
+
+        if let (Item::Packet(packet), Some(bytes_max)) = (&item, route.burst_bytes_max) {
+            let burst_bytes = pipe.add_to_burst(now, size_of(packet));
+            if burst_bytes > bytes_max {
+                due = now + VANISHED;
+            }
+        }
+        if let (Item::Packet(packet), Some(speed)) = (&item, route.bytes_per_second) {
+            let first_byte = due;
+            due = due + Micros(size_of(packet) as u64 * 1_000_000 / speed);
+            for at in (first_byte.0..due.0).step_by(PROGRESS_INTERVAL.0 as usize).skip(1) {
+                let progress = Box::new(Event::Zab(Input::Progress(end.link)));
+                self.queue.at(Micros(at), SimEvent::Deliver(end.process, progress));
+            }
+        }
+
+        let at = pipe.send(due, item);
         self.queue.at(at, SimEvent::Arrive(number, from.other()));
     }
 
@@ -243,7 +280,11 @@ impl World {
         self.queue_vote(process.slot, slot, notification);
     }
 
-    fn queue_vote(&mut self, from: Slot, to: Slot, notification: Notification) {
+    fn queue_vote(&mut self, from: Slot, to: Slot, mut notification: Notification) {
+        if [from, to].iter().any(|slot| self.servers[slot.0].looks_like_zookeeper) {
+            (notification.history, notification.report) = (None, None);
+        }
+
         let votes = self.network.votes(from, to);
         (votes.queued, votes.queued_at) = (Some(notification), self.queue.now());
         if !votes.leaving {

@@ -23,6 +23,7 @@ mod invariants;
 mod keeper;
 mod liars;
 mod links;
+mod liveness;
 mod losses;
 mod matrix;
 mod model;

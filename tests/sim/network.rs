@@ -67,9 +67,17 @@ pub enum PortState {
     DropsBoth,
     /// It replies with a reset.
     Refuses,
+    /// It lets a connection open, and drops the data to the port.
+    DropsIncomingData,
+    /// The same for the data from the port.
+    DropsOutgoingData,
 }
 
 impl PortState {
+    pub fn accepts(self) -> bool {
+        matches!(self, PortState::Open | PortState::DropsIncomingData | PortState::DropsOutgoingData)
+    }
+
     pub fn is_dropping(self) -> bool {
         matches!(self, PortState::DropsIncoming | PortState::DropsBoth)
     }
@@ -104,6 +112,8 @@ pub struct Pipe {
     pub last: Micros,
     /// Nothing arrives before this time (a stall).
     pub stalled_until: Micros,
+    /// When the last packet was sent, and the bytes that were sent at that time. TCP puts them into the same segments.
+    burst: (Micros, usize),
 }
 
 /// A TCP connection on the quorum port.
@@ -160,6 +170,13 @@ impl Pipe {
         at
     }
 
+    /// Counts a packet, and returns the size of its burst so far.
+    pub fn add_to_burst(&mut self, now: Micros, bytes: usize) -> usize {
+        let before = if self.burst.0 == now { self.burst.1 } else { 0 };
+        self.burst = (now, before + bytes);
+        before + bytes
+    }
+
     /// Makes all items due.
     pub fn expedite(&mut self, now: Micros) {
         self.items.iter_mut().for_each(|(at, _)| *at = now.min(*at));
@@ -189,6 +206,12 @@ pub struct Route {
     pub cuts: u32,
     /// Maximum additional delay of a packet.
     pub extra: Micros,
+    /// Additional delay of every packet.
+    pub delay: Micros,
+    /// The speed of each link; `None` if it has no limit.
+    pub bytes_per_second: Option<u64>,
+    /// A larger burst on a link vanishes, as with a wrong MTU. TCP then delivers nothing after it either.
+    pub burst_bytes_max: Option<usize>,
     /// Minimum time between two packets of a link.
     pub interval: Micros,
     /// The receiver's quorum port, as the sender finds it.
@@ -251,7 +274,8 @@ impl Network {
     pub fn is_firewalled(&self, link: &Link, receiver: Side) -> bool {
         match self.port_state(link.dialer.process.slot, link.acceptor.process.slot, link.port) {
             PortState::Open | PortState::Refuses => false,
-            PortState::DropsIncoming => receiver == Side::Acceptor,
+            PortState::DropsIncoming | PortState::DropsIncomingData => receiver == Side::Acceptor,
+            PortState::DropsOutgoingData => receiver == Side::Dialer,
             PortState::DropsBoth => true,
         }
     }
@@ -263,8 +287,8 @@ impl Network {
 
     /// Returns the time of arrival of something that leaves now: after 0.1 to 0.6 ms, and the delay of a fault.
     pub fn arrival(&mut self, now: Micros, from: Slot, to: Slot) -> Micros {
-        let extra = self.route(from, to).extra;
-        let at = now + Micros(100 + self.rng.below(500)) + Micros(self.rng.below(extra.0 + 1));
+        let Route { extra, delay, .. } = *self.route(from, to);
+        let at = now + delay + Micros(100 + self.rng.below(500)) + Micros(self.rng.below(extra.0 + 1));
         if at < self.last_sent[from.0] {
             self.overtaken += 1;
         }

@@ -14,7 +14,13 @@ pub const FAILOVER_MAX: Micros = Micros::of_s(15);
 const DOUBLE_FAILOVER_MAX: Micros = Micros::of_s(60);
 /// The `syncLimit` that both include. A leader that no longer hears its followers waits that long for them.
 const DEFAULT_SYNC_LIMIT: Micros = Micros::of_s(10);
-const CLOSED: [PortState; 3] = [PortState::DropsIncoming, PortState::DropsBoth, PortState::Refuses];
+pub const CLOSED: [PortState; 5] = [
+    PortState::DropsIncoming,
+    PortState::DropsBoth,
+    PortState::Refuses,
+    PortState::DropsIncomingData,
+    PortState::DropsOutgoingData,
+];
 
 impl World {
     /// Closes the quorum port of `to` for `from`, also for a link that is open.
@@ -56,7 +62,7 @@ impl World {
                 continue;
             }
             if self.rng.below(4) < if minority.contains(&to) { 3 } else { 1 } {
-                let state = CLOSED[self.rng.below(3) as usize];
+                let state = CLOSED[self.rng.below(CLOSED.len() as u64) as usize];
                 self.close_quorum_port(from, to, state);
             }
             if closes_election_ports && self.rng.below(3) == 0 {

@@ -9,12 +9,14 @@
 //!
 //! See also: seeds (`main`), what must hold (`invariants`, `oracle`).
 
+mod bad_machines;
 mod foreign_disks;
 mod memberships;
 mod pauses;
 mod recoveries;
 mod relays;
 mod service;
+mod slow_ensembles;
 pub mod standbys;
 mod strangers;
 mod unreachable;
@@ -98,6 +100,12 @@ pub fn setup_with_histories(standbys: usize, variant: u64) -> Setup {
         has_histories: true,
         ..setup_of(3, variant)
     }
+}
+
+/// Returns the setup of an ensemble with the default time limits, and no clients but writers.
+fn setup_with_default_limits(servers: usize, variant: u64) -> Setup {
+    let (tick, founders) = (Micros::of_s(2), servers);
+    Setup { servers, founders, tick, sync_limit_ticks: 5, ..setup_with_histories(0, variant) }
 }
 
 /// Runs a scenario with this setup.

@@ -197,6 +197,8 @@ pub struct Server {
     pub start_error: Option<String>,
     /// Whether its disk has the record that it has left its source.
     pub is_promoted: bool,
+    /// Whether Quorate's extensions are removed from its notifications and links, in both directions.
+    pub looks_like_zookeeper: bool,
     pub empty_disk: EmptyDisk,
     /// Changes the settings in which it differs from the other servers.
     pub configure: fn(&mut Settings),
@@ -232,6 +234,7 @@ impl Server {
             has_log_dir: setup.has_log_dir,
             start_error: None,
             is_promoted: false,
+            looks_like_zookeeper: false,
             configure: |_| {},
         }
     }

@@ -199,7 +199,7 @@ impl Setup {
     /// Returns the default of `quorate.leaderSilenceInMs`: short, unless `syncLimit` was raised.
     fn leader_silence_max(&self, tick: Millis) -> Millis {
         let sync_limit_ms = tick.0 * self.sync_limit_ticks;
-        Millis(sync_limit_ms.min(if self.sync_limit_ticks > 5 { 2_000 } else { 1_000 }))
+        Millis(sync_limit_ms.min(if self.sync_limit_ticks > 5 { 2_000 } else { tick.0.clamp(1_000, 2_000) }))
     }
 
     /// Returns whether servers may be in read-only mode at times. Their sessions are local then.

@@ -55,6 +55,8 @@ pub struct Writer {
     pub reply: Option<Reply>,
     /// Time between two writes; `None` if it does not write.
     pub interval: Option<Micros>,
+    /// Whether a new connection continues its session, or opens another one.
+    pub resumes_session: bool,
     phase: WriterPhase,
     /// When its next write, ping or attempt to connect is due.
     due: Micros,
@@ -136,6 +138,9 @@ impl Writer {
 
     /// Requests the session on a new connection.
     pub fn on_connected(&mut self, actions: &mut Vec<ClientAction>) {
+        if !self.resumes_session {
+            self.session = None;
+        }
         let session = self.session.as_ref().map(|known| (known.session, &known.password[..]));
         let session = session.unwrap_or((SessionId::NONE, &[]));
         let timeout_ms = (SESSION_TIMEOUT.0 / 1_000) as i32;
@@ -221,6 +226,7 @@ impl World {
             frames: VecDeque::new(),
             reply: None,
             interval: (interval_ms > 0).then_some(Micros::of_ms(interval_ms)),
+            resumes_session: true,
             phase: WriterPhase::Disconnected,
             due: Micros(0),
             session: None,
