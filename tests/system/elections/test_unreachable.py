@@ -8,19 +8,13 @@ import pytest
 from system.kit import client
 from system.kit.clock import until
 from system.kit.ensemble import Ensemble, Server, closed_port, cut_off, kill, serve, start
-from system.kit.network import links, proxy
+from system.kit.network import links, proxy, tcp_segment
 from system.kit.programs import Product
 from system.kit.writer import Writer, assert_served, in_session, write
 
 FAILOVER_SECONDS = 15
 QUORATE, ZOOKEEPER = Product.QUORATE, Product.ZOOKEEPER
 SYN = 0x02
-
-
-def tcp_segment(packet: bytes) -> tuple[int, bytes]:
-    """Returns the flags and the data of a TCP segment in an IPv4 packet."""
-    segment = packet[4 * (packet[0] & 0xF) :]
-    return segment[13], segment[4 * (segment[12] >> 4) :]
 
 
 def is_syn(packet: bytes) -> bool:

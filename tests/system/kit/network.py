@@ -154,6 +154,22 @@ def refusal(host: Host, port: int):
     subprocess.run([*host.prefix, "iptables", "--delete", *rule], check=True)
 
 
+@contextlib.contextmanager
+def limited_speed(host: Host, bytes_per_second: int):
+    """Limits the traffic to a host within a block."""
+    queue = ["dev", host.device, "root"]
+    limit = ["tbf", "rate", f"{bytes_per_second}bps", "burst", "10kb", "latency", "200ms"]
+    subprocess.run(["tc", "qdisc", "add", *queue, *limit], check=True)
+    yield
+    subprocess.run(["tc", "qdisc", "delete", *queue], check=True)
+
+
+def tcp_segment(packet: bytes) -> tuple[int, bytes]:
+    """Returns the flags and the data of a TCP segment in an IPv4 packet."""
+    segment = packet[4 * (packet[0] & 0xF) :]
+    return segment[13], segment[4 * (segment[12] >> 4) :]
+
+
 class _Forwarder(threading.Thread):
     def __init__(self, tunnel, delay_seconds: float | None, is_delayed: Callable[[bytes], bool]):
         super().__init__(daemon=True)
