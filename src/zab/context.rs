@@ -312,7 +312,7 @@ impl ZabContext {
 
     /// Closes a link that was dialed for an earlier role.
     pub(super) fn drop_late_link(&mut self, link: LinkId) {
-        self.search.exclusions.on_late_connection();
+        self.on_late_connection();
         self.drop_link(link);
     }
 

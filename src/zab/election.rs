@@ -18,7 +18,7 @@ pub(crate) mod reports;
 pub(crate) mod search;
 pub mod vote;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use tracing::{debug, info, warn};
 
@@ -80,7 +80,7 @@ impl Looking {
         Looking { pause, has_stepped_aside: false, campaign: None }
     }
 
-    /// Like [`start`](Self::start), for a winner that no quorum has reached.
+    /// Like [`start`](Self::start), for a winner that has failed.
     pub(super) fn step_aside(ctx: &mut ZabContext) -> Looking {
         let pause = ctx.exclude_self();
         Looking { has_stepped_aside: true, ..Looking::start_after(ctx, pause) }
@@ -110,8 +110,7 @@ impl Looking {
         }
 
         ctx.search.set_round(ctx.search.round() + 1);
-        ctx.search.exclusions.expire(ctx.clock.now());
-        ctx.search.exclusions.set_present(BTreeSet::new());
+        ctx.on_round_started();
         let own_vote = ctx.own_vote();
         let hint = ctx.search.hint(ctx.now());
 
@@ -161,7 +160,6 @@ impl Looking {
 
         // The votes that this server has ignored may not come again in this round.
         if campaign.decide_at.is_none() && ctx.search.exclusions.is_expired(now) {
-            ctx.search.exclusions.expire(now);
             return Some(ZabRole::Looking(Looking::start(ctx)));
         }
 
@@ -241,6 +239,11 @@ impl Looking {
             return None;
         }
 
+        // Only this notification may have shown that a quorum can do without the candidate.
+        if campaign.proposal != campaign.own_vote && ctx.is_excluded(campaign.proposal.leader) {
+            return Some(ZabRole::Looking(Looking::start(ctx)));
+        }
+
         let is_behind = notification.vote.round < ctx.search.round();
 
         // The reply lets a server with an older round join this one at once.
@@ -258,7 +261,7 @@ impl Looking {
         }
 
         let ballot = Ballot { vote: notification.vote, state: notification.state };
-        let is_excluded = ctx.search.exclusions.contains(ballot.vote.leader);
+        let is_excluded = ctx.is_excluded(ballot.vote.leader);
         match notification.state {
             PeerState::Looking if is_behind => None,
             PeerState::Looking
@@ -269,7 +272,12 @@ impl Looking {
                 campaign.on_unacceptable_vote(ctx, from, ballot)
             }
             PeerState::Leading if ctx.peers.is_stranger(ctx, from) && ctx.peers.mandate().is_none() => None,
-            PeerState::Following | PeerState::Leading if is_excluded => None,
+            // The sender is still in the attempt that has failed. Voters that joined each other there would never elect another leader.
+            PeerState::Following | PeerState::Leading
+                if is_excluded && ctx.search.exclusions.is_unestablished(ballot) =>
+            {
+                None
+            }
             PeerState::Looking => campaign.on_looking(ctx, from, ballot),
             PeerState::Following | PeerState::Leading => campaign.on_established(ctx, from, ballot),
             PeerState::Observing => None,

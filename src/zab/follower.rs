@@ -210,11 +210,10 @@ impl Follower {
         self.link = None;
 
         // Observer masters and the sources of standbys are tried in turn, with their own pauses.
-        let is_own_leader = self.observer_master.is_none() && !ctx.is_following();
-        if is_own_leader && matches!(self.phase, FollowerPhase::AwaitingLeaderInfo) {
+        if self.is_with_own_leader(ctx) && matches!(self.phase, FollowerPhase::AwaitingLeaderInfo) {
             ctx.search.on_handshake_failed(ctx.now(), self.leader);
         }
-        Some(self.leave(ctx, "connection lost"))
+        Some(self.leave_lost(ctx, "connection lost"))
     }
 
     pub(super) fn on_progress(&mut self, now: Millis, link: LinkId) {
@@ -235,6 +234,19 @@ impl Follower {
         // The next election does not wait for the vote of this leader.
         ctx.search.on_leader_lost(ctx.now(), self.leader);
         ZabRole::Looking(Looking::start(ctx))
+    }
+
+    /// Like [`leave`](Self::leave), if the link is silent or broken.
+    fn leave_lost(&mut self, ctx: &mut ZabContext, reason: &str) -> ZabRole {
+        if self.is_serving() && self.is_with_own_leader(ctx) {
+            ctx.on_leader_gone(self.leader);
+        }
+        self.leave(ctx, reason)
+    }
+
+    /// Whether this server's source is the leader of its own ensemble.
+    fn is_with_own_leader(&self, ctx: &ZabContext) -> bool {
+        self.observer_master.is_none() && !ctx.is_following()
     }
 
     /// Leaves the leader after a protocol error, or if the history on disk does not match, and syncs again.
@@ -280,7 +292,7 @@ impl Follower {
         // This does not count the longest pause of this process, in which the leader's packets could not be read.
         if idle_time > limit {
             self.on_source_unreachable(ctx);
-            return Some(self.leave(ctx, &format!("no message for {idle_time}")));
+            return Some(self.leave_lost(ctx, &format!("no message for {idle_time}")));
         }
 
         // An observer master expects no acknowledgements, so it would fill the memory with txns for a hung disk.
@@ -288,10 +300,17 @@ impl Follower {
             return Some(self.leave(ctx, "a write to this server's disk hangs"));
         }
 
+        if let Some(wait) = self.wait_for_winner(ctx)
+            && wait.elapsed >= ctx.raised_wait(wait.first_limit)
+        {
+            return Some(self.give_up(ctx, wait));
+        }
+
         self.on_observers_tick(ctx);
 
         if let FollowerPhase::Connecting(_) = self.phase {
-            return self.on_connecting_tick(ctx);
+            self.dial_if_due(ctx);
+            return None;
         }
 
         self.keep_alive(ctx);
@@ -327,7 +346,7 @@ impl Follower {
         from: ServerId,
         notification: &Notification,
     ) -> Option<ZabRole> {
-        if from != self.leader && ctx.is_dissent(from, notification) {
+        if from != self.leader && ctx.has_dissented(from) {
             return self.on_dissent(ctx);
         }
 
@@ -462,12 +481,10 @@ fn log(ctx: &mut ZabContext, proposal: Proposal) {
 /// Follows a designated leader, or becomes leader, without an election. This is safe since the quorum of the new epoch
 /// guarantees the history, not the votes.
 pub(super) fn follow_or_lead(ctx: &mut ZabContext, vote: Vote) -> ZabRole {
-    ctx.search.on_designated(ctx.clock.now(), vote);
+    ctx.on_designated(vote);
     if vote.leader == ctx.id() {
         ZabRole::Leading(Box::new(Leader::start(ctx)))
     } else {
-        // No vote has shown which voters are present.
-        ctx.search.exclusions.set_present(ctx.membership.voters());
         ZabRole::Following(Box::new(Follower::start(ctx, vote.leader)))
     }
 }

@@ -87,7 +87,7 @@ pub struct ZabStatus {
     pub is_syncing: bool,
     /// `None` unless synchronizations fail repeatedly.
     pub failed_syncs: Option<FailedSyncs>,
-    /// Whether this server has won an election since it was last in sync, and no quorum has connected to it.
+    /// Whether this server has won an election since it was last in sync, and no quorum has joined it.
     pub was_unreached: bool,
     /// Whether all voters have reported, and only an administrator may decide which disk continues.
     pub needs_recovery: bool,
@@ -176,7 +176,7 @@ impl ZabStatus {
             waiting: ctx.waiting(),
             is_syncing: false,
             failed_syncs: ctx.search.failed_syncs(ctx.now(), ctx.status()),
-            was_unreached: ctx.search.exclusions.was_unreached,
+            was_unreached: ctx.has_failed_to_lead(),
             needs_recovery: ctx.peers.needs_recovery(ctx),
             refusal: ctx.refusal(),
             has_vote: ctx.has_vote() || !ctx.is_voter(),

@@ -277,9 +277,13 @@ impl Leader {
                 return Some(self.step_aside(ctx, "no quorum within initLimit"));
             }
 
+            if self.is_deserted(ctx) {
+                return Some(self.step_aside(ctx, "its voters have left, or do not reply"));
+            }
+
             // The pings of a leader whose disk hangs would keep its learners waiting forever.
             if ctx.disk_delay() > ctx.init_limit() {
-                return Some(self.step_down(ctx, "a write to its disk hangs"));
+                return Some(self.step_aside(ctx, "a write to its disk hangs"));
             }
         }
 
@@ -373,6 +377,14 @@ impl Leader {
             return self.on_vote_in_broadcast(ctx, from, notification);
         }
 
+        // The end of the voter's link may never arrive.
+        if ctx.has_dissented(from)
+            && let Some(link) = self.link_of(from)
+            && self.is_silent(ctx, link)
+        {
+            self.drop_stale_learner(ctx, link, "it has left this leader");
+        }
+
         // Before the epoch is established, waiting for a voter that has moved on to another election would take all of
         // `initLimit`.
         let is_here = self.learners.values().any(|learner| learner.id == from);
@@ -382,14 +394,15 @@ impl Leader {
         }
 
         let reason = "no quorum is connected, and a voter started another election";
-        if ctx.is_dissent(from, notification) {
+        if ctx.has_dissented(from) {
             return Some(self.step_aside(ctx, reason));
         }
 
-        // Connections are known to be slow, so a voter that has only just begun to look must not interrupt them.
-        let is_slow =
-            ctx.search.exclusions.has_timed_out() && ctx.now().since(self.since) < ctx.connect_wait();
-        (!is_slow).then(|| self.step_down(ctx, reason))
+        // The electors may still be connecting, and a voter that has only just begun to look must not interrupt them.
+        if ctx.is_still_supported() && ctx.now().since(self.since) < ctx.raised_wait(ctx.first_wait()) {
+            return None;
+        }
+        Some(self.step_down(ctx, reason))
     }
 
     /// Whether this server was elected so recently that voters may still be connecting.
@@ -398,12 +411,12 @@ impl Leader {
     }
 
     /// Whether a quorum of voters can still follow this server, without those that have more txns. After a while
-    /// disconnected voters are excluded, too: waiting for them would take the whole initLimit.
+    /// disconnected and mute voters are excluded, too: waiting for them would take the whole initLimit.
     fn may_find_quorum(&self, ctx: &ZabContext) -> bool {
         let mut candidates = if self.is_early(ctx) {
             ctx.membership.voters()
         } else {
-            let identified = self.learners.values().filter(|learner| learner.is_identified());
+            let identified = self.learners.values().filter(|it| it.is_identified() && !it.is_mute(ctx));
             identified.map(|learner| learner.id).chain([ctx.id()]).collect()
         };
         candidates.retain(|id| !self.quorum.is_ahead(*id));

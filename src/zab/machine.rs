@@ -380,7 +380,7 @@ impl Zab {
                 return Some(next);
             }
             if self.ctx.membership.is_voter(from) && from != self.ctx.id() {
-                self.ctx.search.exclusions.on_notification(from, &notification);
+                self.ctx.search.exclusions.on_notification(self.ctx.clock.now(), from, &notification);
             }
         }
 

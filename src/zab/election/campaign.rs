@@ -251,6 +251,9 @@ impl Campaign {
     pub(super) fn decide(&self, ctx: &mut ZabContext, vote: Vote) -> ZabRole {
         info!(round = ctx.search.round(), leader = %vote.leader, zxid = %vote.zxid, "elected");
 
+        if (vote.leader, vote.epoch) == (self.proposal.leader, self.proposal.epoch) {
+            ctx.search.exclusions.on_elected(vote);
+        }
         ctx.search.on_elected(vote);
         ctx.peers.on_elected();
 

@@ -1,277 +1,313 @@
-//! Keeps a candidate that its voters cannot join from winning every election.
+//! Keeps a leader that fails from winning every election.
 //!
-//! A voter that could not join the winner *excludes* it: for a while it adopts no vote for that candidate. A winner that its
-//! voters have not joined *steps aside*: it waits before it votes again, which also helps voters that exclude nobody, such as
-//! Apache ZooKeeper. The winner sends a notification without a candidate. Each voter replies once another leader is
-//! established.
+//! An attempt that ends before this server serves is a *failure* of that leader, in any phase. So is the loss of a leader
+//! soon afterwards. A voter then *excludes* the leader: for a while it adopts no vote for that candidate. A winner that has
+//! failed *steps aside*: it waits before it votes again, which also helps voters that exclude nobody, such as Apache ZooKeeper.
+//! The winner sends a notification without a candidate. Each voter replies once another leader is established.
 //!
 //! Invariants:
 //! * to the other servers, an exclusion looks like lost notifications, and a wait like a slow server. So neither is a
 //!   matter of safety;
-//! * both end, and neither begins unless the remaining voters that are present form a quorum.
+//! * both end within `initLimit`, and need the other voters with complete disks to be a quorum;
+//! * neither keeps this server from a leader that a quorum has established.
 //!
 //! See also: why a follower gives up (`follower::connecting`), and a leader (`leader::liveness`).
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::info;
 
 use crate::context::ZabContext;
+use crate::election::campaign::Ballot;
 use crate::election::vote::{Notification, PeerState, Vote};
 use quorate_base::{Epoch, Millis, ServerId};
 
-/// Maximum of the first wait for a TCP connection to the leader. It allows for a lost SYN.
-const FIRST_CONNECT_WAIT_MAX: Millis = Millis(2_000);
+/// Maximum of the first wait for a leader. It allows for a lost SYN.
+const FIRST_WAIT_MAX: Millis = Millis(2_000);
+/// The time in which one failure is forgotten, and for which a new leader must last.
+const DECAY_MS: Millis = Millis(60_000);
 
-/// The failures to join or to lead since this server was last in sync.
+/// The leaders that have failed, and the voters that could elect another one.
 #[derive(Debug, Default)]
 pub(crate) struct Exclusions {
-    /// The other voters with complete disks that have named a candidate since this server's last round began.
-    present: BTreeSet<ServerId>,
-    /// Those that were present when the last election ended; empty if a leader has chosen its successor since.
-    electors: BTreeSet<ServerId>,
-    /// The voters whose last notification named no candidate.
-    waiting: BTreeSet<ServerId>,
-    /// Whether a voter runs Apache ZooKeeper.
-    has_apache_voter: bool,
-    /// The leaders of the last failures, newest first. The length is at most a minority of the voters, so newer
-    /// failures push out a leader that has recovered.
-    failed: VecDeque<ServerId>,
-    excluded: BTreeSet<ServerId>,
-    until: Millis,
-    /// Number of exclusions and waits.
-    exclusion_count: u32,
-    /// Number of times that this server, or its voters, have given up waiting for a connection.
-    timeout_count: u32,
-    /// Whether this server has won, but no quorum has connected. It is only reported.
-    pub(crate) was_unreached: bool,
+    /// The last notifications of the other voters with complete disks.
+    voters: BTreeMap<ServerId, LastVote>,
+    /// One entry for each leader that has failed, which may be this server. Newest first.
+    failures: Vec<LeaderFailures>,
+    /// The end of the exclusions; `None` without any.
+    until: Option<Millis>,
+    /// The last winner that this server has voted for, with the epoch in that vote. Once established, it names a later one.
+    elected: Option<(ServerId, i64)>,
+    /// When this server has last seen an epoch established. Earlier failures still count, but exclude nobody.
+    established_at: Millis,
+    /// The minimum wait for a leader, which timeouts have raised since then.
+    patience: Millis,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LastVote {
+    state: PeerState,
+    vote: Vote,
+    at: Millis,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct LeaderFailures {
+    leader: ServerId,
+    count: u32,
+    last_at: Millis,
+}
+
+impl LeaderFailures {
+    fn decayed_count(&self, now: Millis) -> u32 {
+        let forgotten = now.since(self.last_at).0 / DECAY_MS.0;
+        self.count.saturating_sub(u32::try_from(forgotten).unwrap_or(u32::MAX))
+    }
 }
 
 impl Exclusions {
-    pub(crate) fn contains(&self, candidate: ServerId) -> bool {
-        self.excluded.contains(&candidate)
-    }
-
-    /// Whether there are exclusions whose time is up.
-    pub(crate) fn is_expired(&self, now: Millis) -> bool {
-        now >= self.until && !self.excluded.is_empty()
-    }
-
-    /// Ends the exclusions if their time is up.
-    pub(crate) fn expire(&mut self, now: Millis) {
-        if now >= self.until {
-            self.excluded.clear();
-        }
-    }
-
-    pub(super) fn on_elected(&mut self) {
-        self.electors = self.present.clone();
-    }
-
-    pub(super) fn on_designated(&mut self) {
-        (self.present, self.electors) = Default::default();
-    }
-
-    pub(crate) fn has_failed(&self, leader: ServerId) -> bool {
-        self.failed.contains(&leader)
-    }
-
-    pub(crate) fn has_timed_out(&self) -> bool {
-        self.timeout_count > 0
-    }
-
-    pub(crate) fn set_present(&mut self, voters: BTreeSet<ServerId>) {
-        self.present = voters;
-    }
-
     /// Records whether the sender can help to elect a leader.
-    pub(crate) fn on_notification(&mut self, from: ServerId, notification: &Notification) {
-        let is_complete = notification.disk().is_none_or(|disk| disk.condition.is_complete());
-        self.present.remove(&from);
-        self.waiting.remove(&from);
-        if is_complete {
-            let has_candidate = notification.vote.leader != ServerId::NOBODY;
-            if has_candidate { &mut self.present } else { &mut self.waiting }.insert(from);
-        }
-        self.has_apache_voter |= notification.disk().is_none();
+    pub(crate) fn on_notification(&mut self, now: Millis, from: ServerId, notification: &Notification) {
+        let Notification { state, vote, .. } = *notification;
+        match notification.disk() {
+            Some(disk) if !disk.condition.is_complete() => self.voters.remove(&from),
+            Some(_) | None => self.voters.insert(from, LastVote { state, vote, at: now }),
+        };
     }
 
-    /// Handles a connection that this server no longer waits for. If a dial has timed out before, the network is slow:
-    /// ends the exclusions, and raises the connect wait to `initLimit`.
-    pub(crate) fn on_late_connection(&mut self) {
-        if self.has_timed_out() {
-            (self.timeout_count, self.until) = (u32::MAX, Millis(0));
-        }
+    /// Records that this server's own vote has won.
+    pub(super) fn on_elected(&mut self, vote: Vote) {
+        self.elected = Some((vote.leader, vote.epoch));
     }
 
-    pub(crate) fn on_connect_timeout(&mut self) {
-        self.timeout_count = self.timeout_count.saturating_add(1);
+    /// Whether the sender has only just elected that leader, with the same vote as this server.
+    pub(super) fn is_unestablished(&self, ballot: Ballot) -> bool {
+        self.elected == Some((ballot.vote.leader, ballot.vote.epoch))
+    }
+
+    /// Whether the time of the exclusions is up. The next round ends them.
+    pub(super) fn is_expired(&self, now: Millis) -> bool {
+        matches!(self.until, Some(until) if now >= until)
+    }
+
+    /// The other voters that have named `candidate` in this round or a later one.
+    fn supporters(&self, candidate: ServerId, round: i64) -> BTreeSet<ServerId> {
+        self.voters_where(|last| last.vote.leader == candidate && last.vote.round >= round)
+    }
+
+    /// The other voters that have named a candidate.
+    fn present(&self) -> BTreeSet<ServerId> {
+        self.voters_where(|last| last.vote.leader != ServerId::NOBODY)
+    }
+
+    fn voters_where(&self, matches: impl Fn(&LastVote) -> bool) -> BTreeSet<ServerId> {
+        self.voters.iter().filter(|(_, last)| matches(last)).map(|(id, _)| *id).collect()
+    }
+
+    /// The failures since an epoch was last established, newest first.
+    fn open_failures(&self) -> impl Iterator<Item = &LeaderFailures> {
+        self.failures.iter().take_while(|failed| failed.last_at >= self.established_at)
     }
 }
 
 impl ZabContext {
     /// The first wait for a TCP connection to the leader. The times of exclusions are multiples of it.
-    pub(crate) fn first_connect_wait(&self) -> Millis {
-        FIRST_CONNECT_WAIT_MAX.min(Millis(self.init_limit().0 / 4))
+    pub(crate) fn first_wait(&self) -> Millis {
+        FIRST_WAIT_MAX.min(Millis(self.init_limit().0 / 4))
     }
 
-    /// The wait for a TCP connection to the leader. It doubles after each timeout, so that a slow network gets a leader.
-    pub(crate) fn connect_wait(&self) -> Millis {
-        doubled(self.first_connect_wait(), self.search.exclusions.timeout_count).min(self.init_limit())
+    /// Returns a wait for the leader that was `first` before any timeout.
+    pub(crate) fn raised_wait(&self, first: Millis) -> Millis {
+        first.max(self.search.exclusions.patience).min(self.init_limit())
     }
 
-    /// Whether the sender has tried the last elected leader, or rejects it. A server that has only just begun to look for
-    /// one may still join it.
-    pub(crate) fn is_dissent(&self, from: ServerId, notification: &Notification) -> bool {
-        let (vote, winner) = (notification.vote, self.search.vote());
-        let is_elector = self.search.exclusions.electors.contains(&from);
-        notification.state == PeerState::Looking
-            && self.search.exclusions.present.contains(&from)
-            && (vote.round > winner.round || is_elector && vote.leader != winner.leader)
+    /// Doubles the waits for a leader, so that a slow ensemble gets one. All candidates share the network, so this applies
+    /// to each of them.
+    pub(crate) fn on_wait_timed_out(&mut self) {
+        self.search.exclusions.patience = doubled(self.raised_wait(self.first_wait()), 1);
     }
 
-    pub(crate) fn record_failure(&mut self, leader: ServerId) {
-        let failed = &mut self.search.exclusions.failed;
-        failed.push_front(leader);
-        failed.truncate(self.membership.voters().len().saturating_sub(1) / 2);
-    }
-
-    /// Excludes a leader that this server could not join, and the ones before it as far as a quorum remains.
-    pub(crate) fn exclude(&mut self, leader: ServerId) {
-        if !self.is_voter() || !self.has_vote() {
+    /// Handles a connection that this server no longer waits for. If a wait has timed out before, the network is slow:
+    /// ends the exclusions, and raises the waits to `initLimit`.
+    pub(crate) fn on_late_connection(&mut self) {
+        if self.search.exclusions.patience == Millis(0) {
             return;
         }
-
-        // The limit is low, since the leader may have a quorum without this server, which then stays out for as long.
-        let span = self.next_exclusion().min(Millis(3 * self.first_connect_wait().0));
-        let (own_id, until) = (self.id(), self.now() + span);
-        self.record_failure(leader);
-
-        let exclusions = &mut self.search.exclusions;
-        let mut remaining = exclusions.present.clone();
-        remaining.insert(own_id);
-        exclusions.excluded.clear();
-        for id in &exclusions.failed {
-            remaining.remove(id);
-            if !self.membership.is_quorum(&remaining) {
-                break;
-            }
-            exclusions.excluded.insert(*id);
-        }
-
-        if exclusions.contains(leader) {
-            info!(%leader, duration = %span, "cannot join the elected leader; ignoring votes for it");
-            exclusions.until = until;
-            exclusions.exclusion_count = exclusions.exclusion_count.saturating_add(1);
+        self.search.exclusions.patience = self.init_limit();
+        if let Some(until) = &mut self.search.exclusions.until {
+            *until = self.clock.now();
         }
     }
 
-    /// Returns how long this server waits before its next vote, since its voters have not joined it.
+    /// Forgets the voters that have not been heard from lately, since they may be gone. The others reply to the new round.
+    pub(super) fn on_round_started(&mut self) {
+        let (now, age_max) = (self.now(), self.first_wait());
+        let exclusions = &mut self.search.exclusions;
+        exclusions
+            .voters
+            .retain(|_, last| now.since(last.at) <= age_max || last.vote.leader == ServerId::NOBODY);
+        if exclusions.is_expired(now) {
+            exclusions.until = None;
+        }
+    }
+
+    /// Records a leader that its predecessor has chosen, without an election.
+    pub(crate) fn on_designated(&mut self, vote: Vote) {
+        self.search.on_designated(self.clock.now(), vote);
+        self.search.exclusions.on_elected(vote);
+        self.search.exclusions.voters.clear();
+
+        // No vote has shown which voters are present, so a follower takes all for electors. A reconfig may
+        // designate a server of Apache ZooKeeper that has never sent a vote, and must get `initLimit`.
+        if vote.leader != self.id() && self.peers.runs_quorate(vote.leader) {
+            let elector = LastVote { state: PeerState::Looking, vote, at: self.now() };
+            let others = self.membership.voters().into_iter().filter(|id| *id != self.id());
+            self.search.exclusions.voters = others.map(|id| (id, elector)).collect();
+        }
+    }
+
+    /// Whether a voter has given up the last elected leader. One that has only just begun to look has an earlier round, and
+    /// may still join it.
+    pub(crate) fn has_dissented(&self, voter: ServerId) -> bool {
+        let Some(last) = self.search.exclusions.voters.get(&voter) else { return false };
+        last.state == PeerState::Looking
+            && last.vote.leader != ServerId::NOBODY
+            && last.vote.round > self.search.vote().round
+    }
+
+    /// Whether this server has won, and a quorum has named no other candidate since.
+    pub(crate) fn is_still_supported(&self) -> bool {
+        let mut supporters = self.search.exclusions.supporters(self.id(), self.search.vote().round);
+        supporters.insert(self.id());
+        self.membership.is_quorum(&supporters)
+    }
+
+    /// Whether leaving `leader` can lead to another one: it is not known to have a quorum without this server, and the others
+    /// are a quorum without it.
+    pub(crate) fn can_replace(&self, leader: ServerId) -> bool {
+        let exclusions = &self.search.exclusions;
+        let following =
+            exclusions.voters_where(|last| last.state != PeerState::Looking && last.vote.leader == leader);
+
+        let mut others = exclusions.present();
+        others.insert(self.id());
+        others.remove(&leader);
+        self.can_exclude() && !self.membership.is_quorum(&following) && self.membership.is_quorum(&others)
+    }
+
+    /// Whether this server withholds its vote from `candidate`. The latest failures go first, as far as a quorum remains.
+    pub(super) fn is_excluded(&self, candidate: ServerId) -> bool {
+        let exclusions = &self.search.exclusions;
+        if exclusions.until.is_none() || exclusions.is_expired(self.now()) || !self.can_exclude() {
+            return false;
+        }
+
+        let mut remaining = exclusions.present();
+        remaining.insert(self.id());
+        for failed in exclusions.open_failures().filter(|failed| failed.leader != self.id()) {
+            // A voter that supports the leader again, as Apache ZooKeeper always does, will elect no other one.
+            let supporters = exclusions.supporters(failed.leader, self.search.round());
+            remaining.retain(|id| *id != failed.leader && !supporters.contains(id));
+
+            if !self.membership.is_quorum(&remaining) {
+                return false;
+            }
+            if failed.leader == candidate {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Records an attempt that has ended before this server served.
+    pub(crate) fn on_leader_failed(&mut self, leader: ServerId) {
+        if self.can_exclude() {
+            let span = self.record_failure(leader);
+            self.search.exclusions.until = Some(self.now() + span);
+            info!(%leader, duration = %span, "the leader has failed; preferring other candidates");
+        }
+    }
+
+    /// Records that the link to the leader under which this server serves is silent or broken.
+    pub(crate) fn on_leader_gone(&mut self, leader: ServerId) {
+        if self.now().since(self.search.exclusions.established_at) < DECAY_MS {
+            self.on_leader_failed(leader);
+        }
+    }
+
+    /// Whether the other voters can elect a leader without this server.
+    pub(crate) fn can_step_aside(&self) -> bool {
+        self.membership.is_quorum(&self.search.exclusions.present())
+    }
+
+    /// Records that this server has failed as the winner. Returns how long it waits before its next vote.
     pub(crate) fn exclude_self(&mut self) -> Millis {
-        self.search.exclusions.on_connect_timeout();
-        self.search.exclusions.was_unreached = true;
-        if !self.membership.is_quorum(&self.search.exclusions.present) {
+        self.on_wait_timed_out();
+        let mut span = self.record_failure(self.id());
+        if !self.can_step_aside() {
             return Millis(0);
         }
 
         // A notification without a candidate makes Quorate give up this leader.
         let (leader, round) = (ServerId::NOBODY, self.search.round() + 1);
         let vote = Vote { leader, round, epoch: i64::MIN, ..self.own_vote() };
-        for voter in self.search.exclusions.present.clone() {
-            self.notify(voter, PeerState::Looking, vote);
+        let present = self.search.exclusions.present();
+        for voter in &present {
+            self.notify(*voter, PeerState::Looking, vote);
         }
 
-        // The wait must come to outlast slow handshakes with the next leader. Apache ZooKeeper tries to connect for `initLimit`,
-        // so only that long a wait is sure to meet all of its servers.
-        let Exclusions { has_apache_voter, exclusion_count, .. } = self.search.exclusions;
-        let limit = self.init_limit();
-        let span =
-            if has_apache_voter && exclusion_count > 0 { limit } else { self.next_exclusion().min(limit) };
-        info!(duration = %span, "no quorum has connected to this server's quorum port; leaving the next election to the others");
-        self.search.exclusions.exclusion_count = self.search.exclusions.exclusion_count.saturating_add(1);
+        // Apache ZooKeeper tries to connect for `initLimit`, so only that long a wait is sure to meet all of its servers.
+        if self.search.exclusions.failures[0].count > 1
+            && present.iter().any(|id| self.peers.runs_apache(*id))
+        {
+            span = self.init_limit();
+        }
+        info!(duration = %span, "no quorum has joined this server; leaving the next election to the others");
         span
     }
 
-    /// Forgets all failures, and ends the wait of those that have stepped aside.
+    /// Whether this server has failed as a winner since it was last in sync.
+    pub(crate) fn has_failed_to_lead(&self) -> bool {
+        self.search.exclusions.open_failures().any(|failed| failed.leader == self.id())
+    }
+
+    /// Ends the exclusions, and the wait of the voters that have stepped aside.
     pub(crate) fn on_established(&mut self, leader: ServerId, epoch: Epoch) {
         self.search.on_established(leader, epoch);
+        let exclusions = &mut self.search.exclusions;
+        let waiting = exclusions.voters_where(|last| last.vote.leader == ServerId::NOBODY);
+        let failures = std::mem::take(&mut exclusions.failures);
+        *exclusions = Exclusions { failures, established_at: self.clock.now(), ..Exclusions::default() };
+
         let state = if leader == self.id() { PeerState::Leading } else { PeerState::Following };
-        let waiting = std::mem::take(&mut self.search.exclusions).waiting;
         if self.is_voter() {
             waiting.into_iter().for_each(|voter| self.notify(voter, state, self.search.vote()));
         }
     }
 
-    /// An exclusion outlasts the first wait for a connection, so that voters that began later fail within it, too.
-    fn next_exclusion(&self) -> Millis {
-        doubled(Millis(self.first_connect_wait().0 * 3 / 2), self.search.exclusions.exclusion_count)
+    fn can_exclude(&self) -> bool {
+        self.is_voter() && self.has_vote()
+    }
+
+    /// Counts a failure. Returns the length of the exclusion, which outlasts the first wait, so that voters that began later
+    /// fail within it, too.
+    fn record_failure(&mut self, leader: ServerId) -> Millis {
+        let (now, first, limit) = (self.now(), self.first_wait(), self.init_limit());
+        let failures = &mut self.search.exclusions.failures;
+        let earlier = failures.iter().find(|failed| failed.leader == leader);
+        let mut count = earlier.map_or(0, |failed| failed.decayed_count(now));
+
+        // A count beyond the longest exclusion would only take longer to decay.
+        if doubled(first, count) < limit {
+            count = count.saturating_add(1);
+        }
+        failures.retain(|failed| failed.leader != leader && failed.decayed_count(now) > 0);
+        failures.insert(0, LeaderFailures { leader, count, last_at: now });
+        doubled(first, count).min(limit)
     }
 }
 
 /// Returns `span`, doubled `count` times.
 pub(crate) fn doubled(span: Millis, count: u32) -> Millis {
     Millis(span.0.saturating_mul(2_u64.saturating_pow(count)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Returns server 1 of `voters`, with `initLimit` at 20 s.
-    fn server(voters: u8, present: &[i64]) -> ZabContext {
-        let mut ctx = ZabContext::with_voters(voters);
-        ctx.settings.tick = Millis(2_000);
-        ctx.search.exclusions.set_present(present.iter().copied().map(ServerId).collect());
-        ctx
-    }
-
-    fn excluded_after(ctx: &mut ZabContext, leader: i64) -> Vec<i64> {
-        ctx.exclude(ServerId(leader));
-        ctx.search.exclusions.excluded.iter().map(|id| id.0).collect()
-    }
-
-    #[test]
-    fn connect_wait_doubles_up_to_init_limit() {
-        let mut ctx = server(3, &[]);
-        let waits = [(); 6].map(|()| {
-            let wait = ctx.connect_wait().0;
-            ctx.search.exclusions.on_connect_timeout();
-            wait
-        });
-        assert_eq!(waits, [2_000, 4_000, 8_000, 16_000, 20_000, 20_000]);
-    }
-
-    #[test]
-    fn exclusion_grows_and_ends() {
-        let mut ctx = server(3, &[2, 3]);
-        for span in [3_000, 6_000, 6_000] {
-            assert_eq!(excluded_after(&mut ctx, 3), [3]);
-            assert!(!ctx.search.exclusions.is_expired(ctx.now() + Millis(span - 1)));
-            assert!(ctx.search.exclusions.is_expired(ctx.now() + Millis(span)));
-            ctx.search.exclusions.expire(ctx.now() + Millis(span));
-            assert!(!ctx.search.exclusions.contains(ServerId(3)));
-        }
-
-        let mut ctx = server(3, &[2, 3]);
-        assert_eq!([(); 5].map(|()| ctx.exclude_self().0), [3_000, 6_000, 12_000, 20_000, 20_000]);
-
-        let mut ctx = server(3, &[2, 3]);
-        ctx.search.exclusions.has_apache_voter = true;
-        assert_eq!([(); 3].map(|()| ctx.exclude_self().0), [3_000, 20_000, 20_000]);
-    }
-
-    #[test]
-    fn needed_vote_is_not_excluded() {
-        let mut ctx = server(3, &[3]);
-        assert_eq!((excluded_after(&mut ctx, 3), ctx.exclude_self()), (vec![], Millis(0)));
-
-        let mut ctx = server(5, &[2, 4, 5]);
-        assert_eq!([5, 4].map(|leader| excluded_after(&mut ctx, leader)), [[5], [4]]);
-    }
-
-    #[test]
-    fn earlier_leader_stays_excluded_until_later_failures_displace_it() {
-        let mut ctx = server(5, &[2, 3, 4, 5]);
-        assert_eq!([5, 4, 4].map(|leader| excluded_after(&mut ctx, leader)), [vec![5], vec![4, 5], vec![4]]);
-    }
 }

@@ -4,8 +4,8 @@
 //! synchronization may fail, such as at a txn that is too large for this server. Only the next link to that leader is then
 //! delayed: this server votes meanwhile, and joins any other leader at once.
 //!
-//! See also: one round of votes (`election`), the leader's reasons (`leader::discovery`), leaders that cannot be
-//! reached (`exclusions`).
+//! See also: one round of votes (`election`), the leader's reasons (`leader::discovery`), leaders that
+//! fail (`exclusions`).
 
 use crate::effects::ServerState;
 use crate::election::exclusions::{Exclusions, doubled};
@@ -64,8 +64,6 @@ pub(crate) struct LeaderSearch {
     lost_leader: Option<(ServerId, Millis)>,
     /// The vote for this server's successor, and until when it applies.
     hint: Option<(Vote, Millis)>,
-    /// The attempts that have ended without a link.
-    failed_dials: Option<Failures>,
     /// The links that have ended before LEADERINFO.
     failed_handshakes: Option<Failures>,
     /// Those that have ended later, but before this server served.
@@ -93,7 +91,6 @@ impl LeaderSearch {
             vote,
             lost_leader: None,
             hint: None,
-            failed_dials: None,
             failed_handshakes: None,
             failed_syncs: None,
             failed_syncs_in_total: None,
@@ -121,14 +118,12 @@ impl LeaderSearch {
 
     pub(crate) fn on_elected(&mut self, vote: Vote) {
         (self.vote, self.hint) = (vote, None);
-        self.exclusions.on_elected();
     }
 
     /// Records a leader that its predecessor has chosen, without an election.
-    pub(crate) fn on_designated(&mut self, now: Millis, vote: Vote) {
+    pub(super) fn on_designated(&mut self, now: Millis, vote: Vote) {
         self.on_new_epoch_seen(now);
         (self.round, self.vote) = (self.round.max(vote.round), vote);
-        self.exclusions.on_designated();
     }
 
     /// Names the established epoch in the vote, since servers that join later compare those of leader and followers.
@@ -180,15 +175,8 @@ impl LeaderSearch {
         self.masters = MasterSearch::default();
     }
 
-    /// Records an attempt that has ended without a link. Returns whether that has happened too often for a coincidence.
-    pub(crate) fn on_dial_abandoned(&mut self, now: Millis, leader: ServerId) -> bool {
-        let failed = Failures::after(self.failed_dials, now, leader);
-        self.failed_dials = Some(failed);
-        failed.count >= FAILURES_MIN
-    }
-
     pub(crate) fn on_handshake_succeeded(&mut self) {
-        (self.failed_dials, self.failed_handshakes) = (None, None);
+        self.failed_handshakes = None;
     }
 
     /// Records that the link to `leader` has ended before LEADERINFO.

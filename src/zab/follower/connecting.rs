@@ -1,7 +1,8 @@
 //! Connecting to the leader: when a learner dials again, when it gives up, and what it remembers of a failure.
 //!
 //! Invariants:
-//! * only the wait for a TCP connection is shorter than `initLimit`, not that for DNS, TLS or a login.
+//! * a wait is shorter than `initLimit` only where a healthy leader is never silent: not for DNS, TLS or a login, and not
+//!   for the packets of Apache ZooKeeper.
 //!
 //! See also: the consequences of a failure (`election::exclusions`, `election::search`).
 
@@ -15,8 +16,6 @@ use quorate_base::{Millis, ServerId};
 const REDIAL_MS: Millis = Millis(50);
 /// Number of attempts to connect before a new election, since a new leader needs a moment to listen.
 const DIALS_MAX: u32 = 6;
-/// An attempt to join that ends sooner is no failure of the leader: it happens when an election begins again.
-const ATTEMPT_MIN_MS: Millis = Millis(500);
 
 /// The attempts of a learner that has no link yet.
 #[derive(Debug, Default)]
@@ -30,15 +29,12 @@ pub(super) struct Connecting {
     tcp_pending_since: Option<Millis>,
 }
 
-impl Connecting {
-    fn tcp_wait(&self, ctx: &ZabContext) -> Millis {
-        self.tcp_pending_since.map_or(Millis(0), |since| ctx.idle_time(since))
-    }
-
-    /// Whether more is wrong than a slow lookup or handshake. A successor that refuses is gone, and wins no election.
-    fn is_blocked(&self) -> bool {
-        self.tcp_pending_since.is_some() || self.failure_count > 0 && !self.is_listening
-    }
+/// A wait for a sign of life from a leader under which this server does not serve yet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wait {
+    pub(super) elapsed: Millis,
+    /// Its limit before any timeout has raised it.
+    pub(super) first_limit: Millis,
 }
 
 impl Follower {
@@ -80,30 +76,49 @@ impl Follower {
         None
     }
 
-    /// Dials again, or gives up a leader that accepts no connection.
-    pub(super) fn on_connecting_tick(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
-        let FollowerPhase::Connecting(connecting) = &mut self.phase else { return None };
-        if connecting.tcp_wait(ctx) >= ctx.connect_wait() {
-            let reason =
-                format!("its quorum port has accepted no connection for {}", connecting.tcp_wait(ctx));
-            return Some(self.leave(ctx, &reason));
-        }
-        if connecting.again_at.take_if(|at| ctx.now() >= *at).is_some() {
+    pub(super) fn dial_if_due(&mut self, ctx: &mut ZabContext) {
+        if let FollowerPhase::Connecting(connecting) = &mut self.phase
+            && let Some(at) = connecting.again_at
+            && ctx.now() >= at
+        {
+            connecting.again_at = None;
             ctx.effects.dial(self.leader);
         }
-        None
     }
 
-    /// Gives up a leader that this server cannot reach as soon as another voter does. Otherwise voters with waits of
-    /// different lengths might never look for a leader at the same time.
+    /// The current wait for the leader; `None` if only the limits of Apache ZooKeeper apply.
+    pub(super) fn wait_for_winner(&self, ctx: &ZabContext) -> Option<Wait> {
+        if let FollowerPhase::Connecting(connecting) = &self.phase {
+            let elapsed = ctx.idle_time(connecting.tcp_pending_since?);
+            return Some(Wait { elapsed, first_limit: ctx.first_wait() });
+        }
+        if self.is_in_broadcast() || !self.is_with_own_leader(ctx) {
+            return None;
+        }
+
+        // Quorate sends signs of life in every phase, however slow the disks are. But leaving gains nothing unless another
+        // leader can be elected, and may waste most of a snapshot.
+        if ctx.peers.runs_apache(self.leader) || !ctx.can_replace(self.leader) {
+            return None;
+        }
+        Some(Wait {
+            elapsed: ctx.idle_time(self.last_received),
+            first_limit: ctx.settings.leader_silence_max,
+        })
+    }
+
+    /// Gives up a silent leader after the first limit if another voter has. Otherwise voters with waits of different lengths
+    /// might never look for a leader at the same time.
     pub(super) fn on_dissent(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
-        let is_blocked = matches!(&self.phase, FollowerPhase::Connecting(it) if it.is_blocked());
-        (is_blocked && self.has_waited(ctx))
-            .then(|| self.leave(ctx, "it cannot be reached, and a voter has given it up"))
+        let wait = self.wait_for_winner(ctx)?;
+        if wait.elapsed < wait.first_limit {
+            return None;
+        }
+        Some(self.give_up(ctx, wait))
     }
 
-    fn has_waited(&self, ctx: &ZabContext) -> bool {
-        ctx.idle_time(self.last_received) >= ATTEMPT_MIN_MS
+    pub(super) fn give_up(&mut self, ctx: &mut ZabContext, wait: Wait) -> ZabRole {
+        self.leave(ctx, &format!("no reply from its quorum port for {}", wait.elapsed))
     }
 
     /// Whether the source has sent its epoch, and this server does not serve yet.
@@ -117,35 +132,20 @@ impl Follower {
         let error = ctx.search.exit_reason.take();
         if self.is_syncing() {
             ctx.search.record_sync_error(ctx.clock.now(), self.source(), error);
+            ctx.search.on_sync_failed(ctx.clock.now(), self.leader);
+        }
+        if self.is_serving() {
+            return;
         }
 
-        // All voters of a leader should draw the same conclusion, whichever of them gives up first. Those that have reached
-        // it count, too: it has not learnt that it has won, or too few others reach it. But one short wait may only mean that
-        // the others have slower handshakes.
-        let has_failed = ctx.search.exclusions.has_failed(self.leader);
-        let is_overdue = ctx.idle_time(self.last_received).0 > ctx.first_connect_wait().0 * 3 / 4;
-        match &self.phase {
-            FollowerPhase::Connecting(it) if it.tcp_wait(ctx).0 > ctx.first_connect_wait().0 / 2 => {
-                ctx.search.exclusions.on_connect_timeout();
-                ctx.exclude(self.leader);
-            }
-            FollowerPhase::Connecting(it) => {
-                let is_repeated = ctx.search.on_dial_abandoned(ctx.clock.now(), self.leader);
-                if is_repeated || (has_failed || self.has_waited(ctx)) && it.is_blocked() {
-                    ctx.exclude(self.leader);
-                }
-            }
-            FollowerPhase::AwaitingLeaderInfo if has_failed || is_overdue => ctx.exclude(self.leader),
-            FollowerPhase::AwaitingLeaderInfo if self.has_waited(ctx) => ctx.record_failure(self.leader),
-            FollowerPhase::AwaitingLeaderInfo | FollowerPhase::Broadcast { serving: true, .. } => {}
-            FollowerPhase::AwaitingSync
-            | FollowerPhase::CompletingSnapshot(_)
-            | FollowerPhase::InstallingSnapshot { .. }
-            | FollowerPhase::Syncing(_)
-            | FollowerPhase::AwaitingUpToDate(_)
-            | FollowerPhase::Broadcast { serving: false, .. } => {
-                ctx.search.on_sync_failed(ctx.clock.now(), self.leader);
-            }
+        // The voters that the first one to give up takes along must raise their waits, too.
+        if let Some(wait) = self.wait_for_winner(ctx)
+            && wait.elapsed.0 > wait.first_limit.0 / 2
+        {
+            ctx.on_wait_timed_out();
+        }
+        if self.is_with_own_leader(ctx) {
+            ctx.on_leader_failed(self.leader);
         }
     }
 }

@@ -12,6 +12,14 @@ use crate::election::vote::{Notification, PeerState};
 use crate::machine::ZabRole;
 use quorate_base::{LinkId, Millis, ServerId, Zxid};
 
+impl LearnerHandler {
+    /// Whether a learner that runs Quorate has stopped sending the signs of life that are due twice per tick while it joins.
+    pub(super) fn is_mute(&self, ctx: &ZabContext) -> bool {
+        let limit = ctx.raised_wait(ctx.settings.leader_silence_max) + ctx.settings.tick;
+        self.is_quorate() && ctx.idle_time(self.last_received) > limit
+    }
+}
+
 impl Leader {
     /// The last progress on the disks that the epoch or the next commit waits for. An epoch and a new log file take
     /// several syncs in a row, and each of them gets the whole time limit.
@@ -76,11 +84,27 @@ impl Leader {
         self.check_quorum(ctx)
     }
 
-    /// Steps down before the epoch is established. If no quorum has reached this server, it lets the others elect a leader.
+    /// Whether the epoch cannot be established, although no further vote may arrive to show that.
+    pub(super) fn is_deserted(&self, ctx: &ZabContext) -> bool {
+        if !ctx.can_step_aside() || self.may_find_quorum(ctx) {
+            return false;
+        }
+
+        // Voters that hear this server, but are not heard, would never give up by themselves.
+        if self.learners.values().any(|learner| learner.is_mute(ctx) && ctx.membership.is_voter(learner.id)) {
+            return true;
+        }
+
+        // Those that have given up stop voting once they have another leader.
+        let mut remaining = ctx.membership.voters();
+        remaining.retain(|id| !ctx.has_dissented(*id) || self.link_of(*id).is_some());
+        !ctx.membership.is_quorum(&remaining)
+    }
+
+    /// Steps down after a failure to establish the epoch, and lets the others elect a leader.
     pub(super) fn step_aside(&mut self, ctx: &mut ZabContext, reason: &str) -> ZabRole {
         info!(epoch = %self.epoch, reason, "giving up leadership");
-        let is_unreached = self.phase == LeaderPhase::Discovery;
-        ZabRole::Looking(if is_unreached { Looking::step_aside(ctx) } else { Looking::start(ctx) })
+        ZabRole::Looking(Looking::step_aside(ctx))
     }
 
     /// Whether a learner has sent nothing for a tick.

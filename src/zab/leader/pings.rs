@@ -27,20 +27,19 @@ impl Leader {
         }
     }
 
-    /// Tells the Quorate learners that are not in sync yet of the new epoch. Its syncs may take longer than they would wait
-    /// otherwise; if one hangs, this leader steps down by itself. A slower member gets these signs for `syncLimit` more.
+    /// Tells the Quorate learners that are not in sync yet of the new epoch. Its syncs, and the handshakes of other voters,
+    /// may take longer than they would wait otherwise. If one hangs, this leader steps aside by itself.
+    /// A slower member gets these signs for `syncLimit` more.
     pub(super) fn announce_epoch(&self, ctx: &mut ZabContext) {
         let is_serving = ctx.status().is_serving();
-        if self.phase == LeaderPhase::Discovery
-            || is_serving && ctx.now().since(self.since) >= ctx.sync_limit()
-        {
+        if is_serving && ctx.now().since(self.since) >= ctx.sync_limit() {
             return;
         }
         let identified = self.learners.iter().filter(|(_, learner)| learner.is_identified());
         let heard =
             identified.clone().filter(|(_, it)| ctx.now().since(it.last_received) < NEW_EPOCH_SIGN_MS);
         let heard: BTreeSet<ServerId> = heard.map(|(_, learner)| learner.id).chain([ctx.id()]).collect();
-        let has_quorum = ctx.membership.is_quorum(&heard);
+        let has_quorum = self.phase != LeaderPhase::Discovery && ctx.membership.is_quorum(&heard);
 
         if has_quorum && !is_serving {
             ctx.search.on_new_epoch_seen(ctx.clock.now());

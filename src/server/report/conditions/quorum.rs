@@ -175,7 +175,7 @@ fn of_reason(report: &StatusReport, reason: Reason, standing: Standing) -> Condi
     }
     if zab.was_unreached {
         let cause =
-            "not serving: this server has won an election, but no quorum has connected to its quorum port";
+            "not serving: this server has won an election, but no quorum has joined it on its quorum port";
         return Condition::new(condition.code, cause, "open this server's quorum port for the other members");
     }
     let remedy = match report.status() {

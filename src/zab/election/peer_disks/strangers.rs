@@ -223,6 +223,16 @@ impl PeerDisks {
         })
     }
 
+    /// Whether this voter's last notification had no report.
+    pub(crate) fn runs_apache(&self, voter: ServerId) -> bool {
+        matches!(self.lineages.peers.get(&voter), Some(peer) if !peer.has_report)
+    }
+
+    /// Whether this voter's last notification had a report.
+    pub(crate) fn runs_quorate(&self, voter: ServerId) -> bool {
+        matches!(self.lineages.peers.get(&voter), Some(peer) if peer.has_report)
+    }
+
     /// Whether this voter has reported a complete log that has the txn `zxid`. One that ends in a later epoch may lack it.
     pub(crate) fn has_reported_txn(&self, voter: ServerId, zxid: Zxid) -> bool {
         let Some(peer) = self.lineages.peers.get(&voter) else { return false };
