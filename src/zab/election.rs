@@ -18,7 +18,7 @@ pub(crate) mod reports;
 pub(crate) mod search;
 pub mod vote;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use tracing::{debug, info, warn};
 
@@ -80,7 +80,7 @@ impl Looking {
         Looking { pause, has_stepped_aside: false, campaign: None }
     }
 
-    /// Like [`start`](Self::start), for a winner that no quorum has reached.
+    /// Like [`start`](Self::start), for a winner that has failed.
     pub(super) fn step_aside(ctx: &mut ZabContext) -> Looking {
         let pause = ctx.exclude_self();
         Looking { has_stepped_aside: true, ..Looking::start_after(ctx, pause) }
@@ -110,8 +110,7 @@ impl Looking {
         }
 
         ctx.search.set_round(ctx.search.round() + 1);
-        ctx.search.exclusions.expire(ctx.clock.now());
-        ctx.search.exclusions.set_present(BTreeSet::new());
+        ctx.on_round_started();
         let own_vote = ctx.own_vote();
         let hint = ctx.search.hint(ctx.now());
 
@@ -141,8 +140,9 @@ impl Looking {
 
     /// Decides after the final wait, and resends the vote at growing intervals.
     pub(super) fn on_tick(&mut self, ctx: &mut ZabContext) -> Option<ZabRole> {
-        if ctx.on_bootstrap_tick() {
-            // This server has just gained its vote, so it begins a round in which it is counted.
+        let has_gained_vote = ctx.on_bootstrap_tick();
+        if has_gained_vote {
+            // This server begins a round in which it is counted.
             *self = Looking::start(ctx);
         }
 
@@ -152,12 +152,14 @@ impl Looking {
 
         let Some(campaign) = &mut self.campaign else { return self.begin(ctx) };
         let now = ctx.now();
-        if campaign.decide_at.is_some_and(|at| now >= at) {
+        if let Some(at) = campaign.decide_at
+            && now >= at
+        {
             return Some(campaign.decide(ctx, campaign.proposal));
         }
 
         // The votes that this server has ignored may not come again in this round.
-        if campaign.decide_at.is_none() && ctx.search.exclusions.expire(now) {
+        if campaign.decide_at.is_none() && ctx.search.exclusions.is_expired(now) {
             return Some(ZabRole::Looking(Looking::start(ctx)));
         }
 
@@ -186,7 +188,8 @@ impl Looking {
     ) -> Option<ZabRole> {
         // A notification may remove what keeps this server from voting: a deferred first vote, or a missing report of
         // another disk.
-        if ctx.on_bootstrap_notification(from, &notification) {
+        let has_gained_vote = ctx.on_bootstrap_notification(from, &notification);
+        if has_gained_vote {
             *self = Looking::start(ctx);
             if let Some(next) = self.begin(ctx) {
                 return Some(next);
@@ -236,6 +239,11 @@ impl Looking {
             return None;
         }
 
+        // Only this notification may have shown that a quorum can do without the candidate.
+        if campaign.proposal != campaign.own_vote && ctx.is_excluded(campaign.proposal.leader) {
+            return Some(ZabRole::Looking(Looking::start(ctx)));
+        }
+
         let is_behind = notification.vote.round < ctx.search.round();
 
         // The reply lets a server with an older round join this one at once.
@@ -246,13 +254,14 @@ impl Looking {
         if !ctx.membership.is_voter(notification.vote.leader) {
             // A server that only a proposed membership gives a vote has no candidate yet, and waits for votes of its
             // own round.
-            let is_ahead =
-                notification.state == PeerState::Looking && notification.vote.round > ctx.search.round();
-            return is_ahead.then(|| campaign.on_round(ctx, notification.vote.round)).flatten();
+            if notification.state == PeerState::Looking && notification.vote.round > ctx.search.round() {
+                return campaign.on_round(ctx, notification.vote.round);
+            }
+            return None;
         }
 
         let ballot = Ballot { vote: notification.vote, state: notification.state };
-        let is_excluded = ctx.search.exclusions.contains(ballot.vote.leader);
+        let is_excluded = ctx.is_excluded(ballot.vote.leader);
         match notification.state {
             PeerState::Looking if is_behind => None,
             PeerState::Looking
@@ -263,7 +272,12 @@ impl Looking {
                 campaign.on_unacceptable_vote(ctx, from, ballot)
             }
             PeerState::Leading if ctx.peers.is_stranger(ctx, from) && ctx.peers.mandate().is_none() => None,
-            PeerState::Following | PeerState::Leading if is_excluded => None,
+            // The sender is still in the attempt that has failed. Voters that joined each other there would never elect another leader.
+            PeerState::Following | PeerState::Leading
+                if is_excluded && ctx.search.exclusions.is_unestablished(ballot) =>
+            {
+                None
+            }
             PeerState::Looking => campaign.on_looking(ctx, from, ballot),
             PeerState::Following | PeerState::Leading => campaign.on_established(ctx, from, ballot),
             PeerState::Observing => None,

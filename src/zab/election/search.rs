@@ -4,8 +4,8 @@
 //! synchronization may fail, such as at a txn that is too large for this server. Only the next link to that leader is then
 //! delayed: this server votes meanwhile, and joins any other leader at once.
 //!
-//! See also: one round of votes (`election`), the leader's reasons (`leader::discovery`), leaders that cannot be
-//! reached (`exclusions`).
+//! See also: one round of votes (`election`), the leader's reasons (`leader::discovery`), leaders that
+//! fail (`exclusions`).
 
 use crate::effects::ServerState;
 use crate::election::exclusions::{Exclusions, doubled};
@@ -40,8 +40,13 @@ struct Failures {
 impl Failures {
     /// Returns the failures after one more.
     fn after(earlier: Option<Failures>, now: Millis, leader: ServerId) -> Failures {
-        let earlier = earlier.filter(|failed| failed.leader == leader && failed.is_recent(now));
-        Failures { leader, count: earlier.map_or(1, |failed| failed.count.saturating_add(1)), last_at: now }
+        let count = match earlier {
+            Some(failed) if failed.leader == leader && failed.is_recent(now) => {
+                failed.count.saturating_add(1)
+            }
+            Some(_) | None => 1,
+        };
+        Failures { leader, count, last_at: now }
     }
 
     fn is_recent(&self, now: Millis) -> bool {
@@ -59,8 +64,6 @@ pub(crate) struct LeaderSearch {
     lost_leader: Option<(ServerId, Millis)>,
     /// The vote for this server's successor, and until when it applies.
     hint: Option<(Vote, Millis)>,
-    /// The attempts that have ended without a link.
-    failed_dials: Option<Failures>,
     /// The links that have ended before LEADERINFO.
     failed_handshakes: Option<Failures>,
     /// Those that have ended later, but before this server served.
@@ -88,7 +91,6 @@ impl LeaderSearch {
             vote,
             lost_leader: None,
             hint: None,
-            failed_dials: None,
             failed_handshakes: None,
             failed_syncs: None,
             failed_syncs_in_total: None,
@@ -116,14 +118,12 @@ impl LeaderSearch {
 
     pub(crate) fn on_elected(&mut self, vote: Vote) {
         (self.vote, self.hint) = (vote, None);
-        self.exclusions.on_elected();
     }
 
     /// Records a leader that its predecessor has chosen, without an election.
-    pub(crate) fn on_designated(&mut self, now: Millis, vote: Vote) {
+    pub(super) fn on_designated(&mut self, now: Millis, vote: Vote) {
         self.on_new_epoch_seen(now);
         (self.round, self.vote) = (self.round.max(vote.round), vote);
-        self.exclusions.on_designated();
     }
 
     /// Names the established epoch in the vote, since servers that join later compare those of leader and followers.
@@ -136,7 +136,8 @@ impl LeaderSearch {
     }
 
     pub(crate) fn sees_new_epoch(&self, now: Millis) -> bool {
-        self.new_epoch_seen_at.is_some_and(|at| now.since(at) < NEW_EPOCH_SIGN_MS)
+        let Some(at) = self.new_epoch_seen_at else { return false };
+        now.since(at) < NEW_EPOCH_SIGN_MS
     }
 
     pub(crate) fn on_leader_lost(&mut self, now: Millis, leader: ServerId) {
@@ -145,7 +146,8 @@ impl LeaderSearch {
 
     /// Returns the leader whose link has just broken. An election does not wait for its vote.
     pub(crate) fn lost_leader(&self, now: Millis) -> Option<ServerId> {
-        self.lost_leader.filter(|(_, at)| now.since(*at) < LOST_LEADER_MS).map(|(id, _)| id)
+        let (leader, at) = self.lost_leader?;
+        if now.since(at) < LOST_LEADER_MS { Some(leader) } else { None }
     }
 
     /// Makes the next rounds begin with `vote`, which is for this server's successor.
@@ -155,7 +157,8 @@ impl LeaderSearch {
     }
 
     pub(crate) fn hint(&self, now: Millis) -> Option<Vote> {
-        self.hint.filter(|(_, until)| now < *until).map(|(vote, _)| vote)
+        let (vote, until) = self.hint?;
+        if now < until { Some(vote) } else { None }
     }
 
     /// Whether clients are waiting for this server to find another observer master.
@@ -172,13 +175,8 @@ impl LeaderSearch {
         self.masters = MasterSearch::default();
     }
 
-    /// Records an attempt that has ended without a link. Returns whether that has happened too often for a coincidence.
-    pub(crate) fn on_dial_abandoned(&mut self, now: Millis, leader: ServerId) -> bool {
-        self.failed_dials.insert(Failures::after(self.failed_dials, now, leader)).count >= FAILURES_MIN
-    }
-
     pub(crate) fn on_handshake_succeeded(&mut self) {
-        (self.failed_dials, self.failed_handshakes) = (None, None);
+        self.failed_handshakes = None;
     }
 
     /// Records that the link to `leader` has ended before LEADERINFO.
@@ -205,7 +203,10 @@ impl LeaderSearch {
     pub(crate) fn failed_syncs(&self, now: Millis, status: ServerState) -> Option<FailedSyncs> {
         let (failed, last_at) = self.failed_syncs_in_total.as_ref()?;
         let is_trying = matches!(status, ServerState::Joining(_)) || now.since(*last_at) <= RECENT_MS;
-        (failed.count >= FAILURES_MIN && is_trying && !status.is_serving()).then(|| failed.clone())
+        if failed.count < FAILURES_MIN || !is_trying || status.is_serving() {
+            return None;
+        }
+        Some(failed.clone())
     }
 
     /// Forgets the failures with a server that no longer leads, since it may win the next election.
@@ -216,13 +217,19 @@ impl LeaderSearch {
 
     /// The end of the pause before the next link to an established leader; `None` if this server may connect now.
     pub(crate) fn pause_end(&self, now: Millis, leader: ServerId) -> Option<Millis> {
-        let of_handshakes = self.refusals(now).map(|failed| (failed, PAUSE_MS));
-        let of_syncs = self.failed_syncs.filter(|failed| failed.count > 1);
-        let of_syncs =
-            of_syncs.map(|failed| (failed, doubled(FIRST_SYNC_PAUSE_MS, failed.count - 2).min(PAUSE_MS)));
-
-        let pauses = of_handshakes.into_iter().chain(of_syncs).filter(|(failed, _)| failed.leader == leader);
-        pauses.map(|(failed, pause)| failed.last_at + pause).max().filter(|end| now < *end)
+        let mut end = now;
+        if let Some(failed) = self.refusals(now)
+            && failed.leader == leader
+        {
+            end = end.max(failed.last_at + PAUSE_MS);
+        }
+        if let Some(failed) = self.failed_syncs
+            && failed.leader == leader
+            && failed.count > 1
+        {
+            end = end.max(failed.last_at + doubled(FIRST_SYNC_PAUSE_MS, failed.count - 2).min(PAUSE_MS));
+        }
+        if now < end { Some(end) } else { None }
     }
 
     /// The leader that keeps closing this server's links before LEADERINFO.
