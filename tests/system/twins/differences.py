@@ -25,6 +25,8 @@ DIFFERENCES = {
         "partition-all-5s": ALL_RECONNECT,
         "cut-link-follower-5s": ONE_MEMBER_RECONNECTS,
         "closed-port-leader-35s": {"read_wait": 6},
+        "deaf-port-leader-35s": {"read_wait": 6},
+        "flapping-port-leader-35s": ALL_RECONNECT | {"read_wait": 6},
     },
     "lease": {
         "pause-all-14s": {"disconnected": 18, "suspended": 3},

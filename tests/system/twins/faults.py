@@ -7,6 +7,8 @@ import shutil
 import subprocess
 import time
 
+from system.kit import bad_machines
+from system.kit.client import OK, Client
 from system.kit.clock import until, within
 from system.kit.ensemble import Ensemble, Server, closed_port, cut_off, kill, paused, slow_syncs, start
 from system.kit.limits import filled
@@ -80,6 +82,32 @@ def partition(play: Play, who: str, seconds: float, peers: str = "all") -> None:
 
 def close_quorum_port(play: Play, who: str, seconds: float) -> None:
     with closed_port(*play.select(who), play.select("followers")):
+        time.sleep(seconds)
+
+
+def deafen_quorum_port(play: Play, who: str, seconds: float) -> None:
+    with bad_machines.deaf_port(*play.select(who), play.select("followers")):
+        time.sleep(seconds)
+
+
+def flap_quorum_port(play: Play, who: str, seconds: float) -> None:
+    with bad_machines.flapping_port(*play.select(who), play.select("followers")):
+        time.sleep(seconds)
+
+
+def lose_large_packets(play: Play, who: str, seconds: float) -> None:
+    writer = Client(*play.select("follower"))
+    assert writer.create("/large") == OK
+    with bad_machines.lost_large_packets(*play.select(who), play.select("followers")):
+        writer.send_set("/large", bad_machines.LARGE_NODE)
+        time.sleep(seconds)
+    writer.disconnect()
+
+
+def freeze_winner(play: Play, seconds: float) -> None:
+    with bad_machines.frozen_winner(play.roles) as await_winner:
+        crash(play, "leader", 0)
+        await_winner()
         time.sleep(seconds)
 
 

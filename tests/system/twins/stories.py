@@ -155,6 +155,12 @@ SECTIONS = {
             followers=[1],
             all=[1, 14],
         ),
+        story(
+            "frozen-winner",
+            "`kill -9` and start of the leader, and the next winner pauses for 35 s",
+            faults.freeze_winner,
+            seconds=35,
+        ),
         story("rolling-restart", "Rolling restart", faults.rolling_restart),
         story(
             "stop-beside-dead",
@@ -190,6 +196,16 @@ SECTIONS = {
         *series(
             "closed-port", "The quorum port of {} is closed for {}", faults.close_quorum_port, leader=[35]
         ),
+        *series(
+            "deaf-port", "The quorum port of {} gets no data for {}", faults.deafen_quorum_port, leader=[35]
+        ),
+        *series(
+            "flapping-port",
+            "The quorum port of {} is closed for 3 s of every 4, for {}",
+            faults.flap_quorum_port,
+            leader=[35],
+        ),
+        *series("large-packets", "Large packets of {} vanish for {}", faults.lose_large_packets, leader=[35]),
         story(
             "dns-failover",
             "Death of the leader while DNS is down for 16 s",
