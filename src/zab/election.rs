@@ -274,7 +274,7 @@ impl Looking {
             PeerState::Leading if ctx.peers.is_stranger(ctx, from) && ctx.peers.mandate().is_none() => None,
             // The sender is still in the attempt that has failed. Voters that joined each other there would never elect another leader.
             PeerState::Following | PeerState::Leading
-                if is_excluded && ctx.search.exclusions.is_unestablished(ballot) =>
+                if is_excluded && ctx.search.exclusions.is_unestablished(ballot.vote) =>
             {
                 None
             }

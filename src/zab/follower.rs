@@ -339,7 +339,7 @@ impl Follower {
         }
     }
 
-    /// Reacts to the leader's own vote in a later round, which means that it gave up leadership.
+    /// Reacts to the leader's own vote in a later round or for another candidate, which means that it gave up leadership.
     pub(super) fn on_vote(
         &mut self,
         ctx: &mut ZabContext,
@@ -350,9 +350,12 @@ impl Follower {
             return self.on_dissent(ctx);
         }
 
+        // The winner may also have adopted a better vote that came after this server had decided.
+        let (vote, round) = (notification.vote, ctx.search.vote().round);
+        let has_moved_on = vote.round > round || vote.round == round && vote.leader != from;
         let has_stepped_down = from == self.leader
             && notification.state == PeerState::Looking
-            && notification.vote.round > ctx.search.vote().round
+            && has_moved_on
             && !ctx.peers.is_from_stranger(ctx, notification);
 
         // During the broadcast the link shows whether the leader is alive. Before it, this server could wait for all of

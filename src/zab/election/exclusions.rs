@@ -18,7 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use tracing::info;
 
 use crate::context::ZabContext;
-use crate::election::campaign::Ballot;
 use crate::election::vote::{Notification, PeerState, Vote};
 use quorate_base::{Epoch, Millis, ServerId};
 
@@ -81,8 +80,8 @@ impl Exclusions {
     }
 
     /// Whether the sender has only just elected that leader, with the same vote as this server.
-    pub(super) fn is_unestablished(&self, ballot: Ballot) -> bool {
-        self.elected == Some((ballot.vote.leader, ballot.vote.epoch))
+    pub(super) fn is_unestablished(&self, vote: Vote) -> bool {
+        self.elected == Some((vote.leader, vote.epoch))
     }
 
     /// Whether the time of the exclusions is up. The next round ends them.
@@ -185,9 +184,13 @@ impl ZabContext {
     /// Whether leaving `leader` can lead to another one: it is not known to have a quorum without this server, and the others
     /// are a quorum without it.
     pub(crate) fn can_replace(&self, leader: ServerId) -> bool {
+        // A voter that has only just elected that leader also says that it follows, as on a new connection.
         let exclusions = &self.search.exclusions;
-        let following =
-            exclusions.voters_where(|last| last.state != PeerState::Looking && last.vote.leader == leader);
+        let following = exclusions.voters_where(|last| {
+            last.state != PeerState::Looking
+                && last.vote.leader == leader
+                && !exclusions.is_unestablished(last.vote)
+        });
 
         let mut others = exclusions.present();
         others.insert(self.id());

@@ -25,6 +25,7 @@ use crate::request::{Create, Request, flags};
 use crate::tier::variants;
 use crate::world::World;
 
+const VARIANTS: u64 = 200;
 /// Time within which writes are back after a winner has frozen.
 const FROZEN_FAILOVER_MAX: Micros = Micros::of_s(5);
 /// Time for which a fault is watched: the first outage, and more than a minute.
@@ -279,6 +280,15 @@ impl World {
         self.start(leader);
     }
 
+    /// Restarts the leader, or all voters in the second half of the variants. Each new connection begins with a notification.
+    fn begin_election(&mut self) {
+        if self.setup.seed <= VARIANTS / 2 {
+            return self.restart_leader();
+        }
+        self.crash_all(Crash::Kill);
+        (0..self.setup.servers).for_each(|slot| self.start(Slot(slot)));
+    }
+
     fn best_candidate(&self, is_eligible: impl Fn(Slot) -> bool) -> Slot {
         let slots = (0..self.setup.servers).map(Slot).filter(|slot| is_eligible(*slot));
         slots
@@ -310,7 +320,7 @@ impl World {
             Phase::Steady => leader,
             Phase::Following => self.best_candidate(|slot| slot != leader),
             Phase::Voting => {
-                self.restart_leader();
+                self.begin_election();
                 self.run_until(self.queue.now() + Micros(rng.below(20_000)));
                 self.best_candidate(|_| true)
             }
@@ -321,7 +331,7 @@ impl World {
             | Phase::Synchronized
             | Phase::Established
             | Phase::Serving => {
-                self.restart_leader();
+                self.begin_election();
                 self.wait_until("the election is in its phase", |world| {
                     world.winner_in(phase, old).is_some()
                 });
@@ -338,7 +348,7 @@ impl World {
 /// Plays the variants of a kind of fault. Each time, writes must be back within `bound`.
 fn play(kind: Kind, bound: Micros) {
     let longest_wait = Cell::new(Micros(0));
-    for variant in variants(200) {
+    for variant in variants(VARIANTS) {
         let seed = Rng::new((variant << 8) + kind as u64).next_u64();
         let (phase, servers) = (PHASES[variant as usize % PHASES.len()], 3 + 2 * (seed as usize % 2));
         let name = format!("{kind:?} in phase {phase:?} among {servers}");
