@@ -48,6 +48,9 @@ impl Zab {
             warn!(peer = %from, "giving up the vote until a leader has replaced the data on this disk: {reason}");
             let epoch = notification.disk().unwrap_or(notification.vote.as_disk()).epoch;
             self.ctx.on_foreign(from, epoch);
+
+            // Reports from before that recovery would call for another one, whose epoch no leader accepts from this disk.
+            self.ctx.peers.end_recovery();
         }
 
         let mut has_changed = false;

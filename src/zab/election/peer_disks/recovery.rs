@@ -105,7 +105,7 @@ impl PeerDisks {
         self.recovery.reports.insert(from, report);
     }
 
-    /// Forgets the reports, since this disk is complete in an epoch.
+    /// Forgets the reports, since this disk is complete in an epoch, or the others have gone on without it.
     pub(crate) fn end_recovery(&mut self) {
         self.recovery = Recovery::default();
     }
