@@ -261,27 +261,7 @@ impl Looking {
         }
 
         let ballot = Ballot { vote: notification.vote, state: notification.state };
-        let is_excluded = ctx.is_excluded(ballot.vote.leader);
-        match notification.state {
-            PeerState::Looking if is_behind => None,
-            PeerState::Looking
-                if is_excluded
-                    || ctx.peers.is_stranger(ctx, from)
-                    || ctx.peers.is_stranger(ctx, ballot.vote.leader) =>
-            {
-                campaign.on_unacceptable_vote(ctx, from, ballot)
-            }
-            PeerState::Leading if ctx.peers.is_stranger(ctx, from) && ctx.peers.mandate().is_none() => None,
-            // The sender is still in the attempt that has failed. Voters that joined each other there would never elect another leader.
-            PeerState::Following | PeerState::Leading
-                if is_excluded && ctx.search.exclusions.is_unestablished(ballot.vote) =>
-            {
-                None
-            }
-            PeerState::Looking => campaign.on_looking(ctx, from, ballot),
-            PeerState::Following | PeerState::Leading => campaign.on_established(ctx, from, ballot),
-            PeerState::Observing => None,
-        }
+        on_ballot(campaign, ctx, from, ballot)
     }
 
     pub(super) fn check_invariants(&self, ctx: &ZabContext) -> Check {
@@ -321,5 +301,35 @@ impl Looking {
         *self = Looking::start(ctx);
         ctx.peers.set_mandate(Some(vote));
         self.begin(ctx)
+    }
+}
+
+/// Counts a voter's ballot, as far as its sender and its candidate are acceptable.
+fn on_ballot(
+    campaign: &mut Campaign,
+    ctx: &mut ZabContext,
+    from: ServerId,
+    ballot: Ballot,
+) -> Option<ZabRole> {
+    let is_excluded = ctx.is_excluded(ballot.vote.leader);
+    match ballot.state {
+        PeerState::Looking if ballot.vote.round < ctx.search.round() => None,
+        PeerState::Looking
+            if is_excluded
+                || ctx.peers.is_stranger(ctx, from)
+                || ctx.peers.is_stranger(ctx, ballot.vote.leader) =>
+        {
+            campaign.on_unacceptable_vote(ctx, from, ballot)
+        }
+        PeerState::Leading if ctx.peers.is_stranger(ctx, from) && ctx.peers.mandate().is_none() => None,
+        // The sender is still in the attempt that has failed. Voters that joined each other there would never elect another leader.
+        PeerState::Following | PeerState::Leading
+            if is_excluded && ctx.search.exclusions.is_unestablished(ballot.vote) =>
+        {
+            None
+        }
+        PeerState::Looking => campaign.on_looking(ctx, from, ballot),
+        PeerState::Following | PeerState::Leading => campaign.on_established(ctx, from, ballot),
+        PeerState::Observing => None,
     }
 }
