@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::info;
 
-use super::RESEND_MIN_MS;
 use super::vote::{Notification, PeerState, Vote};
+use super::{RESEND_MAX_MS, RESEND_MIN_MS};
 use crate::context::ZabContext;
 use crate::follower::Follower;
 use crate::leader::Leader;
@@ -241,11 +241,27 @@ impl Campaign {
         }
 
         // Others may still follow this server as it was before its restart.
-        if !is_me && is_established(ctx, &self.established, ballot, Compare::LeaderAndEpoch) {
+        let has_quorum = is_established(ctx, &self.established, ballot, Compare::LeaderAndEpoch);
+        if !is_me && (has_quorum || self.completes_quorum(ctx, from, ballot)) {
             ctx.search.set_round(vote.round);
             return Some(self.decide(ctx, vote));
         }
         None
+    }
+
+    /// Whether a winner would have a quorum with this server, whose own round has stalled. This server may not hear the
+    /// voters that have elected the winner, and those may be unable to join it.
+    fn completes_quorum(&self, ctx: &ZabContext, from: ServerId, ballot: Ballot) -> bool {
+        let is_winner = ballot.state == PeerState::Leading && ballot.vote.leader == from;
+        let is_stalled = self.interval >= RESEND_MAX_MS && self.decide_at.is_none();
+        let is_ahead = (self.own_vote.epoch, self.own_vote.zxid) > (ballot.vote.epoch, ballot.vote.zxid);
+        if !is_winner || !is_stalled || is_ahead || !ctx.has_vote() || ctx.is_excluded(from) {
+            return false;
+        }
+
+        let mut joining = agreeing(&self.established, ballot, Compare::LeaderAndEpoch);
+        joining.insert(ctx.id());
+        ctx.membership.is_quorum(&joining)
     }
 
     pub(super) fn decide(&self, ctx: &mut ZabContext, vote: Vote) -> ZabRole {
