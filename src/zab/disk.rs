@@ -9,6 +9,7 @@
 //! See also: the conditions (`docs/internals/disks.md`), their proof (`quorate-storage`).
 
 mod dropped;
+mod lost_membership;
 
 mod wrong_tree;
 
@@ -41,6 +42,8 @@ pub(super) struct OwnDisk {
     last_applied: Zxid,
     /// The last applied txn that this process has set aside, since its leader may have dropped it.
     pub(super) dropped_txn: Option<Zxid>,
+    /// Set if the disk is damaged only because it lacks the membership of this version.
+    lost_membership: Option<Zxid>,
     /// When the tree was last found to be wrong.
     wrong_at: Option<Millis>,
     pub(super) dispute: Dispute,

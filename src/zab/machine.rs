@@ -131,7 +131,11 @@ impl Zab {
             |ensemble: &EnsembleConfig| ensemble.version.counter() == 0 || ensemble.version <= history.last();
         let membership = Membership::new(current, proposed.filter(is_in_log), settings.reconfig);
 
-        let disk = OwnDisk::new(recovered.state, recovered.epochs, recovered.reached, recovered.last_applied);
+        let mut disk =
+            OwnDisk::new(recovered.state, recovered.epochs, recovered.reached, recovered.last_applied);
+        if let Some(version) = recovered.lost_membership {
+            disk.on_membership_lost(version);
+        }
         let mut ctx = ZabContext::new(settings, now, disk, history, membership, seed);
 
         // A standby takes the membership of its source here, so this comes before the choice of a role.

@@ -126,6 +126,8 @@ pub struct ZabRecovered {
     pub reached: Zxid,
     /// The last txn that an earlier run is known to have applied; 0 for none.
     pub last_applied: Zxid,
+    /// The version of a membership that this server has stored, and can no longer read.
+    pub lost_membership: Option<Zxid>,
     /// The zxid of the recovered snapshot; 0 for an empty tree.
     pub snapshot_zxid: Zxid,
     /// Every txn after the snapshot.

@@ -58,6 +58,9 @@ impl Zab {
             && (outdated.is_some() || self.is_news(&members))
         {
             has_changed = self.ctx.adopt_membership(members);
+            if outdated.is_none() {
+                has_changed |= self.ctx.on_membership_adopted();
+            }
         }
 
         // With other members, the votes and acknowledgements so far were counted against the wrong quorum.

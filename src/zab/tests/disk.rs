@@ -119,6 +119,7 @@ impl Disk {
             snapshot_zxid: self.snapshot_zxid(),
             txns: self.log.iter().cloned().collect(),
             source: self.source.clone(),
+            lost_membership: None,
         }
     }
 }

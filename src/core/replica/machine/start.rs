@@ -45,11 +45,8 @@ impl Replica {
             if source == MembershipSource::Alone { SessionMode::Global } else { settings.local_sessions };
         let locals = LocalSessions::new(settings.zab.id, settings.zab.tick, rule);
 
-        // With an older membership than it has acknowledged, this server would count the wrong quorum.
         let is_dynamic = source != MembershipSource::Alone && settings.zab.reconfig == Reconfig::Enabled;
-        if is_dynamic && recovered.ensemble_lost.is_some_and(|version| version > current.version) {
-            recovered.state.condition = DiskCondition::Damaged;
-        }
+        let lost_membership = recovered.ensemble_lost.filter(|lost| is_dynamic && *lost > current.version);
 
         let disputed = disputed_digest(&tree, &recovered);
         let zab_recovered = ZabRecovered {
@@ -60,6 +57,7 @@ impl Replica {
             snapshot_zxid,
             txns: recovered.txns,
             source: recovered.source,
+            lost_membership,
         };
         let mut zab = Zab::new(now, settings.zab.clone(), current, proposed, zab_recovered, seed);
         zab.set_configured_members(&settings.ensemble);
