@@ -107,8 +107,10 @@ impl ZabContext {
             return false;
         }
 
-        // ZooKeeper and 0.6.0 need no such consent.
-        if let Some(theirs) = notification.membership() {
+        // A sender that votes already needs no such consent, as with ZooKeeper or `db.autocreate=true`.
+        if notification.vote.zxid != Zxid::NONE
+            && let Some(theirs) = notification.membership()
+        {
             let others = theirs.voters().map(|voter| voter.id).filter(|id| *id != self.id()).collect();
             if theirs.is_voter(self.id()) && theirs.is_quorum(&others) {
                 self.disk.bootstrap = BootstrapVote::Contested(from);

@@ -19,7 +19,7 @@ use tracing::info;
 
 use crate::context::ZabContext;
 use crate::election::vote::{Notification, PeerState, Vote};
-use quorate_base::{Epoch, Millis, ServerId};
+use quorate_base::{Epoch, Millis, ServerId, Zxid};
 
 /// Maximum of the first wait for a leader. It allows for a lost SYN.
 const FIRST_WAIT_MAX: Millis = Millis(2_000);
@@ -48,6 +48,8 @@ struct LastVote {
     state: PeerState,
     vote: Vote,
     at: Millis,
+    /// Whether it has no txn. It may have lost its disk, and vote all the same, as Apache ZooKeeper can.
+    is_blank: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -68,10 +70,17 @@ impl Exclusions {
     /// Records whether the sender can help to elect a leader.
     pub(crate) fn on_notification(&mut self, now: Millis, from: ServerId, notification: &Notification) {
         let Notification { state, vote, .. } = *notification;
-        match notification.disk() {
-            Some(disk) if !disk.condition.is_complete() => self.voters.remove(&from),
-            Some(_) | None => self.voters.insert(from, LastVote { state, vote, at: now }),
+        let is_blank = match notification.disk() {
+            Some(disk) if !disk.condition.is_complete() => {
+                self.voters.remove(&from);
+                return;
+            }
+            Some(disk) => disk.last <= Zxid::ZERO,
+            // Apache ZooKeeper shows its disk only while it votes for itself.
+            None if vote.leader == from => vote.zxid <= Zxid::ZERO,
+            None => matches!(self.voters.get(&from), Some(last) if last.is_blank),
         };
+        self.voters.insert(from, LastVote { state, vote, at: now, is_blank });
     }
 
     /// Records that this server's own vote has won.
@@ -159,7 +168,7 @@ impl ZabContext {
         // No vote has shown which voters are present, so a follower takes all for electors. A reconfig may
         // designate a server of Apache ZooKeeper that has never sent a vote, and must get `initLimit`.
         if vote.leader != self.id() && self.peers.runs_quorate(vote.leader) {
-            let elector = LastVote { state: PeerState::Looking, vote, at: self.now() };
+            let elector = LastVote { state: PeerState::Looking, vote, at: self.now(), is_blank: false };
             let others = self.membership.voters().into_iter().filter(|id| *id != self.id());
             self.search.exclusions.voters = others.map(|id| (id, elector)).collect();
         }
@@ -192,8 +201,7 @@ impl ZabContext {
                 && !exclusions.is_unestablished(last.vote)
         });
 
-        let mut others = exclusions.present();
-        others.insert(self.id());
+        let mut others = self.electors();
         others.remove(&leader);
         self.can_exclude() && !self.membership.is_quorum(&following) && self.membership.is_quorum(&others)
     }
@@ -205,8 +213,12 @@ impl ZabContext {
             return false;
         }
 
-        let mut remaining = exclusions.present();
-        remaining.insert(self.id());
+        // A voter that still leads or follows in an earlier epoch takes no part in this election yet.
+        let epoch = self.own_vote().epoch;
+        let deposed =
+            exclusions.voters_where(|last| last.state != PeerState::Looking && last.vote.epoch < epoch);
+
+        let mut remaining = &self.electors() - &deposed;
         for failed in exclusions.open_failures().filter(|failed| failed.leader != self.id()) {
             // A voter that supports the leader again, as Apache ZooKeeper always does, will elect no other one.
             let supporters = exclusions.supporters(failed.leader, self.search.round());
@@ -240,7 +252,9 @@ impl ZabContext {
 
     /// Whether the other voters can elect a leader without this server.
     pub(crate) fn can_step_aside(&self) -> bool {
-        self.membership.is_quorum(&self.search.exclusions.present())
+        let mut others = self.electors();
+        others.remove(&self.id());
+        self.membership.is_quorum(&others)
     }
 
     /// Records that this server has failed as the winner. Returns how long it waits before its next vote.
@@ -286,6 +300,25 @@ impl ZabContext {
         if self.is_voter() {
             waiting.into_iter().for_each(|voter| self.notify(voter, state, self.search.vote()));
         }
+    }
+
+    /// This server and the voters that are present. Once any txn is known, a blank disk does not count: a quorum with it may
+    /// lack committed txns.
+    fn electors(&self) -> BTreeSet<ServerId> {
+        let exclusions = &self.search.exclusions;
+        let mut electors = exclusions.present();
+        electors.insert(self.id());
+
+        let own = self.log_tail.last();
+        let named = exclusions.voters.values().map(|last| last.vote.zxid);
+        let has_txns = named.chain([own, self.search.vote().zxid]).any(|zxid| zxid > Zxid::ZERO);
+        if has_txns {
+            electors = &electors - &exclusions.voters_where(|last| last.is_blank);
+            if own <= Zxid::ZERO {
+                electors.remove(&self.id());
+            }
+        }
+        electors
     }
 
     fn can_exclude(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::learner::LearnerStage;
 use super::{Leader, LeaderPhase};
 use crate::codec::packet::Packet;
 use crate::context::ZabContext;
@@ -29,12 +30,10 @@ impl Leader {
 
     /// Tells the Quorate learners that are not in sync yet of the new epoch. Its syncs, and the handshakes of other voters,
     /// may take longer than they would wait otherwise. If one hangs, this leader steps aside by itself.
-    /// A slower member gets these signs for `syncLimit` more.
+    /// A slower member gets these signs for `syncLimit` more, and for as long as it stores the epoch: no ping reaches it then.
     pub(super) fn announce_epoch(&self, ctx: &mut ZabContext) {
         let is_serving = ctx.status().is_serving();
-        if is_serving && ctx.now().since(self.since) >= ctx.sync_limit() {
-            return;
-        }
+        let is_new = !is_serving || ctx.now().since(self.since) < ctx.sync_limit();
         let identified = self.learners.iter().filter(|(_, learner)| learner.is_identified());
         let heard =
             identified.clone().filter(|(_, it)| ctx.now().since(it.last_received) < NEW_EPOCH_SIGN_MS);
@@ -47,9 +46,12 @@ impl Leader {
 
         // A learner that returns within the epoch must know from LEADERINFO that this is no new one for it.
         let order = if is_serving { SendOrder::InOrder } else { SendOrder::Unordered };
-        for (link, _) in identified.filter(|(_, it)| it.is_quorate() && !(is_serving && it.has_up_to_date()))
-        {
-            ctx.effects.send(*link, Packet::NewEpoch { has_quorum }, order);
+        for (link, learner) in identified {
+            let is_waiting = !(is_serving && learner.has_up_to_date());
+            if learner.is_quorate() && (is_new && is_waiting || learner.stage == LearnerStage::EpochProposed)
+            {
+                ctx.effects.send(*link, Packet::NewEpoch { has_quorum }, order);
+            }
         }
     }
 

@@ -119,6 +119,28 @@ fn lost_leader_is_excluded_only_in_its_first_minute() {
 }
 
 #[test]
+fn blank_disks_wait_for_a_winner_with_txns_and_never_exclude_it() {
+    let mut solo = server(&[1, 2, 3]);
+    let hear_votes_for_txns = |solo: &mut Solo| {
+        for from in [2, 3] {
+            let mut notification = solo.notification(PeerState::Looking, 3);
+            notification.vote.zxid = zxid(5);
+            if from == 3 {
+                notification.history.as_mut().expect("it is Quorate's").last = zxid(5);
+                notification.report.as_mut().expect("it is Quorate's").disk.last = zxid(5);
+            }
+            solo.tell(Input::Vote(id(from), notification));
+        }
+    };
+    hear_votes_for_txns(&mut solo);
+    solo.pass_phases(0);
+    assert!(solo.time_to_leave() >= 20_000);
+    solo.pass(1_000);
+    hear_votes_for_txns(&mut solo);
+    assert_eq!(solo.candidate(), 3);
+}
+
+#[test]
 fn exclusion_needs_a_quorum_of_other_voters_with_complete_disks() {
     let mut solo = joining(0);
     solo.pass(500);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::scenarios::charts::delete_plain_operator;
 use crate::scenarios::injection::{check_sidecar, pod, without_operator};
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT};
-use crate::support::cluster::{apply, ensemble, json, kube, kubectl, patch, pods, settled, until, wait};
+use crate::support::cluster::{apply, ensemble, json, kube, kubectl, patch, pods, settled, wait};
 use crate::support::report::Report;
 
 /// No registry listens there: the nodes get the image under this name.

@@ -1,4 +1,4 @@
-//! Keeps an ensemble unchanged while its members are older than [`FLOOR`], whose settings and reports this operator relies on.
+//! Keeps an ensemble unchanged while its members are older than 0.6.0, whose settings and reports this operator relies on.
 //!
 //! Invariants:
 //! * a report counts more than a version or a tag, since an image may have any program;
@@ -15,7 +15,7 @@ use crate::plan::view::template_hash;
 
 /// The oldest version that the operator runs, as major and minor version.
 pub(super) const FLOOR: (u32, u32) = (0, 6);
-/// [`FLOOR`] for messages.
+/// `FLOOR` for messages.
 pub const OLDEST_VERSION: &str = "0.6.0";
 
 /// Returns the cause and the remedies if the members are too old to be changed, or would be once they start; `None` otherwise.
