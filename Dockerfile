@@ -3,7 +3,7 @@
 # Fully optimized, but slower to build:   docker build -t quorate:0.7.0 --build-arg PROFILE=dist .
 ARG BASE=scratch
 
-FROM rust:1.95-alpine AS build
+FROM rust:1.100-alpine AS build
 RUN apk add --no-cache musl-dev
 WORKDIR /src
 COPY Cargo.toml Cargo.lock ./

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 static ALLOCATOR: &(dyn GlobalAlloc + Sync) = &mimalloc::MiMalloc;
 
 /// The release of mimalloc whose `mimalloc.h` gives `mi_option_page_max_reclaim` this number.
-const MIMALLOC_VERSION: c_int = 30_302;
+const MIMALLOC_VERSION: c_int = 30_703;
 const OPTION_PAGE_MAX_RECLAIM: c_int = 41;
 /// Number of pages of one block size beyond which a thread takes no further one back when it frees a block.
 const RECLAIMED_PAGES_MAX: c_long = 2;

@@ -40,15 +40,33 @@ need() {
   for one; do command -v "${one%%:*}" >/dev/null || install_packages "${one##*:}"; done
 }
 
+# install_conda PACKAGE VERSION COMMAND: installs a package of conda-forge into $tools_home/PACKAGE-VERSION, unless that has the command.
+install_conda() {
+  local prefix=$tools_home/$1-$2
+  [ -x "$prefix/bin/$3" ] || command -v micromamba >/dev/null || skip "no micromamba to install $1 $2 from conda-forge"
+  # Checked under the lock, since a second installation would remove the program from under the first one's user.
+  create_prefix() { [ -x "$prefix/bin/$3" ] || micromamba create -qy -p "$prefix" -c conda-forge "$1=$2" >&2; }
+  locked conda create_prefix "$@"
+}
+
 # need_seaweedfs: puts `weed`, the S3 store of the tests of backups, on the PATH.
 need_seaweedfs() {
-  local version=4.18
-  local prefix=$tools_home/seaweedfs-$version
-  [ -x "$prefix/bin/weed" ] || command -v micromamba >/dev/null || skip "no micromamba to install SeaweedFS from conda-forge"
-  # Checked under the lock, since a second installation would remove the program from under the first one's user.
-  install_seaweedfs() { [ -x "$prefix/bin/weed" ] || micromamba create -qy -p "$prefix" -c conda-forge "seaweedfs=$version"; }
-  locked conda install_seaweedfs
-  export PATH=$PATH:$prefix/bin
+  install_conda seaweedfs 4.18 weed
+  export PATH=$PATH:$tools_home/seaweedfs-4.18/bin
+}
+
+# need_python: puts Python 3.15 on the PATH, unless `python3` is that or newer. Debian 12 has only 3.11.
+need_python() {
+  ! python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null || return 0
+  install_conda python 3.15 python3
+  export PATH=$tools_home/python-3.15/bin:$PATH
+}
+
+# need_java: does the same for the JDK 25. Debian 12 has only 17.
+need_java() {
+  if [[ $(javac -version 2>&1) =~ javac\ ([0-9]+) ]] && ((BASH_REMATCH[1] >= 25)); then return; fi
+  install_conda openjdk 25 javac
+  export PATH=$tools_home/openjdk-25/bin:$PATH
 }
 
 # need_go: installs Go, which since version 1.21 downloads the toolchain that a go.mod asks for. Debian 12 has only 1.19.

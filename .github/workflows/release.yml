@@ -26,7 +26,7 @@ jobs:
           # For the notes: all commits since the last tag.
           fetch-depth: 0
           persist-credentials: false
-      - run: rustup toolchain install 1.95.0 --profile minimal
+      - run: rustup toolchain install 1.100.1 --profile minimal
       - run: manifests/release --output release
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:

@@ -11,7 +11,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 VERSION = re.search(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.MULTILINE)[1]
 TARGET_DIR = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 # The same compilers for everybody: others give other bytes.
-RUST = "1.95.0"
+RUST = "1.100.1"
 PACKAGES = ["cargo-zigbuild==0.24.1", "ziglang==0.17.1"]
 TARGETS = {"amd64": "x86_64-unknown-linux-musl", "arm64": "aarch64-unknown-linux-musl"}
 MACHINES = {"amd64": "x86_64", "arm64": "aarch64"}

@@ -252,7 +252,7 @@ impl SizeStats {
         }
         let least = |min: i64| (min < 0 || bytes < min).then_some(bytes);
         if least(self.min.load(Relaxed)).is_some() {
-            let _ = self.min.fetch_update(Relaxed, Relaxed, least); // an error: another thread has stored a lower one
+            let _ = self.min.try_update(Relaxed, Relaxed, least); // an error: another thread has stored a lower one
         }
     }
 

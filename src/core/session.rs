@@ -33,9 +33,9 @@ pub fn password(session: SessionId) -> [u8; 16] {
     // Java's linear congruential generator. Each step gives four bytes, least significant first.
     let mut state = ((session.0 ^ PASSWORD_SALT) as u64 ^ MULTIPLIER) & MASK;
     let mut password = [0; 16];
-    for word in password.chunks_exact_mut(4) {
+    for word in password.as_chunks_mut().0 {
         state = state.wrapping_mul(MULTIPLIER).wrapping_add(0xB) & MASK;
-        word.copy_from_slice(&((state >> 16) as u32).to_le_bytes());
+        *word = ((state >> 16) as u32).to_le_bytes();
     }
     password
 }

@@ -89,12 +89,12 @@ pub fn mix(hash: u64, number: u64) -> u64 {
 
 /// Mixes bytes into a hash, eight at a time.
 pub fn hash_bytes(mut hash: u64, bytes: &[u8]) -> u64 {
-    let mut chunks = bytes.chunks_exact(8);
-    for chunk in &mut chunks {
-        hash = mix(hash, u64::from_le_bytes(chunk.try_into().expect("a chunk has eight bytes")));
+    let (chunks, rest) = bytes.as_chunks();
+    for chunk in chunks {
+        hash = mix(hash, u64::from_le_bytes(*chunk));
     }
     let mut last = [0; 8];
-    last[..chunks.remainder().len()].copy_from_slice(chunks.remainder());
+    last[..rest.len()].copy_from_slice(rest);
     mix(mix(hash, u64::from_le_bytes(last)), bytes.len() as u64)
 }
 

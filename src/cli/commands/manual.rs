@@ -268,7 +268,7 @@ mod tests {
     fn all_pages_are_written_by_one_command() {
         let dir = std::env::temp_dir().join(format!("quorate-man-{}", std::process::id()));
         let args = ManArgs { command: Vec::new(), dir: Some(dir.join("man1")) };
-        man(&args, Arguments::command()).expect("the directory is writable");
+        assert_eq!(man(&args, Arguments::command()).expect("the directory is writable"), ExitCode::SUCCESS);
         let entries = fs::read_dir(dir.join("man1")).expect("it was created");
         let name = |entry: std::io::Result<fs::DirEntry>| entry.expect("it is readable").file_name();
         let mut names: Vec<_> = entries.map(|entry| name(entry).to_string_lossy().into_owned()).collect();

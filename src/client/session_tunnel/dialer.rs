@@ -61,7 +61,7 @@ impl Dialer {
     pub(super) fn skip_endpoint(&self) -> bool {
         let spare = self.servers.len()..self.endpoint_count();
         self.connections
-            .fetch_update(SeqCst, SeqCst, |count| spare.contains(&count).then_some(count + 1))
+            .try_update(SeqCst, SeqCst, |count| spare.contains(&count).then_some(count + 1))
             .is_ok()
     }
 

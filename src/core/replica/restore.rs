@@ -68,7 +68,7 @@ impl Replica {
         self.zab.restore(now, (last, zxid), body.into(), digest, saved_digest);
         self.process_zab_effects(now);
         self.clients.flush_all(&self.service.tree, &mut self.effects);
-        Ok(self.effects.drain(..).collect())
+        Ok(std::mem::take(&mut self.effects))
     }
 
     /// Serves clients again once a restored snapshot is durable.

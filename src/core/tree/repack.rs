@@ -31,8 +31,7 @@ const STEP_BYTES: usize = 256 << 10;
 const STEP_SHARDS: usize = 16;
 
 /// The largest block in each kind of mimalloc's pages, and the size of that page. Larger blocks share no page.
-const HEAP_PAGE_SIZES: [(usize, usize); 3] =
-    [(10 << 10, 64 << 10), (80 << 10, 512 << 10), (512 << 10, 4 << 20)];
+const HEAP_PAGE_SIZES: [(usize, usize); 2] = [(10 << 10, 64 << 10), (80 << 10, 512 << 10)];
 /// A page that is fuller stays. The allocator does not use the holes of a page that is seven eighths full.
 const SPARSE_PERCENT: usize = 85;
 

@@ -53,7 +53,7 @@ impl ConfigValidator<'_> {
             drop_increase: self.share(keys::CONNECTION_THROTTLE_DROP_INCREASE),
             drop_decrease: self.share(keys::CONNECTION_THROTTLE_DROP_DECREASE),
             decrease_ratio: self.share(keys::CONNECTION_THROTTLE_DECREASE_RATIO),
-            weights: Some(weights).filter(|_| has_weights),
+            weights: has_weights.then_some(weights),
         }
     }
 

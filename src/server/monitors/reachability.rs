@@ -68,7 +68,7 @@ impl Reachability {
 
     /// Repeats the checks forever.
     pub async fn run(self: Arc<Self>, clients: Arc<ClientPort>, ports: AssumedPorts) {
-        for round in 0_u64.. {
+        for round in 0..=u64::MAX {
             let mut interval = INTERVAL;
             if (!clients.is_serving() || round % SERVING_INTERVALS == 0)
                 && let Some(report) = clients.server.loop_handle.status().await

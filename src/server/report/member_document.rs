@@ -271,7 +271,7 @@ fn source_report(report: &StatusReport) -> Option<SourceReport> {
         is_connected: standby.is_connected,
         lag: standby.lag,
         age_seconds: standby.age.map(|age| age.0 / 1000),
-        reason_code: Some(code).filter(|_| !errors.is_empty()),
+        reason_code: if errors.is_empty() { None } else { Some(code) },
         errors,
         differences: report.source.all_differences(),
         ..SourceReport::default()

@@ -68,7 +68,7 @@ impl HttpConnector for StoreConnector {
 
         let excluded = options.get_config_value(&ClientConfigKey::ProxyExcludes).unwrap_or_default();
         let proxies = match options.get_config_value(&ClientConfigKey::ProxyUrl) {
-            Some(url) => Matcher::builder().all(url).no(excluded).build(),
+            Some(url) => Matcher::builder().all(url).no(excluded).build_lossy(),
             None => Matcher::from_env(),
         };
 

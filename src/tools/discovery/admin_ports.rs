@@ -123,7 +123,7 @@ impl Members {
 
     async fn serving_port(&self, row: &Row, choice: AdminPortChoice, scheme: Scheme) -> Option<AdminPort> {
         let is_guessed = choice == AdminPortChoice::Default;
-        let usual = Some(USUAL_PORT).filter(|_| is_guessed && row.answer.info.report.is_none());
+        let usual = (is_guessed && row.answer.info.report.is_none()).then_some(USUAL_PORT);
         let port = self.on_host(&row.answer.address, port_number(&row.answer, choice).or(usual)?, scheme);
         (!is_guessed || timeout(WAIT, self.is_port_of(&port, row)).await == Ok(true)).then_some(port)
     }

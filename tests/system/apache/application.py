@@ -20,7 +20,7 @@ WRITE_INTERVAL = 0.02
 class Instance:
     """One process of the application, from its start to its end."""
 
-    def __init__(self, application: "Application", name: str, hosts: str):
+    def __init__(self, application: Application, name: str, hosts: str):
         self.application, self.name, self.written, self.events = application, name, [], []
         self.client = application.enter_context(Kazoo(hosts, 30, retry_delay_max=0.2))
         self.session = self.client.session

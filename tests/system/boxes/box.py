@@ -73,7 +73,7 @@ class Box:
         script = "\n".join(shlex.join(map(str, step)) for step in steps)
         return [*self.host.prefix, "unshare", "--mount", "sh", "-ec", script]
 
-    def start(self) -> "Box":
+    def start(self) -> Box:
         """Starts the server unless it runs."""
         if not self.process or self.process.poll() is not None:
             self.name = f"server-{secrets.token_hex(4)}"
@@ -85,7 +85,7 @@ class Box:
         until("the server serves or exits", lambda: self.process.poll() is not None or srvr(self)[0])
         return self.process.poll() is not None
 
-    def serve(self) -> "Box":
+    def serve(self) -> Box:
         assert not self._has_exited(), self.log()
         return self
 

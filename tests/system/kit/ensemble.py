@@ -93,7 +93,7 @@ class Server:
             return f"{line}:{role};{self.address}:{self.port}"
         return line if role == "participant" else f"{line}:{role}"
 
-    def add_lines(self, members: Iterable["Server"]) -> None:
+    def add_lines(self, members: Iterable[Server]) -> None:
         """Adds or replaces the `server.N` lines of these members."""
         self.settings.update(member.line().split("=") for member in members)
 

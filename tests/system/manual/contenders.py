@@ -60,7 +60,7 @@ class Judge:
         self.journal = prod.network.site.logs / "contenders.log"
         self.journal.touch()
 
-    def start(self, library, route=Route.DIRECT, app="shop", sidecar_program="quorate") -> "Contender":
+    def start(self, library, route=Route.DIRECT, app="shop", sidecar_program="quorate") -> Contender:
         """Returns a connected contender on a new host, with a copy of the application's present bundle."""
         contender = Contender(self, library, route, app)
         self.contenders.append(contender)

@@ -215,7 +215,7 @@ class Stage(SetupEnsemble):
             client.create_async(f"{parent}/n{next(self._numbers)}", os.urandom(size)).get(timeout=seconds)
         except ThrottledOpError:
             return Write.IS_REFUSED
-        except (KazooException, KazooTimeoutError):
+        except KazooException, KazooTimeoutError:
             return Write.GETS_NO_REPLY
         return Write.SUCCEEDS
 

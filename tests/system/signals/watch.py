@@ -78,7 +78,7 @@ class LogLine:
 class Watch:
     """Takes samples from its creation until `close`."""
 
-    def __init__(self, stage: Stage, prometheus: "Prometheus | None"):
+    def __init__(self, stage: Stage, prometheus: Prometheus | None):
         self.stage, self.began = stage, now()
         self.samples: list[Sample] = []
         # The series of `quorate_condition`: all that were seen, and those of each member's last scrape.
@@ -153,7 +153,7 @@ class Watch:
         self.series += found
         self.last_series[member] = found
 
-    def _query_alerts(self, prometheus: "Prometheus") -> None:
+    def _query_alerts(self, prometheus: Prometheus) -> None:
         self.last_alerts = prometheus.alerts()
         self.alerts += [(now(), labels) for labels in self.last_alerts]
 

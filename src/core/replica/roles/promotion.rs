@@ -21,7 +21,7 @@ impl Replica {
         self.zab.promote(now, step)?;
         self.process_zab_effects(now);
         self.clients.flush_all(&self.service.tree, &mut self.effects);
-        Ok(self.effects.drain(..).collect())
+        Ok(std::mem::take(&mut self.effects))
     }
 
     /// Promotes a standby that has received the promotion's txn inside a snapshot. Returns whether it did. The standby

@@ -218,7 +218,7 @@ class Sessions:
                 p = r.p
                 try:
                     d.update(self.result(op, r))
-                except (ValueError, struct.error):
+                except ValueError, struct.error:
                     r.p = p
         if r.rest():
             d["rest"] = r.rest().hex()

@@ -1,5 +1,5 @@
 module refusals
 
-go 1.22
+go 1.27.0
 
 require github.com/go-zookeeper/zk v1.0.4
