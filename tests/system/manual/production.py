@@ -205,7 +205,7 @@ class Production:
 
 
 class DeployedProduction(Production):
-    """The same ensemble, started over `ssh` by the six commands of the page."""
+    """The same ensemble, started over `ssh` by the commands of the page."""
 
     def _start_members(self):
         self.network.allow_ssh([*self.members, *self.network.new])
