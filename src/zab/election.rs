@@ -4,7 +4,8 @@
 //! * an election begins only once all writes are durable, so that the vote matches the disk;
 //! * votes are ordered by (epoch, zxid, id); the winner needs a quorum of the committed membership, and also of a
 //!   proposed one if there is one;
-//! * an established leader is followed only if a quorum and the leader itself confirm it.
+//! * an established leader is followed only if the leader itself and a quorum confirm it. Once a round has stalled, this
+//!   server counts for that quorum.
 //!
 //! See also: the safety of the elected leader (`leader`: the quorum of the new epoch ensures that no member has more
 //! txns).

@@ -5,11 +5,12 @@ use tracing::info;
 
 use super::OwnDisk;
 use crate::context::ZabContext;
-use quorate_base::{DiskCondition, DiskState, Zxid};
+use quorate_base::{DiskCondition, DiskState, Epoch, Zxid};
 
 impl OwnDisk {
     pub(crate) fn on_membership_lost(&mut self, version: Zxid) {
-        if self.is_complete() {
+        // A disk that has had a membership and has no epoch has lost its data, too.
+        if self.is_complete() && self.epochs.current > Epoch(0) {
             self.lost_membership = Some(version);
         }
         self.state.condition = DiskCondition::Damaged;

@@ -108,7 +108,7 @@ impl ZabContext {
         }
 
         // A sender that votes already needs no such consent, as with ZooKeeper or `db.autocreate=true`.
-        if notification.vote.zxid != Zxid::NONE
+        if notification.vote.zxid >= Zxid::ZERO
             && let Some(theirs) = notification.membership()
         {
             let others = theirs.voters().map(|voter| voter.id).filter(|id| *id != self.id()).collect();

@@ -191,7 +191,7 @@ impl Campaign {
 
         // Only a voter that has not agreed yet can still send a better vote. The leader whose link just broke is
         // probably down, and its vote is not worth the final wait.
-        let lost_leader = ctx.search.lost_leader(now);
+        let lost_leader = ctx.search.lost_leader(now).filter(|leader| !ctx.is_indispensable(*leader));
         let mut awaited = ctx.membership.voters();
         awaited.retain(|voter| !agreeing.contains(voter) && Some(*voter) != lost_leader);
         if awaited.is_empty() {

@@ -206,6 +206,16 @@ impl ZabContext {
         self.can_exclude() && !self.membership.is_quorum(&following) && self.membership.is_quorum(&others)
     }
 
+    /// Whether the voters other than `leader` are a quorum only with a blank disk. Then `leader` may have the only copy of
+    /// committed txns, and gets all the time that Apache ZooKeeper would give it.
+    pub(crate) fn is_indispensable(&self, leader: ServerId) -> bool {
+        let (mut present, mut electors) = (self.search.exclusions.present(), self.electors());
+        present.insert(self.id());
+        present.remove(&leader);
+        electors.remove(&leader);
+        self.membership.is_quorum(&present) && !self.membership.is_quorum(&electors)
+    }
+
     /// Whether this server withholds its vote from `candidate`. The latest failures go first, as far as a quorum remains.
     pub(super) fn is_excluded(&self, candidate: ServerId) -> bool {
         let exclusions = &self.search.exclusions;
@@ -215,8 +225,11 @@ impl ZabContext {
 
         // A voter that still leads or follows in an earlier epoch takes no part in this election yet.
         let epoch = self.own_vote().epoch;
-        let deposed =
-            exclusions.voters_where(|last| last.state != PeerState::Looking && last.vote.epoch < epoch);
+        let deposed = exclusions.voters_where(|last| {
+            last.state != PeerState::Looking
+                && last.vote.epoch < epoch
+                && !exclusions.is_unestablished(last.vote)
+        });
 
         let mut remaining = &self.electors() - &deposed;
         for failed in exclusions.open_failures().filter(|failed| failed.leader != self.id()) {

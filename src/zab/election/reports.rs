@@ -58,8 +58,12 @@ impl Zab {
             && (outdated.is_some() || self.is_news(&members))
         {
             has_changed = self.ctx.adopt_membership(members);
-            if outdated.is_none() {
-                has_changed |= self.ctx.on_membership_adopted();
+
+            // Only a disk with a vote is compared with the sender's history, so that check is still due.
+            let has_vote_again = self.ctx.on_membership_adopted();
+            if has_vote_again {
+                let next = self.on_report(from, notification);
+                return Some(next.unwrap_or_else(|| ZabRole::Looking(Looking::start(&mut self.ctx))));
             }
         }
 

@@ -89,6 +89,9 @@ impl Follower {
     /// The current wait for the leader; `None` if only the limits of Apache ZooKeeper apply.
     pub(super) fn wait_for_winner(&self, ctx: &ZabContext) -> Option<Wait> {
         if let FollowerPhase::Connecting(connecting) = &self.phase {
+            if ctx.is_indispensable(self.leader) {
+                return None;
+            }
             let elapsed = ctx.idle_time(connecting.tcp_pending_since?);
             return Some(Wait { elapsed, first_limit: ctx.first_wait() });
         }

@@ -30,7 +30,7 @@ impl Leader {
 
     /// Tells the Quorate learners that are not in sync yet of the new epoch. Its syncs, and the handshakes of other voters,
     /// may take longer than they would wait otherwise. If one hangs, this leader steps aside by itself.
-    /// A slower member gets these signs for `syncLimit` more, and for as long as it stores the epoch: no ping reaches it then.
+    /// A slower member gets these signs for `syncLimit` more, and within `initLimit` while it stores the epoch.
     pub(super) fn announce_epoch(&self, ctx: &mut ZabContext) {
         let is_serving = ctx.status().is_serving();
         let is_new = !is_serving || ctx.now().since(self.since) < ctx.sync_limit();
@@ -48,8 +48,10 @@ impl Leader {
         let order = if is_serving { SendOrder::InOrder } else { SendOrder::Unordered };
         for (link, learner) in identified {
             let is_waiting = !(is_serving && learner.has_up_to_date());
-            if learner.is_quorate() && (is_new && is_waiting || learner.stage == LearnerStage::EpochProposed)
-            {
+            let progress = learner.connected.max(learner.resources.disk_progress());
+            let is_storing =
+                learner.stage == LearnerStage::EpochProposed && ctx.now().since(progress) < ctx.init_limit();
+            if learner.is_quorate() && (is_new && is_waiting || is_storing) {
                 ctx.effects.send(*link, Packet::NewEpoch { has_quorum }, order);
             }
         }

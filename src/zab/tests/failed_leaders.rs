@@ -120,7 +120,6 @@ fn lost_leader_is_excluded_only_in_its_first_minute() {
 
 #[test]
 fn blank_disks_wait_for_a_winner_with_txns_and_never_exclude_it() {
-    let mut solo = server(&[1, 2, 3]);
     let hear_votes_for_txns = |solo: &mut Solo| {
         for from in [2, 3] {
             let mut notification = solo.notification(PeerState::Looking, 3);
@@ -132,12 +131,20 @@ fn blank_disks_wait_for_a_winner_with_txns_and_never_exclude_it() {
             solo.tell(Input::Vote(id(from), notification));
         }
     };
-    hear_votes_for_txns(&mut solo);
-    solo.pass_phases(0);
-    assert!(solo.time_to_leave() >= 20_000);
-    solo.pass(1_000);
-    hear_votes_for_txns(&mut solo);
-    assert_eq!(solo.candidate(), 3);
+
+    for is_connected in [true, false] {
+        let mut solo = server(&[1, 2, 3]);
+        hear_votes_for_txns(&mut solo);
+        if is_connected {
+            solo.pass_phases(0);
+        } else {
+            solo.tell(Input::Dialing(id(3), crate::DialPhase::AwaitingTcp));
+        }
+        assert!(solo.time_to_leave() >= 20_000, "{is_connected}");
+        solo.pass(1_000);
+        hear_votes_for_txns(&mut solo);
+        assert_eq!(solo.candidate(), 3, "{is_connected}");
+    }
 }
 
 #[test]

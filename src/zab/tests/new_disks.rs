@@ -7,8 +7,8 @@
 use super::lineages::{disk_of_lineage_1, lineage, report};
 use super::solo::{Solo, zxid};
 use super::*;
-use crate::Vote;
 use crate::election::vote::PeerReport;
+use crate::{Vote, ZabRecovered};
 use quorate_base::DiskCondition;
 
 /// Server 1 with an empty disk.
@@ -190,6 +190,42 @@ fn sole_voter_never_begins_beside_new_disks_that_are_a_quorum_without_it() {
         pass(&mut solo, 20_000);
         assert_eq!(solo.zab.status().is_serving(), waiting.is_none());
         assert_eq!(solo.zab.inspect().waiting, waiting);
+    }
+}
+
+#[test]
+fn new_disk_without_a_vote_does_not_keep_a_sole_voter_from_beginning() {
+    // A voter that waits for consent, and an observer.
+    for zxid in [Zxid::NONE, Zxid(i64::MIN)] {
+        let mut solo = new_disk(ensemble(&[1], &[]), None, Reconfig::Enabled);
+        let Input::Vote(from, mut notification) = from_new_disk(4, ensemble(&[1, 2, 3], &[4])) else {
+            unreachable!("it is a vote");
+        };
+        notification.vote.zxid = zxid;
+        solo.tell(Input::Vote(from, notification));
+        pass(&mut solo, 20_000);
+        assert!(solo.zab.status().is_serving(), "{zxid}");
+    }
+}
+
+#[test]
+fn lost_membership_from_a_peer_returns_the_vote_only_to_a_disk_with_data() {
+    for (mut disk, has_vote) in [(disk_of_lineage_1(DiskCondition::Complete), true), (Disk::default(), false)]
+    {
+        let (settings, members) =
+            (Settings { reconfig: Reconfig::Enabled, ..settings() }, ensemble(&[1, 2, 3], &[]));
+        let recovered = ZabRecovered { lost_membership: Some(zxid(5)), ..disk.recovered() };
+        let mut solo = Solo::with(settings.clone(), members.clone(), disk);
+        let now = Now { mono: Millis(solo.now), wall_ms: 0 };
+        solo.zab = Zab::new(now, settings, members.clone(), None, recovered, 1);
+        solo.zab.defer_bootstrap_vote(None);
+        solo.last_write = Default::default();
+        solo.tell(Input::Tick);
+        assert!(!solo.zab.inspect().has_vote);
+
+        solo.tell(from_leader(members, None));
+        assert!(solo.has_adopted());
+        assert_eq!(solo.zab.inspect().has_vote, has_vote);
     }
 }
 
