@@ -241,7 +241,8 @@ fn build(cloud: Cloud, bucket: &str, variables: &mut Variables) -> anyhow::Resul
         Cloud::Google => {
             let set = GoogleCloudStorageBuilder::with_config;
             let builder = configure(GoogleCloudStorageBuilder::new(), set, "GOOGLE_", variables)?;
-            let builder = builder.with_bucket_name(bucket);
+            // The same holds for stores with Google's interface.
+            let builder = builder.with_bucket_name(bucket).with_disable_bulk_delete(true);
             Box::new(builder.with_retry(RETRY).with_http_connector(connector).build().map_err(describe)?)
         }
         Cloud::Azure => {
