@@ -31,6 +31,7 @@ use std::process::ExitCode;
 
 pub use clock::random_id;
 pub use exit::{Failure, PortKind};
+pub use runtime::memory::set_trim_hook;
 pub use startup::limits::raise_open_files;
 pub use startup::{check, config_pointer, memory_limit, misread_dirs};
 

@@ -3,13 +3,13 @@
 //! Invariants:
 //! * the event loop does not wait for this, since returning some hundred MiB takes tens of milliseconds.
 //!
-//! The allocator (mimalloc, chosen in `main`) does this itself, but only when something large is freed a second or more
-//! later. An idle server frees nothing, and would keep several times the memory of its tree.
+//! The allocator (mimalloc, chosen in `main`) does this itself, but only while it is used. An idle server would keep several
+//! times the memory of its tree.
 //!
 //! See also: the choice of the allocator (`src/main.rs`), moving nodes (`tree::repack`).
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -22,14 +22,17 @@ use quorate_core::tree::{Repack, RepackProgress, SharedTree, Tree};
 pub const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two steps of a repack, in which the tree belongs to clients.
 const REPACK_PAUSE: Duration = Duration::from_micros(500);
-/// Size of an allocation that makes the allocator purge when it is freed. Nothing is written to it, so it uses no
-/// memory.
-const LARGE_BYTES: usize = 8 << 20;
 /// The intervals after the last txn in which the workers collect their pages: before and after the replica shrinks its
 /// queues. There are several, since a task cannot choose its worker.
 const COLLECT_INTERVALS: Range<u32> = 2..8;
-/// A thread collects its pages after this many allocations above 1 KiB (`mi_option_generic_collect`).
-const COLLECT_ALLOCATIONS: usize = 10_000;
+
+/// Only the program sets it: a server inside another program leaves that program's allocator alone.
+static TRIM_HOOK: OnceLock<fn()> = OnceLock::new();
+
+/// Sets the function that makes the allocator give up the calling thread's empty pages, and return freed memory.
+pub fn set_trim_hook(hook: fn()) {
+    TRIM_HOOK.get_or_init(|| hook);
+}
 
 /// Repacks the tree and triggers the allocator's purge regularly until `shutdown`.
 pub async fn trim_periodically(health: Arc<Health>, shutdown: CancellationToken) {
@@ -49,8 +52,9 @@ pub async fn trim_periodically(health: Arc<Health>, shutdown: CancellationToken)
         idle_intervals = if zxid == last_zxid { idle_intervals.saturating_add(1) } else { 0 };
         last_zxid = zxid;
         if COLLECT_INTERVALS.contains(&idle_intervals) {
+            // A page whose blocks other threads have freed stays with its own thread until that collects it.
             let workers = 0..Handle::current().metrics().num_workers();
-            let mut tasks: JoinSet<()> = workers.map(|_| collect_pages()).collect();
+            let mut tasks: JoinSet<()> = workers.map(|_| async { trim() }).collect();
             while tasks.join_next().await.is_some() {}
         }
     }
@@ -58,16 +62,9 @@ pub async fn trim_periodically(health: Arc<Health>, shutdown: CancellationToken)
 
 /// Triggers the allocator's purge.
 pub fn trim() {
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE_BYTES)));
-}
-
-/// Makes this worker give up its empty pages, which takes a fraction of a millisecond. A page whose blocks other threads
-/// have freed otherwise stays with its thread until that is busy again.
-async fn collect_pages() {
-    // Without this block, each round could free its page and take a new one.
-    let allocate = || std::hint::black_box(Vec::<u8>::with_capacity(2 << 10));
-    let _first = allocate();
-    (0..COLLECT_ALLOCATIONS).for_each(|_| drop(allocate()));
+    if let Some(hook) = TRIM_HOOK.get() {
+        hook();
+    }
 }
 
 fn repack_if_due(tree: &SharedTree, shutdown: &CancellationToken) {

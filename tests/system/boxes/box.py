@@ -31,9 +31,9 @@ def open_directory(path: Path) -> Path:
 
 @functools.cache
 def _libraries() -> list[str]:
-    """The released program is static, but other builds are not."""
+    """The released program is static, but other builds are not. The cache finds unusual paths."""
     listed = subprocess.run(["ldd", QUORATE], capture_output=True, text=True, check=False)
-    return re.findall(r"(/\S+) \(", listed.stdout)
+    return ["/etc/ld.so.cache", *re.findall(r"(/\S+) \(", listed.stdout)]
 
 
 class Box:

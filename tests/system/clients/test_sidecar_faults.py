@@ -119,7 +119,7 @@ def test_connection_limit_is_named(site, secured):
     clients = [until("a session opens", lambda: _connect(relay)) for _ in range(3)]
     assert not _connect(relay)
     assert "maxClientCnxns" in relay.probe("/readyz")[1]
-    assert "maxClientCnxns" in relay.output()
+    until("the log names the limit", lambda: "maxClientCnxns" in relay.output())
     assert relay.metric("quorate_sidecar_connected") == relay.metric("quorate_sidecar_login_refused") == 0
 
     # The member accepts TCP, so the port stays open.
