@@ -32,8 +32,8 @@ pub struct Retention {
     pub since_ms: i64,
     /// Maximum size of the files that are kept only for that.
     pub bytes_max: u64,
-    /// Whether an administrator has asked for it. The default history is kept only while the volumes have room to spare.
-    pub is_explicit: bool,
+    /// Whether an administrator has chosen another time. The default history is kept only while the volumes have room to spare.
+    pub is_custom: bool,
 }
 
 /// The settings and the state of a running server.

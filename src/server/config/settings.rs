@@ -322,8 +322,8 @@ pub struct StorageSettings {
 pub struct HistorySettings {
     /// `quorate.historyTime`: how far back the tree can be built after a purge. `None` (0) keeps nothing more.
     pub time: Option<Millis>,
-    /// Whether that key is set.
-    pub is_explicit: bool,
+    /// Whether that time differs from the default, a day.
+    pub is_custom: bool,
     /// `quorate.historySizeInMb`: maximum size of the files that are kept only for that.
     pub bytes_max: u64,
 }

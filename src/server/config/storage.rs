@@ -57,12 +57,14 @@ impl ConfigValidator<'_> {
             sync_warning: Millis(u64::from(self.count(keys::FSYNC_WARNING_THRESHOLD_MS, DAY))),
             purge_interval: purge_interval.filter(|_| !is_guest),
             snapshots_kept: kept.max(3),
-            history: HistorySettings {
-                time: self.hours(keys::HISTORY_TIME),
-                is_explicit: self.raw.setting(keys::HISTORY_TIME).is_some(),
-                bytes_max: self.number(keys::HISTORY_SIZE_IN_MB, 0..=u64::MAX >> 20) << 20,
-            },
+            history: self.history(),
         }
+    }
+
+    fn history(&mut self) -> HistorySettings {
+        let time = self.hours(keys::HISTORY_TIME);
+        let bytes_max = self.number(keys::HISTORY_SIZE_IN_MB, 0..=u64::MAX >> 20) << 20;
+        HistorySettings { time, is_custom: time != Some(Millis(DAY.into())), bytes_max }
     }
 
     fn dir_limit(&mut self, key: &Key) -> Option<u64> {

@@ -132,7 +132,7 @@ impl Housekeeper {
             history: history.time.map(|time| Retention {
                 since_ms: clock::now().wall_ms.saturating_sub_unsigned(time.0),
                 bytes_max: history.bytes_max,
-                is_explicit: history.is_explicit,
+                is_custom: history.is_custom,
             }),
             is_purge_due: false,
             is_refusing: space != DiskSpace::Enough,

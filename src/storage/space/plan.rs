@@ -64,7 +64,7 @@ fn keep_house(files: &Inventory, server: &Housekeeping) -> Rule {
 
     // On a tight volume, the default history must not take the room of the next logs and snapshots.
     let has_room = !is_short && fitting_from(files) == Some(Zxid::NONE);
-    let server = &Housekeeping { history: server.history.filter(|it| it.is_explicit || has_room), ..*server };
+    let server = &Housekeeping { history: server.history.filter(|it| it.is_custom || has_room), ..*server };
 
     if is_short && server.scope() == PurgeScope::Redundant {
         remove_damaged(files)?;

@@ -93,7 +93,7 @@ fn history_is_retained_for_its_time_within_its_space() {
         let files = store_after(&SimDisk::new(1), &"ars".repeat(10)).snapshots();
         files
             .keep_house(&Housekeeping {
-                history: Some(Retention { since_ms, bytes_max, is_explicit: false }),
+                history: Some(Retention { since_ms, bytes_max, is_custom: false }),
                 ..purging()
             })
             .unwrap();
@@ -114,7 +114,7 @@ fn default_history_is_given_up_silently_on_a_tight_volume() {
         let purged = files.keep_house(&Housekeeping { history, ..purging() }).unwrap();
         (snapshots(&files), purged.removals[0].sacrifice)
     };
-    let history = |is_explicit| Some(Retention { since_ms: 0, bytes_max: u64::MAX, is_explicit });
+    let history = |is_custom| Some(Retention { since_ms: 0, bytes_max: u64::MAX, is_custom });
     assert_eq!(purge(None), (vec![8, 9, 10], Sacrifice::Expired));
     assert_eq!(purge(history(false)), purge(None));
 

@@ -4,8 +4,8 @@ use super::{Reason, absence_advice, names};
 use crate::report::explanation::Explanation;
 use quorate_api::condition::ConditionCode;
 use quorate_api::reason::ReasonCode;
-use quorate_base::ServerId;
 use quorate_base::recovery::describe;
+use quorate_base::{ServerId, Zxid};
 use quorate_zab::LeaderEpoch;
 use quorate_zab::waiting::{Awaited, Divergence, ElectionObstacle, OwnDisk, Waiting};
 
@@ -22,16 +22,7 @@ pub fn no_source() -> Explanation {
 pub(super) fn explain(waiting: &Waiting, id: ServerId, network_remedy: Option<&str>) -> Reason {
     match waiting {
         Waiting::NoSource => blocked(ConditionCode::SourceLost, no_source()),
-        Waiting::Diverged { divergence, last } => {
-            let how = describe_divergence(*divergence);
-            let cause = format!(
-                "not following: the followed ensemble {how}, so this standby keeps its data (last zxid {last})"
-            );
-            let remedy = "If that ensemble has lost its data, stop it and the applications, and run `quorate promote \
-                          --force`. If quorate.follow or its disks were wrong, correct that, and restart this server. To \
-                          follow it as it is, name an empty dataDir and dataLogDir, and keep these";
-            blocked(ConditionCode::SourceLost, Explanation::new(cause, ". ", remedy))
-        }
+        Waiting::Diverged { divergence, last } => explain_divergence(*divergence, *last),
         Waiting::IdConflict(id) => {
             let cause = "this standby has the same id as a member of the followed ensemble";
             let remedy = format!("replace {id} in `myid` and in the server.N lines, for example by 100");
@@ -96,6 +87,17 @@ pub(super) fn explain(waiting: &Waiting, id: ServerId, network_remedy: Option<&s
 
 fn blocked(code: ConditionCode, explanation: Explanation) -> Reason {
     Reason { kind: ReasonCode::Blocked, code, explanation }
+}
+
+fn explain_divergence(divergence: Divergence, last: Zxid) -> Reason {
+    let how = describe_divergence(divergence);
+    let cause = format!(
+        "not following: the followed ensemble {how}, so this standby keeps its data (last zxid {last})"
+    );
+    let remedy = "If that ensemble has lost its data, stop it and the applications, and run `quorate promote \
+                  --force`. If quorate.follow or its disks were wrong, correct that, and restart this server. To \
+                  follow it as it is, name an empty dataDir and dataLogDir, and keep these";
+    blocked(ConditionCode::SourceLost, Explanation::new(cause, ". ", remedy))
 }
 
 fn describe_divergence(divergence: Divergence) -> &'static str {

@@ -157,7 +157,7 @@ fn random_goal(rng: &mut Rng, model: &Model) -> (Goal, PurgeScope) {
         history: (rng.below(2) == 0).then(|| Retention {
             since_ms: rng.below(40) as i64,
             bytes_max: rng.below(300 * MIB),
-            is_explicit: rng.below(2) == 0,
+            is_custom: rng.below(2) == 0,
         }),
         is_purge_due: rng.below(2) == 0,
         is_refusing: model.files.volumes.missing_bytes() > 0,
@@ -258,7 +258,7 @@ fn tree_of_a_tenth_never_stops_writes() {
         let needed_after = (rng.below(2) == 0).then_some(Zxid::NONE);
         let state =
             LogState { tree_bytes, needed_after, scope: PurgeScope::Redundant, ..LogState::default() };
-        let history = Some(Retention { since_ms: 0, bytes_max: u64::MAX, is_explicit: true });
+        let history = Some(Retention { since_ms: 0, bytes_max: u64::MAX, is_custom: true });
         let mut server =
             Housekeeping { is_purging: true, snapshots_kept: 100, history, state, ..Housekeeping::default() };
         while model.last.0 < 1_500 {

@@ -166,7 +166,7 @@ fn purge_counts_archived_snapshots_and_keeps_them_for_the_history_time() {
     // The time of each txn is 0.
     snapshot(&mut store, 22);
     assert_eq!(
-        purge(&store, Some(Retention { since_ms: -1, bytes_max: u64::MAX, is_explicit: true }), None),
+        purge(&store, Some(Retention { since_ms: -1, bytes_max: u64::MAX, is_custom: true }), None),
         all
     );
     assert_eq!(purge(&store, None, Some(Zxid::NONE)), all, "a download is running");
@@ -176,7 +176,7 @@ fn purge_counts_archived_snapshots_and_keeps_them_for_the_history_time() {
     snapshot(&mut store, 23);
     assert_eq!(store.snapshots().purgeable(3).unwrap().len(), 3);
     assert_eq!(
-        purge(&store, Some(Retention { since_ms: 1, bytes_max: u64::MAX, is_explicit: true }), None),
+        purge(&store, Some(Retention { since_ms: 1, bytes_max: u64::MAX, is_custom: true }), None),
         ""
     );
     assert_eq!(past(&disk), [21, 22, 23]);
