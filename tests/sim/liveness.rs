@@ -30,6 +30,8 @@ pub struct Liveness {
     waiting_since: Micros,
     /// When each interruption began.
     interruptions: Vec<Micros>,
+    /// When the last one ended.
+    resumed_at: Option<Micros>,
     pub longest_wait: Micros,
 }
 
@@ -42,6 +44,7 @@ impl Liveness {
             epoch: world.last_written_epoch(),
             waiting_since: world.queue.now(),
             interruptions: Vec::new(),
+            resumed_at: None,
             longest_wait: Micros(0),
         }
     }
@@ -57,7 +60,7 @@ impl Liveness {
 
         let epoch = world.last_written_epoch();
         if wait > WAIT_MAX || epoch != self.epoch {
-            self.interruptions.push(since);
+            self.record_interruption(since, now);
         }
         if let [_, .., previous, last] = self.interruptions[..] {
             let times: Vec<String> = self.interruptions.iter().map(Micros::to_string).collect();
@@ -68,6 +71,20 @@ impl Liveness {
         }
         (self.write_count, self.epoch, self.waiting_since) = (world.write_count(), epoch, now);
         self.longest_wait = self.longest_wait.max(wait);
+    }
+
+    /// A late reply to an earlier write does not end an interruption. So one that follows at once continues it, and both
+    /// share the bound.
+    fn record_interruption(&mut self, since: Micros, now: Micros) {
+        let is_continued = matches!(self.resumed_at, Some(at) if since <= at + WAIT_MAX);
+        if !is_continued {
+            self.interruptions.push(since);
+        }
+        self.resumed_at = Some(now);
+
+        let length = Micros(now.0 - self.interruptions.last().expect("one has begun").0);
+        assert!(length <= self.bound, "liveness: writes were interrupted for {length} s");
+        self.longest_wait = self.longest_wait.max(length);
     }
 }
 
