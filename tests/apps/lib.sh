@@ -17,6 +17,9 @@ RUN=$PWD
 
 is_tenant() { [ -n "${BUNDLE:-}" ]; }
 
+# These releases of the systems are older than Java 25, and the manual's settings for them are tested with 17.
+PATH=/usr/lib/jvm/java-17-openjdk-$(dpkg --print-architecture)/bin:$PATH
+
 # Options for a small JVM that starts fast, with the limit that the manual gives for Java clients. The file with performance
 # data is named after the process id, so JVMs in different PID namespaces would collide, and print a warning on stdout.
 JVM_OPTIONS=(-XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-UsePerfData -Djute.maxbuffer=4194304

@@ -68,7 +68,7 @@ def test_others_ignore_a_zookeeper_that_they_cannot_join(site):
         until("ZooKeeper looks for a leader", lambda: "LOOKING" in candidate.output())
         start(others)
         await_leader(others, FAILOVER_SECONDS)
-    assert any(one.log_lines("INFO", "cannot join the elected leader") for one in others)
+    assert any(one.log_lines("INFO", "the leader has failed") for one in others)
 
 
 def test_leader_steps_aside_for_zookeepers_that_keep_voting_for_it(site):
