@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use quorate_base::{EnsembleConfig, Member, ServerId};
+use quorate_base::{EnsembleConfig, Member, MemberRole, ServerId};
 use quorate_core::proto::ErrorCode;
 use quorate_tools::discovery::survey::survey_members;
 use quorate_tools::membership::MembershipView;
@@ -134,7 +134,13 @@ impl LiveEnsemble {
             Ok(_) | Err(Error::ConnectionLoss | Error::Timeout | Error::SessionExpired) => {}
             Err(error) => return Err(explain(error).context("nothing was changed")),
         }
-        let view = self.settled(|view| view.members.role(id) == role).await;
+
+        // ZooKeeper joins the leader again in its new role, and counts for no quorum meanwhile.
+        let is_promotion = from.role(id).is_some() && role == Some(MemberRole::Participant);
+        let is_done = |view: &MembershipView| {
+            view.members.role(id) == role && (!is_promotion || view.sync_state(id).is_ok())
+        };
+        let view = self.settled(is_done).await;
         let view = view.ok().filter(|view| view.members.role(id) == role);
         view.context(
             "the change was sent, but is not confirmed; check `quorate status`, and repeat this command",
