@@ -20,6 +20,7 @@ pub mod reason;
 pub mod recovery;
 pub mod refusal;
 pub mod report;
+pub mod rotation;
 pub mod server_info;
 mod table;
 pub mod tenant;

@@ -167,6 +167,9 @@ pub struct RotationsReport {
     pub hash: String,
     /// Number of connections to this server that the end of those rotations would close.
     pub old_password_connections: u64,
+    /// Whether a client with an old password may be about to reconnect. `None` without a rotation, and from Quorate 0.6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaits_clients: Option<bool>,
 }
 
 /// The committed membership.

@@ -34,7 +34,7 @@ use quorate_security::{HandshakeError, HandshakeFault};
 /// Timeout for connecting.
 const CONNECT_WAIT: Duration = Duration::from_secs(5);
 /// Timeout for responses from the server's memory.
-const ANSWER_WAIT: Duration = Duration::from_secs(10);
+pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(10);
 /// Timeout for responses that require writing or reading a snapshot, which takes minutes with a large tree on a slow
 /// disk.
 const COPY_WAIT: Duration = Duration::from_secs(3_600);

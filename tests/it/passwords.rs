@@ -5,6 +5,10 @@
 use quorate_api::inspection::Session;
 use quorate_security::sasl::{self, NEXT_FILE, NextPasswords, SaslService, login_fingerprint};
 use quorate_security::{Secret, hex};
+use quorate_tools::admin_address::Admin;
+use quorate_tools::admin_port::{Credential, Login};
+use quorate_tools::discovery::Members;
+use quorate_tools::status::{rotation::old_password_connections, table};
 use serde_json::{Value, json};
 
 use crate::testkit::client::{Client, http};
@@ -98,8 +102,10 @@ fn rotation() -> NextPasswords {
 fn finish_of_a_rotation_closes_only_the_reported_connections() {
     let site = Site::start(ENFORCED, Some(&rotation().to_text()));
     let [mut old, mut renewed, mut new] = ["old", "old", "new"].map(|password| site.connect(password));
-    let open =
-        |count: u64| json!({"count": 1, "hash": rotation().public_hash(), "oldPasswordConnections": count});
+    let open = |count: u64| {
+        json!({"count": 1, "hash": rotation().public_hash(), "oldPasswordConnections": count,
+        "awaitsClients": true})
+    };
     assert_eq!(site.report("/v1/member")["rotations"], open(2));
 
     assert_eq!(log_in(&mut renewed, SIDECAR, "new"), Some(0));
@@ -136,6 +142,41 @@ fn member_awaits_a_client_that_has_left_with_the_old_password() {
         report["oldPasswordConnections"] == 0 && report["awaitsClients"] == true
     });
     until("its session has expired", || shop()["awaitsClients"] == false);
+}
+
+#[test]
+fn status_and_deploy_count_old_passwords_only_once_no_client_is_awaited() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let counts = |site: &Site, credential: &str, password: &str| {
+        let members = Members {
+            servers: vec![quorate_base::Address { host: "127.0.0.1".to_owned(), port: site.port }],
+            admin: Admin::At(vec![format!("127.0.0.1:{}", site.admin).parse().unwrap()]),
+            transport: quorate_client::transport::Transport::default(),
+            login: Login::Given(Credential::parse(credential).unwrap()),
+        };
+        let overview = runtime.block_on(members.overview());
+        let of_status = table::json(&overview)["rotation"]["oldPasswordConnections"].as_u64();
+        (of_status, runtime.block_on(old_password_connections(&members, &overview, "shop", password)))
+    };
+
+    // The clients of an earlier process have ten minutes to return.
+    let site = Site::start("maxSessionTimeout=600000\n", Some(&rotation().to_text()));
+    let (of_status, of_deploy) = counts(&site, "super:secret", "new");
+    assert_eq!(of_status, None);
+    assert!(of_deploy.unwrap_err().contains("waits for clients"));
+
+    let _old = site.connect("old");
+    assert_eq!(counts(&site, "super:secret", "new"), (Some(1), Ok(1)));
+    assert!(
+        counts(&site, "super:secret", "other").1.unwrap_err().contains("does not accept the new password")
+    );
+    assert!(counts(&site, "super:wrong", "new").1.unwrap_err().contains("does not list its logins"));
+
+    site.dir.write("apps/shop", "new");
+    until("a finished rotation has no old password", || counts(&site, "super:secret", "new").1 == Ok(0));
+
+    let site = Site::start("tickTime=100\n", Some(&rotation().to_text()));
+    until("no client is awaited", || counts(&site, "super:secret", "new") == (Some(0), Ok(0)));
 }
 
 #[test]

@@ -18,7 +18,8 @@ use kube::ResourceExt as _;
 use super::logins::Passwords;
 use super::secrets::{self, fingerprint};
 use super::state::TenancyState;
-use crate::api::tenant::{TenantsReport, UserRotation};
+use crate::api::rotation::{OldPasswordCount, OldPasswordUse};
+use crate::api::tenant::TenantsReport;
 use crate::crd::{ConditionStatus, ConditionType, CoordinationTenant, PasswordRotation};
 
 /// Annotation of a tenant: each new value starts a rotation.
@@ -31,8 +32,6 @@ const ID_DIGITS: usize = 8;
 /// connection has the old password, and no member can count it.
 const MOUNT_DELAY_MS: i64 = 120_000;
 const FINISHED: &str = "Finished";
-const AWAITS_CLIENTS: &str =
-    "waits for clients that may still reconnect (that takes up to two session timeouts)";
 const NOT_LOADED: &str = "has not loaded the change yet";
 
 /// How far a tenant's rotation has got.
@@ -46,21 +45,13 @@ pub enum RotationPhase {
     /// The tenant's Secret is about to get the next password.
     HandingOut,
     /// The tenant's Secret has the next password.
-    Open { id: String, survey: Survey },
+    Open { id: String, count: OldPasswordCount },
     /// The next password has replaced the old one, which may still work for these reasons.
     Finishing(Vec<String>),
     /// Every member has confirmed that.
     Finished,
     /// The password of the last rotation was lost or replaced before the finish.
     Cancelled,
-}
-
-/// The replies of all members to one question about a user.
-pub struct Survey {
-    /// The sum over the members that could say.
-    old_connections: u64,
-    /// A clause for each member that could not, with its remedy.
-    gaps: Vec<String>,
 }
 
 /// Takes the step that is due: `passwords` become those that the members should accept.
@@ -84,7 +75,7 @@ pub fn advance(
         let rotation = report.rotations.get(&user).filter(|rotation| rotation.next_login == next_login);
         rotation.filter(|_| report.logins.get(&user) == Some(&present_login)).cloned().ok_or(NOT_LOADED)
     };
-    let gaps = Survey::of(state, tenant, |report| loaded(report).map(|_| 0)).gaps;
+    let gaps = survey(state, tenant, |report| loaded(report).and(Ok(OldPasswordUse::NONE))).gaps;
 
     let handed_out = secrets::handed_out_password(state, tenant);
     if handed_out.as_ref() != Some(&next) {
@@ -95,11 +86,8 @@ pub fn advance(
     }
 
     // A reconcile follows each restart and election at once, which is before the clients are back.
-    let survey = Survey::of(state, tenant, |report| match loaded(report)? {
-        UserRotation { old_password_connections: 0, awaits_clients: true, .. } => Err(AWAITS_CLIENTS),
-        rotation => Ok(rotation.old_password_connections),
-    });
-    let is_old_unused = survey.gaps.is_empty() && survey.old_connections == 0;
+    let count = survey(state, tenant, |report| Ok(OldPasswordUse::from(&loaded(report)?)));
+    let is_old_unused = count.total() == Some(0);
     let is_mounted = record
         .secret_change_time
         .is_some_and(|time| state.now_ms - time.0.as_millisecond() >= MOUNT_DELAY_MS);
@@ -107,7 +95,7 @@ pub fn advance(
         *passwords = Passwords { present: next, next: None };
         return last_outcome(state, tenant, &passwords.present);
     }
-    RotationPhase::Open { id, survey }
+    RotationPhase::Open { id, count }
 }
 
 /// Returns whether the tenant's last status shows a rotation in progress.
@@ -132,12 +120,12 @@ impl RotationPhase {
         if matches!(self, RotationPhase::Starting(_) | RotationPhase::HandingOut) {
             record.secret_change_time = None;
         }
-        if let RotationPhase::Open { id, survey } = self {
+        if let RotationPhase::Open { id, count } = self {
             let known = record.secret_change_time.filter(|_| record.id == *id);
             record.secret_change_time =
                 known.or_else(|| Timestamp::from_second(now_ms / 1000).ok().map(Time));
             record.id.clone_from(id);
-            record.old_password_connections = survey.gaps.is_empty().then_some(survey.old_connections);
+            record.old_password_connections = count.total();
             is_answered = true;
         }
 
@@ -171,10 +159,10 @@ impl RotationPhase {
             RotationPhase::HandingOut => {
                 ongoing("Starting", "the Secret is about to get the next password".to_owned())
             }
-            RotationPhase::Open { id, survey } => {
+            RotationPhase::Open { id, count } => {
                 let is_held = annotation(tenant, FINISH) == Some(id);
                 let reason = if is_held { "FinishHeldBack" } else { "WaitingForFinish" };
-                ongoing(reason, survey.advice(tenant, id))
+                ongoing(reason, advice(count, tenant, id))
             }
             RotationPhase::Finishing(gaps) => {
                 ongoing("Finishing", format!("the old password may still work: {}", gaps.join("; ")))
@@ -194,56 +182,51 @@ impl RotationPhase {
     }
 }
 
-impl Survey {
-    /// Asks every member. `ask` returns a member's connections with the old password, or why it cannot say.
-    fn of(
-        state: &TenancyState,
-        tenant: &CoordinationTenant,
-        ask: impl Fn(&TenantsReport) -> Result<u64, &'static str>,
-    ) -> Survey {
-        let mut survey = Survey { old_connections: 0, gaps: Vec::from_iter(obstacle(state, tenant)) };
-        let Ok(members) = &state.members else { return survey };
+/// Asks every member. `ask` returns what a member knows of the old password, or why it cannot say.
+fn survey(
+    state: &TenancyState,
+    tenant: &CoordinationTenant,
+    ask: impl Fn(&TenantsReport) -> Result<OldPasswordUse, &'static str>,
+) -> OldPasswordCount {
+    let mut count = OldPasswordCount { at_least: 0, gaps: Vec::from_iter(obstacle(state, tenant)) };
+    let Ok(members) = &state.members else { return count };
 
-        for (pod, report) in &members.in_sync {
-            match report.as_ref().ok_or("does not reply (check its log)").and_then(&ask) {
-                Ok(count) => survey.old_connections = survey.old_connections.saturating_add(count),
-                Err(why) => survey.gaps.push(format!("{pod} {why}")),
-            }
-        }
-        let absent = members.absent.iter();
-        survey.gaps.extend(absent.map(|member| format!("{member} is down or not in sync (bring it back)")));
-        survey
+    for (pod, report) in &members.in_sync {
+        count.add(pod, report.as_ref().ok_or("does not reply (check its log)").and_then(&ask));
     }
+    for member in &members.absent {
+        count.add(member, Err("is down or not in sync (bring it back)"));
+    }
+    count
+}
 
-    /// Returns what stands between an open rotation and its finish, and what to do.
-    fn advice(&self, tenant: &CoordinationTenant, id: &str) -> String {
-        let bound = if self.gaps.is_empty() { "" } else { "at least " };
-        let mut clauses = vec![format!("connections with the old password: {bound}{}", self.old_connections)];
-        clauses.extend(self.gaps.iter().cloned());
-        if self.old_connections > 0 {
-            clauses.push(format!(
+/// Returns what stands between an open rotation and its finish, and what to do.
+fn advice(count: &OldPasswordCount, tenant: &CoordinationTenant, id: &str) -> String {
+    let bound = if count.gaps.is_empty() { "" } else { "at least " };
+    let mut clauses = vec![format!("connections with the old password: {bound}{}", count.at_least)];
+    clauses.extend(count.gaps.iter().cloned());
+    if count.at_least > 0 {
+        clauses.push(format!(
                 "restart the applications that read the Secret only once, or wait for their sidecars (`kubectl quorate \
-                 sessions {} -n {}` names them)",
+             sessions {} -n {}` names them)",
                 tenant.spec.ensemble.name,
                 tenant.ensemble_key().namespace
             ));
-        }
-
-        if annotation(tenant, FINISH).is_none_or(|named| named != id) {
-            clauses.push(format!(
-                "to finish, run: kubectl annotate -n {} cten/{} --overwrite {FINISH}={id}",
-                tenant.own_namespace(),
-                tenant.name_any()
-            ));
-        } else if is_recorded(tenant, id) {
-            clauses.push("the finish follows once every member counts none, and the Secret has had the next password for two minutes".to_owned());
-        } else {
-            clauses.push(
-                "the finish waits for status.rotation (if that stays empty, update the CRDs)".to_owned(),
-            );
-        }
-        clauses.join("; ")
     }
+
+    if annotation(tenant, FINISH).is_none_or(|named| named != id) {
+        clauses.push(format!(
+            "to finish, run: kubectl annotate -n {} cten/{} --overwrite {FINISH}={id}",
+            tenant.own_namespace(),
+            tenant.name_any()
+        ));
+    } else if is_recorded(tenant, id) {
+        clauses.push("the finish follows once every member counts none, and the Secret has had the next password for two minutes".to_owned());
+    } else {
+        clauses
+            .push("the finish waits for status.rotation (if that stays empty, update the CRDs)".to_owned());
+    }
+    clauses.join("; ")
 }
 
 /// Returns the phase of a tenant without a next password.
@@ -262,7 +245,9 @@ fn last_outcome(state: &TenancyState, tenant: &CoordinationTenant, present: &str
 
     let login = fingerprint(&user, present);
     let has_login = |report: &TenantsReport| report.logins.get(&user) == Some(&login);
-    let gaps = Survey::of(state, tenant, |report| has_login(report).then_some(0).ok_or(NOT_LOADED)).gaps;
+    let gaps =
+        survey(state, tenant, |report| has_login(report).then_some(OldPasswordUse::NONE).ok_or(NOT_LOADED))
+            .gaps;
     if gaps.is_empty() { RotationPhase::Finished } else { RotationPhase::Finishing(gaps) }
 }
 

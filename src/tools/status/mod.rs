@@ -5,5 +5,5 @@ pub mod isolation;
 pub mod overview;
 mod presence;
 pub mod restart_gate;
-mod rotation;
+pub mod rotation;
 pub mod table;

@@ -4,28 +4,76 @@
 //! * the connections with an old password have a number only if every member has counted them for the same rotation;
 //! * a rotation is no fault, so it is no condition.
 //!
-//! See also: members whose users differ (`conditions::logins`).
+//! See also: when the number is known (`api::rotation`), members whose users differ (`conditions::logins`).
 
-use quorate_api::report::RotationsReport;
-use quorate_api::tenant::FenceReport;
+use futures_util::future::join_all;
+use hyper::Method;
+use quorate_api::report::{MemberDocument, RotationsReport};
+use quorate_api::rotation::{OldPasswordCount, OldPasswordUse};
+use quorate_api::tenant::{FenceReport, TenantsReport};
 use quorate_base::text::printable;
+use quorate_security::hex;
+use quorate_security::sasl::login_fingerprint;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::conditions::name;
 use super::isolation::outsiders;
 use super::overview::{EnsembleOverview, Row};
+use crate::admin_port::{ANSWER_WAIT, AdminPort};
+use crate::discovery::Members;
+
+const UNKNOWN_MEMBERS: &str = "the membership is unknown, so there may be other members";
 
 /// The state of the rotations of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rotation {
+pub(super) struct Rotation {
     /// Number of users that have a next password.
     users: usize,
-    /// Number of connections with an old password, at the members that have replied.
-    counted: u64,
+    /// The connections with an old password. Its gaps include `unconfirmed`.
+    count: OldPasswordCount,
     /// A sentence for each member that does not accept those next passwords, or has not told.
     unconfirmed: Vec<String>,
-    /// The standbys that follow these members. They read the passwords from their own files.
     standbys: Vec<String>,
+}
+
+/// Returns the number of connections that the members would close if `user` had only `new_password`, or why that is
+/// unknown. A member that has already finished the rotation has none. `members` needs an administrator's credential.
+///
+/// The clients of [`standbys`] are not counted.
+pub async fn old_password_connections(
+    members: &Members,
+    overview: &EnsembleOverview,
+    user: &str,
+    new_password: &str,
+) -> Result<u64, String> {
+    let ports = members.serving_ports(overview).await;
+    let replies = Vec::from_iter(join_all(ports.iter().map(ask_tenants)).await.into_iter().flatten());
+    let new_login = hex(&login_fingerprint(user, new_password));
+
+    let mut count = OldPasswordCount::default();
+    for row in overview.members() {
+        let reply = match replies.iter().find(|(sender, _)| is_report_of(row, sender)) {
+            _ if !row.serves() || overview.misfit(row).is_some() => Err("does not serve"),
+            None => Err("does not reply on its admin port"),
+            Some((_, Err(error))) => Err(error.as_str()),
+            Some((_, Ok(report))) => use_of(report, user, &new_login),
+        };
+        count.add(&name(row), reply);
+    }
+    if overview.may_have_other_members() {
+        count.gaps.push(UNKNOWN_MEMBERS.to_owned());
+    }
+    count.total().ok_or_else(|| printable(&count.gaps.join("; ")))
+}
+
+/// Returns the standbys that follow these members, such as "standby 7 at 10.0.0.7". They read the passwords from their own
+/// files, and no member counts their clients.
+pub fn standbys(overview: &EnsembleOverview) -> Vec<String> {
+    if !overview.source.is_empty() {
+        return Vec::new();
+    }
+    outsiders(overview).into_iter().filter(|it| it.starts_with(FenceReport::STANDBY)).cloned().collect()
 }
 
 impl Rotation {
@@ -48,21 +96,23 @@ impl Rotation {
             ));
         }
         if overview.may_have_other_members() {
-            unconfirmed.push("the membership is unknown, so there may be other members".to_owned());
+            unconfirmed.push(UNKNOWN_MEMBERS.to_owned());
         }
 
-        let is_unasked =
-            |outsider: &&String| outsider.starts_with(FenceReport::STANDBY) && overview.source.is_empty();
-        let standbys = outsiders(overview).into_iter().filter(is_unasked).cloned().collect();
-
-        let counts = overview.members().filter_map(rotations).map(|report| report.old_password_connections);
-        Some(Rotation { users: usual.count, counted: counts.sum(), unconfirmed, standbys })
+        // A member without the next passwords counts none of its connections.
+        let mut count = OldPasswordCount { at_least: 0, gaps: unconfirmed.clone() };
+        for row in overview.members() {
+            if let Some(report) = rotations(row) {
+                count.add(&name(row), Ok(report.into()));
+            }
+        }
+        Some(Rotation { users: usual.count, count, unconfirmed, standbys: standbys(overview) })
     }
 
     pub fn lines(&self) -> Vec<String> {
         let passwords = if self.users == 1 { "password" } else { "passwords" };
         let verdict = if self.unconfirmed.is_empty() { "accepted" } else { "not confirmed" };
-        let connections = match (self.old_password_connections(), self.counted) {
+        let connections = match (self.count.total(), self.count.at_least) {
             (Some(count), _) => count.to_string(),
             (None, 0) => "unknown".to_owned(),
             (None, counted) => format!("unknown, at least {counted}"),
@@ -74,7 +124,7 @@ impl Rotation {
         let standbys = (!self.standbys.is_empty()).then(|| {
             format!("this leaves out {}; check the standbys in the same way", self.standbys.join(", "))
         });
-        let lines = std::iter::once(&summary).chain(&self.unconfirmed).chain(&standbys);
+        let lines = std::iter::once(&summary).chain(&self.count.gaps).chain(&standbys);
         lines.map(|line| format!("rotation: {}", printable(line))).collect()
     }
 
@@ -83,14 +133,30 @@ impl Rotation {
             "nextPasswords": self.users,
             "accepted": self.unconfirmed.is_empty(),
             "unconfirmed": self.unconfirmed,
-            "oldPasswordConnections": self.old_password_connections(),
+            "oldPasswordConnections": self.count.total(),
             "lines": self.lines(),
         })
     }
+}
 
-    /// Returns `None` if the number is unknown. A member without the next passwords counts none of its connections.
-    fn old_password_connections(&self) -> Option<u64> {
-        self.unconfirmed.is_empty().then_some(self.counted)
+/// Returns the server behind `port` with its tenants, or with a clause about its refusal; `None` if it does not reply.
+async fn ask_tenants(port: &AdminPort) -> Option<(MemberDocument, Result<TenantsReport, String>)> {
+    let sender = port.member().await?;
+    let reply = timeout(ANSWER_WAIT, port.call(Method::GET, "tenants", Vec::new())).await.ok()?;
+    let report = reply.and_then(|fields| Ok(serde_json::from_value(fields)?));
+    Some((sender, report.map_err(|error| format!("does not list its logins ({error:#})"))))
+}
+
+/// Returns whether the server in `row` has sent `report`. Admin ports that the user has listed are in no order.
+fn is_report_of(row: &Row, report: &MemberDocument) -> bool {
+    row.report().is_some_and(|own| (own.id, &own.history) == (report.id, &report.history))
+}
+
+fn use_of(report: &TenantsReport, user: &str, new_login: &str) -> Result<OldPasswordUse, &'static str> {
+    match (report.logins.get(user), report.rotations.get(user)) {
+        (Some(login), _) if login == new_login => Ok(OldPasswordUse::NONE),
+        (_, Some(rotation)) if rotation.next_login == new_login => Ok(rotation.into()),
+        _ => Err("does not accept the new password"),
     }
 }
 
@@ -126,8 +192,12 @@ pub(super) mod tests {
     /// Returns three members in a rotation, each with `connections` that have the old password.
     pub fn rotating(connections: u64) -> EnsembleOverview {
         let mut overview = current([Ok(1), Ok(1), Ok(1)]);
-        let rotations =
-            RotationsReport { count: 1, hash: "h".to_owned(), old_password_connections: connections };
+        let rotations = RotationsReport {
+            count: 1,
+            hash: "h".to_owned(),
+            old_password_connections: connections,
+            awaits_clients: Some(false),
+        };
         (0..3).for_each(|index| report(&mut overview, index).rotations = Some(rotations.clone()));
         overview
     }
@@ -172,6 +242,19 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn number_is_unknown_while_a_client_may_reconnect() {
+        for (awaits_clients, gap) in [(Some(true), "waits for clients"), (None, "does not tell")] {
+            let mut overview = rotating(0);
+            report(&mut overview, 1).rotations.as_mut().unwrap().awaits_clients = awaits_clients;
+            let lines = Rotation::of(&overview).unwrap().lines();
+            assert!(
+                lines[0].ends_with("accepted by every member; connections with an old password: unknown")
+            );
+            assert!(lines[1].starts_with(&format!("rotation: server 2 at b:2181 {gap}")), "{lines:?}");
+        }
+    }
+
+    #[test]
     fn member_that_has_missed_the_finish_is_named() {
         let mut overview = rotating(0);
         (0..2).for_each(|index| report(&mut overview, index).rotations = Some(RotationsReport::default()));
@@ -192,6 +275,6 @@ pub(super) mod tests {
         let mut standbys = current([Ok(1), Ok(1), Ok(1)]);
         standbys.source = rotating(5).rows;
         let rotation = Rotation::of(&standbys).unwrap();
-        assert_eq!((rotation.unconfirmed.len(), rotation.counted), (3, 0));
+        assert_eq!((rotation.unconfirmed.len(), rotation.count.at_least), (3, 0));
     }
 }

@@ -47,14 +47,22 @@ impl ClientPort {
 
     /// Returns the rotations without their users; `None` without DIGEST-MD5.
     pub fn rotations_report(&self) -> Option<RotationsReport> {
-        let (count, hash) = {
+        let hash = {
             let users = self.context.sasl_users.as_ref()?.accepted();
-            (users.next_fingerprints().len(), users.tenants().next().map(NextPasswords::public_hash))
+            users.tenants().next().map(NextPasswords::public_hash)
         };
-        let Some(hash) = hash.filter(|_| count > 0) else { return Some(RotationsReport::default()) };
+        let Some(hash) = hash else { return Some(RotationsReport::default()) };
 
-        let old_count = self.entries().iter().filter(|(_, entry)| self.has_old_password(entry)).count();
-        Some(RotationsReport { count, hash, old_password_connections: old_count as u64 })
+        let rotations = self.user_rotations();
+        if rotations.is_empty() {
+            return Some(RotationsReport::default());
+        }
+        Some(RotationsReport {
+            count: rotations.len(),
+            hash,
+            old_password_connections: rotations.values().map(|it| it.old_password_connections).sum(),
+            awaits_clients: Some(rotations.values().any(|it| it.awaits_clients)),
+        })
     }
 
     /// Returns the rotation of each user that has a next password.
