@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use super::conditions::NewCondition;
 use super::{ALL_DISKS_LOST, dns, messages, nodes};
+use crate::api::condition::ConditionCode;
 use crate::base::{DiskSpace, ServerId, Zxid};
 use crate::crd::{ConditionReason, ConditionType, VolumeType};
 use crate::desired_state::{DesiredState, Pool};
@@ -134,14 +135,13 @@ pub(super) fn full(view: &EnsembleView<'_>) -> Option<Reason> {
     Some(Reason::new(ConditionReason::DiskFull.name(), format!("{disks}: {effect}; {remedy}")))
 }
 
-/// Returns whether writes are refused, since the voters in sync that have free space are no quorum.
+/// Returns whether writes are refused for lack of disk space. The leader decides that. Without one, it is so if no member
+/// has space.
 pub(super) fn is_refusing_all_writes(view: &EnsembleView<'_>) -> bool {
-    let Some(leader) = view.leader else {
-        return !view.reports.is_empty() && view.reports.keys().all(|id| is_full(view, *id));
-    };
-    let (full, others): (BTreeSet<ServerId>, _) =
-        leader.synced.keys().chain([&leader.id]).partition(|id| is_full(view, **id));
-    !full.is_empty() && !view.members.is_quorum(&others)
+    match view.leader {
+        Some(leader) => leader.conditions.iter().any(|it| it.code == ConditionCode::WritesRefused),
+        None => !view.reports.is_empty() && view.reports.keys().all(|id| is_full(view, *id)),
+    }
 }
 
 fn is_full(view: &EnsembleView<'_>, id: ServerId) -> bool {

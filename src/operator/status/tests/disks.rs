@@ -2,6 +2,7 @@
 
 use super::pair;
 use super::scene::StatusFixture;
+use crate::api::condition::{Condition, ConditionCode};
 use crate::base::{Epoch, ServerId};
 use crate::observe::member_report::{DiskState, StartMode};
 use crate::plan::{EnsembleView, PlanAction, max_unavailable, plan};
@@ -92,13 +93,21 @@ fn quorum_lost_message_names_the_recover_command() {
 }
 
 #[test]
-fn full_disk_clears_ready_and_available_follows_the_rule_of_the_leader() {
+fn full_disk_clears_ready_and_available_follows_the_word_of_the_leader() {
     let (serving, refusing) = (pair("True", "QuorumServing"), pair("False", "DiskFull"));
-    for (pods, available) in
-        [(&["main-0"][..], &serving), (&["main-0", "main-1"], &refusing), (&["main-2"], &serving)]
-    {
+    // With one full disk, the leader refuses writes if another follower is down.
+    for (pods, available) in [
+        (&["main-0"][..], &serving),
+        (&["main-0"], &refusing),
+        (&["main-0", "main-1"], &refusing),
+        (&["main-2"], &serving),
+    ] {
         let mut scene = StatusFixture::settled();
         scene.fill_disks(pods);
+        if *available == refusing {
+            let leader = scene.observed.reports.get_mut("main-2").expect("it leads");
+            leader.conditions.push(Condition::new(ConditionCode::WritesRefused, "why", "what"));
+        }
         assert_eq!(&scene.says("Available"), available, "{pods:?}");
         assert_eq!(scene.says("Ready"), refusing);
         assert_eq!(scene.says("StorageHealthy"), refusing);
@@ -106,11 +115,6 @@ fn full_disk_clears_ready_and_available_follows_the_rule_of_the_leader() {
         assert_eq!(scene.says("Stalled").0, "False");
         assert!(scene.condition("Ready").message.contains(&pods.join(", ")));
     }
-
-    let mut scene = StatusFixture::settled();
-    scene.fill_disks(&["main-0"]);
-    scene.observed.reports.get_mut("main-2").expect("it leads").synced.remove(&ServerId(2));
-    assert_eq!(scene.says("Available"), refusing, "one follower is full, and the other one down");
 }
 
 #[test]

@@ -22,15 +22,10 @@ pub(super) fn differences(overview: &EnsembleOverview) -> Vec<EnsembleCondition>
     differing.collect()
 }
 
-/// Returns a warning if another member has other users than this one.
+/// Returns the condition of the member in `row`, with its remedy.
 pub(in crate::status) fn warning(overview: &EnsembleOverview, row: &Row) -> Option<String> {
-    let own = logins(row)?;
-    overview.rows.iter().filter_map(logins).any(|other| other != own).then(|| {
-        format!(
-            "has other logins than another member ({} in all), so some connections fail; give all members the same",
-            own.count
-        )
-    })
+    let id = row.id?.0;
+    differences(overview).into_iter().find(|it| it.member == Some(id)).map(|it| it.condition.to_string())
 }
 
 fn logins(row: &Row) -> Option<&LoginsReport> {
@@ -51,5 +46,8 @@ mod tests {
         }
         let [difference] = &differences(&overview)[..] else { panic!("one member differs") };
         assert!(difference.member == Some(2) && !difference.is_note());
+
+        let warnings = Vec::from_iter(overview.rows.iter().map(|row| warning(&overview, row)));
+        assert_eq!(warnings, [None, Some(difference.condition.to_string()), None]);
     }
 }

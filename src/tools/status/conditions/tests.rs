@@ -320,7 +320,11 @@ fn full_disks_of_servers_without_a_report_become_conditions() {
     assert_eq!(codes(&overview), [(Code::DiskFull, Some(1))]);
 
     overview.rows[1].answer.info.disk_is_low = true;
-    assert!(codes(&overview).contains(&(Code::WritesRefused, None)));
+    assert_eq!(
+        codes(&overview),
+        [(Code::DiskFull, None)],
+        "only the leader decides whether writes are refused"
+    );
 }
 
 #[test]

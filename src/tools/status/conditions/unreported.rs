@@ -2,7 +2,7 @@
 //! cannot be reached.
 
 use quorate_api::condition::{Condition, ConditionCode};
-use quorate_api::server_info::{OLDEST_SUPPORTED, Role};
+use quorate_api::server_info::OLDEST_SUPPORTED;
 
 use crate::status::overview::{EnsembleOverview, Row};
 use crate::status::table::size;
@@ -12,7 +12,13 @@ const JOIN: &str = "wait some seconds. If that does not help, check that it reac
 
 pub(super) fn conditions(overview: &EnsembleOverview, row: &Row) -> Vec<Condition> {
     let info = &row.answer.info;
-    let mut list = Vec::from_iter(of_disk_space(overview, row));
+    let mut list = Vec::new();
+
+    // Only a report tells whether the leader refuses writes.
+    if info.disk_is_low {
+        let cause = "the disk is nearly full, so writes may be refused";
+        list.push(Condition::new(ConditionCode::DiskFull, cause, "free space on the volume, or enlarge it"));
+    }
 
     // These servers do not tell for how long they have been joining.
     if !row.serves() && row.probe_failure().is_none() && overview.has_quorum() {
@@ -36,18 +42,4 @@ pub(super) fn too_old() -> Condition {
              them with this program"
         ),
     )
-}
-
-fn of_disk_space(overview: &EnsembleOverview, row: &Row) -> Option<Condition> {
-    let info = &row.answer.info;
-    if !info.disk_is_low {
-        return None;
-    }
-    let with_space = overview.members().filter(|row| !row.answer.info.disk_is_low).filter_map(|row| row.id);
-    let lacks_quorum = overview.ensemble.as_ref().is_some_and(|all| !all.is_quorum(&with_space.collect()));
-    let (code, cause) = match lacks_quorum || info.role == Some(Role::Standalone) {
-        true => (ConditionCode::WritesRefused, "the disk is nearly full, so writes are refused"),
-        false => (ConditionCode::DiskFull, "the disk is nearly full"),
-    };
-    Some(Condition::new(code, cause, "free space on the volume, or enlarge it"))
 }
