@@ -18,6 +18,12 @@ use serde::{Deserialize, Serialize};
 pub const SHUT_OUT: &str = "unless you are adding that server, stop it. Unless you wipe its machine, shut that out with a \
                             firewall or new authorities, and then change all passwords";
 
+/// The remedy for a server that runs at the address of another member. The case that loses no data is first.
+pub const CORRECT_ID: &str = "if two machines have each other's disk, and so each other's myid, stop both servers, and put the \
+                              disks back. If the dataDir was copied from another member, stop the server, move version-2 aside, \
+                              write its own id into myid, and start it. If the other id is intended, take the old one out with \
+                              `quorate member remove`, and add the new one. If the address is wrong, correct it";
+
 /// Something that an administrator should know, with its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -163,6 +169,10 @@ codes! {
     Draining: Warning,
 
     // Nothing has failed yet.
+    /// A member is an observer, although its configuration makes it a voter.
+    VoteMissing: Warning,
+    /// A machine's time of day differs from that of the others.
+    ClockDiffers: Warning,
     /// The members have different users.
     LoginsDiffer: Warning,
     /// Something lets a client past the fences of the tenants.

@@ -146,6 +146,9 @@ pub struct MemberDocument {
     pub connections: u64,
     pub version: String,
     pub uptime_seconds: u64,
+    /// The server's time of day, in ms since 1970; `None` from Quorate 0.6.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_ms: Option<i64>,
 }
 
 /// The SASL users of a server, as far as everybody may know them.

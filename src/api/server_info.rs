@@ -151,6 +151,8 @@ pub struct ServerInfo {
     pub ensemble: Option<EnsembleConfig>,
     /// What a Quorate server reports about itself.
     pub report: Option<MemberDocument>,
+    /// How far the time in that report was ahead of this machine's when it arrived.
+    pub clock_ahead_ms: Option<i64>,
     /// What its admin port says instead of a report, if its event loop does not reply.
     pub stall_conditions: Vec<Condition>,
     /// Words that `4lw.commands.whitelist` does not contain.
@@ -381,6 +383,7 @@ impl ServerInfo {
             set_aside_bytes: report.set_aside_bytes.or(own.set_aside_bytes),
             ensemble: report.ensemble.or(own.ensemble),
             report: report.report.or(own.report),
+            clock_ahead_ms: report.clock_ahead_ms.or(own.clock_ahead_ms),
             ..own
         };
     }

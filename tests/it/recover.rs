@@ -8,11 +8,12 @@
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
-use crate::testkit::client::Client;
+use crate::testkit::client::{Client, http};
 use crate::testkit::files::{EnsembleFiles, Peer};
 use crate::testkit::process::{
     Dir, PROGRAM, ProgramOutput, Server, free_port, isolated, with_leader_silence,
 };
+use crate::testkit::wait::until;
 
 const DYNAMIC: &str = "reconfigEnabled=true\nstandaloneEnabled=false\nskipACL=yes\n";
 
@@ -58,6 +59,13 @@ impl Disks {
         let mut servers: Vec<Server> = ids.iter().map(start).collect();
         servers.iter_mut().for_each(Server::wait_until_serving);
         servers
+    }
+
+    /// Returns the members that report `VoteMissing`, at any level.
+    fn missing_votes(&self) -> Vec<usize> {
+        let is_missing =
+            |id: &usize| http(self.0.admin_ports[id - 1], "GET /v1/member", "").1.contains("VoteMissing");
+        (1..=self.0.peers.len()).filter(is_missing).collect()
     }
 
     /// Creates a node through one member, and waits until it has reached these.
@@ -117,10 +125,12 @@ fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
     std::fs::remove_dir_all(ensemble.dir(3).path("data/version-2")).unwrap();
     let _new = ensemble.start(&[3]);
     let server = format!("127.0.0.1:{}", ensemble.0.peers[0].client);
+    until("both observers miss their votes", || ensemble.missing_votes() == [2, 3]);
     for command in steps.lines().filter_map(|line| line.trim().strip_prefix("quorate member ")) {
         let output = quorate().arg("member").args(command.split(' ')).args(["--server", &server]).output();
         ProgramOutput::new(output.unwrap()).expect_success();
     }
+    until("no vote is missing", || ensemble.missing_votes().is_empty());
     for id in 1..=3 {
         let mut client = ensemble.client(id);
         client.sync("/");
@@ -128,6 +138,24 @@ fn recover_continues_from_one_disk_and_returning_member_keeps_its_files() {
         let members = String::from_utf8(client.data("/zookeeper/config").unwrap()).unwrap();
         assert_eq!(members.matches(":participant").count(), 3, "{members}");
     }
+}
+
+#[test]
+fn member_that_a_reconfig_has_made_an_observer_misses_no_vote() {
+    let ensemble = Disks::new(3, DYNAMIC);
+    let _servers = ensemble.start(&[1, 2, 3]);
+    let role = |id: usize, name: &str| {
+        let (_, report) = http(ensemble.0.admin_ports[id - 1], "GET /v1/member", "");
+        serde_json::from_str::<serde_json::Value>(&report).unwrap()["role"] == name
+    };
+    let id = until("a member follows", || (1..=3).find(|id| role(*id, "Follower")));
+
+    let line = ensemble.0.peers[id - 1].with_role("observer").to_string();
+    let server = format!("127.0.0.1:{}", ensemble.0.peers[id % 3].client);
+    let output = quorate().args(["shell", "--server", &server, "reconfig", "-add", &line]).output();
+    ProgramOutput::new(output.unwrap()).expect_success();
+    until("it observes", || role(id, "Observer"));
+    assert_eq!(ensemble.missing_votes(), [0_usize; 0]);
 }
 
 /// Returns three stopped members with the same last txn, and the client that has the ephemeral node `/lock` there.

@@ -314,3 +314,34 @@ fn copied_myid_is_named_and_hides_neither_its_owner_nor_the_quorum() {
     assert!(code == 1 && text.contains("outage WrongServerId"), "{text}");
     assert!(text.lines().last().unwrap().contains("myid"), "{text}");
 }
+
+#[test]
+fn exchanged_disks_fail_the_gate_whichever_servers_are_named() {
+    let peers = [1, 2, 3].map(Peer::new);
+    let files = EnsembleFiles::new(peers, "tickTime=2000\ninitLimit=10\nsyncLimit=15\n");
+
+    // On one machine, servers 1 and 2 can exchange only their client ports, so the ensemble works.
+    let exchanged =
+        [Peer { client: peers[1].client, ..peers[0] }, Peer { client: peers[0].client, ..peers[1] }];
+    let omitted = peers.map(|peer| peer.with_client_address(ClientAddress::Omitted));
+    let others = EnsembleFiles::new(omitted, "tickTime=2000\ninitLimit=10\nsyncLimit=15\n");
+    let port = |at: usize| format!("clientPortAddress=127.0.0.1\nclientPort={}\n", exchanged[at].client);
+    let mut members =
+        [others.spawn(0, &port(0), &[]), others.spawn(1, &port(1), &[]), files.spawn(2, "", &[])];
+    members.iter_mut().for_each(Server::wait_until_serving);
+
+    let all = peers.map(|peer| format!("127.0.0.1:{}", peer.client));
+    for servers in [all[2].clone(), all.join(",")] {
+        retry_if_slow(REPLY_LIMIT, || {
+            let (text, code) = status(&[&servers, "--admin", "0"]);
+            assert!(
+                code == 1 && text.contains("replies as server 2") && text.contains("replies as server 1"),
+                "{text}"
+            );
+            assert!(text.contains("\nnext step: if two machines have each other's disk"), "{text}");
+        });
+    }
+    let mut wait = isolated(PROGRAM);
+    let output = wait.args(["status", &all.join(","), "--admin", "0", "--wait", "1s"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(1));
+}

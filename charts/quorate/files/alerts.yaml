@@ -180,6 +180,15 @@ groups:
       summary: The members of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.ensemble $labels.job }} have different values of {{ $labels.key }}
       description: Set the same value on all members, and restart those that have another one.
       runbook: docs/operate/troubleshooting.md#settingsdiffer
+  - alert: QuorateClockDiffers
+    # The timestamp of a sample is the time of its scrape, by the clock of Prometheus.
+    expr: abs(quorate_time_seconds - timestamp(quorate_time_seconds)) > 60 and on (job, instance) quorate:member_up
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: The clock of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} differs from that of Prometheus by more than a minute
+      description: It may refuse valid certificates, and gives writes a wrong time. Check NTP on its machine, or if all members have this alert, on that of Prometheus.
+      runbook: docs/operate/troubleshooting.md#clockdiffers
   - alert: QuorateSequenceCounterEnds
     expr: max by (job, namespace, ensemble, key) (quorate_sequence_counter_percent)
     labels: {severity: warning}

@@ -41,6 +41,7 @@ const EFFECTS_OF_CHANGES: &[Code] = &[
     Code::NotIsolated,
     Code::SettingsDiffer,
     Code::StandbysBlocked,
+    Code::VoteMissing,
 ];
 
 /// The members' conditions that need attention.
@@ -147,6 +148,7 @@ fn remedy(view: &EnsembleView<'_>, pod: &PodSummary, code: &Code) -> Option<Stri
         ),
         (&[Code::LoginsDiffer], "check the Secrets in spec.auth, and let the rollout finish"),
         (&[Code::PartlyPromoted], "run `kubectl quorate promote` again"),
+        (&[Code::VoteMissing], "see the condition MembershipInSync"),
         (&[Code::DisksIncomplete], "see the condition DisksComplete"),
         (&[Code::NotIsolated], "see the condition Isolated"),
         (&[Code::SourceLost, Code::StandbysBlocked, Code::WeakerAuth], "see the condition SourceConnected"),

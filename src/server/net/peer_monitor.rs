@@ -47,6 +47,8 @@ pub struct PeerStatus {
     pub outage: Option<Outage>,
     /// Why its quorum port cannot be reached although its election port can.
     pub closed_quorum_port: Option<String>,
+    /// Whether a recent dial of its election port has reached this server itself.
+    pub leads_here: bool,
 }
 
 /// How long and why a member is unreachable.
@@ -96,6 +98,14 @@ impl PeerMonitor {
     pub fn on_notification(&self, id: ServerId, notification: &Notification) {
         if let Some(record) = lock(&self.peers).records.get_mut(&id) {
             record.is_quorate = notification.history.is_some() || notification.report.is_some();
+            record.led_here_at = None;
+        }
+    }
+
+    /// Records that a dial of a member's election port has reached this server itself.
+    pub fn on_dialed_itself(&self, id: ServerId) {
+        if let Some(record) = lock(&self.peers).records.get_mut(&id) {
+            record.led_here_at = Some((self.clock)());
         }
     }
 
@@ -167,6 +177,8 @@ struct PeerRecord {
     is_joined: bool,
     /// `None` unless its quorum port was dialed or left, and has accepted no connection since.
     probes: Option<FailedProbes>,
+    /// When a dial of its election port last reached this server; `None` if the member has sent a vote since.
+    led_here_at: Option<Millis>,
 }
 
 /// The probes of a quorum port that have failed in a row.
@@ -228,6 +240,7 @@ impl PeerTable {
                 is_quorate: false,
                 is_joined: false,
                 probes: None,
+                led_here_at: None,
             };
             self.records.entry(*id).or_insert_with(new_record).role = *role;
         }
@@ -244,6 +257,7 @@ impl PeerTable {
             id: *id,
             outage: record.outages.first_key_value().map(outage),
             closed_quorum_port: record.closed_quorum_port(now).cloned(),
+            leads_here: record.led_here_at.is_some_and(|at| now.since(at) <= DIAL_RECENT),
         };
         self.records.iter().map(peer).collect()
     }

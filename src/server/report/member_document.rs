@@ -117,6 +117,7 @@ pub fn member_report(report: &StatusReport, clients: &ClientPort) -> MemberDocum
         pending_syncs: zab.pending_syncs,
         connections: clients.count() as u64,
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        time_ms: Some((clients.server.now)().wall_ms),
         ..MemberDocument::default()
     }
 }

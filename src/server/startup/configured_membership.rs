@@ -41,11 +41,18 @@ impl ConfiguredMembership {
         }
     }
 
+    pub fn is_voter(&self) -> bool {
+        self.members.is_voter(self.id)
+    }
+
+    /// Returns whether a reconfig rewrites the configuration, which then no longer has these members.
+    pub fn follows_reconfigs(&self) -> bool {
+        self.file.as_deref().is_some_and(is_replaceable)
+    }
+
     fn is_outgrown(&self, effective: &EnsembleConfig) -> bool {
         let alone = BTreeSet::from([self.id]);
-        self.members.is_quorum(&alone)
-            && !effective.is_quorum(&alone)
-            && !self.file.as_deref().is_some_and(is_replaceable)
+        self.members.is_quorum(&alone) && !effective.is_quorum(&alone) && !self.follows_reconfigs()
     }
 }
 

@@ -10,7 +10,7 @@
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::future::{Either, join_all, select};
@@ -199,7 +199,7 @@ impl Target<'_> {
         if may_be_quorate(&info, fault.as_ref()) {
             let reply = self.exchange(MEMBER_WORD.as_bytes()).await.unwrap_or_default();
             let report = serde_json::from_str(&reply).ok();
-            report.as_ref().and_then(ServerInfo::of_report).into_iter().for_each(|report| info.fill(report));
+            report.as_ref().and_then(of_fresh_report).into_iter().for_each(|report| info.fill(report));
         }
         (info, fault)
     }
@@ -247,7 +247,7 @@ impl Target<'_> {
 
     /// Queries the admin port; `None` if this is not an admin port of Quorate.
     pub async fn report(&self) -> Option<ServerInfo> {
-        ServerInfo::of_report(&self.fetch("/v1/member").await?)
+        of_fresh_report(&self.fetch("/v1/member").await?)
     }
 
     /// Like [`Target::report`], but also returns what a server says whose event loop hangs. That has no id.
@@ -255,7 +255,7 @@ impl Target<'_> {
         let (status, body) = self.get("/v1/member", STALL_WAIT).await?;
         let document: MemberDocument = serde_json::from_slice(&body).ok()?;
         if status == StatusCode::OK {
-            return ServerInfo::of_report(&document);
+            return of_fresh_report(&document);
         }
         Some(ServerInfo { stall_conditions: document.conditions?, ..ServerInfo::default() })
     }
@@ -324,6 +324,13 @@ impl Target<'_> {
         };
         timeout_at(self.deadline, exchange).await.unwrap_or(Err(UnavailableReason::Silent))
     }
+}
+
+/// Returns the values in a report that has just arrived.
+fn of_fresh_report(report: &MemberDocument) -> Option<ServerInfo> {
+    let now_ms = i64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(i64::MAX);
+    let clock_ahead_ms = report.time_ms.map(|time_ms| time_ms.saturating_sub(now_ms));
+    Some(ServerInfo { clock_ahead_ms, ..ServerInfo::of_report(report)? })
 }
 
 fn tls_failure(error: &anyhow::Error) -> UnavailableReason {

@@ -272,12 +272,14 @@ async fn rows_of(
     let mut outsiders: Vec<ServerReply> = named.extract_if(.., is_outside).collect();
     identify_by_host(&mut named, &places, transport).await;
 
-    // Each member is matched with the given server that has its id, or else its address.
+    // A given server at a member's address stands for that member, so that a wrong id shows. Others are matched by their ids.
+    let known = places.iter().filter(|(_, place)| place.address_is == AddressSource::Known);
+    let known = Vec::from_iter(known.map(|(_, place)| place.address.clone()));
     let (mut rows, mut alive) = (Vec::new(), Vec::new());
     for (id, place) in places {
         let is_it = |answer: &ServerReply| match answer.info.id {
-            Some(other) => other == id,
-            None => answer.address == place.address,
+            Some(other) if !known.contains(&answer.address) => other == id,
+            Some(_) | None => answer.address == place.address,
         };
 
         // A copied data directory gives a second server the same id.

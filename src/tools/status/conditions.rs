@@ -8,6 +8,7 @@
 //!
 //! See also: the codes (`api::condition`), what a member knows (the server's `report::conditions`).
 
+mod clocks;
 pub(super) mod comparison;
 pub(super) mod logins;
 mod reachability;
@@ -89,6 +90,7 @@ pub fn of_ensemble(overview: &EnsembleOverview) -> Vec<EnsembleCondition> {
     let mut list = problems(overview);
     list.extend(reachability::conditions(overview, &reported));
     list.extend(comparison::differences(overview));
+    list.extend(clocks::conditions(overview));
 
     let concluded = list.len();
     for (row, condition) in reported.0.iter().filter(|(row, it)| !reported.is_side_effect(row, it)) {
@@ -107,7 +109,15 @@ pub fn of_ensemble(overview: &EnsembleOverview) -> Vec<EnsembleCondition> {
     let can_wait = |code: &ConditionCode| {
         lacks_voters && (ConditionCode::CrashLoop..=ConditionCode::MemoryFull).contains(code)
     };
-    list.sort_by_cached_key(|it| (it.is_note(), can_wait(&it.condition.code), it.condition.code.clone()));
+
+    // A clock that keeps a member out is as much a cause as an expired certificate.
+    let rank = |it: &EnsembleCondition| match (&it.condition.code, overview.row(it.member)) {
+        (ConditionCode::ClockDiffers, Some(row)) if clocks::keeps_out(overview, row) => {
+            ConditionCode::CertificateExpired
+        }
+        (code, _) => code.clone(),
+    };
+    list.sort_by_cached_key(|it| (it.is_note(), can_wait(&it.condition.code), rank(it)));
     list
 }
 
@@ -157,6 +167,9 @@ fn remedy_if_cut_off(overview: &EnsembleOverview, row: &Row, condition: &Conditi
     use ConditionCode::{DisksIncomplete, NoQuorum, TwoLineages};
     let running = overview.cut_off_voters(row);
     (matches!(condition.code, NoQuorum | DisksIncomplete | TwoLineages) && !running.is_empty()).then(|| {
+        if clocks::keeps_out(overview, row) {
+            return format!("keep all data, and {}", clocks::SET_CLOCK);
+        }
         format!(
             "keep all data: the client port of {} replies. Check where the election and quorum ports listen \
              (quorumListenOnAllIPs=true), the firewall, and the logs",
@@ -316,6 +329,7 @@ impl EnsembleCondition {
             (WrongTree, WrongTree) => overview.has_quorum(),
             (TwoLeaders, TwoLeaders)
             | (StandaloneMember, StandaloneMember)
+            | (WrongServerId, WrongServerId)
             | (DigestMismatch, DigestMismatch)
             | (NoQuorum, NoQuorum) => true,
             _ => false,

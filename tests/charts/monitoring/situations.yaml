@@ -444,6 +444,24 @@ tests:
     exp_samples:
     - {labels: '{alertname="QuorateSettingsDiffer"}', value: 1}
 
+- name: a clock that is an hour slow, beside one that is only seconds fast
+  interval: 1m
+  input_series:
+  - {series: 'up{job="prod", instance="zk1"}', values: '1x10'}
+  - {series: 'quorate_unsent_bytes{job="prod", instance="zk1"}', values: '0x10'}
+  - {series: 'uptime{job="prod", instance="zk1"}', values: '9x10'}
+  - {series: 'quorate_time_seconds{job="prod", instance="zk1"}', values: '-3600+60x10'}
+  - {series: 'up{job="prod", instance="zk2"}', values: '1x10'}
+  - {series: 'quorate_unsent_bytes{job="prod", instance="zk2"}', values: '0x10'}
+  - {series: 'uptime{job="prod", instance="zk2"}', values: '9x10'}
+  - {series: 'quorate_time_seconds{job="prod", instance="zk2"}', values: '20+60x10'}
+  promql_expr_test:
+  - {eval_time: 4m, expr: 'ALERTS{alertstate="firing"}'}
+  - eval_time: 6m
+    expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+    exp_samples:
+    - {labels: '{alertname="QuorateClockDiffers", instance="zk1"}', value: 1}
+
 - name: sidecars without an ensemble, which are no members
   interval: 1m
   input_series:

@@ -19,7 +19,7 @@ from system.kit.clock import until
 from system.kit.limits import MIB, filled
 from system.kit.programs import JAVA, QUORATE, install_shell
 from system.manual.production import CONFIG, DATA, systemctl
-from system.signals.stage import ALL, APP, DISK_FAULT, Stage, Write, repeating
+from system.signals.stage import ALL, APP, CLOCK_FAULT, DISK_FAULT, Stage, Write, repeating
 
 LARGE_BUFFER = f"jute.maxbuffer={4 * MIB}"
 CONNECTIONS_MAX = 8
@@ -130,6 +130,28 @@ def removed_member(stage: Stage):
     assert not any("NonMemberFollows" in line for it in stage.services.values() for _, line in it.lines)
     yield
     systemctl("stop", host)
+
+
+def forgotten_promotion(stage: Stage, member: int):
+    """Adds a member again, as after the loss of its machine, and forgets to give it its vote."""
+    stage.quorate(f"member remove {member} --yes")
+    stage.services[member].stop()
+    stage.host(member).run(f"rm -r {DATA}/version-2")
+    stage.quorate(f"member add {member} {stage.host(member)}")
+    stage.services[member].start()
+
+    # For a minute, the member takes it for an addition in progress.
+    time.sleep(40)
+    assert not any("VoteMissing" in line for _, line in stage.services[member].lines)
+    yield
+    stage.quorate(f"member promote {member}")
+
+
+def wrong_clock(stage: Stage, member: int, ahead: timedelta):
+    link = stage.host(member).path(CLOCK_FAULT)
+    link.symlink_to(str(int(ahead.total_seconds())))
+    yield
+    link.unlink()
 
 
 def closed_port(stage: Stage, member: int, port: int):

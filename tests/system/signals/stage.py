@@ -33,6 +33,8 @@ ALL = (1, 2, 3)
 UNIT = "/etc/systemd/system/quorate.service"
 # The link of kit/disk.c.
 DISK_FAULT = "/run/disk-fault"
+# The link of kit/clock.c.
+CLOCK_FAULT = "/run/clock-fault"
 
 # Clients that cannot connect are the subject here.
 logging.getLogger("kazoo").setLevel(logging.CRITICAL + 1)
@@ -82,14 +84,15 @@ class Service:
         threading.Thread(target=self._read_log, args=[reader], daemon=True).start()
         host.site.callback(os.close, self._stderr)
         host.site.callback(self.is_journal_reading.set)
-        host.run(f"install {BUILD}/disk.so /run/")
+        host.run(f"install {BUILD}/disk.so {BUILD}/clock.so /run/")
 
     def start(self) -> None:
         unit = dict(re.findall(r"^(\w+)=(.*)", self.host.path(UNIT).read_text(), re.MULTILINE))
         if logs := unit.get("LogsDirectory"):
             self.host.run(f"install -d -o {unit['User']} /var/log/{logs}")
         pipe = os.fstat(self._stderr)
-        env = f"JOURNAL_STREAM={pipe.st_dev}:{pipe.st_ino} LD_PRELOAD=/run/disk.so DISK_FAULT={DISK_FAULT}"
+        faults = f"LD_PRELOAD=/run/disk.so:/run/clock.so DISK_FAULT={DISK_FAULT} CLOCK_FAULT={CLOCK_FAULT}"
+        env = f"JOURNAL_STREAM={pipe.st_dev}:{pipe.st_ino} {faults}"
         command = f"sudo -u {unit['User']} env --chdir / {env} DISK_FULL= {unit['ExecStart']}"
 
         self.started_at = now()

@@ -11,7 +11,7 @@
 //! (`peer_monitor`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,7 +72,7 @@ pub(super) enum ConnectionEvent {
     /// Send this notification to a server, instead of one that is still queued.
     Send(ServerId, Bytes),
     /// A server has connected and sent its initial message.
-    Accepted { hello: InitialMessage, from: IpAddr, socket: Socket },
+    Accepted { hello: InitialMessage, from: SocketAddr, socket: Socket },
     /// An attempt to dial a server has ended, with a connection or an error.
     DialFinished(ServerId, Result<Socket, String>),
     /// A connection with this number has ended, for this reason.
@@ -103,6 +103,7 @@ impl ElectionTransport {
             own_addresses: vec![Address { host: "0.0.0.0".to_owned(), port: 0 }],
             peers: BTreeMap::new(),
             link_number: 0,
+            accepted_from_own_id: None,
         };
         settings.tasks.spawn(connections.run(queue, newest_members));
         ElectionTransport { settings, events, members }
@@ -149,6 +150,8 @@ struct PeerEntry {
     /// The connection in use: its number, the token that ends it, and when it was established.
     link: Option<(u64, CancellationToken, Instant)>,
     is_calling: bool,
+    /// The local address of the last connection that this server has opened to it.
+    dialed_from: Option<SocketAddr>,
     /// The server is not dialed before this time.
     call_after: Instant,
     /// When it is dialed without a notification to send, and the pause after that.
@@ -165,6 +168,8 @@ struct PeerConnections {
     own_addresses: Vec<Address>,
     peers: BTreeMap<ServerId, PeerEntry>,
     link_number: u64,
+    /// The origin of the last accepted connection that had this server's id.
+    accepted_from_own_id: Option<SocketAddr>,
 }
 
 impl PeerConnections {
@@ -289,11 +294,13 @@ impl PeerConnections {
     }
 
     /// Handles an accepted connection. If its peer has a lower id, closes it and dials the peer instead.
-    fn on_accepted(&mut self, hello: InitialMessage, peer_ip: IpAddr, socket: Socket) {
+    fn on_accepted(&mut self, hello: InitialMessage, from: SocketAddr, socket: Socket) {
         let InitialMessage { id, addresses } = hello;
-        let own_id = self.settings.id;
+        let (own_id, peer_ip) = (self.settings.id, from.ip());
         if id == own_id {
             debug!(from = %peer_ip, "closing a connection of this server to itself");
+            self.accepted_from_own_id = Some(canonical(from));
+            self.find_dial_of_itself();
             return;
         }
 
@@ -351,6 +358,11 @@ impl PeerConnections {
             }
         }
 
+        peer.dialed_from =
+            outcome.as_ref().ok().and_then(|it| it.stream.socket().local_addr().ok()).map(canonical);
+        self.find_dial_of_itself();
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+
         match outcome {
             Ok(socket) if id < own_id => self.use_connection(id, socket),
             // The peer has the larger id: it closes this connection and opens its own.
@@ -366,6 +378,16 @@ impl PeerConnections {
                 self.settings.presence.on_unreachable(id, PeerPort::Election, reason)
             }
             Err(_) => drop(self.peers.remove(&id)), // unreachable and no member, so it is forgotten
+        }
+    }
+
+    /// Reports the peer whose address leads to this server. The id in the initial message is no proof, since another
+    /// server may have it, too. So the two ends of the connection are matched, which are reported in either order.
+    fn find_dial_of_itself(&mut self) {
+        let Some(origin) = self.accepted_from_own_id else { return };
+        if let Some((id, _)) = self.peers.iter().find(|(_, peer)| peer.dialed_from == Some(origin)) {
+            self.settings.presence.on_dialed_itself(*id);
+            self.accepted_from_own_id = None;
         }
     }
 
@@ -471,6 +493,7 @@ impl PeerEntry {
             queued_at: Instant::now(),
             link: None,
             is_calling: false,
+            dialed_from: None,
             call_after: Instant::now(),
             next_redial: (Instant::now(), REDIAL_MIN),
         }
@@ -486,6 +509,11 @@ fn watched(own_id: ServerId, members: &[EnsembleConfig]) -> BTreeMap<ServerId, M
     let others = newest.flat_map(|ensemble| ensemble.members.values()).filter(|member| member.id != own_id);
     let watched = others.filter(|member| votes || member.role == MemberRole::Participant);
     watched.map(|member| (member.id, member.role)).collect()
+}
+
+/// Returns an address without the IPv6 form in which a listener for both families sees one of IPv4.
+fn canonical(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
 /// Formats addresses for a log line.

@@ -7,6 +7,7 @@
 //! See also: which connections are kept (`connections`).
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,7 +93,7 @@ pub(super) async fn accept(
     while let Some((stream, address)) = incoming::accept(&listener, &stop, log_error).await {
         let (handshakes, settings, events) = (Arc::clone(&handshakes), settings.clone(), events.clone());
         settings.tasks.clone().spawn(async move {
-            match handshakes.run(handshake(stream, &settings)).await.flatten() {
+            match handshakes.run(handshake(stream, address, &settings)).await.flatten() {
                 Ok(Some(event)) => drop(events.send(event).await),
                 Ok(None) => {}
                 Err(error) => {
@@ -107,7 +108,11 @@ pub(super) async fn accept(
 
 /// Reads the initial message of an accepted connection, after its TLS handshake and before SASL, as in ZooKeeper.
 /// Returns `None` if it is closed without a byte, as by a check whether the port is reachable.
-async fn handshake(stream: TcpStream, settings: &ElectionSettings) -> io::Result<Option<ConnectionEvent>> {
+async fn handshake(
+    stream: TcpStream,
+    from: SocketAddr,
+    settings: &ElectionSettings,
+) -> io::Result<Option<ConnectionEvent>> {
     let timeout_error =
         |_| io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for the initial message");
     let opened = async {
@@ -134,7 +139,6 @@ async fn handshake(stream: TcpStream, settings: &ElectionSettings) -> io::Result
             sasl.admit(&mut stream, &mut bytes).await?;
         }
 
-        let from = stream.socket().peer_addr()?.ip();
         Ok(Some(ConnectionEvent::Accepted { hello, from, socket: Socket { stream, bytes } }))
     };
     timeout(settings.handshake_timeout, opened).await.map_err(timeout_error)?

@@ -15,11 +15,11 @@ use crate::report::outsiders::outsiders;
 use crate::report::readiness::{DRAINING, Reason, names};
 use crate::report::status_report::{OldEnsemble, StatusReport};
 use crate::startup::limits::is_nearly_out_of_files;
-use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
+use quorate_api::condition::{CORRECT_ID, Condition, ConditionCode, ConditionLevel};
 use quorate_api::dns::DnsFailureCode;
 use quorate_api::reason::ReasonCode;
 use quorate_base::wire::DecodeError;
-use quorate_base::{Address, DiskCondition, Member, ServerId};
+use quorate_base::{Address, DiskCondition, Member, MemberRole, Origin, ServerId};
 use quorate_zab::effects::ServerState;
 use quorate_zab::waiting::{FailedSyncs, Waiting};
 
@@ -27,6 +27,8 @@ pub(super) fn conditions(report: &StatusReport, clients: &ClientPort) -> Vec<Con
     let standing = if clients.server.service.is_guest { Standing::Guest } else { Standing::Member };
     let mut conditions = Vec::new();
     conditions.extend(report.peers.iter().filter_map(|peer| of_peer(report, peer, standing)));
+    conditions
+        .extend(report.peers.iter().filter(|peer| peer.leads_here).map(|peer| wrong_id(report, peer.id)));
     // A lookup also fails for lack of a socket.
     conditions.extend(dns_failure(report, &clients.server.resolver).filter(|_| !is_nearly_out_of_files()));
     conditions
@@ -36,6 +38,7 @@ pub(super) fn conditions(report: &StatusReport, clients: &ClientPort) -> Vec<Con
         clients.is_draining().then(|| Condition::new(ConditionCode::Draining, DRAINING, "restart it")),
     );
     conditions.extend(of_data(report));
+    conditions.extend(missing_vote(report, clients));
     conditions.extend(outsiders(report).filter_map(|outsider| outsider.condition()));
     conditions.extend(source_differences(report));
     conditions.extend(report.source.old_ensemble.iter().flat_map(of_old_ensemble));
@@ -73,12 +76,48 @@ fn of_peer(report: &StatusReport, peer: &PeerStatus, standing: Standing) -> Opti
         Condition::new(ConditionCode::PeerUnreachable, cause, remedy).about(report.id)
     } else {
         let addresses = if *port == PeerPort::Election { Member::election } else { Member::quorum };
-        let remedy = remedy_for(id, reason, &open_port(report, id, addresses));
+        let remedy = match peer.leads_here {
+            true => "check this server's myid, since that address leads to this server".to_owned(),
+            false => remedy_for(id, reason, &open_port(report, id, addresses)),
+        };
         Condition::new(ConditionCode::PeerUnreachable, format!("member unreachable: {error}"), remedy)
             .about(id)
     };
     let level = if *is_lasting { condition.level } else { ConditionLevel::Note };
     Some(Condition { level, seconds: span.0 / 1000, ..condition })
+}
+
+/// Returns the condition of a server that runs at the address of the member `owner`.
+fn wrong_id(report: &StatusReport, owner: ServerId) -> Condition {
+    let cause = format!("the address of server {owner} leads to this server, whose myid is {}", report.id);
+    Condition::new(ConditionCode::WrongServerId, cause, CORRECT_ID).about(owner)
+}
+
+/// Returns the condition of a member that could vote, and is meant to, but only observes: a recovery or an addition is
+/// unfinished.
+fn missing_vote(report: &StatusReport, clients: &ClientPort) -> Option<Condition> {
+    let (id, zab) = (report.id, &report.replica.zab);
+    let is_observer = report.replica.ensemble.role(id) == Some(MemberRole::Observer);
+    let is_in_sync = matches!(zab.status, ServerState::Observing(..));
+    if !is_observer || !is_in_sync || zab.standby.is_some() || clients.server.service.is_guest {
+        return None;
+    }
+
+    // A file that a reconfig has rewritten no longer contradicts it. A recovery takes the votes without anybody's choice.
+    let configured = clients.server.four_letter.configured_membership();
+    let is_recovered = zab.lineage.is_some_and(|lineage| matches!(lineage.origin, Origin::Recovery(_)));
+    if !configured.is_voter() || !is_recovered && configured.follows_reconfigs() {
+        return None;
+    }
+
+    let cause = format!(
+        "server {id} is an observer, although it is configured as a voter, so fewer failures are tolerated"
+    );
+    let remedy = format!(
+        "give it its vote with `quorate member promote {id}`. If it is meant to observe, say so in its server.{id} line, and \
+         restart it"
+    );
+    Some(Condition::new(ConditionCode::VoteMissing, cause, remedy))
 }
 
 /// Returns the error of a connection with the server and its addresses. That of a dial names the addresses itself.
@@ -118,6 +157,11 @@ fn remedy_for(id: ServerId, error: &str, open_port: &str) -> String {
         )
     } else if has(&[NO_DIAL_BACK]) {
         format!("check that server {id} does not hang, and that it can resolve and reach that address")
+    } else if has(&["not valid yet", "has expired"]) {
+        // TLS has one alert for both, so the refused side cannot tell them apart.
+        format!(
+            "compare the clocks of this server and of server {id}, and if both are right, renew the certificates"
+        )
     } else if has(&["TLS", "certificate", "SASL"]) {
         format!(
             "check that server {id} does not hang, has a valid certificate with its own name, and has the same TLS and SASL \
@@ -306,6 +350,15 @@ mod tests {
                 .unwrap_err();
             assert!(remedy_for(ServerId(2), &error, "open it").contains(remedy), "{error}");
             assert_eq!(describe_error(ServerId(2), &addresses, &error), format!("server 2 at {error}"));
+        }
+    }
+
+    #[test]
+    fn certificate_outside_its_validity_points_to_the_clocks() {
+        for error in
+            ["TLS: the certificate of the peer is not valid yet", "the local certificate has expired"]
+        {
+            assert!(remedy_for(ServerId(2), error, "open it").starts_with("compare the clocks"), "{error}");
         }
     }
 

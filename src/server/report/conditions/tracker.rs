@@ -12,6 +12,8 @@ use crate::net::dial::human_duration;
 const STEP_MAX: Millis = Millis(3_000);
 /// How long an election, a synchronization or the start of the other members may take.
 const SETTLING_TIME: Millis = Millis(10_000);
+/// How long a promotion may follow the synchronization of an observer, and DNS may have the former address of a pod.
+const MEMBERSHIP_TIME: Millis = Millis(60_000);
 /// How long an administrator's next step may be due: the restart after a drain, or the stop of a removed member.
 const NEXT_STEP_TIME: Millis = Millis(300_000);
 
@@ -141,6 +143,8 @@ fn delay(code: &ConditionCode) -> Millis {
         SETTLING_TIME
     } else if matches!(code, Code::Draining | Code::NonMemberFollows) {
         NEXT_STEP_TIME
+    } else if matches!(code, Code::VoteMissing | Code::WrongServerId) {
+        MEMBERSHIP_TIME
     } else if CONFIRMED.contains(code) {
         Millis(1)
     } else {
@@ -199,6 +203,16 @@ mod tests {
         let mut record =
             || tracker.record(SECOND, Some(vec![condition(ConditionCode::NonMemberFollows)]), Vec::new());
         assert!((0..300).all(|_| record().is_empty()));
+        assert_eq!(record().len(), 1);
+        assert_eq!(levels(&tracker), [ConditionLevel::Warning]);
+    }
+
+    #[test]
+    fn observer_that_awaits_its_vote_is_a_note_for_a_minute() {
+        let mut tracker = ConditionTracker::default();
+        let mut record =
+            || tracker.record(SECOND, Some(vec![condition(ConditionCode::VoteMissing)]), Vec::new());
+        assert!((0..60).all(|_| record().is_empty()));
         assert_eq!(record().len(), 1);
         assert_eq!(levels(&tracker), [ConditionLevel::Warning]);
     }

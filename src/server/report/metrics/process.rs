@@ -1,4 +1,4 @@
-//! Metrics of the process, under the names that Prometheus' client libraries use.
+//! Metrics of the process, under the names that Prometheus' client libraries use, and its time of day.
 //!
 //! Invariants:
 //! * a value that the system does not provide is 0.
@@ -6,6 +6,7 @@
 //! See also: `mntr`, which does not have these metrics.
 
 use std::fs::read_to_string;
+use std::time::UNIX_EPOCH;
 
 use super::Descriptors;
 use crate::report::environment::word_after;
@@ -35,6 +36,7 @@ pub fn to_prometheus() -> String {
         ("process_max_fds", "gauge", descriptors.max as f64),
         ("process_virtual_memory_bytes", "gauge", named(&status, "VmSize:") * 1024.0),
         ("process_resident_memory_bytes", "gauge", named(&status, "VmRSS:") * 1024.0),
+        ("quorate_time_seconds", "gauge", UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64()),
     ];
 
     let line = |(name, kind, value)| {
@@ -49,7 +51,7 @@ fn number(text: Option<&str>) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{SystemTime, UNIX_EPOCH};
+    use std::time::SystemTime;
 
     use super::*;
 
@@ -63,6 +65,7 @@ mod tests {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
         let age = now - value("process_start_time_seconds");
         assert!((-2.0..86_400.0).contains(&age), "{age} s");
+        assert!((0.0..60.0).contains(&(now + 0.001 - value("quorate_time_seconds"))), "{text}");
         assert!(value("process_cpu_seconds_total") < age.max(1.0) * 1000.0);
         assert!(value("process_open_fds") >= 3.0 && value("process_max_fds") > value("process_open_fds"));
         let resident = value("process_resident_memory_bytes");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
+use quorate_api::condition::{CORRECT_ID, Condition, ConditionCode, ConditionLevel};
 use quorate_api::server_info::Role;
 use quorate_base::{DiskCondition, ServerId};
 
@@ -23,9 +23,6 @@ const REPLACE_TREE: &str =
 const UNITE_STANDBYS: &str = "to promote all members, run `quorate promote`, with --force if the followed ensemble is lost. To \
                               follow it with all, give those that are no standbys quorate.follow and an empty dataDir, and keep \
                               the old one";
-const CORRECT_ID: &str = "if its dataDir was copied from another member, stop it, move version-2 aside, write its own id \
-                          into myid, and start it. If the other id is intended, take the old one out with `quorate member \
-                          remove`, and add the new one";
 const REJOIN: &str = "stop that server, and give it the server.N lines and an empty dataDir. Keep the old one: only it has \
                       what its clients have written";
 
@@ -55,7 +52,7 @@ pub fn problems(overview: &EnsembleOverview) -> Vec<EnsembleCondition> {
     let left = overview.members().filter(has_left).filter(|row| has_standbys && row.id.is_some());
 
     let rows = || overview.rows.iter();
-    let mistaken = rows().filter(|row| row.other_id().is_some() && row.address_is == AddressSource::Known);
+    let mistaken = rows().filter(|row| has_wrong_id(row));
     let wrong = rows().filter(|row| row.answer.info.condition() == Some(DiskCondition::WrongTree));
     let doubtful =
         rows().filter(|row| row.report().is_some_and(|report| report.disk.digest_mismatch.is_some()));
@@ -163,6 +160,13 @@ impl EnsembleOverview {
         };
         Some(format!("two lineages: {}", ids.into_iter().map(holders).collect::<Vec<_>>().join("; ")))
     }
+}
+
+/// Returns whether a server runs at the address of another member. Behind a forwarded port, only the server itself knows.
+fn has_wrong_id(row: &Row) -> bool {
+    let mut reported = row.report().and_then(|report| report.conditions.as_ref()).into_iter().flatten();
+    row.other_id().is_some() && row.address_is == AddressSource::Known
+        || reported.any(|condition| condition.code == ConditionCode::WrongServerId)
 }
 
 /// Returns whether two leaders may be one server under two addresses. Without its membership, only its epoch shows that.

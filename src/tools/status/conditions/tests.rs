@@ -328,6 +328,14 @@ fn full_disks_of_servers_without_a_report_become_conditions() {
 }
 
 #[test]
+fn wrong_id_that_only_the_server_notices_fails_the_gate() {
+    let mut overview = current([Ok(1), Ok(1), Ok(1)]);
+    add(&mut overview, 0, Code::WrongServerId, Some(2));
+    assert_eq!(codes(&overview), [(Code::WrongServerId, Some(1))]);
+    assert!(!obstacles(&overview).is_empty() && step(&overview).contains("put the disks back"));
+}
+
+#[test]
 fn member_before_0_6_is_never_healthy() {
     for (version, is_too_old) in
         [("0.5.0", true), ("0.1.0", true), ("0.6.0", false), ("0.10.0", false), ("1.0.0", false)]

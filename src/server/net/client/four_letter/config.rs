@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use crate::config::{Config, ServerMode};
 use crate::net::lock;
 use crate::report::status_report::StatusReport;
+use crate::startup::configured_membership::ConfiguredMembership;
 use quorate_api::report::MEMBER_WORD;
 use quorate_base::Millis;
 use quorate_base::settings::keys;
@@ -63,6 +64,10 @@ impl FourLetterConfig {
             (keys::TICK_TIME, config.tick.0),
         ];
         settings.into_iter().filter(|_| is_member).map(|(key, value)| (key.to_string(), value)).collect()
+    }
+
+    pub(crate) fn configured_membership(&self) -> ConfiguredMembership {
+        ConfiguredMembership::new(&lock(&self.config))
     }
 
     pub fn admin_port(&self) -> Option<u16> {
