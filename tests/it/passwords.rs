@@ -170,7 +170,7 @@ fn status_and_deploy_count_old_passwords_only_once_no_client_is_awaited() {
     assert!(
         counts(&site, "super:secret", "other").1.unwrap_err().contains("does not accept the new password")
     );
-    assert!(counts(&site, "super:wrong", "new").1.unwrap_err().contains("does not list its logins"));
+    assert!(counts(&site, "Bearer wrong", "new").1.unwrap_err().contains("does not list its logins"));
 
     site.dir.write("apps/shop", "new");
     until("a finished rotation has no old password", || counts(&site, "super:secret", "new").1 == Ok(0));
