@@ -5,7 +5,7 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use futures_util::future::join_all;
 use quorate_api::server_info::{ServerReply, WAIT};
 use quorate_base::Address;
@@ -223,7 +223,23 @@ impl<T> Replies<T> {
     ) -> anyhow::Result<Replies<T>> {
         let items: Vec<T> =
             results.filter_map(|result| result.map_err(|why| silent.push(why)).ok()).collect();
-        ensure!(!items.is_empty(), "{}", silent.join("\n"));
+        if items.is_empty() {
+            // A refusal names no member, and is the same from each.
+            silent.dedup();
+            bail!("{}", silent.join("\n"));
+        }
         Ok(Replies { items, silent })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusal_of_all_members_is_shown_once() {
+        let refusals = ["no permission"; 3].map(|text| Err::<(), _>(text.to_owned()));
+        let error = Replies::of(refusals.into_iter(), vec!["zk4 is down".to_owned()]).err().unwrap();
+        assert_eq!(error.to_string(), "zk4 is down\nno permission");
     }
 }

@@ -99,6 +99,15 @@ fn long_list_and_stat_name_the_holder_of_a_lock() {
     assert_has(lines[1], "bob");
     assert_has(lines[2], &format!("a-lock-0000000010  waits: {:#x} address", waiter.session));
 
+    // Without the permission for the sessions, only their clients are missing.
+    site.dir.write("token", "Bearer wrong\n");
+    for (options, expected) in [("", "z-lock-0000000009  holds: 0x"), ("--json ", r#""lock":"holds""#)] {
+        let refused = site.shell(&format!("--auth-file token {options}ls -lo /lock"));
+        assert_eq!(refused.status, 1);
+        assert_has(&refused.stdout, expected);
+        assert_has(&(refused.stdout + &refused.stderr), "cannot list the sessions of the members");
+    }
+
     let stat = site.ok("--auth-file super stat -o /lock/z-lock-0000000009");
     assert_has(&stat, "\nownerAddress = 127.0.0.1:");
     assert_has(stat.lines().find(|line| line.starts_with("ownerUser")).unwrap(), "bob");

@@ -34,23 +34,31 @@ impl CommandRunner<'_> {
         children.sort_by_key(|child| sequence_number(child.name()));
 
         // Owners need the admin ports and often a credential, so fetch them only if a child has one.
-        let owners = match self.command.has("o") && children.iter().any(Node::is_ephemeral) {
-            true => Some(self.connection.read_owners().await?),
-            false => None,
-        };
+        let (mut owners, mut ended) = (None, None);
+        if self.command.has("o") && children.iter().any(Node::is_ephemeral) {
+            // An application may read its nodes, but not who owns them. It gets the list, and then the refusal.
+            match self.connection.read_owners().await {
+                Ok(table) => owners = Some(table),
+                Err(error) => ended = Some(error.into()),
+            }
+        }
+
         let session = |child: &Node| if child.is_ephemeral() { child.stat.ephemeral_owner } else { 0 };
         let states =
             lock_states(&Vec::from_iter(children.iter().map(|child| (child.name(), session(child)))));
         let rows = children.iter().zip(states.into_iter().map(|state| state.map(LockState::as_str)));
         if self.connection.screen.is_json() {
             let rows = rows.map(|(child, lock)| to_json(child, lock, owners.as_ref()));
-            return Ok(CommandOutput::none().field("children", rows.collect::<Value>()));
+            return Ok(CommandOutput {
+                ended,
+                ..CommandOutput::none().field("children", rows.collect::<Value>())
+            });
         }
 
         let mut lines =
             vec![["CHILDREN", "BYTES", "VERSION", "MODIFIED", "NAME", "OWNER"].map(str::to_owned)];
         lines.extend(rows.map(|(child, lock)| to_cells(child, lock, owners.as_ref())));
-        Ok(CommandOutput::out(table(&lines).trim_end()))
+        Ok(CommandOutput { ended, ..CommandOutput::out(table(&lines).trim_end()) })
     }
 }
 
