@@ -46,6 +46,15 @@ pub fn refusals(file: &ZooCfg) -> Vec<Refusal> {
     let mut values = Values::default();
     lines.iter().for_each(|line| values.add_line(&line.key, &line.value));
 
+    // The file may be that of any member. A TLS port in one line enables `x509` for that member, and needs its stores.
+    let mut ensemble = EnsembleConfig::default();
+    for line in lines.iter().filter(|line| keys::SERVER.matches(&line.key)) {
+        drop(ensemble.set(&line.key, &line.value));
+    }
+    if let Some(member) = ensemble.members.values().find(|member| member.secure_client.is_some()) {
+        values.set_own_line(member);
+    }
+
     let mut refusals = refused_values(&values);
     for Violation { key, expected, related } in violations(&values) {
         let mut refusal = Refusal::new(key.name, values.value(key), &expected);

@@ -3,18 +3,22 @@
 use std::collections::BTreeMap;
 
 use super::{Key, keys};
-use crate::{Address, Millis};
+use crate::{Address, Member, Millis};
 
 /// ZooKeeper's class for the scheme `sasl`.
 pub const SASL_PROVIDER: &str = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
 
 /// The settings that take effect, by their keys without the prefix `zookeeper.`.
 #[derive(Clone, Default)]
-pub struct Values<'a>(BTreeMap<&'a str, &'a str>);
+pub struct Values<'a> {
+    settings: BTreeMap<&'a str, &'a str>,
+    /// Whether the server's own `server.N` line has a TLS client port.
+    has_tls_in_line: bool,
+}
 
 impl<'a> FromIterator<(&'a str, &'a str)> for Values<'a> {
     fn from_iter<I: IntoIterator<Item = (&'a str, &'a str)>>(settings: I) -> Values<'a> {
-        Values(settings.into_iter().collect())
+        Values { settings: settings.into_iter().collect(), has_tls_in_line: false }
     }
 }
 
@@ -22,19 +26,26 @@ impl<'a> Values<'a> {
     /// Adds a line of a file, as a server reads it.
     pub(super) fn add_line(&mut self, key: &'a str, value: &'a str) {
         match key.strip_prefix("zookeeper.").filter(|plain| super::is_known(plain)) {
-            Some(plain) if super::is_ignored_with_prefix(plain, value, |key| self.0.contains_key(key)) => {
+            Some(plain)
+                if super::is_ignored_with_prefix(plain, value, |key| self.settings.contains_key(key)) =>
+            {
                 None
             }
-            plain => self.0.insert(plain.unwrap_or(key), value),
+            plain => self.settings.insert(plain.unwrap_or(key), value),
         };
     }
 
+    /// Adds the server's own `server.N` line. Its client ports count like their keys, which a server deletes from its file.
+    pub fn set_own_line(&mut self, own: &Member) {
+        self.has_tls_in_line = own.secure_client.is_some();
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
-        self.0.iter().map(|(key, value)| (*key, *value))
+        self.settings.iter().map(|(key, value)| (*key, *value))
     }
 
     pub(super) fn value(&self, key: impl AsRef<str>) -> Option<&'a str> {
-        self.0.get(key.as_ref()).copied()
+        self.settings.get(key.as_ref()).copied()
     }
 
     pub(super) fn non_empty(&self, key: &Key) -> Option<&'a str> {
@@ -74,7 +85,9 @@ impl<'a> Values<'a> {
 
     /// Returns whether a client port accepts TLS.
     pub(super) fn has_client_tls(&self) -> bool {
-        self.value(keys::SECURE_CLIENT_PORT).is_some() || self.is_on(keys::CLIENT_PORT_UNIFICATION)
+        self.has_tls_in_line
+            || self.value(keys::SECURE_CLIENT_PORT).is_some()
+            || self.is_on(keys::CLIENT_PORT_UNIFICATION)
     }
 
     pub(super) fn has_sasl_provider(&self) -> bool {

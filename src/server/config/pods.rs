@@ -71,7 +71,11 @@ impl ConfigValidator<'_> {
         id: Option<ServerId>,
     ) -> Option<Pods> {
         let setting = self.raw.setting(keys::AUTO_RECONFIG).filter(|_| self.is_on(keys::AUTO_RECONFIG))?;
-        let port = self.raw.value(keys::CLIENT_PORT).and_then(|port| port.parse().ok());
+
+        // A server deletes `clientPort` from its file once its own line has that port.
+        let own = members.as_deref().zip(id).and_then(|(members, id)| members.members.get(&id));
+        let in_line = own.and_then(|own| own.client.as_ref()).map(|address| address.port);
+        let port = self.raw.value(keys::CLIENT_PORT).and_then(|port| port.parse().ok()).or(in_line);
         let pods = members.as_deref().zip(port).and_then(|(members, port)| Pods::new(members, port));
         let (Some(pods), Some(members), true) = (pods, members, self.is_on(keys::RECONFIG_ENABLED)) else {
             let expected = "false, unless there are reconfigEnabled=true, clientPort, and a first server.N line whose host is \

@@ -4,6 +4,7 @@ mod keys;
 mod members;
 mod operator;
 mod ports;
+mod rewrite;
 mod security;
 mod values;
 

@@ -62,6 +62,9 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
     let id = checker.my_id(found);
     let pods = checker.pods(members.as_mut(), id);
     let own = members.as_ref().zip(id).and_then(|(members, id)| members.members.get(&id)).cloned();
+    if let Some(own) = &own {
+        checker.values.set_own_line(own);
+    }
     let client = checker.client_port(own.as_ref());
     let (guest, source) = (checker.guest(), checker.source());
     let mode = match (&guest, &source) {

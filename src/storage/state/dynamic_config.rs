@@ -17,7 +17,7 @@ use crate::disk::{Disk, exists, parent, read_file, remove_file, replace_file, sy
 use crate::error::Error;
 use crate::layout::Layout;
 use crate::state::record::MembershipSeal;
-use quorate_base::settings::{ZooCfg, escape};
+use quorate_base::settings::{ZooCfg, canonical_key, escape};
 use quorate_base::{EnsembleConfig, ServerId, Zxid, properties, text};
 
 /// Base name of the dynamic files in `dataDir`.
@@ -370,7 +370,7 @@ fn edited(old: &str, dynamic: &Path, replaced: &[&str]) -> String {
     // Whole lines are removed, so that the comments and the order of the rest survive.
     let mut kept = vec![true; lines.len()];
     for property in properties::parse(old).unwrap_or_default() {
-        let key = property.key.as_str();
+        let key = canonical_key(&property.key);
         let is_dynamic =
             |dynamic: &&str| key == *dynamic || dynamic.ends_with('.') && key.starts_with(dynamic);
         let is_removed = DYNAMIC_KEYS.iter().any(is_dynamic) || replaced.contains(&key);

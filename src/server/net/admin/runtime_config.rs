@@ -247,6 +247,8 @@ fn has_moved(key: &str, written: &RawConfig, read: &RawConfig) -> bool {
         keys::PEER_TYPE,
         keys::CLIENT_PORT,
         keys::CLIENT_PORT_ADDRESS,
+        keys::SECURE_CLIENT_PORT,
+        keys::SECURE_CLIENT_PORT_ADDRESS,
     ];
     let is_of_membership = of_membership.iter().any(|known| known.matches(key));
     may_move && (key == keys::DYNAMIC_CONFIG_FILE.name || is_gone && is_of_membership)
