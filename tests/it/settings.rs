@@ -176,7 +176,8 @@ fn settings_change_atomically_and_show_effective_values() {
 
     let unknown = "foo=1: expected a key that exists; the line has no effect";
     let refused = "configuration reload rejected";
-    let mut server = Server::start(&dir, &config(""), &[unknown, refused, "key=\"tickTime\""]);
+    let mut server =
+        Server::start(&dir, &config(""), &[unknown, refused, "key=\"tickTime\"", "maxSessionTimeout=200: "]);
     assert_eq!(effective_value("maxSessionTimeout"), "60000");
 
     let reply = post(admin, "secret", r#"{"maxClientCnxns": 7, "tickTime": 5}"#);

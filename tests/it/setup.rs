@@ -12,6 +12,7 @@ mod install;
 mod released;
 mod repetitions;
 mod rotations;
+mod units;
 
 use std::collections::BTreeMap;
 use std::fs;

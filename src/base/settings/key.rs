@@ -19,6 +19,9 @@ pub struct Key {
     pub domain: Option<Domain>,
     /// The unit that messages name. Quorate's own keys have it in their names.
     pub unit: Option<&'static str>,
+    /// The least positive number that can be meant in the key's unit; 0 if any can. A server accepts less, as ZooKeeper
+    /// does, but warns.
+    pub plausible_min: u32,
     /// The value of a key that is not set, as a file would have it. Empty if there is none, or the reader computes it.
     pub default: &'static str,
     /// The text that the manual shows instead of `default`.
@@ -83,6 +86,18 @@ impl Key {
         self.unit.map_or_else(|| expected.to_owned(), |unit| format!("{expected}, in {unit}"))
     }
 
+    /// Returns whether a number may be meant in the key's unit. Zero and less have meanings of their own.
+    pub fn is_plausible(&self, number: i128) -> bool {
+        !(1..self.plausible_min.into()).contains(&number)
+    }
+
+    /// Returns what is expected instead of a value that seems to be meant in a larger unit; `None` for any other value.
+    pub fn implausibility(&self, value: &str) -> Option<String> {
+        let (number, unit) = (self.parser.number(value)?, self.unit?);
+        let expected = || format!("expected at least {}, since the unit is {unit}", self.plausible_min);
+        (!self.is_plausible(number)).then(expected)
+    }
+
     /// Returns whether the admin port can change the setting.
     pub fn is_live(&self) -> bool {
         matches!(self.reload, Reload::Live | Reload::LiveInPods)
@@ -96,6 +111,7 @@ impl Key {
             parser: JavaParser::Strict,
             domain: None,
             unit: None,
+            plausible_min: 0,
             default: "",
             default_note: None,
             reload: Reload::Restart,
@@ -121,6 +137,10 @@ impl Key {
 
     pub(super) const fn unit(self, unit: &'static str) -> Key {
         Key { unit: Some(unit), ..self }
+    }
+
+    pub(super) const fn plausible_from(self, plausible_min: u32) -> Key {
+        Key { plausible_min, ..self }
     }
 
     pub(super) const fn default(self, default: &'static str) -> Key {

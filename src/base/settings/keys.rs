@@ -2,6 +2,10 @@
 //!
 //! A row names only the columns of [`Key`] in which it differs from a plain key: one that is parsed strictly, has no
 //! default and no variable, and needs a restart. The comment of a row is its meaning in the manual.
+//!
+//! A key has a plausible minimum if a number that is meant in seconds or megabytes harms the service. Each is below the
+//! values of real configurations and test suites. There is no plausible maximum: ClickHouse's guide has `initLimit=30000`,
+//! and a widespread script for Kubernetes has `syncLimit=2000`.
 
 use super::Domain::{self, Count, Number, Share};
 use super::JavaParser::{Decimal, Flag, Int, Long, SecurityFlag};
@@ -40,7 +44,8 @@ table! {
         .in_confluent();
     ADMIN_FORCE_HTTPS = "admin.forceHttps".parser(SecurityFlag).default("false").reload(NewConnections)
         .loosens(&["false"]);
-    ADMIN_IDLE_TIMEOUT = "admin.idleTimeout".parser(Int).default("30000").unit("ms").in_confluent();
+    ADMIN_IDLE_TIMEOUT = "admin.idleTimeout".parser(Int).default("30000").unit("ms").in_confluent()
+        .plausible_from(100);
     ADMIN_NEED_CLIENT_AUTH = "admin.needClientAuth".parser(SecurityFlag).default("false")
         .reload(NewConnections).loosens(&["false"]);
     ADMIN_PORT_UNIFICATION = "admin.portUnification".default("false").reload(NewConnections)
@@ -74,7 +79,8 @@ table! {
     CLIENT_PORT_ADDRESS = "clientPortAddress".default_note("every address").in_confluent();
     CLIENT_PORT_LISTEN_BACKLOG = "clientPortListenBacklog".default("-1").accepts(Number(i32::MIN, i32::MAX));
     CLIENT_TCP_KEEP_ALIVE = "clientTcpKeepAlive".parser(Flag).default("false");
-    CNX_TIMEOUT = "cnxTimeout".default("5000").unit("ms").in_confluent().accepts(Number(1, DAY));
+    CNX_TIMEOUT = "cnxTimeout".default("5000").unit("ms").in_confluent().accepts(Number(1, DAY))
+        .plausible_from(10);
     COMMIT_LOG_COUNT = "commitLogCount".parser(Decimal).default("500");
     CONNECTION_THROTTLE_DECREASE_RATIO = "connection_throttle_decrease_ratio"
         .guide_name("connectionDecreaseRatio").default("0").reload(Live).accepts(Share);
@@ -127,7 +133,7 @@ table! {
         .variables(&[Value("ZOO_INIT_LIMIT")]).in_chart().in_confluent();
     JAAS_FILE = "java.security.auth.login.config".unprefixed();
     JUTE_MAXBUFFER = "jute.maxbuffer".parser(Int).default("1048575").unit("bytes").in_confluent()
-        .unprefixed();
+        .unprefixed().plausible_from(1000);
     JUTE_MAXBUFFER_EXTRASIZE = "jute.maxbuffer.extrasize".parser(Int).unit("bytes")
         .default_note("`jute.maxbuffer`").unprefixed();
     KERBEROS_REMOVE_HOST_FROM_PRINCIPAL = "kerberos.removeHostFromPrincipal".default("false")
@@ -135,7 +141,7 @@ table! {
     KERBEROS_REMOVE_REALM_FROM_PRINCIPAL = "kerberos.removeRealmFromPrincipal".default("false")
         .accepts(Domain::Switch);
     LARGE_REQUEST_MAX_BYTES = "largeRequestMaxBytes".parser(Int).default("104857600").unit("bytes")
-        .reload(Live);
+        .reload(Live).plausible_from(1000);
     LARGE_REQUEST_THRESHOLD = "largeRequestThreshold".parser(Int).default("-1").unit("bytes")
         .default_note("no request is large").reload(Live);
     LEADER_SERVES = "leaderServes".default("yes").in_confluent();
@@ -148,7 +154,7 @@ table! {
         .in_chart();
     MAX_SESSION_TIMEOUT = "maxSessionTimeout".default("-1").unit("ms").default_note("20 ticks")
         .reload(LiveInPods).variables(&[Value("ZOO_MAX_SESSION_TIMEOUT")]).in_chart().in_confluent()
-        .accepts(Number(-1, i32::MAX));
+        .accepts(Number(-1, i32::MAX)).plausible_from(1000);
     METRICS_CLASS_NAME = "metricsProvider.className";
     METRICS_HTTP_HOST = "metricsProvider.httpHost".default_note("every address");
     METRICS_HTTP_PORT = "metricsProvider.httpPort".default("7000")
@@ -156,13 +162,14 @@ table! {
     METRICS_HTTPS_PORT = "metricsProvider.httpsPort";
     METRICS_SSL_WANT_CLIENT_AUTH = "metricsProvider.ssl.want.client.auth".default("true");
     MIN_SESSION_TIMEOUT = "minSessionTimeout".default("-1").unit("ms").default_note("2 ticks")
-        .reload(LiveInPods).in_confluent().accepts(Number(-1, i32::MAX));
+        .reload(LiveInPods).in_confluent().accepts(Number(-1, i32::MAX)).plausible_from(100);
     MULTI_ADDRESS_ENABLED = "multiAddress.enabled".default_note("several addresses are accepted")
         .accepts(Domain::Switch);
     MULTI_READ_MAX_OPS = "multiRead.maxOps".parser(Int).default("0").default_note("no limit");
     MULTI_READ_MAX_RESPONSE_BYTES = "multiRead.maxResponseBytes".parser(Long).default("0").unit("bytes")
-        .default_note("no limit");
-    NIO_SESSIONLESS_CNXN_TIMEOUT = "nio.sessionlessCnxnTimeout".parser(Int).default("10000").unit("ms");
+        .default_note("no limit").plausible_from(1000);
+    NIO_SESSIONLESS_CNXN_TIMEOUT = "nio.sessionlessCnxnTimeout".parser(Int).default("10000").unit("ms")
+        .plausible_from(100);
     OBSERVER_MASTER_SIZE_LIMIT = "observerMaster.sizeLimit".parser(Int).default("33554432").unit("bytes");
     OBSERVER_MASTER_PORT = "observerMasterPort".default("0").default_note("none").accepts(Count(65_535));
     PEER_TYPE = "peerType".default_note("the role in `server.N`").variables(&[Value("ZOO_PEER_TYPE")]);
@@ -178,7 +185,7 @@ table! {
     QUORUM_AUTH_SERVER_REQUIRE_SASL = "quorum.auth.serverRequireSasl".default("false").loosens(&["false"])
         .accepts(Domain::Switch);
     QUORUM_CNXN_TIMEOUT_MS = "quorumCnxnTimeoutMs".parser(Int).default("-1").unit("ms")
-        .default_note("`syncLimit` ticks");
+        .default_note("`syncLimit` ticks").plausible_from(100);
     QUORUM_LISTEN_ON_ALL_IPS = "quorumListenOnAllIPs".default("false")
         .variables(&[Switch("ZOO_LISTEN_ALLIPS_ENABLED")]).in_confluent();
     READONLYMODE_ENABLED = "readonlymode.enabled".parser(Flag).default("false").unprefixed();
@@ -209,7 +216,8 @@ table! {
     SNAPSHOT_COMPRESSION_METHOD = "snapshot.compression.method";
     SNAPSHOT_TRUST_EMPTY = "snapshot.trust.empty".parser(Flag).default("false");
     SNAPSHOT_SIZE_FACTOR = "snapshotSizeFactor".parser(Decimal).default("0.33");
-    SNAP_SIZE_LIMIT_IN_KB = "snapSizeLimitInKb".parser(Long).default("4194304").unit("KiB").reload(Live);
+    SNAP_SIZE_LIMIT_IN_KB = "snapSizeLimitInKb".parser(Long).default("4194304").unit("KiB").reload(Live)
+        .plausible_from(16);
     SSL_AUTH_PROVIDER = "ssl.authProvider".default("x509").in_confluent();
     CERT_ID_SAN_GROUP_INDEX = "ssl.x509.clientCertIdSanExtractMatcherGroupIndex".default("0");
     CERT_ID_SAN_EXTRACT_REGEX = "ssl.x509.clientCertIdSanExtractRegex".default(".*");
@@ -228,7 +236,7 @@ table! {
     THROTTLED_OP_WAIT_TIME = "throttled_op_wait_time".guide_name("throttledOpWaitTime").parser(Int)
         .default("0").unit("ms").reload(Live);
     TICK_TIME = "tickTime".default("3000").unit("ms").variables(&[Value("ZOO_TICK_TIME")]).in_chart()
-        .in_confluent().accepts(Number(1, DAY));
+        .in_confluent().accepts(Number(1, DAY)).plausible_from(10);
     TXN_LOG_SIZE_LIMIT_IN_KB = "txnLogSizeLimitInKb".parser(Long).default("-1").unit("KiB")
         .default_note("no limit");
     VERSION = "version";

@@ -74,6 +74,11 @@ pub fn plain_name(name: &str) -> &str {
     all().find(|key| key.guide_name == Some(name)).map_or(name, |key| key.name)
 }
 
+/// Returns what is expected instead of a value that seems to be meant in a larger unit, such as `tickTime=2`.
+pub fn implausibility(name: &str, value: &str) -> Option<String> {
+    find(canonical_key(name))?.implausibility(value)
+}
+
 /// Returns whether a setting loosens security.
 pub fn loosens_security(name: &str, value: &str) -> bool {
     let loosens = |loose: &&str| *loose == "*" || loose.eq_ignore_ascii_case(value);

@@ -6,6 +6,7 @@ mod operator;
 mod ports;
 mod rewrite;
 mod security;
+mod units;
 mod values;
 
 use super::*;

@@ -161,11 +161,17 @@ impl ConfigValidator<'_> {
         self.warnings.push(format!("{place}: {key}={value} has no effect: {reason}"));
     }
 
-    /// Warns about settings without effect, and refuses unsupported settings that would be unsafe to ignore.
+    /// Warns about settings without effect or in a wrong unit, and refuses unsupported settings that would be unsafe to ignore.
     fn check_kinds(&mut self) {
         for setting in self.raw.settings() {
             match settings::support(&setting.key) {
-                None | Some(KeySupport::Used) => {}
+                None => {}
+                // A warning even in strict mode, since ZooKeeper uses such a value as it is.
+                Some(KeySupport::Used) => {
+                    if let Some(expected) = settings::implausibility(&setting.key, &setting.value) {
+                        self.warn(setting, &expected);
+                    }
+                }
                 Some(KeySupport::NoEffect { reason }) => self.warn_ignored(setting, reason),
                 Some(KeySupport::Unsupported) => {
                     if let Some(reason) = access::why_unsupported(setting) {

@@ -242,13 +242,18 @@ impl EnsembleFolders {
     }
 
     /// Warns of what `--check` would say about the settings, and fails if a start would. A doubt about the `given` ones
-    /// fails, too. Call this after the last change of the settings, and before the first change of a file.
+    /// fails, too, as does a wrong unit. Call this after the last change of the settings, and before the first change of a file.
     pub fn check_settings(&mut self, given: &[(String, String)]) -> anyhow::Result<()> {
         let (member, name) =
             (&self.roster.members[0], self.credentials.dir.join(CONFIG).display().to_string());
         let mut raw = RawConfig::parse(&name, &self.roster.config_of(member, &self.settings).to_string())?;
         given.iter().for_each(|(key, value)| raw.set_from_request(COMMAND_LINE, key, value));
         let warnings = check_text(&raw, member.id, None).context("nothing was changed")?;
+        for (key, value) in given {
+            if let Some(expected) = quorate_base::settings::implausibility(key, value.trim()) {
+                anyhow::bail!("nothing was changed: {key}={value}: {expected}");
+            }
+        }
 
         // The number of voters is no setting, and is even between two steps of each growth.
         for warning in warnings.iter().filter(|warning| !warning.contains("participants tolerate")) {

@@ -13,7 +13,8 @@ fn strict(text: &str) -> Vec<String> {
 /// Returns the only warning about a line, which in strict mode must be an error with the same text.
 fn warning(line: &str) -> String {
     let text = format!("dataDir=/d\n{line}\n");
-    let (_, warnings) = read(&text, &found(None)).expect(line);
+    let (_, mut warnings) = read(&text, &found(None)).expect(line);
+    warnings.retain(|warning| !warning.contains("since the unit is"));
     let [warning] = &warnings[..] else { panic!("{line}: {warnings:?}") };
     let about = format!("zoo.cfg:2: {line}: expected ");
     let (problem, outcome) = warning.split_once("; ").expect(warning);

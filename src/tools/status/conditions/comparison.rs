@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_api::condition::{CORRECT_ID, Condition, ConditionCode, ConditionLevel};
 use quorate_api::server_info::Role;
-use quorate_base::{DiskCondition, ServerId};
+use quorate_base::{DiskCondition, ServerId, settings};
 
 use super::{EnsembleCondition, logins, name};
 use crate::status::isolation::Isolation;
@@ -84,12 +84,18 @@ pub(super) fn differences(overview: &EnsembleOverview) -> Vec<EnsembleCondition>
     let keys = BTreeSet::from_iter(reports.flat_map(|report| report.shared_settings.keys()));
     let mut list = Vec::new();
     for key in keys {
-        for (row, own, usual) in deviations(overview, |row| row.report()?.shared_settings.get(key).copied()) {
+        let is_plausible = |value: u64| settings::find(key).is_none_or(|key| key.is_plausible(value.into()));
+        let value = |row: &Row| row.report()?.shared_settings.get(key).copied();
+        for (row, own, usual) in plausible_deviations(overview, value, is_plausible) {
             let cause = format!("{key} is {own} on {}, but {usual} on other members", name(row));
-            let remedy = format!(
-                "set {key}={usual} on {}, or its value on all others, and restart each member that you change",
-                name(row)
-            );
+            let change = match settings::implausibility(key, &usual.to_string()) {
+                Some(expected) => format!("correct {key} on all members ({expected})"),
+                None if is_plausible(own) => {
+                    format!("set {key}={usual} on {}, or its value on all others", name(row))
+                }
+                None => format!("set {key}={usual} on {}", name(row)),
+            };
+            let remedy = format!("{change}, and restart each member that you change");
             let condition = Condition::new(ConditionCode::SettingsDiffer, cause, remedy);
             list.push(EnsembleCondition::concluded(&[row], condition));
         }
@@ -109,10 +115,19 @@ pub(super) fn deviations<'a, T: Copy + Ord>(
     overview: &'a EnsembleOverview,
     value: impl Fn(&'a Row) -> Option<T>,
 ) -> Vec<(&'a Row, T, T)> {
+    plausible_deviations(overview, value, |_| true)
+}
+
+/// Like [`deviations`], but a plausible value goes before a more common one, since a rollout spreads a mistake.
+fn plausible_deviations<'a, T: Copy + Ord>(
+    overview: &'a EnsembleOverview,
+    value: impl Fn(&'a Row) -> Option<T>,
+    is_plausible: impl Fn(T) -> bool,
+) -> Vec<(&'a Row, T, T)> {
     let members = overview.rows.iter().filter(|row| row.id.is_some());
     let values = Vec::from_iter(members.filter_map(|row| Some((row, value(row)?))));
     let count = |wanted: T| values.iter().filter(|(_, own)| *own == wanted).count();
-    let usual = values.iter().map(|(_, own)| *own).max_by_key(|own| (count(*own), *own));
+    let usual = values.iter().map(|(_, own)| *own).max_by_key(|own| (is_plausible(*own), count(*own), *own));
     values.iter().filter_map(|(row, own)| Some((*row, *own, usual.filter(|usual| usual != own)?))).collect()
 }
 

@@ -272,12 +272,27 @@ fn expired_certificates_are_neither_a_lost_quorum_nor_wrong_flags() {
 #[test]
 fn differing_setting_is_named_with_its_values_and_the_odd_member() {
     let mut overview = current([Ok(1), Ok(1), Ok(1)]);
-    for (index, value) in [4, 1, 4].into_iter().enumerate() {
+    for (index, value) in [4096, 1024, 4096].into_iter().enumerate() {
         report(&mut overview, index).shared_settings.insert("jute.maxbuffer".to_owned(), value);
     }
     assert_eq!(codes(&overview), [(Code::SettingsDiffer, Some(2))]);
-    assert!(text(&overview).contains("jute.maxbuffer is 1 on server 2 at b:2181, but 4 on"));
-    assert!(step(&overview).starts_with("set jute.maxbuffer=4 on server 2"));
+    assert!(text(&overview).contains("jute.maxbuffer is 1024 on server 2 at b:2181, but 4096 on"));
+    assert!(step(&overview).starts_with("set jute.maxbuffer=4096 on server 2"));
+}
+
+#[test]
+fn implausible_setting_of_the_majority_is_not_advised() {
+    let with_ticks = |ticks: [u64; 3]| {
+        let mut overview = current([Ok(1), Ok(1), Ok(1)]);
+        for (index, tick) in ticks.into_iter().enumerate() {
+            report(&mut overview, index).shared_settings.insert("tickTime".to_owned(), tick);
+        }
+        overview
+    };
+    let overview = with_ticks([2, 2, 2000]);
+    assert_eq!(codes(&overview), [1, 2].map(|id| (Code::SettingsDiffer, Some(id))));
+    assert!(step(&overview).starts_with("set tickTime=2000 on server 1 at a:2181, and restart"));
+    assert!(step(&with_ticks([2, 2, 3])).starts_with("correct tickTime on all members"));
 }
 
 #[test]
