@@ -116,6 +116,8 @@ codes! {
     AuditQueueFull: Outage,
     /// The process has nearly reached its limit of open files.
     FewDescriptors: Warning,
+    /// A port cannot be opened, and the server keeps trying.
+    CannotListen: Warning,
     /// The process has ended several times without a stop signal.
     CrashLoop: Warning,
     SnapshotFails: Warning,

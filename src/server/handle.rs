@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_base::{Millis, Now};
+use quorate_base::{Address, Millis, Now};
 use quorate_core::replica::ServerContext;
 use quorate_core::tree::LostAclWarning;
 use quorate_core::tree::near_limits::NearLimit;
@@ -63,6 +63,17 @@ pub struct ServerHandle {
 /// The addresses on which the ports for clients and peers listen.
 pub type ListenAddresses = ActiveList<(PortKind, SocketAddr)>;
 
+/// The ports that the server keeps trying to open.
+pub type PendingPorts = ActiveList<PendingPort>;
+
+#[derive(Clone, Debug)]
+pub struct PendingPort {
+    pub kind: PortKind,
+    pub at: Address,
+    /// Why the first attempt has failed.
+    pub error: String,
+}
+
 /// The last results of the monitors.
 #[derive(Default)]
 pub struct Findings {
@@ -75,6 +86,7 @@ pub struct Findings {
     /// The oldest moment whose tree can be built; `None` if it is unknown.
     pub history_reach: Mutex<Option<Reach>>,
     pub listeners: Arc<ListenAddresses>,
+    pub pending_ports: Arc<PendingPorts>,
     /// Why the last reload of the configuration was rejected, without the values of settings.
     pub rejected_reload: Mutex<Option<String>>,
     /// The last connection that a limit has refused since the last sample of the conditions.

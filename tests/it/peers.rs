@@ -70,7 +70,7 @@ fn multi_address_members_use_the_reachable_addresses() {
     // Another program uses one of the ports at first.
     let taken = TcpListener::bind(("127.0.0.1", pair.peers[1].election)).unwrap();
     let mut one = spawn(&pair, 0, &[]);
-    let mut two = spawn(&pair, 1, &["cannot listen yet kind=election at=127.0.0.1:"]);
+    let mut two = spawn(&pair, 1, &["cannot listen yet kind=election at=127.0.0.1:", "code=CannotListen"]);
     [&mut one, &mut two].into_iter().for_each(Server::wait_until_serving);
     drop(taken);
     two.wait_for(&format!("listening kind=election at=127.0.0.1:{}", pair.peers[1].election));

@@ -10,9 +10,10 @@ use std::io::Write as _;
 use std::net::{TcpListener, TcpStream, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
 
-use crate::testkit::client::Client;
+use crate::testkit::client::{Client, http, query};
 use crate::testkit::files::{EnsembleFiles, Peer, server_lines};
 use crate::testkit::process::{Dir, Server, free_port, run_until_exit, run_with};
+use crate::testkit::wait::until;
 
 /// Starts a server that ends because its client port is in use. Returns its exit status and output.
 fn run_with_taken_port(dir: &Dir, arguments: &[&str]) -> (Option<i32>, String) {
@@ -248,11 +249,37 @@ fn admin_port_in_use_stops_only_a_standalone_server() {
     assert!(text.contains(&warning), "{text}");
 
     let member = format!("{config}standaloneEnabled=false\n");
-    let mut server = Server::start(&dir, &member, &["admin port unavailable; continuing without it"]);
+    let mut server =
+        Server::start(&dir, &member, &["admin port unavailable; continuing without it", "code=CannotListen"]);
     assert!(server.has_logged(&warning));
     let mut client = Client::connect(port);
     assert_eq!(client.create("/a", b""), 0);
     client.close();
+    assert!(server.stop().success());
+}
+
+#[test]
+fn member_opens_a_taken_admin_or_metrics_port_once_it_is_free() {
+    let (dir, [port, quorum, election, admin, metrics]) = (Dir::new(), std::array::from_fn(|_| free_port()));
+    let taken = [admin, metrics].map(|port| TcpListener::bind(("127.0.0.1", port)).unwrap());
+    dir.write("data/myid", "1\n");
+    let config = format!(
+        "dataDir={}\nclientPort={port}\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={admin}\n\
+         metricsProvider.className={}\nmetricsProvider.httpHost=127.0.0.1\nmetricsProvider.httpPort={metrics}\n\
+         initLimit=10\nsyncLimit=5\nstandaloneEnabled=false\nserver.1=127.0.0.1:{quorum}:{election}\n",
+        dir.data(),
+        quorate_base::settings::keys::PROMETHEUS_PROVIDER
+    );
+    let mut server = Server::start(&dir, &config, &["port unavailable", "code=CannotListen"]);
+
+    let ports = [("admin", admin, "GET /readyz"), ("metrics", metrics, "GET /metrics")];
+    for ((kind, at, request), other) in ports.into_iter().zip(taken) {
+        let is_reported = || query(port, "memb").contains(&format!("cannot listen yet on the {kind} port"));
+        assert!(is_reported(), "{kind}");
+        drop(other);
+        until("the condition ends", || !is_reported());
+        assert_eq!(http(at, request, "").0, 200, "{kind}");
+    }
     assert!(server.stop().success());
 }
 

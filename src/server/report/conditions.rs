@@ -8,6 +8,7 @@
 
 pub(crate) mod certificates;
 pub(crate) mod machine;
+mod ports;
 mod quorum;
 mod resources;
 pub mod tracker;
@@ -35,6 +36,7 @@ pub(crate) fn of_report(report: &StatusReport, clients: &ClientPort) -> Vec<Cond
     [
         quorum::conditions(report, clients),
         resources::conditions(report, server),
+        ports::conditions(&server.findings.pending_ports.values(), &report.replica.ensemble),
         certificates::conditions(&server.tls, (server.now)().wall_ms / 1000),
         crate::logs::conditions(),
     ]

@@ -4,7 +4,7 @@
 //! * the ports are bound before a file changes, and connections are accepted only once the data is loaded;
 //! * a name is listened on at every address that it has;
 //! * a port that moves is open at its new address before the old one is closed;
-//! * a port that cannot move is retried until it can, while the server continues.
+//! * a port that the server continues without is retried until it opens, and is a condition meanwhile.
 //!
 //! See also: the connections themselves (`net`).
 
@@ -26,7 +26,7 @@ use tracing::{info, warn};
 
 use crate::config::{Config, ListenAddress, MemberSettings, ServerMode};
 use crate::exit::{Failure, PortKind};
-use crate::handle::ListenAddresses;
+use crate::handle::{ListenAddresses, PendingPort, PendingPorts};
 use crate::net::client::accept::ClientListener;
 use crate::net::client::port::ClientPort;
 use crate::runtime::peer_transports::PeerTransports;
@@ -223,17 +223,14 @@ impl Listeners {
         let (options, handle) = (options(&self.config, kind), self.add(kind, at.clone()));
         let acceptors = self.acceptors.clone();
         self.tasks.spawn(async move {
-            // Only the first failure is logged.
-            let mut is_logged = false;
-            let listeners = loop {
-                match listen(&at, options).await {
-                    Ok(listeners) => break listeners,
-                    Err(error) if !is_logged => warn!(%kind, %at, %error, "cannot listen yet"),
-                    Err(_) => {}
-                }
-                is_logged = true;
-                if handle.stop.run_until_cancelled(sleep(RETRY_INTERVAL)).await.is_none() {
-                    return;
+            let listeners = match listen(&at, options).await {
+                Ok(listeners) => listeners,
+                Err(error) => {
+                    warn!(%kind, %at, %error, "cannot listen yet");
+                    let pending = &acceptors.clients.server.findings.pending_ports;
+                    let port = PendingPort { kind, at, error: error.to_string() };
+                    let Some(listeners) = retry(port, options, pending, &handle.stop).await else { return };
+                    listeners
                 }
             };
 
@@ -371,6 +368,36 @@ pub async fn open(kind: PortKind, listen: &ListenAddress) -> Result<Vec<TcpListe
     let listeners = listeners.map_err(|source| Failure::Port { kind, at: at.clone(), source })?;
     info!(%kind, at = %bound(&listeners), "listening");
     Ok(listeners)
+}
+
+/// Opens a port for which [`open`] has failed, as soon as that is possible. Returns `None` after `stop`.
+pub async fn open_later(
+    port: PendingPort,
+    pending: &PendingPorts,
+    stop: &CancellationToken,
+) -> Option<Vec<TcpListener>> {
+    let kind = port.kind;
+    let listeners = retry(port, ListenOptions::default(), pending, stop).await?;
+    info!(%kind, at = %bound(&listeners), "listening");
+    Some(listeners)
+}
+
+/// Tries to listen until it succeeds, and lists the port in `pending` meanwhile. Returns `None` after `stop`.
+async fn retry(
+    port: PendingPort,
+    options: ListenOptions,
+    pending: &PendingPorts,
+    stop: &CancellationToken,
+) -> Option<Vec<TcpListener>> {
+    let (at, ended) = (port.at.clone(), stop.child_token());
+    pending.push(port, &ended);
+    let _unlist = ended.drop_guard();
+    loop {
+        stop.run_until_cancelled(sleep(RETRY_INTERVAL)).await?;
+        if let Ok(listeners) = listen(&at, options).await {
+            return Some(listeners);
+        }
+    }
 }
 
 /// Binds the addresses of a host name, and listens on them.

@@ -18,9 +18,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, info, warn};
 
-use crate::config::{ListenAddress, ServerMode};
+use crate::config::ServerMode;
 use crate::exit::{Failure, PortKind};
-use crate::handle::{Findings, ListenAddresses, ServerHandle, TRACE_MASK};
+use crate::handle::{Findings, ListenAddresses, PendingPort, PendingPorts, ServerHandle, TRACE_MASK};
 use crate::limits::backpressure::Backpressure;
 use crate::limits::token_bucket::SessionRequest;
 use crate::monitors::room_monitor;
@@ -102,6 +102,7 @@ pub fn serve(args: &ServerArgs, loaded: LoadedConfig, host: Host) -> Result<(), 
         tls,
         resolver: Resolver::default(),
         addresses: Arc::default(),
+        pending_ports: Arc::default(),
         authenticator,
         proxy: None,
         attempts: None,
@@ -134,6 +135,7 @@ struct Startup {
     tls: ServerTls,
     resolver: Resolver,
     addresses: Arc<ListenAddresses>,
+    pending_ports: Arc<PendingPorts>,
     /// SASL for clients; `None` if it is not configured.
     authenticator: Option<Authenticator>,
     /// The proxy on the client port of a guest; `None` for other servers.
@@ -421,7 +423,11 @@ impl Startup {
             loop_handle,
             resolver: self.resolver.clone(),
             stats,
-            findings: Findings { listeners: Arc::clone(&self.addresses), ..Findings::default() },
+            findings: Findings {
+                listeners: Arc::clone(&self.addresses),
+                pending_ports: Arc::clone(&self.pending_ports),
+                ..Findings::default()
+            },
             tls: self.tls.clone(),
             four_letter: FourLetterConfig::new(config),
             slow_sync,
@@ -461,27 +467,36 @@ impl Startup {
             tasks: self.tasks.clone(),
         };
 
-        let open = async |kind, port, listen: &ListenAddress| {
-            for listener in listeners::open(kind, listen).await? {
-                admin::listen(context.clone(), port, listener);
-            }
-            Ok::<(), Failure>(())
-        };
+        let ports = [
+            (PortKind::Admin, HttpPort::Admin, config.admin.as_ref().map(|admin| &admin.listen)),
+            (PortKind::Metrics, HttpPort::Metrics, config.metrics.as_ref()),
+            (PortKind::SecureMetrics, HttpPort::SecureMetrics, config.security.secure_metrics.as_ref()),
+        ];
+        for (kind, port, listen) in ports {
+            let Some(listen) = listen else { continue };
+            let context = context.clone();
+            let accept = move |listener| admin::listen(context.clone(), port, listener);
+            let failure = match listeners::open(kind, listen).await {
+                Ok(listeners) => {
+                    listeners.into_iter().for_each(accept);
+                    continue;
+                }
+                Err(failure) => failure,
+            };
 
-        if let Some(at) = &config.admin
-            && let Err(failure) = open(PortKind::Admin, HttpPort::Admin, &at.listen).await
-        {
-            // Not fatal for a member, as in ZooKeeper: members on one machine often have the same admin port.
-            let ServerMode::Ensemble(mode) = &config.mode else { return Err(failure) };
+            // Not fatal for a member: its ensemble needs its vote, and members on one machine often share these ports.
+            let (ServerMode::Ensemble(mode), Failure::Port { at, source, .. }) = (&config.mode, &failure)
+            else {
+                return Err(failure);
+            };
+            let port = PendingPort { kind, at: at.clone(), error: source.to_string() };
             let failure = failure.with_setting(&self.loaded.raw, mode.id);
-            warn!(%failure, "admin port unavailable; continuing without it");
-        }
+            warn!(%failure, "{kind} port unavailable; continuing without it, and retrying every second");
 
-        if let Some(listen) = &config.metrics {
-            open(PortKind::Metrics, HttpPort::Metrics, listen).await?;
-        }
-        if let Some(listen) = &config.security.secure_metrics {
-            open(PortKind::SecureMetrics, HttpPort::SecureMetrics, listen).await?;
+            let (pending, stop) = (Arc::clone(&self.pending_ports), self.shutdown.clone());
+            self.tasks.spawn(async move {
+                listeners::open_later(port, &pending, &stop).await.into_iter().flatten().for_each(accept);
+            });
         }
         Ok(())
     }

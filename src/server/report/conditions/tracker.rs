@@ -126,7 +126,8 @@ fn key_of(condition: &Condition) -> Key {
 /// Returns how long a condition may last in a healthy ensemble.
 fn delay(code: &ConditionCode) -> Millis {
     use ConditionCode as Code;
-    const SETTLING: [Code; 8] = [
+    const SETTLING: [Code; 9] = [
+        Code::CannotListen,
         Code::NoQuorum,
         Code::NoLeader,
         Code::LeaseLapsed,

@@ -63,7 +63,8 @@ fn of_server(overview: &EnsembleOverview, reported: &Reported<'_>, row: &Row) ->
 
     if row.lacks_report() && row.id.is_some() {
         let cause = format!("{} serves, but its conditions are unknown without its admin port", name(row));
-        let remedy = "open the admin port to this machine, or name it with --admin";
+        let remedy = "open the admin port to this machine, or name it with --admin. If it is open, see the server's log: \
+                      another process may have that port";
         let level =
             if overview.is_only_report_missing(row) { ConditionLevel::Warning } else { ConditionLevel::Note };
         let condition = Condition::new(NotReachableFromHere, cause, remedy).with_level(level);
