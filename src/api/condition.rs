@@ -108,6 +108,8 @@ codes! {
 
     // Causes on one machine.
     CertificateExpired: Outage,
+    /// The certificate in use begins in the future, by the clock of its server or of the tool.
+    CertificateNotYetValid: Outage,
     /// The event loop does not reply.
     ServerHangs: Warning,
     /// A write to the disk does not return.
@@ -191,6 +193,8 @@ codes! {
     ReloadRejected: Warning,
     /// Newer certificate files cannot be used.
     CertificateRefused: Warning,
+    /// A newer certificate is not yet valid, so the server keeps the old one.
+    CertificatePending: Warning,
     CertificateExpires: Warning,
     UnknownTlsKey: Warning,
     MemoryNearlyFull: Warning,

@@ -104,6 +104,8 @@ pub struct TlsFailure {
 pub enum TlsCause {
     /// The server's certificate has expired.
     Expired,
+    /// The server's certificate is not yet valid by this machine's clock.
+    NotYetValid,
     /// The server has closed the connection without a word.
     Closed,
     /// One side does not accept the other's certificate or protocol.

@@ -16,8 +16,10 @@ use rcgen::{
 
 use crate::certificate::GUEST;
 
-/// How far the validity of new certificates begins in the past, since clocks differ.
+/// The least time by which a validity begins in the past, since clocks differ.
 const CLOCK_SKEW: Duration = Duration::from_secs(300);
+/// The same for certificates that last ten days or more. A day covers a clock that is set to any wrong time zone.
+pub(crate) const BACKDATING_MAX: Duration = Duration::from_hours(24);
 
 pub struct CertificateAuthority {
     /// As PEM text.
@@ -129,7 +131,11 @@ fn params(name: &str, hosts: &[&str], until: SystemTime) -> Result<CertificatePa
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    (params.not_before, params.not_after) = ((SystemTime::now() - CLOCK_SKEW).into(), until.into());
+
+    // Expiry is announced in the last part of the validity, so a short one must not lie mostly in the past.
+    let now = SystemTime::now();
+    let backdating = (until.duration_since(now).unwrap_or_default() / 10).clamp(CLOCK_SKEW, BACKDATING_MAX);
+    (params.not_before, params.not_after) = ((now - backdating).into(), until.into());
     Ok(params)
 }
 

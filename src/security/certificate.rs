@@ -20,6 +20,7 @@ use x509_parser::prelude::{
     X509Name,
 };
 
+use crate::authority::BACKDATING_MAX;
 use crate::hex;
 
 /// Attributes that RFC 2253 gives a keyword; others are written as numbers.
@@ -98,7 +99,7 @@ pub fn validity(certificate: &CertificateDer<'_>) -> Result<RangeInclusive<i64>,
 }
 
 /// Returns whether `new` is a later certificate than `old`, for the same subject and from the same authority. A later one
-/// neither begins nor ends earlier, since an issuer may back-date the beginning, or shorten the lifetime.
+/// is neither issued earlier nor ends earlier, since an issuer may shorten the lifetime.
 pub fn is_renewal_of(new: &CertificateDer<'_>, old: &CertificateDer<'_>) -> bool {
     let (Ok(new), Ok(old)) = (parse(new), parse(old)) else { return false };
     let identity = |it: &X509Certificate<'_>| {
@@ -111,17 +112,18 @@ pub fn is_renewal_of(new: &CertificateDer<'_>, old: &CertificateDer<'_>) -> bool
     let [(new_start, new_end), (old_start, old_end)] =
         [&new, &old].map(|it| (it.validity().not_before.timestamp(), it.validity().not_after.timestamp()));
 
-    // Dates have whole seconds. `issue_key_store` puts the nanoseconds into the serial number; a random one is no time.
+    // Dates have whole seconds, and releases backdate by different times. `issue_key_store` puts the nanoseconds into the
+    // serial number; a random one is no time.
     let issue_time = |it: &X509Certificate<'_>| {
         let nanos = i64::try_from(&it.serial).ok()?;
-        ((nanos / 1_000_000_000).abs_diff(new_start) < 3600).then_some(nanos)
+        let backdating = (nanos / 1_000_000_000).abs_diff(it.validity().not_before.timestamp());
+        (backdating <= 2 * BACKDATING_MAX.as_secs()).then_some(nanos)
     };
-    let is_later = if (new_start, new_end) == (old_start, old_end) {
-        issue_time(&new).zip(issue_time(&old)).is_some_and(|(new, old)| new > old)
-    } else {
-        new_start >= old_start && new_end >= old_end
+    let is_later = match issue_time(&new).zip(issue_time(&old)) {
+        Some((new_time, old_time)) => new_time > old_time,
+        None => new_start >= old_start && (new_start, new_end) != (old_start, old_end),
     };
-    is_later && identity(&new) == identity(&old)
+    is_later && new_end >= old_end && identity(&new) == identity(&old)
 }
 
 /// Returns the time in which a revocation list is valid, in seconds since 1970, or `None` if it cannot be parsed or has

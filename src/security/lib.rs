@@ -20,6 +20,7 @@ pub mod local_token;
 pub mod sasl;
 mod settings;
 mod short_key;
+mod store_choice;
 mod tls;
 mod tls_configs;
 pub mod trust_store;
@@ -32,6 +33,7 @@ pub use key_store::{StoreError, StoreFormat, StoreSettings};
 pub use settings::{
     ClientAuth, HostnameVerification, Protocol, Revocation, Secret, TlsSettings, cipher_suites,
 };
+pub use store_choice::successor_path;
 pub use tls::{
     FileVersion, HandshakeError, HandshakeFault, ReloadResult, TlsContext, TlsError, TlsStream, file_version,
     peer_certificate, queue_record,

@@ -4,7 +4,7 @@
 //! * new stores take effect only if all of them are valid; until then the old ones stay in use;
 //! * invalid files are reported only at the second check, since they may be in the middle of being replaced.
 //!
-//! See also: timeouts and log lines (`net`).
+//! See also: certificates that are not yet valid (`store_choice`), timeouts and log lines (`net`).
 
 use std::io::{self, Write as _};
 use std::net::Ipv4Addr;
@@ -25,6 +25,7 @@ use crate::authority::IssuedCertificate;
 use crate::certificate::{Host, matches_any_host};
 use crate::key_store::{KeyPair, StoreContent, StoreError, StoreKind, StoreSettings, TrustedCertificates};
 use crate::settings::{ClientAuth, HostnameVerification, Revocation, TlsSettings};
+use crate::store_choice::{StoreChoice, now_seconds, successor_store};
 use crate::tls_configs::TlsConfigs;
 
 pub type TlsStream = tokio_rustls::TlsStream<TcpStream>;
@@ -46,6 +47,7 @@ pub enum TlsError {
 pub struct HandshakeError {
     fault: HandshakeFault,
     is_peer_expired: bool,
+    is_peer_not_yet_valid: bool,
     is_closed: bool,
     reason: String,
 }
@@ -63,7 +65,7 @@ pub enum HandshakeFault {
 /// The outcome of a check for changed stores.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReloadResult {
-    /// The files have not changed, or are invalid for the first time.
+    /// The files have not changed, are invalid for the first time, or have a certificate that is not yet valid.
     Unchanged,
     /// New connections use the new stores.
     Reloaded,
@@ -78,13 +80,19 @@ pub struct TlsContext {
 }
 
 struct State {
-    contexts: Arc<TlsConfigs>,
+    choice: StoreChoice,
     /// The files at the last attempt to read them.
     files: Vec<(PathBuf, Option<FileVersion>)>,
-    /// Why that attempt failed. Then `contexts` are from an earlier one.
+    /// Why that attempt failed. Then `choice` is from an earlier one.
     problem: Option<TlsError>,
     /// Whether the problem was reported, which happens when it is found for the second time.
     is_reported: bool,
+}
+
+impl State {
+    fn new(choice: StoreChoice, files: Vec<(PathBuf, Option<FileVersion>)>) -> State {
+        State { choice, files, problem: None, is_reported: false }
+    }
 }
 
 /// Device, inode, size and modification time of a file. They show whether it was replaced or changed.
@@ -102,8 +110,7 @@ impl TlsContext {
     pub fn load(settings: TlsSettings) -> Result<TlsContext, TlsError> {
         // The versions are read before the files, so that a change in between is found by the next check.
         let files = versions(&settings);
-        let contexts = Arc::new(TlsConfigs::load(&settings)?);
-        let state = RwLock::new(State { contexts, files, problem: None, is_reported: false });
+        let state = RwLock::new(State::new(StoreChoice::read(&settings, now_seconds())?, files));
         Ok(TlsContext { settings, state })
     }
 
@@ -115,9 +122,8 @@ impl TlsContext {
         let trusted = TrustedCertificates::from_content(of(trusted)?);
         let (own, trusted) = (own.map_err(TlsError::Unusable)?, trusted.map_err(TlsError::Unusable)?);
         let settings = TlsSettings::default();
-        let contexts = Arc::new(TlsConfigs::new(&settings, Some(own), Some(trusted))?);
-        let state = RwLock::new(State { contexts, files: Vec::new(), problem: None, is_reported: false });
-        Ok(TlsContext { settings, state })
+        let configs = TlsConfigs::new(&settings, Some(own), Some(trusted))?;
+        Ok(TlsContext::fixed(settings, configs))
     }
 
     /// Creates a context from PEM text, for a server whose clients have no certificates.
@@ -126,9 +132,8 @@ impl TlsContext {
             StoreContent::of_pem(&format!("{}\n{}", own.certificate, own.key)).map_err(TlsError::Unusable)?;
         let own = KeyPair::from_content(content).map_err(TlsError::Unusable)?;
         let settings = TlsSettings { client_auth: ClientAuth::None, ..TlsSettings::default() };
-        let contexts = Arc::new(TlsConfigs::new(&settings, Some(own), None)?);
-        let state = RwLock::new(State { contexts, files: Vec::new(), problem: None, is_reported: false });
-        Ok(TlsContext { settings, state })
+        let configs = TlsConfigs::new(&settings, Some(own), None)?;
+        Ok(TlsContext::fixed(settings, configs))
     }
 
     /// Creates a context for clients without a certificate, which trust these authorities.
@@ -138,9 +143,8 @@ impl TlsContext {
         }
         let trusted = TrustedCertificates { certificates, revoked: Vec::new() };
         let settings = TlsSettings::default();
-        let contexts = Arc::new(TlsConfigs::new(&settings, None, Some(trusted))?);
-        let state = RwLock::new(State { contexts, files: Vec::new(), problem: None, is_reported: false });
-        Ok(TlsContext { settings, state })
+        let configs = TlsConfigs::new(&settings, None, Some(trusted))?;
+        Ok(TlsContext::fixed(settings, configs))
     }
 
     /// Creates a context for connections to this server's own port, which has the settings `port`. It trusts the port's
@@ -150,6 +154,9 @@ impl TlsContext {
         let mut certificates = trusted.map(|trusted| trusted.certificates).unwrap_or_default();
         if let Some(store) = &port.key_store {
             certificates.extend(store.key_pair()?.chain);
+        }
+        if let Some(Ok(successor)) = successor_store(port).map(|store| store.key_pair()) {
+            certificates.extend(successor.chain);
         }
 
         // A certificate for servers only would be rejected, so none is shown without need.
@@ -165,42 +172,66 @@ impl TlsContext {
             ..port.clone()
         };
         let trusted = TrustedCertificates { certificates, revoked: Vec::new() };
-        let contexts = Arc::new(TlsConfigs::new(&settings, shown, Some(trusted))?);
-        let state = RwLock::new(State { contexts, files: Vec::new(), problem: None, is_reported: false });
-        Ok(TlsContext { settings, state })
+        let configs = TlsConfigs::new(&settings, shown, Some(trusted))?;
+        Ok(TlsContext::fixed(settings, configs))
     }
 
     pub fn settings(&self) -> &TlsSettings {
         &self.settings
     }
 
-    /// Reloads the stores if their files have changed. Handshakes go on with the old ones while the files are read.
+    /// Reloads the stores if their files have changed, or a pending certificate has become valid. Handshakes go on with
+    /// the old ones while the files are read.
     pub fn reload_if_changed(&self) -> ReloadResult {
+        self.reload_at(now_seconds())
+    }
+
+    /// Prepares this new context to replace `previous`, whose certificate it keeps while its own is not yet valid. Fails if
+    /// a valid certificate would be lost: the new one has expired, or the old stores do not fit the new settings.
+    pub fn succeed(&self, previous: &TlsContext) -> Result<(), TlsError> {
+        let (in_use, now) = (previous.contexts(), now_seconds());
+        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        if self.settings != previous.settings && state.choice.would_displace(&in_use, now) {
+            return Err(state.choice.refusal(&self.settings, now));
+        }
+        state.choice = state.choice.clone().replacing(&in_use, &self.settings, now)?;
+        Ok(())
+    }
+
+    /// Returns when a certificate on disk becomes valid, and replaces the one in use, in seconds since 1970.
+    pub fn pending_until(&self) -> Option<i64> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner).choice.pending_until
+    }
+
+    fn reload_at(&self, now: i64) -> ReloadResult {
+        let is_due = self.pending_until().is_some_and(|start| start <= now);
+
         // Unchanged files are read again only to confirm a problem that has not been reported yet.
         let files = versions(&self.settings);
         let is_same = {
             let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
             let is_same = state.files == files;
-            if is_same && (state.problem.is_none() || state.is_reported) {
+            if is_same && !is_due && (state.problem.is_none() || state.is_reported) {
                 return ReloadResult::Unchanged;
             }
             is_same
         };
 
         // The files are read without the lock, which every handshake needs.
-        let loaded = TlsConfigs::load(&self.settings);
+        let loaded = StoreChoice::read(&self.settings, now);
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
 
-        match loaded {
-            Ok(contexts) => {
-                *state = State { contexts: Arc::new(contexts), files, problem: None, is_reported: false };
-                ReloadResult::Reloaded
+        match loaded.and_then(|choice| choice.replacing(&state.choice.configs, &self.settings, now)) {
+            Ok(choice) => {
+                let is_kept = Arc::ptr_eq(&choice.configs, &state.choice.configs);
+                *state = State::new(choice, files);
+                if is_kept { ReloadResult::Unchanged } else { ReloadResult::Reloaded }
             }
             Err(problem) => {
                 // The first failure may come from a half-replaced pair of files. Only the same files failing twice are
                 // reported.
                 (state.files, state.is_reported) = (files, is_same);
-                state.problem = Some(problem.clone());
+                (state.problem, state.choice.pending_until) = (Some(problem.clone()), None);
                 if is_same { ReloadResult::Rejected(problem) } else { ReloadResult::Unchanged }
             }
         }
@@ -209,7 +240,7 @@ impl TlsContext {
     /// Returns why the stores on disk are not in use, or `None` if they are in use.
     pub fn problem(&self) -> Option<TlsError> {
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
-        state.problem.clone().filter(|_| state.is_reported)
+        if state.is_reported { state.problem.clone() } else { state.choice.successor_problem.clone() }
     }
 
     /// Returns when the own certificate expires, in seconds since 1970, or `None` without one.
@@ -315,8 +346,13 @@ impl TlsContext {
         Ok(stream)
     }
 
+    /// Creates a context that has no files to reload.
+    fn fixed(settings: TlsSettings, configs: TlsConfigs) -> TlsContext {
+        TlsContext { settings, state: RwLock::new(State::new(StoreChoice::new(configs), Vec::new())) }
+    }
+
     fn contexts(&self) -> Arc<TlsConfigs> {
-        Arc::clone(&self.state.read().unwrap_or_else(PoisonError::into_inner).contexts)
+        Arc::clone(&self.state.read().unwrap_or_else(PoisonError::into_inner).choice.configs)
     }
 }
 
@@ -355,7 +391,8 @@ fn versions(settings: &TlsSettings) -> Vec<(PathBuf, Option<FileVersion>)> {
         .iter()
         .chain(&settings.server_trust_store)
         .flat_map(|store| store.files(StoreKind::Trust));
-    key.chain(trust).map(|path| (path.clone(), file_version(&path))).collect()
+    let successor = successor_store(settings).map(|store| store.path);
+    key.chain(successor).chain(trust).map(|path| (path.clone(), file_version(&path))).collect()
 }
 
 impl HandshakeError {
@@ -368,6 +405,11 @@ impl HandshakeError {
         self.is_peer_expired
     }
 
+    /// Returns whether the certificate of the peer is not yet valid by this machine's clock.
+    pub fn is_peer_not_yet_valid(&self) -> bool {
+        self.is_peer_not_yet_valid
+    }
+
     /// Returns whether the peer has closed the connection without an alert.
     pub fn is_closed(&self) -> bool {
         self.is_closed
@@ -375,7 +417,13 @@ impl HandshakeError {
 
     fn new(reason: impl Into<String>) -> HandshakeError {
         let reason = reason.into();
-        HandshakeError { fault: HandshakeFault::Other, is_peer_expired: false, is_closed: false, reason }
+        HandshakeError {
+            fault: HandshakeFault::Other,
+            is_peer_expired: false,
+            is_peer_not_yet_valid: false,
+            is_closed: false,
+            reason,
+        }
     }
 }
 
@@ -395,11 +443,23 @@ impl From<io::Error> for HandshakeError {
                 CertificateError::Expired | CertificateError::ExpiredContext { .. }
             ))
         );
+        let is_peer_not_yet_valid = matches!(
+            tls,
+            Some(rustls::Error::InvalidCertificate(
+                CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. }
+            ))
+        );
         let is_closed = matches!(
             error.kind(),
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
         );
-        HandshakeError { fault: tls.map_or(HandshakeFault::Other, fault), is_peer_expired, is_closed, reason }
+        HandshakeError {
+            fault: tls.map_or(HandshakeFault::Other, fault),
+            is_peer_expired,
+            is_peer_not_yet_valid,
+            is_closed,
+            reason,
+        }
     }
 }
 
@@ -431,7 +491,7 @@ fn reason(error: &rustls::Error) -> String {
             let why = match why {
                 Certificate::Expired | Certificate::ExpiredContext { .. } => "has expired".to_owned(),
                 Certificate::NotValidYet | Certificate::NotValidYetContext { .. } => {
-                    "is not valid yet".to_owned()
+                    "is not yet valid: this machine's clock is slow, or that of its issuer was fast".to_owned()
                 }
                 Certificate::UnknownIssuer => {
                     "is not in the trust store, and neither is any of its issuers".to_owned()
@@ -461,7 +521,10 @@ fn reason(error: &rustls::Error) -> String {
                  name or address in it"
                     .to_owned()
             }
-            AlertDescription::CertificateExpired => "the local certificate has expired".to_owned(),
+            // TLS has one alert for both ends of the validity.
+            AlertDescription::CertificateExpired => {
+                "the local certificate has expired, or is not yet valid by the peer's clock".to_owned()
+            }
             other => format!("the peer refused the connection ({other:?})"),
         },
         other => other.to_string(),
@@ -470,3 +533,5 @@ fn reason(error: &rustls::Error) -> String {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod validity_tests;

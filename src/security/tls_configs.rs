@@ -36,7 +36,7 @@ pub(crate) struct TlsConfigs {
     pub(crate) client_verifier: Option<Arc<TrustVerifier>>,
     /// The verifier of `connector`.
     pub(crate) server_verifier: Option<Arc<TrustVerifier>>,
-    /// The own certificate that expires first; `None` without one.
+    /// The own certificate that expires first, with the time in which all are valid; `None` without one.
     pub(crate) own: Option<OwnCertificate>,
     /// Fingerprints of the certificates that are trusted for incoming connections.
     pub(crate) trusted: Vec<String>,
@@ -64,15 +64,30 @@ impl TlsConfigs {
 
         // Warnings must come in time for the direction that fails first.
         let lists = incoming.revocation.into_iter().chain(outgoing.revocation);
+        let own = incoming.own.into_iter().chain(outgoing.own).reduce(|one, other| {
+            let start = *one.validity.start().max(other.validity.start());
+            let first = std::cmp::min_by_key(one, other, |own| *own.validity.end());
+            OwnCertificate { validity: start..=*first.validity.end(), ..first }
+        });
         Ok(TlsConfigs {
             acceptor: incoming.acceptor,
             connector: outgoing.connector,
             client_verifier: incoming.client_verifier,
             server_verifier: outgoing.server_verifier,
-            own: incoming.own.into_iter().chain(outgoing.own).min_by_key(|own| *own.validity.end()),
+            own,
             trusted: incoming.trusted,
             revocation: lists.min_by_key(|validity| *validity.end()),
         })
+    }
+
+    /// Returns whether there is an own certificate that is valid at `now`, in seconds since 1970.
+    pub(crate) fn is_valid_at(&self, now: i64) -> bool {
+        self.own.as_ref().is_some_and(|own| own.validity.contains(&now))
+    }
+
+    /// Returns when the own certificate becomes valid, if that is after `now`.
+    pub(crate) fn start_after(&self, now: i64) -> Option<i64> {
+        self.own.as_ref().map(|own| *own.validity.start()).filter(|start| *start > now)
     }
 
     /// Builds both directions from `key_store` and `trust_store`.

@@ -7,6 +7,7 @@
 //!
 //! See also: machines with users and a service (`tests/system/manual`).
 
+mod certificates;
 mod deploy_script;
 mod install;
 mod released;

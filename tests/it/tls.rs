@@ -10,6 +10,7 @@ mod digest_logins;
 mod membership;
 mod quorum_passwords;
 mod tools;
+mod validity;
 
 use std::io::{Read as _, Write as _};
 

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use quorate_security::authority::{CertificateAuthority, CertificateRequest};
+use quorate_security::authority::{CertificateAuthority, CertificateRequest, IssuedCertificate};
 use quorate_security::certificate::Host;
 use quorate_security::{HostnameVerification, StoreSettings, TlsContext, TlsSettings};
 use tokio::net::{TcpListener, TcpStream};
@@ -19,6 +19,19 @@ use super::process::Dir;
 /// Returns the time `seconds` from now.
 pub fn within(seconds: u64) -> SystemTime {
     SystemTime::now() + Duration::from_secs(seconds)
+}
+
+/// Returns a key store for the host `name` that begins at `from`, as an authority with a wrong clock issues it.
+pub fn issue_from(authority: &IssuedCertificate, name: &str, from: SystemTime, until: SystemTime) -> String {
+    let key = rcgen::KeyPair::from_pem(&authority.key).unwrap();
+    let issuer = rcgen::Issuer::from_ca_cert_pem(&authority.certificate, key).unwrap();
+    let mut params =
+        rcgen::CertificateParams::new([name, "localhost", "127.0.0.1"].map(str::to_owned)).unwrap();
+    params.distinguished_name.push(rcgen::DnType::CommonName, name);
+    (params.not_before, params.not_after) = (from.into(), until.into());
+    params.use_authority_key_identifier_extension = true;
+    let key = rcgen::KeyPair::generate().unwrap();
+    key.serialize_pem() + &params.signed_by(&key, &issuer).unwrap().pem()
 }
 
 /// An authority whose certificates are files in a directory.
@@ -54,6 +67,13 @@ impl TestCertificates {
         let path = self.dir.join(format!("{name}.pem"));
         std::fs::write(&path, issued.key + &issued.certificate).unwrap();
         path.display().to_string()
+    }
+
+    /// Replaces `file` at once by a key store of `server` that begins at `from`, and lasts for ten days from now.
+    pub fn issue_early(&self, file: &str, from: SystemTime) {
+        let text = issue_from(&self.authority.to_pem(), "server", from, within(10 * 86_400));
+        std::fs::write(self.dir.join("issued"), text).unwrap();
+        std::fs::rename(self.dir.join("issued"), self.dir.join(file)).unwrap();
     }
 
     pub fn store(&self, name: &str) -> StoreSettings {

@@ -131,6 +131,11 @@ fn remedy(view: &EnsembleView<'_>, pod: &PodSummary, code: &Code) -> Option<Stri
     let remedies: &[(&[Code], &str)] = &[
         (&[Code::PeerUnreachable, Code::QuorumPortClosed], &open_ports),
         (&[Code::CertificateExpired, Code::CertificateExpires, Code::CertificateRefused], &certificate),
+        (
+            &[Code::CertificateNotYetValid, Code::CertificatePending],
+            "compare the clocks of the pod's node and of the certificate's issuer. If the issuer's was fast, correct it, \
+             and have the certificate issued again",
+        ),
         (&[Code::CrashLoop], &log),
         (&[Code::LineageRefused, Code::StandaloneMember, Code::TwoLineages, Code::WrongServerId], &compare),
         (&[Code::ServerHangs, Code::DiskStalled, Code::SnapshotFails], "check the pod's volume and its node"),

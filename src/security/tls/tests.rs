@@ -14,24 +14,24 @@ use crate::settings::{Protocol, Revocation};
 use crate::trust_verifier::TrustVerifier;
 
 /// Returns the time in `seconds` from now.
-fn within(seconds: i64) -> SystemTime {
+pub(super) fn within(seconds: i64) -> SystemTime {
     let span = Duration::from_secs(seconds.unsigned_abs());
     if seconds < 0 { SystemTime::now() - span } else { SystemTime::now() + span }
 }
 
-const DAY: i64 = 86_400;
+pub(super) const DAY: i64 = 86_400;
 
 /// A directory that is removed after the test.
-struct Files(PathBuf);
+pub(super) struct Files(pub(super) PathBuf);
 
 impl Files {
-    fn new(name: &str) -> Files {
+    pub(super) fn new(name: &str) -> Files {
         let path = std::env::temp_dir().join(format!("quorate-tls-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&path).expect("a directory");
         Files(path)
     }
 
-    fn write(&self, name: &str, text: &str) -> StoreSettings {
+    pub(super) fn write(&self, name: &str, text: &str) -> StoreSettings {
         let path = self.0.join(name);
         std::fs::write(&path, text).expect("a file");
         StoreSettings::pem(path)

@@ -279,6 +279,16 @@ impl PortTls {
         self.security().tls?.problem().map(|problem| problem.to_string())
     }
 
+    /// Returns when a new certificate becomes valid, and replaces the one in use, in seconds since 1970.
+    pub fn pending_until(&self) -> Option<i64> {
+        self.security().tls?.pending_until()
+    }
+
+    /// Returns whether such a certificate has become valid.
+    pub fn is_certificate_due(&self) -> bool {
+        self.pending_until().is_some_and(|start| start <= now_seconds())
+    }
+
     /// Counts a link between servers until `closed` is cancelled, if it has no TLS.
     pub fn record_link(&self, stream: &mut AnyStream, closed: &CancellationToken) {
         if stream.as_tls().is_none() {

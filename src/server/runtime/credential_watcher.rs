@@ -124,7 +124,12 @@ impl CredentialWatcher {
 
 fn reload_stores(port: &str, tls: &PortTls) {
     let security = tls.security();
-    let Some(stores) = security.tls.filter(|_| security.reloads) else { return };
+    let Some(stores) = security.tls else { return };
+
+    // A port that does not follow its files has read its pending certificate at the start, or at a SIGHUP.
+    if !security.reloads && !tls.is_certificate_due() {
+        return;
+    }
     match stores.reload_if_changed() {
         ReloadResult::Reloaded => info!(port, days_left = tls.days_left(), "certificate replaced"),
         // Refused files are a condition, which is logged.

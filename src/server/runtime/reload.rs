@@ -116,6 +116,7 @@ impl Reload {
         let args = self.args.clone();
         let loaded = tokio::task::spawn_blocking(move || load(&args)).await;
         let loaded = loaded.unwrap_or_else(|error| Err(Failure::Unexpected(error.to_string())))?;
+        loaded.credentials.keep_valid_certificates(&self.tls, &loaded.raw)?;
         Ok(self.apply(&loaded, clients).await?)
     }
 

@@ -102,10 +102,28 @@ impl Credentials {
         Some(format!("{reason}: {outcome}"))
     }
 
+    /// Keeps the valid certificates that `ports` use while the new ones are not yet valid. Fails if one would be lost.
+    pub fn keep_valid_certificates(&self, ports: &ServerTls, raw: &RawConfig) -> Result<(), Failure> {
+        for ((_, port), security) in ports.each().into_iter().zip(self.each()) {
+            if let (Some(new), Some(in_use)) = (&security.tls, port.security().tls) {
+                new.succeed(&in_use).map_err(|error| refuse_store(raw, &error))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Applies these credentials to new connections on every port.
     pub fn apply(&self, ports: &ServerTls) {
-        let settings = [&self.clients, &self.members, &self.source, &self.admin, &self.metrics];
-        ports.each().into_iter().zip(settings).for_each(|((_, port), security)| port.set(security.clone()));
+        ports
+            .each()
+            .into_iter()
+            .zip(self.each())
+            .for_each(|((_, port), security)| port.set(security.clone()));
+    }
+
+    /// Returns the settings in the order of [`ServerTls::each`].
+    fn each(&self) -> [&TransportSecurity; 5] {
+        [&self.clients, &self.members, &self.source, &self.admin, &self.metrics]
     }
 }
 

@@ -336,6 +336,7 @@ fn of_fresh_report(report: &MemberDocument) -> Option<ServerInfo> {
 fn tls_failure(error: &anyhow::Error) -> UnavailableReason {
     let cause = match error.downcast_ref::<HandshakeError>() {
         Some(error) if error.is_peer_expired() => TlsCause::Expired,
+        Some(error) if error.is_peer_not_yet_valid() => TlsCause::NotYetValid,
         Some(error) if error.is_closed() => TlsCause::Closed,
         Some(_) | None => TlsCause::Refused,
     };

@@ -35,8 +35,9 @@ use comparison::problems;
 const RECONNECT_SECONDS: u64 = 5;
 
 /// The faults of a member for which it and its peers miss each other.
-const ISOLATING: [ConditionCode; 5] = [
+const ISOLATING: [ConditionCode; 6] = [
     ConditionCode::CertificateExpired,
+    ConditionCode::CertificateNotYetValid,
     ConditionCode::ServerHangs,
     ConditionCode::DiskStalled,
     ConditionCode::FewDescriptors,
@@ -317,8 +318,12 @@ impl EnsembleCondition {
         use ConditionCode::*;
         let is_same_member = self.member.is_some() && self.member == report.member;
         match (&self.condition.code, &report.condition.code) {
-            (MemberDown | CertificateExpired, PeerUnreachable | QuorumPortClosed)
+            (
+                MemberDown | CertificateExpired | CertificateNotYetValid,
+                PeerUnreachable | QuorumPortClosed,
+            )
             | (CertificateExpired, CertificateExpired)
+            | (CertificateNotYetValid, CertificateNotYetValid)
             | (ClientsRejected, ClientsRejected)
             | (NotIsolated, NotIsolated) => is_same_member,
             // With tenants, that server is a hole from the first moment.

@@ -139,6 +139,8 @@ SITUATIONS = [
     # Certificates and settings.
     Situation("certificates_expire", (actions.certificates, 700 * DAY, 20 * DAY), "CertificateExpires 123",
               "setup renew", "Warning"),
+    Situation("certificates_not_yet_valid", (actions.certificates, -DAY, 700 * DAY), "CertificatePending 123",
+              "clock", "Warning"),
     # The members' certificates expire together, and Prometheus then refuses them.
     Situation("certificates_expired", (actions.certificates, 700 * DAY, timedelta(seconds=15)),
               "CertificateExpired", "setup renew", "NoMemberReplies MemberDown CertificateExpired Warning",

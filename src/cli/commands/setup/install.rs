@@ -11,17 +11,16 @@
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::UNIX_EPOCH;
 
 use anyhow::{Context as _, bail, ensure};
 use quorate_base::settings::{self, Reload, keys};
 use quorate_security::TlsContext;
 use quorate_security::authority::IssuedCertificate;
-use quorate_security::certificate::{is_renewal_of, parse_pem, validity};
 use quorate_server::config::RawConfig;
 use quorate_tools::shell_word::shell_word;
 use serde_json::json;
 
+use super::certificates::choose_key_stores;
 use super::credentials::{KEY_STORES, backup_of, logins_in};
 use super::due_steps::{DueSteps, Step};
 use super::files;
@@ -364,8 +363,8 @@ impl Destination {
         let (mut texts, roster) = (read_folder(folder, label)?, &label.ensemble);
         if older == OlderFolder::Refuse {
             texts[0].1 = label_to_install(folder, &self.config, &self.records)?;
-            self.keep_newer_certificates(&mut texts)?;
         }
+        let obsolete = choose_key_stores(&mut texts, &self.config, older)?;
         let originals = self.records.join("installed");
         let unit = self.units.iter().map(|units| (units.join(UNIT), UNIT.to_owned(), UNIT_TEXT.to_owned()));
         let limit = roster.memory.iter().map(|size| {
@@ -381,7 +380,7 @@ impl Destination {
             .chain(limit)
             .map(|(target, name, text)| FileChange::plan(name, text, target, &originals));
 
-        let removed = roster.removed_apps.iter().map(|app| format!("apps/{app}"));
+        let removed = roster.removed_apps.iter().map(|app| format!("apps/{app}")).chain(obsolete);
         let removed =
             removed.map(|name| FileChange::plan_removal(name.clone(), self.config.join(name), &originals));
 
@@ -391,36 +390,6 @@ impl Destination {
             None => FileChange::plan_removal(name, target, &originals),
         };
         wanted.chain(removed.chain([next]).filter_map(Result::transpose)).collect()
-    }
-
-    /// Replaces each key store among a folder's `texts` by the installed one, if that is its renewal. A folder from a
-    /// backup may lack a renewal, and yet have later changes.
-    fn keep_newer_certificates(&self, texts: &mut [(String, String)]) -> anyhow::Result<()> {
-        let now = i64::try_from(UNIX_EPOCH.elapsed()?.as_secs())?;
-        let certificate = |text: &str| parse_pem(text).ok()?.into_iter().next();
-        for (name, text) in
-            texts.iter_mut().filter(|(name, _)| KEY_STORES.iter().any(|(store, ..)| store == name))
-        {
-            let path = self.config.join(name);
-            let Some(found) = files::read_optional(&path)? else { continue };
-            let pair = IssuedCertificate { certificate: found, key: String::new() };
-            let certificates = certificate(&pair.certificate).zip(certificate(text));
-
-            // A certificate from a clock that was ahead only looks newer.
-            let is_valid = |certificate| validity(certificate).is_ok_and(|period| period.contains(&now));
-            if certificates
-                .as_ref()
-                .is_some_and(|(installed, given)| is_renewal_of(installed, given) && is_valid(installed))
-                && TlsContext::server_of_pem(&pair).is_ok()
-            {
-                eprintln!(
-                    "warning: kept {}, which is newer than this folder's; run `quorate setup renew`, or install it by hand with --force",
-                    path.display()
-                );
-                *text = pair.certificate;
-            }
-        }
-        Ok(())
     }
 }
 

@@ -16,6 +16,8 @@ const SETTLING_TIME: Millis = Millis(10_000);
 const MEMBERSHIP_TIME: Millis = Millis(60_000);
 /// How long an administrator's next step may be due: the restart after a drain, or the stop of a removed member.
 const NEXT_STEP_TIME: Millis = Millis(300_000);
+/// How far the clocks of healthy machines may differ. Some issuers, such as cert-manager, do not backdate certificates.
+const CLOCK_DIFFERENCE: Millis = Millis(30_000);
 
 /// A code, and the peer that it is about. Several conditions may share one, such as for two large nodes.
 type Key = (ConditionCode, Option<i64>);
@@ -146,6 +148,8 @@ fn delay(code: &ConditionCode) -> Millis {
         NEXT_STEP_TIME
     } else if matches!(code, Code::VoteMissing | Code::WrongServerId) {
         MEMBERSHIP_TIME
+    } else if *code == Code::CertificatePending {
+        CLOCK_DIFFERENCE
     } else if CONFIRMED.contains(code) {
         Millis(1)
     } else {

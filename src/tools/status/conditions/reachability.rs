@@ -9,6 +9,8 @@ use crate::status::presence::Presence;
 
 const RENEW: &str = "run `quorate setup renew`, and install the new folders on the members. If another authority has \
                      issued the certificates, replace their files. Restart no member until then";
+const COMPARE_CLOCKS: &str = "compare the clocks of this machine, the members and the certificates' issuer. If the issuer's \
+                              was fast, correct it, and renew the certificates. Restart no member until then";
 const RAISE_LIMIT: &str = "close connections from this address, or raise maxClientCnxns";
 const CHECK_PORTS: &str = "wait some seconds. If that does not help, check that the voters reach each other's election \
                            and quorum ports, and see their logs";
@@ -74,6 +76,10 @@ fn of_server(overview: &EnsembleOverview, reported: &Reported<'_>, row: &Row) ->
     let (fault, presence) = (row.probe_failure()?, overview.presence(row));
     if row.tls_cause() == Some(TlsCause::Expired) {
         return targeting(CertificateExpired, "has an expired certificate, so new connections fail", RENEW);
+    }
+    if row.tls_cause() == Some(TlsCause::NotYetValid) {
+        let cause = "has a certificate that is not yet valid by this machine's clock";
+        return targeting(ConditionCode::CertificateNotYetValid, cause, COMPARE_CLOCKS);
     }
     if presence == Presence::Down {
         let remedy = start_missing(overview).unwrap_or_else(|| {

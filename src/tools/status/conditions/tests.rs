@@ -266,6 +266,9 @@ fn expired_certificates_are_neither_a_lost_quorum_nor_wrong_flags() {
     assert_eq!(codes(&expired), [1, 2, 3].map(|id| (Code::CertificateExpired, Some(id))));
     assert!(!expired.is_healthy() && step(&expired).starts_with("run `quorate setup renew`"));
     assert!(!text(&expired).contains("no quorum"));
+    let early = failing(TlsCause::NotYetValid);
+    assert_eq!(codes(&early), [1, 2, 3].map(|id| (Code::CertificateNotYetValid, Some(id))));
+    assert!(!early.is_healthy() && step(&early).starts_with("compare the clocks"));
     assert!(step(&failing(TlsCause::Refused)).contains("--tls-ca"));
 }
 
