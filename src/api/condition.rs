@@ -196,6 +196,8 @@ codes! {
     /// A newer certificate is not yet valid, so the server keeps the old one.
     CertificatePending: Warning,
     CertificateExpires: Warning,
+    /// A scheduled backup is overdue on this machine. Until then, a failed run is a note.
+    BackupMissing: Warning,
     UnknownTlsKey: Warning,
     MemoryNearlyFull: Warning,
     /// A node approaches the end of its sequence counter, or `jute.maxbuffer`.

@@ -12,6 +12,11 @@ pub fn compact(wall_ms: i64) -> String {
     format(wall_ms, "%Y%m%dT%H%M%SZ")
 }
 
+/// Parses the result of [`compact`], and returns the seconds since 1970.
+pub fn parse_compact(text: &str) -> Option<u64> {
+    text.parse::<Timestamp>().ok()?.as_second().try_into().ok()
+}
+
 /// Formats a time as RFC 3339, which commands accept as a moment: `2026-11-22T19:39:42.000Z`.
 pub fn precise(wall_ms: i64) -> String {
     format(wall_ms, "%Y-%m-%dT%H:%M:%S%.3fZ")

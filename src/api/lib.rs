@@ -6,6 +6,7 @@
 
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+pub mod backup_schedule;
 pub mod condition;
 #[cfg(feature = "calendar")]
 pub mod date;

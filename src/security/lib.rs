@@ -11,6 +11,7 @@
 pub mod authority;
 pub mod bundle;
 pub mod certificate;
+pub mod chained_authority;
 pub mod client_id;
 mod encrypted_key;
 pub mod jaas;

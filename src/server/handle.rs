@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_api::condition::Condition;
 use quorate_base::{Address, Millis, Now};
 use quorate_core::replica::ServerContext;
 use quorate_core::tree::LostAclWarning;
@@ -85,6 +86,8 @@ pub struct Findings {
     pub lost_acls: watch::Sender<Option<LostAclWarning>>,
     /// The oldest moment whose tree can be built; `None` if it is unknown.
     pub history_reach: Mutex<Option<Reach>>,
+    /// What is wrong with the scheduled backups of this machine.
+    pub backup: Mutex<Option<Condition>>,
     pub listeners: Arc<ListenAddresses>,
     pub pending_ports: Arc<PendingPorts>,
     /// Why the last reload of the configuration was rejected, without the values of settings.

@@ -1,6 +1,7 @@
 //! Measurements of a running server, and warnings about it.
 
 pub(crate) mod acl_monitor;
+pub(crate) mod backup_monitor;
 pub(crate) mod condition_monitor;
 pub(crate) mod dns_monitor;
 pub(crate) mod leak_monitor;
@@ -25,7 +26,7 @@ use crate::startup::membership::layout_of;
 use quorate_datadir::past::LocalHistory;
 use quorate_datadir::session_log::SessionLog;
 
-/// Starts the tasks that watch the conditions, the disk, the tree, the sessions, DNS and the election port.
+/// Starts the tasks that watch the conditions, the disk, the tree, the sessions, the backups, DNS and the election port.
 pub(crate) fn start(
     loaded: &LoadedConfig,
     executor: &EffectExecutor,
@@ -43,6 +44,9 @@ pub(crate) fn start(
     let monitor = limit_monitor::run(Arc::clone(&clients.server), config.connections.frame_bytes_max);
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let monitor = acl_monitor::run(Arc::clone(&clients.server));
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
+    let monitor =
+        backup_monitor::run(config.file.clone(), config.data_dir.clone(), Arc::clone(&clients.server));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let (health, snapshots) = (Arc::clone(&executor.health), executor.snapshots.clone());
     let monitor = condition_monitor::run(Arc::clone(clients), health, snapshots, crash_count);

@@ -7,13 +7,16 @@
 //!
 //! See also: machines with users and a service (`tests/system/manual`).
 
+mod backups;
 mod certificates;
 mod deploy_script;
 mod install;
+mod machines;
 mod released;
 mod repetitions;
 mod rotations;
 mod units;
+mod validity;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -161,6 +164,9 @@ fn bad_arguments_write_nothing() {
         ("setup new b zk1:2181", "without a port"),
         ("setup new b ../zk1", "expected a host name"),
         ("setup new b admin", "reserved"),
+        ("setup new b zk1 --log-dir log", "absolute path"),
+        ("setup new b zk1 --log-dir /var/lib/quorate/", "a directory of its own"),
+        ("setup new b zk1 --name lb:2281", "without a port"),
         ("setup renew prod/zk1", "expected the folder `admin`"),
         ("setup add-app prod/admin super", "administrator's name"),
         ("setup add-app prod/admin zookeeper", "all clients share it"),
@@ -190,6 +196,19 @@ fn bad_arguments_write_nothing() {
     work.assert_refused("setup renew prod/admin", "members-ca.key");
     work.run("context add prod --server 127.0.0.1:1");
     work.assert_refused("setup install prod/admin", "another context named prod");
+}
+
+#[test]
+fn log_directory_waits_for_its_disk_and_reaches_new_members() {
+    let work = Workspace(Dir::new());
+    work.run("setup new prod zk1 --log-dir /fast/quorate/");
+    work.write("m/etc/fstab", "/dev/b /fast ext4\n");
+    work.assert_refused(INSTALL, "fast is in /etc/fstab, but is not mounted");
+
+    work.run("setup add-member prod/admin zk2");
+    work.run("setup install prod/zk2 --root m2");
+    assert!(work.read("m2/etc/quorate/zoo.cfg").contains("\ndataLogDir=/fast/quorate\n"));
+    assert_eq!(mode(&work.0.path("m2/fast/quorate")), 0o750);
 }
 
 #[test]

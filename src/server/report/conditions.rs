@@ -33,11 +33,13 @@ pub fn last(clients: &ClientPort) -> Vec<Condition> {
 /// Returns the conditions that need no earlier sample, without their ages.
 pub(crate) fn of_report(report: &StatusReport, clients: &ClientPort) -> Vec<Condition> {
     let server = &clients.server;
+    let backup = lock(&server.findings.backup).clone();
     [
         quorum::conditions(report, clients),
         resources::conditions(report, server),
         ports::conditions(&server.findings.pending_ports.values(), &report.replica.ensemble),
         certificates::conditions(&server.tls, (server.now)().wall_ms / 1000),
+        Vec::from_iter(backup),
         crate::logs::conditions(),
     ]
     .concat()

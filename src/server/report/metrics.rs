@@ -291,6 +291,11 @@ fn gauges(report: &StatusReport, stats: &ServerStats, connections: usize) -> Vec
 
     let names = ["last_client_response_size", "min_client_response_size", "max_client_response_size"];
     metrics.extend(of_sizes(names, &stats.response_sizes));
+    if stats.backup_due.value() > 0 {
+        metrics
+            .push(Metric::gauge("quorate_backup_last_success_timestamp_seconds", stats.backup_saved.value()));
+        metrics.push(Metric::gauge("quorate_backup_due_timestamp_seconds", stats.backup_due.value()));
+    }
     metrics.extend(logs::metrics());
     metrics.extend(source::metrics(report));
     metrics.extend(near_limits::metrics(&report.near_limits));

@@ -201,6 +201,9 @@ others {
     /// Copies of replaced or damaged data on the disks, and their size.
     set_aside_copies: Gauge,
     set_aside_bytes: Gauge,
+    /// The times of the last good backup and of the next one, in seconds since 1970; 0 if there is none.
+    backup_saved: Gauge,
+    backup_due: Gauge,
 }
 }
 

@@ -318,6 +318,16 @@ def certificates(stage: Stage, age: timedelta, left: timedelta):
     stage.install_change("renew prod/admin")
 
 
+def backup_directory_missing(stage: Stage, member: int):
+    """Takes the directory of the scheduled backups from one member, three hours after its first one was due."""
+    folder, host = "/var/lib/quorate-backups", stage.host(member)
+    job = "sudo -u quorate quorate setup run-backup"
+    stage.install_change(f"backup prod/admin {folder}")
+    host.run(f"mv {folder} {folder}.away && ! {job} && touch -d '3 hours ago' /etc/quorate/quorate-backup.json")
+    yield
+    host.run(f"mv {folder}.away {folder} && {job} && quorate snapshot check {folder}/*")
+
+
 def forgotten_setting(stage: Stage, member: int, *, writes_through: int):
     """Leaves one member without `LARGE_BUFFER`, and tries a write that needs it."""
     stage.host(member).edit_config(without="jute.maxbuffer", file=CONFIG)

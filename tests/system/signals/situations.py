@@ -136,6 +136,9 @@ SITUATIONS = [
               "maxClientCnxns", "ClientsRejected", effects="NotReachableFromHere 123", closed="123",
               says=ALL_UP, settings=FEW_CONNECTIONS),
 
+    Situation("backup_directory_missing", (actions.backup_directory_missing, 1), "BackupMissing 1",
+              "start quorate-backup", "Warning", says="mount its volume"),
+
     # Certificates and settings.
     Situation("certificates_expire", (actions.certificates, 700 * DAY, 20 * DAY), "CertificateExpires 123",
               "setup renew", "Warning"),

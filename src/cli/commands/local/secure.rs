@@ -1,5 +1,6 @@
 //! `quorate local --secure`: the ensemble of `quorate setup` on loopback, with one application.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -44,7 +45,7 @@ impl SecureEnsemble {
     pub fn write(data: &Path, members: &[Member]) -> anyhow::Result<SecureEnsemble> {
         let credentials = Credentials { dir: data.join("admin"), is_secure: true };
         if !Self::is_in(data) {
-            credentials.create(NAME)?;
+            credentials.create(NAME, None)?;
         }
         credentials.add_app(APP)?;
         let admin =
@@ -53,7 +54,7 @@ impl SecureEnsemble {
 
         for member in members {
             let folder = member.config.with_file_name("credentials");
-            credentials.write_certificates(&folder, "127.0.0.1")?;
+            credentials.write_certificates(&folder, "127.0.0.1", &BTreeSet::new())?;
             credentials.write_logins(&folder)?;
             write_member(member.id, &member.data_dir(), &member.config, &zoo_cfg(member, members, &folder))?;
         }

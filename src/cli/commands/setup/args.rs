@@ -1,12 +1,13 @@
 //! The arguments of `quorate setup`.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Component, Path, PathBuf};
 
 use quorate_base::settings::canonical_key;
 use quorate_core::tree::tenant::{validate_name, validate_path};
 use quorate_security::certificate::GUEST;
 
+use super::backups::schedule::BackupArgs;
 use super::folders::ADMIN;
 
 /// Arguments of `quorate setup`.
@@ -26,7 +27,11 @@ pub struct SetupArgs {
 #[derive(Debug, clap::Subcommand)]
 pub enum SetupCommand {
     /// Write a folder for each machine of a new ensemble, and one for its administrator.
-    #[command(after_help = "Examples:\n  quorate setup new prod zk1 zk2 zk3 --app shop")]
+    #[command(after_help = "\
+Examples:
+  quorate setup new prod zk1 zk2 zk3 --app shop
+  quorate setup new prod zk1 zk2 zk3 --log-dir /mnt/fast/quorate --name zk.example.com
+  quorate setup new prod zk1 zk2 zk3 --ca-cert chain.pem --ca-key ca.key")]
     New(NewArgs),
     /// Install a machine's folder and the service, or select the context of another folder.
     #[command(after_help = "Examples:\n  sudo quorate setup install zk1\n  quorate setup install prod/admin")]
@@ -41,11 +46,22 @@ pub enum SetupCommand {
         force: bool,
     },
     /// Write new certificates into the machines' folders.
-    #[command(after_help = "Examples:\n  quorate setup renew prod/admin")]
-    Renew {
-        /// The administrator's folder.
-        folder: PathBuf,
-    },
+    #[command(after_help = "\
+Examples:
+  quorate setup renew prod/admin
+  quorate setup renew prod/admin --name zk.example.com --remove-name 10.0.0.9
+  quorate setup renew prod/admin --ca-cert chain.pem --ca-key ca.key")]
+    Renew(RenewArgs),
+    /// Schedule backups to a directory or a bucket, or change or end their schedule.
+    #[command(after_help = "\
+Every member checks at least hourly whether the current period has a backup, and saves one if not.
+Periods of 24h begin at midnight in UTC. What you leave out of a later command stays as it is.
+
+Examples:
+  quorate setup backup prod/admin /var/backups/quorate
+  quorate setup backup prod/admin s3://backups/prod --every 6h --keep 28 --env-file s3.env
+  quorate setup backup prod/admin --off")]
+    Backup(BackupArgs),
     /// Write the folder of a further member, which joins as an observer.
     #[command(after_help = "Examples:\n  quorate setup add-member prod/admin zk4")]
     AddMember {
@@ -116,6 +132,15 @@ Examples:
         dir: PathBuf,
         /// A copy of /etc/quorate of a member that has the latest folder.
         from: PathBuf,
+        #[command(flatten)]
+        authority: AuthorityArgs,
+    },
+    /// For the timer on a member's machine: save a backup, if one is due.
+    #[command(hide = true)]
+    RunBackup {
+        /// The directory that `install --root` has written.
+        #[arg(long, value_name = "DIR", default_value = "/")]
+        root: PathBuf,
     },
     /// For the deploy script: its steps on a member's machine.
     #[command(subcommand, hide = true)]
@@ -185,11 +210,60 @@ pub struct NewArgs {
     #[arg(long, value_name = "NAME", value_parser = parse_app)]
     pub app: Vec<String>,
     /// Leave out TLS and required logins, for a trusted network.
-    #[arg(long, conflicts_with = "app")]
+    #[arg(long, conflicts_with_all = ["app", "name", "ca_cert"])]
     pub insecure: bool,
     /// Limit the memory of each member, such as 4G. Writes that would exceed it are refused.
     #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
     pub memory: Option<String>,
+    /// Keep the transaction logs in this directory of each machine, as on a disk of their own.
+    #[arg(long, value_name = "DIR", value_parser = parse_directory)]
+    pub log_dir: Option<String>,
+    /// A further name or address by which clients reach the members, as of a load balancer. May be repeated.
+    #[arg(long, value_name = "HOST", value_parser = parse_host)]
+    pub name: Vec<String>,
+    #[command(flatten)]
+    pub authority: AuthorityArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct RenewArgs {
+    /// The administrator's folder.
+    pub folder: PathBuf,
+    /// Add a name or address by which clients reach the members. May be repeated.
+    #[arg(long, value_name = "HOST", value_parser = parse_host)]
+    pub name: Vec<String>,
+    /// Remove such a name. May be repeated.
+    #[arg(long, value_name = "HOST", value_parser = parse_host)]
+    pub remove_name: Vec<String>,
+    #[command(flatten)]
+    pub authority: AuthorityArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct AuthorityArgs {
+    /// Let your own CA issue the certificates that clients see: its certificate, and its issuers up to the root (PEM).
+    #[arg(long, value_name = "FILE", requires = "ca_key")]
+    pub ca_cert: Option<PathBuf>,
+    /// The unencrypted key of that CA (PEM). Only the administrator's folder gets a copy.
+    #[arg(long, value_name = "FILE", requires = "ca_cert")]
+    pub ca_key: Option<PathBuf>,
+}
+
+/// Returns a directory of the members' machines in its canonical form. The units must be able to write in it.
+pub fn parse_directory(text: &str) -> Result<String, String> {
+    let path = PathBuf::from_iter(Path::new(text).components());
+    let has_parent_dir = path.components().any(|part| part == Component::ParentDir);
+    if !path.is_absolute() || path.parent().is_none() || has_parent_dir || text.contains(char::is_control) {
+        return Err("expected an absolute path on the members' machines".to_owned());
+    }
+    let is_below = |dirs: &[&str]| dirs.iter().any(|dir| path.starts_with(dir));
+    if is_below(&["/boot", "/efi", "/etc", "/usr"]) && !is_below(&["/usr/local"]) {
+        return Err("the service cannot write there".to_owned());
+    }
+    if is_below(&["/dev", "/proc", "/run", "/sys", "/tmp"]) {
+        return Err("files there do not survive a reboot".to_owned());
+    }
+    Ok(path.to_string_lossy().into_owned())
 }
 
 /// Returns a host in its canonical form, which is also the name of its folder.

@@ -1,16 +1,19 @@
 //! The subcommands of `quorate setup` that create an ensemble, renew it, and change its members.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow, ensure};
 
+use quorate_base::settings::{ZooCfg, escape, keys};
 use quorate_tools::shell_word::shell_word;
 
-use super::args::{NewArgs, SetupArgs, SetupCommand};
+use super::args::{NewArgs, RenewArgs, SetupArgs, SetupCommand};
+use super::backups;
 use super::changes;
 use super::context::{CONTEXTS, install_context};
-use super::credentials::random_text;
+use super::credentials::{random_text, read_authority};
 use super::folders::{EnsembleFolders, Issuance};
 use super::install::{OlderFolder, install_member};
 use super::merge::listed;
@@ -20,7 +23,7 @@ use super::next_steps::{
 };
 use super::removed_machine::print_shut_out_steps;
 use super::roster::{Machine, Roster};
-use super::settings::{initial_settings, initial_settings_of_0_4};
+use super::settings::{DATA_DIR, initial_settings, initial_settings_of_0_4};
 use super::standbys;
 use crate::commands::data_dirs::OutputFormat;
 use crate::terminal::result_output::explain;
@@ -41,7 +44,11 @@ pub fn run(args: &SetupArgs) -> anyhow::Result<ExitCode> {
             install_member(folder, root.as_deref(), older, form)?.print_next_steps(form)
         }
         SetupCommand::Service(command) => return super::service::run(command, form),
-        SetupCommand::Renew { folder } => renew(EnsembleFolders::open(folder)?, form),
+        SetupCommand::Renew(args) => renew(EnsembleFolders::open(&args.folder)?, args, form),
+        SetupCommand::Backup(args) => {
+            backups::schedule::change(EnsembleFolders::open(&args.folder)?, args, form)
+        }
+        SetupCommand::RunBackup { root } => backups::job::run(root, form),
         SetupCommand::AddMember { folder, host, joined: false } => {
             add_member(EnsembleFolders::open(folder)?, host, form)
         }
@@ -51,7 +58,9 @@ pub fn run(args: &SetupArgs) -> anyhow::Result<ExitCode> {
         SetupCommand::RemoveMember { folder, host } => {
             remove_member(EnsembleFolders::open(folder)?, host, form)
         }
-        SetupCommand::Rebuild { dir, from } => rebuild(EnsembleFolders::rebuild(dir, from)?, form),
+        SetupCommand::Rebuild { dir, from, authority } => {
+            rebuild(EnsembleFolders::rebuild(dir, from, authority)?, from, form)
+        }
         SetupCommand::AddApp { folder, name } => changes::add_app(EnsembleFolders::open(folder)?, name, form),
         SetupCommand::RemoveApp { folder, name } => {
             changes::remove_app(EnsembleFolders::open(folder)?, name, form)
@@ -89,9 +98,23 @@ fn create(args: &NewArgs, form: OutputFormat) -> anyhow::Result<()> {
         stamps: Vec::new(),
         removed_apps: BTreeSet::new(),
         memory: args.memory.clone(),
+        names: args.name.iter().cloned().collect(),
+        backup: None,
     };
+    ensure!(
+        !args.log_dir.as_ref().is_some_and(|dir| {
+            Path::new(DATA_DIR).starts_with(dir)
+                || Path::new(dir).starts_with(Path::new(DATA_DIR).join("version-2"))
+        }),
+        "--log-dir needs a directory of its own; without it, the logs are in {DATA_DIR}"
+    );
 
-    let mut folders = EnsembleFolders::create(&args.dir, roster)?;
+    let mut folders = EnsembleFolders::create(&args.dir, roster, &args.authority)?;
+    if let Some(dir) = &args.log_dir {
+        folders
+            .settings
+            .copy_from(ZooCfg::default().add(keys::DATA_LOG_DIR, escape(dir)), keys::DATA_LOG_DIR.name);
+    }
     args.app.iter().try_for_each(|app| folders.credentials.add_app(app))?;
     folders.write(Issuance::All)?;
     report(&folders, &args.app, form)?;
@@ -122,7 +145,21 @@ fn is_same_series(one: &str, other: &str) -> bool {
     one != other && one.contains(char::is_numeric) && stem(one) == stem(other)
 }
 
-fn renew(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+fn renew(mut folders: EnsembleFolders, args: &RenewArgs, form: OutputFormat) -> anyhow::Result<()> {
+    let roster = &mut folders.roster;
+    ensure!(roster.secure || args.name.is_empty(), "an ensemble with --insecure has no certificates");
+    for name in &args.remove_name {
+        if !roster.names.remove(name) {
+            eprintln!("warning: {name} is not among the further names");
+        }
+    }
+    roster.names.extend(args.name.iter().cloned());
+
+    let mut are_bundles_valid = true;
+    if let Some(authority) = read_authority(&args.authority, roster)? {
+        folders.check_settings(&[])?;
+        are_bundles_valid = folders.credentials.replace_authority(&authority)?;
+    }
     folders.write(Issuance::All)?;
     report(&folders, &[], form)?;
     if !folders.has_changed() {
@@ -130,6 +167,16 @@ fn renew(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<()>
     }
 
     match folders.roster.secure {
+        true if !are_bundles_valid => {
+            explain!(
+                form,
+                "wrote new certificates; the members need no restart\n\nThe CA is new. First give each application its \
+                 bundle from {}/apps, which trusts the old and the new one, and restart it.",
+                shell_word(&folders.credentials.dir)
+            )?;
+            print_next_bundles(&folders, form)?;
+            standbys::print_copy_step(&folders, &["ca.crt", "ca.key"], form)?;
+        }
         true => explain!(
             form,
             "wrote new certificates; the members need no restart, and applications keep their bundles"
@@ -140,7 +187,7 @@ fn renew(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<()>
     print_context_step(&folders, form)
 }
 
-fn rebuild(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
+fn rebuild(mut folders: EnsembleFolders, from: &Path, form: OutputFormat) -> anyhow::Result<()> {
     folders.write(Issuance::All)?;
     report(&folders, &[], form)?;
 
@@ -162,7 +209,10 @@ fn rebuild(mut folders: EnsembleFolders, form: OutputFormat) -> anyhow::Result<(
         )?;
     }
     explain!(form, "\nSelect its context:\n  quorate setup install {admin}")?;
-    if folders.roster.secure {
+    if folders.roster.secure && folders.credentials.is_trusted_by(&from.join("ca.crt"))? {
+        explain!(form, "\nThe members' authority is new. Applications keep their bundles.")?;
+        standbys::print_copy_step(&folders, &["members-ca.crt", "members-ca.key"], form)?;
+    } else if folders.roster.secure {
         explain!(
             form,
             "\nThe authorities are new. First give each application its bundle from {admin}/apps, which trusts the old \
@@ -241,7 +291,9 @@ fn remove_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -
         form,
         "\nIf it is still a member, first remove it:\n  quorate member remove {id} --context {context}"
     )?;
-    explain!(form, "\nStop it on {host}:\n  sudo systemctl disable --now quorate")?;
+    let timer =
+        folders.roster.backup.as_ref().map_or(String::new(), |_| format!(" {}", backups::timer::TIMER));
+    explain!(form, "\nStop it on {host}:\n  sudo systemctl disable --now quorate{timer}")?;
     print_membership_steps(&folders, form)?;
     print_shut_out_steps(&folders, &member, form)
 }

@@ -1,17 +1,24 @@
 //! The authorities and passwords in the administrator's folder, and what members and clients get of them.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, ensure};
+use quorate_api::date;
 use quorate_security::authority::{CertificateAuthority, IssuedCertificate};
 use quorate_security::bundle::{ClientBundle, TRUST_STORE, TRUST_STORE_PASSWORD};
-use quorate_security::{TlsContext, hex, random_bytes, trust_store};
+use quorate_security::certificate::{decode_pem, parse_pem, subject};
+use quorate_security::chained_authority::{AuthorityError, ChainedAuthority};
+use quorate_security::{hex, random_bytes, trust_store};
 use serde_json::json;
 
-use super::args::parse_app;
+use super::args::{AuthorityArgs, parse_app};
 use super::context::{CONTEXTS, write_context};
-use super::files::{keep_copy, list, read, read_optional, remove, write, write_derived};
+use super::files::{
+    free_name, keep_copy, list, read, read_given, read_optional, remove, write, write_derived,
+};
+use super::roster::Roster;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Long, since a new authority means a new bundle for every application.
@@ -21,7 +28,10 @@ const CERTIFICATE_YEARS: u32 = 2;
 /// Each key store of a member, the stem of its authority's files, and its names besides the member's host. Loopback is
 /// for the health check, and for tools on the member.
 pub const KEY_STORES: [(&str, &str, &[&str]); 2] =
-    [("member.pem", "members-ca", &[]), ("server.pem", "ca", &["localhost", "127.0.0.1", "::1"])];
+    [("member.pem", "members-ca", &[]), ("server.pem", CLIENTS_CA, &LOOPBACK)];
+/// The only authority that may be a company's. With that of the members, any holder of its certificates could join.
+const CLIENTS_CA: &str = "ca";
+const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// The secrets of an ensemble.
 #[derive(Debug)]
@@ -33,9 +43,9 @@ pub struct Credentials {
 
 impl Credentials {
     /// Creates the secrets of a new ensemble.
-    pub fn create(&self, ensemble: &str) -> anyhow::Result<()> {
+    pub fn create(&self, ensemble: &str, given: Option<&ChainedAuthority>) -> anyhow::Result<()> {
         self.replace_admin_secrets()?;
-        self.create_authorities(ensemble)
+        self.create_authorities(ensemble, given, "")
     }
 
     /// Gives the administrator a new password and a new token.
@@ -46,7 +56,12 @@ impl Credentials {
 
     /// Takes the passwords and the token from a member's files, and creates new authorities. Clients trust their old
     /// authority, too, since the members use it until their folders are installed.
-    pub fn rebuild(&self, ensemble: &str, member: &Path) -> anyhow::Result<()> {
+    pub fn rebuild(
+        &self,
+        ensemble: &str,
+        member: &Path,
+        given: Option<&ChainedAuthority>,
+    ) -> anyhow::Result<()> {
         let mut secrets = vec![
             (self.dir.join("token"), read_secret(&member.join("token"))?),
             (self.dir.join("super-password"), read_secret(&member.join("users/super"))?),
@@ -57,12 +72,24 @@ impl Credentials {
         let old_authority = self.is_secure.then(|| read(&member.join("ca.crt"))).transpose()?;
 
         secrets.iter().try_for_each(|(path, secret)| write(path, secret))?;
-        self.create_authorities(ensemble)?;
-        let trusted = self.dir.join("ca.crt");
-        old_authority.map_or(Ok(()), |old| write(&trusted, read(&trusted)? + &old))
+        if given.is_none()
+            && let Some(name) = old_authority.as_deref().and_then(company_name)
+        {
+            eprintln!(
+                "warning: {name} has issued the certificates so far; to keep that CA, run `quorate setup renew` with \
+                 --ca-cert and --ca-key before you deploy"
+            );
+        }
+        self.create_authorities(ensemble, given, &old_authority.unwrap_or_default())
     }
 
-    fn create_authorities(&self, ensemble: &str) -> anyhow::Result<()> {
+    /// Creates both authorities, unless that of the clients is `given`. Clients also trust the certificates in `earlier`.
+    fn create_authorities(
+        &self,
+        ensemble: &str,
+        given: Option<&ChainedAuthority>,
+        earlier: &str,
+    ) -> anyhow::Result<()> {
         if !self.is_secure {
             return Ok(());
         }
@@ -70,11 +97,39 @@ impl Credentials {
         for (_, stem, _) in KEY_STORES {
             // Some clients cannot tell two trusted authorities of one name apart.
             let name = format!("{ensemble} {stem} {}", hex(&random_bytes::<4>()));
-            let authority = CertificateAuthority::new(&name, until)?.to_pem();
-            write(&self.dir.join(format!("{stem}.key")), authority.key)?;
-            write(&self.dir.join(format!("{stem}.crt")), authority.certificate)?;
+            let created = ChainedAuthority::from_pem(&CertificateAuthority::new(&name, until)?.to_pem())?;
+            match stem {
+                CLIENTS_CA => self.store_authority(stem, given.unwrap_or(&created), earlier)?,
+                _ => self.store_authority(stem, &created, "")?,
+            }
         }
         Ok(())
+    }
+
+    /// Makes `given` the authority of the clients, who also trust the earlier ones. Returns whether their present bundles
+    /// accept it.
+    pub fn replace_authority(&self, given: &ChainedAuthority) -> anyhow::Result<bool> {
+        let (earlier, key) = (read(&self.dir.join("ca.crt"))?, self.dir.join("ca.key"));
+        if let Some(old) = read_optional(&key)?.filter(|old| *old != given.as_pem().key) {
+            let copy = free_name(&key)?;
+            write(&copy, old)?;
+            eprintln!(
+                "warning: the key of the previous CA is now {}; delete it once you have deployed",
+                copy.display()
+            );
+        }
+        self.store_authority(CLIENTS_CA, given, &earlier)?;
+        Ok(given.is_trusted_by(&earlier))
+    }
+
+    /// Returns whether clients with the authorities in this file accept new certificates.
+    pub fn is_trusted_by(&self, file: &Path) -> anyhow::Result<bool> {
+        Ok(self.authority(CLIENTS_CA)?.is_trusted_by(&read(file)?))
+    }
+
+    fn store_authority(&self, stem: &str, authority: &ChainedAuthority, earlier: &str) -> anyhow::Result<()> {
+        write(&self.dir.join(format!("{stem}.key")), &authority.as_pem().key)?;
+        write(&self.dir.join(format!("{stem}.crt")), authority.trusted_with(earlier))
     }
 
     pub fn bundle(&self, app: &str) -> PathBuf {
@@ -98,12 +153,27 @@ impl Credentials {
         write(&self.bundle(app).join("password"), password)
     }
 
-    /// Writes new keys and certificates into a member's folder.
-    pub fn write_certificates(&self, folder: &Path, host: &str) -> anyhow::Result<()> {
+    /// Writes new keys and certificates into a member's folder. Only clients see the further `names`: with a shared name,
+    /// one member could pass for another.
+    pub fn write_certificates(
+        &self,
+        folder: &Path,
+        host: &str,
+        names: &BTreeSet<String>,
+    ) -> anyhow::Result<()> {
         let until = SystemTime::now() + CERTIFICATE_YEARS * YEAR;
         for (store, stem, aliases) in KEY_STORES {
-            let (authority, hosts) = (self.authority(stem)?, [&[host], aliases].concat());
-            write_derived(&folder.join(format!("{stem}.crt")), &authority.certificate())?;
+            let (authority, mut hosts) = (self.authority(stem)?, vec![host]);
+            hosts.extend(aliases.iter().filter(|alias| is_permitted(&authority, alias)));
+            if stem == CLIENTS_CA {
+                hosts.extend(
+                    names.iter().map(String::as_str).filter(|name| *name != host && !aliases.contains(name)),
+                );
+            }
+
+            let (path, trusted) =
+                (folder.join(format!("{stem}.crt")), read(&self.dir.join(format!("{stem}.crt")))?);
+            write_derived(&path, &trusted)?;
             write(&folder.join(store), authority.issue_key_store(host, &hosts, until)?)?;
         }
         Ok(())
@@ -201,15 +271,89 @@ impl Credentials {
             .try_for_each(|(_, stem, _)| self.authority(stem).map(drop))
     }
 
-    fn authority(&self, stem: &str) -> anyhow::Result<CertificateAuthority> {
+    /// Fails unless the clients' authority can issue the certificates of these members, and warns of their limits.
+    pub fn check_issuance(&self, roster: &Roster) -> anyhow::Result<()> {
+        self.check_authorities()?;
+        let authority = self.authority(CLIENTS_CA)?;
+        check_names(&authority, roster)?;
+
+        if authority.expires() < SystemTime::now() + CERTIFICATE_YEARS * YEAR {
+            let end_ms = authority.expires().duration_since(SystemTime::UNIX_EPOCH)?.as_millis();
+            eprintln!(
+                "warning: the certificates expire with their CA at {}; before then, run `quorate setup renew` with \
+                 --ca-cert and --ca-key of its successor",
+                date::precise(end_ms.try_into()?)
+            );
+        }
+        if !authority.has_root() {
+            eprintln!(
+                "warning: --ca-cert lacks the root of the CA, which clients with OpenSSL, such as kazoo, need"
+            );
+        }
+        let omitted = Vec::from_iter(LOOPBACK.into_iter().filter(|name| !is_permitted(&authority, name)));
+        if !omitted.is_empty() {
+            let omitted = omitted.join(", ");
+            eprintln!(
+                "warning: the CA's name constraints exclude {omitted}, so tools on a member must use its host name"
+            );
+        }
+        Ok(())
+    }
+
+    fn authority(&self, stem: &str) -> anyhow::Result<ChainedAuthority> {
         let [certificate, key] = ["crt", "key"].map(|ending| self.dir.join(format!("{stem}.{ending}")));
         let failure = || format!("cannot use {} with {}", certificate.display(), key.display());
         let pair = IssuedCertificate { certificate: read(&certificate)?, key: read(&key)? };
+        let authority = ChainedAuthority::from_pem(&pair).with_context(failure)?;
 
-        // Another key would sign without an error, and the members would then refuse each other.
-        TlsContext::server_of_pem(&pair).with_context(failure)?;
-        CertificateAuthority::from_pem(&pair).with_context(failure)
+        // The first certificate identifies the authority. The key of a later one is an outdated copy.
+        let first = |text: &str| parse_pem(text).ok()?.into_iter().next();
+        if first(&authority.as_pem().certificate) != first(&pair.certificate) {
+            return Err(AuthorityError::WrongKey).with_context(failure);
+        }
+        Ok(authority)
     }
+}
+
+/// Reads the authority that the options name, if they do. Fails unless it can issue the certificates of this ensemble.
+pub fn read_authority(args: &AuthorityArgs, roster: &Roster) -> anyhow::Result<Option<ChainedAuthority>> {
+    let (Some(certificate), Some(key)) = (&args.ca_cert, &args.ca_key) else { return Ok(None) };
+    ensure!(roster.secure, "an ensemble with --insecure has no certificates");
+    let read = |path: &Path| {
+        read_given(path, |bytes| match bytes.first() {
+            Some(0x30) if str::from_utf8(&bytes).is_err() => {
+                Err(std::io::Error::other("it is DER or PKCS12; convert it to PEM with `openssl`"))
+            }
+            _ => decode_pem(bytes),
+        })
+    };
+    let text = read(certificate)?;
+    let pair = IssuedCertificate {
+        key: if key == certificate { text.clone() } else { read(key)? },
+        certificate: text,
+    };
+
+    let failure = || format!("cannot use {} with {}", certificate.display(), key.display());
+    let authority = ChainedAuthority::from_pem(&pair).with_context(failure)?;
+    check_names(&authority, roster).with_context(failure)?;
+    Ok(Some(authority))
+}
+
+/// Issues a certificate for each name on trial, so that an error names the one that the authority may not certify.
+fn check_names(authority: &ChainedAuthority, roster: &Roster) -> Result<(), AuthorityError> {
+    let mut names = roster.members.iter().map(|member| &member.host).chain(&roster.names);
+    names.try_for_each(|name| authority.issue_key_store(name, &[name], authority.expires()).map(drop))
+}
+
+fn is_permitted(authority: &ChainedAuthority, name: &str) -> bool {
+    authority.issue_key_store(name, &[name], authority.expires()).is_ok()
+}
+
+/// Returns the subject of the first authority in `trusted`, unless it has the form that `setup` gives to its own.
+fn company_name(trusted: &str) -> Option<String> {
+    let name = subject(parse_pem(trusted).ok()?.first()?).ok()?;
+    let is_own = name.rsplit_once(" ca ").is_some_and(|(_, random)| u32::from_str_radix(random, 16).is_ok());
+    (!is_own).then_some(name)
 }
 
 /// Removes the files of a bundle. Other files in its folder stay.

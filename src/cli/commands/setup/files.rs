@@ -41,6 +41,11 @@ pub fn read_properties(path: &Path) -> anyhow::Result<String> {
 
 fn read_with(path: &Path, decode: impl FnOnce(Vec<u8>) -> io::Result<String>) -> anyhow::Result<String> {
     ensure!(path.is_file() || !path.exists(), "{} is not a regular file", path.display());
+    read_given(path, decode)
+}
+
+/// Reads a file that an option names. It may be a pipe, so that a secret need not be on a disk.
+pub fn read_given(path: &Path, decode: impl FnOnce(Vec<u8>) -> io::Result<String>) -> anyhow::Result<String> {
     fs::read(path).and_then(decode).with_context(|| format!("cannot read {}", path.display()))
 }
 

@@ -13,8 +13,9 @@ use anyhow::{Context as _, ensure};
 use quorate_base::settings::ZooCfg;
 use quorate_server::config::RawConfig;
 
-use super::args::parse_host;
-use super::credentials::{Credentials, KEY_STORES, logins_in, remove_bundle};
+use super::args::{AuthorityArgs, parse_host};
+use super::backups::variables;
+use super::credentials::{Credentials, KEY_STORES, logins_in, read_authority, remove_bundle};
 use super::deploy_script;
 use super::files;
 use super::history::Contents;
@@ -71,8 +72,9 @@ impl EnsembleFolders {
         }
     }
 
-    pub fn create(dir: &Path, roster: Roster) -> anyhow::Result<EnsembleFolders> {
+    pub fn create(dir: &Path, roster: Roster, authority: &AuthorityArgs) -> anyhow::Result<EnsembleFolders> {
         validate(&roster)?;
+        let authority = read_authority(authority, &roster)?;
         let admin = dir.join(ADMIN);
         let refusal = format!(
             "{} is not empty; name a new directory before the hosts, or change an existing ensemble with renew, \
@@ -85,12 +87,12 @@ impl EnsembleFolders {
 
         let settings = initial_settings(&roster);
         let folders = EnsembleFolders::new(roster, admin, settings, lock);
-        folders.credentials.create(&folders.roster.name)?;
+        folders.credentials.create(&folders.roster.name, authority.as_ref())?;
         Ok(folders)
     }
 
     /// Makes a new administrator's folder in `dir` from the files of a member.
-    pub fn rebuild(dir: &Path, member: &Path) -> anyhow::Result<EnsembleFolders> {
+    pub fn rebuild(dir: &Path, member: &Path, authority: &AuthorityArgs) -> anyhow::Result<EnsembleFolders> {
         let label: MemberLabel =
             files::read_json(&member.join(LABEL)).context("expected a copy of a member's /etc/quorate")?;
         let (roster, admin) = (label.ensemble, dir.join(ADMIN));
@@ -102,13 +104,15 @@ impl EnsembleFolders {
         let config = &names.into_iter().find(|path| path.exists()).unwrap_or_else(|| member.join(CONFIG));
         let settings = without_members(&files::parse_config(&files::read(config)?, config)?);
         let rotations = Rotations::of_member(member)?;
+        let (authority, variables) = (read_authority(authority, &roster)?, variables::read(&roster, member)?);
 
         ensure!(files::list(&admin)?.is_empty(), "{} is not empty; name another directory", admin.display());
         let lock = files::lock(&admin)?;
         let mut folders =
             EnsembleFolders { rotations, ..EnsembleFolders::new(roster, admin, settings, lock) };
         folders.check_machines()?;
-        folders.credentials.rebuild(&folders.roster.name, member)?;
+        folders.credentials.rebuild(&folders.roster.name, member, authority.as_ref())?;
+        variables::write(&folders.credentials.dir, variables.as_deref())?;
         Ok(folders)
     }
 
@@ -270,8 +274,8 @@ impl EnsembleFolders {
             self.check_settings(&[])?;
         }
         self.check_machines()?;
-        if issuance == Issuance::All {
-            self.credentials.check_authorities()?;
+        if self.roster.members.iter().any(|member| self.needs_certificates(member, issuance)) {
+            self.credentials.check_issuance(&self.roster)?;
         }
         self.warn_of_missing_bundles()?;
 
@@ -292,20 +296,27 @@ impl EnsembleFolders {
 
         let EnsembleFolders { roster, credentials, rotations, settings, .. } = &*self;
         roster.removed_apps.iter().try_for_each(|app| remove_bundle(&credentials.bundle(app)))?;
+        let variables = variables::read(roster, &credentials.dir)?;
+        variables::write(&credentials.dir, variables.as_deref())?;
         for member in &roster.members {
             let folder = self.folder(member);
             self.write_config(member)?;
             roster.removed_apps.iter().try_for_each(|app| files::remove(&folder.join("apps").join(app)))?;
             credentials.write_logins(&folder)?;
             rotations.write_member(&folder)?;
-            let has_keys = KEY_STORES.iter().all(|(store, ..)| folder.join(store).exists());
-            if roster.secure && (issuance == Issuance::All || !has_keys) {
-                credentials.write_certificates(&folder, &member.host)?;
+            variables::write(&folder, variables.as_deref())?;
+            if self.needs_certificates(member, issuance) {
+                credentials.write_certificates(&folder, &member.host, &roster.names)?;
             }
         }
         deploy_script::write(self)?;
         credentials.write_clients(&roster.name, &roster.connect_string(), &admin_ports(settings))?;
         rotations.write_bundles(credentials, roster)
+    }
+
+    fn needs_certificates(&self, member: &Machine, issuance: Issuance) -> bool {
+        let has_keys = KEY_STORES.iter().all(|(store, ..)| self.folder(member).join(store).exists());
+        self.roster.secure && (issuance == Issuance::All || !has_keys)
     }
 
     /// Writes the label and the settings of a member. Edits in its folder stay.

@@ -11,11 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::ensure;
+use quorate_api::backup_schedule::BackupSchedule;
 use quorate_base::settings::ZooCfg;
 use quorate_security::{certificate, hex};
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
+use super::backups::variables;
 use super::credentials::{Credentials, KEY_STORES, logins_in, read_secret};
 use super::files;
 use super::folders::{CONFIG, UNEDITED};
@@ -37,6 +39,12 @@ pub struct Contents {
     removed_apps: BTreeSet<String>,
     /// The fingerprint of each authority; `None` if it is missing or damaged.
     pub authorities: [Option<String>; 2],
+    // These are left out if they are unused, so that the digest of an earlier release's folder stays valid.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    names: BTreeSet<String>,
+    /// The schedule, and the text of its variables.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    backup: Option<(BackupSchedule, Option<String>)>,
 }
 
 impl Contents {
@@ -48,7 +56,7 @@ impl Contents {
     ) -> anyhow::Result<Contents> {
         let dir = &credentials.dir;
         let secrets = [read_secret(&dir.join("super-password"))?, read_secret(&dir.join("token"))?];
-        Ok(Contents::new(roster, settings, dir, secrets, credentials.apps()?, rotations))
+        Contents::new(roster, settings, dir, secrets, credentials.apps()?, rotations)
     }
 
     /// Reads a machine's folder, or the originals of its installed files. `unedited` is their [`UNEDITED`].
@@ -62,7 +70,7 @@ impl Contents {
             let password = read_secret(&dir.join("apps").join(&app))?;
             apps.push((app, password));
         }
-        Ok(Contents::new(roster, &settings, dir, secrets, apps, &Rotations::of_member(dir)?))
+        Contents::new(roster, &settings, dir, secrets, apps, &Rotations::of_member(dir)?)
     }
 
     fn new(
@@ -72,19 +80,20 @@ impl Contents {
         admin_secrets: [String; 2],
         apps: Vec<(String, String)>,
         rotations: &Rotations,
-    ) -> Contents {
+    ) -> anyhow::Result<Contents> {
         let apps = apps.into_iter().filter(|(app, _)| !roster.removed_apps.contains(app));
         let logins = apps.map(|(app, password)| {
             let next = rotations.next_of(&app, &password).map(str::to_owned);
             (app, (password, next))
         });
 
-        // Further certificates in the file are earlier authorities, which only clients need.
+        // Further certificates in the file are issuers or earlier authorities, which only clients need.
         let authorities = KEY_STORES.map(|(_, stem, _)| {
             let text = files::read(&dir.join(format!("{stem}.crt"))).ok()?;
             certificate::parse_pem(&text).ok()?.first().map(certificate::fingerprint)
         });
-        Contents {
+        let variables = variables::read(roster, dir)?;
+        Ok(Contents {
             members: roster.members.clone(),
             last_member_id: roster.last_member_id,
             memory: roster.memory.clone(),
@@ -93,7 +102,9 @@ impl Contents {
             logins: logins.collect(),
             removed_apps: roster.removed_apps.clone(),
             authorities,
-        }
+            names: roster.names.clone(),
+            backup: roster.backup.clone().map(|schedule| (schedule, variables)),
+        })
     }
 
     /// Names the differences from `other`, without their values.
@@ -107,6 +118,8 @@ impl Contents {
             ("the memory limit", self.memory != other.memory),
             ("the login super", self.admin_secrets != other.admin_secrets),
             ("the authorities", self.authorities != other.authorities),
+            ("the names in the certificates", self.names != other.names),
+            ("the backup schedule", self.backup != other.backup),
         ];
         let others = others.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name.to_owned());
         logins.map(|app| format!("the login {app}")).chain(settings.cloned()).chain(others).collect()

@@ -20,6 +20,7 @@ use quorate_server::config::RawConfig;
 use quorate_tools::shell_word::shell_word;
 use serde_json::json;
 
+use super::backups;
 use super::certificates::choose_key_stores;
 use super::credentials::{KEY_STORES, backup_of, logins_in};
 use super::due_steps::{DueSteps, Step};
@@ -55,6 +56,8 @@ pub struct Installation {
     /// Whether the machine had a configuration or data before.
     had_server: bool,
     steps: Vec<Step>,
+    /// What a person must do for the timer of the backups.
+    backup_step: Option<String>,
 }
 
 /// The places of an installation.
@@ -100,6 +103,8 @@ pub fn install_member(
     let (user, group) = root.is_none().then(create_user).transpose()?.unzip();
     let mut has_news = destination.create_dirs(&label, group)?;
     let _lock = lock.map_or_else(|| files::lock(&destination.records), Ok)?;
+    has_news |= backups::installation::prepare(&label.ensemble, &destination.root, user.zip(group))?;
+    let backup_step = backups::installation::next_step(&label.ensemble, &changes);
 
     let mut steps = steps_for(&changes);
     steps.extend((is_first || dirs.lacks_my_id()).then_some(Step::Stop));
@@ -125,12 +130,17 @@ pub fn install_member(
     let result = json!({"ensemble": label.ensemble.name, "id": id, "host": host, "changed": has_news});
     print_result(form, &result)?;
     explain!(form, "installed member {id} ({host}) of {}", label.ensemble.name)?;
-    Ok(Installation { is_changed: has_news, had_server: had_config || has_data, steps })
+    Ok(Installation { is_changed: has_news, had_server: had_config || has_data, steps, backup_step })
 }
 
 impl Installation {
     /// Prints what is left to a person who has installed the folder by hand.
     pub fn print_next_steps(&self, form: OutputFormat) -> anyhow::Result<()> {
+        self.print_server_steps(form)?;
+        Ok(self.backup_step.iter().try_for_each(|step| explain!(form, "\n{step}"))?)
+    }
+
+    fn print_server_steps(&self, form: OutputFormat) -> anyhow::Result<()> {
         if self.steps.contains(&Step::Stop) {
             // Starting a service that runs does nothing, and succeeds.
             if self.had_server {
@@ -389,7 +399,11 @@ impl Destination {
             Some(text) => FileChange::plan(name, text, target, &originals).map(Some),
             None => FileChange::plan_removal(name, target, &originals),
         };
-        wanted.chain(removed.chain([next]).filter_map(Result::transpose)).collect()
+        let backups = backups::installation::plan(folder, label, &self.root, &originals)?;
+        wanted
+            .chain(backups.into_iter().map(Ok))
+            .chain(removed.chain([next]).filter_map(Result::transpose))
+            .collect()
     }
 }
 

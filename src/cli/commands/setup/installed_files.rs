@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use quorate_base::settings::keys;
 
+use super::backups::variables;
 use super::files;
 use super::folders::CONFIG;
 use super::merge::{Merge, listed};
@@ -138,6 +139,11 @@ impl FileChange {
         }
     }
 
+    /// Returns whether this creates, replaces or removes the file `name`.
+    pub fn changes(&self, name: &str) -> bool {
+        self.name == name && self.is_new()
+    }
+
     pub fn changes_unit(&self) -> bool {
         self.name == UNIT && self.is_new()
     }
@@ -163,7 +169,8 @@ impl FileChange {
 
     fn write(&self, group: Option<u32>, copies: &Path, form: OutputFormat) -> anyhow::Result<()> {
         let FileChange { name, text, target, original, action } = self;
-        let is_public = !name.contains('/') && !name.ends_with(".pem") && name != "token";
+        let is_public =
+            !name.contains('/') && !name.ends_with(".pem") && name != "token" && name != variables::FILE;
         let (mode, group) =
             if is_public && !self.is_private_config(group) { (0o644, None) } else { (0o640, group) };
         let write = |path: &Path| files::write_as(path, text.as_bytes(), mode, group);

@@ -9,6 +9,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use quorate_api::backup_schedule::RESULT_FILE;
 use quorate_base::settings::{Key, ZooCfg, keys};
 use quorate_storage::ENSEMBLE_ID_FILE;
 
@@ -16,9 +17,10 @@ use super::files;
 use super::settings::DATA_DIR;
 
 /// The names in a data directory that are no sign of nodes or votes, also with the ending `.tmp` or `.old`.
-const NOT_DATA: [&str; 8] = [
+const NOT_DATA: [&str; 9] = [
     "myid",
     ENSEMBLE_ID_FILE,
+    RESULT_FILE,
     "lost+found",
     "quorate.lock",
     "quorate-logins",
@@ -33,6 +35,7 @@ pub struct MemberDirs {
     pub log: PathBuf,
     /// Whether `data` is the unit's `StateDirectory`.
     is_state_directory: bool,
+    root: PathBuf,
 }
 
 impl MemberDirs {
@@ -41,7 +44,7 @@ impl MemberDirs {
         let default = below(root, DATA_DIR);
         let data = dir(keys::DATA_DIR).unwrap_or_else(|| default.clone());
         let log = dir(keys::DATA_LOG_DIR).unwrap_or_else(|| data.clone());
-        MemberDirs { is_state_directory: data == default, data, log }
+        MemberDirs { is_state_directory: data == default, data, log, root: root.to_owned() }
     }
 
     /// Returns whether `dataDir` has more than leftovers, and than the way to `dataLogDir`.
@@ -80,8 +83,10 @@ impl MemberDirs {
         Ok(())
     }
 
-    /// Fails if a server without a `myid` has used the directories before the first installation.
+    /// Fails if a server without a `myid` has used the directories before the first installation, or if their disks are
+    /// not mounted, and would later hide the data.
     pub fn check_unused(&self) -> anyhow::Result<()> {
+        [&self.data, &self.log].into_iter().try_for_each(|dir| check_mounted(dir, &self.root))?;
         ensure!(
             !(self.lacks_my_id() && self.has_data()?),
             "{} has data without a myid, as a single server does; the ensemble starts empty, so first save the nodes with \
@@ -172,21 +177,44 @@ impl MemberDirs {
 
     /// Returns the directories whose mode does not let this user and group write.
     pub fn read_only_for(&self, user: u32, group: u32) -> Vec<&Path> {
-        let is_read_only = |found: fs::Metadata| {
-            let shift = if found.uid() == user {
-                6
-            } else if found.gid() == group {
-                3
-            } else {
-                0
-            };
-            (found.mode() >> shift) & 0o3 != 0o3
-        };
         let mut dirs = vec![&*self.data, &*self.log];
         dirs.dedup();
-        dirs.retain(|dir| dir.metadata().is_ok_and(is_read_only));
+        dirs.retain(|dir| is_read_only(dir, user, group));
         dirs
     }
+}
+
+/// Returns whether a directory exists, and its mode does not let this user and group write.
+pub fn is_read_only(dir: &Path, user: u32, group: u32) -> bool {
+    let Ok(found) = dir.metadata() else { return false };
+    let shift = if found.uid() == user {
+        6
+    } else if found.gid() == group {
+        3
+    } else {
+        0
+    };
+    (found.mode() >> shift) & 0o3 != 0o3
+}
+
+/// Fails if the `/etc/fstab` below `root` has a volume for `dir` that is not mounted.
+pub fn check_mounted(dir: &Path, root: &Path) -> anyhow::Result<()> {
+    // Both tables have the mount point in their second column.
+    let mount_points = |table: &Path| {
+        let text = String::from_utf8_lossy(&fs::read(table).unwrap_or_default()).into_owned();
+        let rows = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+        let points =
+            rows.filter_map(|line| line.split_whitespace().nth(1)).filter(|point| point.starts_with('/'));
+        Vec::from_iter(points.map(|point| PathBuf::from(point.replace(r"\040", " "))))
+    };
+    let mounted = mount_points(Path::new("/proc/self/mounts"));
+
+    let expected = mount_points(&root.join("etc/fstab")).into_iter().filter(|point| point.parent().is_some());
+    for point in expected.map(|point| below(root, point)).filter(|point| dir.starts_with(point)) {
+        let is_mounted = point.canonicalize().is_ok_and(|point| mounted.contains(&point));
+        ensure!(is_mounted, "{} is in /etc/fstab, but is not mounted; mount it", point.display());
+    }
+    Ok(())
 }
 
 /// Returns the place below `root` of a path in a member's settings. The service runs in `/`, where `..` leads nowhere.

@@ -7,6 +7,7 @@
 //! See also: the same ensemble on one machine (`local`).
 
 mod args;
+mod backups;
 mod certificates;
 mod changes;
 mod commands;

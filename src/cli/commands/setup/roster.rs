@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_api::backup_schedule::BackupSchedule;
 use quorate_base::Address;
 use quorate_base::settings::{ZooCfg, keys};
 use serde::{Deserialize, Serialize};
 
-use super::args::{parse_app, parse_memory};
+use super::args::{parse_app, parse_host, parse_memory};
+use super::backups::schedule;
 use super::credentials::random_text;
 
 /// The file of an [`AdminRecord`], in the administrator's folder.
@@ -38,6 +40,11 @@ pub struct Roster {
     /// The value of systemd's `MemoryMax`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<String>,
+    /// The further names and addresses in the certificates that clients see.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub names: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupSchedule>,
 }
 
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -99,13 +106,16 @@ impl Roster {
         file
     }
 
-    /// Checks the texts that become paths, and lines of a unit.
+    /// Checks the texts that become paths, names in certificates, and lines of a unit.
     pub fn check_texts(&self) -> anyhow::Result<()> {
         let apps = self.removed_apps.iter().map(|app| (app, parse_app(app)));
-        for (text, parsed) in apps.chain(self.memory.iter().map(|limit| (limit, parse_memory(limit)))) {
+        let names = self.names.iter().map(|name| (name, parse_host(name)));
+        for (text, parsed) in
+            apps.chain(names).chain(self.memory.iter().map(|limit| (limit, parse_memory(limit))))
+        {
             parsed.map_err(|error| anyhow::anyhow!("invalid value {text:?}: {error}"))?;
         }
-        Ok(())
+        self.backup.iter().try_for_each(schedule::check)
     }
 
     pub fn count(&mut self, change: Change) {

@@ -17,6 +17,7 @@ use quorate_base::Address;
 use quorate_base::settings::keys;
 
 use super::args::{ServiceCommand, memory_bytes};
+use super::backups::timer;
 use super::due_steps::{DueSteps, FailedRestart, Step};
 use super::files;
 use super::folders::CONFIG;
@@ -73,6 +74,8 @@ pub fn run(command: &ServiceCommand, form: OutputFormat) -> anyhow::Result<ExitC
     match command {
         ServiceCommand::Update { folder, start } => {
             let is_changed = install_member(folder, None, OlderFolder::Refuse, form)?.is_changed;
+            let is_changed = is_changed || timer::is_due()?;
+            timer::activate()?;
             let update = update(if *start { StoppedServer::Start } else { StoppedServer::Leave }, form)?;
             let update = if is_changed && update == Update::Unchanged { Update::Changed } else { update };
             return Ok(ExitCode::from(update as u8));
