@@ -80,7 +80,7 @@ impl BackupState {
         let (cause, remedy) = match &self.result.error {
             Some(error) => (
                 format!("{age}, and the last run has failed: {}", printable(error)),
-                "remove that cause, and run `sudo systemctl start quorate-backup` on this machine",
+                "correct what makes the backup fail, and run `sudo systemctl start quorate-backup` on this machine",
             ),
             None if is_late => (
                 format!("{age}, and the job does not run or does not finish"),

@@ -1,5 +1,6 @@
 //! The file with the job's environment variables, such as the credentials of a bucket.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -45,8 +46,14 @@ impl Variables {
     /// Returns a message without the secret values. A store may repeat them in an error, and reports need no login.
     pub fn redact(&self, message: &str) -> String {
         let is_secret = |name: &str| SECRET_WORDS.iter().any(|word| name.to_ascii_uppercase().contains(word));
-        let secrets = self.0.iter().filter(|(name, value)| is_secret(name) && !value.is_empty());
-        secrets.fold(message.to_owned(), |message, (name, value)| message.replace(value, &format!("${name}")))
+        let mut secrets =
+            Vec::from_iter(self.0.iter().filter(|(name, value)| is_secret(name) && !value.is_empty()));
+
+        // One value may be a part of another.
+        secrets.sort_by_key(|(_, value)| Reverse(value.len()));
+        secrets
+            .iter()
+            .fold(message.to_owned(), |message, (name, value)| message.replace(*value, &format!("${name}")))
     }
 }
 
