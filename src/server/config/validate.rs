@@ -178,11 +178,8 @@ impl ConfigValidator<'_> {
                         self.warn_ignored(setting, reason);
                     }
                 }
-                Some(KeySupport::Refused { expected }) => {
-                    if !setting.value.is_empty() {
-                        self.problems.push(setting.problem(expected));
-                    }
-                }
+                Some(KeySupport::Refused { .. }) if setting.value.is_empty() => {}
+                Some(KeySupport::Refused { expected }) => self.problems.push(setting.problem(expected)),
             }
         }
     }

@@ -134,8 +134,8 @@ def removed_member(stage: Stage):
 
 def forgotten_promotion(stage: Stage, member: int):
     """Adds a member again, as after the loss of its machine, and forgets to give it its vote."""
-    stage.quorate(f"member remove {member} --yes")
     stage.services[member].stop()
+    stage.quorate(f"member remove {member} --yes")
     stage.host(member).run(f"rm -r {DATA}/version-2")
     stage.quorate(f"member add {member} {stage.host(member)}")
     stage.services[member].start()
@@ -319,11 +319,13 @@ def certificates(stage: Stage, age: timedelta, left: timedelta):
 
 
 def backup_directory_missing(stage: Stage, member: int):
-    """Takes the directory of the scheduled backups from one member, three hours after its first one was due."""
+    """Takes the directory of the scheduled backups from one member, three hours after one was due."""
     folder, host = "/var/lib/quorate-backups", stage.host(member)
     job = "sudo -u quorate quorate setup run-backup"
     stage.install_change(f"backup prod/admin {folder}")
-    host.run(f"mv {folder} {folder}.away && ! {job} && touch -d '3 hours ago' /etc/quorate/quorate-backup.json")
+    host.run(
+        f"mv {folder} {folder}.away && ! {job} && touch -d '3 hours ago' /etc/quorate/quorate-backup.json"
+    )
     yield
     host.run(f"mv {folder}.away {folder} && {job} && quorate snapshot check {folder}/*")
 

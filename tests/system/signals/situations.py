@@ -95,8 +95,8 @@ SITUATIONS = [
               says=ALL_UP, has_hole=True),
     Situation("forgotten_promotion", (actions.forgotten_promotion, 1), "VoteMissing 1", "member promote 1",
               "Warning", restarts="1", says="2 of 2 voters up"),
-    Situation("fast_clock", (actions.wrong_clock, 3, timedelta(hours=2)), "ClockDiffers 3", "correct the clock",
-              "ClockDiffers", logged="", says="is 2 h ahead"),
+    Situation("fast_clock", (actions.wrong_clock, 3, timedelta(hours=2)), "ClockDiffers 3",
+              "correct the clock", "ClockDiffers", logged="", says="is 2 h ahead"),
 
     # The network.
     Situation("quorum_port", (actions.closed_port, 3, 2888), "QuorumPortClosed 3", "2888", "Warning",

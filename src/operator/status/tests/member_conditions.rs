@@ -138,7 +138,11 @@ fn conditions_change_no_plan_and_nothing_in_the_status_but_degraded() {
         };
         let without = outcome(&[]);
         assert_eq!(!without.0.actions.is_empty(), has_actions);
-        assert_eq!(outcome(&all), without);
+        assert_eq!(outcome(&all).0, without.0);
+
+        // The leader's word on refused writes also decides `Available`.
+        let others = Vec::from_iter(all.iter().filter(|it| it.code != ConditionCode::WritesRefused).cloned());
+        assert_eq!(outcome(&others), without);
     }
 }
 

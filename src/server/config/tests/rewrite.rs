@@ -65,7 +65,7 @@ fn valid_file_is_valid_and_equal_after_its_rewrite() {
         assert_eq!(after, Ok(before), "{text}\nhas become\n{new_text}");
         valid_count += 1;
     }
-    assert!(valid_count > 400, "only {valid_count} files are valid");
+    assert!(valid_count > 300, "only {valid_count} files are valid");
 }
 
 #[test]

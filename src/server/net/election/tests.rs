@@ -339,17 +339,17 @@ async fn larger_id_that_does_not_dial_back_is_reported() {
 #[tokio::test]
 async fn member_whose_address_leads_to_this_server_is_reported() {
     // Of a smaller and a larger id, only one connection is kept.
-    for owner in [1, 3] {
-        let (two, four) = (Server::start(2).await, Server::start(4).await);
+    for owner in [2, 4] {
+        let (three, one) = (Server::start(3).await, Server::start(1).await);
         let lines = format!(
-            "server.{owner}=127.0.0.1:1:{}\nserver.2=127.0.0.1:2:9\nserver.4=127.0.0.1:4:{}",
-            two.port, four.port
+            "server.{owner}=127.0.0.1:1:{}\nserver.3=127.0.0.1:2:9\nserver.1=127.0.0.1:4:{}",
+            three.port, one.port
         );
-        two.election.set_members(vec![EnsembleConfig::parse(&lines).unwrap()]);
+        three.election.set_members(vec![EnsembleConfig::parse(&lines).unwrap()]);
         let leading_here =
-            || Vec::from_iter(two.presence.peers().iter().filter(|it| it.leads_here).map(|it| it.id.0));
+            || Vec::from_iter(three.presence.peers().iter().filter(|it| it.leads_here).map(|it| it.id.0));
         until_async("the address is recognized", async || !leading_here().is_empty()).await;
-        two.expect_peer(4, None).await;
+        three.expect_peer(1, None).await;
         assert_eq!(leading_here(), [owner]);
     }
 }

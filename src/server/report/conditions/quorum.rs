@@ -157,7 +157,7 @@ fn remedy_for(id: ServerId, error: &str, open_port: &str) -> String {
         )
     } else if has(&[NO_DIAL_BACK]) {
         format!("check that server {id} does not hang, and that it can resolve and reach that address")
-    } else if has(&["not valid yet", "has expired"]) {
+    } else if has(&["not yet valid", "has expired"]) {
         // TLS has one alert for both, so the refused side cannot tell them apart.
         format!(
             "compare the clocks of this server and of server {id}, and if both are right, renew the certificates"
@@ -356,7 +356,7 @@ mod tests {
     #[test]
     fn certificate_outside_its_validity_points_to_the_clocks() {
         for error in
-            ["TLS: the certificate of the peer is not valid yet", "the local certificate has expired"]
+            ["TLS: the certificate of the peer is not yet valid", "the local certificate has expired"]
         {
             assert!(remedy_for(ServerId(2), error, "open it").starts_with("compare the clocks"), "{error}");
         }
