@@ -161,6 +161,12 @@ pub struct ServerInfo {
     pub not_allowed: Vec<&'static str>,
 }
 
+/// Returns the first two numbers of a version such as `0.7.0`.
+pub fn minor_version(version: &str) -> Option<(u32, u32)> {
+    let mut numbers = version.split('.').map(|number| number.parse().ok());
+    Some((numbers.next()??, numbers.next()??))
+}
+
 impl Role {
     /// Returns the name of the role, which is ZooKeeper's if that has the role.
     pub fn name(self) -> &'static str {
@@ -257,11 +263,8 @@ impl ServerInfo {
 
     /// Returns whether the server runs a Quorate before [`OLDEST_SUPPORTED`].
     pub fn is_too_old(&self) -> bool {
-        let minor_version = |text: &str| {
-            let mut numbers = text.strip_prefix("quorate ")?.split('.').map(|number| number.parse().ok());
-            Some((numbers.next()??, numbers.next()??))
-        };
-        self.version.as_deref().and_then(minor_version).is_some_and(|version| version < OLDEST_SUPPORTED)
+        let version = self.version.as_deref().and_then(|text| minor_version(text.strip_prefix("quorate ")?));
+        version.is_some_and(|version| version < OLDEST_SUPPORTED)
     }
 
     /// Returns further four-letter words to query. `mntr` has the free disk space only in Quorate.

@@ -89,6 +89,27 @@ impl EnsembleConfig {
     }
 }
 
+/// The order in which a rollout restarts the members. An observer risks nothing, and the leader's restart costs an election,
+/// which then happens only once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RestartTurn {
+    Observer,
+    Follower,
+    Leader,
+}
+
+impl RestartTurn {
+    pub fn of<Id: PartialEq>(id: Id, leader: Option<Id>, is_voter: impl FnOnce(Id) -> bool) -> RestartTurn {
+        if leader.as_ref() == Some(&id) {
+            RestartTurn::Leader
+        } else if is_voter(id) {
+            RestartTurn::Follower
+        } else {
+            RestartTurn::Observer
+        }
+    }
+}
+
 /// Returns the candidate that should lead next: the one with the smallest lag, then the lowest id.
 pub fn choose_successor(lags: impl Iterator<Item = (ServerId, u64)>) -> Option<ServerId> {
     lags.min_by_key(|(id, lag)| (*lag, *id)).map(|(id, _)| id)

@@ -38,6 +38,8 @@ Examples:
     Local(local::LocalArgs),
     /// Write and install the files of a secure ensemble on your machines.
     Setup(setup::SetupArgs),
+    /// Take the folders of `setup` to the machines; upgrade and restore them.
+    Deploy(setup::DeployArgs),
     /// Run beside an application, and keep it connected while members restart.
     #[command(after_help = "\
 Examples:
@@ -161,6 +163,7 @@ pub fn main() -> ExitCode {
         Command::Watch(args) => return recipes::config::run_watch(&args),
         Command::Local(args) => local::run(&args),
         Command::Setup(args) => setup::run(&args),
+        Command::Deploy(args) => setup::deploy(&args),
         Command::Shell(args) => shell::run(&args),
         Command::Context(args) => context::run(&args),
         Command::Sidecar(args) => sidecar::run(&args),

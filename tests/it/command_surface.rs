@@ -32,7 +32,7 @@ fn first_screen_is_short_and_help_all_lists_every_command() {
             entries.filter_map(|entry| Some(format!("quorate {}", entry.split_once("  ")?.0))),
         )
     };
-    assert_eq!(listed(&["--help"]).len(), 25);
+    assert_eq!(listed(&["--help"]).len(), 26);
     let all = commands().into_keys().filter(|name| name.split(' ').count() == 2);
     assert_eq!(listed(&["help", "--all"]), BTreeSet::from_iter(all));
 }

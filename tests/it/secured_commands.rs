@@ -102,6 +102,8 @@ const WITHOUT_CONTEXT: &[&[&str]] = &[
     // They work on files. `recover` takes the other members from those.
     &["log", "purge", "init", "recover", "context", "setup"],
     &["snapshot check", "snapshot diff", "snapshot list", "snapshot prune", "snapshot stat"],
+    // It takes its logins from the administrator's folder.
+    &["deploy"],
     // They use the kubeconfig.
     &["operator", "kubectl"],
     // They only print.

@@ -9,7 +9,7 @@
 
 mod backups;
 mod certificates;
-mod deploy_script;
+mod deploy;
 mod install;
 mod machines;
 mod released;

@@ -6,7 +6,7 @@ use super::help_layout;
 use crate::commands::shell::shortcuts;
 
 const GROUPS: [(&str, &[&str]); 5] = [
-    ("Run servers", &["server", "local", "setup", "sidecar", "operator"]),
+    ("Run servers", &["server", "local", "setup", "deploy", "sidecar", "operator"]),
     ("Coordinate scripts", &["lock", "elect", "barrier", "queue", "group", "config"]),
     (
         "Inspect and manage",
@@ -23,10 +23,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
 ];
 
 /// The commands that most users need. Only `help --all` lists the others.
-const COMMON: [&str; 25] = [
-    "server", "local", "setup", "sidecar", "operator", "lock", "elect", "context", "shell", "status",
-    "member", "top", "history", "console", "tenant", "backup", "restore", "undo", "recover", "create",
-    "delete", "get", "ls", "set", "watch",
+const COMMON: [&str; 26] = [
+    "server", "local", "setup", "deploy", "sidecar", "operator", "lock", "elect", "context", "shell",
+    "status", "member", "top", "history", "console", "tenant", "backup", "restore", "undo", "recover",
+    "create", "delete", "get", "ls", "set", "watch",
 ];
 
 /// The commands that the help lists.

@@ -73,6 +73,11 @@ impl Backup {
         Ok(Backup { path: path.to_owned(), local: LocalFile::Copy(copy), origin: Some(found.origin()) })
     }
 
+    /// Returns its path or URL.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Returns the file with its content.
     pub fn file(&self) -> &Path {
         self.local.path()

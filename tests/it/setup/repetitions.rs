@@ -87,7 +87,7 @@ fn repeated_command_recreates_files_without_counting_a_change() {
     let work = Workspace::with_ensemble();
     let (label, store) = (work.read("prod/zk1/member.json"), "prod/admin/apps/shop/truststore.p12");
     fs::remove_dir_all(work.0.path("prod/zk1")).unwrap();
-    assert!(work.run("setup add-app prod/admin shop").contains("prod/admin/deploy"));
+    assert!(work.run("setup add-app prod/admin shop").contains("quorate deploy"));
     assert_eq!(work.read("prod/zk1/member.json"), label);
     assert!(!label.contains("digest"), "everybody on a machine can read it");
 
@@ -258,7 +258,5 @@ fn doubtful_settings_get_one_warning_and_invalid_ones_change_nothing() {
 #[test]
 fn set_names_what_the_folders_do_not_carry() {
     let work = Workspace::with_ensemble();
-    assert!(work.run("setup set prod/admin admin.serverPort=9090").contains("setup install prod/admin"));
-    assert!(!work.run("setup set prod/admin maxClientCnxns=9").contains("context"));
     assert!(work.run("setup set prod/admin group.1=1:2:3 weight.1=2").contains("only at the first start"));
 }

@@ -70,14 +70,7 @@ fn both_passwords_work_until_the_finish_and_each_step_can_be_repeated() {
     fs::remove_dir_all(work.0.path("prod/admin/next")).unwrap();
     let steps = work.run(START);
     assert!(steps.starts_with("kept") && !steps.contains(&new), "{steps}");
-    let order = [
-        "prod/admin/deploy",
-        "standbys",
-        "quorate status",
-        "prod/admin/next/shop",
-        "quorate sessions",
-        FINISH,
-    ];
+    let order = ["quorate deploy", "standbys", "prod/admin/next/shop", FINISH];
     assert!(order.map(|part| steps.find(part).expect(part)).is_sorted(), "{steps}");
     assert!(work.run(&format!("{START} --json")).contains(r#""nextFolder":"prod/admin/next/shop""#));
     work.assert_installs(&[&old, &new], START);
@@ -92,15 +85,10 @@ fn both_passwords_work_until_the_finish_and_each_step_can_be_repeated() {
 }
 
 #[test]
-fn each_end_prints_the_check_for_the_password_that_it_revokes() {
+fn abandoning_prints_the_check_for_the_password_that_it_revokes() {
     let (work, ..) = Workspace::with_rotation();
     let steps = work.run(ABANDON);
     assert!(steps.contains("mark each of its connections with (old password)"), "{steps}");
-    assert!(!steps.contains("quorate status"), "{steps}");
-
-    work.run(START);
-    let steps = work.run(FINISH);
-    assert!(steps.contains("counts no connection of shop with an old password"), "{steps}");
 }
 
 #[test]
@@ -318,12 +306,4 @@ fn released_rotation_goes_on_and_is_finished_or_abandoned() {
             assert_eq!(work.accepted("m1/etc/quorate", "shop"), expected, "{line}");
         }
     }
-}
-
-#[test]
-fn new_password_prints_the_tenant_check_only_if_secure() {
-    let work = Workspace::with_ensemble();
-    work.run("setup new open zk1 zk2 zk3 --insecure");
-    assert!(work.run("setup new-password prod/admin super").contains("tenant list"));
-    assert!(!work.run("setup new-password open/admin super").contains("tenant list"));
 }

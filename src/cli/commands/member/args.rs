@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::value_parser;
 use quorate_base::Address;
-use quorate_tools::membership::ClientPort;
+use quorate_tools::membership::{ClientPort, OwnPorts};
 
 use crate::arguments::time::parse_duration;
 use crate::commands::setup::parse_host;
@@ -112,4 +112,15 @@ fn parse_client_port(text: &str) -> Result<ClientPort, String> {
     let Address { host, port } = Address::parse(text)?;
     let is_wildcard = host.parse().is_ok_and(|address: std::net::IpAddr| address.is_unspecified());
     Ok((Some(if is_wildcard { host } else { parse_host(&host)? }), port))
+}
+
+impl AddArgs {
+    pub fn ports(&self) -> OwnPorts {
+        OwnPorts {
+            quorum: self.quorum_port,
+            election: self.election_port,
+            client: self.client_port.clone(),
+            secure_client: self.secure_client_port.clone(),
+        }
+    }
 }

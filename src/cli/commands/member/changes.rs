@@ -7,7 +7,6 @@ use quorate_base::ServerId;
 use quorate_tools::membership::{MembershipView, OwnPorts, Promotion, wrong_id};
 use tokio::time::{Instant, sleep};
 
-use super::args::AddArgs;
 use super::ensemble::{LiveEnsemble, POLL_INTERVAL, Reconfig};
 use super::listing::tolerance;
 use crate::terminal::confirm::ConfirmArgs;
@@ -26,15 +25,14 @@ fn changed(text: String, view: MembershipView) -> anyhow::Result<Outcome> {
     Ok(Outcome { text, is_changed: true, view })
 }
 
-pub async fn add(ensemble: &LiveEnsemble, args: &AddArgs) -> anyhow::Result<Outcome> {
-    let (id, view) = (ServerId(args.id), ensemble.view_for_change().await?);
-    let ports = OwnPorts {
-        quorum: args.quorum_port,
-        election: args.election_port,
-        client: args.client_port.clone(),
-        secure_client: args.secure_client_port.clone(),
-    };
-    let Some(member) = view.plan_add(id, &args.host, &ports)? else {
+pub async fn add(
+    ensemble: &LiveEnsemble,
+    id: ServerId,
+    host: &str,
+    ports: &OwnPorts,
+) -> anyhow::Result<Outcome> {
+    let view = ensemble.view_for_change().await?;
+    let Some(member) = view.plan_add(id, host, ports)? else {
         return unchanged(format!("server {id} is a member already"), view);
     };
 

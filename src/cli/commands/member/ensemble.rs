@@ -186,7 +186,7 @@ impl LiveEnsemble {
 }
 
 /// Runs `work` in a new session, and closes that.
-async fn in_session<T>(endpoint: &Endpoint, work: impl AsyncFnOnce(&Client) -> T) -> anyhow::Result<T> {
+pub async fn in_session<T>(endpoint: &Endpoint, work: impl AsyncFnOnce(&Client) -> T) -> anyhow::Result<T> {
     let (client, _tunnel) = endpoint.connect(Client::connector().with_fail_eagerly()).await?;
     let result = work(&client).await;
 

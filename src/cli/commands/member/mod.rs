@@ -6,7 +6,7 @@
 //! See also: which changes are safe (`tools::membership`), the folders of a new member (`setup`).
 
 mod args;
-mod changes;
+pub mod changes;
 mod ensemble;
 mod listing;
 
@@ -20,7 +20,7 @@ use crate::terminal::output::{printable_json, say};
 pub use args::MemberArgs;
 use args::MemberCommand::{Add, List, Promote, Remove, Transfer};
 use changes::Outcome;
-use ensemble::LiveEnsemble;
+pub use ensemble::{LiveEnsemble, in_session};
 
 /// Runs `quorate member`.
 pub fn run(args: &MemberArgs) -> anyhow::Result<ExitCode> {
@@ -31,7 +31,7 @@ pub fn run(args: &MemberArgs) -> anyhow::Result<ExitCode> {
     let ensemble = || shared.connection.resolve().map(LiveEnsemble::new);
     let Outcome { text, is_changed, view } = match &args.command {
         List(_) => list(&shared.connection),
-        Add(args) => call(changes::add(&ensemble()?, args)),
+        Add(args) => call(changes::add(&ensemble()?, ServerId(args.id), &args.host, &args.ports())),
         Promote { id, timeout, .. } => call(changes::promote(&ensemble()?, ServerId(*id), *timeout)),
         Remove { id, confirm, .. } => call(changes::remove(&ensemble()?, ServerId(*id), *confirm)),
         Transfer { id, .. } => call(changes::transfer(&ensemble()?, id.map(ServerId))),

@@ -15,7 +15,7 @@ use super::folders::ADMIN;
 #[command(after_help = "\
 Examples:
   quorate setup new prod zk1 zk2 zk3 --app shop      writes prod/zk1 to prod/zk3, and prod/admin
-  prod/admin/deploy --start                          installs and starts the members, over ssh")]
+  quorate deploy                                     installs and starts the members, over ssh")]
 pub struct SetupArgs {
     #[command(subcommand)]
     pub(super) command: SetupCommand,
@@ -62,7 +62,7 @@ Examples:
   quorate setup backup prod/admin s3://backups/prod --every 6h --keep 28 --env-file s3.env
   quorate setup backup prod/admin --off")]
     Backup(BackupArgs),
-    /// Write the folder of a further member, which joins as an observer.
+    /// Write the folder of a further member.
     #[command(after_help = "Examples:\n  quorate setup add-member prod/admin zk4")]
     AddMember {
         /// The administrator's folder.
@@ -70,8 +70,11 @@ Examples:
         /// Name or IP address of the machine.
         #[arg(value_parser = parse_host)]
         host: String,
-        /// List the member as a voter in all folders, after `quorate member promote`.
+        /// Let it join as an observer, which has no vote.
         #[arg(long)]
+        observer: bool,
+        /// List the member as a voter in all folders, after a `quorate member promote` by hand.
+        #[arg(long, conflicts_with = "observer")]
         joined: bool,
     },
     /// Give an application a login, and a bundle for the path /NAME.
@@ -116,7 +119,7 @@ Examples:
         #[arg(value_parser = parse_app)]
         name: String,
     },
-    /// Take a member out of all folders, after `quorate member remove`.
+    /// Take a member out of all folders.
     #[command(after_help = "Examples:\n  quorate setup remove-member prod/admin zk4")]
     RemoveMember {
         /// The administrator's folder.
@@ -142,13 +145,17 @@ Examples:
         #[arg(long, value_name = "DIR", default_value = "/")]
         root: PathBuf,
     },
-    /// For the deploy script: its steps on a member's machine.
+    /// For `quorate deploy`: its steps on a member's machine.
     #[command(subcommand, hide = true)]
     Service(ServiceCommand),
 }
 
 #[derive(Debug, clap::Subcommand)]
 pub enum ServiceCommand {
+    /// Print the version of the messages of `serve`.
+    Protocol,
+    /// Take the requests of `quorate deploy` from standard input.
+    Serve,
     /// Install a machine's folder, and reload the server if it needs that.
     Update {
         /// The folder of this machine.
@@ -164,8 +171,11 @@ pub enum ServiceCommand {
         /// When the script has asked for it, in seconds since 1970 on this machine.
         asked: u64,
     },
-    /// Fail unless this user can load the installed settings, and the files that they name.
-    Load,
+    /// Fail unless this user can load the settings, and the files that they name.
+    Load {
+        /// A zoo.cfg [default: the installed one].
+        config: Option<PathBuf>,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -191,7 +201,7 @@ pub struct RotateArgs {
     /// The name of the application.
     #[arg(value_parser = parse_rotating_app)]
     pub name: String,
-    /// Revoke the old password, once no connection has it.
+    /// Revoke the old password. `quorate deploy` first waits until no client has it.
     #[arg(long)]
     pub finish: bool,
     /// Revoke the new password instead, once the application has the old one again.

@@ -9,8 +9,7 @@ use super::credentials::{logins_in, random_text, remove_bundle};
 use super::folders::{CONFIG, EnsembleFolders, Issuance};
 use super::merge::without_members;
 use super::next_steps::{
-    print_app_steps, print_context_step, print_deploy_step, print_revocation_check, print_rotation_end,
-    print_rotation_steps, report,
+    print_app_step, print_deploy_step, print_rotation_end, print_rotation_steps, report,
 };
 use super::standbys;
 use crate::commands::data_dirs::OutputFormat;
@@ -30,6 +29,9 @@ pub fn add_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -> a
         remove_bundle(&folders.credentials.bundle(app))?;
     }
     let verb = if folders.credentials.has_app(app) { "kept" } else { "wrote" };
+    if !folders.credentials.has_app(app) {
+        folders.change_jobs(|jobs| _ = jobs.tenants.insert(app.to_owned()))?;
+    }
     folders.credentials.add_app(app)?;
     folders.write(Issuance::Missing)?;
     report(&folders, &[app.to_owned()], form)?;
@@ -39,7 +41,7 @@ pub fn add_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -> a
 
     explain!(form, "{verb} the login of {app}; the members need no restart")?;
     print_deploy_step(&folders, form)?;
-    print_app_steps(&folders, app, form)
+    print_app_step(&folders, app, form)
 }
 
 pub fn remove_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
@@ -56,7 +58,6 @@ pub fn remove_app(mut folders: EnsembleFolders, app: &str, form: OutputFormat) -
     explain!(form, "removed the login of {app}; each member closes its connections once it has its folder")?;
     print_deploy_step(&folders, form)?;
     standbys::print_repeat_step("remove-app", app, form)?;
-    print_revocation_check(&folders, form)?;
     Ok(explain!(
         form,
         "\nIts data stays behind its fence. To delete that, too:\n  quorate tenant remove {app} --delete-data --context {}",
@@ -79,7 +80,6 @@ pub fn replace_password(mut folders: EnsembleFolders, user: &str, form: OutputFo
     print_deploy_step(&folders, form)?;
     let secrets: &[&str] = if app.is_some() { &["apps"] } else { &["super-password", "token"] };
     standbys::print_copy_step(&folders, secrets, form)?;
-    print_revocation_check(&folders, form)?;
 
     if let Some(app) = app {
         let bundle = shell_word(&folders.credentials.bundle(&app));
@@ -110,7 +110,10 @@ pub fn rotate_password(
     let present = folders.credentials.password(app)?;
     let next = folders.rotations.next_of(app, &present).map(str::to_owned);
     if args.finish {
-        next.iter().try_for_each(|next| folders.credentials.set_password(app, next))?;
+        if let Some(next) = &next {
+            folders.change_jobs(|jobs| jobs.finish_rotation(app, next))?;
+            folders.credentials.set_password(app, next)?;
+        }
     } else if args.abandon {
         folders.rotations.remove(app);
     } else {
@@ -186,8 +189,7 @@ pub fn set(mut folders: EnsembleFolders, args: &SetArgs, form: OutputFormat) -> 
     }
 
     explain!(form, "changed all folders")?;
-    print_deploy_step(&folders, form)?;
-    print_context_step(&folders, form)
+    print_deploy_step(&folders, form)
 }
 
 /// Fails unless a member could start with the changed settings, and with its data.

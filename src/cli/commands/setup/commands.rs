@@ -12,14 +12,14 @@ use quorate_tools::shell_word::shell_word;
 use super::args::{NewArgs, RenewArgs, SetupArgs, SetupCommand};
 use super::backups;
 use super::changes;
-use super::context::{CONTEXTS, install_context};
+use super::context::{CONTEXTS, install_context, select_context};
 use super::credentials::{random_text, read_authority};
+use super::deploy::pending::{FirstDay, JoiningRole};
 use super::folders::{EnsembleFolders, Issuance};
 use super::install::{OlderFolder, install_member};
 use super::merge::listed;
 use super::next_steps::{
-    print_app_steps, print_context_step, print_deploy_step, print_membership_steps, print_next_bundles,
-    print_start_step, report,
+    deploy_command, print_app_step, print_bundles_step, print_deploy_step, print_next_bundles, report,
 };
 use super::removed_machine::print_shut_out_steps;
 use super::roster::{Machine, Roster};
@@ -43,16 +43,17 @@ pub fn run(args: &SetupArgs) -> anyhow::Result<ExitCode> {
             let older = if *force { OlderFolder::Install } else { OlderFolder::Refuse };
             install_member(folder, root.as_deref(), older, form)?.print_next_steps(form)
         }
-        SetupCommand::Service(command) => return super::service::run(command, form),
+        SetupCommand::Service(command) => return super::agent::run(command, form),
         SetupCommand::Renew(args) => renew(EnsembleFolders::open(&args.folder)?, args, form),
         SetupCommand::Backup(args) => {
             backups::schedule::change(EnsembleFolders::open(&args.folder)?, args, form)
         }
         SetupCommand::RunBackup { root } => backups::job::run(root, form),
-        SetupCommand::AddMember { folder, host, joined: false } => {
-            add_member(EnsembleFolders::open(folder)?, host, form)
+        SetupCommand::AddMember { folder, host, observer, joined: false } => {
+            let role = if *observer { JoiningRole::Observer } else { JoiningRole::Voter };
+            add_member(EnsembleFolders::open(folder)?, host, role, form)
         }
-        SetupCommand::AddMember { folder, host, joined: true } => {
+        SetupCommand::AddMember { folder, host, joined: true, .. } => {
             record_voter(EnsembleFolders::open(folder)?, host, form)
         }
         SetupCommand::RemoveMember { folder, host } => {
@@ -116,7 +117,10 @@ fn create(args: &NewArgs, form: OutputFormat) -> anyhow::Result<()> {
             .copy_from(ZooCfg::default().add(keys::DATA_LOG_DIR, escape(dir)), keys::DATA_LOG_DIR.name);
     }
     args.app.iter().try_for_each(|app| folders.credentials.add_app(app))?;
-    folders.write(Issuance::All)?;
+    folders.write_with_job(Issuance::All, |jobs| {
+        jobs.first_day = FirstDay::Ahead;
+        jobs.tenants.extend(args.app.iter().cloned());
+    })?;
     report(&folders, &args.app, form)?;
 
     if count % 2 == 0 {
@@ -127,16 +131,17 @@ fn create(args: &NewArgs, form: OutputFormat) -> anyhow::Result<()> {
     }
     let admin = shell_word(&folders.credentials.dir);
     explain!(form, "wrote the ensemble {} on {}", folders.roster.name, folders.roster.connect_string())?;
-    explain!(
-        form,
-        "\nKeep {admin} private, and back it up. Select its context:\n  quorate setup install {admin}"
-    )?;
+    match select_context(&folders.credentials.dir) {
+        Ok((name, _)) => drop(crate::commands::context::explain_current(&name, form)?),
+        Err(error) => explain!(form, "the context is not selected: {error:#}")?,
+    }
+    explain!(form, "\nKeep {admin} private, and back it up after the deployment.")?;
     if args.memory.is_none() {
         let offer = "To refuse writes before the tree outgrows the machines, give the members a memory limit";
         explain!(form, "\n{offer}:\n  quorate setup set {admin} --memory 2G")?;
     }
-    print_start_step(&folders, None, form)?;
-    args.app.iter().try_for_each(|app| print_app_steps(&folders, app, form))
+    explain!(form, "\nInstall and start the members, over ssh:\n  {}", deploy_command(&folders))?;
+    args.app.iter().try_for_each(|app| print_app_step(&folders, app, form))
 }
 
 /// Returns whether two names differ only in their numbers, as `zk1` and `zk2` do.
@@ -183,8 +188,7 @@ fn renew(mut folders: EnsembleFolders, args: &RenewArgs, form: OutputFormat) -> 
         )?,
         false => explain!(form, "updated the folders; an ensemble with --insecure has no certificates")?,
     }
-    print_deploy_step(&folders, form)?;
-    print_context_step(&folders, form)
+    print_deploy_step(&folders, form)
 }
 
 fn rebuild(mut folders: EnsembleFolders, from: &Path, form: OutputFormat) -> anyhow::Result<()> {
@@ -225,7 +229,12 @@ fn rebuild(mut folders: EnsembleFolders, from: &Path, form: OutputFormat) -> any
     print_deploy_step(&folders, form)
 }
 
-fn add_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -> anyhow::Result<()> {
+fn add_member(
+    mut folders: EnsembleFolders,
+    host: &str,
+    role: JoiningRole,
+    form: OutputFormat,
+) -> anyhow::Result<()> {
     let roster = &mut folders.roster;
     let member = match roster.members.iter().find(|member| member.host == host) {
         Some(member) => member.clone(),
@@ -235,11 +244,17 @@ fn add_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -> a
             roster.members.push_mut(Machine { id, host: host.to_owned(), joined: false }).clone()
         }
     };
-    folders.write(Issuance::Missing)?;
+
+    // This also gives an observer its vote.
+    let joining = (!member.joined).then_some((member.id, role));
+    folders.write_with_job(Issuance::Missing, |jobs| jobs.joining.extend(joining))?;
     report(&folders, &[], form)?;
     if !folders.has_changed() {
-        let rest =
-            if member.joined { "; to replace its machine, install its folder" } else { ", without a vote" };
+        let rest = if member.joined {
+            "; to replace its machine, deploy with --start"
+        } else {
+            ", and has yet to join"
+        };
         return Ok(explain!(form, "nothing was changed: {host} is already member {}{rest}", member.id)?);
     }
     if member.joined {
@@ -247,19 +262,17 @@ fn add_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -> a
         return print_deploy_step(&folders, form);
     }
 
-    // The members accept the new certificate only once the membership has its name.
-    let (id, context) = (member.id, &folders.roster.name);
-    explain!(form, "wrote the folder of member {id}")?;
-    explain!(form, "\nAdmit it as an observer:\n  quorate member add {id} {host} --context {context}")?;
-    print_start_step(&folders, Some(host), form)?;
-    explain!(form, "\nGive it a vote, and record that:\n  quorate member promote {id} --context {context}")?;
-    Ok(explain!(form, "  quorate setup add-member {} {host} --joined", shell_word(&folders.credentials.dir))?)
+    explain!(form, "wrote the folder of member {}", member.id)?;
+    let vote = if role == JoiningRole::Voter { ", and give it a vote" } else { " as an observer" };
+    Ok(explain!(form, "\nStart it{vote}:\n  {} --start", deploy_command(&folders))?)
 }
 
 fn record_voter(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -> anyhow::Result<()> {
     let member = folders.roster.members.iter_mut().find(|member| member.host == host);
-    member.with_context(|| format!("{host} is not a member; first add it without --joined"))?.joined = true;
-    folders.write(Issuance::Missing)?;
+    let member = member.with_context(|| format!("{host} is not a member; first add it without --joined"))?;
+    member.joined = true;
+    let id = member.id;
+    folders.write_with_job(Issuance::Missing, |jobs| _ = jobs.joining.remove(&id))?;
     report(&folders, &[], form)?;
     if !folders.has_changed() {
         return Ok(explain!(form, "nothing was changed: all folders already list {host} as a voter")?);
@@ -269,7 +282,8 @@ fn record_voter(mut folders: EnsembleFolders, host: &str, form: OutputFormat) ->
         form,
         "all folders list {host} as a voter; install them only if `quorate member list` shows it as one"
     )?;
-    print_membership_steps(&folders, form)
+    print_deploy_step(&folders, form)?;
+    print_bundles_step(&folders, form)
 }
 
 fn remove_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -> anyhow::Result<()> {
@@ -279,21 +293,17 @@ fn remove_member(mut folders: EnsembleFolders, host: &str, form: OutputFormat) -
     let id = id.with_context(|| format!("{host} is not a member"))?;
     let member = Machine { id, host: host.to_owned(), joined: false };
     folders.removed_members.insert(host.to_owned(), id);
-    folders.write(Issuance::Missing)?;
+    folders.write_with_job(Issuance::Missing, |jobs| {
+        jobs.joining.remove(&id);
+        jobs.leaving.extend(place.map(|_| (id, host.to_owned())));
+    })?;
     report(&folders, &[], form)?;
     if !folders.has_changed() {
         return Ok(explain!(form, "nothing was changed: {host} is already removed")?);
     }
 
-    let context = &folders.roster.name;
     explain!(form, "no folder lists {host} any more")?;
-    explain!(
-        form,
-        "\nIf it is still a member, first remove it:\n  quorate member remove {id} --context {context}"
-    )?;
-    let timer =
-        folders.roster.backup.as_ref().map_or(String::new(), |_| format!(" {}", backups::timer::TIMER));
-    explain!(form, "\nStop it on {host}:\n  sudo systemctl disable --now quorate{timer}")?;
-    print_membership_steps(&folders, form)?;
+    explain!(form, "\nRemove it from the ensemble, and stop it:\n  {}", deploy_command(&folders))?;
+    print_bundles_step(&folders, form)?;
     print_shut_out_steps(&folders, &member, form)
 }

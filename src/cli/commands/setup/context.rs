@@ -1,13 +1,14 @@
 //! The context in the folder of an administrator or an application. Its paths are relative, so the folder can move.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 
+use super::deploy::pending::PendingJobs;
 use super::files;
 use super::folders::CONFIG;
-use super::roster::{LABEL, MemberLabel};
+use super::roster::{LABEL, MemberLabel, ROSTER};
 use super::settings::{CONFIG_DIR, admin_ports};
 use crate::commands::data_dirs::OutputFormat;
 use crate::connection::contexts::{Context, ContextFile};
@@ -43,8 +44,48 @@ pub fn installed_ensemble() -> Option<Endpoint> {
     options.apply(Endpoint::default()).ok()
 }
 
-/// Saves a folder's context among those of the user, and selects it.
-pub fn install_context(folder: &Path, form: OutputFormat) -> anyhow::Result<()> {
+/// Returns the administrator's folder of the context `name`, by default the current one; `None` for any other context.
+pub fn folder_of_context(name: Option<&str>) -> anyhow::Result<Option<PathBuf>> {
+    let file = ContextFile::read()?;
+    let Some(name) = name.map(str::to_owned).or_else(|| file.selected()) else { return Ok(None) };
+    let folder = file.find(&name)?.options.auth_file.and_then(|auth| Some(auth.parent()?.to_owned()));
+    Ok(folder.filter(|folder| folder.join(ROSTER).exists()))
+}
+
+/// Returns whether the current context is that of this administrator's folder.
+pub fn is_current(admin: &Path) -> bool {
+    let current = folder_of_context(None).ok().flatten().and_then(|folder| folder.canonicalize().ok());
+    current.is_some() && current == admin.canonicalize().ok()
+}
+
+/// Returns the hosts that a deployment has left out, if `context` is that of an administrator's folder.
+pub fn hosts_behind(context: Option<&str>) -> Vec<String> {
+    let folder = context.and_then(|name| folder_of_context(Some(name)).ok()?);
+    let jobs = folder.and_then(|folder| PendingJobs::read(&folder).ok());
+    jobs.unwrap_or_default().behind.into_keys().collect()
+}
+
+/// Gives the user's copy of a folder's context the present members and ports, if there is such a copy.
+pub fn refresh_context(admin: &Path) -> anyhow::Result<()> {
+    let (name, options) = read_context(admin)?;
+    let saved = ContextFile::read().ok().and_then(|mut file| file.contexts.remove(&name));
+    let Some(mut context) = saved.filter(|saved| saved.options.auth_file == options.auth_file) else {
+        return Ok(());
+    };
+
+    let before = json!(context);
+    (context.options.server, context.options.admin) = (options.server, options.admin);
+    if json!(context) != before {
+        ContextFile::update(|file| {
+            file.contexts.insert(name, context);
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+/// Saves a folder's context among those of the user, and selects it. Returns its name, and whether that is a change.
+pub fn select_context(folder: &Path) -> anyhow::Result<(String, bool)> {
     let (name, options) = read_context(folder)?;
     options.apply(Endpoint::default())?;
 
@@ -60,7 +101,12 @@ pub fn install_context(folder: &Path, form: OutputFormat) -> anyhow::Result<()> 
         file.current = Some(name.clone());
         Ok(())
     })?;
+    Ok((name, has_changed))
+}
 
+/// Runs `quorate setup install` for a folder with a context.
+pub fn install_context(folder: &Path, form: OutputFormat) -> anyhow::Result<()> {
+    let (name, has_changed) = select_context(folder)?;
     if !has_changed {
         explain!(form, "nothing was changed: you already have this context")?;
     }

@@ -80,6 +80,12 @@ pub fn remove(path: &Path) -> anyhow::Result<()> {
     }
 }
 
+/// Makes the name of a file durable, or its removal.
+pub fn sync_parent(path: &Path) -> anyhow::Result<()> {
+    let dir = path.ancestors().skip(1).find(|dir| dir.exists()).unwrap_or(Path::new("."));
+    File::open(dir).and_then(|dir| dir.sync_all()).with_context(|| format!("cannot sync {}", dir.display()))
+}
+
 /// Returns the sorted names in a directory, without hidden ones; none if the directory is missing.
 pub fn list(dir: &Path) -> anyhow::Result<Vec<String>> {
     let name = |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());

@@ -16,6 +16,7 @@ use quorate_server::config::RawConfig;
 use super::args::{AuthorityArgs, parse_host};
 use super::backups::variables;
 use super::credentials::{Credentials, KEY_STORES, logins_in, read_authority, remove_bundle};
+use super::deploy::pending::PendingJobs;
 use super::deploy_script;
 use super::files;
 use super::history::Contents;
@@ -165,15 +166,14 @@ impl EnsembleFolders {
         self.credentials.dir.with_file_name(&member.host)
     }
 
+    /// Records a job for the next deployment.
+    pub fn change_jobs(&self, change: impl FnOnce(&mut PendingJobs)) -> anyhow::Result<()> {
+        PendingJobs::change(&self.credentials.dir, change).map(drop)
+    }
+
     /// Returns whether this command has written or removed a file.
     pub fn has_changed(&self) -> bool {
         self.current_versions() != self.versions
-    }
-
-    /// Returns whether this command has written the file `name` of the administrator's folder.
-    pub fn has_written(&self, name: &str) -> bool {
-        let path = self.credentials.dir.join(name);
-        self.current_versions().get(&path) != self.versions.get(&path)
     }
 
     fn current_versions(&self) -> files::Versions {
@@ -269,6 +269,15 @@ impl EnsembleFolders {
 
     /// Stores the roster and the settings, and makes all other folders agree with them and the credentials.
     pub fn write(&mut self, issuance: Issuance) -> anyhow::Result<()> {
+        self.write_with_job(issuance, |_| {})
+    }
+
+    /// Like [`EnsembleFolders::write`], and records a job for the next deployment once all checks have passed.
+    pub fn write_with_job(
+        &mut self,
+        issuance: Issuance,
+        job: impl FnOnce(&mut PendingJobs),
+    ) -> anyhow::Result<()> {
         validate(&self.roster)?;
         if !self.are_settings_checked {
             self.check_settings(&[])?;
@@ -290,6 +299,7 @@ impl EnsembleFolders {
             removed_members: self.removed_members.clone(),
         };
 
+        self.change_jobs(job)?;
         files::write(&self.credentials.dir.join(CONFIG), self.settings.to_string())?;
         files::write_json(&self.credentials.dir.join(ROSTER), &record)?;
         self.rotations.store(&self.credentials, &self.roster.removed_apps)?;

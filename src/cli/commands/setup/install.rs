@@ -8,6 +8,7 @@
 //!
 //! See also: the rules for each file (`installed_files`), and for the data directories (`member_dirs`).
 
+use std::fs::File;
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,13 +18,14 @@ use quorate_base::settings::{self, Reload, keys};
 use quorate_security::TlsContext;
 use quorate_security::authority::IssuedCertificate;
 use quorate_server::config::RawConfig;
+use quorate_storage::ENSEMBLE_ID_FILE;
 use quorate_tools::shell_word::shell_word;
 use serde_json::json;
 
+use super::agent::due_steps::{DueSteps, Step};
 use super::backups;
 use super::certificates::choose_key_stores;
 use super::credentials::{KEY_STORES, backup_of, logins_in};
-use super::due_steps::{DueSteps, Step};
 use super::files;
 use super::folders::{CONFIG, UNEDITED};
 use super::history::label_to_install;
@@ -42,6 +44,8 @@ const UNIT_TEXT: &str = include_str!("quorate.service");
 /// The user and the program that the unit names.
 const USER: &str = "quorate";
 pub const PROGRAM: &str = "/usr/bin/quorate";
+/// The additions to the unit, below the root.
+pub const DROP_INS: &str = "etc/systemd/system/quorate.service.d";
 
 /// What happens to a folder, or a certificate, that is older than the installed one.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,6 +76,19 @@ struct Destination {
     drop_ins: PathBuf,
 }
 
+/// An installation that has passed its checks.
+pub struct InstallPlan {
+    pub changes: Vec<FileChange>,
+    pub dirs: MemberDirs,
+    folder: PathBuf,
+    label: MemberLabel,
+    destination: Destination,
+    /// Whether the files go to this machine's own root, with their owners.
+    is_local: bool,
+    /// Another run must not install a later folder after this one has passed its checks.
+    lock: Option<File>,
+}
+
 /// Installs a machine's folder on this machine, or without owners below `root`.
 pub fn install_member(
     folder: &Path,
@@ -79,58 +96,108 @@ pub fn install_member(
     older: OlderFolder,
     form: OutputFormat,
 ) -> anyhow::Result<Installation> {
-    let label: MemberLabel = files::read_json(&folder.join(LABEL))
-        .context("expected a folder of `quorate setup new`, such as prod/zk1")?;
-    let destination = Destination::below(root.unwrap_or(Path::new("/")));
-    if root.is_none() {
-        check_machine(&label).context("nothing was changed")?;
-    }
+    let plan = InstallPlan::new(folder, root, older).context("nothing was changed")?;
+    ensure!(
+        !plan.is_local || Path::new(PROGRAM).exists(),
+        "nothing was changed: the service needs {PROGRAM}; run `sudo install quorate /usr/bin/`"
+    );
+    plan.apply(form)
+}
 
-    // Another run must not install a later folder after this one has passed its checks.
-    let lock = destination.records.exists().then(|| files::lock(&destination.records)).transpose()?;
-    let plan = || {
+impl InstallPlan {
+    pub fn new(folder: &Path, root: Option<&Path>, older: OlderFolder) -> anyhow::Result<InstallPlan> {
+        let label: MemberLabel = files::read_json(&folder.join(LABEL))
+            .context("expected a folder of `quorate setup new`, such as prod/zk1")?;
+        let destination = Destination::below(root.unwrap_or(Path::new("/")));
+        if root.is_none() {
+            check_machine(&label)?;
+        }
+
+        let lock = destination.records.exists().then(|| files::lock(&destination.records)).transpose()?;
         label.ensemble.check_texts()?;
         destination.check_member(&label)?;
         let changes = destination.plan(folder, &label, older)?;
         let config = changes.iter().find(|change| change.is_config()).expect("every folder has its settings");
         destination.check_settings(folder, &label, &config.result()?)?;
-        anyhow::Ok((destination.check_dirs(folder, &label, config)?, changes))
-    };
-    let (dirs, changes) = plan().context("nothing was changed")?;
-    let (is_first, has_data) = (!destination.config.join(LABEL).exists(), dirs.has_data()?);
-    let had_config = destination.config.join("zoo.cfg").exists();
-
-    let (user, group) = root.is_none().then(create_user).transpose()?.unzip();
-    let mut has_news = destination.create_dirs(&label, group)?;
-    let _lock = lock.map_or_else(|| files::lock(&destination.records), Ok)?;
-    has_news |= backups::installation::prepare(&label.ensemble, &destination.root, user.zip(group))?;
-    let backup_step = backups::installation::next_step(&label.ensemble, &changes);
-
-    let mut steps = steps_for(&changes);
-    steps.extend((is_first || dirs.lacks_my_id()).then_some(Step::Stop));
-    // The first record outlives an interruption, and the second a restart between two files.
-    let record = || if root.is_none() { DueSteps::record(&steps) } else { Ok(()) };
-    record()?;
-    has_news |= destination.apply(folder, &changes, group, form)?;
-    record()?;
-
-    let Machine { id, host, .. } = &label.member;
-    has_news |= dirs.prepare(*id, user, group)?;
-    has_news |= dirs.label(&label.ensemble.id, user, group)?;
-    user.zip(group).into_iter().for_each(|ids| warn_of_read_only_dirs(&dirs, ids));
-    if is_first && has_data {
-        eprintln!(
-            "warning: {} already has data; start the server only if that is this ensemble's. It keeps its ACLs and \
-             its stored membership, so an open / and a plain client port stay open",
-            dirs.data.display()
-        );
+        let dirs = destination.check_dirs(folder, &label, config)?;
+        Ok(InstallPlan {
+            changes,
+            dirs,
+            folder: folder.to_owned(),
+            label,
+            destination,
+            is_local: root.is_none(),
+            lock,
+        })
     }
-    warn_of_other_logins(folder, &destination.config)?;
 
-    let result = json!({"ensemble": label.ensemble.name, "id": id, "host": host, "changed": has_news});
-    print_result(form, &result)?;
-    explain!(form, "installed member {id} ({host}) of {}", label.ensemble.name)?;
-    Ok(Installation { is_changed: has_news, had_server: had_config || has_data, steps, backup_step })
+    pub fn is_first(&self) -> bool {
+        !self.destination.config.join(LABEL).exists()
+    }
+
+    /// Returns whether a server that runs now cannot be this member.
+    pub fn needs_stop(&self) -> bool {
+        self.is_first() || self.dirs.lacks_my_id()
+    }
+
+    /// Returns whether the data directory lacks the id of the member, or that of its ensemble.
+    pub fn lacks_identity(&self) -> anyhow::Result<bool> {
+        let id = files::read_optional(&self.dirs.data.join(ENSEMBLE_ID_FILE))?;
+        Ok(self.dirs.lacks_my_id() || id.is_none_or(|id| id.trim() != self.label.ensemble.id))
+    }
+
+    /// Returns the files that [`InstallPlan::apply`] may replace, apart from the label.
+    pub fn replaced_files(&self) -> Vec<PathBuf> {
+        let changes = self.changes.iter().filter(|change| change.name() != LABEL);
+        changes.flat_map(FileChange::paths).chain([self.destination.records.join(UNEDITED)]).collect()
+    }
+
+    /// Installs changes that a running server applies by itself, on a machine that has an earlier folder.
+    pub fn apply_credentials(self, form: OutputFormat) -> anyhow::Result<()> {
+        let (_, group) = create_user()?;
+        self.destination.create_dirs(&self.label, Some(group))?;
+        self.destination.apply(&self.changes, Some(group), form)?;
+        warn_of_other_logins(&self.folder, &self.destination.config)
+    }
+
+    pub fn apply(self, form: OutputFormat) -> anyhow::Result<Installation> {
+        let (is_first, needs_stop) = (self.is_first(), self.needs_stop());
+        let InstallPlan { changes, dirs, folder, label, destination, is_local, lock } = self;
+        let (has_data, had_config) = (dirs.has_data()?, destination.config.join("zoo.cfg").exists());
+
+        let (user, group) = is_local.then(create_user).transpose()?.unzip();
+        let mut has_news = destination.create_dirs(&label, group)?;
+        let _lock = lock.map_or_else(|| files::lock(&destination.records), Ok)?;
+        has_news |= backups::installation::prepare(&label.ensemble, &destination.root, user.zip(group))?;
+        let backup_step = backups::installation::next_step(&label.ensemble, &changes);
+
+        let mut steps = steps_for(&changes);
+        steps.extend(needs_stop.then_some(Step::Stop));
+        // The first record outlives an interruption, and the second a restart between two files.
+        let record = || if is_local { DueSteps::record(&steps) } else { Ok(()) };
+        record()?;
+        has_news |= destination.apply(&changes, group, form)?;
+        has_news |= destination.record_settings(&folder)?;
+        record()?;
+
+        let Machine { id, host, .. } = &label.member;
+        has_news |= dirs.prepare(*id, user, group)?;
+        has_news |= dirs.label(&label.ensemble.id, user, group)?;
+        user.zip(group).into_iter().for_each(|ids| warn_of_read_only_dirs(&dirs, ids));
+        if is_first && has_data {
+            eprintln!(
+                "warning: {} already has data; start the server only if that is this ensemble's. It keeps its ACLs and \
+                 its stored membership, so an open / and a plain client port stay open",
+                dirs.data.display()
+            );
+        }
+        warn_of_other_logins(&folder, &destination.config)?;
+
+        let result = json!({"ensemble": label.ensemble.name, "id": id, "host": host, "changed": has_news});
+        print_result(form, &result)?;
+        explain!(form, "installed member {id} ({host}) of {}", label.ensemble.name)?;
+        Ok(Installation { is_changed: has_news, had_server: had_config || has_data, steps, backup_step })
+    }
 }
 
 impl Installation {
@@ -186,7 +253,7 @@ fn warn_of_other_logins(folder: &Path, config: &Path) -> anyhow::Result<()> {
 }
 
 /// Returns what a running server needs to apply the changes. It has the membership from its ensemble.
-fn steps_for(changes: &[FileChange]) -> Vec<Step> {
+pub fn steps_for(changes: &[FileChange]) -> Vec<Step> {
     let changed = changes.iter().flat_map(FileChange::changed_keys).filter(|key| !keys::SERVER.matches(key));
     let for_keys = changed.filter_map(|key| settings::find(key)).map(|key| match key.reload {
         Reload::Restart => Step::Restart,
@@ -216,7 +283,7 @@ impl Destination {
         let config = below(root, CONFIG_DIR);
         let has_package = root.join("usr/lib/systemd/system").join(UNIT).exists();
         let units = (!has_package).then(|| root.join("etc/systemd/system"));
-        let drop_ins = root.join("etc/systemd/system/quorate.service.d");
+        let drop_ins = root.join(DROP_INS);
         Destination { root: root.to_owned(), records: config.join(".setup"), config, units, drop_ins }
     }
 
@@ -332,14 +399,8 @@ impl Destination {
         Ok(is_changed)
     }
 
-    /// Installs the files, and records the settings of `folder` without its edits. Returns whether anything has changed.
-    fn apply(
-        &self,
-        folder: &Path,
-        changes: &[FileChange],
-        group: Option<u32>,
-        form: OutputFormat,
-    ) -> anyhow::Result<bool> {
+    /// Installs the files. Returns whether anything has changed.
+    fn apply(&self, changes: &[FileChange], group: Option<u32>, form: OutputFormat) -> anyhow::Result<bool> {
         let mut names = (1..u32::MAX).map(|number| self.records.join(format!("replaced-{number}")));
         let copies = names.find(|dir| !dir.exists()).context("no free name for the replaced files")?;
         let mut is_changed = false;
@@ -354,13 +415,17 @@ impl Destination {
             files::remove(&originals.join(app))?;
             is_changed = true;
         }
+        Ok(is_changed)
+    }
 
+    /// Records the settings of `folder` without its edits. Returns whether they are new.
+    fn record_settings(&self, folder: &Path) -> anyhow::Result<bool> {
         let record = self.records.join(UNEDITED);
         let before = version_of(&record);
         if let Some(text) = files::read_optional(&folder.join(UNEDITED))? {
             files::write(&record, text)?;
         }
-        Ok(is_changed || version_of(&record) != before)
+        Ok(version_of(&record) != before)
     }
 
     /// Returns the changes that install `folder`, in their order. Fails if it is an old copy.
@@ -433,7 +498,6 @@ fn read_folder(folder: &Path, label: &MemberLabel) -> anyhow::Result<Vec<(String
 
 fn check_machine(label: &MemberLabel) -> anyhow::Result<()> {
     ensure!(query_id(&["-u"])? == Some(0), "only root can install a machine's folder; use sudo");
-    ensure!(Path::new(PROGRAM).exists(), "the service needs {PROGRAM}; run `sudo install quorate /usr/bin/`");
 
     // A machine need not know the name that the others use, so only the name of another member is a mistake.
     let name = nix::unistd::gethostname()?.to_string_lossy().to_ascii_lowercase();
@@ -457,10 +521,15 @@ fn create_user() -> anyhow::Result<(u32, u32)> {
             ["--system", "--user-group", "--home-dir", DATA_DIR, "--shell", "/usr/sbin/nologin", USER];
         Command::new("useradd").args(options).status().context("cannot run useradd")?;
     }
-    let ids = query_id(&["-u", USER])?.zip(query_id(&["-g", USER])?);
+    let ids = query_id(&["-u", USER])?.zip(server_group()?);
     ids.with_context(|| {
         format!("cannot create the user {USER}; create it with a group of its own, and try again")
     })
+}
+
+/// Returns the id of the server's group; `None` before the first installation.
+pub fn server_group() -> anyhow::Result<Option<u32>> {
+    query_id(&["-g", USER])
 }
 
 /// Runs `id`, which knows users that a statically linked program cannot look up. Returns `None` for an unknown user.

@@ -34,6 +34,7 @@ const PACKAGED_SETTINGS: [&str; 5] = [
 ];
 
 /// The installation of one file.
+#[derive(Clone)]
 pub struct FileChange {
     name: String,
     text: String,
@@ -42,6 +43,7 @@ pub struct FileChange {
     action: FileAction,
 }
 
+#[derive(Clone)]
 enum FileAction {
     Create,
     /// The file has the wanted text.
@@ -112,6 +114,66 @@ impl FileChange {
         }))
     }
 
+    /// Plans to install another text in this file.
+    pub fn with_text(&self, text: String) -> anyhow::Result<FileChange> {
+        self.of_sibling(&self.name, text)
+    }
+
+    /// Plans to install the file `name` of the same folder. This file must be directly in that folder.
+    pub fn of_sibling(&self, name: &str, text: String) -> anyhow::Result<FileChange> {
+        FileChange::plan(
+            name.to_owned(),
+            text,
+            self.target.with_file_name(name),
+            &self.original.with_file_name(""),
+        )
+    }
+
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the text in the folder.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub fn replaced_text(&self) -> Option<&str> {
+        if let FileAction::Replace(old) = &self.action { Some(old) } else { None }
+    }
+
+    pub fn removed_text(&self) -> Option<&str> {
+        if let FileAction::Remove(old) = &self.action { Some(old) } else { None }
+    }
+
+    /// Returns the files that the change may write: the installed one, and its original.
+    pub fn paths(&self) -> [PathBuf; 2] {
+        [self.target.clone(), self.original.clone()]
+    }
+
+    /// Returns what changes, for people: the keys of `zoo.cfg`, or else the name of the file.
+    pub fn subjects(&self) -> Vec<String> {
+        let keys = Vec::from_iter(self.changed_keys().cloned());
+        if keys.is_empty() { vec![self.name.clone()] } else { keys }
+    }
+
+    /// Returns whether [`FileChange::apply`] has work to do, if secrets belong to this `group`.
+    pub fn is_pending(&self, group: Option<u32>) -> bool {
+        let is_closed = |file: std::fs::Metadata| {
+            file.is_symlink() || (file.mode() & 0o7777, file.uid(), Some(file.gid())) == (0o640, 0, group)
+        };
+        let needs_repair = matches!(self.action, FileAction::Confirm)
+            && !self.is_public()
+            && !self.target.symlink_metadata().is_ok_and(is_closed);
+        self.is_new() || needs_repair || files::read(&self.original).ok().as_ref() != Some(&self.text)
+    }
+
+    fn is_public(&self) -> bool {
+        !self.name.contains('/')
+            && !self.name.ends_with(".pem")
+            && !["token", variables::FILE].contains(&self.name())
+    }
+
     /// Returns the keys of `zoo.cfg` whose values change.
     pub fn changed_keys(&self) -> impl Iterator<Item = &String> {
         let changed = if let FileAction::Merge { changed, .. } = &self.action { Some(changed) } else { None };
@@ -169,10 +231,8 @@ impl FileChange {
 
     fn write(&self, group: Option<u32>, copies: &Path, form: OutputFormat) -> anyhow::Result<()> {
         let FileChange { name, text, target, original, action } = self;
-        let is_public =
-            !name.contains('/') && !name.ends_with(".pem") && name != "token" && name != variables::FILE;
         let (mode, group) =
-            if is_public && !self.is_private_config(group) { (0o644, None) } else { (0o640, group) };
+            if self.is_public() && !self.is_private_config(group) { (0o644, None) } else { (0o640, group) };
         let write = |path: &Path| files::write_as(path, text.as_bytes(), mode, group);
 
         // A reader that has closed the output must not leave the machine half installed.

@@ -12,6 +12,7 @@ use quorate_base::settings::{ZooCfg, keys};
 use quorate_base::{Member, ServerId};
 
 /// An updated file.
+#[derive(Clone)]
 pub struct Merge {
     pub result: ZooCfg,
     /// The keys in which it differs from the update.

@@ -5,8 +5,7 @@ use serde_json::json;
 use quorate_tools::shell_word::shell_word;
 
 use super::args::RotateArgs;
-use super::context::CONTEXTS;
-use super::deploy_script;
+use super::context::is_current;
 use super::folders::EnsembleFolders;
 use super::rotations::{ADMIN_FILE, next_bundle};
 use super::standbys;
@@ -39,47 +38,23 @@ pub fn report(folders: &EnsembleFolders, apps: &[String], form: OutputFormat) ->
     Ok(print_result(form, &result)?)
 }
 
+/// Returns the command that deploys these folders.
+pub fn deploy_command(folders: &EnsembleFolders) -> String {
+    let admin = &folders.credentials.dir;
+    if is_current(admin) {
+        "quorate deploy".to_owned()
+    } else {
+        format!("quorate deploy --folder {}", shell_word(admin))
+    }
+}
+
 /// Prints the step that takes a change to all members.
 pub fn print_deploy_step(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
-    let script = shell_word(&deploy_script::path(folders));
-    Ok(explain!(
-        form,
-        "\nInstall the folders over ssh. This reloads or restarts the members that need it:\n  {script}"
-    )?)
+    Ok(explain!(form, "\nTake the change to the machines:\n  {}", deploy_command(folders))?)
 }
 
-/// Prints the step that installs and starts the member on `host`, or else all members.
-pub fn print_start_step(
-    folders: &EnsembleFolders,
-    host: Option<&str>,
-    form: OutputFormat,
-) -> anyhow::Result<()> {
-    let script = shell_word(&deploy_script::path(folders));
-    let (machines, limit) = host.map_or(("each machine", String::new()), |host| (host, format!(" {host}")));
-    Ok(explain!(
-        form,
-        "\nPut the program into /usr/bin on {machines}. Then install and start the server there, over ssh:\n  \
-         {script} --start{limit}"
-    )?)
-}
-
-/// Prints the step for the saved copy of the context, if the settings have changed the folder's.
-pub fn print_context_step(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
-    if folders.has_written(CONTEXTS) {
-        let admin = shell_word(&folders.credentials.dir);
-        explain!(form, "\nThen update your context:\n  quorate setup install {admin}")?;
-    }
-    Ok(())
-}
-
-/// Prints what must learn of another set of members.
-pub fn print_membership_steps(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
-    explain!(
-        form,
-        "\nUpdate your context:\n  quorate setup install {}",
-        shell_word(&folders.credentials.dir)
-    )?;
-    print_deploy_step(folders, form)?;
+/// Prints how the applications learn of another set of members.
+pub fn print_bundles_step(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
     explain!(
         form,
         "\nGive the applications their bundles again, or the servers {}",
@@ -97,51 +72,27 @@ pub fn print_next_bundles(folders: &EnsembleFolders, form: OutputFormat) -> anyh
     Ok(())
 }
 
-pub fn print_app_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
-    explain!(
-        form,
-        "\nGive {} to the application, and create its path:",
-        shell_word(&folders.credentials.bundle(app))
-    )?;
-    Ok(explain!(form, "  quorate tenant add {app} --writer sasl:{app} --context {}", folders.roster.name)?)
-}
-
-/// Prints the check that finds a machine which still accepts a revoked password or token.
-pub fn print_revocation_check(folders: &EnsembleFolders, form: OutputFormat) -> anyhow::Result<()> {
-    // With --insecure there are no tenants, so the command would fail.
-    if !folders.roster.secure {
-        return Ok(());
-    }
-    explain!(form, "\nCheck that you have missed no machine. This must not warn of a login or a member:")?;
-    standbys::print_for_both(folders, &["tenant list"], form)
+pub fn print_app_step(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
+    let bundle = shell_word(&folders.credentials.bundle(app));
+    Ok(explain!(form, "\nThat creates the path /{app}. Then give {bundle} to the application")?)
 }
 
 /// Prints the steps from the start of a rotation to its finish.
 pub fn print_rotation_steps(folders: &EnsembleFolders, app: &str, form: OutputFormat) -> anyhow::Result<()> {
-    let admin = &folders.credentials.dir;
     print_deploy_step(folders, form)?;
     standbys::print_copy_step(folders, &[ADMIN_FILE], form)?;
-    explain!(
-        form,
-        "\nCheck that every member accepts the new password. Otherwise clients lose their sessions:"
-    )?;
-    standbys::print_for_both(folders, &["status"], form)?;
     explain!(
         form,
         "\nThen give {} to the application, and restart its instances one by one. Behind a sidecar, only replace the \
          sidecar's bundle",
         shell_word(&next_bundle(&folders.credentials, app))
     )?;
-    explain!(
-        form,
-        "\nWait until the first command counts no connection with the old password. The second names them:"
-    )?;
-    standbys::print_for_both(folders, &["status", "sessions"], form)?;
     Ok(explain!(
         form,
-        "\nThen finish, and install the folders again:\n  quorate setup rotate-password {} {app} --finish\n  {}",
-        shell_word(admin),
-        shell_word(&deploy_script::path(folders))
+        "\nThen finish. The deployment waits until no client has the old password:\n  quorate setup rotate-password {} {app} \
+         --finish\n  {}",
+        shell_word(&folders.credentials.dir),
+        deploy_command(folders)
     )?)
 }
 
@@ -159,10 +110,7 @@ pub fn print_rotation_end(
             "\nFirst give that bundle to every instance and sidecar of {app}, and restart them. This command must then mark \
              each of its connections with (old password):"
         )?;
-        standbys::print_for_both(folders, &["sessions"], form)?;
-    } else {
-        explain!(form, "\nFirst check that the status counts no connection of {app} with an old password:")?;
-        standbys::print_for_both(folders, &["status", "sessions"], form)?;
+        standbys::print_for_both(folders, "sessions", form)?;
     }
     print_deploy_step(folders, form)?;
     let flag = if args.abandon { "--abandon" } else { "--finish" };

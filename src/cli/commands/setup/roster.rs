@@ -15,6 +15,8 @@ use super::credentials::random_text;
 pub const ROSTER: &str = "ensemble.json";
 /// The file of a [`MemberLabel`], in a machine's folder.
 pub const LABEL: &str = "member.json";
+pub const QUORUM_PORT: u16 = 2888;
+pub const ELECTION_PORT: u16 = 3888;
 /// Begins the stamp of a [`Change::Certain`].
 const CERTAIN: &str = "change-";
 
@@ -99,9 +101,12 @@ impl Roster {
     pub fn config_of(&self, own: &Machine, settings: &ZooCfg) -> ZooCfg {
         let (mut file, client) = (settings.clone(), if self.secure { ";2281" } else { "2181" });
         for member in self.members.iter().filter(|member| member.joined || member.id == own.id) {
-            let quorum = Address { host: member.host.clone(), port: 2888 };
+            let quorum = Address { host: member.host.clone(), port: QUORUM_PORT };
             let role = if member.joined { "participant" } else { "observer" };
-            file.add(format!("{}{}", keys::SERVER, member.id), format!("{quorum}:3888:{role};{client}"));
+            file.add(
+                format!("{}{}", keys::SERVER, member.id),
+                format!("{quorum}:{ELECTION_PORT}:{role};{client}"),
+            );
         }
         file
     }

@@ -2,7 +2,8 @@
 //!
 //! See also: the operator's settings, with which a test compares these (`operator::render`).
 
-use quorate_base::settings::{ZooCfg, keys, tls_keys};
+use quorate_base::Millis;
+use quorate_base::settings::{Key, Values, ZooCfg, keys, tls_keys};
 use quorate_server::config::{HostInputs, RawConfig, check};
 
 use super::roster::Roster;
@@ -97,10 +98,28 @@ pub fn add_security_settings<'a>(file: &'a mut ZooCfg, dir: &str) -> &'a mut Zoo
 
 /// Returns the value of `--admin` for members with these settings.
 pub fn admin_ports(settings: &ZooCfg) -> String {
-    let port = settings.value(keys::ADMIN_SERVER_PORT).unwrap_or(keys::ADMIN_SERVER_PORT.default);
+    let port = admin_port(settings);
     let has_tls =
         settings.value(keys::ADMIN_FORCE_HTTPS).is_some_and(|value| value.eq_ignore_ascii_case("true"));
     if has_tls { format!("https://:{port}") } else { port.to_owned() }
+}
+
+pub fn admin_port(settings: &ZooCfg) -> &str {
+    settings.value(keys::ADMIN_SERVER_PORT).unwrap_or(keys::ADMIN_SERVER_PORT.default)
+}
+
+/// Returns the time that `initLimit` stands for.
+pub fn init_limit(settings: &ZooCfg) -> Millis {
+    let number =
+        |key: &Key, default| settings.value(key).and_then(|text| text.parse().ok()).unwrap_or(default);
+    Millis(u64::saturating_mul(
+        number(keys::TICK_TIME, keys::TICK_TIME.default_value()),
+        number(keys::INIT_LIMIT, 10),
+    ))
+}
+
+pub fn session_timeout_max(settings: &ZooCfg) -> Millis {
+    Values::from_iter(settings.values()).session_timeouts().1
 }
 
 /// Returns what `--check` would say about the text of the settings of member `id`, and fails if a start would. It opens no

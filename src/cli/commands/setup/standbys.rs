@@ -26,22 +26,15 @@ pub fn print_repeat_step(subcommand: &str, args: &str, form: OutputFormat) -> an
 fn print_step(commands: &str, form: OutputFormat) -> anyhow::Result<()> {
     Ok(explain!(
         form,
-        "\nIf you have standbys, here in {ADMIN}, they need the change, too:\n  {commands}\n  {ADMIN}/deploy"
+        "\nIf you have standbys, here in {ADMIN}, they need the change, too:\n  {commands}\n  quorate deploy --folder {ADMIN}"
     )?)
 }
 
-/// Prints commands of `quorate` for the members, and again for the standbys, which the members do not report on.
-pub fn print_for_both(
-    folders: &EnsembleFolders,
-    commands: &[&str],
-    form: OutputFormat,
-) -> anyhow::Result<()> {
-    for command in commands {
-        explain!(form, "  quorate {command} --context {}", folders.roster.name)?;
-    }
-    explain!(form, "With standbys, also:")?;
-    for command in commands {
-        explain!(form, "  QUORATE_CONTEXTS_FILE={ADMIN}/contexts.json quorate {command}")?;
-    }
-    Ok(())
+/// Prints a command of `quorate` for the members, and again for the standbys, which the members do not report on.
+pub fn print_for_both(folders: &EnsembleFolders, command: &str, form: OutputFormat) -> anyhow::Result<()> {
+    explain!(form, "  quorate {command} --context {}", folders.roster.name)?;
+    Ok(explain!(
+        form,
+        "With standbys, also:\n  QUORATE_CONTEXTS_FILE={ADMIN}/contexts.json quorate {command}"
+    )?)
 }

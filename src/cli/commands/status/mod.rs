@@ -91,7 +91,10 @@ pub fn run(args: &StatusArgs) -> anyhow::Result<ExitCode> {
     output::print(text.as_bytes())?;
     ensure!(obstacles.is_empty(), "gave up waiting:\n{}", obstacles.join("\n"));
     ensure!(!args.lacks_reports(&overview), NO_REPORT);
-    let has_passed = overview.is_healthy() && args.refused_codes(&overview).is_empty();
+    let behind = crate::commands::setup::hosts_behind(endpoint.context.as_deref());
+    behind.iter().for_each(|host| eprintln!("warning: {host} has missed a deployment; run `quorate deploy`"));
+    let has_warning = args.strict && !behind.is_empty() || !args.refused_codes(&overview).is_empty();
+    let has_passed = overview.is_healthy() && !has_warning;
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 

@@ -13,6 +13,7 @@ use super::floor::OLDEST_VERSION;
 use super::repair::failure_reason;
 use super::{disruption, listing, restart_gate, standbys, stranded, version};
 use crate::base::ServerId;
+use crate::base::reconfig::RestartTurn;
 use crate::crd::RolloutMode;
 use crate::desired_state::Pool;
 use crate::observe::member_report::MemberReport;
@@ -120,21 +121,23 @@ fn candidate<'a>(
     leader: &MemberReport,
     outdated: &[&'a PodSummary],
 ) -> (RolloutStage, &'a PodSummary) {
-    let stage = |pod: &PodSummary| match view.id_of(pod) {
-        id if id == leader.id => (2, RolloutStage::Leader),
-        id if view.members.is_voter(id) => (1, RolloutStage::Followers),
-        _ => (0, RolloutStage::Observers),
-    };
+    let turn =
+        |pod: &PodSummary| RestartTurn::of(view.id_of(pod), Some(leader.id), |id| view.members.is_voter(id));
 
     let key = |pod: &&&PodSummary| {
         let id = view.id_of(pod);
         // Members that are down or unsteady go first, such as one with a template that the spec has abandoned. Their restart
         // costs little, while that of another member would rest the quorum on them.
         let health = (view.is_in_sync(id), view.is_steady(id));
-        (log_volume::turn(view, pod), stage(pod).0, health, std::cmp::Reverse((pod.pool, pod.ordinal)))
+        (log_volume::turn(view, pod), turn(pod), health, std::cmp::Reverse((pod.pool, pod.ordinal)))
     };
     let pod = outdated.iter().min_by_key(key).expect("the caller has at least one");
-    (stage(pod).1, pod)
+    let stage = match turn(pod) {
+        RestartTurn::Observer => RolloutStage::Observers,
+        RestartTurn::Follower => RolloutStage::Followers,
+        RestartTurn::Leader => RolloutStage::Leader,
+    };
+    (stage, pod)
 }
 
 /// Transfers leadership away from the pod's server, which is then restarted as a follower.

@@ -10,12 +10,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::time::ClockId;
-use quorate_base::settings::keys;
 use serde::{Deserialize, Serialize};
 
-use super::files;
-use super::folders::CONFIG;
-use super::settings::CONFIG_DIR;
+use crate::commands::setup::files;
+use crate::commands::setup::folders::CONFIG;
+use crate::commands::setup::settings::{CONFIG_DIR, admin_port};
 
 const RECORD: &str = "/run/quorate-setup.json";
 
@@ -44,17 +43,6 @@ pub struct DueSteps {
     pub has_new_memory_limit: bool,
     /// The admin ports before and after the changes. Until its restart, a server stays on the old one.
     pub admin_ports: BTreeSet<u16>,
-    pub failed_restart: Option<FailedRestart>,
-}
-
-/// A restart by the deploy script that has left the server stopped.
-#[derive(Deserialize, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct FailedRestart {
-    /// Differs once somebody else has started the server.
-    pub started: u64,
-    /// The inodes and names of the snapshots and logs, which differ on a disk that waits for a restore.
-    pub data_files: Vec<(u64, String)>,
 }
 
 impl DueSteps {
@@ -85,8 +73,7 @@ impl DueSteps {
         }
 
         if let Some(config) = files::read_config(&Path::new(CONFIG_DIR).join(CONFIG))? {
-            let port = config.value(keys::ADMIN_SERVER_PORT).unwrap_or(keys::ADMIN_SERVER_PORT.default);
-            due.admin_ports.extend(port.parse::<u16>());
+            due.admin_ports.extend(admin_port(&config).parse::<u16>());
         }
         due.store()
     }
