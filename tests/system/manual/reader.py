@@ -22,6 +22,7 @@ SYSTEMCTL = f"""
 
     start() {{
       ! is_active || return 0
+      ! grep -qs ^AssertPathExists= /var/lib/server.drop-ins || fail 1 "Assertion failed on job."
       user=$(sed -n 's/^User=//p' $unit)
       umask 022
       python3 -Sc 'import time; print(time.monotonic_ns() // 1000)' >/var/lib/server.started
@@ -66,7 +67,7 @@ SYSTEMCTL = f"""
 
     [ "$(id -u)" = 0 ] || fail 1 "Failed to $1: Access denied"
     case $words in *start* | *enable*) [ -e $unit ] || fail 5 "Unit quorate.service not found." ;; esac
-    case $1 in enable | disable) echo "$1d" >/var/lib/server.unit-file ;; esac
+    case $words in " enable"*quorate | " disable"*quorate) echo "$1d" >/var/lib/server.unit-file ;; esac
     case ${{words# }} in
       "enable --now quorate" | "start quorate") start ;;
       "disable --now quorate" | "stop quorate") stop ;;
@@ -75,7 +76,7 @@ SYSTEMCTL = f"""
         is_active || fail 1 "quorate.service is not active, cannot reload."
         kill -HUP "$(pid)" ;;
       daemon-reload) drop_ins >/var/lib/server.drop-ins ;;
-      "enable quorate") ;;
+      "enable quorate" | *" quorate-backup"*) ;;
       *) fail 1 "the tests' systemctl does not know: $*" ;;
     esac"""
 SUDO = """

@@ -1,160 +1,157 @@
-"""The script `admin/deploy` of `quorate setup`, with a real sshd and sudo."""
+"""`quorate deploy` with a real sshd and sudo: the first day, settings, gates and logins.
 
-import contextlib
+`test_deploy_jobs.py` has members, upgrades and restores, and `test_deploy_systemd.py` a real systemd.
+"""
+
 import json
-import os
-import select
-import signal
 from pathlib import Path
 
 import pytest
 
-from system.kit.clock import LIMIT_SECONDS, until
+from system.kit.clock import until
 from system.kit.network import ip
-from system.kit.programs import QUORATE, TESTS
+from system.kit.programs import QUORATE, TESTS, install_shell
+from system.manual.machines import (
+    AS_SHOP,
+    DEPLOY,
+    LIVE_SETTING,
+    RESTART_SETTING,
+    SCRIPT,
+    Machines,
+    Terminal,
+    each,
+    processes_of,
+)
 from system.manual.production import CONFIG
-from system.manual.reader import SUDO, SYSTEMCTL
 
-DEPLOY = "prod/admin/deploy"
-LIVE_SETTING = "maxClientCnxns=200"
-RESTART_SETTING = "tickTime=1900"
-
-
-class Machines:
-    """The folders `prod` on the desk, and machines that have only the program."""
-
-    def __init__(self, network, hosts=None, options="", names=None, spares=(), sudo_password=None):
-        self.desk, self.hosts = network.desk, hosts or network.old
-        self._calls = network.site.logs / "systemctl.log"
-        self._calls.touch()
-        record = f'[ "$1" = show ] || echo "$(hostname) $1" >>{self._calls}'
-        network.add_program("systemctl", record + SYSTEMCTL)
-        network.add_program("sudo", SUDO)
-        network.allow_ssh([*self.hosts, *spares], sudo_password)
-        for host in [*self.hosts, *spares]:
-            host.run(f"install {QUORATE} /usr/bin/quorate")
-
-        self.desk.run(f"quorate setup new prod {' '.join(names or map(str, self.hosts))} {options}", DEPLOY)
-        self.desk.run("quorate setup install prod/admin")
-        self._id = json.loads(self.desk.path("prod/admin/ensemble.json").read_text())["id"]
-
-    def started(self):
-        self.deploy("--start")
-        return self
-
-    def set(self, settings):
-        self.desk.run(f"quorate setup set prod/admin {settings}", DEPLOY)
-
-    def deploy(self, arguments="", *parts, script=DEPLOY, status=0):
-        """Runs the script, which must leave no copy. Returns its calls of systemctl, as `HOST COMMAND`."""
-        self._calls.write_text("")
-        self.desk.run(f"{script} {arguments}", *parts, status=status)
-        assert not self.copies()
-        return self.calls()
-
-    def calls(self):
-        return self._calls.read_text().splitlines()
-
-    def copies(self):
-        """Returns the directories with a copy of a folder. All cases share /tmp."""
-        found = []
-        for label in Path("/tmp").glob("tmp.*/folder/member.json"):
-            with contextlib.suppress(FileNotFoundError):
-                found += [label.parent.parent] if self._id in label.read_text() else []
-        return found
-
-    def install_by_hand(self, host):
-        host.run(f"sudo quorate setup install {self.desk.directory}/prod/{host}")
-
-    def wait(self):
-        self.desk.run("quorate status --wait 1m")
-
-
-class Terminal:
-    """A command at a terminal, which is also its controlling one."""
-
-    def __init__(self, host, command):
-        self._near, far = os.openpty()
-        for end in self._near, far:
-            host.site.callback(os.close, end)
-        self.process = host.spawn(f"exec setsid --wait --ctty {command}", stdin=far, stdout=far, stderr=far)
-        self.output, self._seen = "", 0
-
-    def expect(self, text):
-        while text not in self.output[self._seen :]:
-            assert select.select([self._near], [], [], LIMIT_SECONDS)[0], f"no {text!r} in:\n{self.output}"
-            self.output += os.read(self._near, 65536).decode()
-        self._seen = self.output.index(text, self._seen) + len(text)
-
-    def reply(self, prompt, text):
-        self.expect(prompt)
-        os.write(self._near, text.encode())
-
-    def status(self):
-        return self.process.wait(LIMIT_SECONDS)
-
-
-def each(command, *hosts):
-    return [f"{host} {command}" for host in hosts]
-
-
-def processes_of(host):
-    """Returns the ids and command lines of a host's processes."""
-    namespace, found = os.readlink(host.proc / "ns/pid_for_children"), {}
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            if os.readlink(process / "ns/pid") == namespace:
-                found[int(process.name)] = (process / "cmdline").read_text().replace("\0", " ")
-    return found
+FILES = "find /etc/quorate /usr/bin/quorate -type f ! -name .lock -printf '%i %T@ %p\\n'"
 
 
 def test_first_day_then_reload_renewal_and_restarts_with_the_leader_last(network):
     machines, (zk1, zk2, zk3) = Machines(network, options="--app shop"), network.old
     desk = machines.desk
-    calls = machines.deploy("", "left stopped: zk1 zk2 zk3")
-    assert calls == each("daemon-reload", zk1, zk2, zk3)
-    assert machines.deploy("--start") == each("enable", zk1, zk2, zk3)
-    desk.run("quorate tenant add shop --writer sasl:shop")
+    assert machines.deploy("--dry-run", "zk3: start", "create the tenant shop") == []
+    zk1.run("test ! -e /etc/quorate && test ! -e /usr/bin/quorate")
+    assert machines.deploy("", "done") == each("enable", zk1, zk2, zk3)
+    desk.run(f"{AS_SHOP} create /welcome")
 
-    files = "find /etc/quorate /run/quorate-setup.json -type f -printf '%i %T@ %p\\n'"
-    before = zk1.run(files)
-    assert machines.deploy("--start", "nothing was changed") == []
-    assert zk1.run(files) == before
+    before = zk1.run(FILES)
+    assert machines.deploy("--start --json", '"changed":false') == []
+    assert zk1.run(FILES) == before
 
+    desk.run("quorate member transfer 3")
     machines.set(LIVE_SETTING)
     assert machines.deploy() == each("reload", zk1, zk2, zk3)
     desk.run("quorate setup renew prod/admin", DEPLOY)
     assert machines.deploy() == []
     assert zk3.path("/etc/quorate/server.pem").read_text() == desk.path("prod/zk3/server.pem").read_text()
 
-    # Neither the place of the folder matters, nor the user's context and variables.
+    # For the script, neither the place of the folder matters, nor the user's context and variables.
     desk.run("quorate member transfer 1")
     machines.set("--memory 1G")
-    desk.run("""mv prod "it's moved" && quorate setup new other new1 && quorate setup install other/admin""")
+    desk.run("""mv prod "it's moved" && quorate setup new other new1""")
     variables = "QUORATE_SERVER=new1:2281 QUORATE_CONTEXT=other QUORATE_ADMIN=1 QUORATE_TLS_CA=/missing"
-    calls = machines.deploy(script=f"""cd other && {variables} "../it's moved/admin/deploy" """)
-    # systemd applies a limit to a running server, so it must learn of it behind the gate.
-    assert calls == [f"{host} {verb}" for host in (zk2, zk3, zk1) for verb in ("daemon-reload", "restart")]
+    calls = machines.deploy(command=f"""cd other && {variables} "../it's moved/admin/deploy" """)
+    assert calls == each("restart", zk2, zk3, zk1)
     desk.run("""QUORATE_CONTEXTS_FILE="it's moved/admin/contexts.json" quorate status""", "3 of 3 voters up")
 
 
-def test_no_restart_while_a_voter_is_down_and_a_later_run_finishes(network):
-    machines, (zk1, zk2, zk3) = Machines(network).started(), network.old
-    machines.deploy("zk4", "zk4 is neither a member", status=2)
-    machines.deploy("'zk1 zk2'", "is neither a member", status=2)
+def test_script_starts_nothing_without_the_flag_and_leaves_tenants_to_the_user(network):
+    machines, (zk1, zk2, zk3) = Machines(network, options="--app shop"), network.old
+    assert machines.deploy("", "left stopped: zk1, zk2, zk3", command=SCRIPT) == []
+    assert machines.deploy("", "too few voters run to create the tenant", status=1) == []
+    assert machines.deploy("--start", command=SCRIPT) == each("enable", zk1, zk2, zk3)
+    machines.desk.run("quorate tenant add shop --writer sasl:shop --nodes 5")
+    machines.deploy()
+    machines.desk.run("quorate tenant list --json", '"nodes":5')
+
+
+@pytest.mark.parametrize(
+    ("setting", "flaw"),
+    [
+        pytest.param("jute.maxbuffer=4", "", marks=pytest.mark.ci),
+        ("jute.maxbuffer=600", "a client cannot write"),
+        ("quorate.tenantUsers=/etc/quorate/users", "an application cannot log in"),
+        ("metricsProvider.httpHost=192.0.2.1", "journalctl"),
+        ("maxSessionTimeout=40000000 minSessionTimeout=4000000", "session timeout"),
+    ],
+)
+def test_change_that_locks_clients_out_is_undone_at_the_first_member(network, setting, flaw):
+    machines, zk1 = Machines(network, options="--app shop").started(), network.old[0]
+    machines.desk.run("quorate member transfer 3")
+    before = [host.path(CONFIG).read_text() for host in machines.hosts]
+    good = machines.desk.path("prod/admin/zoo.cfg").read_text()
+
+    machines.edit(*setting.split())
+    calls = machines.deploy("", flaw, "The change is undone, and zk1 works as before", status=1)
+    assert calls in (each("restart", zk1, zk1), each("reload", zk1, zk1))
+    assert [host.path(CONFIG).read_text() for host in machines.hosts] == before
+    machines.desk.run(f"{AS_SHOP} create /after --server zk1:2281/shop")
+
+    machines.desk.path("prod/admin/zoo.cfg").write_text(good)
+    assert machines.deploy() == []
+
+
+def test_new_warning_undoes_a_change_unless_it_is_accepted(network):
+    machines, zk1 = Machines(network).started(), network.old[0]
+    machines.desk.run("quorate member transfer 3")
+    machines.edit("ssl.noSuchKey=1")
+    machines.set(RESTART_SETTING)
+    assert machines.deploy("", "pass --accept UnknownTlsKey", status=1) == each("restart", zk1, zk1)
+    assert machines.deploy("--accept UnknownTlsKey") == each("restart", *machines.hosts)
+
+
+@pytest.mark.parametrize("setting", ["jute.maxbuffer=4", "tickTime=1 initLimit=1 syncLimit=1"])
+def test_correction_is_deployed_although_nothing_works(network, setting):
+    machines = Machines(network).started()
+    good = machines.desk.path("prod/admin/zoo.cfg").read_text()
+    machines.edit(*setting.split())
+    machines.desk.run("quorate setup renew prod/admin")
+    for host in machines.hosts:
+        machines.install_by_hand(host)
+        host.run("systemctl restart quorate")
+    machines.deploy(status=1)
+
+    machines.desk.path("prod/admin/zoo.cfg").write_text(good)
+    machines.deploy("", "done")
+    machines.desk.run("quorate create /after")
+
+
+def test_member_without_a_quorum_is_restarted_on_its_own_word_but_a_silent_one_is_not(network):
+    machines, (_, zk2, zk3) = Machines(network), network.old
+    machines.set("initLimit=2")
+    machines.deploy()
+    zk3.run("systemctl stop quorate")
+    zk2.run("kill -STOP $(cat /var/lib/server.pid)")
+    machines.set(RESTART_SETTING)
+    assert machines.deploy("", "zk2: restart", "gave up", status=1) == ["zk1 restart"]
+
+
+def test_unreachable_host_stops_all_but_revocations(network):
+    machines, (zk1, zk2, zk3) = Machines(network, options="--app shop").started(), network.old
+    desk = machines.desk
+    machines.deploy("zk4", "zk4 is not among the members", status=2)
+    desk.run("quorate member transfer 3")
 
     # The machine zk2 drops all packets.
     zk2.run("systemctl stop quorate && ip rule add blackhole")
-    machines.set(f"{LIVE_SETTING} {RESTART_SETTING}")
-    left = "cannot update zk2", "still to install: zk2 zk3", "restarts that are due: zk1\n"
-    assert machines.deploy("", *left, status=1) == ["zk1 reload"]
-    left = "left out: zk2", "restarts that are due: zk1 zk3"
-    assert machines.deploy("zk3 zk1", *left, status=1) == ["zk3 reload"]
+    machines.set(LIVE_SETTING)
+    before = zk1.run(FILES)
+    assert machines.deploy("", "zk2: ssh:", "nothing was changed", "--skip", status=1) == []
+    assert zk1.run(FILES) == before
+    assert machines.deploy("--skip zk2", "left out: zk2") == each("reload", zk1, zk3)
+    desk.run("quorate status", "zk2 has missed a deployment")
+
+    machines.set(RESTART_SETTING)
+    desk.run("quorate setup new-password prod/admin shop")
+    assert machines.deploy("", "the revocation has missed zk2", status=1) == []
+    desk.run_until(f"{AS_SHOP} ls / --server zk1:2281/shop")
+    assert machines.deploy("--skip zk2", "a restart is due on zk1, zk3", "has missed zk2", status=1) == []
 
     zk2.run("ip rule del blackhole")
-    assert machines.deploy("zk2", "left stopped: zk2", "left out: zk1 zk3") == []
-    calls = machines.deploy("--start")
-    assert (calls[0], sorted(calls[1:])) == ("zk2 enable", each("restart", zk1, zk3))
+    assert machines.deploy("", "left stopped: zk2", "a voter is stopped: zk2", status=1) == []
+    assert machines.deploy("--start") == ["zk2 enable", "zk1 restart", "zk3 restart"]
+    assert "has missed" not in desk.run("quorate status")
 
 
 def test_install_by_hand_leaves_the_steps_due_until_a_restart(network):
@@ -165,187 +162,143 @@ def test_install_by_hand_leaves_the_steps_due_until_a_restart(network):
     for host in zk2, zk3:
         host.run("systemctl restart quorate")
         machines.wait()
-    assert machines.deploy() == ["zk1 reload", "zk1 restart"]
+    assert machines.deploy() == ["zk1 restart"]
 
     # Without daemon-reload, a restart keeps the old limit.
     machines.set("--memory 1G")
     machines.install_by_hand(zk1)
     zk1.run("systemctl restart quorate")
-    assert machines.deploy("zk1") == ["zk1 daemon-reload", "zk1 restart"]
-
-    # A higher limit needs no gate, since it may be what a member lacks.
-    zk3.run("systemctl stop quorate")
-    machines.set("--memory 2G")
-    assert machines.deploy("zk1 zk2", "restarts that are due: zk1 zk2", status=1) == ["zk1 daemon-reload"]
+    assert machines.deploy("zk1") == ["zk1 restart"]
+    zk1.run("systemctl show quorate", f"MemoryMax={1 << 30}")
 
 
-@pytest.mark.parametrize("meanwhile", ["nothing", "new disk", "started by hand", "disabled"])
-def test_only_its_own_failed_restart_lets_it_start_a_member(network, meanwhile):
-    machines, (zk1, zk2, zk3) = Machines(network).started(), network.old
-    machines.desk.run("quorate member transfer 3")
-
-    # Only a start finds that this address is not the machine's.
-    zk1.edit_config("metricsProvider.httpHost=192.0.2.1", file=CONFIG)
-    machines.set(RESTART_SETTING)
-    left = "cannot restart zk1", "restarts that are due: zk1 zk2 zk3"
-    assert machines.deploy("", *left, status=1) == ["zk1 restart"]
-
-    if meanwhile == "nothing":
-        assert machines.deploy("", "cannot update zk1", status=1) == ["zk1 start"]
-        zk1.run(f"sed -i /httpHost/d {CONFIG}")
-        assert machines.deploy() == ["zk1 start", *each("restart", zk2, zk3)]
-        return
-    if meanwhile == "new disk":
-        zk1.run("cd /var/lib/quorate && mv version-2 ../old-version-2")
-    elif meanwhile == "disabled":
-        zk1.run("systemctl disable --now quorate")
-    else:
-        zk1.run("SUDO_USER=somebody systemctl start quorate", status=1)
-    assert machines.deploy("zk1", "left stopped: zk1") == []
-
-
-def test_settings_that_the_server_would_reject_stop_the_run_and_stay_due(network):
-    machines, (zk1, zk2, zk3) = Machines(network).started(), network.old
-    for host in zk1, zk2, zk3:
-        host.run("install -m 600 /etc/quorate/ca.crt /etc/quorate/company.crt")
-    machines.set("ssl.trustStore.location=/etc/quorate/company.crt")
-    assert machines.deploy("", "company.crt", "cannot update zk1", status=1) == []
-
-    for host in zk1, zk2, zk3:
-        host.run("chmod 644 /etc/quorate/company.crt")
-    assert machines.deploy() == each("reload", zk1, zk2, zk3)
-
-    machines.set("audit.file=/etc/audit.log")
-    assert machines.deploy("", "/etc/audit.log", "still to install: zk1 zk2 zk3", status=1) == []
-
-
-@pytest.mark.parametrize("settings", [RESTART_SETTING, "--memory 1G"])
-def test_second_run_at_once_is_refused_and_a_restart_by_hand_counts(network, settings):
-    machines, (zk1, zk2) = Machines(network, network.old[:2]).started(), network.old[:2]
-    machines.set(settings)
-    terminal = Terminal(machines.desk, DEPLOY)
-    terminal.expect("[y/N]")
-    assert machines.deploy("--yes", "another run of this script", status=1) == []
-
-    zk1.run("systemctl restart quorate")
-    terminal.reply("", "y\n")
-    assert terminal.status() == 0
-    if settings == RESTART_SETTING:
-        assert machines.calls() == each("restart", zk1, zk2)
-    else:
-        assert "zk1 daemon-reload" in machines.calls()
-
-
-def test_no_success_while_a_running_voter_does_not_serve(network):
+@pytest.mark.parametrize("line", ["zk1: restart", "zk1: check", "zk3: check"])
+def test_bad_change_is_undone_and_a_good_one_finished_after_an_interruption(network, line):
     machines, zk1 = Machines(network).started(), network.old[0]
-    machines.set("tickTime=1 initLimit=1 syncLimit=1")
-    machines.install_by_hand(zk1)
-    zk1.run("systemctl restart quorate")
-    assert machines.deploy("zk1", "left out") == []
-
-    # Only a restart ends the fault, and the gate forbids it.
-    machines.set("tickTime=2000 initLimit=10 syncLimit=5")
-    assert machines.deploy("", "If zk1 fails because of its old settings", status=1) == []
-    zk1.run("systemctl stop quorate")
-    assert machines.deploy("--start") == ["zk1 enable"]
-
-    zk1.run("kill -STOP $(cat /var/lib/server.pid)")
-    assert machines.deploy("", "not all voters serve", status=1) == []
-
-
-def test_sudo_asks_for_its_password_and_no_copy_or_secret_is_left(network):
-    host, prompt = network.old[0], "password for"
-    machines = Machines(network, [host], sudo_password="open sesame")
-    desk = machines.desk
-    machines.deploy("", "a password is required", "still to install: zk1", status=1)
-
-    terminal = Terminal(desk, DEPLOY)
-    terminal.expect(prompt)
-    [copy] = machines.copies()
-    assert copy.stat().st_mode & 0o077 == 0
-    commands = str([processes_of(desk), processes_of(host)])
-    assert "tar -x" in commands
-    for name in "token", "super-password":
-        assert desk.path(f"prod/admin/{name}").read_text().strip() not in commands
-    terminal.reply("", "\x03")
-    assert terminal.status() == 1
-    until("the copy is removed after Ctrl-C", lambda: not machines.copies())
-
-    # The desk loses its connections, and can clean up nothing.
-    terminal = Terminal(desk, DEPLOY)
-    terminal.expect(prompt)
-    assert machines.copies()
-    for process, command in processes_of(desk).items():
-        if command.startswith("ssh ") or DEPLOY in command:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(process, signal.SIGKILL)
-    until("the copy is removed without the desk", lambda: not machines.copies())
-
-    terminal = Terminal(desk, f"{DEPLOY} --start")
-    terminal.reply(prompt, "open sesame\n")
-    terminal.expect("done")
-    assert (terminal.status(), machines.copies()) == (0, [])
-    assert "sesame" not in terminal.output
-    desk.run("quorate status", "1 of 1 voters up")
-
-
-def test_gate_is_repeated_after_a_late_password(network):
-    zk1, zk2, zk3 = network.old
-    machines, prompt = Machines(network, sudo_password="open sesame"), "password for"
-    for host in zk1, zk2, zk3:
-        machines.install_by_hand(host)
-        host.run("systemctl enable --now quorate")
-    machines.wait()
+    machines.desk.run("quorate member transfer 3")
     machines.set(RESTART_SETTING)
+    machines.interrupt("", line)
+    machines.deploy("", "done")
+    assert all(RESTART_SETTING in host.path(CONFIG).read_text() for host in machines.hosts)
 
-    terminal = Terminal(machines.desk, f"{DEPLOY} zk1")
-    terminal.reply(prompt, "open sesame\n")
-    terminal.expect(prompt)
-    zk2.run("systemctl stop quorate && sleep 22")
-    terminal.reply("", "open sesame\n")
-    terminal.expect("restarts that are due: zk1")
-    assert terminal.status() == 1
-    assert "zk1 restart" not in machines.calls()
+    machines.desk.run("quorate member transfer 3")
+    machines.edit("jute.maxbuffer=4")
+    machines.interrupt("", "zk1: check")
+    machines.deploy("", "zk1 works as before", status=1)
+    assert "maxbuffer" not in zk1.path(CONFIG).read_text()
 
 
-def test_fewer_than_three_voters_need_consent_also_on_a_new_admin_port(network):
+def test_settings_that_one_server_would_reject_change_no_machine(network):
+    machines, (zk1, zk2, zk3) = Machines(network).started(), network.old
+    for host, mode in (zk1, 644), (zk2, 644), (zk3, 600):
+        host.run(f"install -m {mode} /etc/quorate/ca.crt /etc/quorate/company.crt")
+    before = zk1.run(FILES)
+    machines.set("ssl.trustStore.location=/etc/quorate/company.crt")
+    assert machines.deploy("", "company.crt", "zk3: the server would reject", status=1) == []
+    assert zk1.run(FILES) == before
+
+    zk3.run("chmod 644 /etc/quorate/company.crt")
+    assert sorted(machines.deploy()) == each("reload", zk1, zk2, zk3)
+
+
+def test_bad_change_is_undone_although_the_admin_ports_are_closed_to_the_desk(network):
+    machines, zk1 = Machines(network).started(), network.old[0]
+    machines.desk.run("quorate member transfer 3")
+    machines.desk.block(machines.hosts, 8080)
+    machines.set("jute.maxbuffer=1000")
+    assert machines.deploy("", "zk1 works as before", status=1) == each("restart", zk1, zk1)
+
+
+def test_admin_port_can_be_turned_off_and_on(network):
+    machines = Machines(network).started()
+    for value in "false", "true":
+        machines.set(f"admin.enableServer={value}")
+        assert sorted(machines.deploy()) == each("restart", *machines.hosts)
+
+
+def test_second_run_is_refused_and_fewer_than_three_voters_need_consent(network):
     machines = Machines(network, network.old[:2]).started()
     machines.set("admin.serverPort=8081")
-    assert machines.deploy("", "pass --yes", "restarts that are due: zk1 zk2", status=1) == []
+    assert machines.deploy("", "pass --yes", status=1) == []
+
     terminal = Terminal(machines.desk, DEPLOY)
-    terminal.reply("[y/N]", "\n")
-    terminal.expect("restarts that are due: zk1 zk2")
-    assert terminal.status() == 1
+    terminal.expect("[y/N]")
+    machines.desk.run(f"{DEPLOY} --yes", "another `quorate deploy`", status=1)
+    machines.desk.run(f"cp -a prod copy && {DEPLOY} zk2 --yes --folder copy/admin", "zk1: another", status=1)
+    terminal.reply("", "\n")
+    assert (terminal.status(), machines.calls()) == (1, [])
 
     terminal = Terminal(machines.desk, f"{DEPLOY} zk1")
     terminal.reply("[y/N]", "y\n")
-    terminal.expect("restarting zk1")
     assert terminal.status() == 0
     assert machines.deploy("--yes") == ["zk2 restart"]
+    machines.desk.run("quorate status --strict --json", '"healthy":true')
 
 
-def test_new_member_observer_new_password_and_new_authorities(network):
-    zk4 = network.add_host("zk4")
-    machines = Machines(network, spares=[zk4]).started()
+def test_sudo_asks_once_for_its_password_and_no_copy_or_secret_is_left(network):
+    machines, prompt = Machines(network, sudo_password="open sesame"), "password for zk1"
     desk = machines.desk
-    desk.run("quorate setup add-member prod/admin zk4", f"{DEPLOY} --start zk4")
-    desk.run("quorate member add 4 zk4")
-    assert machines.deploy("--start zk4") == ["zk4 daemon-reload", "zk4 enable"]
+    machines.deploy("", "sudo needs a password", status=1)
+    terminal = Terminal(desk, DEPLOY)
+    terminal.reply(prompt, "\x03")
+    assert terminal.status() != 0
 
-    desk.run("quorate member transfer 2")
-    desk.run("quorate setup new-password prod/admin super", DEPLOY)
-    machines.set(RESTART_SETTING)
-    assert machines.deploy() == each("restart", "zk1", "zk3", "zk4", "zk2")
+    terminal = Terminal(desk, DEPLOY)
+    terminal.reply(prompt, "wrong\n")
+    terminal.reply(prompt, "open sesame\n")
+    terminal.expect("zk3: start")
+    commands = str([processes_of(host) for host in [desk, *machines.hosts]])
+    assert "setup service serve" in commands
+    for secret in (
+        "sesame",
+        *(desk.path(f"prod/admin/{name}").read_text() for name in ("token", "super-password")),
+    ):
+        assert secret.strip() not in commands
+    terminal.expect("done")
+    assert (terminal.status(), machines.leftovers()) == (0, "")
+    assert "sesame" not in terminal.output
 
-    desk.run("mv prod old && quorate setup rebuild prod old/zk1", DEPLOY)
-    machines.set("tickTime=2000")
-    assert sorted(machines.deploy()) == each("restart", "zk1", "zk2", "zk3", "zk4")
-    members = json.loads(desk.run("quorate status --json"))["members"]
-    assert [member["serves"] for member in members] == [True] * 4
+
+def test_finish_of_a_rotation_waits_for_the_last_old_client(network):
+    machines = Machines(network, options="--app shop")
+    desk = machines.desk
+    machines.set("maxSessionTimeout=6000")
+    machines.deploy()
+    desk.run("cp -r prod/admin/apps/shop old")
+    as_old = "QUORATE_CONTEXTS_FILE=old/contexts.json quorate"
+    holder = desk.spawn(f"exec env {as_old} lock /job -- sleep 600")
+    desk.run_until("quorate sessions", "sasl:shop")
+
+    # The machines have not even seen the start.
+    desk.run("quorate setup rotate-password prod/admin shop")
+    desk.run("quorate setup rotate-password prod/admin shop --finish")
+    terminal = Terminal(desk, DEPLOY)
+    terminal.expect("waiting:")
+    desk.run(f"{as_old} ls / && {AS_SHOP} ls /")
+    assert holder.poll() is None
+    holder.terminate()
+    terminal.expect("done")
+    until("the old password is refused", lambda: desk.attempt(f"{as_old} ls /")[0] != 0)
+    desk.run("test ! -e prod/admin/pending.json")
+
+
+def test_tenant_is_created_once_and_never_reopened_or_put_around_data(network):
+    machines = Machines(network, options="--app shop").started()
+    desk = machines.desk
+    desk.run("quorate tenant remove shop --yes && quorate create /billing")
+    desk.run("quorate setup remove-app prod/admin shop")
+    for app in "shop", "billing", "mail":
+        desk.run(f"quorate setup add-app prod/admin {app}")
+    machines.deploy("", "created no tenant for shop", "created no tenant for billing", "--adopt")
+    tenants = json.loads(desk.run("quorate tenant list --json"))["tenants"]
+    assert {tenant["name"]: tenant["writers"] for tenant in tenants} == {"mail": ["sasl:mail"], "shop": []}
+
+    desk.run("quorate tenant remove mail --delete-data --yes")
+    machines.deploy("", "nothing was changed")
 
 
 def test_standbys_restart_behind_their_own_gate(network):
-    machines, script = Machines(network, spares=network.new).started(), "standby/admin/deploy"
+    machines, standbys = Machines(network, spares=network.new).started(), f"{DEPLOY} --folder standby/admin"
     desk = machines.desk
     desk.run("mkdir standby && cp -a prod/admin standby/")
     file = desk.path("standby/admin/ensemble.json")
@@ -355,14 +308,14 @@ def test_standbys_restart_behind_their_own_gate(network):
     file.write_text(json.dumps(roster))
     source = "quorate.follow=zk1:2888,zk2:2888,zk3:2888 quorate.follow.clients=zk1:2281,zk2:2281,zk3:2281"
     desk.run(f"quorate setup renew standby/admin && quorate setup set standby/admin {source}")
-    machines.deploy("--start", script=script)
+    machines.deploy("--start", command=standbys)
 
     desk.run("quorate setup set standby/admin admin.serverPort=8081")
-    assert machines.deploy(script=script) == each("restart", *network.new)
+    assert machines.deploy(command=standbys) == each("restart", *network.new)
 
     network.new[0].run("systemctl stop quorate")
     desk.run("quorate setup set standby/admin admin.serverPort=8082")
-    assert machines.deploy("", "restarts that are due", script=script, status=1) == []
+    assert machines.deploy("", "a restart is due", command=standbys, status=1) == []
 
 
 def test_ipv6_addresses_are_hosts(network):
@@ -379,20 +332,22 @@ def test_ipv6_addresses_are_hosts(network):
     assert machines.deploy() == each("restart", "zk1", "zk3", "zk2")
 
 
-def test_machines_that_are_not_ready_are_named(network):
-    machines, (zk1, zk2) = Machines(network), network.old[:2]
-    machines.desk.run("mv prod/zk3 .")
-    assert machines.deploy("", "cannot read the folder of zk3", status=1) == []
+def test_machines_that_are_not_ready_are_named_before_any_change(network):
+    install_shell("install_packages libfaketime")
+    machines, (zk1, zk2, zk3) = Machines(network), network.old
+    (faketime,) = Path("/usr/lib").glob("*/faketime/libfaketime.so.1")
+    late = f"LD_PRELOAD={faketime} FAKETIME=+2h FAKETIME_DONT_FAKE_MONOTONIC=1 {DEPLOY}"
+    machines.deploy("", "zk1: its clock is 7", "behind this machine's", command=late, status=1)
 
-    # 0.5 records no restart. Like this stand-in, it does not know the script's commands.
-    zk1.write("/usr/bin/quorate", "#!/bin/sh", '[ "$2" != service ] || exit 2')
-    zk1.path("/usr/bin/quorate").chmod(0o755)
-    machines.deploy("zk1", "install Quorate 0.6", status=1)
-    assert not zk1.path("/etc/quorate").exists()
+    zk1.block([zk3], 2888)
+    machines.deploy("", "zk1 cannot connect to zk3:2888", status=1)
+    zk1.run("ip rule del prohibit")
 
     # The package's single server would go on serving, and look like the member.
     deb = TESTS.parent / "manifests/artifacts/deb"
-    zk2.run(f"install -Dm 644 {deb}/zoo.cfg /etc/quorate/zoo.cfg")
+    zk2.run(f"install {QUORATE} /usr/bin/quorate && install -Dm 644 {deb}/zoo.cfg /etc/quorate/zoo.cfg")
     zk2.run(f"install -Dm 644 {deb}/quorate.service /etc/systemd/system/quorate.service")
     zk2.start("sleep 600")
-    machines.deploy("--start zk2", "from before the installation still runs", status=1)
+    machines.deploy("", "zk2: a server from before the installation still runs", status=1)
+    for host in zk1, zk3:
+        host.run("test ! -e /etc/quorate && test ! -e /usr/bin/quorate")
