@@ -1,4 +1,4 @@
-"""The secure ensemble that `quorate setup` writes, installed as in docs/operate/install.md."""
+"""The secure ensemble that `quorate setup` writes, installed as in docs/operate/by-hand.md."""
 
 import re
 import shlex
@@ -30,7 +30,6 @@ class SetupEnsemble:
         site.enter_context(resolve_names(addresses, site.directory / "hosts"))
 
         self.quorate(" ".join(["setup new prod", *addresses, *(f"--app {app}" for app in apps)]))
-        self.quorate("setup install prod/admin")
         settings = list(settings)
         for member in self.members:
             member.run(f"install {QUORATE} /usr/bin/quorate")

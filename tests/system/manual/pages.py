@@ -1,5 +1,6 @@
 """The commands and settings in the code blocks of the manual."""
 
+import difflib
 import functools
 import re
 import textwrap
@@ -7,7 +8,15 @@ import textwrap
 from system.kit.programs import TESTS
 
 # The pages of which some case must run each command. `test_guides.py` checks the same for `docs/operate`.
-PAGES = ["migrate/in-place", "migrate/new-servers", "operate/backup"]
+PAGES = [
+    "migrate/in-place",
+    "migrate/new-servers",
+    "operate/backup",
+    "operate/by-hand",
+    "operate/members",
+    "operate/upgrading",
+    "reference/backup-rules",
+]
 
 # The commands that the current case has asked for, in that order, as `PAGE: COMMAND`.
 used = []
@@ -49,7 +58,7 @@ def all_commands():
         f"{page}: {line}"
         for page in PAGES
         for line in commands(page)
-        if not line.startswith(("kubectl", " "))
+        if not line.startswith(("kubectl", "helm", "quorate crds", " "))
     ]
 
 
@@ -59,6 +68,17 @@ def command(page, end):
     assert len(found) == 1, f"{len(found)} commands in {page}.md end with {end!r}"
     used.append(f"{page}: {found[0]}")
     return found[0]
+
+
+def assert_used_in_order(names, elsewhere=()):
+    """Checks that the case has run each command of these pages, and first after all that precede it.
+
+    `elsewhere` has patterns of `PAGE: COMMAND` for the commands that it leaves to other cases.
+    """
+    lines = [f"{page}: {line}" for page in names for line in commands(page)]
+    expected = [line for line in lines if not any(re.search(pattern, line) for pattern in elsewhere)]
+    found = [line for line in dict.fromkeys(used) if line in expected]
+    assert found == expected, "\n".join(difflib.unified_diff(expected, found, "the pages", "the case"))
 
 
 def quotes(page, start):

@@ -4,6 +4,8 @@ import base64
 import hashlib
 import re
 
+from system.backups.seaweed import Seaweed
+from system.kit.network import ROUTER
 from system.manual import pages
 from system.manual.hosts import CONFIG, serve
 
@@ -84,10 +86,10 @@ def start_standbys(network, *lines):
 
 
 def save(end=None):
-    """Returns the command for a reader who has no context, or one of `backup.md` with the same flags."""
+    """Returns the command for a reader who has no context, or one of `backup-rules.md` with its flags."""
     flags = " --admin zk1:8080 --auth-file super"
     if end:
-        return pages.command("operate/backup", end) + flags
+        return pages.command("reference/backup-rules", end) + flags
     return pages.command("migrate/own-configuration", "save tree.gz" + flags)
 
 
@@ -119,9 +121,24 @@ def change_standbys(desk, output):
     """Runs the commands that `quorate setup` has printed for the standbys' folder, but deploys nothing."""
     (step,) = (part for part in output.split("\n\n") if "If you have standbys" in part)
     *commands, deploy = printed(step, "")
-    assert deploy == "standby/admin/deploy"
+    assert deploy == "quorate deploy --folder standby/admin"
     for command in commands:
         desk.run(command)
+
+
+def schedule_backups(prod, guide):
+    """Schedules backups to a new store as `backup.md` does, and runs each member's job as its timer would."""
+    desk, variables = prod.desk, Seaweed(prod.network.site, ROUTER).variables
+    example = dict(line.split("=") for line in pages.settings(guide.page, "AWS_"))
+    desk.write("s3.env", *(f"{name}={value}" for name, value in (example | variables).items()))
+    guide.run_as_shown("--env-file s3.env")
+    guide.run_as_shown("deploy")
+
+    unit = "/etc/systemd/system/quorate-backup.service"
+    job = f"sudo -u quorate env -i HOME=/var/lib/quorate $(sed -n 's/^ExecStart=//p' {unit})"
+    urls = [re.search(r"this period is (\S+)", host.run(job))[1] for host in prod.members]
+    desk.env |= variables
+    guide.run("list s3://backups/prod", *urls)
 
 
 def stop_for_good(hosts, output):

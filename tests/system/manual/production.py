@@ -18,6 +18,8 @@ DATA = "/var/lib/quorate"
 CURL = "curl --silent --show-error --cacert prod/admin/ca.crt"
 # Prometheus 3 discards metrics without it.
 METRICS_FORMAT = "text/plain; version=0.0.4; charset=utf-8"
+# The longest session timeout of `DeployedProduction`. A restore and the finish of a rotation wait for it.
+SESSION_SECONDS = 10
 
 
 class Guide:
@@ -42,8 +44,12 @@ class Guide:
         command = self.command(end)
         return [shown for line, shown in pages.steps(self.page) if line == command]
 
-    def run_as_shown(self, end):
-        assert_shown(self.outputs(end)[0], self.run(end))
+    def run_as_shown(self, end, part="", **options):
+        """Runs a command, which must print the first of the page's outputs for it that has `part`."""
+        shown = next(shown for shown in self.outputs(end) if part in shown)
+        output = self.run(end, **options)
+        assert_shown(shown, output)
+        return output
 
     def repeat_until_shown(self, end, shown):
         """Repeats a command that changes nothing until it prints this."""
@@ -58,16 +64,12 @@ class Production:
         network.add_program("systemctl", SYSTEMCTL)
         network.add_program("sudo", SUDO)
         self.network, self.desk, self.members = network, network.desk, list(network.old)
-        self._guide = guide = Guide("install", self.desk)
+        self._guide, self._by_hand = Guide("install", self.desk), Guide("by-hand", self.desk)
+        self.desk.env["QUORATE_DEPLOY_SETTLE"] = "1s"
 
-        for host in self.members:
-            self.install_program(host)
-        guide.run("--app shop")
-        guide.run("install prod/admin")
-        self._start_members()
-        self.wait_for_members()
-        guide.run_as_shown("sasl:shop")
-        guide.run_as_shown("create /welcome world")
+        self._guide.run_as_shown("--app shop")
+        self._install()
+        self._guide.run_as_shown("create /welcome world")
 
         if has_application:
             self.start_application()
@@ -86,11 +88,12 @@ class Production:
 
     def set_up(self, host):
         self.install_program(host)
-        self._install_and_start(host)
+        self.install_folders([host])
+        systemctl("enable --now", host)
 
     def install_program(self, host):
         host.path("quorate").symlink_to(QUORATE)
-        self._guide.run("quorate /usr/bin/", on=host)
+        self._by_hand.run("quorate /usr/bin/", on=host)
 
     def install_folders(self, hosts=None):
         for host in hosts or self.members:
@@ -108,8 +111,6 @@ class Production:
         file.write_text(json.dumps(ensemble))
 
         guide.run("renew standby/admin")
-        for host in standbys:
-            self.install_program(host)
         guide.run("zk3:2281")
         self._start_standbys(standbys)
         return standbys
@@ -117,6 +118,11 @@ class Production:
     def wait_for_members(self):
         count = len(self.members)
         return self.desk.run_until("quorate status", f"{count} of {count} voters up", "leads")
+
+    def wait_for_connection_limit(self, limit, hosts):
+        for host in hosts:
+            settings = f"{CURL} https://{host}:8080/commands/configuration"
+            self.desk.run_until(settings, f'"max_client_cnxns": {limit}')
 
     def leader(self):
         return self.members[int(re.search(r"(\d) leads", self.wait_for_members())[1]) - 1]
@@ -140,7 +146,7 @@ class Production:
         for host, row in zip(self.members, status["members"], strict=True):
             own = json.loads(self.desk.run(f"{CURL} https://{self.name(host)}:8080/v1/member"))
             assert (row["id"], row["epoch"], status["leader"]) == (own["id"], own["epoch"], own["leaderId"])
-            self._guide.run("--status " + CONFIG, on=host)
+            self._by_hand.run("--status " + CONFIG, on=host)
 
         assert self.lost_writes() == 0
 
@@ -168,17 +174,15 @@ class Production:
     def lock_again(self):
         assert self._query_application("lock") == [self.session, self.session, "0"]
 
-    def _start_members(self):
+    def _install(self):
         for host in self.members:
-            self._install_and_start(host)
+            self.set_up(host)
+        self.wait_for_members()
+        self._by_hand.run_as_shown("sasl:shop")
 
     def _start_standbys(self, standbys):
         for host in standbys:
-            self._install_and_start(host)
-
-    def _install_and_start(self, host):
-        self.install_folders([host])
-        systemctl("enable --now", host)
+            self.set_up(host)
 
     def _start_application(self, bundle):
         properties = {
@@ -205,20 +209,21 @@ class Production:
 
 
 class DeployedProduction(Production):
-    """The same ensemble, started over `ssh` by the commands of the page."""
+    """The same ensemble, installed by `quorate deploy` on machines that have only `sshd` and `sudo`."""
 
-    def _start_members(self):
+    def _install(self):
         self.network.allow_ssh([*self.members, *self.network.new])
-        self._guide.run("deploy --start")
+        self.desk.run(f"quorate setup set prod/admin maxSessionTimeout={SESSION_SECONDS * 1000}")
+        self._guide.run_as_shown("quorate deploy")
         self.desk.run("quorate status", "3 of 3 voters up")
 
     def _start_standbys(self, _standbys):
-        Guide("../migrate/new-servers", self.desk).run("deploy --start")
+        Guide("../migrate/new-servers", self.desk).run("standby/admin --start")
 
 
-def restore_copies(prod, guide):
+def restore_copies(prod):
     """Takes the steps of the manual for stopped members whose disks are older copies."""
-    first, *others = prod.members
+    guide, (first, *others) = Guide("../reference/backup-rules", prod.desk), prod.members
     guide.run("--force --config " + CONFIG, "copy.gz holds", on=first)
     guide.run(">epoch", on=first)
     for host in others:

@@ -196,7 +196,7 @@ def test_back_up_to_s3(network):
     desk.env |= Seaweed(network.site, ROUTER).variables
     kept = write(host, "kept")
     url = desk.run(save("save s3://backups/zookeeper")).split(" holds ")[0]
-    desk.run(command("operate/backup", "list s3://backups/zookeeper"), url)
+    desk.run(command("reference/backup-rules", "list s3://backups/zookeeper"), url)
     desk.run("quorate snapshot check " + url, url + ": valid")
     desk.run("quorate snapshot stat " + url, "nodes:")
 
@@ -206,7 +206,7 @@ def test_back_up_to_s3(network):
             "migrate/own-configuration", "restore s3://backups/zookeeper --admin zk1:8080 --auth-file super"
         )
     )
-    desk.run(command("operate/backup", "--keep 7 s3://backups/zookeeper"))
+    desk.run(command("reference/backup-rules", "--keep 7 s3://backups/zookeeper"))
     assert_served([host], kept)
     assert not root_paths(host) & set(later)
 
@@ -250,7 +250,7 @@ def test_restore_copies_of_running_directories(network):
         host.stop()
 
     def step(end):
-        return as_migrated(command("operate/backup", end)).removeprefix("sudo ")
+        return as_migrated(command("reference/backup-rules", end)).removeprefix("sudo ")
 
     named.run(step("recover /etc/quorate/zoo.cfg"), typed=number + "\n")
     named.run(step("--force --config /etc/quorate/zoo.cfg"))

@@ -15,7 +15,7 @@ START_OF_2026 = 1_767_225_600
 
 def test_restored_copies_continue_above_all_earlier_zxids(network):
     prod = Production(network, has_application=False)
-    guide = Guide("backup", prod.desk)
+    guide = Guide("../reference/backup-rules", prod.desk)
     holder = connect(prod)
     assert holder.create("/shop/lock", is_ephemeral=True) == OK
     on_each_with(prod, "lock", f"cp -a {DATA} atomic")
@@ -28,7 +28,7 @@ def test_restored_copies_continue_above_all_earlier_zxids(network):
     for _ in range(2):
         old = write_in_later_epoch(prod)
         put_in_place(prod, "atomic")
-        restore_copies(prod, guide)
+        restore_copies(prod)
         check(prod, holder, old)
 
     old = write_in_later_epoch(prod)
@@ -36,7 +36,7 @@ def test_restored_copies_continue_above_all_earlier_zxids(network):
     first = prod.members[0]
     guide.run("--force --config " + CONFIG, "quorate recover", on=first, status=22)
     steps = guide.run("recover " + CONFIG, on=first, typed="1\n")
-    restore_copies(prod, guide)
+    restore_copies(prod)
     prod.desk.run_until("quorate status | grep -c 'observer.*serves'", "2")
     give_votes(prod.desk, steps)
     check(prod, holder, old)

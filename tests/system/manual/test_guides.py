@@ -6,12 +6,11 @@ import sys
 
 import pytest
 
-from system.backups.seaweed import Seaweed
 from system.kit.clock import until
-from system.kit.network import ROUTER
-from system.manual import pages, ssh
+from system.kit.programs import QUORATE
+from system.manual import pages
 from system.manual.hosts import serve
-from system.manual.procedures import BASICS, give_votes
+from system.manual.procedures import BASICS, give_votes, schedule_backups
 from system.manual.production import CONFIG, CURL, DATA, METRICS_FORMAT, DeployedProduction, Guide, systemctl
 from system.manual.reader import is_shown
 
@@ -19,10 +18,13 @@ pytestmark = pytest.mark.ci
 
 # Patterns of `PAGE: COMMAND` for the commands that this case leaves to others.
 RUN_ELSEWHERE = {
-    "backup: .*(recover|copy.gz|>epoch)": "test_copies.py",
-    "members: .*(rebuild|iptables|prod.old)": "test_removed_machine.py, and tests/it/setup.rs",
+    "backup: .*(drill|use prod)": "test_variants.py",
+    "backup-rules: .*(recover|copy.gz|>epoch)": "test_copies.py",
+    "by-hand: ": "test_by_hand.py",
+    "members: .*(rebuild|iptables|prod.old|setup install)": "test_removed_machine.py, and test_setup.py",
+    "members: .*--skip": "test_variants.py",
+    "upgrading: .*quorate-0.6.0": "test_variants.py",
     "(upgrading|troubleshooting): (helm|kubectl|quorate crds)": "they are for Kubernetes",
-    "upgrading: git show": "it only prints the manual of an earlier commit",
 }
 
 
@@ -37,16 +39,17 @@ def test_all_guides_on_one_secured_ensemble(network):
         ("applications", revoke_logins),
         ("applications", fence_data),
         ("members", change_settings),
+        ("members", renew_certificates),
         ("members", add_member),
         ("members", remove_member),
         ("members", replace_machine),
-        ("members", install_by_hand),
         ("upgrading", upgrade),
         ("monitoring", show_status),
         ("monitoring", monitor),
         ("backup", back_up),
         ("backup", restore),
         ("backup", restore_on_new_disks),
+        ("../reference/backup-rules", save_elsewhere),
         ("failures", replace_disk),
         ("failures", recover),
         ("failures", read_one_member),
@@ -60,11 +63,9 @@ def test_all_guides_on_one_secured_ensemble(network):
         take_steps(prod, Guide(page, prod.desk))
         prod.check()
 
-    # Each command has run, and first after all that precede it in the manual.
     names = [*pages.guides(), "operate/troubleshooting", "reference/options"]
-    lines = [f"{page}: {line}" for page in names for line in pages.commands(page)]
-    expected = [line for line in lines if not re.match(f"operate/({'|'.join(RUN_ELSEWHERE)})", line)]
-    assert [line for line in dict.fromkeys(pages.used) if line in expected] == expected
+    names.insert(names.index("operate/backup") + 1, "reference/backup-rules")
+    pages.assert_used_in_order(names, RUN_ELSEWHERE)
 
 
 def check_installation(prod, guide):
@@ -84,28 +85,30 @@ def connect(prod, guide):
 
 
 def add_applications(prod, guide):
-    desk = prod.desk
-    guide.run("add-app prod/admin billing")
-    for name in "solr", "dubbo", "kafka", "monitor":
-        desk.run("quorate setup add-app prod/admin " + name)
-    desk.run("prod/admin/deploy zk1 zk2", "zk3")
-    desk.run_until("quorate status", "zk3:2281 has other logins than another member (2 in all")
-    desk.run("quorate tenant list", "the members differ in the login of billing")
-    guide.run("deploy")
-    guide.run("sasl:billing")
+    desk, processes = prod.desk, server_processes(prod)
+    guide.run_as_shown("add-app prod/admin billing")
+    guide.run_as_shown("deploy", "create the tenant")
     for host in prod.members:
         desk.run_until(as_application("billing", f"ls / --server {host}:2281/billing"))
     desk.run(as_application("billing", "get /shop/welcome --server zk1:2281"), "Insufficient perm", status=1)
 
-    guide.run("256Mi", "tenant solr added at /solr", "isolated")
+    for name in "solr", "dubbo", "monitor":
+        desk.run("quorate setup add-app prod/admin " + name)
+    desk.run("quorate deploy zk1 zk2", "left out: zk3")
+    desk.run_until("quorate status", "zk3:2281 has other logins than another member")
+    desk.run("quorate tenant list", "the members differ in the login of dubbo")
+    guide.run("deploy")
     desk.run_until(as_application("solr", "ls /"))
+    assert server_processes(prod) == processes, "an application has restarted a member"
+
+    guide.run("256Mi", "billing", "isolated")
+    desk.run("quorate tenant list --json", "100000", str(256 << 20))
 
 
 def add_paths(prod, guide):
     def create(path):
         return as_application("dubbo", f"create {path}/provider --server zk1:2281")
 
-    guide.run("dubbo --writer sasl:dubbo")
     prod.desk.run_until(create("/dubbo"))
     prod.desk.run(create("/services"), status=1)
     guide.run("services --writer sasl:dubbo")
@@ -121,11 +124,10 @@ def rotate_password(prod, guide):
     guide.run_as_shown("quorate status")
     guide.run("'old password'", "sasl:billing")
     client.terminate()
-    desk.run_until("quorate status", "connections with an old password: 0")
 
     new = desk.path("prod/admin/next/billing/password").read_text()
     guide.run("--finish")
-    guide.run("deploy")
+    guide.run("deploy", "wait until no client of billing has the old password")
     assert [host.path("/etc/quorate/apps/billing").read_text() for host in prod.members] == [new] * 3
     guide.run("--abandon", "nothing was changed")
 
@@ -134,7 +136,6 @@ def revoke_logins(prod, guide):
     desk = prod.desk
     desk.run("cp -a prod/admin old-admin")
     guide.run("new-password prod/admin billing")
-    guide.run("tenant list", "billing")
     guide.run("prod/admin super")
     guide.run("remove-app prod/admin solr")
     guide.run("deploy")
@@ -151,7 +152,8 @@ def revoke_logins(prod, guide):
 
 def fence_data(prod, guide):
     desk = prod.desk
-    desk.run("quorate create /kafka topics")
+    desk.run("quorate create /kafka topics && quorate setup add-app prod/admin kafka")
+    guide.run("deploy", "created no tenant for kafka")
     guide.run("--mode report")
     read = as_application("monitor", "get /kafka --server zk1:2281")
     desk.run_until(read, "topics")
@@ -161,13 +163,20 @@ def fence_data(prod, guide):
 
 
 def change_settings(prod, guide):
+    prod.make_leader(prod.members[2])
+    processes = server_processes(prod)
+    prod.desk.run("quorate deploy", "nothing was changed")
+    guide.run_as_shown("--memory 2G")
+    guide.run_as_shown("--dry-run")
+    assert server_processes(prod) == processes, "a member has restarted without a change"
+
+    prod.desk.run("quorate setup set prod/admin audit.enable=true")
+    guide.run_as_shown("deploy")
+    prod.wait_for_connection_limit(200, prod.members)
+
+
+def renew_certificates(prod, guide):
     desk = prod.desk
-    assert "restarting" not in guide.run("deploy")
-    desk.run("quorate setup set prod/admin audit.enable=true")
-    guide.run("--memory 2G")
-    guide.run("deploy")
-    for host in prod.members:
-        desk.run_until(f"{CURL} https://{host}:8080/commands/configuration", '"max_client_cnxns": 200')
 
     def serials():
         ports = [f"{host}:{port}" for host in prod.members for port in (2281, 8080, 7000)]
@@ -186,33 +195,31 @@ def add_member(prod, guide):
     guide.repeat_until_shown("member list", *guide.outputs("member list"))
 
     added = prod.network.add_host("zk4")
-    prod.install_program(added)
     guide.run_as_shown("add-member prod/admin zk4")
-    guide.run_as_shown("add 4 zk4")
-    guide.run("--start zk4")
-    guide.run_as_shown("promote 4")
-    guide.run_as_shown("--joined")
-    guide.run("install prod/admin")
+    guide.run_as_shown("deploy --start")
     prod.members.append(added)
-    guide.run("deploy")
+    for host in prod.members:
+        host.run(f"grep ^server.4= {CONFIG} | grep -v observer")
 
 
 def remove_member(prod, guide):
     # The removal of a leader begins with a transfer.
     prod.make_leader(prod.members[3])
-    guide.run_as_shown("remove 4")
     guide.run_as_shown("remove-member prod/admin zk4")
-    guide.run("install prod/admin")
-    guide.run("deploy")
-    systemctl("disable --now", prod.members.pop())
+    guide.run_as_shown("deploy", "remove from the ensemble")
+    prod.members.pop().run("systemctl is-active quorate", "inactive", status=3)
+    for host in prod.members:
+        host.run(f"grep zk4 {CONFIG}", status=1)
 
 
 def replace_machine(prod, guide):
     host = prod.members[1]
     host.kill()
     prod.desk.run_until("quorate status", "2 of 3 voters up", "leads")
-    prod.desk.run("quorate member remove 1", *pages.quotes(guide.page, "nothing was changed"), status=1)
-    host.run(f"rm -r {DATA} /etc/quorate /etc/systemd/system/quorate.service*")
+    prod.desk.run(
+        "quorate member remove 1", *pages.quotes("operate/by-hand", "nothing was changed"), status=1
+    )
+    host.run(f"rm -r {DATA} /etc/quorate /etc/systemd/system/quorate.service* /usr/bin/quorate")
 
     guide.run("--start zk2")
     prod.desk.run("quorate status --wait")
@@ -221,31 +228,18 @@ def replace_machine(prod, guide):
     assert prod.leader() is host
 
 
-def install_by_hand(prod, guide):
-    desk, host = prod.desk, prod.members[0]
-
-    def run_there(end, *parts):
-        desk.run(f"ssh {host} {guide.command(end)}", *parts)
-
-    desk.run("quorate setup set prod/admin maxClientCnxns=300")
-    guide.run("zk1 zk1:")
-    run_there("install zk1", "systemctl reload quorate")
-    run_there("rm -r zk1")
-    assert not host.path(f"{ssh.HOME}/zk1").exists()
-    run_there("--now quorate")
-    run_there("reload quorate")
-    desk.run_until(f"{CURL} https://{host}:8080/commands/configuration", '"max_client_cnxns": 300')
-    run_there("restart quorate")
-
-    # The script goes on from there.
-    guide.run("deploy")
-
-
 def upgrade(prod, guide):
+    # One more byte makes it another build.
+    new = prod.desk.directory / "new/quorate"
+    prod.desk.run(f"install -D {QUORATE} {new} && echo >>{new}")
+    prod.make_leader(prod.members[2])
+    processes = server_processes(prod)
+
+    guide.run_as_shown("--upgrade", own={"quorate": str(new)})
+    assert not set(processes) & set(server_processes(prod))
     for host in prod.members:
-        guide.run("quorate /usr/bin/", on=host)
-        guide.run("restart quorate", on=host)
-        guide.run("status --wait", "3 of 3 voters up", "leads")
+        host.run(f"cmp /usr/bin/quorate {new}")
+    prod.desk.run("quorate snapshot check prod/admin/backups/*.gz", "valid")
 
 
 def show_status(prod, guide):
@@ -282,33 +276,14 @@ def monitor(prod, guide):
 
 def back_up(prod, guide):
     prod.desk.run("quorate shell -e 'create /app x' -e 'create /app/config old'")
+    schedule_backups(prod, guide)
     guide.run("save tree.gz", "tree.gz holds")
-    guide.run("/etc/quorate/token", "holds", on=prod.members[0])
-    guide.run("--at 03:00", "before.gz holds", own={"03:00": now()})
-
-    prod.desk.env |= Seaweed(prod.network.site, ROUTER).variables
-    url = re.search(r"(\S+) holds", guide.run("save s3://backups/zookeeper"))[1]
-    guide.run("list s3://backups/zookeeper", url)
-    guide.run("--keep 7 s3://backups/zookeeper")
 
 
 def restore(prod, guide):
-    options = f"--end-sessions --epoch 1000 --data-dir {DATA}"
-    places = [f"{options}  # {host.name[-1]} on {host}" for host in prod.members]
-    guide.run("restore tree.gz", "Stop every member", *places, status=2)
-    for host in prod.members:
-        host.run(f"install -m 600 {prod.desk.directory}/tree.gz .")
-
-    first = prod.members[0]
-    systemctl("stop", first)
-    prod.desk.run_until("quorate status", "2 of 3 voters up", "leads")
-    guide.run("deploy", f"left stopped: {first}")
-    guide.run("--epoch 1000", "Stop every member first", on=first, status=1)
-
-    systemctl("stop", *prod.members)
-    outputs = [guide.run("--epoch 1000", "lineage: ", on=host) for host in prod.members]
-    assert len({re.search("lineage: .*", output)[0] for output in outputs}) == 1, outputs
-    systemctl("start", *prod.members)
+    prod.desk.run("quorate set /shop/welcome later")
+    guide.run("tree.gz --start", "pass --yes", status=1)
+    guide.run_as_shown("tree.gz --start", own={"--start": "--start --yes"})
     old_session = prod.session
     assert prod.expect_new_session() > 0, "the later writes are still there"
     prod.desk.run("quorate get /shop/welcome", "world")
@@ -317,26 +292,32 @@ def restore(prod, guide):
     prod.stop_application()
     systemctl("stop", *prod.members)
     for host in prod.members:
-        guide.run("--undo", "got back", on=host)
+        Guide("by-hand", prod.desk).run("--undo", "got back", on=host)
     systemctl("start", *prod.members)
-    prod.desk.run_until("quorate get /shop/welcome", "world")
+    prod.desk.run_until("quorate get /shop/welcome", "later")
 
     # The old data has the old session, which keeps its lock until it expires.
     prod.desk.run("quorate ls -l /shop/locks/job", old_session)
     prod.desk.run(f"quorate sessions close {old_session} --yes")
+    prod.desk.run("quorate set /shop/welcome world")
     prod.start_application()
 
 
 def restore_on_new_disks(prod, guide):
     prod.desk.run("quorate snapshot save latest.gz")
     systemctl("stop", *prod.members)
-    prepare_new_disks(prod, guide, prod.members)
-    for host in prod.members:
-        own = {"tree.gz": f"{prod.desk.directory}/latest.gz", "1000": "5000"}
-        guide.run("--epoch 1000", on=host, own=own)
-    prod.desk.run("prod/admin/deploy --start")
+    prepare_new_disks(prod, prod.members)
+    guide.run("tree.gz --start", own={"tree.gz": "latest.gz --yes"})
     prod.expect_new_session()
     prod.lock_again()
+
+
+def save_elsewhere(prod, guide):
+    guide.run("/etc/quorate/token", "holds", on=prod.members[0])
+    guide.run("--at 03:00", "before.gz holds", own={"03:00": now()})
+    url = re.search(r"(\S+) holds", guide.run("save s3://backups/zookeeper"))[1]
+    guide.run("list s3://backups/zookeeper", url)
+    guide.run("--keep 7 s3://backups/zookeeper")
 
 
 def replace_disk(prod, guide):
@@ -356,12 +337,12 @@ def recover(prod, guide):
     systemctl("stop", kept)
     guide.run("--dry-run", f"{lost[0]}:2281 does not reply", on=kept)
     steps = guide.run("recover " + CONFIG, on=kept, typed=kept.name[-1] + "\n")
-    prepare_new_disks(prod, Guide("backup", prod.desk), lost)
+    prepare_new_disks(prod, lost)
     systemctl("start", kept)
     prod.desk.run_until("quorate status", "1 of 1 voters up")
 
-    prod.desk.run("prod/admin/deploy --start")
-    prod.desk.run_until("quorate status | grep -c 'observer.*serves'", "2")
+    prod.desk.run("quorate deploy --start", "give it a vote")
+    prod.desk.run("quorate status", "3 of 3 voters up")
     give_votes(prod.desk, steps)
     assert prod.expect_new_session() == 0
     prod.lock_again()
@@ -487,11 +468,11 @@ def as_application(name, arguments):
     return f"QUORATE_CONTEXTS_FILE=prod/admin/apps/{name}/contexts.json quorate {arguments}"
 
 
-def prepare_new_disks(prod, guide, hosts):
+def prepare_new_disks(prod, hosts):
     """Gives the hosts empty disks while all members are stopped, which they must remain."""
     for host in hosts:
         host.run(f"rm -r {DATA}")
-    guide.run("deploy", "left stopped: zk1 zk2 zk3")
+    prod.desk.run("quorate deploy", "left stopped: zk1, zk2, zk3")
     for host in prod.members:
         host.run(f"test -s {DATA}/myid && systemctl is-active quorate", "inactive", status=3)
 

@@ -1,4 +1,4 @@
-"""The hosts' `ssh`, `sudo` and `systemctl`, on which the cases of the deploy script rely."""
+"""The hosts' `ssh`, `sudo` and `systemctl`, on which the cases of `quorate deploy` rely."""
 
 from system.manual import ssh
 from system.manual.production import CONFIG, Production

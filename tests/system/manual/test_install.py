@@ -15,7 +15,7 @@ def machine_with_folder(network):
     network.add_program("sudo", SUDO)
     host = network.old[0]
     host.path("/usr/bin/quorate").symlink_to(QUORATE)
-    host.run("quorate setup new prod zk1 --app shop && quorate setup install prod/admin")
+    host.run("quorate setup new prod zk1 --app shop")
     return host
 
 

@@ -6,7 +6,8 @@ from subprocess import PIPE
 import pytest
 
 from system.kit.clock import until
-from system.manual.procedures import change_standbys, printed
+from system.manual import pages
+from system.manual.procedures import change_standbys
 from system.manual.production import Guide, Production, systemctl
 
 REFUSED = "wrong user or password"
@@ -38,16 +39,16 @@ class WithStandbys(Production):
         for host in self.servers:
             self.desk.run_until("! " + self.login(folder, host), REFUSED)
 
-    def commands_for_both(self, steps, command):
-        """Returns the printed command for the members, and that for the standbys."""
-        for_members, for_standbys = (line for line in printed(steps, "") if f"quorate {command}" in line)
-        return for_members, for_standbys
+    def checks(self):
+        """Returns the manual's check of the members' logins, and that of the standbys'."""
+        check = Guide("by-hand", self.desk).command("tenant list")
+        (context,) = pages.quotes("migrate/new-servers", "QUORATE_CONTEXTS_FILE=standby")
+        return check, f"{context} {check}"
 
     def revoke(self, steps, warning):
-        """Takes the printed steps. Each check must show `warning` as long as a machine is missed."""
+        """Takes the printed steps by hand. Each check must show `warning` as long as a machine is missed."""
         change_standbys(self.desk, steps)
-        checks = self.commands_for_both(steps, "tenant list")
-        for check, (*others, missed) in zip(checks, [self.members, self.standbys], strict=True):
+        for check, (*others, missed) in zip(self.checks(), [self.members, self.standbys], strict=True):
             self.install_folders(others)
             until(f"{check} warns", lambda check=check: warning in self.desk.attempt(check)[1])
             self.install_folders([missed])
@@ -101,7 +102,7 @@ def test_leaked_password_of_super_works_nowhere_and_keeps_no_connection(prod):
     prod.wait_for_refusals("leaked/admin")
     for folder in "prod/admin", "standby/admin":
         prod.wait_for_writes(folder)
-    for check in prod.commands_for_both(steps, "tenant list"):
+    for check in prod.checks():
         desk.run(f"{check} --auth-file leaked/admin/auth", "refuses this token", status=1)
 
     create("afterwards")

@@ -272,7 +272,7 @@ def test_steps_for_copies_from_before_an_election_leave_each_lock_one_holder(pro
     prod.make_leader(next(host for host in prod.members if host is not leader))
     applications.change_locks()
     go_back_to_copies(prod)
-    restore_copies(prod, Guide("backup", prod.desk))
+    restore_copies(prod)
     applications.check()
 
 
@@ -289,7 +289,7 @@ def restore_as_printed(prod, applications):
     save(prod)
     applications.change_locks()
 
-    steps = Guide("backup", prod.desk).run("restore tree.gz", status=2)
+    steps = Guide("by-hand", prod.desk).run("restore tree.gz", status=2)
     for line in printed(steps, "ssh "):
         prod.desk.run(line)
     systemctl("stop", *prod.members)
@@ -304,14 +304,14 @@ def restore_with_sessions(prod):
     kill_at_once(prod.members)
     own = {"tree.gz": f"{prod.desk.directory}/tree.gz", " --end-sessions": KEEP}
     for host in prod.members:
-        Guide("backup", prod.desk).run("--epoch 1000", "lineage: ", on=host, own=own)
+        Guide("by-hand", prod.desk).run("--epoch 1000", "lineage: ", on=host, own=own)
     systemctl("start", *prod.members)
 
 
 def undo_restore(prod):
     systemctl("stop", *prod.members)
     for host in prod.members:
-        Guide("backup", prod.desk).run("--undo", "got back", on=host)
+        Guide("by-hand", prod.desk).run("--undo", "got back", on=host)
     systemctl("start", *prod.members)
 
 

@@ -19,14 +19,10 @@ class Numbered(Production):
         network.add_program("systemctl", SYSTEMCTL)
         network.add_program("sudo", SUDO)
         self.network, self.desk, self.members = network, network.desk, [*network.old, network.add_host("zk4")]
-        self._guide = Guide("install", self.desk)
+        self._by_hand = Guide("by-hand", self.desk)
 
         self.desk.run(f"quorate setup new prod {' '.join(map(self.name, self.members))} --app shop")
-        self._guide.run("install prod/admin")
-        for host in self.members:
-            self.set_up(host)
-        self.wait_for_members()
-        self._guide.run("sasl:shop")
+        self._install()
 
     def name(self, host):
         return host.address
@@ -43,9 +39,9 @@ def as_user(folder, command, host):
     return f"QUORATE_CONTEXTS_FILE={folder}/contexts.json quorate {command} --server {host.address}:2281"
 
 
-def remove(prod, guide):
+def remove(prod):
     """Removes the fourth member, whose machine has died. Returns it, and the output of `remove-member`."""
-    desk, removed = prod.desk, prod.members.pop()
+    desk, guide, removed = prod.desk, Guide("by-hand", prod.desk), prod.members.pop()
     desk.run("cp -a prod known")
     removed.kill()
     desk.run_until("quorate status", "3 of 4 voters up", "leads")
@@ -103,7 +99,7 @@ def replace_authorities(prod, guide, removed, _steps):
 def test_removed_machine_stays_out(network, shut_out, returns):
     prod, desk = Numbered(network), network.desk
     guide = Guide("members", desk)
-    removed, steps = remove(prod, guide)
+    removed, steps = remove(prod)
 
     if returns == "before":
         systemctl("start", removed)

@@ -61,7 +61,7 @@ def test_printed_steps_restore_an_ensemble_and_undo_brings_back_every_write(netw
     desk.run(save())
     assert holder.delete("/released") == holder.create("/held", is_ephemeral=True) == OK
 
-    steps = desk.run(command("operate/backup", "restore tree.gz") + " --admin zk1:8080", "tenants", status=2)
+    steps = desk.run(command("operate/by-hand", "restore tree.gz") + " --admin zk1:8080", "tenants", status=2)
     stop, start = printed(steps, "sudo systemctl")
 
     for line in printed(steps, "ssh "):
@@ -81,7 +81,7 @@ def test_printed_steps_restore_an_ensemble_and_undo_brings_back_every_write(netw
         assert Client(host, resume=holder).timeout_ms == 0, f"{host} lets the holder keep its session"
 
     # The member with the shorter old log reaches the end of the restored history, and the other one does not.
-    undo = command("operate/backup", "--undo")
+    undo = command("operate/by-hand", "--undo")
     complete.run(stop)
     undone = write(lagging, "undone")
     complete.run(undo, "Stop every member first", status=1)

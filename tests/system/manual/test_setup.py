@@ -69,7 +69,7 @@ def test_session_of_a_removed_login_can_be_closed_by_its_user(network):
     host = network.old[0]
     host.path("/usr/bin/quorate").symlink_to(QUORATE)
     host.run("quorate setup new prod zk1 --app shop && sudo quorate setup install prod/zk1")
-    host.run("quorate setup install prod/admin && touch /var/lib/quorate/initialize")
+    host.run("touch /var/lib/quorate/initialize")
     host.start("quorate server /etc/quorate/zoo.cfg")
     host.run_until("quorate status", "leads")
     host.run("quorate tenant add shop --writer sasl:shop")
@@ -118,7 +118,8 @@ def test_server_with_a_mistyped_id_is_neither_promoted_nor_counted(network):
     prod = Production(network, has_application=False)
     desk, added = prod.desk, network.add_host("zk4")
     desk.run(
-        "quorate setup add-member prod/admin zk44 && quorate setup add-member prod/admin zk4", "add 5 zk4"
+        "quorate setup add-member prod/admin zk44 && quorate setup add-member prod/admin zk4",
+        "folder of member 5",
     )
     desk.run("quorate member add 4 zk4")
     prod.set_up(added)
