@@ -72,7 +72,7 @@ def test_script_starts_nothing_without_the_flag_and_leaves_tenants_to_the_user(n
         pytest.param("jute.maxbuffer=4", "", marks=pytest.mark.ci),
         ("jute.maxbuffer=600", "a client cannot write"),
         ("quorate.tenantUsers=/etc/quorate/users", "an application cannot log in"),
-        ("metricsProvider.httpHost=192.0.2.1", "journalctl"),
+        ("clientPort=2181 clientPortAddress=192.0.2.1", "journalctl"),
         ("maxSessionTimeout=40000000 minSessionTimeout=4000000", "session timeout"),
     ],
 )
@@ -209,11 +209,15 @@ def test_bad_change_is_undone_although_the_admin_ports_are_closed_to_the_desk(ne
     assert machines.deploy("", "zk1 works as before", status=1) == each("restart", zk1, zk1)
 
 
-def test_admin_port_can_be_turned_off_and_on(network):
-    machines = Machines(network).started()
-    for value in "false", "true":
-        machines.set(f"admin.enableServer={value}")
-        assert sorted(machines.deploy()) == each("restart", *machines.hosts)
+def test_admin_port_can_be_turned_off_and_on_and_an_observer_joins_meanwhile(network):
+    zk4 = network.add_host("zk4")
+    machines = Machines(network, spares=[zk4]).started()
+    machines.set("admin.enableServer=false")
+    assert sorted(machines.deploy()) == each("restart", *machines.hosts)
+    machines.desk.run("quorate setup add-member prod/admin zk4 --observer")
+    assert machines.deploy("--start") == ["zk4 enable"]
+    machines.set("admin.enableServer=true")
+    assert sorted(machines.deploy()) == each("restart", *machines.hosts, zk4)
 
 
 def test_second_run_is_refused_and_fewer_than_three_voters_need_consent(network):

@@ -79,7 +79,8 @@ impl LiveEnsemble {
         }
     }
 
-    async fn sample(&self) -> anyhow::Result<MembershipView> {
+    /// Like [`LiveEnsemble::view`], without a wait for voters that are behind.
+    pub async fn sample(&self) -> anyhow::Result<MembershipView> {
         let read = async |client: &Client| {
             // A follower may lack the last change.
             client.sync("/zookeeper/config").await?;

@@ -79,6 +79,7 @@ pub enum RestoreRequest {
     /// Stops the server, and keeps it from starting.
     Halt {
         backup: String,
+        directory: Option<String>,
     },
     /// Finds the first epoch that this disk accepts.
     Preview {
@@ -194,6 +195,8 @@ pub struct TrialReport {
 pub struct RestoreRecord {
     /// Identifies the backup by its contents.
     pub backup: String,
+    /// The directory or bucket in which it was found.
+    pub directory: Option<String>,
     /// Whether the restore has stopped the server, and has not started it again.
     pub owes_start: bool,
     /// The longest session timeout of the server that was stopped.

@@ -69,7 +69,7 @@ impl Restore {
                 self.file = Some(path);
                 Ok(())
             }
-            RestoreRequest::Halt { backup } => halt(backup),
+            RestoreRequest::Halt { backup, directory } => halt(backup, directory),
             RestoreRequest::Preview { epoch_min } => {
                 let result = self.run(&["--dry-run", "--min-epoch", &epoch_min.to_string()])?;
                 let epoch = serde_json::from_value(result["epoch"].clone())?;
@@ -119,10 +119,11 @@ pub fn on_start() -> anyhow::Result<()> {
     if read_record()?.is_some() { update(|record| record.owes_start = false) } else { Ok(()) }
 }
 
-fn halt(backup: String) -> anyhow::Result<()> {
+fn halt(backup: String, directory: Option<String>) -> anyhow::Result<()> {
     let (earlier, timeout) = (read_record()?.unwrap_or_default(), session_timeout_max(&installed_config()?));
     let record = RestoreRecord {
         backup,
+        directory,
         owes_start: earlier.owes_start || Service::query()?.state.is_active(),
         session_timeout_ms: earlier.session_timeout_ms.max(timeout.0),
         ..RestoreRecord::default()

@@ -169,9 +169,11 @@ impl Run<'_> {
             );
         }
 
-        // Before a restore, the membership still has it.
         self.facts.progress.retired.insert(id);
-        if self.facts.ensemble.is_member(id) || !self.facts.ensemble.has_quorum {
+
+        // Before a restore, the membership still has it.
+        let ensemble = &self.facts.ensemble;
+        if ensemble.is_member(id) || !ensemble.has_quorum || ensemble.voters.is_empty() {
             return Ok(());
         }
         self.change_jobs(|jobs| _ = jobs.leaving.remove(&id))
@@ -188,7 +190,7 @@ impl Run<'_> {
         })
     }
 
-    fn live_ensemble(&self) -> LiveEnsemble {
+    pub(super) fn live_ensemble(&self) -> LiveEnsemble {
         LiveEnsemble::new(self.endpoint.clone())
     }
 }

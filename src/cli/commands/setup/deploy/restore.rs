@@ -42,7 +42,9 @@ impl CheckedBackup {
             let backup = block_on(Backup::fetch(path, terminal))??;
             let loaded = backup.load(terminal)?;
             let id = format!("{}-{:x}", loaded.last_zxid(), loaded.digest);
-            let wanted = WantedBackup { id, is_newest: path.is_dir() || backup.path() != path };
+            let place = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+            let directory = (path.is_dir() || backup.path() != path).then(|| place.display().to_string());
+            let wanted = WantedBackup { id, directory };
             let summary = format!("{} holds {}", backup.path().display(), loaded.contents());
             let tree_bytes =
                 nodes(&loaded.tree).map(|node| NODE_BYTES + node.data().map_or(0, <[u8]>::len) as u64).sum();
@@ -75,8 +77,9 @@ impl Run<'_> {
 
     pub(super) fn halt(&mut self, id: u8) -> anyhow::Result<()> {
         self.facts.progress.has_awaited_locks = false;
-        let backup = self.goal.restore.as_ref().context("no backup is named")?.id.clone();
-        self.restore_step(id, RestoreRequest::Halt { backup })
+        let WantedBackup { id: backup, directory } =
+            self.goal.restore.clone().context("no backup is named")?;
+        self.restore_step(id, RestoreRequest::Halt { backup, directory })
     }
 
     pub(super) fn preview(&mut self, id: u8) -> anyhow::Result<()> {

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use quorate_base::{Address, ServerId};
 use quorate_tools::admin_address::Admin;
-use quorate_tools::status::overview::EnsembleOverview;
+use quorate_tools::status::overview::{EnsembleOverview, Row};
+use tokio::time::timeout;
 
 use super::args::DeployArgs;
 use super::fleet::Fleet;
@@ -111,7 +112,14 @@ impl Run<'_> {
 
         self.overview = block_on(self.endpoint.members().status())?;
 
-        // Without their admin ports, the members of a secure ensemble tell no ids.
+        // Without their admin ports, the members of a secure ensemble tell their membership only to a client, and no ids.
+        if self.overview.ensemble.is_none()
+            && self.overview.rows.iter().any(Row::serves)
+            && let Ok(Ok(view)) =
+                block_on(async { timeout(WAIT_MARGIN, self.live_ensemble().sample()).await })?
+        {
+            self.overview = view.overview;
+        }
         if self.overview.ensemble.is_none() {
             for row in &mut self.overview.rows {
                 let member = self.goal.members.iter().find(|member| member.host == row.answer.address.host);

@@ -29,8 +29,8 @@ pub struct Goal {
 pub struct WantedBackup {
     /// Differs between backups of different trees.
     pub id: String,
-    /// Whether the user has only named a folder, in which this is the newest.
-    pub is_newest: bool,
+    /// The directory or bucket that the user has named instead of a file.
+    pub directory: Option<String>,
 }
 
 #[derive(Clone, Debug, Default)]

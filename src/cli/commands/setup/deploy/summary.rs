@@ -108,7 +108,12 @@ impl Run<'_> {
         } else {
             eprintln!("nothing was changed");
         }
-        if self.backup.is_some() && self.facts.reports().any(|(_, report)| report.restore.is_some()) {
+        let records = Vec::from_iter(self.facts.reports().filter_map(|(_, report)| report.restore.as_ref()));
+        if records.iter().any(|record| record.is_released) {
+            eprintln!(
+                "The data is restored. Correct the cause, and finish with `quorate deploy`, without --restore."
+            );
+        } else if self.backup.is_some() && !records.is_empty() {
             eprintln!("The restore is unfinished. Correct the cause, and repeat this command.");
         }
         if self.goal.chosen.iter().any(|id| !self.fleet.is_connected(*id)) && self.backup.is_none() {

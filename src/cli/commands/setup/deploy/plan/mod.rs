@@ -61,6 +61,7 @@ pub fn plan(goal: &Goal, facts: &Facts) -> Plan {
     }
     if !refusals.is_empty() {
         // A leaked password must not stay valid on all machines because of a fault that has nothing to do with it.
+        planner.machines.sort_by_key(|(id, _)| facts.failed_checks.contains_key(id));
         planner.plan = Plan { unfinished: refusals, ..Plan::default() };
         planner.add_each(Step::InstallLogins, |_, report| report.pending.ends_password);
         planner.note_missed_revocations();

@@ -8,7 +8,7 @@ use super::Planner;
 use crate::commands::setup::agent::protocol::MachineReport;
 use crate::commands::setup::deploy::step::{Step, listed};
 
-/// The first version whose program has the job of the timer.
+/// The first version whose program has `setup run-backup`.
 const SCHEDULED_BACKUPS: (u32, u32) = (0, 7);
 
 /// Returns the version that a machine will have.

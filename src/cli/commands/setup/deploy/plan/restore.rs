@@ -17,7 +17,7 @@ pub fn common_epoch(facts: &Facts) -> Option<u32> {
     facts.reports().filter_map(|(_, report)| report.restore.as_ref()?.epoch_min).max()
 }
 
-/// Returns whether member `id` is restored. An observer with an empty disk gets the data from the leader instead.
+/// Returns whether member `id` gets the backup. An observer with an empty disk gets the data from the leader instead.
 fn takes_data(goal: &Goal, facts: &Facts, id: u8) -> bool {
     facts.report(id).is_some_and(|report| report.has_data)
         || goal.members.iter().any(|member| member.id == id && member.joined)
@@ -35,19 +35,26 @@ impl Planner<'_> {
         }
         let records =
             Vec::from_iter(self.facts.reports().filter_map(|(id, it)| Some((id, it.restore.as_ref()?))));
+
+        // If all those disks have been replaced since, nothing is left of that restore.
+        let has_data = |id: &u8| self.facts.report(*id).is_some_and(|report| report.has_data);
         let released =
-            records.iter().find(|(_, record)| record.is_released).map(|(_, record)| &record.backup);
+            records.iter().find(|(id, record)| record.is_released && has_data(id)).map(|(_, record)| *record);
         let barred = Vec::from_iter(records.iter().filter(|(_, record)| !record.is_released));
 
         // A released record beside one that is not restored is from an earlier restore.
-        let is_restored = |backup: &&String| {
+        let is_restored = |released: &&RestoreRecord| {
             barred.iter().all(|(id, it)| {
-                it.backup == **backup && (it.result.is_some() || !takes_data(self.goal, self.facts, *id))
+                it.backup == released.backup
+                    && (it.result.is_some() || !takes_data(self.goal, self.facts, *id))
             })
         };
 
-        // A folder may have got a newer backup since, even one of the restored data.
-        let is_meant = |wanted: &WantedBackup, released: &String| wanted.is_newest || wanted.id == *released;
+        // A directory may have got a newer backup since, even one of the restored data.
+        let is_meant = |wanted: &WantedBackup, released: &RestoreRecord| {
+            wanted.id == released.backup
+                || wanted.directory.is_some() && wanted.directory == released.directory
+        };
         match (&self.goal.restore, released.filter(is_restored)) {
             (Some(wanted), released) if !released.is_some_and(|it| is_meant(wanted, it)) => {
                 self.plan_replacement(&wanted.id)?
@@ -76,12 +83,14 @@ impl Planner<'_> {
         };
 
         let (goal, facts) = (self.goal, self.facts);
-        let voters = goal.members.iter().filter(|member| member.joined).count();
-        if voters <= goal.jobs.leaving.len() {
+        let may_vote = |id: &u8| facts.ensemble.voters.is_empty() || facts.ensemble.voters.contains(id);
+        let leaving = Vec::from_iter(goal.jobs.leaving.keys().copied().filter(may_vote));
+        let has_begun = facts.reports().any(|(_, report)| record(report).is_some());
+        if !has_begun && goal.members.iter().filter(|member| member.joined).count() <= leaving.len() {
             return Err(format!(
                 "the restored members would have no quorum without {}; first change the members, after `quorate recover` if \
                  necessary",
-                goal.hosts(goal.jobs.leaving.keys().copied())
+                goal.hosts(leaving)
             ));
         }
 

@@ -29,7 +29,7 @@ impl Planner<'_> {
     pub(super) fn may_start(&self, report: &MachineReport) -> bool {
         // A server that has run has data. If it is stopped now, somebody has stopped it.
         let is_new = !report.has_data || report.service == ServiceState::Failed || report.restore.is_some();
-        let is_halted = report.restore.as_ref().is_some_and(|restore| restore.owes_start);
+        let is_halted = report.has_data && report.restore.as_ref().is_some_and(|restore| restore.owes_start);
         self.goal.may_start || is_halted || is_new && is_first_day(self.goal, self.facts)
     }
 

@@ -42,7 +42,8 @@ fn upgrade(from: &str, to: &str) -> World {
 }
 
 fn restore(mut world: World) -> World {
-    world.goal.restore = Some(WantedBackup { id: "backup".to_owned(), is_newest: false });
+    world.goal.restore =
+        Some(WantedBackup { id: "backup".to_owned(), directory: Some("backups".to_owned()) });
     world
 }
 
@@ -357,7 +358,7 @@ fn revocation_proceeds_despite_a_failed_check() {
     let mut facts = world.facts();
     facts.failed_checks.insert(1, "wrong clock".to_owned());
     let plan = plan(&world.goal, &facts);
-    assert_eq!(plan.steps, [1, 2, 3].map(InstallLogins));
+    assert_eq!(plan.steps, [2, 3, 1].map(InstallLogins));
     assert_eq!(plan.unfinished, ["zk1: wrong clock"]);
 }
 
@@ -381,12 +382,13 @@ fn backup_schedule_for_a_program_without_the_job_fails_the_run() {
 }
 
 #[test]
-fn newer_backup_in_a_folder_starts_no_second_restore_but_a_named_one_does() {
-    for (is_newest, replacements) in [(true, 3), (false, 6)] {
+fn newer_backup_starts_a_second_restore_unless_it_is_from_the_same_directory() {
+    for (directory, replacements) in [(Some("backups"), 3), (Some("others"), 6), (None, 6)] {
         let mut world = restore(World::new(3));
         world.run(18);
         assert_eq!(world.taken.last(), Some(&Start(2)));
-        world.goal.restore = Some(WantedBackup { id: "newer".to_owned(), is_newest });
+        world.goal.restore =
+            Some(WantedBackup { id: "newer".to_owned(), directory: directory.map(str::to_owned) });
         assert_eq!(finish(&mut world), [""; 0]);
         assert_eq!(world.taken.iter().filter(|step| matches!(step, Replace(_))).count(), replacements);
     }
@@ -398,6 +400,11 @@ fn restore_that_would_leave_no_quorum_stops_nobody() {
     [2, 3].into_iter().for_each(|id| world.remove_member(id));
     assert!(finish(&mut world)[0].contains("no quorum without zk2, zk3"));
     assert_eq!(world.taken, []);
+
+    let mut world = restore(World::new(2));
+    (world.voters, world.observers) = (BTreeSet::from([1]), BTreeSet::from([2]));
+    world.remove_member(2);
+    assert_eq!(finish(&mut world), [""; 0]);
 }
 
 #[test]
@@ -409,4 +416,14 @@ fn new_authorities_are_refused_while_a_member_that_serves_is_left_out() {
     world.stop(3);
     assert!(finish(&mut world)[0].starts_with("the revocation has missed zk3"));
     assert!(world.taken.contains(&Revoke(2)));
+}
+
+#[test]
+fn restore_is_repeated_if_all_disks_were_replaced_before_its_end() {
+    let mut world = restore(World::new(3));
+    world.run(18);
+    world.goal.may_start = true;
+    let mut world = world.each(|report| (report.service, report.has_data) = (ServiceState::Stopped, false));
+    assert_eq!(finish(&mut world), [""; 0]);
+    assert_eq!(world.taken.iter().filter(|step| matches!(step, Replace(_))).count(), 6);
 }

@@ -7,7 +7,7 @@ use crate::commands::setup::agent::protocol::{
     MachineReport, OwnWord, PendingChanges, ProgramReport, RestoreRecord, ServiceState, TrialReport,
 };
 use crate::commands::setup::deploy::pending::{FirstDay, JoiningRole};
-use crate::commands::setup::deploy::state::{EnsembleFacts, Facts, Goal, Progress};
+use crate::commands::setup::deploy::state::{EnsembleFacts, Facts, Goal, Progress, WantedBackup};
 use crate::commands::setup::deploy::step::Step;
 use crate::commands::setup::roster::Machine;
 
@@ -267,9 +267,11 @@ impl World {
             Step::AwaitLocks => self.progress.has_awaited_locks = true,
             Step::SendBackup(id) => self.machine(id).has_backup = true,
             Step::Halt(id) => {
-                let (backup, report) = (self.goal.restore.clone().unwrap().id, self.machine(id));
+                let WantedBackup { id: backup, directory } = self.goal.restore.clone().unwrap();
+                let report = self.machine(id);
                 report.restore = Some(RestoreRecord {
                     backup,
+                    directory,
                     owes_start: report.service.is_active(),
                     ..Default::default()
                 });
