@@ -137,6 +137,7 @@ fn effective(view: &EnsembleView<'_>) -> EffectiveStatus {
         pdb_max_unavailable: max_unavailable(view).map_or(0, |number| number as i32),
         voters: desired.voters as i32,
         held_as_observer,
+        network_policy: desired.spec.network.policy.enabled == Some(true),
         pinned: desired.pinned.clone(),
     }
 }

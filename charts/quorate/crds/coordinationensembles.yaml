@@ -2626,6 +2626,9 @@ spec:
                   image:
                     description: Image of the servers.
                     type: string
+                  networkPolicy:
+                    description: Whether the members get a NetworkPolicy.
+                    type: boolean
                   pdbMaxUnavailable:
                     description: Number of members that may be evicted at the same time.
                     format: int32

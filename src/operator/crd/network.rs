@@ -11,6 +11,7 @@ use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::CoordinationEnsemble;
 use super::spec::is_default;
 
 /// DNS domain, ports, Services and network policy.
@@ -46,6 +47,27 @@ impl NetworkSpec {
     /// Returns `clusterDomain`, or its default.
     pub fn domain(&self) -> &str {
         self.cluster_domain.as_deref().unwrap_or("cluster.local")
+    }
+}
+
+impl CoordinationEnsemble {
+    /// Returns whether the members get a NetworkPolicy. Until the status shows the default, it is that of a new ensemble.
+    pub fn has_network_policy(&self) -> bool {
+        let effective = self.status.as_ref().map(|status| &status.effective);
+        match (self.spec.network.policy.enabled, effective) {
+            (Some(enabled), _) => enabled,
+            (None, Some(effective)) if !effective.version.is_empty() => effective.network_policy,
+            (None, _) => self.spec.deployment.is_none(),
+        }
+    }
+
+    /// Returns the `spec.network` with which a new ensemble admits the same clients as this one.
+    pub fn network_with_same_reach(&self) -> NetworkSpec {
+        let mut network = self.spec.network.clone();
+        if !self.has_network_policy() {
+            network.policy.enabled = Some(false);
+        }
+        network
     }
 }
 

@@ -333,6 +333,9 @@ pub struct EffectiveStatus {
     /// Server ids of members that stay observers to keep the number of voters odd.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub held_as_observer: Vec<i64>,
+    /// Whether the members get a NetworkPolicy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub network_policy: bool,
     /// Version and image that apply if the spec sets none.
     pub pinned: PinnedStatus,
 }
