@@ -49,8 +49,6 @@ class Debian:
             ]
         )
         site.callback(subprocess.run, ["umount", "--lazy", self.root], check=True)
-        site.callback(self.shut_down)
-        self._container = None
         roots = [root for root in HIERARCHIES if (root / "cgroup.procs").exists()]
         self._groups = [root / f"quorate-{site.directory.name}-{name}" for root in roots]
 
@@ -77,12 +75,14 @@ class Debian:
         self._container = self.site.spawn(
             self.name, [*command, "systemd-nspawn", *options, "--boot", "-D", self.root]
         )
+        # This runs before the site kills systemd-nspawn, which would leave the container running.
+        self.site.callback(self.shut_down)
         desk.run_until(
             f"ssh {self.name} sudo systemctl is-system-running --wait | grep -E 'running|degraded'"
         )
 
     def shut_down(self):
-        if self._container:
+        if self._container.poll() is None:
             self._container.terminate()
             self._container.wait(LIMIT_SECONDS)
             self.site.run(["find", *self._groups, "-depth", "-type", "d", "-delete"])
