@@ -22,7 +22,7 @@ use kube::api::{
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
-use super::desired_state::DesiredState;
+use super::desired_state::EffectiveState;
 use super::identity::Identity;
 use super::object::{
     ACCEPTED_DIFFERENCE, CustomMetadata, INSTANCE, ManagedObject, ObjectKey, ObjectKind, has_instance,
@@ -106,7 +106,7 @@ pub struct ActionExecutor<'a> {
     /// Client of the API server.
     pub client: &'a Client,
     /// The desired state of the ensemble.
-    pub desired: &'a DesiredState,
+    pub desired: &'a EffectiveState,
     /// The state on which the plan is based.
     pub observed: &'a ObservedState,
     /// The lease, without which no action is executed.
@@ -398,7 +398,7 @@ impl ActionExecutor<'_> {
 
 /// Returns the Secrets that change in a step of the certificates.
 pub fn update_certificates(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     observed: &ObservedState,
     step: CertificateStep,
     now_ms: i64,

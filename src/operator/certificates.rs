@@ -10,7 +10,7 @@
 use std::time::{Duration, SystemTime};
 
 use crate::base::Millis;
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{Pool, RequestedState};
 use crate::secret::{self, SecretContent, SecretData, required, text};
 use crate::security::authority::{CertificateAuthority, CertificateRequest, IssuedCertificate};
 use crate::security::certificate::{self, Certificate, GUEST};
@@ -314,10 +314,10 @@ impl TlsSecret {
     }
 
     /// Returns the names of a pod's server for which the certificate is valid, in any domain; that in the desired one first.
-    pub fn hosts_of(&self, desired: &DesiredState, pool: Pool, ordinal: u32) -> Vec<String> {
+    pub fn hosts_of(&self, requested: &RequestedState, pool: Pool, ordinal: u32) -> Vec<String> {
         let domains = self.names.iter().filter_map(|name| Some(name.split_once(".svc.")?.1));
-        let domains = std::iter::once(desired.cluster_domain.as_str()).chain(domains);
-        let hosts = domains.map(|domain| desired.host_in(pool, ordinal, domain));
+        let domains = std::iter::once(requested.spec.network.domain()).chain(domains);
+        let hosts = domains.map(|domain| requested.host_in(pool, ordinal, domain));
         hosts.filter(|host| self.is_valid_for(host)).collect()
     }
 

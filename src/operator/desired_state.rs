@@ -1,28 +1,31 @@
-//! The desired state of an ensemble: a validated spec with all defaults.
+//! The desired state of an ensemble, in two stages: what its spec requests, and what is in effect for the existing objects.
 //!
 //! Invariants:
-//! * no value is missing, negative or out of range.
+//! * no value is missing, negative or out of range;
+//! * nothing changes a [`RequestedState`], so its `spec` is always what the user wrote;
+//! * objects are rendered only from an [`EffectiveState`].
 //!
 //! See also: the observed state (`observed_state`).
 
-use std::collections::{BTreeMap, BTreeSet};
+mod effective;
+
+pub use effective::EffectiveState;
 
 use super::crd::{
-    BootstrapSpec, ClientTls, EnsembleSpec, EvenReplicas, ExternalMode, PinnedStatus, PullPolicy, Retention,
-    RolloutMode, Spread, UnhealthyPodEvictionPolicy, VolumeSpec,
+    ClientTls, EnsembleSpec, EvenReplicas, ExternalMode, PinnedStatus, PullPolicy, Retention, RolloutMode,
+    Spread, UnhealthyPodEvictionPolicy, VolumeSpec,
 };
-use super::identity::Identity;
 use super::workload::Workload;
-use crate::base::{Address, Member, MemberRole, Millis, PeerAddress, ServerId};
+use crate::base::{Millis, ServerId};
 
 /// Maximum size of the voters' pool.
 pub const MEMBERS_MAX: u32 = 9;
 /// Address of the port without TLS if clients need TLS.
 pub const LOOPBACK: &str = "127.0.0.1";
 
-/// Desired state of an ensemble: its spec with all defaults.
+/// A validated spec with all defaults.
 #[derive(Clone, Debug, PartialEq)]
-pub struct DesiredState {
+pub struct RequestedState {
     pub name: String,
     pub namespace: String,
     /// UID of the CoordinationEnsemble, which owns every object.
@@ -31,8 +34,6 @@ pub struct DesiredState {
     pub generation: i64,
     /// The spec itself, for values that are copied unchanged: resources, labels, tolerations, settings.
     pub spec: EnsembleSpec,
-    /// The part of `spec.bootstrap` that is in effect. `plan::bootstrap` derives it from the observed state.
-    pub bootstrap: BootstrapSpec,
     /// Version of the servers.
     pub version: String,
     /// Full image reference.
@@ -68,23 +69,10 @@ pub struct DesiredState {
     pub spread_zone: Spread,
     /// Node label with the name of the zone.
     pub zone_key: String,
-    /// DNS domain of the cluster.
-    pub cluster_domain: String,
     /// `trafficDistribution` of the client Service; `None` if the spec does not set it or the cluster lacks the field.
     pub traffic_distribution: Option<String>,
     pub operator_namespace: String,
     pub certificates: CertificateTimes,
-    /// TLS of the next pod template; `None` without certificates. `plan::tls` derives it from the observed state.
-    pub tls: Option<TlsModes>,
-    /// Whether the servers get `quorate.refuseGrowth`. `plan::identity` derives it from the observed state.
-    pub refuses_growth: bool,
-    /// Hashes of the fields that have not changed since an operator before 0.6, by their paths. `plan::changes` derives this
-    /// and the next two from the observed state.
-    pub inherited: BTreeMap<String, String>,
-    /// The parts of the spec in whose place the last accepted values are in force.
-    pub held_changes: Vec<UnappliedChange>,
-    /// Values of `zoo.cfg` that replace refused ones; `None` leaves the key out.
-    pub kept_settings: BTreeMap<String, Option<String>>,
 }
 
 /// A field of the spec whose change may not reach a running ensemble by itself.
@@ -181,8 +169,6 @@ pub struct RolloutPolicy {
     pub member_timeout: Millis,
     /// Whether a leader transfers its leadership before it is restarted.
     pub transfers_leadership: bool,
-    /// Restarts every member whenever its value changes.
-    pub restart_at: Option<String>,
 }
 
 /// Settings of the disruption budget.
@@ -268,7 +254,7 @@ impl Pool {
     }
 }
 
-impl DesiredState {
+impl RequestedState {
     /// Returns the difference between the id of a server and the ordinal of its pod.
     pub fn offset(&self, pool: Pool) -> i64 {
         match pool {
@@ -307,23 +293,7 @@ impl DesiredState {
         format!("{}-{ordinal}", self.pool_name(pool))
     }
 
-    /// Returns the servers that should vote.
-    pub fn voter_ids(&self) -> BTreeSet<ServerId> {
-        (0..self.voters).map(|ordinal| self.id(Pool::Voters, ordinal)).collect()
-    }
-
-    /// Returns the servers that should observe.
-    pub fn observer_ids(&self) -> BTreeSet<ServerId> {
-        let held = (self.voters..self.size).map(|ordinal| self.id(Pool::Voters, ordinal));
-        held.chain((0..self.observers).map(|ordinal| self.id(Pool::Observers, ordinal))).collect()
-    }
-
-    /// Returns the volumes of a member with their names in its pod.
-    pub fn volumes(&self) -> impl Iterator<Item = (&'static str, &VolumeSpec)> {
-        std::iter::once(("data", &self.data)).chain(self.data_log.iter().map(|volume| ("datalog", volume)))
-    }
-
-    /// Returns a volume as the spec requests it, while [`DesiredState::volumes`] have the size and class of existing ones.
+    /// Returns a volume as the spec requests it.
     pub fn requested_volume(&self, name: &str) -> Option<&VolumeSpec> {
         let storage = &self.spec.storage;
         if name == "data" { Some(&storage.data) } else { storage.data_log.as_ref() }
@@ -332,44 +302,6 @@ impl DesiredState {
     /// Returns the storage class that the spec requests for a volume.
     pub fn requested_class(&self, name: &str) -> Option<&String> {
         self.requested_volume(name)?.storage_class_name.as_ref()
-    }
-
-    /// The same as [`DesiredState::volumes`], for changes.
-    pub fn volumes_mut(&mut self) -> impl Iterator<Item = (&'static str, &mut VolumeSpec)> {
-        let log = self.data_log.iter_mut().map(|volume| ("datalog", volume));
-        std::iter::once(("data", &mut self.data)).chain(log)
-    }
-
-    /// Returns the server's entry in the ensemble config; `None` for an id outside the ranges of both pools.
-    pub fn member_of(&self, id: ServerId, role: MemberRole) -> Option<Member> {
-        self.locate(id).map(|(pool, ordinal)| self.member(pool, ordinal, role))
-    }
-
-    /// Returns the entry in the ensemble config for a pod's server.
-    pub fn member(&self, pool: Pool, ordinal: u32, role: MemberRole) -> Member {
-        let ports = &self.spec.network.ports;
-        let port = |number: i32| u16::try_from(number).expect("the schema keeps ports in range");
-        // If clients need TLS, the port without TLS is bound to loopback only.
-        let takes_plain_clients = self.tls.is_none_or(|tls| tls.clients != ClientTls::Required);
-        Member {
-            id: self.id(pool, ordinal),
-            addresses: vec![PeerAddress {
-                host: self.host(pool, ordinal),
-                quorum_port: port(ports.peer),
-                election_port: port(ports.election),
-            }],
-            role,
-            client: Some(Address {
-                host: if takes_plain_clients { "0.0.0.0" } else { LOOPBACK }.to_owned(),
-                port: port(ports.client),
-            }),
-            secure_client: None,
-        }
-    }
-
-    /// Returns the DNS name of a pod's server.
-    pub fn host(&self, pool: Pool, ordinal: u32) -> String {
-        self.host_in(pool, ordinal, &self.cluster_domain)
     }
 
     /// Returns the DNS name that a pod's server has in a cluster with this domain.
@@ -381,28 +313,9 @@ impl DesiredState {
         format!("{service}.{}.svc.{domain}", self.namespace)
     }
 
-    /// Returns whether a field has not changed since an operator before 0.6 managed the ensemble.
-    pub fn is_inherited(&self, field: SpecField) -> bool {
-        self.inherited.contains_key(field.path())
-    }
-
     /// Returns the type of the members' external Services; `None` if they have none.
     pub fn external_mode(&self) -> Option<ExternalMode> {
         self.spec.network.external.mode.filter(|mode| *mode != ExternalMode::None)
-    }
-
-    /// Returns the client ports that the members open.
-    pub fn client_tls(&self) -> ClientTls {
-        self.tls.map_or(ClientTls::Disabled, |tls| tls.clients)
-    }
-
-    /// Returns the client ports that the external Services have.
-    pub fn external_tls(&self, identity: &Identity) -> ClientTls {
-        let has_plaintext = self.spec.network.external.plaintext.unwrap_or(identity.has_external_plaintext);
-        match self.client_tls() {
-            ClientTls::Both if !has_plaintext => ClientTls::Required,
-            open => open,
-        }
     }
 }
 

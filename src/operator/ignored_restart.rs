@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 
-use super::desired_state::DesiredState;
+use super::desired_state::RequestedState;
 use super::object::{ObjectKind, Objects};
 
 /// The annotation of the pod template that `kubectl rollout restart` sets to the present time.
@@ -29,7 +29,7 @@ pub struct IgnoredRestart {
 }
 
 /// Returns the last `kubectl rollout restart` of one of the StatefulSets, unless it is old.
-pub fn ignored_restart(desired: &DesiredState, objects: &Objects, now_ms: i64) -> Option<IgnoredRestart> {
+pub fn ignored_restart(requested: &RequestedState, objects: &Objects, now_ms: i64) -> Option<IgnoredRestart> {
     // The annotation stays in the template for good, so only its time shows whether the command is recent.
     let sets = objects.iter().filter(|(key, _)| key.kind == ObjectKind::StatefulSet);
     let given = sets.filter_map(|(key, set)| {
@@ -39,14 +39,14 @@ pub fn ignored_restart(desired: &DesiredState, objects: &Objects, now_ms: i64) -
     });
     let (_, restarted_at, key, set) = given.max_by_key(|(time_ms, ..)| *time_ms)?;
 
-    let name = &desired.name;
+    let name = &requested.name;
     Some(IgnoredRestart {
         restarted_at: restarted_at.to_owned(),
         set: ObjectReference {
             api_version: Some("apps/v1".to_owned()),
             kind: Some("StatefulSet".to_owned()),
             name: Some(key.name.clone()),
-            namespace: Some(desired.namespace.clone()),
+            namespace: Some(requested.namespace.clone()),
             uid: set.pointer("/metadata/uid").and_then(Value::as_str).map(str::to_owned),
             ..ObjectReference::default()
         },

@@ -34,7 +34,7 @@ use serde::de::DeserializeOwned;
 use tokio::try_join;
 
 use super::crd::{CoordinationEnsemble, VolumeType};
-use super::desired_state::{DesiredState, Pool};
+use super::desired_state::{Pool, RequestedState};
 use super::identity::{GeneratedSecrets, Identity};
 use super::inject::{self, INJECT};
 use super::object::{ObjectKey, ObjectKind};
@@ -54,47 +54,47 @@ use crate::runtime::cache::ObjectReader;
 pub async fn observe(
     reader: impl Into<ObjectReader<'_>>,
     resource: &CoordinationEnsemble,
-    desired: &DesiredState,
+    requested: &RequestedState,
     memory: PlanState,
     generated: GeneratedSecrets,
 ) -> Result<ObservedState, kube::Error> {
     let reader = reader.into();
-    let (client, namespace, name) = (reader.client(), &desired.namespace, &desired.name);
-    let collector = ObjectCollector::new(reader, desired);
+    let (client, namespace, name) = (reader.client(), &requested.namespace, &requested.name);
+    let collector = ObjectCollector::new(reader, requested);
 
     // Reads run in parallel, in two rounds. One after the other, they would take a minute if each takes seconds. The
     // large futures are on the heap, to spare the stack.
     let (identity, (), mut sets, pods, application_set, claims, sidecars, listed_pods, default_limits) = try_join!(
-        collector.read::<Secret>(ObjectKind::Secret, render::identity_name(desired)),
+        collector.read::<Secret>(ObjectKind::Secret, render::identity_name(requested)),
         Box::pin(collector.read_supporting_objects()),
         read_sets(&collector),
         reader.pods(namespace, ENSEMBLE, name),
         collector.application(),
         read_claims(&collector),
         reader.pods(namespace, INJECT, name),
-        endpoint_slices::listed_pods(client, resource, desired).map(Ok),
+        endpoint_slices::listed_pods(client, resource, requested).map(Ok),
         reader.default_limits(namespace),
     )?;
     sets.extend(application_set.iter().map(|set| (Pool::Voters, collector.members_of(set))));
     let application =
-        application_issues::application_issues(client, desired, application_set.as_ref(), &pods);
+        application_issues::application_issues(client, requested, application_set.as_ref(), &pods);
     let mut pods: Vec<PodSummary> =
-        pods.iter().filter_map(|pod| pod_summary::summary(desired, pod)).collect();
+        pods.iter().filter_map(|pod| pod_summary::summary(requested, pod)).collect();
 
-    let replaced = issuer::replaced_secret(desired, sets.get(&Pool::Voters), &pods);
+    let replaced = issuer::replaced_secret(requested, sets.get(&Pool::Voters), &pods);
     let (application, backup_runs, (certificates, kept_issuer), mut nodes) = try_join!(
         application,
         Box::pin(collector.backup_runs()),
         Box::pin(collector.certificates(replaced)),
         read_nodes(client, pods.iter().filter(|pod| pod.ready_since_ms.is_none())),
     )?;
-    pod_diagnostics::attach_crash_logs(client, desired, &mut pods).await;
-    pod_diagnostics::attach_refusals(client, desired, &mut sets, &pods).await;
+    pod_diagnostics::attach_crash_logs(client, requested, &mut pods).await;
+    pod_diagnostics::attach_refusals(client, requested, &mut sets, &pods).await;
 
     // The members are read after the objects: that needs the addresses of the pods, and the certificates.
     let identity = SecretContent::read(identity, Identity::parse);
     let status = resource.status.clone().unwrap_or_default();
-    let (reports, unreachable) = reports::read(desired, &status, &pods, &identity, &certificates).await;
+    let (reports, unreachable) = reports::read(requested, &status, &pods, &identity, &certificates).await;
 
     // A member in an application's pod stays ready on a lost node, since only the kubelet updates the status of a container.
     let is_silent = |pod: &&PodSummary| pod.ready_since_ms.is_some() && unreachable.contains_key(&pod.name);
@@ -102,11 +102,11 @@ pub async fn observe(
 
     let (objects, foreign) = collector.into_objects();
     Ok(ObservedState {
-        local_volumes: local_volume::of_stranded_pods(client, desired, &pods, &nodes).await,
+        local_volumes: local_volume::of_stranded_pods(client, requested, &pods, &nodes).await,
         nodes,
         has_several_nodes: has_several_nodes(reader, &pods).await,
-        missing_classes: missing_classes(client, desired, &claims, sets.get(&Pool::Voters)).await?,
-        unexpandable_pvcs: unexpandable_pvcs(client, desired, &claims).await?,
+        missing_classes: missing_classes(client, requested, &claims, sets.get(&Pool::Voters)).await?,
+        unexpandable_pvcs: unexpandable_pvcs(client, requested, &claims).await?,
         objects,
         foreign,
         refusals: sets.values().filter_map(|set| set.refusal.clone()).collect(),
@@ -132,28 +132,28 @@ pub async fn observe(
 }
 
 /// Replaces the members' reports by current ones. This needs no call of the API server.
-pub async fn refresh_reports(desired: &DesiredState, observed: &mut ObservedState) {
+pub async fn refresh_reports(requested: &RequestedState, observed: &mut ObservedState) {
     let ObservedState { status, pods, identity, certificates, .. } = &*observed;
     (observed.reports, observed.unreachable) =
-        reports::read(desired, status, pods, identity, certificates).await;
+        reports::read(requested, status, pods, identity, certificates).await;
 }
 
 /// Returns the StatefulSets that the operator manages, and adds them to the objects.
 async fn read_sets(
     collector: &ObjectCollector<'_>,
 ) -> Result<BTreeMap<Pool, StatefulSetSummary>, kube::Error> {
-    let (desired, pools) = (collector.desired, collector.desired.workload.managed_pools);
-    let names = pools.iter().map(|pool| desired.pool_name(*pool));
+    let (requested, pools) = (collector.requested, collector.requested.workload.managed_pools);
+    let names = pools.iter().map(|pool| requested.pool_name(*pool));
     let sets = try_join_all(names.map(|name| collector.read(ObjectKind::StatefulSet, name))).await?;
     Ok(pools.iter().zip(sets).filter_map(|(pool, set)| Some((*pool, stateful_set_summary(&set?)))).collect())
 }
 
 /// Returns the members' PVCs, and adds them to the objects.
 async fn read_claims(collector: &ObjectCollector<'_>) -> Result<Vec<PvcSummary>, kube::Error> {
-    let (desired, kind) = (collector.desired, ObjectKind::PersistentVolumeClaim);
+    let (requested, kind) = (collector.requested, ObjectKind::PersistentVolumeClaim);
     let mut claims = Vec::new();
-    for claim in collector.reader.labelled(kind, &desired.namespace, &desired.name).await? {
-        claims.extend(pvc_summary(desired, &typed::<PersistentVolumeClaim>(&claim)?));
+    for claim in collector.reader.labelled(kind, &requested.namespace, &requested.name).await? {
+        claims.extend(pvc_summary(requested, &typed::<PersistentVolumeClaim>(&claim)?));
         collector.record(ObjectKey { kind, name: claim.name_any() }, &claim);
     }
     Ok(claims)
@@ -195,10 +195,10 @@ pub(super) fn claim_size(claim: &PersistentVolumeClaim) -> (String, String, Opti
 
 /// Summarizes a PVC of the voters: `data-NAME-3` or `datalog-NAME-3`, for injected members `data-NAME-member-3`. `None` for other
 /// names.
-fn pvc_summary(desired: &DesiredState, claim: &PersistentVolumeClaim) -> Option<PvcSummary> {
+fn pvc_summary(requested: &RequestedState, claim: &PersistentVolumeClaim) -> Option<PvcSummary> {
     let name = claim.metadata.name.clone()?;
     let pod = name.strip_prefix("data-").or_else(|| name.strip_prefix("datalog-"))?;
-    let ordinal = pod.strip_prefix(&desired.workload.pvc_base_name)?.strip_prefix('-')?.parse().ok()?;
+    let ordinal = pod.strip_prefix(&requested.workload.pvc_base_name)?.strip_prefix('-')?.parse().ok()?;
 
     let labels = claim.metadata.labels.clone().unwrap_or_default();
     let status = claim.status.clone().unwrap_or_default();
@@ -279,11 +279,12 @@ fn if_allowed<T>(reply: Result<T, kube::Error>) -> Result<Option<T>, kube::Error
 /// Returns the PVCs that need an expansion which their StorageClass does not allow.
 async fn unexpandable_pvcs(
     client: &Client,
-    desired: &DesiredState,
+    requested: &RequestedState,
     claims: &[PvcSummary],
 ) -> Result<Vec<String>, kube::Error> {
     let is_short = |claim: &&PvcSummary| {
-        let size = desired.requested_volume(claim.volume()).and_then(|volume| quantity::parse(&volume.size));
+        let size =
+            requested.requested_volume(claim.volume()).and_then(|volume| quantity::parse(&volume.size));
         claim.binding == PvcPhase::Bound && size > quantity::parse(&claim.requested)
     };
 
@@ -301,16 +302,16 @@ async fn unexpandable_pvcs(
 /// Returns the StorageClasses that a pending PVC or a change of the spec needs and the cluster lacks.
 async fn missing_classes(
     client: &Client,
-    desired: &DesiredState,
+    requested: &RequestedState,
     claims: &[PvcSummary],
     voters: Option<&StatefulSetSummary>,
 ) -> Result<Vec<String>, kube::Error> {
     // The list is not cached, so it is requested only while a class is in question.
     let is_asked = |(name, _, class): &(String, String, Option<String>)| {
-        desired.requested_class(name).is_some_and(|wanted| Some(wanted) != class.as_ref())
+        requested.requested_class(name).is_some_and(|wanted| Some(wanted) != class.as_ref())
     };
     let is_new = |set: &StatefulSetSummary| {
-        desired.data_log.is_some() && !set.claims.iter().any(|(name, ..)| name == "datalog")
+        requested.data_log.is_some() && !set.claims.iter().any(|(name, ..)| name == "datalog")
     };
     let is_changed = voters.is_some_and(|set| set.claims.iter().any(is_asked) || is_new(set));
     if !is_changed && claims.iter().all(|claim| claim.binding != PvcPhase::Pending) {
@@ -328,9 +329,9 @@ async fn missing_classes(
             .any(|(key, value)| key == "storageclass.kubernetes.io/is-default-class" && value == "true")
     };
 
-    let wanted = desired.volumes().filter(|(_, volume)| volume.kind == VolumeType::Persistent);
-    let missing = wanted.filter_map(|(name, volume)| {
-        match desired.requested_class(name).or(volume.storage_class_name.as_ref()) {
+    let wanted = std::iter::once(&requested.data).chain(&requested.data_log);
+    let missing = wanted.filter(|volume| volume.kind == VolumeType::Persistent).filter_map(|volume| {
+        match &volume.storage_class_name {
             Some(class) => {
                 let exists = classes.iter().any(|existing| existing.metadata.name.as_ref() == Some(class));
                 (!exists).then(|| class.clone())

@@ -38,7 +38,7 @@ use super::crd::{
     EnsembleStatus, MemberPool, MemberState, MemberStatus, OperationKind, OperationStatus, QuorumStatus,
     RolloutStatus, SidecarsStatus, StorageStatus,
 };
-use super::desired_state::{DesiredState, Pool};
+use super::desired_state::{EffectiveState, Pool};
 use super::plan::{self, EnsembleView, Plan, RolloutStage, max_unavailable};
 use super::render;
 use super::secret::SecretContent;
@@ -54,7 +54,12 @@ pub const FOLLOWING: &str = ConditionReason::Following.name();
 pub const ALL_DISKS_LOST: &str = ConditionReason::AllDisksLost.name();
 
 /// Returns the status of an ensemble.
-pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now_ms: i64) -> EnsembleStatus {
+pub fn status(
+    desired: &EffectiveState,
+    observed: &ObservedState,
+    plan: &Plan,
+    now_ms: i64,
+) -> EnsembleStatus {
     let old = &observed.status;
     if let SecretContent::Invalid(problem) = &observed.identity {
         let name = render::identity_name(desired);
@@ -117,7 +122,7 @@ pub fn status(desired: &DesiredState, observed: &ObservedState, plan: &Plan, now
         conditions: Vec::new(),
     };
 
-    let unpaused_plan = plan_without_pause(desired, observed, plan, now_ms);
+    let unpaused_plan = plan_without_pause(desired, observed, now_ms);
     status.conditions = conditions::all(&view, unpaused_plan.as_ref().unwrap_or(plan), quorum)
         .into_iter()
         .chain(exposure::condition(&view))
@@ -165,16 +170,11 @@ fn endpoints(view: &EnsembleView<'_>) -> EndpointsStatus {
 /// Returns the plan as it would be without the pause; `None` if the resource is not paused.
 ///
 /// Conditions use it to show what the pause postpones.
-fn plan_without_pause(
-    desired: &DesiredState,
-    observed: &ObservedState,
-    paused: &Plan,
-    now_ms: i64,
-) -> Option<Plan> {
+fn plan_without_pause(desired: &EffectiveState, observed: &ObservedState, now_ms: i64) -> Option<Plan> {
     observed.orders.pause?;
     let orders = ControlAnnotations { pause: None, ..observed.orders.clone() };
     let observed = ObservedState { orders, ..observed.clone() };
-    Some(plan::plan(desired, &paused.progress.storage, &observed, now_ms))
+    Some(plan::plan(desired, &observed, now_ms))
 }
 
 /// Returns the status of a resource that cannot be processed: the old status, with conditions that explain the problem.

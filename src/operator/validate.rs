@@ -1,4 +1,4 @@
-//! Converts a resource to a [`DesiredState`]: fills in defaults and parses values.
+//! Converts a resource to a [`RequestedState`]: fills in defaults and parses values.
 //!
 //! Invariants:
 //! * the result depends only on the resource and the defaults;
@@ -10,16 +10,14 @@ mod image;
 mod metadata;
 mod tenants;
 
-use std::collections::BTreeMap;
-
 use super::crd::{
     AuthScheme, ClientTls, CoordinationEnsemble, DurationString, EnsembleSpec, EvenReplicas, ExternalMode,
     MemberPodSpec, PinnedStatus, PullPolicy, Retention, RolloutMode, Spread, VolumeSpec, VolumeType,
     is_managed_setting,
 };
 use super::desired_state::{
-    CatchUp, CertificateTimes, DesiredState, Disruption, FsGroup, MEMBERS_MAX, RolloutPolicy, UpgradePolicy,
-    voters_of,
+    CatchUp, CertificateTimes, Disruption, FsGroup, MEMBERS_MAX, RequestedState, RolloutPolicy,
+    UpgradePolicy, voters_of,
 };
 use super::quantity;
 use super::render::taken_name;
@@ -94,11 +92,11 @@ impl ValidationError {
     }
 }
 
-/// Returns the desired state of an ensemble: its spec with all defaults.
+/// Returns the spec of an ensemble with all defaults.
 pub fn validate(
     resource: &CoordinationEnsemble,
     defaults: &Defaults,
-) -> Result<DesiredState, ValidationError> {
+) -> Result<RequestedState, ValidationError> {
     let spec = resource.spec.clone();
     let meta = &resource.metadata;
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
@@ -115,12 +113,11 @@ pub fn validate(
 
     let pin = pinned(resource, defaults);
 
-    Ok(DesiredState {
+    Ok(RequestedState {
         name: text(&meta.name),
         namespace: text(&meta.namespace),
         uid: text(&meta.uid),
         generation: meta.generation.unwrap_or(0),
-        bootstrap: spec.bootstrap.clone(),
         version: pin.version.clone(),
         image: image::reference(&spec, &pin),
         pinned: pin,
@@ -147,7 +144,6 @@ pub fn validate(
         spread_host: spec.pod.spread.host.unwrap_or(Spread::Preferred),
         spread_zone: spec.pod.spread.zone.unwrap_or(Spread::Preferred),
         zone_key: spec.pod.spread.zone_key.as_deref().unwrap_or("topology.kubernetes.io/zone").to_owned(),
-        cluster_domain: spec.network.domain().to_owned(),
         traffic_distribution: spec
             .network
             .client_service
@@ -156,12 +152,6 @@ pub fn validate(
             .filter(|_| defaults.has_traffic_distribution),
         certificates: certificates(resource)?,
         operator_namespace: defaults.namespace.clone(),
-        // `plan::tls` derives this from the observed state.
-        tls: None,
-        refuses_growth: false,
-        inherited: BTreeMap::new(),
-        held_changes: Vec::new(),
-        kept_settings: BTreeMap::new(),
         spec,
     })
 }
@@ -270,7 +260,6 @@ fn rollout(resource: &CoordinationEnsemble) -> Result<RolloutPolicy, ValidationE
         settle: seconds("spec.rollout.settleSeconds", spec.settle_seconds.unwrap_or(10))?,
         member_timeout: span("spec.rollout.memberTimeout", spec.member_timeout.as_ref(), "15m")?,
         transfers_leadership: spec.transfer_leadership.unwrap_or(true),
-        restart_at: spec.restart_at.clone(),
     })
 }
 
@@ -318,6 +307,7 @@ fn span(
 mod tests {
     use super::*;
     use crate::crd::{EffectiveStatus, EnsembleStatus};
+    use crate::desired_state::EffectiveState;
     use crate::desired_state::Pool;
     use crate::render::template;
 
@@ -325,11 +315,11 @@ mod tests {
         Defaults { version: "0.1.0".to_owned(), ..Defaults::of_image("quorate:dev").expect("it has a tag") }
     }
 
-    fn of(yaml: &str) -> Result<DesiredState, ValidationError> {
+    fn of(yaml: &str) -> Result<RequestedState, ValidationError> {
         with_status(yaml, EffectiveStatus::default())
     }
 
-    fn with_status(yaml: &str, effective: EffectiveStatus) -> Result<DesiredState, ValidationError> {
+    fn with_status(yaml: &str, effective: EffectiveStatus) -> Result<RequestedState, ValidationError> {
         let spec: EnsembleSpec = serde_yaml::from_str(yaml).expect("the sample is well formed");
         let mut resource = CoordinationEnsemble::new("main", spec);
         resource.status = Some(EnsembleStatus { effective, ..EnsembleStatus::default() });
@@ -340,8 +330,8 @@ mod tests {
     fn ensemble_keeps_its_version_until_the_spec_names_another() {
         let pinned = PinnedStatus::new("0.0.9", "old/quorate:x9");
         let of = |yaml: &str, effective: &EffectiveStatus| {
-            let desired = with_status(yaml, effective.clone()).expect("it is valid");
-            (desired.version, desired.image, desired.pinned.image)
+            let requested = with_status(yaml, effective.clone()).expect("it is valid");
+            (requested.version, requested.image, requested.pinned.image)
         };
         let texts = |a: &str, b: &str, c: &str| (a.to_owned(), b.to_owned(), c.to_owned());
         let now = EffectiveStatus { pinned, ..EffectiveStatus::default() };
@@ -366,8 +356,8 @@ mod tests {
         assert_eq!(of(spec).expect("it is valid").traffic_distribution.as_deref(), Some("PreferClose"));
         let spec: EnsembleSpec = serde_yaml::from_str(spec).expect("the sample is well formed");
         let defaults = Defaults { has_traffic_distribution: false, ..defaults() };
-        let desired = validate(&CoordinationEnsemble::new("main", spec), &defaults).expect("it is valid");
-        assert_eq!(desired.traffic_distribution, None);
+        let requested = validate(&CoordinationEnsemble::new("main", spec), &defaults).expect("it is valid");
+        assert_eq!(requested.traffic_distribution, None);
     }
 
     #[test]
@@ -407,7 +397,9 @@ mod tests {
                     volumes: [{name: scripts, configMap: {name: scripts}}], \
                     volumeMounts: [{name: scripts, mountPath: /scripts}], \
                     containers: [{name: exporter, image: exporter}]}}";
-        let pod = template(&of(spec).expect("the names are free"), Pool::Voters).spec.expect("a spec");
+        let pod = template(&EffectiveState::unadapted(&of(spec).expect("the names are free")), Pool::Voters)
+            .spec
+            .expect("a spec");
         assert_eq!(pod.priority_class_name.as_deref(), Some("high"));
         let names: Vec<&str> = pod.containers.iter().map(|container| container.name.as_str()).collect();
         assert_eq!(names, ["server", "exporter"]);
@@ -424,7 +416,9 @@ mod tests {
                          hostNetwork: true, securityContext: {fsGroup: 7}, \
                          containers: [{name: server, livenessProbe: {periodSeconds: 60}}]}}";
         let merged = template(
-            &of(&format!("{{pod: {{overrides: {overrides}}}}}")).expect("it is valid"),
+            &EffectiveState::unadapted(
+                &of(&format!("{{pod: {{overrides: {overrides}}}}}")).expect("it is valid"),
+            ),
             Pool::Voters,
         );
         let merged = serde_json::to_value(&merged).expect("it serializes to JSON");
@@ -482,16 +476,16 @@ mod tests {
 
     #[test]
     fn server_ids_derive_from_ordinals() {
-        let desired = of("{replicas: 4, observers: {replicas: 2}}").expect("it is valid");
+        let requested = of("{replicas: 4, observers: {replicas: 2}}").expect("it is valid");
         let ids = |ids: std::collections::BTreeSet<crate::base::ServerId>| -> Vec<i64> {
             ids.iter().map(|id| id.0).collect()
         };
-        assert_eq!(ids(desired.voter_ids()), [1, 2, 3]);
-        assert_eq!(ids(desired.observer_ids()), [4, 64, 65]);
+        assert_eq!(ids(EffectiveState::unadapted(&requested).voter_ids()), [1, 2, 3]);
+        assert_eq!(ids(EffectiveState::unadapted(&requested).observer_ids()), [4, 64, 65]);
         for (pool, ordinal) in [(Pool::Voters, 3), (Pool::Observers, 1)] {
-            assert_eq!(desired.locate(desired.id(pool, ordinal)), Some((pool, ordinal)));
+            assert_eq!(requested.locate(requested.id(pool, ordinal)), Some((pool, ordinal)));
         }
-        assert_eq!(desired.locate(crate::base::ServerId(200)), None);
+        assert_eq!(requested.locate(crate::base::ServerId(200)), None);
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub async fn revalidate<T>(
     refresh_reports(desired, &mut observed).await;
 
     // Planning again checks every rule against the live state, without a second copy of the rules here.
-    let plan = plan::plan(desired, "", &observed, Timestamp::now().as_millisecond());
+    let plan = plan::plan(desired, &observed, Timestamp::now().as_millisecond());
     if !plan.actions.iter().any(|other| deletes_the_same(action, other)) {
         return Err(Error::StaleState("the ensemble has changed since the plan was made".to_owned()));
     }

@@ -25,8 +25,9 @@ const POD: &str = "/api/v1/namespaces/shop/pods/zk-0";
 async fn look(
     operator: &ReconcileContext,
     resource: &CoordinationEnsemble,
-) -> (DesiredState, ObservedState, Plan) {
-    let desired = validate(resource, &operator.defaults).expect("the spec is valid");
+) -> (EffectiveState, ObservedState, Plan) {
+    let desired =
+        EffectiveState::unadapted(&validate(resource, &operator.defaults).expect("the spec is valid"));
     let observed = observe(
         &operator.client,
         resource,
@@ -36,13 +37,13 @@ async fn look(
     )
     .await;
     let observed = observed.expect("the API server replies");
-    let plan = plan(&desired, "", &observed, Timestamp::now().as_millisecond());
+    let plan = plan(&desired, &observed, Timestamp::now().as_millisecond());
     (desired, observed, plan)
 }
 
 async fn perform(
     operator: &ReconcileContext,
-    planned: &(DesiredState, ObservedState, Plan),
+    planned: &(EffectiveState, ObservedState, Plan),
     action: &PlanAction,
 ) -> Result<(), Error> {
     let (client, lease) = (&operator.client, &operator.lease);

@@ -19,7 +19,7 @@ use super::resources::SidecarResources;
 use super::sidecar::{Guest, MetricsPort, Sidecar, SidecarForm, has_sidecar, inject_sidecar};
 use crate::base::settings::keys;
 use crate::crd::{CoordinationEnsemble, CoordinationTenant, EnsembleSpec};
-use crate::desired_state::DesiredState;
+use crate::desired_state::RequestedState;
 use crate::plan::annotation;
 use crate::render::{self, MEMBER_VERSION, ServerImage};
 use crate::runtime::cache::ObjectReader;
@@ -107,7 +107,7 @@ pub async fn ensemble(
     name: &str,
     client: &Client,
     defaults: &Defaults,
-) -> Result<(CoordinationEnsemble, DesiredState), String> {
+) -> Result<(CoordinationEnsemble, RequestedState), String> {
     let namespace = request["namespace"].as_str().unwrap_or("default");
     let found = Api::<CoordinationEnsemble>::namespaced(client.clone(), namespace).get_opt(name).await;
     let found = found.map_err(|error| format!("cannot read the ensemble {name}: {error}"))?;
@@ -116,10 +116,10 @@ pub async fn ensemble(
     })?;
 
     // The members continue with the last valid spec, so an invalid one must not stop the pods of applications.
-    let desired =
+    let requested =
         validate(&ensemble, defaults).or_else(|_| validate(&addressing_fields(&ensemble), defaults));
-    let desired = desired.map_err(|_| missing_template(&ensemble, defaults))?;
-    Ok((ensemble, desired))
+    let requested = requested.map_err(|_| missing_template(&ensemble, defaults))?;
+    Ok((ensemble, requested))
 }
 
 /// Returns why a pod is rejected while the members have no template.
@@ -169,20 +169,20 @@ async fn sidecar_patch(
     }
 
     check_version(client, &format!("{name}-client")).await?;
-    let (ensemble, desired) = ensemble(request, name, client, defaults).await?;
+    let (ensemble, requested) = ensemble(request, name, client, defaults).await?;
 
     // An ensemble that was applied together with the pod has no objects yet.
     let failed = |error: kube::Error| format!("cannot read the objects of {name}: {error}");
-    let mut setup = MemberSetup::read(client, &desired).await.map_err(failed)?;
+    let mut setup = MemberSetup::read(client, &requested).await.map_err(failed)?;
     if setup.is_none() && validate(&ensemble, defaults).is_ok() {
-        setup = MemberSetup::predict(client, &ensemble, &desired).await.map_err(failed)?;
+        setup = MemberSetup::predict(client, &ensemble, &requested).await.map_err(failed)?;
     }
     let setup = setup.ok_or_else(|| missing_template(&ensemble, defaults))?;
 
-    let limits = ObjectReader::from(client).default_limits(&desired.namespace).await.map_err(failed)?;
+    let limits = ObjectReader::from(client).default_limits(&requested.namespace).await.map_err(failed)?;
     let resources = SidecarResources::read(&pod, ensemble.annotations(), limits)?;
     let (port, metrics) = (port(&pod)?, metrics_port(&pod, ensemble.annotations())?);
-    inject_sidecar(&mut pod, &Sidecar { port, metrics, resources, ..sidecar(&desired, &setup)? })?;
+    inject_sidecar(&mut pod, &Sidecar { port, metrics, resources, ..sidecar(&requested, &setup)? })?;
     pod["metadata"]["annotations"][INJECTED] = json!(annotation(&setup.template, MEMBER_VERSION));
     Ok(Some(replaced(&pod)))
 }
@@ -276,28 +276,28 @@ fn required_schemes(setup: &MemberSetup) -> Vec<String> {
 }
 
 /// Returns the sidecar of an ensemble without ports and resources. Fails if the ensemble does not support sidecars.
-fn sidecar(desired: &DesiredState, setup: &MemberSetup) -> Result<Sidecar, String> {
-    let name = &desired.name;
+fn sidecar(requested: &RequestedState, setup: &MemberSetup) -> Result<Sidecar, String> {
+    let name = &requested.name;
     let required = required_schemes(setup);
     if !required.is_empty() && !required.iter().any(|scheme| CHECKED_SCHEMES.contains(&scheme.as_str())) {
         return Err(format!(
             "{name} requires clients to authenticate by {}, which this sidecar does not support; use the label \
              {INJECT_TENANT} with a CoordinationTenant instead, or connect to {}",
             required.join(" or "),
-            render::client_name(desired)
+            render::client_name(requested)
         ));
     }
 
-    let host = format!("{}.{}.svc", render::client_name(desired), desired.namespace);
+    let host = format!("{}.{}.svc", render::client_name(requested), requested.namespace);
     // A sidecar connects as the members do, so a change of `tls.quorum` can wait for its replacement in both directions.
     let (has_certificate, _) = setup.peer_tls.ssl_flags();
     let guest = Guest {
         ensemble: setup.client_address(&host),
         // With the voters in its arguments, the sidecar need not ask the ensemble for them when it starts.
         members: setup.members.voters().map(|member| format!("server.{}={member}", member.id)).collect(),
-        certificate: if has_certificate { render::guests_name(desired) } else { String::new() },
+        certificate: if has_certificate { render::guests_name(requested) } else { String::new() },
         has_tenants: setup.setting(render::TENANTS) == "true",
     };
     let sidecar = Sidecar::new(SidecarForm::Guest(guest), ServerImage::of(&setup.template));
-    Ok(Sidecar { volume_group: desired.volume_group, ..sidecar })
+    Ok(Sidecar { volume_group: requested.volume_group, ..sidecar })
 }

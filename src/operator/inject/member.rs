@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::application_pod::{add_container, add_pull_secrets, add_volumes};
 use super::sidecar::{check_port, connect_to};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{Pool, RequestedState};
 use crate::render::{
     ENSEMBLE, LISTED_MEMBER, MEMBER, MEMBER_VERSION, POOL, RESTART_AT, TEMPLATE_HASH, image_group,
 };
@@ -35,7 +35,7 @@ pub fn has_member(pod: &Value) -> bool {
 /// Adds a member to the pod with this ordinal.
 pub fn inject_member(
     pod: &mut Value,
-    desired: &DesiredState,
+    requested: &RequestedState,
     template: &PodTemplateSpec,
     ordinal: u32,
 ) -> Result<(), String> {
@@ -48,15 +48,15 @@ pub fn inject_member(
         })?;
     }
 
-    connect_to(pod, desired.spec.network.ports.client, "")?;
-    let volumes = volumes(desired, spec, container, ordinal);
+    connect_to(pod, requested.spec.network.ports.client, "")?;
+    let volumes = volumes(requested, spec, container, ordinal);
     let member = member(container.clone());
-    add_container(pod, member, desired.volume_group);
+    add_container(pod, member, requested.volume_group);
     add_volumes(pod, volumes.iter().map(|volume| json!(volume)));
     add_pull_secrets(pod, spec.image_pull_secrets.iter().flatten().map(|secret| secret.name.as_str()));
 
     if pod["spec"]["securityContext"]["fsGroup"].is_null()
-        && let Some(group) = image_group(desired)
+        && let Some(group) = image_group(requested)
     {
         // Without a group the volumes belong to root.
         pod["spec"]["securityContext"]["fsGroup"] = json!(group);
@@ -64,7 +64,7 @@ pub fn inject_member(
     }
 
     // The operator finds the pod by these labels, and compares its template by these annotations.
-    let labels = [(ENSEMBLE, desired.name.as_str()), (POOL, Pool::Voters.label()), LISTED_MEMBER];
+    let labels = [(ENSEMBLE, requested.name.as_str()), (POOL, Pool::Voters.label()), LISTED_MEMBER];
     for (key, value) in labels {
         pod["metadata"]["labels"][key] = json!(value);
     }
@@ -74,7 +74,7 @@ pub fn inject_member(
     {
         pod["metadata"]["annotations"][key] = json!(value);
     }
-    pod["metadata"]["annotations"][MEMBER] = json!(desired.workload.host(ordinal));
+    pod["metadata"]["annotations"][MEMBER] = json!(requested.workload.host(ordinal));
     Ok(())
 }
 
@@ -117,8 +117,8 @@ pub fn template_of(pod: &Pod) -> PodTemplateSpec {
 }
 
 /// Returns the pod's ordinal in the application's StatefulSet. The error names the remedy.
-pub fn ordinal(pod: &Value, desired: &DesiredState) -> Result<u32, String> {
-    let application = desired.workload.stateful_set.as_str();
+pub fn ordinal(pod: &Value, requested: &RequestedState) -> Result<u32, String> {
+    let application = requested.workload.stateful_set.as_str();
     let mut owners = pod["metadata"]["ownerReferences"].as_array().into_iter().flatten();
     let is_its = owners.any(|owner| owner["kind"] == "StatefulSet" && owner["name"] == application);
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
@@ -127,7 +127,7 @@ pub fn ordinal(pod: &Value, desired: &DesiredState) -> Result<u32, String> {
         format!(
             "the members of {} run in the pods of StatefulSet {application}, to which pod {name} does not belong; use the \
              label quorate.dev/inject for a sidecar without a vote",
-            desired.name
+            requested.name
         )
     })
 }
@@ -145,13 +145,13 @@ fn member(mut container: Container) -> Value {
 }
 
 /// Returns the volumes of the member: those of the template, and PVCs.
-fn volumes(desired: &DesiredState, spec: &PodSpec, container: &Container, ordinal: u32) -> Vec<Volume> {
+fn volumes(requested: &RequestedState, spec: &PodSpec, container: &Container, ordinal: u32) -> Vec<Volume> {
     let known = spec.volumes.iter().flatten();
     let mounts = container.volume_mounts.iter().flatten();
     let is_claimed =
         |mount: &&VolumeMount| !spec.volumes.iter().flatten().any(|volume| volume.name == mount.name);
     let claimed = mounts.filter(is_claimed).map(|mount| {
-        let claim_name = format!("{}-{}-{ordinal}", mount.name, desired.workload.pvc_base_name);
+        let claim_name = format!("{}-{}-{ordinal}", mount.name, requested.workload.pvc_base_name);
         let source = PersistentVolumeClaimVolumeSource { claim_name, read_only: None };
         Volume { name: mount.name.clone(), persistent_volume_claim: Some(source), ..Volume::default() }
     });

@@ -16,7 +16,7 @@ use crate::base::EnsembleConfig;
 use crate::base::properties::{self, Property};
 use crate::base::settings::keys;
 use crate::crd::{CoordinationEnsemble, PinnedStatus};
-use crate::desired_state::{DesiredState, LOOPBACK, PeerTlsMode, Pool};
+use crate::desired_state::{LOOPBACK, PeerTlsMode, Pool, RequestedState};
 use crate::identity::GeneratedSecrets;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::observed_state::PlanState;
@@ -35,39 +35,42 @@ pub struct MemberSetup {
 }
 
 impl MemberSetup {
-    /// Reads the objects of an ensemble; `None` if one is missing. Only the names in `desired` are used.
-    pub async fn read(client: &Client, desired: &DesiredState) -> Result<Option<MemberSetup>, kube::Error> {
+    /// Reads the objects of an ensemble; `None` if one is missing. Only the names in `requested` are used.
+    pub async fn read(
+        client: &Client,
+        requested: &RequestedState,
+    ) -> Result<Option<MemberSetup>, kube::Error> {
         let (config, set, service) = tokio::try_join!(
-            managed_object(client, desired, ObjectKind::ConfigMap, render::config_name(desired)),
-            managed_object(client, desired, ObjectKind::StatefulSet, desired.pool_name(Pool::Voters)),
-            managed_object(client, desired, ObjectKind::Service, render::client_name(desired)),
+            managed_object(client, requested, ObjectKind::ConfigMap, render::config_name(requested)),
+            managed_object(client, requested, ObjectKind::StatefulSet, requested.pool_name(Pool::Voters)),
+            managed_object(client, requested, ObjectKind::Service, render::client_name(requested)),
         )?;
         // Only one of the two has the template: the StatefulSet if the operator manages it, else the ConfigMap.
         let template = [&config, &set].into_iter().find_map(render::member_template);
         Ok(template.and_then(|template| MemberSetup::parse(template, &config, &service)))
     }
 
-    /// Returns what the first members will run; `None` if only a reconcile can tell. `desired` must be the whole, valid spec.
+    /// Returns what the first members will run; `None` if only a reconcile can tell. `requested` must be the whole, valid spec.
     pub async fn predict(
         client: &Client,
         resource: &CoordinationEnsemble,
-        desired: &DesiredState,
+        requested: &RequestedState,
     ) -> Result<Option<MemberSetup>, kube::Error> {
         let observed =
-            observe(client, resource, desired, PlanState::default(), GeneratedSecrets::default()).await?;
+            observe(client, resource, requested, PlanState::default(), GeneratedSecrets::default()).await?;
 
         // A recreated resource continues with the version in its Secret. Pods without a StatefulSet may have any template.
-        let identity = ObjectKey { kind: ObjectKind::Secret, name: render::identity_name(desired) };
+        let identity = ObjectKey { kind: ObjectKind::Secret, name: render::identity_name(requested) };
         let pinned = observed.objects.get(&identity).and_then(|secret| {
             serde_json::from_str::<PinnedStatus>(secret["metadata"]["annotations"][render::PINNED].as_str()?)
                 .ok()
         });
         let has_orphans = !observed.pods.is_empty() && !observed.sets.contains_key(&Pool::Voters);
-        if has_orphans || pinned.is_some_and(|pinned| pinned != desired.pinned) {
+        if has_orphans || pinned.is_some_and(|pinned| pinned != requested.pinned) {
             return Ok(None);
         }
 
-        let (desired, _) = plan::effective_state(desired, &observed);
+        let desired = plan::effective_state(requested, &observed);
         Ok(EnsembleView::new(&desired, &observed, Timestamp::now().as_millisecond()).and_then(|view| {
             let files = BTreeMap::new();
             let config =
@@ -117,10 +120,10 @@ impl MemberSetup {
 /// Reads an object of the ensemble; null if it is missing or foreign.
 async fn managed_object(
     client: &Client,
-    desired: &DesiredState,
+    requested: &RequestedState,
     kind: ObjectKind,
     name: String,
 ) -> Result<Value, kube::Error> {
-    let object = ObjectReader::from(client).get(&desired.namespace, &ObjectKey { kind, name }).await?;
-    Ok(json!(object.filter(|object| ownership::foreign_owner(desired, &object.metadata).is_none())))
+    let object = ObjectReader::from(client).get(&requested.namespace, &ObjectKey { kind, name }).await?;
+    Ok(json!(object.filter(|object| ownership::foreign_owner(requested, &object.metadata).is_none())))
 }

@@ -19,7 +19,7 @@ use crate::api::http::{self, AnyStream};
 use crate::api::report::standby::StandbyPhase;
 use crate::api::tenant::TenantsReport;
 use crate::certificates::Certificates;
-use crate::desired_state::DesiredState;
+use crate::desired_state::RequestedState;
 use crate::observe::member_report::MemberReport;
 use crate::observe::observed_state::PodSummary;
 use crate::observe::pod_summary;
@@ -75,12 +75,12 @@ impl AdminClient {
 
     /// Creates a client of the server in a pod, with TLS if the pod has certificates.
     pub fn to_pod(
-        desired: &DesiredState,
+        requested: &RequestedState,
         pod: &PodSummary,
         token: &str,
         certificates: &Certificates,
     ) -> Result<AdminClient, Error> {
-        let address = pod_summary::address(&pod.address, desired.spec.network.ports.admin);
+        let address = pod_summary::address(&pod.address, requested.spec.network.ports.admin);
         if !pod.has_certificates {
             return Ok(AdminClient::plain(&address, token));
         }
@@ -89,9 +89,12 @@ impl AdminClient {
         let pair = certificates.pair().ok_or_else(|| unusable(&"the members' certificate is missing"))?;
         let tls = TlsContext::of_pem(&pair.own, &pair.trusted).map_err(|error| unusable(&error))?;
         // The members may have another domain than the spec.
-        let hosts = pair.hosts_of(desired, pod.pool, pod.ordinal);
+        let hosts = pair.hosts_of(requested, pod.pool, pod.ordinal);
         let hosts =
-            std::iter::once(desired.host(pod.pool, pod.ordinal)).chain(hosts).map(Host::Name).collect();
+            std::iter::once(requested.host_in(pod.pool, pod.ordinal, requested.spec.network.domain()))
+                .chain(hosts)
+                .map(Host::Name)
+                .collect();
         Ok(AdminClient { address, token: token.to_owned(), tls: Some((Arc::new(tls), hosts)) })
     }
 }

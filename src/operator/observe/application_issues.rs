@@ -15,7 +15,7 @@ use kube::api::{Api, ListParams};
 use kube::core::{Selector, SelectorExt as _};
 use kube::{Client, ResourceExt as _};
 
-use crate::desired_state::{DesiredState, MEMBERS_MAX, Pool};
+use crate::desired_state::{MEMBERS_MAX, Pool, RequestedState};
 use crate::inject::{INJECT_MEMBER, member};
 use crate::observe::observed_state::{ApplicationIssues, StatefulSetSummary};
 use crate::observe::pod_summary::container_errors;
@@ -39,12 +39,12 @@ pub fn stateful_set_summary(set: &StatefulSet, template: Option<PodTemplateSpec>
 /// Returns the blockers of members in the application's pods, and warnings for its owner; none without an application.
 pub async fn application_issues(
     client: &Client,
-    desired: &DesiredState,
+    requested: &RequestedState,
     set: Option<&StatefulSet>,
     pods: &[Arc<Pod>],
 ) -> Result<ApplicationIssues, kube::Error> {
-    let Some(name) = desired.workload.application() else { return Ok(ApplicationIssues::default()) };
-    let label = format!("{INJECT_MEMBER}: {}", desired.name);
+    let Some(name) = requested.workload.application() else { return Ok(ApplicationIssues::default()) };
+    let label = format!("{INJECT_MEMBER}: {}", requested.name);
     let Some(set) = set else {
         let missing = format!(
             "StatefulSet {name} does not exist; create it with podManagementPolicy: Parallel and the pod label {label}"
@@ -55,19 +55,19 @@ pub async fn application_issues(
     let spec = set.spec.clone().unwrap_or_default();
     let labels = spec.template.metadata.and_then(|meta| meta.labels).unwrap_or_default();
     let mut hindrances = Vec::new();
-    if labels.get(INJECT_MEMBER) != Some(&desired.name) {
+    if labels.get(INJECT_MEMBER) != Some(&requested.name) {
         hindrances.push(format!(
             "the pods of StatefulSet {name} get no members; add the label {label} to its template"
         ));
     } else {
-        hindrances.extend(pods_without_members(client, desired, set, pods).await?);
+        hindrances.extend(pods_without_members(client, requested, set, pods).await?);
     }
     hindrances.extend(pod_management_error(set));
 
     let mut warnings: Vec<String> = pods.iter().flat_map(|pod| container_errors(pod)).collect();
     // A budget of the application conflicts only if the ensemble has one, too.
-    if desired.disruption.is_some() {
-        warnings.extend(conflicting_budgets(client, desired, &labels).await?);
+    if requested.disruption.is_some() {
+        warnings.extend(conflicting_budgets(client, requested, &labels).await?);
     }
 
     Ok(ApplicationIssues { blockers: hindrances, warnings })
@@ -90,11 +90,11 @@ pub fn pod_management_error(set: &StatefulSet) -> Option<String> {
 /// A rollout cannot repair them: it waits for its first new pod, whose member is not ready without a quorum.
 async fn pods_without_members(
     client: &Client,
-    desired: &DesiredState,
+    requested: &RequestedState,
     set: &StatefulSet,
     members: &[Arc<Pod>],
 ) -> Result<Option<String>, kube::Error> {
-    let api = Api::<Pod>::namespaced(client.clone(), &desired.namespace);
+    let api = Api::<Pod>::namespaced(client.clone(), &requested.namespace);
     let lacks_member = |pod: Pod| {
         let is_of_set =
             pod.owner_references().iter().any(|owner| Some(&owner.uid) == set.metadata.uid.as_ref());
@@ -104,7 +104,7 @@ async fn pods_without_members(
     // These pods lack the ensemble's label, so no watch covers them.
     let mut names = Vec::new();
     for ordinal in 0..stateful_set_summary(set, None).replicas.min(MEMBERS_MAX) {
-        let name = desired.pod_name(Pool::Voters, ordinal);
+        let name = requested.pod_name(Pool::Voters, ordinal);
         let is_known = members.iter().any(|pod| pod.name_any() == name);
         if !is_known && api.get_opt(&name).await?.is_some_and(lacks_member) {
             names.push(name);
@@ -116,7 +116,7 @@ async fn pods_without_members(
             "pods of StatefulSet {} were created without their members; replace them all at once, since a rollout waits \
              for a quorum: kubectl delete pod -n {} {}",
             set.name_any(),
-            desired.namespace,
+            requested.namespace,
             names.join(" ")
         )
     }))
@@ -125,11 +125,11 @@ async fn pods_without_members(
 /// Returns a warning for each other PodDisruptionBudget of the same pods.
 async fn conflicting_budgets(
     client: &Client,
-    desired: &DesiredState,
+    requested: &RequestedState,
     labels: &BTreeMap<String, String>,
 ) -> Result<Vec<String>, kube::Error> {
-    let budgets = Api::<PodDisruptionBudget>::namespaced(client.clone(), &desired.namespace);
-    let own = render::budget_name(desired);
+    let budgets = Api::<PodDisruptionBudget>::namespaced(client.clone(), &requested.namespace);
+    let own = render::budget_name(requested);
     let is_rival = |budget: &PodDisruptionBudget| {
         let selector = budget.spec.as_ref().and_then(|spec| spec.selector.clone());
         let selector = selector.and_then(|selector| Selector::try_from(selector).ok());

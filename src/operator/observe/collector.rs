@@ -20,7 +20,7 @@ use super::observed_state::StatefulSetSummary;
 use super::{application_issues, if_allowed, ownership, typed};
 use crate::certificates::{CaSecret, Certificates, TlsSecret};
 use crate::crd::{IssuerSpec, IssuerType};
-use crate::desired_state::DesiredState;
+use crate::desired_state::RequestedState;
 use crate::object::{ObjectKey, ObjectKind, Objects};
 use crate::plan::changes::issuer::{self, KeptIssuer, MountedIssuer};
 use crate::render::{self, BACKUP_OF, EXTERNAL, MEMBER};
@@ -33,7 +33,7 @@ const CERT_MANAGER: &str = "cert-manager.io/certificate-name";
 /// The objects with names of the ensemble, divided into managed and foreign ones.
 pub(super) struct ObjectCollector<'a> {
     pub reader: ObjectReader<'a>,
-    pub desired: &'a DesiredState,
+    pub requested: &'a RequestedState,
     /// Behind a lock, since reads run in parallel.
     found: Mutex<(Objects, ForeignOwners)>,
 }
@@ -42,8 +42,8 @@ pub(super) struct ObjectCollector<'a> {
 type ForeignOwners = BTreeMap<ObjectKey, String>;
 
 impl<'a> ObjectCollector<'a> {
-    pub fn new(reader: ObjectReader<'a>, desired: &'a DesiredState) -> ObjectCollector<'a> {
-        ObjectCollector { reader, desired, found: Mutex::default() }
+    pub fn new(reader: ObjectReader<'a>, requested: &'a RequestedState) -> ObjectCollector<'a> {
+        ObjectCollector { reader, requested, found: Mutex::default() }
     }
 
     /// Returns the ensemble's objects and the foreign ones.
@@ -58,7 +58,7 @@ impl<'a> ObjectCollector<'a> {
         name: String,
     ) -> Result<Option<K>, kube::Error> {
         let key = ObjectKey { kind, name };
-        let object = self.reader.get(&self.desired.namespace, &key).await?;
+        let object = self.reader.get(&self.requested.namespace, &key).await?;
         object.and_then(|object| self.classify(key, object)).map(|object| typed(&object)).transpose()
     }
 
@@ -69,23 +69,23 @@ impl<'a> ObjectCollector<'a> {
 
     /// Reads the objects of which only the JSON is needed.
     pub async fn read_supporting_objects(&self) -> Result<(), kube::Error> {
-        let desired = self.desired;
+        let requested = self.requested;
         let mut named = vec![
-            (ObjectKind::ServiceAccount, render::account_name(desired)),
-            (ObjectKind::ConfigMap, render::config_name(desired)),
-            (ObjectKind::ConfigMap, render::discovery_name(desired)),
-            (ObjectKind::Service, render::peers_name(desired)),
-            (ObjectKind::Service, render::client_name(desired)),
-            (ObjectKind::PodDisruptionBudget, render::budget_name(desired)),
-            (ObjectKind::NetworkPolicy, render::budget_name(desired)),
-            (ObjectKind::CronJob, render::backup_name(desired)),
+            (ObjectKind::ServiceAccount, render::account_name(requested)),
+            (ObjectKind::ConfigMap, render::config_name(requested)),
+            (ObjectKind::ConfigMap, render::discovery_name(requested)),
+            (ObjectKind::Service, render::peers_name(requested)),
+            (ObjectKind::Service, render::client_name(requested)),
+            (ObjectKind::PodDisruptionBudget, render::budget_name(requested)),
+            (ObjectKind::NetworkPolicy, render::budget_name(requested)),
+            (ObjectKind::CronJob, render::backup_name(requested)),
         ];
-        if render::needs_users(desired) && desired.spec.auth.credentials_secret.is_none() {
-            named.push((ObjectKind::Secret, render::users_name(desired)));
+        if render::needs_users(requested) && requested.spec.auth.credentials_secret.is_none() {
+            named.push((ObjectKind::Secret, render::users_name(requested)));
         }
 
         let named = named.into_iter().map(|(kind, name)| self.read::<DynamicObject>(kind, name));
-        let services = self.reader.labelled(ObjectKind::Service, &desired.namespace, &desired.name);
+        let services = self.reader.labelled(ObjectKind::Service, &requested.namespace, &requested.name);
         let (_, services) = try_join!(try_join_all(named), services)?;
 
         for service in services {
@@ -100,8 +100,8 @@ impl<'a> ObjectCollector<'a> {
     /// Reads the Secret of the CronJob, and returns its Jobs, oldest first; `None` without a CronJob, or without the right to
     /// list Jobs.
     pub async fn backup_runs(&self) -> Result<Option<Vec<BackupRun>>, kube::Error> {
-        let (reader, namespace, name) = (self.reader, &self.desired.namespace, &self.desired.name);
-        let key = ObjectKey { kind: ObjectKind::CronJob, name: render::backup_name(self.desired) };
+        let (reader, namespace, name) = (self.reader, &self.requested.namespace, &self.requested.name);
+        let key = ObjectKey { kind: ObjectKind::CronJob, name: render::backup_name(self.requested) };
         let Some(schedule) = self.found().0.get(&key).cloned() else { return Ok(None) };
         let (_, jobs, pods) = try_join!(
             self.read::<Secret>(ObjectKind::Secret, key.name),
@@ -125,15 +125,15 @@ impl<'a> ObjectCollector<'a> {
 
     /// Reads the StatefulSet of the application in whose pods the members run, without recording it.
     pub async fn application(&self) -> Result<Option<StatefulSet>, kube::Error> {
-        let Some(name) = self.desired.workload.application() else { return Ok(None) };
+        let Some(name) = self.requested.workload.application() else { return Ok(None) };
         let key = ObjectKey { kind: ObjectKind::StatefulSet, name: name.to_owned() };
-        let set = self.reader.get(&self.desired.namespace, &key).await?;
+        let set = self.reader.get(&self.requested.namespace, &key).await?;
         set.map(|set| typed(&set)).transpose()
     }
 
     /// Summarizes the members in the pods of an application. Their template is in the ConfigMap.
     pub fn members_of(&self, set: &StatefulSet) -> StatefulSetSummary {
-        let config = ObjectKey { kind: ObjectKind::ConfigMap, name: render::config_name(self.desired) };
+        let config = ObjectKey { kind: ObjectKind::ConfigMap, name: render::config_name(self.requested) };
         let template = self.found().0.get(&config).and_then(render::member_template);
         application_issues::stateful_set_summary(set, template)
     }
@@ -144,26 +144,26 @@ impl<'a> ObjectCollector<'a> {
         &self,
         replaced: Option<&String>,
     ) -> Result<(Certificates, Option<KeptIssuer>), kube::Error> {
-        let desired = self.desired;
-        let requested = self.certificates_of(&desired.spec.tls.issuer).await?;
-        let Some(name) = replaced else { return Ok((requested, None)) };
+        let requested = self.requested;
+        let of_spec = self.certificates_of(&requested.spec.tls.issuer).await?;
+        let Some(name) = replaced else { return Ok((of_spec, None)) };
 
         // The user may be editing these Secrets, which no watch reports.
-        for name in [name.clone(), render::tls_secret_name(desired)] {
-            self.reader.forget(&desired.namespace, &ObjectKey { kind: ObjectKind::Secret, name });
+        for name in [name.clone(), render::secret_of(&requested.name, &requested.spec.tls.issuer)] {
+            self.reader.forget(&requested.namespace, &ObjectKey { kind: ObjectKind::Secret, name });
         }
         let mounted = match self.issuer_of(name).await? {
             Some(spec) => Some(MountedIssuer { certificates: self.certificates_of(&spec).await?, spec }),
             None => None,
         };
-        Ok(issuer::select(desired, requested, mounted, Timestamp::now().as_millisecond()))
+        Ok(issuer::select(requested, of_spec, mounted, Timestamp::now().as_millisecond()))
     }
 
     /// Records an object as the ensemble's or as a foreign one. Returns it unless it is foreign.
     fn classify(&self, key: ObjectKey, mut object: DynamicObject) -> Option<DynamicObject> {
-        if let Some(owner) = ownership::foreign_owner(self.desired, &object.metadata) {
+        if let Some(owner) = ownership::foreign_owner(self.requested, &object.metadata) {
             // The ensemble may be waiting for its deletion, which no watch reports.
-            self.reader.forget(&self.desired.namespace, &key);
+            self.reader.forget(&self.requested.namespace, &key);
             self.found().1.insert(key, owner);
             return None;
         }
@@ -181,29 +181,29 @@ impl<'a> ObjectCollector<'a> {
 
     /// Returns the issuer under which members have got this Secret; `None` for cert-manager.
     async fn issuer_of(&self, name: &str) -> Result<Option<IssuerSpec>, kube::Error> {
-        let (desired, own) = (self.desired, IssuerSpec::default());
+        let (requested, own) = (self.requested, IssuerSpec::default());
         let of_user =
             IssuerSpec { kind: Some(IssuerType::Secret), secret_name: Some(name.to_owned()), ..own.clone() };
-        if name != render::secret_of(&desired.name, &own) {
+        if name != render::secret_of(&requested.name, &own) {
             return Ok(Some(of_user));
         }
 
         let key = ObjectKey { kind: ObjectKind::Secret, name: name.to_owned() };
-        Ok(match self.reader.get(&desired.namespace, &key).await? {
+        Ok(match self.reader.get(&requested.namespace, &key).await? {
             Some(secret) if secret.annotations().contains_key(CERT_MANAGER) => None,
-            Some(secret) if ownership::foreign_owner(desired, &secret.metadata).is_some() => Some(of_user),
+            Some(secret) if ownership::foreign_owner(requested, &secret.metadata).is_some() => Some(of_user),
             Some(_) | None => Some(own),
         })
     }
 
     /// Reads the CAs of an issuer, and the members' certificate, whose Secret may be foreign.
     async fn certificates_of(&self, issuer: &IssuerSpec) -> Result<Certificates, kube::Error> {
-        let pair = render::secret_of(&self.desired.name, issuer);
+        let pair = render::secret_of(&self.requested.name, issuer);
         if issuer.kind.is_none_or(|kind| kind == IssuerType::Operator) {
             let (authorities, pair, guests) = try_join!(
-                self.read(ObjectKind::Secret, render::ca_secret_name(self.desired)),
+                self.read(ObjectKind::Secret, render::ca_secret_name(self.requested)),
                 self.read(ObjectKind::Secret, pair),
-                self.read(ObjectKind::Secret, render::guests_name(self.desired)),
+                self.read(ObjectKind::Secret, render::guests_name(self.requested)),
             )?;
             return Ok(Certificates {
                 authorities: SecretContent::read(authorities, CaSecret::parse),
@@ -216,10 +216,10 @@ impl<'a> ObjectCollector<'a> {
             self.read::<DynamicObject>(ObjectKind::Certificate, pair.clone()).await?;
         }
         let key = ObjectKey { kind: ObjectKind::Secret, name: pair };
-        let secret = self.reader.get(&self.desired.namespace, &key).await?;
+        let secret = self.reader.get(&self.requested.namespace, &key).await?;
         if secret.is_none() {
             // No watch reports the Secret when the other issuer creates it, so read it again next time.
-            self.reader.forget(&self.desired.namespace, &key);
+            self.reader.forget(&self.requested.namespace, &key);
         }
         let pair = secret.map(|secret| typed(&secret)).transpose()?;
         Ok(Certificates { pair: SecretContent::read(pair, TlsSecret::parse), ..Certificates::default() })

@@ -11,7 +11,7 @@ use kube::api::{Api, ListParams};
 use tokio::time::timeout;
 
 use crate::crd::{ConditionType, CoordinationEnsemble};
-use crate::desired_state::DesiredState;
+use crate::desired_state::RequestedState;
 use crate::render;
 
 /// Time limit for the list. It is a part of every observation in a rollout, which repairs need, too.
@@ -24,18 +24,18 @@ const LIST_LIMIT: Duration = Duration::from_secs(5);
 pub async fn listed_pods(
     client: &Client,
     resource: &CoordinationEnsemble,
-    desired: &DesiredState,
+    requested: &RequestedState,
 ) -> Option<BTreeSet<String>> {
     let complete =
         resource.status.as_ref().and_then(|status| status.condition(ConditionType::RolloutComplete));
     let is_idle = complete
         .is_none_or(|it| it.status == "True" && it.observed_generation == resource.metadata.generation);
-    if is_idle || desired.workload.application().is_some() {
+    if is_idle || requested.workload.application().is_some() {
         return None;
     }
 
-    let api = Api::<EndpointSlice>::namespaced(client.clone(), &desired.namespace);
-    let service = format!("kubernetes.io/service-name={}", render::client_name(desired));
+    let api = Api::<EndpointSlice>::namespaced(client.clone(), &requested.namespace);
+    let service = format!("kubernetes.io/service-name={}", render::client_name(requested));
     let error = match timeout(LIST_LIMIT, api.list(&ListParams::default().labels(&service))).await {
         Ok(Ok(slices)) if slices.items.is_empty() => return None,
         Ok(Ok(slices)) => {

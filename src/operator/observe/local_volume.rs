@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt as _};
 
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{Pool, RequestedState};
 use crate::observe::observed_state::{NodeReadiness, PodState, PodSummary};
 
 /// The taint by which an administrator declares that a node is shut down.
@@ -45,7 +45,7 @@ pub enum VolumeNodeState {
 /// cannot be read are omitted.
 pub(super) async fn of_stranded_pods(
     client: &Client,
-    desired: &DesiredState,
+    requested: &RequestedState,
     pods: &[PodSummary],
     nodes: &BTreeMap<String, NodeReadiness>,
 ) -> BTreeMap<String, Vec<LocalVolume>> {
@@ -56,8 +56,8 @@ pub(super) async fn of_stranded_pods(
 
     let mut volumes = BTreeMap::new();
     for pod in pods.iter().filter(|pod| pod.pool == Pool::Voters).filter(is_stranded) {
-        let suffix = format!("{}-{}", desired.workload.pvc_base_name, pod.ordinal);
-        match of_member(client, &desired.namespace, &suffix).await {
+        let suffix = format!("{}-{}", requested.workload.pvc_base_name, pod.ordinal);
+        match of_member(client, &requested.namespace, &suffix).await {
             Ok(found) => drop(volumes.insert(pod.name.clone(), found)),
             Err(error) => tracing::debug!(pod = %pod.name, %error, "cannot read the volumes of a pod"),
         }

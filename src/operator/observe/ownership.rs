@@ -9,7 +9,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
-use crate::desired_state::DesiredState;
+use crate::desired_state::RequestedState;
 use crate::render::ENSEMBLE;
 
 /// Kind of the resource in owner references.
@@ -20,24 +20,24 @@ const HELM_RELEASE: &str = "meta.helm.sh/release-name";
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 
 /// Returns the owner of a foreign object as text; `None` if the object belongs to the ensemble.
-pub fn foreign_owner(desired: &DesiredState, meta: &ObjectMeta) -> Option<String> {
+pub fn foreign_owner(requested: &RequestedState, meta: &ObjectMeta) -> Option<String> {
     let owners = meta.owner_references.as_deref().unwrap_or_default();
-    if owners.iter().any(|owner| owner.uid == desired.uid) {
+    if owners.iter().any(|owner| owner.uid == requested.uid) {
         return None;
     }
 
     let controller = owners.iter().find(|owner| owner.controller == Some(true));
-    if controller.is_none() && label(meta, ENSEMBLE) == Some(desired.name.as_str()) {
+    if controller.is_none() && label(meta, ENSEMBLE) == Some(requested.name.as_str()) {
         return None;
     }
 
     // A resource that was deleted and created again has another uid. Objects of the old one must not be adopted, since the
     // garbage collector is about to delete them.
-    let is_former = |owner: &&OwnerReference| owner.kind == RESOURCE && owner.name == desired.name;
+    let is_former = |owner: &&OwnerReference| owner.kind == RESOURCE && owner.name == requested.name;
     if owners.iter().any(|owner| is_former(&owner)) {
         return Some(format!(
             "a deleted {RESOURCE} of the same name, {}; the garbage collector removes the object",
-            desired.name
+            requested.name
         ));
     }
     if let Some(owner) = controller.or(owners.first()) {
@@ -78,8 +78,8 @@ mod tests {
         let spec = serde_yaml::from_str("{}").expect("every field has a default");
         let mut resource = CoordinationEnsemble::new("solr", spec);
         resource.metadata.uid = Some("new".to_owned());
-        let desired = validate(&resource, &defaults).expect("an empty spec is valid");
-        foreign_owner(&desired, &serde_json::from_value(metadata).expect("it is metadata"))
+        let requested = validate(&resource, &defaults).expect("an empty spec is valid");
+        foreign_owner(&requested, &serde_json::from_value(metadata).expect("it is metadata"))
     }
 
     fn owned_by(kind: &str, name: &str, uid: &str) -> Value {

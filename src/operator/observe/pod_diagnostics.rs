@@ -15,7 +15,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::Client;
 use kube::api::{Api, ListParams, LogParams};
 
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{Pool, RequestedState};
 use crate::observe::observed_state::{PodState, PodSummary, StatefulSetSummary};
 
 /// Age at which events are ignored. A StatefulSet retries after at most 1,000 s, so an older error is over.
@@ -32,21 +32,21 @@ const RESTARTS_MIN: u32 = 2;
 /// Adds to the summaries of StatefulSets why they cannot create missing pods, or their PVCs.
 pub async fn attach_refusals(
     client: &Client,
-    desired: &DesiredState,
+    requested: &RequestedState,
     sets: &mut BTreeMap<Pool, StatefulSetSummary>,
     pods: &[PodSummary],
 ) {
     for (pool, set) in sets {
         let is_there = |name: &String| pods.iter().any(|pod| pod.name == *name);
-        let names = (0..set.replicas).map(|ordinal| desired.pod_name(*pool, ordinal));
+        let names = (0..set.replicas).map(|ordinal| requested.pod_name(*pool, ordinal));
         let missing: Vec<String> = names.filter(|name| !is_there(name)).collect();
         if missing.is_empty() {
             continue;
         }
 
         // The StatefulSet controller reports a pod that it cannot create only in an event.
-        let selected = format!("regarding.kind=StatefulSet,regarding.name={}", desired.pool_name(*pool));
-        let api = Api::<Event>::namespaced(client.clone(), &desired.namespace);
+        let selected = format!("regarding.kind=StatefulSet,regarding.name={}", requested.pool_name(*pool));
+        let api = Api::<Event>::namespaced(client.clone(), &requested.namespace);
         let now_ms = Timestamp::now().as_millisecond();
         match api.list(&ListParams::default().fields(&selected)).await {
             Ok(events) => set.refusal = missing.iter().find_map(|pod| refusal(&events.items, pod, now_ms)),
@@ -66,11 +66,11 @@ pub async fn last_warning(client: &Client, namespace: &str, kind: &str, name: &s
 }
 
 /// Adds the last log lines of crash-looping servers to the summaries of their pods.
-pub async fn attach_crash_logs(client: &Client, desired: &DesiredState, pods: &mut [PodSummary]) {
-    let api = Api::<Pod>::namespaced(client.clone(), &desired.namespace);
+pub async fn attach_crash_logs(client: &Client, requested: &RequestedState, pods: &mut [PodSummary]) {
+    let api = Api::<Pod>::namespaced(client.clone(), &requested.namespace);
     for pod in pods.iter_mut().filter(|pod| is_crash_looping(pod)) {
         let params = LogParams {
-            container: Some(desired.workload.container.to_owned()),
+            container: Some(requested.workload.container.to_owned()),
             previous: true,
             tail_lines: Some(LINES_MAX),
             limit_bytes: Some(LOG_BYTES_MAX),

@@ -8,7 +8,7 @@
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{Pool, RequestedState};
 use crate::inject::member;
 use crate::observe::observed_state::{OomKill, PodState, PodSummary};
 use crate::render::{
@@ -30,12 +30,12 @@ const STUCK: &[&str] = &[
 ];
 
 /// Returns the summary of a pod; `None` if the pod does not belong to the ensemble.
-pub fn summary(desired: &DesiredState, pod: &Pod) -> Option<PodSummary> {
+pub fn summary(requested: &RequestedState, pod: &Pod) -> Option<PodSummary> {
     let meta = &pod.metadata;
     let name = meta.name.clone()?;
     let label = meta.labels.as_ref()?.get(POOL)?;
     let pool = Pool::ALL.into_iter().find(|pool| pool.label() == label)?;
-    let set = desired.pool_name(pool);
+    let set = requested.pool_name(pool);
     let ordinal = name.strip_prefix(&set)?.strip_prefix('-')?.parse().ok()?;
 
     let mut controllers =

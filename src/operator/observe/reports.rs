@@ -9,13 +9,13 @@ use super::member_report::MemberReport;
 use super::observed_state::PodSummary;
 use crate::certificates::Certificates;
 use crate::crd::EnsembleStatus;
-use crate::desired_state::DesiredState;
+use crate::desired_state::RequestedState;
 use crate::identity::Identity;
 use crate::secret::SecretContent;
 
 /// Reads the reports of all servers in parallel. Returns the reports, and the errors of unreachable servers, by pod name.
 pub(super) async fn read(
-    desired: &DesiredState,
+    requested: &RequestedState,
     status: &EnsembleStatus,
     pods: &[PodSummary],
     identity: &SecretContent<Identity>,
@@ -30,14 +30,14 @@ pub(super) async fn read(
 
     // The reply with a standby's phase lists all sessions, so it is requested only if a restart may be due.
     let may_restart =
-        status.rollout.updated < status.rollout.total || desired.workload.application().is_some();
+        status.rollout.updated < status.rollout.total || requested.workload.application().is_some();
     let read = async |pod: &PodSummary| {
-        let mut report = admin_client::report(AdminClient::to_pod(desired, pod, "", certificates)?).await?;
+        let mut report = admin_client::report(AdminClient::to_pod(requested, pod, "", certificates)?).await?;
 
         // The token goes only to a pod that knows the ensemble's id.
         let identity = identity.present().filter(|it| report.ensemble_id.as_ref() == Some(&it.ensemble_id));
         if let Some(identity) = identity.filter(|_| report.is_standby && may_restart) {
-            let access = AdminClient::to_pod(desired, pod, &identity.admin_token, certificates)?;
+            let access = AdminClient::to_pod(requested, pod, &identity.admin_token, certificates)?;
             report.standby_phase = admin_client::standby_phase(access).await.ok();
         }
         Ok::<_, admin_client::Error>(report)

@@ -108,8 +108,6 @@ pub struct Progress {
     pub membership_difference: Option<Reason>,
     /// Progress of the rollout.
     pub rollout: RolloutProgress,
-    /// Requested changes of volumes that are not possible; empty if there are none.
-    pub storage: String,
 }
 
 /// Progress of a rollout.

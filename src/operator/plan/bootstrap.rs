@@ -15,7 +15,7 @@ use super::recovery::highest_epoch;
 use super::view::EnsembleView;
 use crate::base::Zxid;
 use crate::crd::{BootstrapSpec, FollowSpec};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::identity::{Bootstrap, Identity, assigned_version};
 use crate::observe::member_report::{MemberReport, StartMode};
 use crate::observe::observed_state::{ObservedState, PodState, PodSummary};
@@ -23,7 +23,7 @@ use crate::render;
 use crate::secret::SecretContent;
 
 /// Returns the desired state with the source of data that is in effect.
-pub(super) fn effective_bootstrap(mut desired: DesiredState, observed: &ObservedState) -> DesiredState {
+pub(super) fn effective_bootstrap(mut desired: EffectiveState, observed: &ObservedState) -> EffectiveState {
     let wanted = desired.spec.bootstrap.clone();
     let set = observed.sets.get(&Pool::Voters);
     let templates: Vec<_> =
@@ -70,7 +70,7 @@ fn guarded(wanted: BootstrapSpec, recorded: &BootstrapSpec) -> BootstrapSpec {
 
 /// Returns the ids of the members' disks if they are all known to be empty, although the ensemble has had data.
 pub fn lost_disks(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     observed: &ObservedState,
     identity: &Identity,
 ) -> Option<Vec<String>> {
@@ -90,7 +90,7 @@ pub fn lost_disks(
 }
 
 /// Returns whether the user has ordered a restore for the present disks. The order is void once they are retired.
-fn is_restore_ordered(desired: &DesiredState, observed: &ObservedState, identity: &Identity) -> bool {
+fn is_restore_ordered(desired: &EffectiveState, observed: &ObservedState, identity: &Identity) -> bool {
     let Some((disk, backup)) = &observed.orders.restore else { return false };
     restores(&desired.spec.bootstrap, backup)
         && !identity.retired.contains(disk)
@@ -104,7 +104,7 @@ fn restores(source: &BootstrapSpec, backup: &str) -> bool {
 /// Returns the identity with which the members restore a backup, under the old id and passwords; `None` unless that is ordered
 /// and prepared.
 pub(super) fn restored(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     observed: &ObservedState,
     identity: &Identity,
 ) -> Option<Identity> {

@@ -16,7 +16,7 @@ use super::view::EnsembleView;
 use super::{bootstrap, empty_start, membership, recovery};
 use crate::base::{EnsembleConfig, Member, MemberRole, ServerId, Zxid};
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType, MemberState};
-use crate::desired_state::{DesiredState, PeerTlsMode, Pool};
+use crate::desired_state::{EffectiveState, PeerTlsMode, Pool};
 use crate::identity::{Bootstrap, Identity, any_disk_of, assigned_version};
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::member_report::{MemberReport, StartMode};
@@ -25,7 +25,7 @@ use crate::render;
 use crate::secret::SecretContent;
 
 /// Returns the current identity: from the Secret, or the one that is about to be written. `None` if the Secret is invalid.
-pub fn current(desired: &DesiredState, observed: &ObservedState) -> Option<Identity> {
+pub fn current(desired: &EffectiveState, observed: &ObservedState) -> Option<Identity> {
     match &observed.identity {
         SecretContent::Missing => {
             Some(rebuilt(desired, observed).unwrap_or_else(|| first(desired, observed)))
@@ -46,7 +46,7 @@ pub fn current(desired: &DesiredState, observed: &ObservedState) -> Option<Ident
 }
 
 /// Creates the identity of a new ensemble.
-fn first(desired: &DesiredState, observed: &ObservedState) -> Identity {
+fn first(desired: &EffectiveState, observed: &ObservedState) -> Identity {
     let mut members = first_members(desired);
     if desired.bootstrap.restore.is_some() {
         members.version = assigned_version(Zxid::new(observed.generated.epoch, 0));
@@ -78,14 +78,14 @@ pub fn is_unknown(observed: &ObservedState) -> bool {
 
 /// Returns the ensemble whose disks were copied, as `shop/main`. `None` if the disks belong to this ensemble, or if the user
 /// has confirmed the copy.
-pub fn original(desired: &DesiredState, observed: &ObservedState) -> Option<String> {
+pub fn original(desired: &EffectiveState, observed: &ObservedState) -> Option<String> {
     let SecretContent::Valid(identity) = &observed.identity else { return None };
     other_ensemble(desired, identity).filter(|other| observed.orders.copy_of.as_ref() != Some(other))
 }
 
 /// Stops the members of a copy, which would join the original ensemble otherwise.
-pub fn stop_copy(desired: &DesiredState, observed: &ObservedState, now_ms: i64) -> Vec<PlanAction> {
-    let stopped = DesiredState { size: 0, voters: 0, observers: 0, ..desired.clone() };
+pub fn stop_copy(desired: &EffectiveState, observed: &ObservedState, now_ms: i64) -> Vec<PlanAction> {
+    let stopped = EffectiveState { size: 0, voters: 0, observers: 0, ..desired.clone() };
     let has_pods = observed.sets.values().any(|set| set.replicas > 0);
     let Some(view) = EnsembleView::new(&stopped, observed, now_ms).filter(|_| has_pods) else {
         return Vec::new();
@@ -96,7 +96,7 @@ pub fn stop_copy(desired: &DesiredState, observed: &ObservedState, now_ms: i64) 
 
 /// Returns the ensemble of a Secret, if it is another one. A stored Secret may not name its ensemble, but the
 /// addresses of their members contain its namespace.
-fn other_ensemble(desired: &DesiredState, identity: &Identity) -> Option<String> {
+fn other_ensemble(desired: &EffectiveState, identity: &Identity) -> Option<String> {
     let namespace = |member: &Member| {
         let (pod, _) = member.addresses.first()?.host.split_once(".svc.")?;
         Some(pod.rsplit_once('.')?.1.to_owned())
@@ -112,12 +112,12 @@ fn other_ensemble(desired: &DesiredState, identity: &Identity) -> Option<String>
     identity.ensemble.clone().or_else(by_address).filter(|ensemble| *ensemble != full_name(desired))
 }
 
-fn full_name(desired: &DesiredState) -> String {
+fn full_name(desired: &EffectiveState) -> String {
     format!("{}/{}", desired.namespace, desired.name)
 }
 
 /// Creates an identity for copied disks, with a new id, new passwords, and the addresses of this ensemble.
-fn separated(desired: &DesiredState, observed: &ObservedState, original: &Identity) -> Identity {
+fn separated(desired: &EffectiveState, observed: &ObservedState, original: &Identity) -> Identity {
     let generated = observed.generated.clone();
     let address = |member: &Member| Some((member.id, desired.member_of(member.id, member.role)?));
     let members = EnsembleConfig {
@@ -197,22 +197,21 @@ fn next(view: &EnsembleView<'_>) -> Identity {
 }
 
 /// Adds the restart that the identity asks for to that of the spec.
-pub fn with_restart(desired: &DesiredState, observed: &ObservedState) -> DesiredState {
-    let mut desired = desired.clone();
+pub(super) fn with_restart(mut desired: EffectiveState, observed: &ObservedState) -> EffectiveState {
     if let SecretContent::Valid(identity) = &observed.identity
         && let Some(rebuilt) = &identity.rebuilt
     {
         let of_spec = desired.spec.rollout.restart_at.as_deref().unwrap_or_default();
-        desired.rollout.restart_at = Some(format!("{of_spec} {rebuilt}").trim().to_owned());
+        desired.restart_at = Some(format!("{of_spec} {rebuilt}").trim().to_owned());
     }
     desired
 }
 
 /// Decides whether the servers refuse growth: as the spec says, or else by the default in the identity.
-pub(super) fn with_growth_refusal(desired: DesiredState, observed: &ObservedState) -> DesiredState {
+pub(super) fn with_growth_refusal(desired: EffectiveState, observed: &ObservedState) -> EffectiveState {
     let by_default = || current(&desired, observed).is_some_and(|identity| identity.refuses_growth);
     let refuses_growth = desired.spec.config.refuse_growth.unwrap_or_else(by_default);
-    DesiredState { refuses_growth, ..desired }
+    EffectiveState { refuses_growth, ..desired }
 }
 
 /// Returns whether the members have ever had a leader, even that of their source.
@@ -249,7 +248,7 @@ pub(super) fn has_led(observed: &ObservedState) -> bool {
 }
 
 /// Rebuilds a lost identity from the members' reports and the status; `None` if neither has an ensemble id.
-fn rebuilt(desired: &DesiredState, observed: &ObservedState) -> Option<Identity> {
+fn rebuilt(desired: &EffectiveState, observed: &ObservedState) -> Option<Identity> {
     let ensemble_id = ensemble_id(observed)?;
     let of_ensemble = |report: &&MemberReport| report.ensemble_id.as_ref() == Some(&ensemble_id);
     let reports: Vec<&MemberReport> = observed.reports.values().filter(of_ensemble).collect();
@@ -316,7 +315,7 @@ fn ensemble_id(observed: &ObservedState) -> Option<String> {
 }
 
 /// Returns the members in the status, for a rebuild without reports; `None` if the status has no voters.
-fn members_of_status(desired: &DesiredState, observed: &ObservedState) -> Option<EnsembleConfig> {
+fn members_of_status(desired: &EffectiveState, observed: &ObservedState) -> Option<EnsembleConfig> {
     let members = observed.status.members.iter().filter(|member| member.state != MemberState::Leaving);
     let members = members.filter_map(|member| {
         let role = if member.voting { MemberRole::Participant } else { MemberRole::Observer };
@@ -328,7 +327,7 @@ fn members_of_status(desired: &DesiredState, observed: &ObservedState) -> Option
 }
 
 /// Returns the first members of a new ensemble, which all vote.
-pub(super) fn first_members(desired: &DesiredState) -> EnsembleConfig {
+pub(super) fn first_members(desired: &EffectiveState) -> EnsembleConfig {
     let voter = |ordinal| desired.member(Pool::Voters, ordinal, MemberRole::Participant);
     let members = (0..desired.voters).map(voter).map(|member| (member.id, member));
     EnsembleConfig { members: members.collect(), ..EnsembleConfig::default() }

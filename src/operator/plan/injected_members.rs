@@ -16,7 +16,7 @@ use super::view::EnsembleView;
 use super::workload_steps::WorkloadSteps;
 use super::{identity, membership, objects, tls};
 use crate::crd::{QuorumHealth, RolloutMode};
-use crate::desired_state::{DesiredState, MEMBERS_MAX, Pool, voters_of};
+use crate::desired_state::{EffectiveState, MEMBERS_MAX, Pool, RequestedState, voters_of};
 use crate::observe::observed_state::ObservedState;
 use crate::render::{self, InjectedTemplates};
 
@@ -27,8 +27,8 @@ const QUORUM_RETURNS_MS: i64 = 300_000;
 pub(super) struct InjectedMembers;
 
 impl WorkloadSteps for InjectedMembers {
-    fn effective_state(&self, desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
-        (settings::effective_settings(effective_state(desired, observed), observed), String::new())
+    fn effective_state(&self, desired: &EffectiveState, observed: &ObservedState) -> EffectiveState {
+        settings::effective_settings(effective_state(desired, observed), observed)
     }
 
     fn new_target(&self, view: &EnsembleView<'_>, _: Pool) -> Target {
@@ -59,7 +59,7 @@ impl WorkloadSteps for InjectedMembers {
         view.ordinals(Pool::Voters).filter(|ordinal| *ordinal >= view.desired.size).collect()
     }
 
-    fn has_service_account(&self, desired: &DesiredState) -> bool {
+    fn has_service_account(&self, desired: &EffectiveState) -> bool {
         desired.spec.backup.is_some()
     }
 
@@ -89,7 +89,7 @@ impl WorkloadSteps for InjectedMembers {
 }
 
 /// Returns the desired state for the current number of application pods.
-pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> DesiredState {
+pub fn effective_state(desired: &EffectiveState, observed: &ObservedState) -> EffectiveState {
     let has_data = observed.identity.present().is_some_and(|it| it.bootstrap.is_none());
     let pods = match observed.sets.get(&Pool::Voters) {
         Some(set) => set.replicas.min(MEMBERS_MAX),
@@ -102,17 +102,17 @@ pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> Desi
     let wanted = u32::try_from(desired.spec.replicas).unwrap_or(0);
     let voters = voters_of(pods.min(wanted), desired.even_replicas);
     let tls = tls::effective_tls(desired, observed, None);
-    DesiredState { size: pods, voters, tls, ..desired.clone() }
+    EffectiveState { size: pods, voters, tls, ..desired.clone() }
 }
 
 /// Returns why the pod with this ordinal must not be replaced now; `None` if it may be.
 pub fn replace_blocker(
-    desired: &DesiredState,
+    requested: &RequestedState,
     observed: &ObservedState,
     ordinal: u32,
     now_ms: i64,
 ) -> Option<String> {
-    let desired = effective_state(desired, observed);
+    let desired = effective_state(&EffectiveState::unadapted(requested), observed);
     let view = EnsembleView::new(&desired, observed, now_ms)?;
     let id = desired.id(Pool::Voters, ordinal);
 

@@ -14,13 +14,13 @@ use super::action::PlanAction;
 use super::view::{EnsembleView, template_hash};
 use super::volumes;
 use crate::crd::VolumeType;
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::object::ManagedObject;
 use crate::observe::observed_state::{ObservedState, PodSummary, PvcUsage, StatefulSetSummary};
 use crate::render;
 
 /// Returns why members with data cannot get a log volume; `None` if they can, or have one, or need none.
-pub fn log_volume_blocker(desired: &DesiredState, observed: &ObservedState) -> Option<String> {
+pub fn log_volume_blocker(desired: &EffectiveState, observed: &ObservedState) -> Option<String> {
     let log = desired.data_log.as_ref().filter(|log| log.kind == VolumeType::Persistent)?;
     if has_begun(observed) {
         return None;
@@ -33,11 +33,11 @@ pub fn log_volume_blocker(desired: &DesiredState, observed: &ObservedState) -> O
 }
 
 /// Removes the log volume from the desired state until every member has the rest of the spec.
-pub fn defer_log_volume(desired: DesiredState, observed: &ObservedState) -> DesiredState {
+pub fn defer_log_volume(desired: EffectiveState, observed: &ObservedState) -> EffectiveState {
     let Some(set) = observed.sets.get(&Pool::Voters) else { return desired };
     let is_new = desired.data_log.as_ref().is_some_and(|log| log.kind == VolumeType::Persistent)
         && !has_begun(observed);
-    let without = DesiredState { data_log: None, ..desired.clone() };
+    let without = EffectiveState { data_log: None, ..desired.clone() };
     if is_new && !volumes::is_unbound(observed) && !is_settled(&without, observed, set) {
         without
     } else {
@@ -51,7 +51,7 @@ fn has_begun(observed: &ObservedState) -> bool {
 }
 
 /// Returns whether all pods of the voters' pool have the target template, apart from the log volume.
-fn is_settled(desired: &DesiredState, observed: &ObservedState, set: &StatefulSetSummary) -> bool {
+fn is_settled(desired: &EffectiveState, observed: &ObservedState, set: &StatefulSetSummary) -> bool {
     let Some(stable) = &set.stable else { return false };
     let hash = template_hash(stable);
     let is_asked = hash == template_hash(&render::template(desired, Pool::Voters))

@@ -54,7 +54,7 @@ pub use view::{EnsembleView, PoolTemplates, annotation};
 
 use std::time::Duration;
 
-use super::desired_state::{DesiredState, Pool};
+use super::desired_state::{EffectiveState, Pool, RequestedState};
 use crate::observe::observed_state::{ObservedState, PlanState};
 use changes::{domain, follow_ups, inherited, issuer, settings};
 use restarts::{balance, listing, stranded, version};
@@ -65,24 +65,31 @@ const REQUEUE_ACTIVE: Duration = Duration::from_secs(1);
 /// Requeue interval of a settled ensemble, whose reports are still checked.
 const REQUEUE_IDLE: Duration = Duration::from_secs(10);
 
-/// Returns the desired state for the existing volumes and certificates, and the storage requests that cannot be met.
-pub fn effective_state(desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
-    let inherited = inherited::fields(desired, observed);
-    let desired = DesiredState { inherited, ..identity::with_restart(desired, observed) };
-    let desired = bootstrap::effective_bootstrap(desired, observed);
-    let desired = issuer::effective_issuer(domain::effective_domain(desired, observed), observed);
-    let desired = follow_ups::with_ip_family_policy(desired, observed);
-    let desired = &identity::with_growth_refusal(version::effective_version(desired, observed), observed);
-    workload_steps::of(desired).effective_state(desired, observed)
+/// Returns the part of a request that the existing pods, volumes and certificates allow.
+pub fn effective_state(requested: &RequestedState, observed: &ObservedState) -> EffectiveState {
+    let mut desired = EffectiveState::unadapted(requested);
+    desired.inherited = inherited::fields(&desired, observed);
+
+    let steps = [
+        identity::with_restart,
+        bootstrap::effective_bootstrap,
+        domain::effective_domain,
+        issuer::effective_issuer,
+        follow_ups::with_ip_family_policy,
+        version::effective_version,
+        identity::with_growth_refusal,
+    ];
+    let desired = steps.into_iter().fold(desired, |desired, step| step(desired, observed));
+    workload_steps::of(&desired).effective_state(&desired, observed)
 }
 
 /// Returns whether the operator only renews the certificates of an ensemble, which is too new or too old for it.
-pub fn is_frozen(desired: &DesiredState, observed: &ObservedState) -> bool {
+pub fn is_frozen(desired: &EffectiveState, observed: &ObservedState) -> bool {
     unknown_features::blocker(desired, observed).is_some() || floor::blocker(desired, observed).is_some()
 }
 
 /// Returns the pool and ordinal of each pod that these actions restart.
-fn restarted_pods(desired: &DesiredState, actions: &[PlanAction]) -> Vec<(Pool, u32)> {
+fn restarted_pods(desired: &EffectiveState, actions: &[PlanAction]) -> Vec<(Pool, u32)> {
     let server = |action: &PlanAction| match action {
         PlanAction::RestartPod { server, .. } => Some(*server),
         _ => None,
@@ -90,7 +97,7 @@ fn restarted_pods(desired: &DesiredState, actions: &[PlanAction]) -> Vec<(Pool, 
     actions.iter().filter_map(server).filter_map(|server| desired.locate(server)).collect()
 }
 
-/// Plans the next actions. `desired` and `storage` come from [`effective_state`].
+/// Plans the next actions.
 ///
 /// The order of this function is the operator's safety argument:
 ///
@@ -101,12 +108,12 @@ fn restarted_pods(desired: &DesiredState, actions: &[PlanAction]) -> Vec<(Pool, 
 ///    safe: first the objects that pods mount, then the StatefulSets that create pods, and only then the disruptions.
 ///    If the API server rejects a write, `rests_on` names the later actions that must be skipped.
 /// 4. Clients are balanced only when nothing else is left to do.
-pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now_ms: i64) -> Plan {
+pub fn plan(desired: &EffectiveState, observed: &ObservedState, now_ms: i64) -> Plan {
     // An idle plan closes the restart gate: a restart must be safe without interruption, and an idle plan checks nothing.
     let idle = Plan {
         actions: Vec::new(),
         requeue_after: REQUEUE_IDLE,
-        progress: Progress { storage: storage.to_owned(), ..Progress::default() },
+        progress: Progress::default(),
         memory: PlanState { gate: None, ..observed.memory.clone() },
     };
 
@@ -197,7 +204,6 @@ pub fn plan(desired: &DesiredState, storage: &str, observed: &ObservedState, now
             scale_blocker: membership.scale_blocker,
             membership_difference: membership.difference,
             rollout: rollout.progress,
-            storage: storage.to_owned(),
         },
         memory: PlanState { gate: rollout.gate, shed_ms, ..with_waits(&view) },
     }

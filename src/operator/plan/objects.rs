@@ -22,7 +22,7 @@ use super::view::{EnsembleView, PoolTemplates};
 use super::{log_volume, volume_expansion, volume_migration, volumes};
 use crate::base::{EnsembleConfig, MemberRole};
 use crate::crd::{IssuerType, Retention};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::object::{CustomMetadata, ManagedObject, ObjectKey, ObjectKind, has_instance};
 use crate::observe::observed_state::{ObservedState, PvcPhase, PvcSummary, PvcUsage};
 use crate::render;
@@ -55,9 +55,15 @@ pub fn supporting_objects(view: &EnsembleView<'_>) -> Vec<PlanAction> {
 /// Corrects the metadata of Secrets whose content stays, for example after a restore from a backup or a change of the retention.
 /// All other objects are compared with their desired state, which includes the owner.
 fn secret_metadata(view: &EnsembleView<'_>) -> Vec<PlanAction> {
-    let names = [render::ca_secret_name, render::tls_secret_name, render::guests_name, render::users_name];
-    let keys = names.map(|name| ObjectKey { kind: ObjectKind::Secret, name: name(view.desired) });
-    let changed = keys.iter().filter_map(|key| render::adopt(view.desired, view.observed.objects.get(key)?));
+    let desired = view.desired;
+    let names = [
+        render::ca_secret_name(desired),
+        render::tls_secret_name(desired),
+        render::guests_name(desired),
+        render::users_name(desired),
+    ];
+    let keys = names.map(|name| ObjectKey { kind: ObjectKind::Secret, name });
+    let changed = keys.iter().filter_map(|key| render::adopt(desired, view.observed.objects.get(key)?));
     changed.map(|secret| PlanAction::Apply(Box::new(secret))).collect()
 }
 
@@ -143,7 +149,7 @@ fn config_map(view: &EnsembleView<'_>) -> ManagedObject {
 }
 
 /// Returns the settings files in the existing ConfigMap, by name.
-pub fn settings_files(desired: &DesiredState, observed: &ObservedState) -> BTreeMap<String, String> {
+pub fn settings_files(desired: &EffectiveState, observed: &ObservedState) -> BTreeMap<String, String> {
     let key = ObjectKey { kind: ObjectKind::ConfigMap, name: render::config_name(desired) };
     let files = observed.objects.get(&key).and_then(|object| object.get("data"));
     files.and_then(|files| serde_json::from_value(files.clone()).ok()).unwrap_or_default()
@@ -223,9 +229,8 @@ fn write_stateful_set(
     let key = ObjectKey { kind: ObjectKind::StatefulSet, name: view.desired.pool_name(pool) };
     let existing = view.observed.objects.get(&key);
     let pvc_template = existing.and_then(|set| set.pointer("/spec/volumeClaimTemplates/0"));
-    let outdated = pvc_template
-        .map(CustomMetadata::recorded_in)
-        .filter(|old| *old != CustomMetadata::for_pvcs(&view.desired.spec));
+    let outdated =
+        pvc_template.map(CustomMetadata::recorded_in).filter(|old| *old != view.desired.pvc_metadata);
 
     let mut desired = Cow::Borrowed(view.desired);
     if let Some(old) = outdated {
@@ -237,8 +242,7 @@ fn write_stateful_set(
             let object = render::stateful_set(view.desired, pool, inputs);
             return volumes::recreate_set(view, object, "for the labels and annotations of new PVCs");
         }
-        let storage = &mut desired.to_mut().spec.storage;
-        (storage.labels, storage.annotations) = (old.labels, old.annotations);
+        desired.to_mut().pvc_metadata = old;
     }
 
     let template = inputs.template;
@@ -285,7 +289,7 @@ fn claim_action(view: &EnsembleView<'_>, claim: &PvcSummary) -> Option<PlanActio
         && existing.is_none_or(|existing| {
             has_desired_owner(view, existing)
                 && !has_instance(existing)
-                && CustomMetadata::for_pvcs(&view.desired.spec).is_met_by(existing)
+                && view.desired.pvc_metadata.is_met_by(existing)
         });
     (!is_met)
         .then(|| PlanAction::Apply(Box::new(render::claim(view.desired, &claim.name, attachment, &size))))
@@ -311,12 +315,12 @@ pub fn delete_claim(claim: &PvcSummary, reason: Reason) -> PlanAction {
 }
 
 /// Returns whether a foreign object has the name of one that the pods need.
-pub fn has_name_conflict(desired: &DesiredState, observed: &ObservedState) -> bool {
+pub fn has_name_conflict(desired: &EffectiveState, observed: &ObservedState) -> bool {
     needed_objects(desired).any(|key| observed.foreign.contains_key(&key))
 }
 
 /// Returns the keys of the objects that the pods need.
-fn needed_objects(desired: &DesiredState) -> impl Iterator<Item = ObjectKey> {
+fn needed_objects(desired: &EffectiveState) -> impl Iterator<Item = ObjectKey> {
     let certificates = [render::ca_secret_name(desired), render::tls_secret_name(desired)];
     let is_own = desired.tls.is_some() && render::issuer(desired) == IssuerType::Operator;
     let certificates =
@@ -334,7 +338,7 @@ fn needed_objects(desired: &DesiredState) -> impl Iterator<Item = ObjectKey> {
 
 /// Returns whether an action depends on an earlier one of the same plan that the API server has rejected. Changes of pods and
 /// members depend on the objects that pods need; the restart of a pod with a new volume depends on the deletion of its old PVC.
-pub fn rests_on(desired: &DesiredState, action: &PlanAction, refused: &PlanAction) -> bool {
+pub fn rests_on(desired: &EffectiveState, action: &PlanAction, refused: &PlanAction) -> bool {
     // The name of a PVC ends with that of its pod.
     if let PlanAction::Delete { object, .. } = refused {
         return matches!(action, PlanAction::RestartPod { pod, .. } if object.name.ends_with(&format!("-{pod}")));

@@ -11,7 +11,7 @@ use super::target::Target;
 use super::view::EnsembleView;
 use super::workload_steps::WorkloadSteps;
 use super::{log_volume, tls, volumes};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::observe::observed_state::ObservedState;
 use crate::render::InjectedTemplates;
 
@@ -19,13 +19,13 @@ use crate::render::InjectedTemplates;
 pub(super) struct OwnPods;
 
 impl WorkloadSteps for OwnPods {
-    fn effective_state(&self, desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
+    fn effective_state(&self, desired: &EffectiveState, observed: &ObservedState) -> EffectiveState {
         // Volumes and certificates limit the spec in turn. The log volume comes last: it waits until the members run the
         // template that all the other steps produce.
-        let (desired, storage) = volumes::effective_volumes(desired, observed);
+        let desired = volumes::effective_volumes(desired, observed);
         let tls = tls::effective_tls(&desired, observed, observed.sets.get(&Pool::Voters));
-        let desired = settings::effective_settings(DesiredState { tls, ..desired }, observed);
-        (log_volume::defer_log_volume(desired, observed), storage)
+        let desired = settings::effective_settings(EffectiveState { tls, ..desired }, observed);
+        log_volume::defer_log_volume(desired, observed)
     }
 
     fn new_target(&self, view: &EnsembleView<'_>, pool: Pool) -> Target {
@@ -49,7 +49,7 @@ impl WorkloadSteps for OwnPods {
         (membership::in_configuration(view, Pool::Voters)..existing).collect()
     }
 
-    fn has_service_account(&self, _: &DesiredState) -> bool {
+    fn has_service_account(&self, _: &EffectiveState) -> bool {
         true
     }
 

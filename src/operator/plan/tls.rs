@@ -18,7 +18,7 @@ use super::view::EnsembleView;
 use crate::api::report::PortCertificate;
 use crate::certificates::{CaCertificate, CertificateStep, TlsSecret};
 use crate::crd::{ClientTls, IssuerType, QuorumTls};
-use crate::desired_state::{DesiredState, PeerTlsMode, TlsModes};
+use crate::desired_state::{EffectiveState, PeerTlsMode, TlsModes};
 use crate::identity::Identity;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::member_report::MemberReport;
@@ -33,7 +33,7 @@ const GUESTS_NAMED_MAX: usize = 10;
 
 /// Returns TLS as the spec sets it, with the defaults of this ensemble and the client ports that are needed on the way there;
 /// `None` if no port needs a certificate.
-pub(super) fn desired_tls(desired: &DesiredState, observed: &ObservedState) -> Option<TlsModes> {
+pub(super) fn desired_tls(desired: &EffectiveState, observed: &ObservedState) -> Option<TlsModes> {
     let identity = identity::current(desired, observed);
     let is_on = is_on_by_default(identity.as_ref());
     let members = peer_mode(desired, identity.as_ref());
@@ -53,7 +53,7 @@ fn is_on_by_default(identity: Option<&Identity>) -> bool {
     identity.is_some_and(|identity| identity.has_tls)
 }
 
-fn peer_mode(desired: &DesiredState, identity: Option<&Identity>) -> PeerTlsMode {
+fn peer_mode(desired: &EffectiveState, identity: Option<&Identity>) -> PeerTlsMode {
     let by_default = is_on_by_default(identity);
     let is_required = desired.spec.tls.quorum.map_or(by_default, |quorum| quorum == QuorumTls::Required);
     if is_required { PeerTlsMode::Required } else { PeerTlsMode::Disabled }
@@ -75,7 +75,7 @@ fn existing_pods(set: Option<&StatefulSetSummary>, observed: &ObservedState) -> 
 /// Returns TLS of the next pod template; `None` without certificates. `set` is the voters' StatefulSet, if the operator
 /// manages it.
 pub fn effective_tls(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     observed: &ObservedState,
     set: Option<&StatefulSetSummary>,
 ) -> Option<TlsModes> {
@@ -179,7 +179,7 @@ pub fn decide(view: &EnsembleView<'_>) -> Option<PlanAction> {
     match render::issuer(view.desired) {
         IssuerType::Secret => None,
         IssuerType::CertManager => {
-            let issuer = view.desired.spec.tls.issuer.cert_manager.as_ref()?;
+            let issuer = view.desired.issuer.cert_manager.as_ref()?;
             apply_if_changed(view, render::certificate(view.desired, view.observed, issuer))
         }
         IssuerType::Operator => {

@@ -12,7 +12,7 @@ use serde::Deserialize as _;
 use super::action::PlanAction;
 use super::tls;
 use super::view::EnsembleView;
-use crate::desired_state::DesiredState;
+use crate::desired_state::EffectiveState;
 use crate::identity::Identity;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::observed_state::ObservedState;
@@ -22,7 +22,7 @@ use crate::render;
 pub const IGNORE_UNKNOWN: &str = "quorate.dev/ignore-unknown";
 
 /// Returns the cause and the remedies if unknown features forbid changes; `None` if none does.
-pub fn blocker(desired: &DesiredState, observed: &ObservedState) -> Option<String> {
+pub fn blocker(desired: &EffectiveState, observed: &ObservedState) -> Option<String> {
     let mut unknown = Vec::from_iter(desired.spec.unknown_fields.iter().cloned());
     unknown.extend(unknown_defaults(desired, observed).into_iter().flatten());
 
@@ -54,7 +54,7 @@ pub(super) fn renew_certificates(view: &EnsembleView<'_>) -> Option<PlanAction> 
 
 /// Returns the unknown features that are in use without a field in the spec. The operator that creates an ensemble records
 /// its defaults in the identity Secret, as "on by default" or "off by default".
-fn unknown_defaults(desired: &DesiredState, observed: &ObservedState) -> Option<Vec<String>> {
+fn unknown_defaults(desired: &EffectiveState, observed: &ObservedState) -> Option<Vec<String>> {
     let key = ObjectKey { kind: ObjectKind::Secret, name: render::identity_name(desired) };
     let mut data = Secret::deserialize(observed.objects.get(&key)?).ok()?.data?;
     let known = Identity::parse(&data).ok()?.to_data();

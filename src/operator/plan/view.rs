@@ -16,7 +16,7 @@ use super::target::{self, HoldReason, Target};
 use super::tests::template_cache::template as render_template;
 use super::workload_steps::{self, WorkloadSteps};
 use crate::base::{EnsembleConfig, Millis, ServerId};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::identity::Identity;
 use crate::observe::member_report::{DiskState, MemberReport, Role};
 use crate::observe::observed_state::{ObservedState, PodState, PodSummary};
@@ -27,7 +27,7 @@ use crate::render::{self, TEMPLATE_HASH};
 /// The observed state with everything that decisions have in common.
 pub struct EnsembleView<'a> {
     /// Desired state, adapted to the existing volumes and certificates.
-    pub desired: &'a DesiredState,
+    pub desired: &'a EffectiveState,
     pub observed: &'a ObservedState,
     /// Current time, in milliseconds since 1970.
     pub now_ms: i64,
@@ -77,7 +77,7 @@ impl PoolTemplates {
 impl<'a> EnsembleView<'a> {
     /// Derives the view; `None` if the Secret with the identity is invalid.
     pub fn new(
-        desired: &'a DesiredState,
+        desired: &'a EffectiveState,
         observed: &'a ObservedState,
         now_ms: i64,
     ) -> Option<EnsembleView<'a>> {
@@ -222,7 +222,7 @@ impl<'a> EnsembleView<'a> {
 
 /// Returns the reports by server id, without those of other ensembles and of servers with the wrong id.
 fn valid_reports<'a>(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     observed: &'a ObservedState,
     ensemble_id: &str,
 ) -> BTreeMap<ServerId, &'a MemberReport> {
@@ -255,7 +255,7 @@ pub(super) fn split_brain(reports: &BTreeMap<ServerId, &MemberReport>) -> Option
     })
 }
 
-fn templates(desired: &DesiredState, observed: &ObservedState, pool: Pool) -> PoolTemplates {
+fn templates(desired: &EffectiveState, observed: &ObservedState, pool: Pool) -> PoolTemplates {
     let set = observed.sets.get(&pool);
     let stable = set.and_then(|set| set.stable.clone());
 
@@ -270,7 +270,7 @@ fn templates(desired: &DesiredState, observed: &ObservedState, pool: Pool) -> Po
     let stable = stable.unwrap_or_else(|| wanted.clone());
 
     let gets_log = render::has_log_claim(&wanted) && !render::has_log_claim(&stable);
-    let without_log = || render::template(&DesiredState { data_log: None, ..desired.clone() }, pool);
+    let without_log = || render::template(&EffectiveState { data_log: None, ..desired.clone() }, pool);
 
     // A LimitRange may be newer than the stable template, and must not keep its pods from returning.
     let fit = |template| observed.default_limits.fit(template, &desired.spec);

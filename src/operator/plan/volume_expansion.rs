@@ -7,7 +7,7 @@
 
 use super::view::EnsembleView;
 use crate::crd::VolumeSpec;
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::observe::observed_state::{ObservedState, PvcPhase, PvcSummary, PvcUsage};
 use crate::quantity;
 
@@ -89,7 +89,7 @@ pub fn is_unexpandable(observed: &ObservedState, volume: &str) -> bool {
 }
 
 /// Returns the volumes that are being expanded; empty if there are none.
-pub fn progress(desired: &DesiredState, observed: &ObservedState) -> String {
+pub fn progress(desired: &EffectiveState, observed: &ObservedState) -> String {
     let volumes = ["data", "datalog"].into_iter().filter_map(|volume| {
         let size = &desired.requested_volume(volume)?.size;
         let is_done = is_expanded(observed, volume, size) || is_unexpandable(observed, volume);
@@ -99,7 +99,7 @@ pub fn progress(desired: &DesiredState, observed: &ObservedState) -> String {
 }
 
 /// Returns the driver's error for a PVC that cannot be expanded to the size in the spec.
-pub fn error(desired: &DesiredState, observed: &ObservedState) -> Option<String> {
+pub fn error(desired: &EffectiveState, observed: &ObservedState) -> Option<String> {
     let is_short = |claim: &PvcSummary| {
         desired.requested_volume(claim.volume()).is_some_and(|volume| !has(claim, &volume.size))
     };

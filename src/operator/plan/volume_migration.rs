@@ -14,14 +14,14 @@ use super::objects;
 use super::restarts::disruption;
 use super::view::EnsembleView;
 use crate::base::ServerId;
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::observe::observed_state::{
     ObservedState, PodState, PvcPhase, PvcSummary, PvcUsage, StatefulSetSummary,
 };
 
 /// Returns why volumes cannot be migrated to the class in the spec; `None` if they can.
 pub fn migration_blocker(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     observed: &ObservedState,
     volume: &str,
     class: Option<&str>,

@@ -12,19 +12,19 @@ use super::action::{PlanAction, Reason};
 use super::view::EnsembleView;
 use super::{log_volume, objects, volume_expansion, volume_migration};
 use crate::crd::VolumeType;
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::object::{ManagedObject, ObjectKey, ObjectKind};
 use crate::observe::observed_state::{ObservedState, PvcPhase};
 use crate::quantity;
 use crate::render::{self, StatefulSetParams};
 
-/// Returns the desired state for the existing volumes, and the requests that cannot be met; empty if there are none.
-pub fn effective_volumes(desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String) {
+/// Returns the desired state for the existing volumes, with the requests that cannot be met.
+pub fn effective_volumes(desired: &EffectiveState, observed: &ObservedState) -> EffectiveState {
     let (given, mut desired) = (desired, desired.clone());
     let mut problems = Vec::new();
     // Until a volume is bound there is no data to keep, and the spec applies as it is.
     let Some(set) = observed.sets.get(&Pool::Voters).filter(|_| !is_unbound(observed)) else {
-        return (desired, String::new());
+        return desired;
     };
 
     if let Some(problem) = log_volume::log_volume_blocker(&desired, observed) {
@@ -54,7 +54,7 @@ pub fn effective_volumes(desired: &DesiredState, observed: &ObservedState) -> (D
         volume.storage_class_name.clone_from(class);
     }
 
-    (desired, problems.join("; "))
+    EffectiveState { storage_problem: problems.join("; "), ..desired }
 }
 
 /// Deletes what prevents a StatefulSet with the volumes in the spec: first the old StatefulSet, then its PVCs.

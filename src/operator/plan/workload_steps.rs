@@ -9,16 +9,15 @@ use super::own_pods::OwnPods;
 use super::restarts::rollout::RolloutPlan;
 use super::target::Target;
 use super::view::EnsembleView;
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::observe::observed_state::ObservedState;
 use crate::render::InjectedTemplates;
 use crate::workload::WorkloadMode;
 
 /// The steps of one [`WorkloadMode`]. No method has a default, so that a new step must be decided for both modes.
 pub(super) trait WorkloadSteps: Sync {
-    /// Adapts the desired state to the existing pods, volumes and certificates. Also returns the storage requests that cannot
-    /// be met.
-    fn effective_state(&self, desired: &DesiredState, observed: &ObservedState) -> (DesiredState, String);
+    /// Adapts the desired state to the existing pods, volumes and certificates.
+    fn effective_state(&self, desired: &EffectiveState, observed: &ObservedState) -> EffectiveState;
 
     /// Returns the state of a target template that differs from the stable one, and whose memory limit fits.
     fn new_target(&self, view: &EnsembleView<'_>, pool: Pool) -> Target;
@@ -33,7 +32,7 @@ pub(super) trait WorkloadSteps: Sync {
     fn leaving_ordinals(&self, view: &EnsembleView<'_>) -> Vec<u32>;
 
     /// Returns whether any pod runs under the ensemble's ServiceAccount.
-    fn has_service_account(&self, desired: &DesiredState) -> bool;
+    fn has_service_account(&self, desired: &EffectiveState) -> bool;
 
     /// Returns the templates that the ConfigMap holds for the webhook.
     fn webhook_templates<'a>(&self, view: &'a EnsembleView<'_>) -> Option<InjectedTemplates<'a>>;
@@ -46,7 +45,7 @@ pub(super) trait WorkloadSteps: Sync {
 }
 
 /// Returns the steps for an ensemble.
-pub(super) fn of(desired: &DesiredState) -> &'static dyn WorkloadSteps {
+pub(super) fn of(desired: &EffectiveState) -> &'static dyn WorkloadSteps {
     match desired.workload.mode {
         WorkloadMode::Own => &OwnPods,
         WorkloadMode::Injected => &InjectedMembers,

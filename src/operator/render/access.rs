@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::backup::BACKUP_OF;
 use super::names;
 use crate::crd::{Retention, UnhealthyPodEvictionPolicy};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::identity::Identity;
 use crate::inject::INJECT;
 use crate::object::{CustomMetadata, ManagedObject, ObjectKind, has_instance};
@@ -23,7 +23,7 @@ use crate::observe::observed_state::PvcUsage;
 use crate::secret;
 
 /// Builds the ServiceAccount of the pods.
-pub fn service_account(desired: &DesiredState) -> ManagedObject {
+pub fn service_account(desired: &EffectiveState) -> ManagedObject {
     let account = json!({
         "metadata": names::owned(desired, names::account_name(desired)),
         "automountServiceAccountToken": false,
@@ -32,7 +32,7 @@ pub fn service_account(desired: &DesiredState) -> ManagedObject {
 }
 
 /// Builds the identity Secret. `version` is the `resourceVersion` that it replaces; `None` for a new one.
-pub fn identity(desired: &DesiredState, identity: &Identity, version: Option<String>) -> ManagedObject {
+pub fn identity(desired: &EffectiveState, identity: &Identity, version: Option<String>) -> ManagedObject {
     let mut metadata = names::secret(desired, names::identity_name(desired));
     let pinned = serde_json::to_string(&desired.pinned).expect("versions serialize to JSON");
     metadata["annotations"][names::PINNED] = json!(pinned);
@@ -42,7 +42,7 @@ pub fn identity(desired: &DesiredState, identity: &Identity, version: Option<Str
 }
 
 /// Builds the Secret with the SASL users: one user for applications.
-pub fn users(desired: &DesiredState, password: &str) -> ManagedObject {
+pub fn users(desired: &EffectiveState, password: &str) -> ManagedObject {
     let secret = json!({
         "metadata": names::secret(desired, names::users_name(desired)),
         "type": "Opaque",
@@ -52,7 +52,7 @@ pub fn users(desired: &DesiredState, password: &str) -> ManagedObject {
 }
 
 /// Gives an existing Secret its owner, labels and annotations, and keeps its content. Returns `None` if it has them.
-pub fn adopt(desired: &DesiredState, existing: &Value) -> Option<ManagedObject> {
+pub fn adopt(desired: &EffectiveState, existing: &Value) -> Option<ManagedObject> {
     let old = &existing["metadata"];
     let mut metadata = names::secret(desired, old["name"].as_str().unwrap_or_default().to_owned());
     metadata["resourceVersion"] = old["resourceVersion"].clone();
@@ -67,7 +67,7 @@ pub fn adopt(desired: &DesiredState, existing: &Value) -> Option<ManagedObject> 
 }
 
 /// Builds the NetworkPolicy: members accept each other, sidecars with a copy, the operator, backups, and the peers in the spec.
-pub fn network_policy(desired: &DesiredState) -> ManagedObject {
+pub fn network_policy(desired: &EffectiveState) -> ManagedObject {
     let (ports, wanted) = (&desired.spec.network.ports, &desired.spec.network.policy);
     let clients = [ports.client, ports.secure_client];
     let members = json!({"matchLabels": {names::ENSEMBLE: desired.name}});
@@ -105,7 +105,7 @@ fn ingress<T: PartialEq + Serialize>(ports: &[i32], from: &Vec<T>) -> Value {
 
 /// Builds the PodDisruptionBudget of the voters.
 pub fn budget(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     unhealthy: UnhealthyPodEvictionPolicy,
     max_unavailable: u32,
 ) -> ManagedObject {
@@ -125,7 +125,7 @@ pub fn budget(
 ///
 /// The owner is the ensemble, not the StatefulSet: the StatefulSet controller updates owners only for existing pods, but the
 /// retention may change while the ensemble is hibernated or has fewer members.
-pub fn claim(desired: &DesiredState, claim: &str, attachment: PvcUsage, size: &str) -> ManagedObject {
+pub fn claim(desired: &EffectiveState, claim: &str, attachment: PvcUsage, size: &str) -> ManagedObject {
     let labels = match attachment {
         PvcUsage::Detached => json!({names::DETACHED: "true", names::ENSEMBLE: desired.name}),
         PvcUsage::InUse => json!({}),
@@ -138,7 +138,7 @@ pub fn claim(desired: &DesiredState, claim: &str, attachment: PvcUsage, size: &s
         "ownerReferences": is_owned.then(|| [names::owner(desired)]),
     });
     let claim = json!({
-        "metadata": CustomMetadata::for_pvcs(&desired.spec).add_to(metadata),
+        "metadata": desired.pvc_metadata.add_to(metadata),
         "spec": (!size.is_empty()).then(|| json!({"resources": {"requests": {"storage": size}}})),
     });
     ManagedObject::new::<PersistentVolumeClaim>(ObjectKind::PersistentVolumeClaim, claim)

@@ -17,7 +17,7 @@ use super::names::{ENSEMBLE, POOL, TEMPLATE_HASH};
 use super::store::secret_volume;
 use super::{ServerImage, names, pod, store};
 use crate::crd::{BackupSpec, MemberPodSpec};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::identity::Identity;
 use crate::inject::{INJECT, INJECT_TENANT};
 use crate::object::{self, ManagedObject, ObjectKind, typed};
@@ -40,7 +40,7 @@ pub const VOLUME_PATH: &str = "/backup";
 
 /// Builds the CronJob, which is suspended while the ensemble is hibernated.
 pub fn backup_schedule(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     backup: &BackupSpec,
     template: &PodTemplateSpec,
 ) -> ManagedObject {
@@ -82,7 +82,7 @@ pub fn backup_job(schedule: &ManagedObject, uid: &str, due_ms: i64) -> ManagedOb
 }
 
 /// Builds the Secret with the credential. It belongs to the CronJob with this uid, and is deleted with it.
-pub fn backup_secret(desired: &DesiredState, identity: &Identity, job: &str) -> ManagedObject {
+pub fn backup_secret(desired: &EffectiveState, identity: &Identity, job: &str) -> ManagedObject {
     let name = names::backup_name(desired);
     let mut metadata = names::secret(desired, name.clone());
     metadata["ownerReferences"] =
@@ -96,7 +96,7 @@ pub fn backup_secret(desired: &DesiredState, identity: &Identity, job: &str) -> 
 
 /// Builds the pod template of the Jobs. `members` is the stable template of the voters.
 pub fn backup_template(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     backup: &BackupSpec,
     identity: &Identity,
     members: &PodTemplateSpec,
@@ -163,7 +163,7 @@ pub fn backup_template(
 }
 
 /// Returns the resources of a member's server without the default requests, which may exceed a limit in the Job's overrides.
-fn resources(desired: &DesiredState, member: &PodSpec) -> Option<ResourceRequirements> {
+fn resources(desired: &EffectiveState, member: &PodSpec) -> Option<ResourceRequirements> {
     let mut resources = member.containers.iter().find(|it| it.name == pod::SERVER)?.resources.clone()?;
     let written = desired.spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
     if let Some(requests) = &mut resources.requests {
@@ -184,7 +184,7 @@ fn shared_overrides(pod: &MemberPodSpec) -> PodTemplateSpec {
     typed(overrides)
 }
 
-fn variables(desired: &DesiredState, backup: &BackupSpec, identity: &Identity) -> Vec<Value> {
+fn variables(desired: &EffectiveState, backup: &BackupSpec, identity: &Identity) -> Vec<Value> {
     // Variables instead of flags: the image may be that of 0.6.0, which reads these variables.
     let own = [
         json!({"name": "QUORATE_BACKUP_ENSEMBLE", "value": identity.ensemble_id}),
@@ -200,11 +200,11 @@ fn variables(desired: &DesiredState, backup: &BackupSpec, identity: &Identity) -
 }
 
 /// Returns the URL of the folder with the backups, or its path in the pod of a Job.
-pub fn backup_folder(desired: &DesiredState, backup: &BackupSpec) -> String {
+pub fn backup_folder(desired: &EffectiveState, backup: &BackupSpec) -> String {
     backup.to.store.url().cloned().unwrap_or_else(|| format!("{VOLUME_PATH}/{}/", desired.name))
 }
 
-fn arguments(desired: &DesiredState, backup: &BackupSpec, certificate: Option<&String>) -> Vec<String> {
+fn arguments(desired: &EffectiveState, backup: &BackupSpec, certificate: Option<&String>) -> Vec<String> {
     let port = desired.spec.network.ports.admin;
     let members = (0..desired.size).map(|ordinal| format!("{}:{port}", desired.host(Pool::Voters, ordinal)));
 
@@ -224,7 +224,7 @@ fn arguments(desired: &DesiredState, backup: &BackupSpec, certificate: Option<&S
 
 /// Builds the volumes, each with the path at which it is mounted.
 fn volumes(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     backup: &BackupSpec,
     certificate: Option<&String>,
 ) -> Vec<(Value, &'static str)> {

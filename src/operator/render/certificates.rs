@@ -15,7 +15,7 @@ use super::names;
 use super::services::{canonical_host, external_hosts};
 use crate::certificates::CertificateSpec;
 use crate::crd::{CertManagerIssuer, ClientTls, IssuerType};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::object::{CustomMetadata, ManagedObject, ObjectKind};
 use crate::observe::observed_state::ObservedState;
 use crate::plan::changes::domain;
@@ -23,12 +23,12 @@ use crate::plan::is_frozen;
 use crate::secret::SecretData;
 
 /// Returns the issuer of the members' certificate.
-pub fn issuer(desired: &DesiredState) -> IssuerType {
-    desired.spec.tls.issuer.kind.unwrap_or(IssuerType::Operator)
+pub fn issuer(desired: &EffectiveState) -> IssuerType {
+    desired.issuer.kind.unwrap_or(IssuerType::Operator)
 }
 
 /// Returns names and lifetime of the members' certificate.
-pub fn certificate_spec(desired: &DesiredState, observed: &ObservedState) -> CertificateSpec {
+pub fn certificate_spec(desired: &EffectiveState, observed: &ObservedState) -> CertificateSpec {
     let (client, namespace) = (names::client_name(desired), &desired.namespace);
     let peers = format!("*.{}.{namespace}.svc", names::peers_name(desired));
     let service = format!("{client}.{namespace}.svc");
@@ -68,7 +68,7 @@ pub fn certificate_spec(desired: &DesiredState, observed: &ObservedState) -> Cer
 
 /// Builds a Secret with CAs or a key pair. `version` is the `resourceVersion` that it replaces; `None` for a new one.
 pub fn tls_secret(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     name: String,
     data: SecretData,
     version: Option<String>,
@@ -81,7 +81,7 @@ pub fn tls_secret(
 
 /// Builds the Certificate by which cert-manager issues the members' certificate.
 pub fn certificate(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     observed: &ObservedState,
     issuer: &CertManagerIssuer,
 ) -> ManagedObject {

@@ -21,7 +21,7 @@ use crate::base::settings::{Key, MOUNTED_USERS, Reload, ZooCfg, keys, tls_keys};
 use crate::crd::{
     AuthSpec, BootstrapSpec, ClientAuth, ClientSasl, ClientTls, LogFormat, LogLevel, VolumeType,
 };
-use crate::desired_state::{DesiredState, PeerTlsMode, TlsModes};
+use crate::desired_state::{EffectiveState, PeerTlsMode, RequestedState, TlsModes};
 use crate::identity::is_assigned;
 use crate::object::{self, ManagedObject, ObjectKind};
 
@@ -75,12 +75,12 @@ pub struct InjectedTemplates<'a> {
 }
 
 /// Returns the settings without the members.
-pub fn settings_text(desired: &DesiredState) -> String {
+pub fn settings_text(desired: &EffectiveState) -> String {
     settings_file(desired).to_string()
 }
 
 /// Returns the lines of [`settings_text`].
-pub fn settings_file(desired: &DesiredState) -> ZooCfg {
+pub fn settings_file(desired: &EffectiveState) -> ZooCfg {
     let mut kept = desired.kept_settings.clone();
     let mut additional = desired.spec.config.additional.clone();
     additional.retain(|key, _| !kept.contains_key(key));
@@ -100,7 +100,7 @@ pub fn settings_file(desired: &DesiredState) -> ZooCfg {
 }
 
 /// Returns the settings that the operator manages.
-fn own_lines(desired: &DesiredState) -> Vec<(&'static Key, String)> {
+fn own_lines(desired: &EffectiveState) -> Vec<(&'static Key, String)> {
     let spec = &desired.spec.config;
     let ports = &desired.spec.network.ports;
     let words =
@@ -177,11 +177,11 @@ pub fn has_sasl(auth: &AuthSpec) -> bool {
 }
 
 /// Reports whether the servers get SASL users.
-pub fn needs_users(desired: &DesiredState) -> bool {
-    has_sasl(&desired.spec.auth) || desired.spec.has_tenants()
+pub fn needs_users(requested: &RequestedState) -> bool {
+    has_sasl(&requested.spec.auth) || requested.spec.has_tenants()
 }
 
-fn auth_lines(desired: &DesiredState) -> Vec<(&'static Key, String)> {
+fn auth_lines(desired: &EffectiveState) -> Vec<(&'static Key, String)> {
     let auth = &desired.spec.auth;
     let mut lines = Vec::new();
     if desired.spec.has_tenants() {
@@ -203,7 +203,7 @@ fn auth_lines(desired: &DesiredState) -> Vec<(&'static Key, String)> {
     lines
 }
 
-fn tls_lines(desired: &DesiredState, tls: &TlsModes) -> Vec<(&'static Key, String)> {
+fn tls_lines(desired: &EffectiveState, tls: &TlsModes) -> Vec<(&'static Key, String)> {
     let is_on = || "true".to_owned();
     let mut lines = vec![
         (tls_keys::MEMBERS.key_store, TLS_PATH.to_owned()),
@@ -228,7 +228,7 @@ fn tls_lines(desired: &DesiredState, tls: &TlsModes) -> Vec<(&'static Key, Strin
 }
 
 /// Returns the key of the settings in the ConfigMap, which is also the name of their file.
-pub fn settings_key(desired: &DesiredState) -> String {
+pub fn settings_key(desired: &EffectiveState) -> String {
     let text = settings_text(desired);
 
     let is_fixed = |line: &&str| {
@@ -274,7 +274,7 @@ fn annotated_template(object: &Value, annotation: &str) -> Option<PodTemplateSpe
 /// Builds the ConfigMap: the desired settings, and those files of `existing` that a template still uses. `bootstrap`
 /// says where members without data get it, and `injected` has the templates of injected members.
 pub fn config_map(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     members: &EnsembleConfig,
     bootstrap: &BootstrapSpec,
     existing: &BTreeMap<String, String>,

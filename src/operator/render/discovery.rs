@@ -14,12 +14,12 @@ use super::names;
 use super::services::external_hosts;
 use crate::base::{EnsembleConfig, Member};
 use crate::crd::{ClientTls, EndpointsStatus, ExternalMode};
-use crate::desired_state::DesiredState;
+use crate::desired_state::EffectiveState;
 use crate::object::{ManagedObject, ObjectKind};
 use crate::observe::observed_state::ObservedState;
 
 /// Returns the addresses of an ensemble with these members.
-pub fn endpoints(desired: &DesiredState, members: &EnsembleConfig) -> EndpointsStatus {
+pub fn endpoints(desired: &EffectiveState, members: &EnsembleConfig) -> EndpointsStatus {
     let ports = &desired.spec.network.ports;
     let clients = desired.client_tls();
     let (has_plain, has_secure) = (clients != ClientTls::Required, clients != ClientTls::Disabled);
@@ -43,7 +43,7 @@ pub fn endpoints(desired: &DesiredState, members: &EnsembleConfig) -> EndpointsS
 /// Returns the ordinal, host and port of each member that clients outside of the cluster can reach. `services` are the members'
 /// own Services, by the ordinals of the pods.
 pub fn external_addresses<'a>(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     observed: &ObservedState,
     services: impl Iterator<Item = (u32, &'a Value)>,
 ) -> Vec<(u32, String, i32)> {
@@ -64,7 +64,7 @@ pub fn external_addresses<'a>(
 
 /// Builds the ConfigMap with the addresses. Its keys are valid names of variables, for `envFrom`. `trusted` has the CAs of the
 /// members' certificate as PEM text.
-pub fn discovery(desired: &DesiredState, members: &EnsembleConfig, trusted: &str) -> ManagedObject {
+pub fn discovery(desired: &EffectiveState, members: &EnsembleConfig, trusted: &str) -> ManagedObject {
     let EndpointsStatus { client, connect_string, secure_client, secure_connect_string, .. } =
         endpoints(desired, members);
     let trusted = if secure_client.is_empty() { String::new() } else { trusted.to_owned() };
@@ -80,7 +80,7 @@ pub fn discovery(desired: &DesiredState, members: &EnsembleConfig, trusted: &str
 }
 
 /// Builds the same ConfigMap from its keys and values.
-pub fn discovery_with(desired: &DesiredState, data: &Value) -> ManagedObject {
+pub fn discovery_with(desired: &EffectiveState, data: &Value) -> ManagedObject {
     let metadata = names::owned(desired, names::discovery_name(desired));
     ManagedObject::new::<ConfigMap>(ObjectKind::ConfigMap, json!({"metadata": metadata, "data": data}))
 }

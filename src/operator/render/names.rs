@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::crd::{IssuerSpec, Retention};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool, RequestedState};
 use crate::object::{self, CustomMetadata, INSTANCE, ObjectKey, ObjectKind};
 
 /// Label: the name of the ensemble.
@@ -58,8 +58,8 @@ pub const PINNED: &str = "quorate.dev/pinned";
 const DISCOVERY: &str = "-discovery";
 
 /// Returns the name of the Secret with the identity.
-pub fn identity_name(desired: &DesiredState) -> String {
-    identity_name_of(&desired.name)
+pub fn identity_name(requested: &RequestedState) -> String {
+    identity_name_of(&requested.name)
 }
 
 /// The same for an ensemble with this name.
@@ -68,13 +68,13 @@ pub fn identity_name_of(ensemble: &str) -> String {
 }
 
 /// Returns the name of the Secret with the operator's CAs.
-pub fn ca_secret_name(desired: &DesiredState) -> String {
-    format!("{}-ca", desired.name)
+pub fn ca_secret_name(requested: &RequestedState) -> String {
+    format!("{}-ca", requested.name)
 }
 
 /// Returns the name of the TLS Secret of the members.
-pub fn tls_secret_name(desired: &DesiredState) -> String {
-    secret_of(&desired.name, &desired.spec.tls.issuer)
+pub fn tls_secret_name(desired: &EffectiveState) -> String {
+    secret_of(&desired.name, &desired.issuer)
 }
 
 /// Returns the name that this Secret has with another issuer.
@@ -83,23 +83,23 @@ pub fn secret_of(ensemble: &str, issuer: &IssuerSpec) -> String {
 }
 
 /// Returns the name of the TLS Secret of the sidecars.
-pub fn guests_name(desired: &DesiredState) -> String {
-    format!("{}-guest", desired.name)
+pub fn guests_name(requested: &RequestedState) -> String {
+    format!("{}-guest", requested.name)
 }
 
 /// Returns the name of the CronJob for backups, and of the Secret with its credential.
-pub fn backup_name(desired: &DesiredState) -> String {
-    format!("{}-backup", desired.name)
+pub fn backup_name(requested: &RequestedState) -> String {
+    format!("{}-backup", requested.name)
 }
 
 /// Returns the name of the ConfigMap with the settings.
-pub fn config_name(desired: &DesiredState) -> String {
-    format!("{}-config", desired.name)
+pub fn config_name(requested: &RequestedState) -> String {
+    format!("{}-config", requested.name)
 }
 
 /// Returns the name of the ConfigMap with the addresses for clients.
-pub fn discovery_name(desired: &DesiredState) -> String {
-    format!("{}{DISCOVERY}", desired.name)
+pub fn discovery_name(requested: &RequestedState) -> String {
+    format!("{}{DISCOVERY}", requested.name)
 }
 
 /// Reports whether an object is only for applications, so that members run without it.
@@ -108,28 +108,28 @@ pub fn is_optional(key: &ObjectKey) -> bool {
 }
 
 /// Returns the name of the headless Service.
-pub fn peers_name(desired: &DesiredState) -> String {
-    format!("{}-peers", desired.name)
+pub fn peers_name(requested: &RequestedState) -> String {
+    format!("{}-peers", requested.name)
 }
 
 /// Returns the name of the client Service.
-pub fn client_name(desired: &DesiredState) -> String {
-    format!("{}-client", desired.name)
+pub fn client_name(requested: &RequestedState) -> String {
+    format!("{}-client", requested.name)
 }
 
 /// Returns the name of a member's Service for clients outside of the cluster.
-pub fn external_name(desired: &DesiredState, ordinal: u32) -> String {
-    format!("{}-external-{ordinal}", desired.name)
+pub fn external_name(requested: &RequestedState, ordinal: u32) -> String {
+    format!("{}-external-{ordinal}", requested.name)
 }
 
 /// Returns the name of the Secret with the SASL users.
-pub fn users_name(desired: &DesiredState) -> String {
-    desired.spec.auth.credentials_secret.clone().unwrap_or_else(|| format!("{}-users", desired.name))
+pub fn users_name(requested: &RequestedState) -> String {
+    requested.spec.auth.credentials_secret.clone().unwrap_or_else(|| format!("{}-users", requested.name))
 }
 
 /// Returns the name of the Secret with the tenants' SASL users.
-pub fn tenant_users(desired: &DesiredState) -> String {
-    tenant_users_of(&desired.name)
+pub fn tenant_users(requested: &RequestedState) -> String {
+    tenant_users_of(&requested.name)
 }
 
 /// The same for an ensemble with this name.
@@ -138,42 +138,42 @@ pub fn tenant_users_of(ensemble: &str) -> String {
 }
 
 /// Returns the name of the pods' ServiceAccount.
-pub fn account_name(desired: &DesiredState) -> String {
-    format!("{}-server", desired.name)
+pub fn account_name(requested: &RequestedState) -> String {
+    format!("{}-server", requested.name)
 }
 
 /// Returns the name of the PodDisruptionBudget, and of the NetworkPolicy.
-pub fn budget_name(desired: &DesiredState) -> String {
-    desired.name.clone()
+pub fn budget_name(requested: &RequestedState) -> String {
+    requested.name.clone()
 }
 
 /// Returns the labels of every object.
-pub(super) fn labels(desired: &DesiredState) -> BTreeMap<String, String> {
+pub(super) fn labels(requested: &RequestedState) -> BTreeMap<String, String> {
     [
         ("app.kubernetes.io/name", "quorate"),
-        (INSTANCE, &desired.name),
+        (INSTANCE, &requested.name),
         SERVICE_LABEL,
-        (ENSEMBLE, &desired.name),
+        (ENSEMBLE, &requested.name),
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
     .into()
 }
 
 /// Returns the labels of a pool's objects and pods.
-pub(super) fn pool_labels(desired: &DesiredState, pool: Pool) -> BTreeMap<String, String> {
-    let mut labels = labels(desired);
+pub(super) fn pool_labels(requested: &RequestedState, pool: Pool) -> BTreeMap<String, String> {
+    let mut labels = labels(requested);
     labels.insert(POOL.to_owned(), pool.label().to_owned());
     labels
 }
 
 /// Returns the selector of a pool's pods.
-pub fn selector(desired: &DesiredState, pool: Pool) -> LabelSelector {
-    object::typed(json!({"matchLabels": {ENSEMBLE: desired.name, POOL: pool.label()}}))
+pub fn selector(requested: &RequestedState, pool: Pool) -> LabelSelector {
+    object::typed(json!({"matchLabels": {ENSEMBLE: requested.name, POOL: pool.label()}}))
 }
 
 /// Returns the selector of a pool's pods as text.
-pub fn selector_text(desired: &DesiredState, pool: Pool) -> String {
-    format!("{ENSEMBLE}={},{POOL}={}", desired.name, pool.label())
+pub fn selector_text(requested: &RequestedState, pool: Pool) -> String {
+    format!("{ENSEMBLE}={},{POOL}={}", requested.name, pool.label())
 }
 
 /// Removes the label [`INSTANCE`] from an object that outlives the ensemble, since Argo CD would delete it.
@@ -188,37 +188,37 @@ pub(super) fn non_empty<T: Default + PartialEq + Serialize>(value: &T) -> Option
 }
 
 /// Returns the metadata of an object that Kubernetes deletes with the ensemble.
-pub(super) fn owned(desired: &DesiredState, name: String) -> Value {
-    let mut owner = owner(desired);
+pub(super) fn owned(requested: &RequestedState, name: String) -> Value {
+    let mut owner = owner(requested);
     owner["controller"] = json!(true);
     owner["blockOwnerDeletion"] = json!(true);
     json!({
         "name": name,
-        "namespace": desired.namespace,
-        "labels": labels(desired),
+        "namespace": requested.namespace,
+        "labels": labels(requested),
         "ownerReferences": [owner],
     })
 }
 
 /// Returns the metadata of a Secret. Those that the disks or the clients depend on live as long as the volumes.
-pub(super) fn secret(desired: &DesiredState, name: String) -> Value {
-    let metadata = CustomMetadata::for_secrets(&desired.spec).add_to(owned(desired, name.clone()));
-    if ![identity_name(desired), ca_secret_name(desired), users_name(desired)].contains(&name) {
+pub(super) fn secret(requested: &RequestedState, name: String) -> Value {
+    let metadata = CustomMetadata::for_secrets(&requested.spec).add_to(owned(requested, name.clone()));
+    if ![identity_name(requested), ca_secret_name(requested), users_name(requested)].contains(&name) {
         return metadata;
     }
     let mut metadata = without_instance(metadata);
-    if desired.when_deleted == Retention::Retain {
+    if requested.when_deleted == Retention::Retain {
         metadata["ownerReferences"] = Value::Null;
     }
     metadata
 }
 
 /// Returns an owner reference to the ensemble, which is not the controller.
-pub(super) fn owner(desired: &DesiredState) -> Value {
+pub(super) fn owner(requested: &RequestedState) -> Value {
     json!({
         "apiVersion": "quorate.dev/v1alpha1",
         "kind": "CoordinationEnsemble",
-        "name": desired.name,
-        "uid": desired.uid,
+        "name": requested.name,
+        "uid": requested.uid,
     })
 }

@@ -21,7 +21,7 @@ use super::config::{
 use super::names::{self, EVICTABLE_VOLUMES, MEMBER_VERSION, RESTART_AT, TEMPLATE_HASH, non_empty};
 use super::{bootstrap, size_limits, store};
 use crate::crd::{ClientTls, PullPolicy, Spread, VolumeSpec, VolumeType};
-use crate::desired_state::{DesiredState, FsGroup, Pool};
+use crate::desired_state::{EffectiveState, FsGroup, Pool, RequestedState};
 use crate::object::{self, typed};
 
 /// Group of the image's user.
@@ -73,11 +73,11 @@ pub fn taken_name(pod: &crate::crd::MemberPodSpec) -> Option<(&'static str, &str
 }
 
 /// Builds the pod template of a pool.
-pub fn template(desired: &DesiredState, pool: Pool) -> PodTemplateSpec {
+pub fn template(desired: &EffectiveState, pool: Pool) -> PodTemplateSpec {
     let pod = &desired.spec.pod;
     let mut annotations = pod.annotations.clone();
     annotations.insert(MEMBER_VERSION.to_owned(), desired.version.clone());
-    if let Some(restart_at) = &desired.rollout.restart_at {
+    if let Some(restart_at) = &desired.restart_at {
         annotations.insert(RESTART_AT.to_owned(), restart_at.clone());
     }
     let labels = pod.labels.clone().into_iter().chain(names::pool_labels(desired, pool)).collect();
@@ -133,17 +133,18 @@ fn add_evictable_volumes(template: &mut PodTemplateSpec) {
 
 /// Reports whether an existing template is based on the same spec. The operator's own defaults, such as the pull policy and the
 /// `fsGroup`, may have changed since it was created: they are taken from the template, so that they cause no restart.
-pub fn matches_spec(existing: &PodTemplateSpec, desired: &DesiredState, pool: Pool) -> bool {
+pub fn matches_spec(existing: &PodTemplateSpec, desired: &EffectiveState, pool: Pool) -> bool {
     let Some(spec) = &existing.spec else { return false };
     let policy = spec.containers.first().and_then(|container| container.image_pull_policy.as_ref());
     let policy = policy.and_then(|policy| PullPolicy::deserialize(json!(policy)).ok());
     let group = spec.security_context.as_ref().and_then(|context| context.fs_group);
 
-    let as_then = DesiredState {
+    let requested = RequestedState {
         pull_policy: if desired.spec.image.pull_policy.is_some() { desired.pull_policy } else { policy },
         volume_group: if group.is_some() { FsGroup::FromImage } else { FsGroup::Platform },
-        ..desired.clone()
+        ..RequestedState::clone(desired)
     };
+    let as_then = EffectiveState { requested: requested.into(), ..desired.clone() };
 
     let hash = |template: &PodTemplateSpec| {
         template.metadata.as_ref()?.annotations.as_ref()?.get(TEMPLATE_HASH).cloned()
@@ -151,7 +152,7 @@ pub fn matches_spec(existing: &PodTemplateSpec, desired: &DesiredState, pool: Po
     hash(existing).is_some() && hash(existing) == hash(&template(&as_then, pool))
 }
 
-fn spec(desired: &DesiredState, pool: Pool) -> PodSpec {
+fn spec(desired: &EffectiveState, pool: Pool) -> PodSpec {
     let pod = &desired.spec.pod;
     let pull_secrets = desired.spec.image.pull_secrets.iter().map(|name| json!({"name": name}));
     typed(json!({
@@ -184,7 +185,7 @@ fn with<T: Serialize>(mut own: Vec<Value>, others: &[T]) -> Vec<Value> {
     own
 }
 
-fn container(desired: &DesiredState, pool: Pool) -> Value {
+fn container(desired: &EffectiveState, pool: Pool) -> Value {
     let pod = &desired.spec.pod;
     let probe = |path: &str, period_seconds: u32, failures: u32| {
         json!({
@@ -226,7 +227,7 @@ fn container(desired: &DesiredState, pool: Pool) -> Value {
     })
 }
 
-fn ports(desired: &DesiredState) -> Vec<Value> {
+fn ports(desired: &EffectiveState) -> Vec<Value> {
     let ports = &desired.spec.network.ports;
     let has_secure = desired.tls.is_some_and(|tls| tls.clients != ClientTls::Disabled);
     let all = [
@@ -240,7 +241,7 @@ fn ports(desired: &DesiredState) -> Vec<Value> {
     all.into_iter().chain(secure).map(|(name, port)| json!({"name": name, "containerPort": port})).collect()
 }
 
-fn mounts(desired: &DesiredState) -> Vec<Value> {
+fn mounts(desired: &EffectiveState) -> Vec<Value> {
     let read_only = |name: &str, path: &str| json!({"name": name, "mountPath": path, "readOnly": true});
     let mut mounts = vec![
         read_only(CONFIG, CONFIG_PATH),
@@ -266,7 +267,7 @@ fn mounts(desired: &DesiredState) -> Vec<Value> {
     mounts
 }
 
-fn volumes(desired: &DesiredState, pool: Pool) -> Vec<Value> {
+fn volumes(desired: &EffectiveState, pool: Pool) -> Vec<Value> {
     // Readable for all users, since the container's user is not known. No other container mounts these volumes.
     let secret = |volume: &str, name: String| json!({"name": volume, "secret": {"secretName": name, "defaultMode": 0o444}});
     let mut volumes = vec![
@@ -293,7 +294,7 @@ fn volumes(desired: &DesiredState, pool: Pool) -> Vec<Value> {
 }
 
 /// Builds the volume with the members' certificate and additional CAs of client certificates.
-fn certificates(desired: &DesiredState) -> Value {
+fn certificates(desired: &EffectiveState) -> Value {
     let mut sources = vec![json!({"secret": {"name": names::tls_secret_name(desired)}})];
     if let Some(name) = &desired.spec.tls.client_ca_secret {
         let item = json!({"key": "ca.crt", "path": "client-ca.crt"});
@@ -304,8 +305,8 @@ fn certificates(desired: &DesiredState) -> Value {
 }
 
 /// Returns the group that owns the volumes; `None` if the platform assigns one.
-pub fn image_group(desired: &DesiredState) -> Option<i64> {
-    (desired.volume_group == FsGroup::FromImage).then_some(IMAGE_GROUP)
+pub fn image_group(requested: &RequestedState) -> Option<i64> {
+    (requested.volume_group == FsGroup::FromImage).then_some(IMAGE_GROUP)
 }
 
 /// Reports whether the pods of a template have certificates.
@@ -356,7 +357,7 @@ pub(super) fn is_ephemeral(pool: Pool, volume: &VolumeSpec) -> bool {
     }
 }
 
-fn affinity(desired: &DesiredState, pool: Pool) -> Option<Affinity> {
+fn affinity(desired: &EffectiveState, pool: Pool) -> Option<Affinity> {
     let mut affinity = desired.spec.pod.affinity.clone();
     if desired.spread_host == Spread::Required {
         let term = PodAffinityTerm {
@@ -370,7 +371,7 @@ fn affinity(desired: &DesiredState, pool: Pool) -> Option<Affinity> {
     affinity
 }
 
-fn spread(desired: &DesiredState, pool: Pool) -> Vec<Value> {
+fn spread(desired: &EffectiveState, pool: Pool) -> Vec<Value> {
     let constraint = |key: &str, when: &str| {
         json!({
             "maxSkew": 1,
@@ -402,7 +403,8 @@ mod tests {
     fn only_members_with_ephemeral_volumes_are_safe_to_evict() {
         let resource = CoordinationEnsemble::new("zk", serde_json::from_str("{}").expect("an empty spec"));
         let defaults = Defaults::of_image("quorate:0.2.0").expect("it has a tag");
-        let desired = validate(&resource, &defaults).expect("an empty spec is valid");
+        let desired =
+            EffectiveState::unadapted(&validate(&resource, &defaults).expect("an empty spec is valid"));
         let volumes = |pool| {
             let annotations = template(&desired, pool).metadata.and_then(|meta| meta.annotations);
             annotations.expect("a template has its hash").get(EVICTABLE_VOLUMES).cloned()

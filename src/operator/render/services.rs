@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::names;
 use crate::crd::{ClientTls, ExternalMode, ServiceType};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::identity::Identity;
 use crate::object::{ManagedObject, ObjectKey, ObjectKind};
 use crate::observe::observed_state::ObservedState;
@@ -27,7 +27,7 @@ const NODES: &str = "quorate.dev/node-addresses";
 const NODES_MAX: usize = 8;
 
 /// Builds the headless Service that gives pods their DNS names.
-pub fn peers(desired: &DesiredState) -> ManagedObject {
+pub fn peers(desired: &EffectiveState) -> ManagedObject {
     let ports = &desired.spec.network.ports;
     let ports = json!([
         port("tcp-client", ports.client),
@@ -41,7 +41,7 @@ pub fn peers(desired: &DesiredState) -> ManagedObject {
 }
 
 /// Builds the client Service, which has all ready members.
-pub fn client(desired: &DesiredState) -> ManagedObject {
+pub fn client(desired: &EffectiveState) -> ManagedObject {
     let wanted = &desired.spec.network.client_service;
     // The operator removes the second label from pods on a lost node, which Kubernetes detects only after 40 s.
     let (key, value) = desired.workload.service_label;
@@ -65,7 +65,7 @@ pub fn client(desired: &DesiredState) -> ManagedObject {
 
 /// Builds the Service of one member for clients outside of the cluster; `None` if the spec has none.
 pub fn external(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     observed: &ObservedState,
     identity: &Identity,
     ordinal: u32,
@@ -91,7 +91,11 @@ pub fn external(
 }
 
 /// Returns the hosts by which external clients reach a member. The first one is published.
-pub(super) fn external_hosts(desired: &DesiredState, observed: &ObservedState, ordinal: u32) -> Vec<String> {
+pub(super) fn external_hosts(
+    desired: &EffectiveState,
+    observed: &ObservedState,
+    ordinal: u32,
+) -> Vec<String> {
     let wanted = &desired.spec.network.external;
     if let Some(template) = &wanted.host_template {
         return vec![for_member(template, ordinal)];
@@ -126,7 +130,7 @@ pub(super) fn canonical_host(host: &str) -> String {
 }
 
 /// Builds the headless Service of an injected member.
-pub fn member(desired: &DesiredState, ordinal: u32) -> ManagedObject {
+pub fn member(desired: &EffectiveState, ordinal: u32) -> ManagedObject {
     let ports = &desired.spec.network.ports;
     let ports =
         json!([port("tcp-peer", ports.peer), port("tcp-election", ports.election), admin_port(desired)]);
@@ -136,9 +140,9 @@ pub fn member(desired: &DesiredState, ordinal: u32) -> ManagedObject {
 }
 
 /// Builds a Service with the IP families of the spec.
-fn service(desired: &DesiredState, metadata: Value, mut spec: Value) -> ManagedObject {
+fn service(desired: &EffectiveState, metadata: Value, mut spec: Value) -> ManagedObject {
     let network = &desired.spec.network;
-    spec["ipFamilyPolicy"] = json!(network.ip_family_policy);
+    spec["ipFamilyPolicy"] = json!(desired.ip_family_policy);
     spec["ipFamilies"] = json!(names::non_empty(&network.ip_families));
     ManagedObject::new::<Service>(ObjectKind::Service, json!({"metadata": metadata, "spec": spec}))
 }
@@ -155,7 +159,7 @@ fn headless(selector: Value, ports: Value) -> Value {
 }
 
 /// Returns the selector of one pod.
-fn selector(desired: &DesiredState, ordinal: u32) -> Value {
+fn selector(desired: &EffectiveState, ordinal: u32) -> Value {
     json!({names::ENSEMBLE: desired.name, POD_NAME: desired.pod_name(Pool::Voters, ordinal)})
 }
 
@@ -163,7 +167,7 @@ fn for_member(template: &str, ordinal: u32) -> String {
     template.replace("{member}", &ordinal.to_string())
 }
 
-fn client_ports(desired: &DesiredState, open: ClientTls) -> Vec<Value> {
+fn client_ports(desired: &EffectiveState, open: ClientTls) -> Vec<Value> {
     let ports = &desired.spec.network.ports;
     let (plain, secure) = (port("tcp-client", ports.client), port("tcp-secure-client", ports.secure_client));
     match open {
@@ -175,7 +179,7 @@ fn client_ports(desired: &DesiredState, open: ClientTls) -> Vec<Value> {
 
 /// Returns the admin port. It accepts HTTPS, too, so that a mesh must not treat it as HTTP. The name `http-admin` stays, since
 /// other objects may refer to it.
-fn admin_port(desired: &DesiredState) -> Value {
+fn admin_port(desired: &EffectiveState) -> Value {
     let mut port = port("http-admin", desired.spec.network.ports.admin);
     port["appProtocol"] = json!("tcp");
     port
@@ -197,7 +201,10 @@ mod tests {
     fn only_the_metrics_port_is_http_to_a_mesh() {
         let resource = CoordinationEnsemble::new("zk", serde_json::from_str("{}").expect("an empty spec"));
         let defaults = Defaults::of_image("quorate:0.2.0").expect("it has a tag");
-        let service = peers(&validate(&resource, &defaults).expect("an empty spec is valid")).json;
+        let service = peers(&EffectiveState::unadapted(
+            &validate(&resource, &defaults).expect("an empty spec is valid"),
+        ))
+        .json;
         let ports = service["spec"]["ports"].as_array().expect("it has ports");
         let read_by_name = ports.iter().filter(|port| port["appProtocol"] != "tcp").map(|port| &port["name"]);
         assert_eq!(read_by_name.collect::<Vec<_>>(), ["http-metrics"]);

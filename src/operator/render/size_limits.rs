@@ -7,11 +7,11 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use super::pod::{DATA, DATA_LOG, SERVER};
 use crate::base::settings::keys;
-use crate::desired_state::DesiredState;
+use crate::desired_state::EffectiveState;
 use crate::quantity;
 
 /// Adds the settings for the template's ephemeral volumes to the arguments of its server.
-pub(super) fn add_arguments(template: &mut PodTemplateSpec, desired: &DesiredState) {
+pub(super) fn add_arguments(template: &mut PodTemplateSpec, desired: &EffectiveState) {
     let Some(spec) = &mut template.spec else { return };
     let Some(server) = spec.containers.iter_mut().find(|container| container.name == SERVER) else { return };
     let limit_kib = |name: &str| {
@@ -30,7 +30,7 @@ mod tests {
     use std::io::Write as _;
 
     use crate::crd::CoordinationEnsemble;
-    use crate::desired_state::Pool;
+    use crate::desired_state::{EffectiveState, Pool};
     use crate::render::{TEMPLATE_HASH, template};
     use crate::validate::{Defaults, validate};
 
@@ -56,7 +56,8 @@ mod tests {
         for (name, pool, volumes, more) in cases {
             let spec = format!("{{storage: {{allowEphemeralVoters: true, {volumes}}}, {more}}}");
             let resource = CoordinationEnsemble::new("main", serde_yaml::from_str(&spec).unwrap());
-            let template = template(&validate(&resource, &defaults).unwrap(), pool);
+            let template =
+                template(&EffectiveState::unadapted(&validate(&resource, &defaults).unwrap()), pool);
 
             let hash = crate::plan::annotation(&template, TEMPLATE_HASH);
             let arguments = template.spec.unwrap().containers.remove(0).args.unwrap();

@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use super::names::{self, MOVING_VOLUMES, STABLE_TEMPLATE, non_empty, pool_labels};
 use super::pod::{DATA, has_log_claim, is_ephemeral};
 use crate::crd::VolumeSpec;
-use crate::desired_state::{DesiredState, Pool};
-use crate::object::{CustomMetadata, ManagedObject, ObjectKind};
+use crate::desired_state::{EffectiveState, Pool};
+use crate::object::{ManagedObject, ObjectKind};
 
 /// The values that the plan chose for a pool.
 pub struct StatefulSetParams<'a> {
@@ -31,7 +31,7 @@ pub struct StatefulSetParams<'a> {
 }
 
 /// Builds the StatefulSet of a pool.
-pub fn stateful_set(desired: &DesiredState, pool: Pool, inputs: StatefulSetParams<'_>) -> ManagedObject {
+pub fn stateful_set(desired: &EffectiveState, pool: Pool, inputs: StatefulSetParams<'_>) -> ManagedObject {
     let mut metadata = names::owned(desired, desired.pool_name(pool));
     metadata["labels"] = json!(pool_labels(desired, pool));
 
@@ -61,7 +61,7 @@ pub fn stateful_set(desired: &DesiredState, pool: Pool, inputs: StatefulSetParam
     ManagedObject::new::<StatefulSet>(ObjectKind::StatefulSet, set)
 }
 
-fn claims(desired: &DesiredState, pool: Pool, template: &PodTemplateSpec) -> Vec<Value> {
+fn claims(desired: &EffectiveState, pool: Pool, template: &PodTemplateSpec) -> Vec<Value> {
     let has_log = has_log_claim(template);
     let claimed =
         desired.volumes().filter(|(name, volume)| !is_ephemeral(pool, volume) && (*name == DATA || has_log));
@@ -69,7 +69,7 @@ fn claims(desired: &DesiredState, pool: Pool, template: &PodTemplateSpec) -> Vec
 }
 
 /// Builds the PVCs of an injected member.
-pub fn member_claims(desired: &DesiredState, ordinal: u32) -> Vec<ManagedObject> {
+pub fn member_claims(desired: &EffectiveState, ordinal: u32) -> Vec<ManagedObject> {
     let claimed = desired.volumes().filter(|(_, volume)| !is_ephemeral(Pool::Voters, volume));
     let claims = claimed.map(|(name, volume)| {
         let mut claim = claim(desired, Pool::Voters, name, volume);
@@ -82,11 +82,11 @@ pub fn member_claims(desired: &DesiredState, ordinal: u32) -> Vec<ManagedObject>
     claims.collect()
 }
 
-fn claim(desired: &DesiredState, pool: Pool, name: &str, volume: &VolumeSpec) -> Value {
+fn claim(desired: &EffectiveState, pool: Pool, name: &str, volume: &VolumeSpec) -> Value {
     // PVC templates are immutable, so they keep all labels, and the plan removes one from the PVCs.
     let metadata = json!({"name": name, "labels": pool_labels(desired, pool)});
     json!({
-        "metadata": CustomMetadata::for_pvcs(&desired.spec).add_to(metadata),
+        "metadata": desired.pvc_metadata.add_to(metadata),
         "spec": {
             "accessModes": ["ReadWriteOnce"],
             "storageClassName": volume.storage_class_name,

@@ -19,7 +19,7 @@ use serde_json::json;
 
 use crate::apply::{self, ActionExecutor};
 use crate::crd::{ConditionReason, CoordinationEnsemble, EnsembleStatus};
-use crate::desired_state::DesiredState;
+use crate::desired_state::EffectiveState;
 use crate::identity::GeneratedSecrets;
 use crate::ignored_restart::ignored_restart;
 use crate::object::{ObjectKey, ObjectKind};
@@ -154,8 +154,7 @@ async fn restore_pin(
 struct EvaluatedState {
     resource: CoordinationEnsemble,
     observed: ObservedState,
-    /// The desired state, adapted to the existing volumes.
-    desired: DesiredState,
+    desired: EffectiveState,
     plan: Plan,
     status: EnsembleStatus,
 }
@@ -173,8 +172,8 @@ async fn evaluate(
     }
 
     let resource = context.unpin_if_due(&restore_pin(context.cache.live_reader(), resource).await?);
-    let desired = match validate(&resource, &context.defaults) {
-        Ok(desired) => desired,
+    let requested = match validate(&resource, &context.defaults) {
+        Ok(requested) => requested,
         Err(refusal) => {
             let old = resource.status.clone().unwrap_or_default();
             let generation = resource.metadata.generation.unwrap_or(0);
@@ -192,12 +191,12 @@ async fn evaluate(
 
     // Planning is pure, so it gets its random values from here, whether it needs a new identity or not.
     let generated = generate_secrets();
-    let observed = observe(reader, &resource, &desired, memo.memory.clone(), generated).await;
+    let observed = observe(reader, &resource, &requested, memo.memory.clone(), generated).await;
     let mut observed = observed.map_err(cannot("read the objects of the ensemble"))?;
     observed.refusals.extend(memo.refusals.values().cloned());
 
-    let (desired, storage) = plan::effective_state(&desired, &observed);
-    let plan = plan::plan(&desired, &storage, &observed, now_ms());
+    let desired = plan::effective_state(&requested, &observed);
+    let plan = plan::plan(&desired, &observed, now_ms());
     let status = status::status(&desired, &observed, &plan, now_ms());
     Ok(ControlFlow::Continue(EvaluatedState { resource, observed, desired, plan, status }))
 }

@@ -242,7 +242,7 @@ pub(super) fn all(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> 
         ),
         rollout_complete(view, plan),
         version::condition(view),
-        volumes::storage_healthy(view, plan),
+        volumes::storage_healthy(view),
         disks::condition(view),
         certificates::condition(view),
         split_brain(view),

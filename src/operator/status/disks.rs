@@ -12,7 +12,7 @@ use super::{ALL_DISKS_LOST, dns, messages, nodes};
 use crate::api::condition::ConditionCode;
 use crate::base::{DiskSpace, ServerId, Zxid};
 use crate::crd::{ConditionReason, ConditionType, VolumeType};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{Pool, RequestedState};
 use crate::observe::member_report::DiskState;
 use crate::observe::observed_state::PodState;
 use crate::plan::{EnsembleView, Reason, Servers, bootstrap, memory_limit};
@@ -75,7 +75,7 @@ fn needs_recovery(view: &EnsembleView<'_>) -> bool {
 
 /// Returns the remedy if every disk is known to be empty.
 fn restore_advice(view: &EnsembleView<'_>) -> Option<String> {
-    let DesiredState { name, namespace, spec, .. } = view.desired;
+    let RequestedState { name, namespace, spec, .. } = &*view.desired.requested;
     bootstrap::lost_disks(view.desired, view.observed, &view.identity)?;
     let command = format!("kubectl quorate restore -n {namespace} {name}");
     let remedy = match spec.backup.is_some() || spec.bootstrap.restore.is_some() {

@@ -11,7 +11,7 @@ use super::conditions::NewCondition;
 use crate::crd::{
     AuthScheme, ClientAuth, ClientSasl, ClientTls, ConditionType, IssuerType, ServiceType, TrafficPolicy,
 };
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::observe::pod_summary;
 use crate::plan::{self, EnsembleView, Reason};
 use crate::render;
@@ -101,7 +101,7 @@ fn missing_names(view: &EnsembleView<'_>) -> Option<Reason> {
     Some(Reason::new("CertificateLacksNames", text))
 }
 
-fn shared_limit(desired: &DesiredState) -> Option<Reason> {
+fn shared_limit(desired: &EffectiveState) -> Option<Reason> {
     let alternative = match desired.spec.network.external.traffic_policy {
         _ if is_client_service_exposed(desired) => "",
         Some(TrafficPolicy::Local) => return None,
@@ -115,7 +115,7 @@ fn shared_limit(desired: &DesiredState) -> Option<Reason> {
         .then(|| Reason::new("SharedConnectionLimit", text))
 }
 
-fn is_client_service_exposed(desired: &DesiredState) -> bool {
+fn is_client_service_exposed(desired: &EffectiveState) -> bool {
     desired.spec.network.client_service.kind.is_some_and(|kind| kind != ServiceType::ClusterIP)
 }
 

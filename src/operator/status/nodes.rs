@@ -7,14 +7,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::desired_state::DesiredState;
+use crate::desired_state::RequestedState;
 use crate::observe::local_volume::{LocalVolume, OUT_OF_SERVICE, VolumeNodeState};
 use crate::observe::observed_state::{NodeReadiness, PodSummary};
 use crate::plan::{EnsembleView, Reason, volume_replacement};
 
 /// Returns the command for a member that cannot run again until its volume is replaced.
 pub(super) fn replaceable_volume(view: &EnsembleView<'_>) -> Option<Reason> {
-    let DesiredState { name, namespace, .. } = view.desired;
+    let RequestedState { name, namespace, .. } = &*view.desired.requested;
     let (pod, loss, _) = lost_volumes(view).find(|(.., blocker)| blocker.is_none())?;
     let text = format!(
         "{loss}; bring the node back, or give the member a new volume, which the others fill: \

@@ -141,7 +141,7 @@ fn stalled(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<
 
     spec::blocker(view)
         .filter(|blocker| is_refused_for_good || !may_pass(blocker.code))
-        .or_else(|| volumes::storage_problem(view, plan))
+        .or_else(|| volumes::storage_problem(view))
         .or_else(|| restore::failure(view))
         .or_else(|| nodes::replaceable_volume(view))
         .or_else(|| is_stalled.then(|| Reason::new(reason, message.clone())))

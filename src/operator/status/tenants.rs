@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use super::conditions::NewCondition;
 use super::messages;
 use crate::crd::ConditionType;
-use crate::desired_state::DesiredState;
+use crate::desired_state::EffectiveState;
 use crate::observe::observed_state::{ObservedState, PodState};
 use crate::plan::{EnsembleView, Reason};
 
@@ -19,7 +19,7 @@ use crate::plan::{EnsembleView, Reason};
 pub const ISOLATED: &str = ConditionType::Isolated.name();
 
 /// Describes each way to the tenants' data that bypasses their fences, or may do so.
-pub fn holes(desired: &DesiredState, observed: &ObservedState) -> Vec<String> {
+pub fn holes(desired: &EffectiveState, observed: &ObservedState) -> Vec<String> {
     let mut holes = BTreeSet::new();
     for pod in observed.pods.iter().filter(|pod| pod.condition == PodState::Running) {
         if !pod.has_tenants && !observed.reports.contains_key(&pod.name) {

@@ -6,14 +6,14 @@ use super::conditions::NewCondition;
 use super::{changes, disks, messages, restore};
 use crate::crd::{ConditionReason, ConditionType};
 use crate::observe::observed_state::PodSummary;
-use crate::plan::{EnsembleView, Plan, Reason, volume_expansion, volume_migration};
+use crate::plan::{EnsembleView, Reason, volume_expansion, volume_migration};
 use crate::render;
 
 /// Exit code of a server whose disk belongs to another ensemble.
 const FOREIGN_DISK: i32 = 78;
 
 /// Returns a problem with the volumes.
-pub(super) fn storage_problem(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
+pub(super) fn storage_problem(view: &EnsembleView<'_>) -> Option<Reason> {
     let has_foreign_disk = |pod: &&PodSummary| {
         let code = pod.last_termination.as_ref().map(|(code, _)| *code);
         pod.ready_since_ms.is_none() && code == Some(FOREIGN_DISK)
@@ -40,7 +40,7 @@ pub(super) fn storage_problem(view: &EnsembleView<'_>, plan: &Plan) -> Option<Re
     if let Some(error) = volume_expansion::error(view.desired, view.observed) {
         return Some(Reason::new("ExpansionInfeasible", error));
     }
-    let problem = &plan.progress.storage;
+    let problem = &view.desired.storage_problem;
     (!problem.is_empty()).then(|| Reason::new("NotExpandable", problem.clone()))
 }
 
@@ -53,10 +53,10 @@ pub(super) fn changing(view: &EnsembleView<'_>) -> Option<Reason> {
     changes.into_iter().find(|change| !change.text.is_empty())
 }
 
-pub(super) fn storage_healthy(view: &EnsembleView<'_>, plan: &Plan) -> NewCondition {
+pub(super) fn storage_healthy(view: &EnsembleView<'_>) -> NewCondition {
     let settled = || Reason::new("AsRequested", "the volumes match the spec");
     let kept = || changes::other_classes(view).map(|text| Reason::new("OtherClass", text));
     let state = changing(view).or_else(kept).unwrap_or_else(settled);
-    let problem = storage_problem(view, plan).or_else(|| disks::full(view));
+    let problem = storage_problem(view).or_else(|| disks::full(view));
     NewCondition::unless(ConditionType::StorageHealthy, problem, state.code, state.text)
 }

@@ -154,11 +154,12 @@ async fn read_ensemble(
     state.has_unknown_features = ensemble.spec.unknown_fields.iter().any(|field| !is_ignored(field, ignored));
 
     let unreadable = |error: kube::Error| format!("cannot read the objects of the ensemble: {error}");
-    let desired = validate(ensemble, &context.defaults).map_err(|_| "the ensemble's spec is invalid")?;
+    let requested = validate(ensemble, &context.defaults).map_err(|_| "the ensemble's spec is invalid")?;
     let (memory, generated) = (PlanState::default(), GeneratedSecrets::default());
     let observed =
-        crate::observe::observe(context.cache.reader(), ensemble, &desired, memory, generated).await;
+        crate::observe::observe(context.cache.reader(), ensemble, &requested, memory, generated).await;
     let observed = observed.map_err(unreadable)?;
+    let desired = effective_state(&requested, &observed);
     state.has_unknown_features |= unknown_features::blocker(&desired, &observed).is_some();
     access.pods = observed.pods.iter().map(|pod| pod.name.clone()).collect();
 
@@ -166,7 +167,6 @@ async fn read_ensemble(
     let users = secrets.get_opt(&render::users_name(&desired)).await.map_err(unreadable)?;
     state.ordinary_users = users.and_then(|users| users.data).unwrap_or_default().into_keys().collect();
 
-    let (desired, _) = effective_state(&desired, &observed);
     let view = observed
         .identity
         .present()

@@ -69,8 +69,8 @@ impl Fixture {
         let observed = observed.expect("the API server replies");
 
         let TlsSecret { until_ms, .. } = observed.certificates.pair().expect("TLS is on by default");
-        let (desired, storage) = plan::effective_state(&desired, &observed);
-        plan::plan(&desired, &storage, &observed, until_ms - 1).actions
+        let desired = plan::effective_state(&desired, &observed);
+        plan::plan(&desired, &observed, until_ms - 1).actions
     }
 }
 

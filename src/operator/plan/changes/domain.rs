@@ -8,13 +8,16 @@
 use std::collections::BTreeSet;
 
 use crate::base::{EnsembleConfig, Member};
-use crate::desired_state::{DesiredState, SpecField, UnappliedChange};
+use crate::desired_state::{EffectiveState, SpecField, UnappliedChange};
 use crate::identity::Identity;
 use crate::observe::observed_state::ObservedState;
 use crate::plan::identity;
 
 /// Returns the desired state with the domain of the members' addresses.
-pub(in crate::plan) fn effective_domain(mut desired: DesiredState, observed: &ObservedState) -> DesiredState {
+pub(in crate::plan) fn effective_domain(
+    mut desired: EffectiveState,
+    observed: &ObservedState,
+) -> EffectiveState {
     let members = identity::current(&desired, observed).map(|identity| identity.members);
     let Some(domain) = members.and_then(|members| other_domain(&desired, &members)) else { return desired };
 
@@ -24,12 +27,12 @@ pub(in crate::plan) fn effective_domain(mut desired: DesiredState, observed: &Ob
         desired.cluster_domain
     );
     desired.held_changes.push(UnappliedChange::refused(SpecField::ClusterDomain, text));
-    DesiredState { cluster_domain: domain, ..desired }
+    EffectiveState { cluster_domain: domain, ..desired }
 }
 
 /// Returns the identity with addresses in the domain of the spec; `None` if it has them, or if it is too late for that.
 pub(in crate::plan) fn corrected(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     observed: &ObservedState,
     identity: &Identity,
 ) -> Option<Identity> {
@@ -47,7 +50,7 @@ pub(in crate::plan) fn corrected(
 
 /// Returns the domains for which the members' certificate is issued. A stored config may have members in two domains, since
 /// operators before 0.6 applied a changed one to new members.
-pub fn of_certificate(desired: &DesiredState, observed: &ObservedState) -> BTreeSet<String> {
+pub fn of_certificate(desired: &EffectiveState, observed: &ObservedState) -> BTreeSet<String> {
     let identity = observed.identity.present().filter(|identity| identity.bootstrap.is_none());
     let members = identity.into_iter().flat_map(|identity| identity.members.members.values());
     let inherited = desired.is_inherited(SpecField::ClusterDomain).then(|| desired.spec.network.domain());
@@ -57,13 +60,13 @@ pub fn of_certificate(desired: &DesiredState, observed: &ObservedState) -> BTree
 }
 
 /// Returns the domain of the first member, if it is not the desired one.
-fn other_domain(desired: &DesiredState, members: &EnsembleConfig) -> Option<String> {
+fn other_domain(desired: &EffectiveState, members: &EnsembleConfig) -> Option<String> {
     let domain = members.members.values().find_map(|member| domain_of(desired, member))?;
     (!domain.eq_ignore_ascii_case(&desired.cluster_domain)).then(|| domain.to_owned())
 }
 
 /// Returns the domain of a member's address; `None` unless that is the address of a pod of this ensemble.
-fn domain_of<'a>(desired: &DesiredState, member: &'a Member) -> Option<&'a str> {
+fn domain_of<'a>(desired: &EffectiveState, member: &'a Member) -> Option<&'a str> {
     let (pool, ordinal) = desired.locate(member.id)?;
     member.addresses.first()?.host.strip_prefix(&desired.host_in(pool, ordinal, ""))
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::plain_port;
 use crate::crd::IpFamilyPolicy;
-use crate::desired_state::{DesiredState, PeerTlsMode, Pool};
+use crate::desired_state::{EffectiveState, PeerTlsMode, Pool};
 use crate::identity::{ChangeRecord, FollowUp, Identity};
 use crate::object::ObjectKind;
 use crate::observe::observed_state::ObservedState;
@@ -51,7 +51,7 @@ fn begins(view: &EnsembleView<'_>, follow_up: FollowUp) -> bool {
             view.reports.values().any(|report| report.peer_tls_mode().ssl_flags().0 != connects_with_tls)
         }
         FollowUp::PullPolicy => spec.image.pull_policy.is_some(),
-        FollowUp::IpFamilyPolicy => spec.network.ip_family_policy.is_some(),
+        FollowUp::IpFamilyPolicy => view.desired.ip_family_policy.is_some(),
     }
 }
 
@@ -81,7 +81,7 @@ fn step(view: &EnsembleView<'_>, follow_up: FollowUp) -> FollowUpStep {
         FollowUp::IpFamilyPolicy => {
             let services = observed.objects.iter().filter(|(key, _)| key.kind == ObjectKind::Service);
             let mut policies = services.filter_map(|(_, service)| service["spec"]["ipFamilyPolicy"].as_str());
-            let is_asked = desired.spec.network.ip_family_policy == Some(IpFamilyPolicy::SingleStack);
+            let is_asked = desired.ip_family_policy == Some(IpFamilyPolicy::SingleStack);
             (is_asked && policies.all(|policy| policy == "SingleStack"), false)
         }
     };
@@ -94,13 +94,12 @@ fn step(view: &EnsembleView<'_>, follow_up: FollowUp) -> FollowUpStep {
 
 /// Names the default of a removed `ipFamilyPolicy` until all Services have it. The API server keeps the old value otherwise.
 pub(in crate::plan) fn with_ip_family_policy(
-    mut desired: DesiredState,
+    mut desired: EffectiveState,
     observed: &ObservedState,
-) -> DesiredState {
+) -> EffectiveState {
     let was_set = observed.identity.present().is_some_and(|it| it.has_follow_up(FollowUp::IpFamilyPolicy));
-    let network = &mut desired.spec.network;
-    if was_set && network.ip_families.len() < 2 {
-        network.ip_family_policy.get_or_insert(IpFamilyPolicy::SingleStack);
+    if was_set && desired.spec.network.ip_families.len() < 2 {
+        desired.ip_family_policy.get_or_insert(IpFamilyPolicy::SingleStack);
     }
     desired
 }

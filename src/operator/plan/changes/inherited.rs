@@ -8,13 +8,16 @@ use std::collections::BTreeMap;
 use serde_json::json;
 
 use crate::crd::{ClientTls, ConditionStatus, ConditionType};
-use crate::desired_state::{DesiredState, SpecField};
+use crate::desired_state::{EffectiveState, SpecField};
 use crate::object;
 use crate::observe::observed_state::ObservedState;
 use crate::plan::identity;
 
-/// Returns the hashes of the inherited fields by their paths. `desired` must have the spec as the user wrote it.
-pub(in crate::plan) fn fields(desired: &DesiredState, observed: &ObservedState) -> BTreeMap<String, String> {
+/// Returns the hashes of the inherited fields by their paths.
+pub(in crate::plan) fn fields(
+    desired: &EffectiveState,
+    observed: &ObservedState,
+) -> BTreeMap<String, String> {
     let record = match observed.identity.present() {
         Some(identity) => identity.changes.clone(),
         None => identity::current(desired, observed).and_then(|identity| identity.changes),
@@ -34,14 +37,14 @@ pub(in crate::plan) fn fields(desired: &DesiredState, observed: &ObservedState) 
 }
 
 /// Returns the hash of what a user changes to end the inheritance; `None` for a field whose differences always cleared `Ready`.
-fn hash(desired: &DesiredState, field: SpecField) -> Option<String> {
+fn hash(desired: &EffectiveState, field: SpecField) -> Option<String> {
     let spec = &desired.spec;
     let value = match field {
         SpecField::ClientTls => json!([spec.tls.client, spec.rollout.restart_at]),
         SpecField::QuorumTls => json!(spec.tls.quorum),
         // The settings file depends on all of these.
         SpecField::Config => json!([spec.config, spec.auth, spec.tls.client, spec.bootstrap.follow]),
-        SpecField::ClusterDomain => json!(desired.cluster_domain),
+        SpecField::ClusterDomain => json!(spec.network.domain()),
         SpecField::Storage => json!(["data", "datalog"].map(|volume| desired.requested_class(volume))),
         SpecField::Issuer => return None,
     };
@@ -49,7 +52,7 @@ fn hash(desired: &DesiredState, field: SpecField) -> Option<String> {
 }
 
 /// Returns whether the earlier operator has accepted the present value of a field, as far as its last status shows.
-fn was_accepted(desired: &DesiredState, observed: &ObservedState, field: SpecField) -> bool {
+fn was_accepted(desired: &EffectiveState, observed: &ObservedState, field: SpecField) -> bool {
     let status = &observed.status;
     let is_edited = status.observed_generation.is_some_and(|generation| generation != desired.generation);
     match field {

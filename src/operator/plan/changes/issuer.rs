@@ -6,7 +6,7 @@
 
 use crate::certificates::{Certificates, TlsSecret};
 use crate::crd::{IssuerSpec, IssuerType};
-use crate::desired_state::{DesiredState, Pool, SpecField, UnappliedChange};
+use crate::desired_state::{EffectiveState, Pool, RequestedState, SpecField, UnappliedChange};
 use crate::observe::observed_state::{ObservedState, PodSummary, StatefulSetSummary};
 use crate::render;
 use crate::secret::SecretContent;
@@ -27,23 +27,23 @@ pub struct KeptIssuer {
 
 /// Returns the name of the Secret in the stable template, if pods rely on it and the spec replaces it.
 pub fn replaced_secret<'a>(
-    desired: &DesiredState,
+    requested: &RequestedState,
     voters: Option<&'a StatefulSetSummary>,
     pods: &[PodSummary],
 ) -> Option<&'a String> {
     // Once most voters have the new Secret, only that one is sure to reach a quorum, even if it loses the old CA too early.
-    let requested = render::tls_secret_name(desired);
+    let of_spec = render::secret_of(&requested.name, &requested.spec.tls.issuer);
     let members = || pods.iter().filter(|pod| pod.pool == Pool::Voters);
-    let moved = members().filter(|pod| pod.certificate_secret.as_ref() == Some(&requested)).count();
+    let moved = members().filter(|pod| pod.certificate_secret.as_ref() == Some(&of_spec)).count();
     let is_in_use =
         |set: &&StatefulSetSummary| (set.replicas > 0 || !pods.is_empty()) && moved * 2 <= members().count();
-    render::certificate_secret(voters.filter(is_in_use)?.stable.as_ref()?).filter(|name| **name != requested)
+    render::certificate_secret(voters.filter(is_in_use)?.stable.as_ref()?).filter(|name| **name != of_spec)
 }
 
-/// Returns the certificates that are in force, and the kept issuer if they are not the `requested` ones.
+/// Returns the certificates that are in force, and the kept issuer if they are not the `of_spec` ones.
 pub fn select(
-    desired: &DesiredState,
-    requested: Certificates,
+    requested: &RequestedState,
+    of_spec: Certificates,
     mounted: Option<MountedIssuer>,
     now_ms: i64,
 ) -> (Certificates, Option<KeptIssuer>) {
@@ -52,39 +52,48 @@ pub fn select(
         mounted.certificates.authorities.present().is_some()
             || mounted.certificates.pair().is_some_and(|pair| pair.until_ms > now_ms)
     };
-    let mounted = mounted.filter(is_usable).filter(|_| render::issuer(desired) != IssuerType::CertManager);
-    let Some(mounted) = mounted else { return (requested, None) };
+    let mounted = mounted.filter(is_usable).filter(|_| issuer_type(requested) != IssuerType::CertManager);
+    let Some(mounted) = mounted else { return (of_spec, None) };
 
-    match objection(desired, &requested, &mounted, now_ms) {
+    match objection(requested, &of_spec, &mounted, now_ms) {
         Some(change) => (mounted.certificates, Some(KeptIssuer { spec: mounted.spec, change })),
-        None => (requested, None),
+        None => (of_spec, None),
     }
 }
 
 /// Returns the desired state with the issuer that is in force.
-pub(in crate::plan) fn effective_issuer(mut desired: DesiredState, observed: &ObservedState) -> DesiredState {
+pub(in crate::plan) fn effective_issuer(
+    mut desired: EffectiveState,
+    observed: &ObservedState,
+) -> EffectiveState {
     if let Some(KeptIssuer { spec, change }) = observed.kept_issuer.clone() {
-        desired.spec.tls.issuer = spec;
+        desired.issuer = spec;
         desired.held_changes.push(change);
     }
     desired
 }
 
+fn issuer_type(requested: &RequestedState) -> IssuerType {
+    requested.spec.tls.issuer.kind.unwrap_or(IssuerType::Operator)
+}
+
 fn objection(
-    desired: &DesiredState,
-    requested: &Certificates,
+    requested: &RequestedState,
+    of_spec: &Certificates,
     mounted: &MountedIssuer,
     now_ms: i64,
 ) -> Option<UnappliedChange> {
-    let (new_name, old_name) =
-        (render::tls_secret_name(desired), render::secret_of(&desired.name, &mounted.spec));
+    let (new_name, old_name) = (
+        render::secret_of(&requested.name, &requested.spec.tls.issuer),
+        render::secret_of(&requested.name, &mounted.spec),
+    );
     let text = |why: String| format!("tls.issuer: the members keep Secret {old_name}, since {why}");
     let refuse = |why: String| Some(UnappliedChange::refused(SpecField::Issuer, text(why)));
     let wait = |why: String| Some(UnappliedChange::pending(SpecField::Issuer, text(why)));
     const OUTAGE: &str =
         "revert the change, or accept an outage: scale to 0, and back once the pods are gone";
 
-    let new = match (&requested.pair, render::issuer(desired)) {
+    let new = match (&of_spec.pair, issuer_type(requested)) {
         (SecretContent::Valid(pair), _) => &**pair,
         (_, IssuerType::Operator) => return refuse(format!("they would not trust a new CA; {OUTAGE}")),
         // It may be created after the resource.
@@ -96,7 +105,7 @@ fn objection(
     let Some(old) = mounted.certificates.pair() else { return wait("it is being issued again".to_owned()) };
 
     // The spec may have a domain that is refused, so the old certificate shows which names are needed.
-    let mut members = (0..desired.size).map(|ordinal| old.hosts_of(desired, Pool::Voters, ordinal));
+    let mut members = (0..requested.size).map(|ordinal| old.hosts_of(requested, Pool::Voters, ordinal));
     let lacking = members.find(|hosts| !hosts.is_empty() && !hosts.iter().any(|host| new.is_valid_for(host)));
     if let Some([host, ..]) = lacking.as_deref() {
         return refuse(format!(

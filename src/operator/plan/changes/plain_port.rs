@@ -11,7 +11,7 @@ use std::borrow::Cow;
 
 use crate::base::{EnsembleConfig, Member};
 use crate::crd::{ClientTls, RolloutMode};
-use crate::desired_state::{DesiredState, LOOPBACK, Pool, SpecField};
+use crate::desired_state::{EffectiveState, LOOPBACK, Pool, SpecField};
 use crate::identity::{FollowUp, Identity};
 use crate::observe::member_report::PlainPort;
 use crate::observe::observed_state::{ObservedState, PodSummary};
@@ -22,7 +22,7 @@ use crate::render;
 
 /// Returns the client ports that members have on their way to those that the spec asks for.
 pub(in crate::plan) fn effective_ports(
-    desired: &DesiredState,
+    desired: &EffectiveState,
     observed: &ObservedState,
     requested: ClientTls,
 ) -> ClientTls {
@@ -41,7 +41,7 @@ pub(in crate::plan) fn effective_ports(
 }
 
 /// Returns the desired state with the client ports that may be published: a new one only once every member has it.
-pub fn published<'a>(view: &EnsembleView<'a>) -> Cow<'a, DesiredState> {
+pub fn published<'a>(view: &EnsembleView<'a>) -> Cow<'a, EffectiveState> {
     let (mut desired, observed) = (Cow::Borrowed(view.desired), view.observed);
     if desired.client_tls() != ClientTls::Both {
         return desired;
@@ -68,7 +68,7 @@ fn lacks_secure_port(observed: &ObservedState) -> bool {
 }
 
 /// Returns whether the port without TLS may be closed on a member.
-fn has_closed_port(desired: &DesiredState, observed: &ObservedState, identity: &Identity) -> bool {
+fn has_closed_port(desired: &EffectiveState, observed: &ObservedState, identity: &Identity) -> bool {
     identity.has_follow_up(FollowUp::PlainPort)
         || lines_without(desired, &identity.members, PlainPort::Open).next().is_some()
         || observed.reports.values().any(|report| report.plain_port == Some(PlainPort::Closed))
@@ -148,7 +148,7 @@ pub(in crate::plan) fn reconfigure(view: &EnsembleView<'_>) -> Option<PlanAction
 
 /// Returns the operator's members whose lines do not give the port this state.
 fn lines_without<'a>(
-    desired: &'a DesiredState,
+    desired: &'a EffectiveState,
     members: &'a EnsembleConfig,
     port: PlainPort,
 ) -> impl Iterator<Item = &'a Member> {

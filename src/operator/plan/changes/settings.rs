@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use crate::base::settings::{self, Key, Refusal, canonical_key, keys};
 use crate::crd::ClientTls;
-use crate::desired_state::{DesiredState, PeerTlsMode, Pool, SpecField, TlsModes, UnappliedChange};
+use crate::desired_state::{EffectiveState, PeerTlsMode, Pool, SpecField, TlsModes, UnappliedChange};
 use crate::observe::observed_state::ObservedState;
 use crate::plan::objects::settings_files;
 use crate::plan::{identity, tls};
@@ -19,9 +19,9 @@ use crate::render::{self, LIVE_SETTINGS};
 
 /// Returns the desired state with the accepted values in place of refused ones, as far as there are any.
 pub(in crate::plan) fn effective_settings(
-    mut desired: DesiredState,
+    mut desired: EffectiveState,
     observed: &ObservedState,
-) -> DesiredState {
+) -> EffectiveState {
     let refused = refusals(&desired, observed);
     if refused.is_empty() {
         return desired;
@@ -47,16 +47,16 @@ pub(in crate::plan) fn effective_settings(
 }
 
 /// Returns whether the settings are refused, and no accepted values can replace them.
-pub(in crate::plan) fn blocks_start(desired: &DesiredState, observed: &ObservedState) -> bool {
+pub(in crate::plan) fn blocks_start(desired: &EffectiveState, observed: &ObservedState) -> bool {
     desired.held_changes.iter().any(|change| change.field == SpecField::Config)
         && is_unusable(desired, observed)
 }
 
-fn is_unusable(desired: &DesiredState, observed: &ObservedState) -> bool {
+fn is_unusable(desired: &EffectiveState, observed: &ObservedState) -> bool {
     !refusals(desired, observed).is_empty()
 }
 
-fn refusals(desired: &DesiredState, observed: &ObservedState) -> Vec<Refusal> {
+fn refusals(desired: &EffectiveState, observed: &ObservedState) -> Vec<Refusal> {
     let mut file = render::settings_file(desired);
     if observed.identity.present().map_or_else(|| !identity::has_led(observed), |it| it.bootstrap.is_some()) {
         for (key, value) in render::start_settings(&desired.bootstrap, &desired.bootstrap) {
@@ -71,12 +71,12 @@ fn is_of_source(refusal: &Refusal) -> bool {
 }
 
 /// Returns the desired state with accepted values for the keys of `refusal`; `None` if there are none.
-fn without(desired: &DesiredState, observed: &ObservedState, refusal: &Refusal) -> Option<DesiredState> {
+fn without(desired: &EffectiveState, observed: &ObservedState, refusal: &Refusal) -> Option<EffectiveState> {
     let is_solved =
-        |kept: &DesiredState| refusals(kept, observed).iter().all(|other| other.keys != refusal.keys);
+        |kept: &EffectiveState| refusals(kept, observed).iter().all(|other| other.keys != refusal.keys);
     if is_of_source(refusal) {
         let bootstrap = observed.identity.present()?.bootstrap.as_ref()?.source.clone();
-        return Some(DesiredState { bootstrap, ..desired.clone() }).filter(is_solved);
+        return Some(EffectiveState { bootstrap, ..desired.clone() }).filter(is_solved);
     }
 
     // The scheme x509 needs the port with TLS, which is more than a line of the file.
@@ -85,7 +85,7 @@ fn without(desired: &DesiredState, observed: &ObservedState, refusal: &Refusal) 
     if needs_port && template.is_some_and(render::has_secure_port) {
         let members = desired.tls.map_or(PeerTlsMode::Disabled, |tls| tls.members);
         let tls = Some(TlsModes { members, clients: ClientTls::Both });
-        return Some(DesiredState { tls, ..desired.clone() }).filter(is_solved);
+        return Some(EffectiveState { tls, ..desired.clone() }).filter(is_solved);
     }
 
     let stable =
@@ -104,7 +104,7 @@ fn without(desired: &DesiredState, observed: &ObservedState, refusal: &Refusal) 
 }
 
 /// Returns the desired state with the lines that the text `file` has for the keys of `refusal`.
-fn with_values_of(desired: &DesiredState, refusal: &Refusal, file: &str) -> DesiredState {
+fn with_values_of(desired: &EffectiveState, refusal: &Refusal, file: &str) -> EffectiveState {
     // Keys and values stay as they are written, so that the name of the file does, too.
     let lines = |text: &str| -> BTreeMap<String, String> {
         let lines = text.lines().filter_map(|line| line.split_once('='));
@@ -120,7 +120,7 @@ fn with_values_of(desired: &DesiredState, refusal: &Refusal, file: &str) -> Desi
 }
 
 /// Returns the problem with the fields of the spec that cause it.
-fn describe(desired: &DesiredState, refusal: &Refusal) -> String {
+fn describe(desired: &EffectiveState, refusal: &Refusal) -> String {
     let (config, auth) = (&desired.spec.config, &desired.spec.auth);
     let has = |key: &Key| refusal.keys.iter().any(|refused| refused == key.name);
     let is_additional =

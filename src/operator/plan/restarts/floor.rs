@@ -9,7 +9,7 @@
 
 use super::version::{major_minor, stable_template_version};
 use crate::crd::{PinnedStatus, VolumeType};
-use crate::desired_state::DesiredState;
+use crate::desired_state::EffectiveState;
 use crate::observe::observed_state::{ObservedState, PodSummary};
 use crate::plan::view::template_hash;
 
@@ -19,8 +19,7 @@ pub(super) const FLOOR: (u32, u32) = (0, 6);
 pub const OLDEST_VERSION: &str = "0.6.0";
 
 /// Returns the cause and the remedies if the members are too old to be changed, or would be once they start; `None` otherwise.
-/// `desired` comes from `effective_state`.
-pub fn blocker(desired: &DesiredState, observed: &ObservedState) -> Option<String> {
+pub fn blocker(desired: &EffectiveState, observed: &ObservedState) -> Option<String> {
     if desired.size == 0 {
         return None;
     }
@@ -61,7 +60,7 @@ pub fn blocker(desired: &DesiredState, observed: &ObservedState) -> Option<Strin
 
 /// Returns the image whose name looks too old, but whose members have disproved that; empty if there is none. The status keeps
 /// it for the time when no member reports, as in an outage that the operator must repair.
-pub fn supported_image(desired: &DesiredState, observed: &ObservedState) -> String {
+pub fn supported_image(desired: &EffectiveState, observed: &ObservedState) -> String {
     let is_proof = |pod: &PodSummary| {
         has_stable_template(pod, observed) && observed.reports.get(&pod.name).is_some_and(|it| !it.is_too_old)
     };
@@ -78,7 +77,7 @@ fn has_stable_template(pod: &PodSummary, observed: &ObservedState) -> bool {
 }
 
 /// Returns the remedy with an outage; `None` if stopping all members would lose their data.
-fn offline_remedy(desired: &DesiredState) -> Option<String> {
+fn offline_remedy(desired: &EffectiveState) -> Option<String> {
     if desired.volumes().any(|(_, volume)| volume.kind == VolumeType::Ephemeral) {
         return None;
     }
@@ -94,7 +93,7 @@ fn offline_remedy(desired: &DesiredState) -> Option<String> {
 }
 
 /// Returns whether a version and its image name a release before [`FLOOR`].
-pub(super) fn is_too_old(named: &PinnedStatus, desired: &DesiredState) -> bool {
+pub(super) fn is_too_old(named: &PinnedStatus, desired: &EffectiveState) -> bool {
     fn tag(pin: &PinnedStatus) -> Option<&str> {
         Some(pin.image.rsplit_once(':')?.1)
     }

@@ -8,7 +8,7 @@
 
 use super::floor::{self, FLOOR, OLDEST_VERSION};
 use crate::crd::PinnedStatus;
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::observe::observed_state::ObservedState;
 use crate::plan::action::RolloutStage;
 use crate::plan::identity::has_served;
@@ -16,7 +16,7 @@ use crate::plan::view::{EnsembleView, annotation, template_hash};
 use crate::render::MEMBER_VERSION;
 
 /// Returns the desired state with the version and image of the stable template, if the version in the spec is refused.
-pub(crate) fn effective_version(mut desired: DesiredState, observed: &ObservedState) -> DesiredState {
+pub(crate) fn effective_version(mut desired: EffectiveState, observed: &ObservedState) -> EffectiveState {
     // The old pin stays until the members run the new version, so that removing `spec.version` leads back to one that works.
     let (stable, old_pin) = (stable_version(observed), &observed.status.effective.pinned);
     if desired.spec.version.is_some() && desired.version != current_version(observed) {
@@ -27,7 +27,7 @@ pub(crate) fn effective_version(mut desired: DesiredState, observed: &ObservedSt
     if check_spec(&desired, observed).is_none() {
         return desired;
     }
-    DesiredState { image: stable.reference(), version: stable.version, ..desired }
+    EffectiveState { image: stable.reference(), version: stable.version, ..desired }
 }
 
 /// Returns why the version in the spec is not rolled out; `None` if it is.
@@ -52,7 +52,7 @@ pub fn current_version(observed: &ObservedState) -> String {
 }
 
 /// Returns a message about the first field in use that servers of this version lack.
-pub fn unsupported_field(_desired: &DesiredState, version: &str) -> Option<String> {
+pub fn unsupported_field(_desired: &EffectiveState, version: &str) -> Option<String> {
     // Each field that reaches members, sidecars or Jobs, and that `FLOOR` lacks, needs an entry here: its path, its first
     // version, and whether the desired state uses it.
     let fields: [(&str, (u32, u32), bool); 0] = [];
@@ -77,7 +77,7 @@ pub(super) fn stable_template_version(observed: &ObservedState) -> Option<Pinned
 
 /// Returns why the spec would take the members below the floor. It reads the spec, since `desired` may already have the version
 /// that is kept.
-fn check_floor(desired: &DesiredState, observed: &ObservedState) -> Option<String> {
+fn check_floor(desired: &EffectiveState, observed: &ObservedState) -> Option<String> {
     // If the members run well with a tag that seems too old, the tags of their image are no releases.
     let stable = stable_template_version(observed).filter(|stable| !floor::is_too_old(stable, desired))?;
 
@@ -93,7 +93,7 @@ fn check_floor(desired: &DesiredState, observed: &ObservedState) -> Option<Strin
     })
 }
 
-fn check_spec(desired: &DesiredState, observed: &ObservedState) -> Option<(RolloutStage, String)> {
+fn check_spec(desired: &EffectiveState, observed: &ObservedState) -> Option<(RolloutStage, String)> {
     // Every version opens the disks of all earlier ones. `floor::blocker` keeps the new one from members that still run.
     let current = current_version(observed);
     if floor::names_old_release(&current, None) {

@@ -7,6 +7,8 @@
 //!
 //! See also: the admission of the owner's requests (`inject::tests`).
 
+use std::sync::Arc;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
@@ -85,9 +87,9 @@ fn running_members_are_kept_while_a_lost_quorum_may_return() {
 #[test]
 fn template_becomes_stable_once_every_injected_member_is_healthy_on_it() {
     let (world, mut observed) = settled();
-    let (mut desired, _) = effective_state(&world.desired, &observed);
-    (desired.workload, desired.image) =
-        (Workload::new(&desired.name, Some("main")), "quorate:next".to_owned());
+    let mut desired = effective_state(&world.desired, &observed);
+    Arc::make_mut(&mut desired.requested).workload = Workload::new(&desired.name, Some("main"));
+    desired.image = "quorate:next".to_owned();
     let state = |observed: &ObservedState| {
         let view = EnsembleView::new(&desired, observed, world.now_ms).expect("the identity is valid");
         let templates = injected_members::template(&view);
@@ -109,8 +111,8 @@ fn too_low_memory_limit_is_not_injected() {
     for (limit, is_held) in [("128Mi", true), ("256Mi", false)] {
         world.spec(&format!("{{resources: {{limits: {{memory: {limit}}}}}}}"));
         let observed = world.observe();
-        let (mut desired, _) = effective_state(&world.desired, &observed);
-        desired.workload = Workload::new(&desired.name, Some("main"));
+        let mut desired = effective_state(&world.desired, &observed);
+        Arc::make_mut(&mut desired.requested).workload = Workload::new(&desired.name, Some("main"));
 
         let view = EnsembleView::new(&desired, &observed, world.now_ms).expect("the identity is valid");
         let templates = injected_members::template(&view);

@@ -31,8 +31,8 @@ fn set(observed: &mut ObservedState, clients: [u64; 3]) {
 
 /// Returns the server that closes connections next, and their share in percent.
 fn step(world: &World, observed: &mut ObservedState, now_ms: i64) -> Option<(i64, u64)> {
-    let (desired, storage) = effective_state(&world.desired, observed);
-    let plan = plan(&desired, &storage, observed, now_ms);
+    let desired = effective_state(&world.desired, observed);
+    let plan = plan(&desired, observed, now_ms);
     observed.memory = plan.memory;
     plan.actions.iter().find_map(|action| match action {
         PlanAction::ShedConnections { server, percentage, .. } => Some((server.0, *percentage)),

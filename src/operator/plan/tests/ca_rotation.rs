@@ -2,6 +2,8 @@
 //!
 //! See also: the checks of every rotation, for members and for clients (`world::tls`).
 
+use std::sync::Arc;
+
 use super::world::{Network, World};
 use crate::certificates::{CaSecret, TlsSecret};
 
@@ -80,7 +82,7 @@ fn ca_overlap_starts_only_when_the_ca_is_published() {
 fn new_ca_is_published_despite_unknown_features() {
     let mut world = settled();
     world.spec("{tls: {renewCAAt: today}}");
-    world.desired.spec.unknown_fields.insert("spec.audit".to_owned());
+    Arc::make_mut(&mut world.desired.requested).spec.unknown_fields.insert("spec.audit".to_owned());
     world.quiet(10);
     let expected_ms = world.now_ms + DAY_MS;
     assert_switch_at(&mut world, expected_ms);

@@ -3,7 +3,7 @@
 use super::world::World;
 use crate::certificates::Certificates;
 use crate::crd::EnsembleStatus;
-use crate::desired_state::DesiredState;
+use crate::desired_state::{EffectiveState, RequestedState};
 use crate::identity::Identity;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::observed_state::ObservedState;
@@ -15,12 +15,13 @@ use crate::status::{condition, status};
 const NOW_MS: i64 = 2_000_000_000_000;
 
 /// Returns the state after a backup of the ensemble `coord/main` was restored in the namespace `test`.
-fn restored() -> (DesiredState, ObservedState, Identity) {
+fn restored() -> (EffectiveState, ObservedState, Identity) {
     let mut world = World::new();
     world.spec("{replicas: 3}");
     world.settle(120);
     world.quiet(120);
-    let desired = DesiredState { namespace: "test".to_owned(), ..world.desired.clone() };
+    let requested = RequestedState { namespace: "test".to_owned(), ..RequestedState::clone(&world.desired) };
+    let desired = EffectiveState::unadapted(&requested);
     let mut observed = world.observe();
     observed.pods.clear();
     observed.reports.clear();
@@ -29,9 +30,9 @@ fn restored() -> (DesiredState, ObservedState, Identity) {
     (desired, observed, *identity)
 }
 
-fn actions(desired: &DesiredState, observed: &ObservedState) -> Vec<PlanAction> {
-    let (desired, storage) = effective_state(desired, observed);
-    plan(&desired, &storage, observed, NOW_MS).actions
+fn actions(desired: &EffectiveState, observed: &ObservedState) -> Vec<PlanAction> {
+    let desired = effective_state(desired, observed);
+    plan(&desired, observed, NOW_MS).actions
 }
 
 #[test]
@@ -52,7 +53,7 @@ fn no_member_starts_on_copied_disks() {
     observed.orders.copy_of = Some("coord/other".to_owned());
     assert_eq!(actions(&desired, &observed), []);
 
-    let plan = plan(&desired, "", &observed, NOW_MS);
+    let plan = plan(&desired, &observed, NOW_MS);
     let status = status(&desired, &observed, &plan, NOW_MS);
     assert_eq!((&status.phase[..], &status.quorum.state[..]), ("Pending", "None"), "no quorum is lost");
     for kind in ["SpecAccepted", "Ready", "Stalled"] {

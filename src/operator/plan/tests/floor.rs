@@ -98,7 +98,7 @@ fn ensemble_of_an_earlier_operator_keeps_its_identity_and_defaults_across_the_ju
             render::has_certificates(&old_set.template),
             "{name}"
         );
-        let refuses_growth = effective_state(&world.desired, &world.observe()).0.refuses_growth;
+        let refuses_growth = effective_state(&world.desired, &world.observe()).refuses_growth;
         assert_eq!(refuses_growth, objects.contains("refuseGrowth=true"), "{name}");
     }
 }

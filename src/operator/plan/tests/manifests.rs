@@ -61,7 +61,7 @@ fn ordered_restore_is_not_reverted_to_an_older_backup() {
     world.restore();
     world.pass_time(2);
     world.spec("{bootstrap: {restore: {from: {s3: {url: 's3://backups/first'}}}}}");
-    let (desired, _) = super::effective_state(&world.desired, &world.observe());
+    let desired = super::effective_state(&world.desired, &world.observe());
     let restore = desired.bootstrap.restore.expect("the members have not restored it yet");
     assert_eq!(crate::render::restore_location(&restore), "s3://backups/main");
 }

@@ -80,7 +80,7 @@ fn hung_member_does_not_count_towards_the_quorum() {
     world.pass_time(60);
     let mut observed = world.observe();
     let objection = |observed: &ObservedState| {
-        let (desired, _) = effective_state(&world.desired, observed);
+        let desired = effective_state(&world.desired, observed);
         restart_gate::restart_blocker(&EnsembleView::new(&desired, observed, world.now_ms)?, ServerId(1))
     };
     assert_eq!(objection(&observed), None);

@@ -4,7 +4,7 @@ use super::world::World;
 use crate::api::recovery::RecoveryOrder;
 use crate::base::recovery::next_epoch;
 use crate::base::{Epoch, ServerId};
-use crate::desired_state::DesiredState;
+use crate::desired_state::EffectiveState;
 use crate::identity::Identity;
 use crate::object::ObjectKind;
 use crate::observe::member_report::Role;
@@ -25,7 +25,7 @@ fn settled(spec: &str) -> World {
 }
 
 /// Returns an ensemble of which only `main-2` responds, with the order to keep its disk.
-fn ordered() -> (DesiredState, ObservedState) {
+fn ordered() -> (EffectiveState, ObservedState) {
     let world = settled("{replicas: 3}");
     let mut observed = world.observe();
     observed.reports.retain(|pod, _| pod == "main-2");
@@ -44,7 +44,7 @@ fn ordered() -> (DesiredState, ObservedState) {
     (world.desired.clone(), observed)
 }
 
-fn current(desired: &DesiredState, observed: &ObservedState) -> Identity {
+fn current(desired: &EffectiveState, observed: &ObservedState) -> Identity {
     identity::current(desired, observed).expect("the Secret is valid")
 }
 
@@ -57,8 +57,8 @@ fn recovery_order_makes_one_disk_the_only_voter_under_a_new_id() {
     assert_eq!(next.members.voters().map(|voter| voter.id).collect::<Vec<_>>(), [ServerId(3)]);
     assert_eq!((next.members.members.len(), next.members.version.epoch()), (3, order.epoch));
 
-    let (desired, storage) = effective_state(&desired, &observed);
-    let plan = plan(&desired, &storage, &observed, NOW_MS);
+    let desired = effective_state(&desired, &observed);
+    let plan = plan(&desired, &observed, NOW_MS);
     let restarts = plan.actions.iter().filter(|action| matches!(action, PlanAction::RestartPod { .. }));
     assert_eq!(restarts.count(), 3, "{:?}", plan.actions);
     for action in &plan.actions {

@@ -133,8 +133,8 @@ fn serving_member_is_not_repaired_for_an_outdated_pod_status() {
         pod.condition = PodState::Stuck("CrashLoopBackOff".to_owned(), String::new());
     }
 
-    let (desired, _) = effective_state(&world.desired, &observed);
-    let actions = plan(&desired, "", &observed, world.now_ms).actions;
+    let desired = effective_state(&world.desired, &observed);
+    let actions = plan(&desired, &observed, world.now_ms).actions;
     assert!(!actions.iter().any(|action| matches!(action, PlanAction::RestartPod { .. })), "{actions:?}");
 }
 
@@ -158,8 +158,8 @@ fn refused_pod_stalls_the_rollout_although_its_events_are_dropped() {
     let mut observed = world.observe();
     observed.sets.get_mut(&Pool::Voters).expect("it exists").refusal = None;
 
-    let (desired, _) = effective_state(&world.desired, &observed);
-    let message = plan(&desired, "", &observed, world.now_ms).progress.rollout.message;
+    let desired = effective_state(&world.desired, &observed);
+    let message = plan(&desired, &observed, world.now_ms).progress.rollout.message;
     assert!(message.starts_with("pod main-1 cannot be created: no event"), "{message}");
 }
 
@@ -171,8 +171,8 @@ fn invalid_stateful_set_stalls_but_an_overloaded_api_server_does_not() {
     {
         let mut observed = world.observe();
         observed.refusals.push(refusal.to_owned());
-        let (desired, _) = effective_state(&world.desired, &observed);
-        let plan = plan(&desired, "", &observed, world.now_ms);
+        let desired = effective_state(&world.desired, &observed);
+        let plan = plan(&desired, &observed, world.now_ms);
         let status = status(&desired, &observed, &plan, world.now_ms);
         assert_eq!(condition(&status, "Stalled").expect("every status has it").status, expected);
     }

@@ -92,7 +92,7 @@ fn typo_during_the_first_start_is_refused_once_the_members_serve() {
 }
 
 fn has_growth_refusal(world: &World) -> bool {
-    settings_text(&effective_state(&world.desired, &world.observe()).0).contains("quorate.refuseGrowth=true")
+    settings_text(&effective_state(&world.desired, &world.observe())).contains("quorate.refuseGrowth=true")
 }
 
 #[test]

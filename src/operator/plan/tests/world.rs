@@ -36,7 +36,7 @@ use crate::api::report::standby::StandbyPhase;
 use crate::base::{EnsembleConfig, ServerId};
 use crate::certificates::{Certificates, TlsSecret};
 use crate::crd::{CoordinationEnsemble, EnsembleSpec, EnsembleStatus, PullPolicy};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::identity::Identity;
 use crate::object::{ManagedObject, ObjectKey, ObjectKind, Objects};
 use crate::observe::member_report::StartMode;
@@ -87,7 +87,7 @@ pub(super) struct World {
     spec: serde_json::Value,
     defaults: Defaults,
     /// The desired state for the spec, updated after every edit.
-    pub(super) desired: DesiredState,
+    pub(super) desired: EffectiveState,
     pub(super) now_ms: i64,
     pub(super) objects: Objects,
     pub(super) identity: Option<Identity>,
@@ -270,8 +270,9 @@ impl World {
             let plan = self.pass();
             if plan.actions.is_empty() && plan.requeue_after > std::time::Duration::from_secs(1) {
                 self.say(format!("settled: {}", self.words()));
-                if !plan.progress.storage.is_empty() {
-                    self.say(plan.progress.storage);
+                let problem = effective_state(&self.desired, &self.observe()).storage_problem;
+                if !problem.is_empty() {
+                    self.say(problem);
                 }
                 return;
             }
@@ -314,10 +315,10 @@ impl World {
 
     fn plan(&self) -> (Plan, ObservedState) {
         let observed = self.observe();
-        let (desired, storage) = effective_state(&self.desired, &observed);
-        let first = plan(&desired, &storage, &observed, self.now_ms);
+        let desired = effective_state(&self.desired, &observed);
+        let first = plan(&desired, &observed, self.now_ms);
         if crate::tier::pick(false, true) {
-            assert_eq!(first, plan(&desired, &storage, &observed, self.now_ms), "one observation, one plan");
+            assert_eq!(first, plan(&desired, &observed, self.now_ms), "one observation, one plan");
         }
         (first, observed)
     }
@@ -341,7 +342,7 @@ impl World {
         };
         assert!(plan.actions.iter().filter(disturbing).count() <= 1, "{:?}", plan.actions);
 
-        let (desired, _) = effective_state(&self.desired, &observed);
+        let desired = effective_state(&self.desired, &observed);
         self.status = status(&desired, &observed, &plan, self.now_ms);
         self.check_memory_advice();
         // Without reports from the members, no plan may disrupt them.
@@ -400,13 +401,13 @@ impl World {
     }
 }
 
-/// Returns the desired state for a spec.
-fn desired(spec: &serde_json::Value, status: &EnsembleStatus, defaults: &Defaults) -> DesiredState {
+/// Returns the desired state for a spec, before any observation.
+fn desired(spec: &serde_json::Value, status: &EnsembleStatus, defaults: &Defaults) -> EffectiveState {
     let spec: EnsembleSpec = serde_json::from_value(spec.clone()).expect("a script's spec fits the schema");
     let mut resource = CoordinationEnsemble::new("main", spec);
     resource.metadata.namespace = Some("coord".to_owned());
     resource.status = Some(status.clone());
-    validate(&resource, defaults).expect("a script's spec is valid")
+    EffectiveState::unadapted(&validate(&resource, defaults).expect("a script's spec is valid"))
 }
 
 /// Returns the defaults of an operator version. The major version is the tag of its image.
@@ -416,7 +417,7 @@ fn operator(version: &str, pull_policy: Option<PullPolicy>) -> Defaults {
     Defaults { pull_policy, version: version.to_owned(), ..defaults }
 }
 
-impl DesiredState {
+impl EffectiveState {
     /// Returns the server of a pod.
     fn place_of(&self, pod: &str) -> ServerId {
         let (name, ordinal) = pod.rsplit_once('-').expect("a pod has a number");

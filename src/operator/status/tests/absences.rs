@@ -141,7 +141,7 @@ fn lost_local_volume_is_stalled_with_the_command_and_not_deleted() {
     assert!(message.contains("PVC data-main-0 on node node-2"), "{message}");
     assert!(message.ends_with("kubectl quorate replace-volume -n coord main main-0"), "{message}");
 
-    let actions = plan(&scene.desired(), "", &scene.observed, scene.now_ms).actions;
+    let actions = plan(&scene.desired(), &scene.observed, scene.now_ms).actions;
     assert!(!actions.iter().any(|action| matches!(action, PlanAction::Delete { .. })));
 }
 

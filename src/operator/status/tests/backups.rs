@@ -43,12 +43,7 @@ fn job_actions(scene: &mut StatusFixture) -> Vec<&'static str> {
         |action: &PlanAction| if matches!(action, PlanAction::Delete { .. }) { "delete" } else { "create" };
     let is_of_job =
         |action: &&PlanAction| action.object().is_some_and(|key| key.to_string().starts_with("Job "));
-    plan(&scene.desired(), "", &scene.observed, scene.now_ms)
-        .actions
-        .iter()
-        .filter(is_of_job)
-        .map(verb)
-        .collect()
+    plan(&scene.desired(), &scene.observed, scene.now_ms).actions.iter().filter(is_of_job).map(verb).collect()
 }
 
 #[test]

@@ -124,8 +124,8 @@ fn rollout_goes_on_with_full_disks() {
     scene.observed.reports.values_mut().for_each(|report| report.leader_since_seconds = Some(3_600));
     scene.apply("{replicas: 3, image: {tag: next}}");
     scene.tell();
-    scene.observed.memory = plan(&scene.desired(), "", &scene.observed, scene.now_ms).memory;
+    scene.observed.memory = plan(&scene.desired(), &scene.observed, scene.now_ms).memory;
 
-    let actions = plan(&scene.desired(), "", &scene.observed, scene.now_ms + 60_000).actions;
+    let actions = plan(&scene.desired(), &scene.observed, scene.now_ms + 60_000).actions;
     assert!(actions.iter().any(|action| matches!(action, PlanAction::RestartPod { .. })), "{actions:?}");
 }

@@ -138,7 +138,7 @@ fn pvc_template_keeps_its_metadata_during_a_rollout() {
     let writes = |spec: &str| {
         let mut scene = StatusFixture::settled();
         scene.apply(spec);
-        let mut actions = plan(&scene.desired(), "", &scene.observed, scene.now_ms).actions;
+        let mut actions = plan(&scene.desired(), &scene.observed, scene.now_ms).actions;
         actions.retain(|action| action.object().is_some_and(|key| key.kind == ObjectKind::StatefulSet));
         actions
     };

@@ -134,7 +134,7 @@ fn conditions_change_no_plan_and_nothing_in_the_status_but_degraded() {
             assert_eq!(scene.says("Degraded").0 == "True", !conditions.is_empty());
             let mut status = scene.tell();
             status.conditions.retain(|it| it.type_ != ConditionType::Degraded);
-            (plan(&scene.desired(), "", &scene.observed, scene.now_ms), status)
+            (plan(&scene.desired(), &scene.observed, scene.now_ms), status)
         };
         let without = outcome(&[]);
         assert_eq!(!without.0.actions.is_empty(), has_actions);

@@ -17,7 +17,7 @@ use crate::apply::update_certificates;
 use crate::base::{DiskSpace, ServerId, Zxid};
 use crate::certificates::Certificates;
 use crate::crd::{CoordinationEnsemble, EnsembleSpec, EnsembleStatus};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::identity::GeneratedSecrets;
 use crate::object::{ManagedObject, ObjectKey, ObjectKind, typed};
 use crate::observe::claim_size;
@@ -97,12 +97,7 @@ impl StatusFixture {
         self.generation += 1;
     }
 
-    pub(super) fn desired(&self) -> DesiredState {
-        self.on_volumes().0
-    }
-
-    /// Returns the desired state for the existing volumes, and the storage requests that cannot be met.
-    fn on_volumes(&self) -> (DesiredState, String) {
+    pub(super) fn desired(&self) -> EffectiveState {
         let spec: EnsembleSpec =
             serde_json::from_value(self.spec.clone()).expect("a test's spec fits the schema");
         let defaults = Defaults::of_image("quorate:1").expect("it has a tag");
@@ -114,8 +109,8 @@ impl StatusFixture {
 
     /// Updates the status as a reconcile would, without executing the plan.
     pub(super) fn tell(&mut self) -> EnsembleStatus {
-        let (desired, storage) = self.on_volumes();
-        let plan = plan(&desired, &storage, &self.observed, self.now_ms);
+        let desired = self.desired();
+        let plan = plan(&desired, &self.observed, self.now_ms);
         self.observed.status = status(&desired, &self.observed, &plan, self.now_ms);
         self.observed.status.clone()
     }
@@ -134,7 +129,7 @@ impl StatusFixture {
     /// Writes the objects of all plans until a plan writes none.
     pub(super) fn write_objects(&mut self) {
         loop {
-            let plan = plan(&self.desired(), "", &self.observed, self.now_ms);
+            let plan = plan(&self.desired(), &self.observed, self.now_ms);
             let objects = plan.actions.into_iter().flat_map(|action| match action {
                 PlanAction::Create(object) | PlanAction::Apply(object) => vec![*object],
                 PlanAction::UpdateCertificates { step, .. } => {

@@ -164,8 +164,8 @@ fn published_port_stays_if_one_member_seems_to_lack_it() {
     let world = created("{}");
     let mut observed = world.observe();
     observed.reports.get_mut("main-1").unwrap().plain_port = Some(PlainPort::Closed);
-    let (desired, storage) = effective_state(&world.desired, &observed);
-    let plan = plan(&desired, &storage, &observed, world.now_ms);
+    let desired = effective_state(&world.desired, &observed);
+    let plan = plan(&desired, &observed, world.now_ms);
     assert_eq!(status(&desired, &observed, &plan, world.now_ms).endpoints, world.status.endpoints);
 }
 
@@ -228,8 +228,8 @@ fn rollout_waits_until_every_member_has_the_new_lines() {
     let asks_for_restart = |version: Zxid| {
         let mut observed = world.observe();
         observed.reports.get_mut("main-0").unwrap().members.version = version;
-        let (desired, storage) = effective_state(&world.desired, &observed);
-        format!("{:?}", plan(&desired, &storage, &observed, world.now_ms).actions).contains("rebuilt")
+        let desired = effective_state(&world.desired, &observed);
+        format!("{:?}", plan(&desired, &observed, world.now_ms).actions).contains("rebuilt")
     };
     assert!(asks_for_restart(world.members.version));
     assert!(!asks_for_restart(Zxid(world.members.version.0 - 1)));
@@ -242,9 +242,8 @@ fn unknown_port_of_a_starting_member_holds_nothing_back_but_a_rejected_reload_do
         let mut observed = world.observe();
         let report = observed.reports.get_mut("main-1").unwrap();
         (report.plain_port, report.rejected_reload) = (port, rejected.map(str::to_owned));
-        let (desired, storage) = effective_state(&world.desired, &observed);
-        let status =
-            status(&desired, &observed, &plan(&desired, &storage, &observed, world.now_ms), world.now_ms);
+        let desired = effective_state(&world.desired, &observed);
+        let status = status(&desired, &observed, &plan(&desired, &observed, world.now_ms), world.now_ms);
         condition(&status, "Ready").filter(|ready| ready.status != "True").map(|ready| ready.message.clone())
     };
     assert_eq!(ready(None, None), None);

@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use super::World;
 use crate::apply::update_certificates;
 use crate::base::{Member, MemberRole, ServerId, Zxid};
-use crate::desired_state::{DesiredState, Pool};
+use crate::desired_state::{EffectiveState, Pool};
 use crate::object::{ManagedObject, ObjectKey, ObjectKind, typed};
 use crate::observe::member_report::PlainPort;
 use crate::observe::observed_state::{
@@ -28,7 +28,12 @@ use crate::render::{DETACHED, MOVING_VOLUMES, STABLE_TEMPLATE};
 use crate::secret::SecretContent;
 
 impl World {
-    pub(super) fn perform(&mut self, action: &PlanAction, desired: &DesiredState, observed: &ObservedState) {
+    pub(super) fn perform(
+        &mut self,
+        action: &PlanAction,
+        desired: &EffectiveState,
+        observed: &ObservedState,
+    ) {
         match action {
             PlanAction::Create(object) | PlanAction::Apply(object) => self.write(object),
             PlanAction::Delete { object, .. } => self.delete(object),
@@ -107,7 +112,7 @@ impl World {
         has_budget && is_voter && self.recreated_ms == self.now_ms
     }
 
-    pub(super) fn reconfigure(&mut self, join: &[Member], leave: &[ServerId], desired: &DesiredState) {
+    pub(super) fn reconfigure(&mut self, join: &[Member], leave: &[ServerId], desired: &EffectiveState) {
         let running = self.up();
         for member in join {
             let gets_vote = member.role == MemberRole::Participant && !self.members.is_voter(member.id);

@@ -122,7 +122,7 @@ impl World {
 
     fn with_view<T>(&self, read: impl FnOnce(&EnsembleView<'_>) -> T) -> T {
         let observed = self.observe();
-        let (desired, _) = effective_state(&self.desired, &observed);
+        let desired = effective_state(&self.desired, &observed);
         read(&EnsembleView::new(&desired, &observed, self.now_ms).expect("the identity is well formed"))
     }
 }

@@ -12,7 +12,7 @@ use super::World;
 use crate::apply::revalidate::deletes_the_same;
 use crate::base::ServerId;
 use crate::base::rng::Rng;
-use crate::desired_state::DesiredState;
+use crate::desired_state::EffectiveState;
 use crate::observe::observed_state::{ObservedState, PlanState};
 use crate::plan::{Plan, PlanAction, effective_state, plan};
 use crate::status::status;
@@ -61,16 +61,16 @@ impl World {
             orders: now.orders,
             ..known.past[age].clone()
         };
-        let (desired, storage) = effective_state(&self.desired, &old);
-        let seen = plan(&desired, &storage, &old, self.now_ms);
+        let desired = effective_state(&self.desired, &old);
+        let seen = plan(&desired, &old, self.now_ms);
         if seen.actions.is_empty() {
             self.memory = seen.memory.clone();
             return seen;
         }
 
         let observed = self.observe();
-        let (desired, storage) = effective_state(&self.desired, &observed);
-        let plan = plan(&desired, &storage, &observed, self.now_ms);
+        let desired = effective_state(&self.desired, &observed);
+        let plan = plan(&desired, &observed, self.now_ms);
         self.status = status(&desired, &observed, &plan, self.now_ms);
         self.check_memory_advice();
         self.memory = plan.memory.clone();
@@ -104,11 +104,11 @@ impl World {
     }
 
     /// Returns whether the API server, a member or the check before a deletion would reject an action.
-    fn is_refused(&self, action: &PlanAction, desired: &DesiredState) -> bool {
+    fn is_refused(&self, action: &PlanAction, desired: &EffectiveState) -> bool {
         match action {
             PlanAction::Create(object) => self.objects.contains_key(&object.key()),
             PlanAction::Delete { .. } | PlanAction::RestartPod { .. } | PlanAction::Recreate { .. } => {
-                let plan = plan(desired, "", &self.observe(), self.now_ms);
+                let plan = plan(desired, &self.observe(), self.now_ms);
                 !plan.actions.iter().any(|other| deletes_the_same(action, other))
             }
             PlanAction::Reconfigure { from, .. } => self.leader.is_none() || *from != self.members.version,
