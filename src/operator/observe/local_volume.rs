@@ -111,7 +111,13 @@ fn node_label(volume: &PersistentVolume) -> Option<(&str, &str)> {
     })
 }
 
-fn node_state(node: &Node) -> VolumeNodeState {
+/// Returns the command that declares nodes to be shut down.
+pub fn taint_command<'a>(nodes: impl IntoIterator<Item = &'a str>) -> String {
+    format!("kubectl taint node {} {OUT_OF_SERVICE}=nodeshutdown:NoExecute", Vec::from_iter(nodes).join(" "))
+}
+
+/// Returns whether a node is ready, may return, or is declared to be shut down.
+pub fn node_state(node: &Node) -> VolumeNodeState {
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
     if taints.any(|taint| taint.key == OUT_OF_SERVICE) {

@@ -76,7 +76,7 @@ impl Cluster {
 
     /// Transfers leadership, and returns the pod of the previous leader.
     pub(super) async fn transfer(&self, name: &str, to: Option<&str>) -> anyhow::Result<String> {
-        let ensemble = self.ensemble(name).await?;
+        let ensemble = self.fresh_ensemble(name).await?;
         let status = ensemble.status.clone().unwrap_or_default();
         let leader = status.quorum.leader_pod;
         if leader.is_empty() {

@@ -4,6 +4,7 @@
 //! * commands change only the resource, and the operator applies the change. The exceptions are a leadership transfer and a
 //!   promotion, which are commands to members, a backup, which is a Job, the replacement of a PVC, and the commands that run as
 //!   clients on this machine (`local_command`);
+//! * a command that decides by the status checks that it is fresh (`freshness`), and every wait shows its progress (`wait`);
 //! * secrets are never printed.
 //!
 //! See also: how the operator applies a change (`plan`), the layout of tables (`tables`).
@@ -14,6 +15,7 @@ mod backup;
 mod cluster;
 mod confirm;
 mod forward;
+mod freshness;
 mod local_command;
 mod output;
 mod promote;
@@ -24,6 +26,7 @@ mod status;
 mod support_bundle;
 mod tables;
 mod target;
+mod wait;
 
 use std::env;
 use std::os::unix::process::CommandExt as _;
@@ -161,7 +164,7 @@ async fn perform_rollout(
             ))?;
         }
         RolloutCommand::Approve { name } => {
-            let (key, value) = tables::approval(&cluster.ensemble(&name).await?)
+            let (key, value) = tables::approval(&cluster.fresh_ensemble(&name).await?)
                 .with_context(|| format!("the rollout of {name} is not waiting for approval"))?;
             cluster.change(&name, json!({"metadata": {"annotations": {key: value}}})).await?;
             output.result(&json!({"ensemble": name, "approved": value}))?;

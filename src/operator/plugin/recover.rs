@@ -8,14 +8,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use kube::runtime::wait::await_condition;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::Print;
 use super::cluster::Cluster;
 use super::confirm::ConfirmFlags;
 use super::output::Output;
+use super::{Print, wait};
 use crate::api::recovery::{DiskEvidence, RecoveryOrder, choose, describe, possible_loss};
 use crate::base::DiskCondition;
 use crate::base::Zxid;
@@ -41,7 +40,7 @@ pub(super) async fn run(
     output: Output<'_>,
 ) -> anyhow::Result<()> {
     let print = output.text();
-    let ensemble = cluster.ensemble(name).await?;
+    let ensemble = cluster.fresh_ensemble(name).await.context("not recovered")?;
     ensure!(
         ensemble.spec.deployment.is_none(),
         "the members of {name} run in an application: restore a backup"
@@ -98,13 +97,8 @@ pub(super) async fn run(
     let order = RecoveryOrder { ensemble_id: status.ensemble_id, kept, epoch };
     cluster.change(name, json!({"metadata": {"annotations": {RECOVER: order.to_string()}}})).await?;
 
-    let serving = timeout(SERVING_WAIT, await_condition(cluster.ensembles(), name, is_available)).await;
-    let serving =
-        serving.with_context(|| format!("{name} does not serve yet; {}", cluster.status_hint(name)))?;
-    let status = serving
-        .context("cannot watch the ensemble")?
-        .and_then(|ensemble| ensemble.status)
-        .unwrap_or_default();
+    let serving = |ensemble: &CoordinationEnsemble| ensemble.status.clone().filter(is_available);
+    let status = wait::for_status(cluster, name, &format!("{name} to serve"), SERVING_WAIT, serving).await?;
 
     // A recovery gives the ensemble a new id, so the old one shows that the order was not applied.
     ensure!(
@@ -170,9 +164,8 @@ fn evidence(pod: &str, report: &MemberReport) -> DiskEvidence {
     }
 }
 
-fn is_available(ensemble: Option<&CoordinationEnsemble>) -> bool {
-    let status = ensemble.and_then(|ensemble| ensemble.status.as_ref());
+fn is_available(status: &EnsembleStatus) -> bool {
     status
-        .and_then(|status| status.condition(ConditionType::Available))
+        .condition(ConditionType::Available)
         .is_some_and(|available| available.status == ConditionStatus::True)
 }

@@ -3,31 +3,25 @@
 //! Invariants:
 //! * a status that is known to be stale is never shown as the present state.
 //!
-//! See also: the layout (`tables`).
+//! See also: when a status is stale (`freshness`), the layout (`tables`).
 
 use std::time::Duration;
 
 use anyhow::Context as _;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use k8s_openapi::api::core::v1::Pod;
+use futures_util::TryStreamExt as _;
 use kube::api::{Api, ListParams};
 use kube::runtime::{WatchStreamExt as _, watcher};
-use kube::{Client, ResourceExt as _};
 use serde_json::Value;
 
-use super::Print;
 use super::args::PrintFlags;
-use super::cluster::{Cluster, server_status};
+use super::cluster::Cluster;
+use super::freshness::{self, CheckedEnsemble};
 use super::output::print_stderr;
-use super::tables::{self, CheckedEnsemble};
+use super::{Print, tables};
 use crate::crd::CoordinationEnsemble;
-use crate::render::ENSEMBLE;
-use crate::runtime::lease;
 
 /// Interval of the checks while no ensemble changes, which is also the case after the operator has stopped.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum number of ensembles that are checked at the same time.
-const CHECKS_MAX: usize = 8;
 
 /// Prints the ensembles of a namespace; those of all namespaces for `None`.
 pub(super) async fn list(
@@ -84,11 +78,7 @@ async fn follow(
 
     let (mut last_text, mut last_warnings) = (String::new(), String::new());
     loop {
-        let checks = stream::iter(read().await?).map(async |resource| CheckedEnsemble {
-            staleness: staleness(&client, &resource).await,
-            resource,
-        });
-        let all: Vec<CheckedEnsemble> = checks.buffered(CHECKS_MAX).collect().await;
+        let all = freshness::check(&client, read().await?).await;
         let text = format(&all)?;
         let warnings: String = all.iter().filter_map(CheckedEnsemble::warning).collect();
 
@@ -107,60 +97,5 @@ async fn follow(
         if let Ok(change) = tokio::time::timeout(RECHECK_INTERVAL, changes.try_next()).await {
             change.context("cannot watch ensembles")?;
         }
-    }
-}
-
-/// Returns why a status is stale; `None` if nothing that this user may read shows that.
-async fn staleness(client: &Client, ensemble: &CoordinationEnsemble) -> Option<String> {
-    let status = ensemble.status.as_ref()?;
-    let namespace = &status.operator.namespace;
-    if !namespace.is_empty()
-        && let Ok(lease) = lease::read(client, namespace).await
-    {
-        return lease::holder_of(lease, namespace)
-            .err()
-            .map(|reason| format!("no operator is active: {reason}"));
-    }
-
-    // Users of a single namespace may not read the lease, but the pods can contradict the status.
-    let own = ListParams::default().labels(&format!("{ENSEMBLE}={}", ensemble.name_any()));
-    let pods = Api::<Pod>::namespaced(client.clone(), &ensemble.namespace()?).list(&own).await.ok()?;
-    let is_ready = |name: &str| {
-        pods.iter().any(|pod| pod.name_any() == name && server_status(pod).is_some_and(|server| server.ready))
-    };
-    let member = status.members.iter().find(|member| member.ready && !is_ready(&member.pod))?;
-    Some(format!("pod {} has no ready member; if this lasts, check that the operator runs", member.pod))
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-    use crate::tests::mock::{ApiStatus, Fault, Mock};
-    use crate::tests::{ensemble, operator};
-
-    #[tokio::test]
-    async fn status_is_stale_without_an_operator_or_if_pods_contradict_it() {
-        let mock = Mock::start().await;
-        let operator = operator(&mock).await;
-        let mut resource = ensemble(&mock, json!({}));
-        let status =
-            json!({"operator": {"namespace": "quorate-system"}, "members": [{"pod": "zk-0", "ready": true}]});
-        resource.status = serde_json::from_value(status).unwrap();
-        let check = async || staleness(&operator.client, &resource).await;
-        assert_eq!(check().await, None);
-
-        operator.lease.release(&operator.client).await;
-        assert!(check().await.unwrap().starts_with("no operator is active: "));
-
-        mock.plant("get", "leases", Fault::Refuse(ApiStatus::new(403, "Forbidden", "no right")));
-        assert!(check().await.unwrap().starts_with("pod zk-0 has no ready member"));
-        let pod = json!({
-            "metadata": {"labels": {ENSEMBLE: "zk"}},
-            "status": {"containerStatuses": [{"name": "server", "ready": true}]},
-        });
-        mock.put("/api/v1/namespaces/shop/pods/zk-0", pod);
-        assert_eq!(check().await, None);
     }
 }

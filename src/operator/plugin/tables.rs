@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 use serde::Serialize;
 
+use super::freshness::CheckedEnsemble;
 use crate::api::table;
 use crate::crd::{
     ConditionReason, ConditionStatus, ConditionType, CoordinationEnsemble, EnsembleStatus, MemberState,
@@ -29,21 +30,6 @@ const GOOD_IF_FALSE: &[ConditionType] = &[
 ];
 /// The annotation that approves a step of a supervised rollout.
 const APPROVED: &str = "quorate.dev/approved";
-
-/// An ensemble, after the check whether its status is current.
-pub(super) struct CheckedEnsemble {
-    pub(super) resource: CoordinationEnsemble,
-    /// Why the status is stale.
-    pub(super) staleness: Option<String>,
-}
-
-impl CheckedEnsemble {
-    /// Returns a line about a stale status.
-    pub(super) fn warning(&self) -> Option<String> {
-        let (namespace, name) = (self.resource.namespace().unwrap_or_default(), self.resource.name_any());
-        Some(format!("the status of {namespace}/{name} is stale: {}\n", self.staleness.as_ref()?))
-    }
-}
 
 /// Returns a value as indented JSON.
 pub(super) fn as_json(value: &impl Serialize) -> serde_json::Result<String> {

@@ -97,16 +97,7 @@ pub enum Loss {
 /// Returns the name of the active operator. The error explains why there is none.
 pub async fn holder(client: &Client, namespace: &str) -> Result<String, String> {
     let lease = read(client, namespace).await;
-    holder_of(lease.map_err(|error| format!("cannot read the lease {namespace}/{NAME}: {error}"))?, namespace)
-}
-
-/// Reads the lease of the operator in this namespace.
-pub async fn read(client: &Client, namespace: &str) -> kube::Result<Option<Lease>> {
-    Api::<Lease>::namespaced(client.clone(), namespace).get_opt(NAME).await
-}
-
-/// The same as [`holder`], for a lease that was read already.
-pub fn holder_of(lease: Option<Lease>, namespace: &str) -> Result<String, String> {
+    let lease = lease.map_err(|error| format!("cannot read the lease {namespace}/{NAME}: {error}"))?;
     let spec = lease.and_then(|lease| lease.spec).unwrap_or_default();
     let holder = spec.holder_identity.filter(|holder| !holder.is_empty());
     let holder = holder.ok_or_else(|| format!("the lease {namespace}/{NAME} has no holder"))?;
@@ -117,6 +108,11 @@ pub fn holder_of(lease: Option<Lease>, namespace: &str) -> Result<String, String
         return Err(format!("{holder} has not renewed its lease since {renewed}"));
     }
     Ok(holder)
+}
+
+/// Reads the lease of the operator in this namespace.
+pub async fn read(client: &Client, namespace: &str) -> kube::Result<Option<Lease>> {
+    Api::<Lease>::namespaced(client.clone(), namespace).get_opt(NAME).await
 }
 
 /// Returns the holder of a lease; empty without one.

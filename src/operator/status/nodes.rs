@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use crate::desired_state::RequestedState;
-use crate::observe::local_volume::{LocalVolume, OUT_OF_SERVICE, VolumeNodeState};
+use crate::observe::local_volume::{LocalVolume, VolumeNodeState, taint_command};
 use crate::observe::observed_state::{NodeReadiness, PodSummary};
 use crate::plan::{EnsembleView, Reason, volume_replacement};
 
@@ -63,10 +63,9 @@ fn unreachable(view: &EnsembleView<'_>) -> Option<String> {
     let (pods, nodes): (Vec<&str>, BTreeSet<&str>) = lost.unzip();
     (!pods.is_empty()).then(|| {
         format!(
-            "the node of pod {} is unreachable; bring it back, or, if it is shut down for good: \
-             kubectl taint node {} {OUT_OF_SERVICE}=nodeshutdown:NoExecute",
+            "the node of pod {} is unreachable; bring it back, or, if it is shut down for good: {}",
             pods.join(" and of pod "),
-            Vec::from_iter(nodes).join(" ")
+            taint_command(nodes)
         )
     })
 }
