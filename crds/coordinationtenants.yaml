@@ -60,8 +60,8 @@ spec:
             properties:
               ensemble:
                 description: |-
-                  The ensemble, whose spec.tenants must allow this namespace. A change moves the login and the Secret, but copies and
-                  deletes no data.
+                  The ensemble, whose spec.tenants must allow this namespace. A change moves the login, and then the Secret once
+                  the old sessions have expired. It copies and deletes no data.
                 properties:
                   name:
                     description: Name of the ensemble.
@@ -175,6 +175,11 @@ spec:
               ensemble:
                 description: NAMESPACE/NAME of the ensemble to which the Secret leads. During a move, that is the old one.
                 type: string
+              maxSessionTimeout:
+                description: The longest session timeout of that ensemble, in milliseconds. A move waits this long, even if the ensemble is deleted.
+                format: int32
+                nullable: true
+                type: integer
               observedGeneration:
                 description: The generation of the spec that this status is based on.
                 format: int64
@@ -183,6 +188,22 @@ spec:
               path:
                 description: The tenant's path, once the tenant is admitted.
                 type: string
+              pendingMove:
+                description: The move that revokes the login in that ensemble. The condition Ready says how far it has got.
+                nullable: true
+                properties:
+                  switching:
+                    description: Whether the wait is over, so that the Secret may lead to the new ensemble.
+                    type: boolean
+                  to:
+                    description: NAMESPACE/NAME of the new ensemble.
+                    type: string
+                  waitUntil:
+                    description: When the sessions in the old ensemble will have expired. Absent until the revocation is certain.
+                    format: date-time
+                    nullable: true
+                    type: string
+                type: object
               rotation:
                 description: The last rotation of the password that has reached the Secret. The condition Rotating says how far it has got.
                 nullable: true

@@ -1,10 +1,8 @@
 # A set-up for production on three nodes or more: an ensemble that requires TLS and logins, its backups, and an application.
-# Apply it, and then close /, so that an application that forgets its path gets an error:
+# Apply it from Git, or with these commands:
 #
 #   kubectl apply -f manifests/ensemble-secure.yaml
 #   kubectl wait --for=condition=Ready ens/main --timeout=5m
-#   kubectl exec main-0 -- quorate setAcl / sasl:super:cdrwa --server localhost:2281 --tls-ca /etc/quorate/tls/ca.crt \
-#     --sasl-user super --sasl-password-file /etc/quorate/identity/superPassword
 apiVersion: quorate.dev/v1alpha1
 kind: CoordinationEnsemble
 metadata:
@@ -28,6 +26,8 @@ spec:
     client: Required
   auth:
     clientSasl: Required
+    # An application that forgets its path gets an error, instead of writing to /.
+    closeRoot: true
   tenants:
     enabled: true
   network:

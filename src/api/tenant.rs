@@ -172,4 +172,6 @@ impl FenceReport {
     /// The first word of an entry in `outsiders`, as every release writes it.
     pub const STANDBY: &str = "standby";
     pub const SIDECAR: &str = "sidecar";
+    /// The start of the warning about an open root, as every release writes it.
+    pub const OPEN_ROOT: &str = "/ is open";
 }

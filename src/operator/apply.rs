@@ -8,8 +8,8 @@
 //! See also: which actions (`plan`), restarts of pods (`pods`).
 
 mod pods;
-pub mod reconfig_client;
 pub mod revalidate;
+pub mod super_session;
 
 use std::future::ready;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use super::object::{
 use super::plan::PlanAction;
 use super::render::has_certificates;
 use super::secret::SecretData;
-use crate::apply::reconfig_client::ReconfigTarget;
+use crate::apply::super_session::SessionTarget;
 use crate::base::{Member, ServerId, Zxid};
 use crate::certificates::CertificateStep;
 use crate::observe::admin_client::{self, AdminClient};
@@ -150,6 +150,9 @@ impl ActionExecutor<'_> {
                     tracing::info!(%server, %error, "cannot shed connections");
                 }
                 Ok(())
+            }
+            PlanAction::CloseRoot { .. } => {
+                super_session::close_root(&self.leader_target()?).await.map_err(Error::Server)
             }
             PlanAction::RestartPod { server, pod, uid, removal, .. } => {
                 self.restart_pod(action, *server, pod, uid, *removal).await
@@ -373,26 +376,31 @@ impl ActionExecutor<'_> {
     async fn reconfigure(&self, from: Zxid, join: &[Member], leave: &[ServerId]) -> Result<(), Error> {
         // The servers do not check the lease, so read it again immediately before the change.
         self.lease.verify(self.client).await.map_err(|_| Error::LeaseNotHeld)?;
+        super_session::reconfigure(&self.leader_target()?, from, join, leave).await.map_err(Error::Server)
+    }
+
+    /// Returns the leader's client port, with the credentials of `super`.
+    fn leader_target(&self) -> Result<SessionTarget<'_>, Error> {
         let leader = self.observed.reports.values().find(|report| report.leader == Some(report.id));
         let leader = leader.ok_or_else(|| Error::Server("no leader is known".to_owned()))?.id;
 
-        let pod = self.pod(leader)?;
         // The spec may differ from the leader, which restarts last.
-        let has_sasl = pod.has_sasl;
-        let server = match (pod.secure_client, self.observed.certificates.pair()) {
+        let pod = self.pod(leader)?;
+        let (address, pair) = match (pod.secure_client, self.observed.certificates.pair()) {
+            // The certificate has no IP addresses, so connect by host name.
             (Some(port), Some(pair)) => {
-                // The certificate has no IP addresses, so connect by host name.
-                let address = format!("{}:{port}", self.desired.host(pod.pool, pod.ordinal));
-                ReconfigTarget { address, pair: Some(pair), has_sasl }
+                (format!("{}:{port}", self.desired.host(pod.pool, pod.ordinal)), Some(pair))
             }
             (Some(_) | None, _) => {
-                let port = self.desired.spec.network.ports.client;
-                ReconfigTarget { address: pod_summary::address(&pod.address, port), pair: None, has_sasl }
+                (pod_summary::address(&pod.address, self.desired.spec.network.ports.client), None)
             }
         };
-
-        let password = &self.identity()?.super_password;
-        reconfig_client::reconfigure(&server, password, from, join, leave).await.map_err(Error::Server)
+        Ok(SessionTarget {
+            address,
+            pair,
+            has_sasl: pod.has_sasl,
+            password: &self.identity()?.super_password,
+        })
     }
 }
 

@@ -30,7 +30,7 @@ mod tenant;
 pub mod validate;
 pub mod workload;
 
-pub use apply::{reconfig_client, revalidate};
+pub use apply::{revalidate, super_session};
 pub use observe::{
     admin_client, application_issues, backup_run, member_report, observed_state, ownership, pod_diagnostics,
     pod_summary,

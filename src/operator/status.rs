@@ -15,7 +15,7 @@ mod disks;
 mod dns;
 mod exposure;
 mod member_conditions;
-mod messages;
+pub(crate) mod messages;
 mod nodes;
 mod ready;
 pub(crate) mod restarts;

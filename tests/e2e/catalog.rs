@@ -169,7 +169,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// Clients need a user name and a password; a new user, and labels of PVCs and Secrets, need no restart.
         "users", Limited => access::users(namespace);
         /// `manifests/ensemble-secure.yaml` works as it is, and refuses strangers and writes outside of the tenant's path, also
-        /// after scaling, a rollout and a restore.
+        /// after scaling, a rollout and the restore of a backup with an open root.
         "secure-example", Limited => secure_example::as_printed(namespace, report);
         /// A tenant in another namespace writes with its Secret alone, also after the leader is killed. Its deletion revokes
         /// the login, and keeps or deletes the data as specified.
@@ -178,7 +178,7 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// two rollouts, on an ensemble that requires TLS and on one with both ports.
         "tenant-curator", Limited, needs [CuratorImage] => tenant_curator::two_rollouts(namespace, report);
         /// A tenant keeps its login when another namespace is admitted and when its ensemble is recreated, moves to a restored
-        /// ensemble without a loss in the old one, and reports its quota.
+        /// ensemble without a loss in the old one, and reports its quota. A move never gives a lock two holders.
         "tenant-moves", Limited => tenant_moves::to_restored(namespace, report);
         /// Sidecars serve a Job and a Deployment on loopback and end with their pods; the membership does not change.
         "sidecars", Limited => sidecars::injected(namespace, report);

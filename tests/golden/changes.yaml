@@ -12,6 +12,7 @@
 # cluster.local, and no host with "typo" in its name.
 
 auth.clientSasl: {values: [null, Optional, Required]}
+auth.closeRoot: {values: [null, true], with: {tenants: {enabled: true}}}
 auth.credentialsSecret: {values: [null, logins], with: {auth: {clientSasl: Optional}}}
 auth.enforceSchemes:
   values: [null, [digest], [x509, digest]]

@@ -80,6 +80,12 @@ spec:
                     - Required
                     nullable: true
                     type: string
+                  closeRoot:
+                    description: |-
+                      Whether the operator gives the root node to the user super whenever every client may write to it, also in an existing
+                      or restored tree. Any other ACL stays. Needs tenants.enabled. Default: false.
+                    nullable: true
+                    type: boolean
                   credentialsSecret:
                     description: |-
                       Name of a Secret whose keys are users, and whose values are their passwords. Default: NAME-users, which the operator
@@ -2545,6 +2551,8 @@ spec:
               rule: '!has(self.bootstrap) || !has(self.bootstrap.restore) || !has(self.bootstrap.restore.from.volume) || !has(self.deployment) && self.storage.data.type == ''Persistent'' && (!has(self.storage.dataLog) || self.storage.dataLog.type == ''Persistent'')'
             - message: tenants log in by SASL; remove auth.clientSasl, or set it to Optional or Required
               rule: '!has(self.tenants) || !self.tenants.enabled || !has(self.auth) || !has(self.auth.clientSasl) || self.auth.clientSasl != ''Disabled'''
+            - message: a closed root needs tenants; set tenants.enabled, or remove auth.closeRoot
+              rule: '!has(self.auth) || !has(self.auth.closeRoot) || !self.auth.closeRoot || (has(self.tenants) && self.tenants.enabled)'
           status:
             default:
               observedGeneration: -1

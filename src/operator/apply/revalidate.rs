@@ -99,6 +99,7 @@ pub fn deletes_the_same(action: &PlanAction, other: &PlanAction) -> bool {
             | PlanAction::Reconfigure { .. }
             | PlanAction::TransferLeadership { .. }
             | PlanAction::Drain { .. }
+            | PlanAction::CloseRoot { .. }
             | PlanAction::ShedConnections { .. }
             | PlanAction::RestartPod { .. },
             _,

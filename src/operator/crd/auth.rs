@@ -24,6 +24,16 @@ pub struct AuthSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 3))]
     pub enforce_schemes: Vec<AuthScheme>,
+    /// Whether the operator gives the root node to the user super whenever every client may write to it, also in an existing
+    /// or restored tree. Any other ACL stays. Needs tenants.enabled. Default: false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub close_root: Option<bool>,
+}
+
+impl AuthSpec {
+    pub fn closes_root(&self) -> bool {
+        self.close_root == Some(true)
+    }
 }
 
 /// Whether clients authenticate with user and password by SASL (DIGEST-MD5). Default: Disabled, with tenants Optional.

@@ -57,7 +57,7 @@ pub use store::{AzureSpec, BucketSpec, GcsSpec, StoreSpec};
 pub use tenancy::{TenantNamespace, TenantQuotaSpec, TenantsSpec};
 pub use tenant::{
     CoordinationTenant, CoordinationTenantSpec, DataRetention, EnsembleReference, FenceMode,
-    PasswordRotation, TenantStatus, TenantUsage,
+    PasswordRotation, TenantMove, TenantStatus, TenantUsage,
 };
 pub use tls::{
     CertManagerIssuer, ClientAuth, ClientTls, IssuerSpec, IssuerType, QuorumTls, TlsSpec, TlsStatus,

@@ -98,6 +98,12 @@ pub const RULES: &[Rule] = &[
         message: "tenants log in by SASL; remove auth.clientSasl, or set it to Optional or Required",
     },
     Rule {
+        id: "R70",
+        at: "spec",
+        rule: "!has(self.auth) || !has(self.auth.closeRoot) || !self.auth.closeRoot || (has(self.tenants) && self.tenants.enabled)",
+        message: "a closed root needs tenants; set tenants.enabled, or remove auth.closeRoot",
+    },
+    Rule {
         id: "R08",
         at: "spec.membership",
         rule: "self.myidOffset == oldSelf.myidOffset",

@@ -70,8 +70,8 @@ use super::tenancy::TenantQuotaSpec;
     }
 ]))]
 pub struct CoordinationTenantSpec {
-    /// The ensemble, whose spec.tenants must allow this namespace. A change moves the login and the Secret, but copies and
-    /// deletes no data.
+    /// The ensemble, whose spec.tenants must allow this namespace. A change moves the login, and then the Secret once
+    /// the old sessions have expired. It copies and deletes no data.
     pub ensemble: EnsembleReference,
     /// The tenant's path. Any other than the default needs a grant in the ensemble. Cannot be changed. Default:
     /// /tenants/NAMESPACE/NAME.
@@ -148,6 +148,12 @@ pub struct TenantStatus {
     /// NAMESPACE/NAME of the ensemble to which the Secret leads. During a move, that is the old one.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub ensemble: String,
+    /// The longest session timeout of that ensemble, in milliseconds. A move waits this long, even if the ensemble is deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_session_timeout: Option<i32>,
+    /// The move that revokes the login in that ensemble. The condition Ready says how far it has got.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pending_move: Option<TenantMove>,
     /// The usage at and below the path. It is updated about twice a minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub usage: Option<TenantUsage>,
@@ -161,6 +167,21 @@ pub struct TenantStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+}
+
+/// A move of a tenant to another ensemble.
+#[derive(Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TenantMove {
+    /// NAMESPACE/NAME of the new ensemble.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub to: String,
+    /// When the sessions in the old ensemble will have expired. Absent until the revocation is certain.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_until: Option<Time>,
+    /// Whether the wait is over, so that the Secret may lead to the new ensemble.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub switching: bool,
 }
 
 /// A rotation of a tenant's password.

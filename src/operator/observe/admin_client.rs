@@ -7,9 +7,11 @@
 //!
 //! See also: decisions based on reports (`plan`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http_body_util::LengthLimitError;
 use hyper::body::Bytes;
 use hyper::{Method, Request, StatusCode};
 use serde_json::Value;
@@ -32,11 +34,15 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum size of a reply. A report has a line for each of at most 255 members.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// The same for the list of tenants, each of which takes about 400 bytes, and for a standby's list of sessions.
+/// The same for the list of tenants, each of which takes about 400 bytes, and for the lists of sessions and ephemeral nodes.
 const LIST_BYTES_MAX: usize = 16 << 20;
 const REPORT_PATH: &str = "/v1/member";
 const TENANTS_PATH: &str = "/v1/tenants";
 const STANDBY_PATH: &str = "/commands/standby";
+const DUMP_PATH: &str = "/commands/dump";
+
+/// The paths of the ephemeral nodes, by the id of their session.
+pub type Ephemerals = BTreeMap<i64, Vec<String>>;
 
 /// The error of a call.
 #[derive(Debug, thiserror::Error)]
@@ -128,6 +134,17 @@ pub async fn tenants(access: AdminClient) -> Result<TenantsReport, Error> {
     serde_json::from_slice(&answer).map_err(|error| Error::Report(error.to_string()))
 }
 
+/// Reads all ephemeral nodes.
+pub async fn ephemerals(access: AdminClient) -> Result<Ephemerals, Error> {
+    #[derive(serde::Deserialize)]
+    struct Reply {
+        session_id_to_ephemeral_paths: Ephemerals,
+    }
+    let answer = call(access, Method::GET, DUMP_PATH, Bytes::new(), COMMAND_TIMEOUT).await?;
+    let reply: Reply = serde_json::from_slice(&answer).map_err(|error| Error::Report(error.to_string()))?;
+    Ok(reply.session_id_to_ephemeral_paths)
+}
+
 /// Writes or deletes the entry of a tenant.
 pub async fn change_tenant(
     access: AdminClient,
@@ -148,8 +165,11 @@ async fn call(
 ) -> Result<Bytes, Error> {
     // A standby with addresses in a wrong domain does not take the certificate for a member's.
     let needs_token = path != REPORT_PATH && access.tls.is_none() || path == STANDBY_PATH;
-    let bytes_max =
-        if [TENANTS_PATH, STANDBY_PATH].contains(&path) { LIST_BYTES_MAX } else { ANSWER_BYTES_MAX };
+    let bytes_max = if [TENANTS_PATH, STANDBY_PATH, DUMP_PATH].contains(&path) {
+        LIST_BYTES_MAX
+    } else {
+        ANSWER_BYTES_MAX
+    };
     let mut request = Request::builder()
         .method(method)
         .uri(path)
@@ -163,7 +183,10 @@ async fn call(
         let request = request.body(body).map_err(connection_error)?;
         let reply = http::send(connect(&access).await?, request).await.map_err(connection_error)?;
         let status = reply.head.status;
-        let body = reply.bytes(bytes_max).await.map_err(connection_error)?;
+        let body = reply.bytes(bytes_max).await.map_err(|error| match error.is::<LengthLimitError>() {
+            true => Error::Report(format!("more than {bytes_max} bytes")),
+            false => connection_error(error),
+        })?;
         if !status.is_success() {
             return Err(Error::Refused(status, String::from_utf8_lossy(&body).trim().to_owned()));
         }

@@ -211,6 +211,12 @@ impl MemberReport {
         })
     }
 
+    /// Returns whether every client may write to `/`. Only a server with tenants and a leader reports that.
+    pub fn has_open_root(&self) -> bool {
+        let mut warnings = self.fence.iter().flat_map(|fence| &fence.warnings);
+        warnings.any(|warning| warning.starts_with(FenceReport::OPEN_ROOT))
+    }
+
     /// Returns the TLS mode of the server's connections to members.
     pub fn peer_tls_mode(&self) -> PeerTlsMode {
         let members = self.certificates.iter().find(|one| one.ports == "members");

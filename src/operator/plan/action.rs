@@ -73,6 +73,8 @@ pub enum PlanAction {
         percentage: u64,
         reason: Reason,
     },
+    /// Gives `/` to the user `super`, unless its ACL is closed by now.
+    CloseRoot { reason: Reason },
     /// Removes a pod, so that its StatefulSet creates it from the current template.
     RestartPod { server: ServerId, pod: String, uid: String, removal: PodRemoval, reason: Reason },
 }
@@ -170,6 +172,7 @@ impl PlanAction {
             | PlanAction::Reconfigure { .. }
             | PlanAction::TransferLeadership { .. }
             | PlanAction::Drain { .. }
+            | PlanAction::CloseRoot { .. }
             | PlanAction::ShedConnections { .. }
             | PlanAction::RestartPod { .. } => None,
         }
@@ -186,6 +189,7 @@ impl PlanAction {
             | PlanAction::TransferLeadership { reason, .. }
             | PlanAction::Drain { reason, .. }
             | PlanAction::ShedConnections { reason, .. }
+            | PlanAction::CloseRoot { reason }
             | PlanAction::RestartPod { reason, .. } => Some(reason),
         }
     }

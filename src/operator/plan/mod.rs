@@ -24,6 +24,7 @@ mod objects;
 mod own_pods;
 pub mod recovery;
 mod restarts;
+pub mod root;
 mod server_list;
 mod target;
 pub mod tls;
@@ -185,6 +186,8 @@ pub fn plan(desired: &EffectiveState, observed: &ObservedState, now_ms: i64) -> 
     actions.extend(membership.actions);
     actions.extend(volume_migration::decide(&view));
     actions.extend(last);
+    // A failure ends the reconcile, so nothing that the quorum needs may follow.
+    actions.extend(root::decide(&view));
 
     // A plan without actions may still wait for members, whose reports no watch delivers. Such waits are polled quickly.
     let waits = membership.blocks_restarts || is_changing(&view, &rollout.progress);

@@ -19,7 +19,7 @@ use super::names::{self, STABLE_TEMPLATE};
 use crate::base::EnsembleConfig;
 use crate::base::settings::{Key, MOUNTED_USERS, Reload, ZooCfg, keys, tls_keys};
 use crate::crd::{
-    AuthSpec, BootstrapSpec, ClientAuth, ClientSasl, ClientTls, LogFormat, LogLevel, VolumeType,
+    AuthSpec, BootstrapSpec, ClientAuth, ClientSasl, ClientTls, ConfigSpec, LogFormat, LogLevel, VolumeType,
 };
 use crate::desired_state::{EffectiveState, PeerTlsMode, RequestedState, TlsModes};
 use crate::identity::is_assigned;
@@ -114,7 +114,7 @@ fn own_lines(desired: &EffectiveState) -> Vec<(&'static Key, String)> {
         (keys::INIT_LIMIT, spec.init_limit.to_string()),
         (keys::SYNC_LIMIT, spec.sync_limit.to_string()),
         (keys::MIN_SESSION_TIMEOUT, spec.min_session_timeout.unwrap_or(spec.tick_time * 2).to_string()),
-        (keys::MAX_SESSION_TIMEOUT, spec.max_session_timeout.unwrap_or(spec.tick_time * 20).to_string()),
+        (keys::MAX_SESSION_TIMEOUT, max_session_timeout(spec).to_string()),
         or_default(keys::MAX_CLIENT_CNXNS, spec.max_client_connections),
         or_default(keys::MAX_CNXNS, spec.max_total_connections),
         or_default(keys::SNAP_COUNT, spec.snapshot_every_transactions),
@@ -161,6 +161,11 @@ fn own_lines(desired: &EffectiveState) -> Vec<(&'static Key, String)> {
     lines
 }
 
+/// Returns the longest timeout that a session gets, in ms.
+pub fn max_session_timeout(spec: &ConfigSpec) -> i32 {
+    spec.max_session_timeout.unwrap_or(spec.tick_time.saturating_mul(20))
+}
+
 /// Returns a line with the value in the spec, or else with the server's default.
 fn or_default(key: &Key, value: Option<impl ToString>) -> (&Key, String) {
     (key, value.map_or_else(|| key.default.to_owned(), |value| value.to_string()))
@@ -192,6 +197,10 @@ fn auth_lines(desired: &EffectiveState) -> Vec<(&'static Key, String)> {
         lines.push((keys::JAAS_FILE, USERS_PATH.to_owned()));
         // The operator authenticates as this user.
         lines.push((keys::SUPER_USER, "super".to_owned()));
+    }
+    // With this line, a new tree is never open. The operator closes any other root (`plan::root`).
+    if auth.closes_root() {
+        lines.push((keys::CLOSE_ROOT, "true".to_owned()));
     }
     if auth.client_sasl == Some(ClientSasl::Required) {
         lines.push((keys::SESSION_REQUIRE_SASL, "true".to_owned()));

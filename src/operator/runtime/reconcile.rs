@@ -299,6 +299,7 @@ fn record_api_error(memo: &mut ReconcileState, action: &PlanAction, outcome: &Re
         PlanAction::Reconfigure { .. }
         | PlanAction::TransferLeadership { .. }
         | PlanAction::Drain { .. }
+        | PlanAction::CloseRoot { .. }
         | PlanAction::ShedConnections { .. } => {
             return;
         }

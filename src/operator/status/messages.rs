@@ -60,10 +60,9 @@ pub(super) fn with_last_lines(text: String, pod: &PodSummary) -> String {
 }
 
 /// Joins as many entries as fit into a message; `None` if there are none.
-pub(super) fn list(entries: impl ExactSizeIterator<Item = String>) -> Option<String> {
-    let left_out = entries.len().saturating_sub(ENTRIES_MAX);
-    let text = entries.take(ENTRIES_MAX).collect::<Vec<_>>().join("; ");
-    match (text.is_empty(), left_out) {
+pub(crate) fn list(mut entries: impl Iterator<Item = String>) -> Option<String> {
+    let text = entries.by_ref().take(ENTRIES_MAX).collect::<Vec<_>>().join("; ");
+    match (text.is_empty(), entries.count()) {
         (true, _) => None,
         (false, 0) => Some(text),
         (false, more) => Some(format!("{text}; and {more} more")),

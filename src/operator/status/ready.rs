@@ -17,7 +17,7 @@
 //! | either pause, without pending changes | True, AllMembersSynced | False |
 //! | refused version | False, VersionSkipRefused or DowngradeRefused | the same |
 //! | refused setting, domain, issuer or storage class | False, ChangeRefused | the same |
-//! | a port, a link or a setting of a member differs from the spec | False, ChangePending | False |
+//! | a port, a link or a setting of a member, or the root, differs from the spec | False, ChangePending | False |
 //! | a certificate is missing, or members change to TLS | False, the reason of `CertificatesReady` | False |
 //! | volumes are expanded or migrated | False, Expanding or MovingVolumes | False |
 //! | the disk of a member is full | False, DiskFull | False: rollouts and expansion go on |
@@ -47,7 +47,7 @@
 use super::conditions::{self, NewCondition, QuorumState, stage_reasons};
 use super::{certificates, changes, degraded, disks, dns, nodes, restore, spec, volumes};
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
-use crate::plan::{EnsembleView, Plan, PlanAction, Reason, RolloutProgress, RolloutStage};
+use crate::plan::{EnsembleView, Plan, PlanAction, Reason, RolloutProgress, RolloutStage, root};
 
 /// Parts of the API server's errors that no retry ends: those of its validation, of an admission policy, and of a webhook.
 const FINAL_REFUSALS: [&str; 3] = [" is invalid: ", " denied request", " denied the request"];
@@ -93,6 +93,7 @@ fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Opt
         .or_else(|| rollout(view, plan))
         .or_else(|| certificates::problem(view))
         .or_else(|| volumes::changing(view))
+        .or_else(|| open_root(view))
         .or_else(|| objects(view, plan));
 
     // Whatever else is missing, the message names the fields that have not arrived.
@@ -188,6 +189,11 @@ fn rollout(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
     let RolloutProgress { stage, message, .. } = &plan.progress.rollout;
     let (reason, ..) = stage_reasons(*stage);
     (*stage != RolloutStage::Done).then(|| Reason::new(reason, format!("{}; {message}", count(view))))
+}
+
+fn open_root(view: &EnsembleView<'_>) -> Option<Reason> {
+    let text = "auth.closeRoot: / is still open; if that lasts, see the ensemble's events";
+    root::is_due(view).then(|| Reason::new("ChangePending", text))
 }
 
 /// Returns the objects that must be written before this generation is applied completely for the first time.

@@ -1,4 +1,4 @@
-//! The condition `Isolated`: whether every server with the ensemble's data enforces its tenants.
+//! The condition `Isolated`: whether every server with the ensemble's data enforces its tenants, and its root is closed.
 //!
 //! Invariants:
 //! * isolation is claimed by the servers' reports, or for an unreachable one by its pod, but never by the spec;
@@ -17,6 +17,7 @@ use crate::plan::{EnsembleView, Reason};
 
 /// Type of the condition.
 pub const ISOLATED: &str = ConditionType::Isolated.name();
+const OPEN_ROOT: &str = "OpenRoot";
 
 /// Describes each way to the tenants' data that bypasses their fences, or may do so.
 pub fn holes(desired: &EffectiveState, observed: &ObservedState) -> Vec<String> {
@@ -55,6 +56,27 @@ pub fn holes(desired: &EffectiveState, observed: &ObservedState) -> Vec<String> 
     holes.into_iter().collect()
 }
 
+/// Returns the reason for a root to which every client may write. `closes_root` is the ensemble's `auth.closeRoot`.
+pub fn open_root(closes_root: bool) -> Reason {
+    let remedy = if closes_root { "the operator closes it" } else { "set auth.closeRoot in the ensemble" };
+    Reason::new(
+        OPEN_ROOT,
+        format!("the root / is open, so any client can write outside the fences and quotas; {remedy}"),
+    )
+}
+
+/// Returns whether the root is open. Members without a leader do not report that, so the last status counts then.
+fn has_open_root(view: &EnsembleView<'_>) -> bool {
+    match view.leader {
+        Some(leader) => leader.has_open_root(),
+        None => view
+            .observed
+            .status
+            .condition(ConditionType::Isolated)
+            .is_some_and(|last| last.reason == OPEN_ROOT),
+    }
+}
+
 /// Returns the condition; `None` unless the spec enables tenants.
 pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
     if !view.desired.spec.has_tenants() {
@@ -71,10 +93,9 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
         let text = "no member has reported that it enforces tenants";
         return Some(NewCondition::undecided(ConditionType::Isolated, "NoReports", text));
     }
-    Some(NewCondition::unless(
-        ConditionType::Isolated,
-        problem.map(|text| Reason::new("Holes", text)),
-        "Enforced",
-        text,
-    ))
+    let problem = match problem {
+        Some(holes) => Some(Reason::new("Holes", holes)),
+        None => has_open_root(view).then(|| open_root(view.desired.spec.auth.closes_root())),
+    };
+    Some(NewCondition::unless(ConditionType::Isolated, problem, "Enforced", text))
 }

@@ -178,6 +178,7 @@ fn at_least([nodes, bytes]: [u64; 2], quota: TenantQuota) -> [u64; 2] {
     [nodes.max(quota.nodes.unwrap_or(0)), bytes.max(quota.bytes.unwrap_or(0))]
 }
 
-fn is_within(path: &str, root: &str) -> bool {
+/// Returns whether a path is at or below `root`.
+pub fn is_within(path: &str, root: &str) -> bool {
     path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

@@ -20,7 +20,6 @@ use serde_json::{Value, json};
 use super::admission::grant_advice;
 use super::observe::MemberAccess;
 use super::plan::{TenancyPlan, TenantAction, TenantPlan};
-use super::rotation::RotationPhase;
 use super::secrets::SecretWrite;
 use super::state::{FINALIZER, TenancyState};
 use super::status::{Readiness, ReadyReason, status};
@@ -98,18 +97,18 @@ impl TenantExecutor<'_> {
             if let (Some(error), TenantAction::WriteSecret(_) | TenantAction::RemoveFinalizer) =
                 (logins, action)
             {
-                return self.write_status(&tenant, &error.to_readiness(&tenant), &plan.rotation).await;
+                return self.write_status(&tenant, &error.to_readiness(&tenant), plan).await;
             }
             match self.execute(&mut tenant, action).await {
                 Ok(()) if *action == TenantAction::RemoveFinalizer => return Ok(()),
                 Ok(()) => {}
                 Err(error) if error.is_outdated() => return Err(error),
                 Err(error) => {
-                    return self.write_status(&tenant, &error.to_readiness(&tenant), &plan.rotation).await;
+                    return self.write_status(&tenant, &error.to_readiness(&tenant), plan).await;
                 }
             }
         }
-        self.write_status(&tenant, &plan.readiness, &plan.rotation).await
+        self.write_status(&tenant, &plan.readiness, plan).await
     }
 
     async fn execute(
@@ -147,9 +146,9 @@ impl TenantExecutor<'_> {
         &self,
         tenant: &CoordinationTenant,
         readiness: &Readiness,
-        rotation: &RotationPhase,
+        plan: &TenantPlan<'_>,
     ) -> Result<(), WriteError> {
-        let status = status(self.state, tenant, readiness, rotation, Timestamp::now().as_millisecond());
+        let status = status(self.state, plan, readiness, Timestamp::now().as_millisecond());
         if tenant.status.as_ref() == Some(&status) {
             return Ok(());
         }
@@ -164,6 +163,9 @@ impl TenantExecutor<'_> {
             Some(usage) => patch["status"]["usage"]["lastRefusalTime"] = json!(usage.last_refusal_time),
             None => patch["status"]["usage"] = Value::Null,
         }
+        patch["status"]["pendingMove"] = json!(status.pending_move.as_ref().map(|pending| {
+            json!({"to": pending.to, "waitUntil": pending.wait_until, "switching": pending.switching.then_some(true)})
+        }));
         if let Some(rotation) = &status.rotation {
             patch["status"]["rotation"]["oldPasswordConnections"] = json!(rotation.old_password_connections);
             patch["status"]["rotation"]["secretChangeTime"] = json!(rotation.secret_change_time);
@@ -180,7 +182,7 @@ impl TenantExecutor<'_> {
         let (recorder, object) = (&self.context.recorder, tenant.object_ref(&()));
         if !old.ensemble.is_empty() && old.ensemble != status.ensemble {
             let message = format!(
-                "the Secret now leads to the ensemble {}, and the login in {} ends; no data was copied",
+                "the Secret now leads to the ensemble {} instead of {}; no data was copied",
                 status.ensemble, old.ensemble
             );
             event::publish(recorder, &object, EventType::Normal, "Moved", &message).await;

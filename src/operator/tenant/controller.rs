@@ -24,6 +24,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::apply::TenantExecutor;
 use super::observe::{self, GuardedTenant};
+use super::old_ensemble;
 use super::plan::plan;
 use super::state::EnsembleKey;
 use crate::crd::{ConditionType, CoordinationEnsemble};
@@ -34,6 +35,8 @@ use crate::runtime::kube_clients::{self, KubeClients};
 const TICK: Duration = Duration::from_millis(500);
 /// Interval of reconciles while nothing changes, and the limit of the backoff.
 const RESYNC: Duration = Duration::from_secs(30);
+/// Interval of reconciles during a move, whose tenant has no working login. No watch reports the end of its waits.
+const MOVE_POLL: Duration = Duration::from_secs(2);
 /// Reconciles that run in parallel, each of another ensemble.
 const CONCURRENCY: usize = 8;
 
@@ -45,6 +48,8 @@ pub enum Outcome {
     Settled,
     /// Something was written, has failed, or is waited for.
     Pending,
+    /// A tenant waits for the ensemble that it leaves.
+    Moving,
 }
 
 /// The schedule of one ensemble.
@@ -102,11 +107,15 @@ pub async fn reconcile(
         && listing.namespaces.len() >= clients.namespaces.len();
     let rest = if is_unused { Outcome::Unused } else { Outcome::Settled };
 
-    let Some((state, access)) = observe::observe(context, clients, key, listing).await? else {
+    let Some((mut state, access)) = observe::observe(context, clients, key, listing).await? else {
         return Ok(rest);
     };
+    state.old_ensembles = old_ensemble::read_all(context, clients, &state.listing.tenants).await;
     let plan = plan(&state);
     TenantExecutor { context, state: &state, access: &access }.apply(&plan).await;
+    if plan.tenants.iter().any(|plan| plan.pending_move.is_some()) {
+        return Ok(Outcome::Moving);
+    }
 
     // Members that gave no reply may have the entry of a deleted tenant.
     let has_tenants = state.ensemble.as_ref().is_some_and(|ensemble| ensemble.spec.has_tenants());
@@ -170,12 +179,13 @@ async fn forward_changes(
     while let Some(Ok(guarded)) = tenants.next().await {
         match &guarded.0 {
             Ok(tenant) => {
-                // After a move the tenant no longer names the old ensemble, which must then revoke its login.
-                let old = match tenant.old_ensemble().filter(|_| !tenant.is_deleted()) {
+                // The old ensemble must hear of each step of a move, and of its end, after which the tenant no longer names it.
+                let old = tenant.old_ensemble().filter(|_| !tenant.is_deleted());
+                let previous = match old.clone() {
                     Some(old) => old_ensembles.insert(tenant.owner(), old),
                     None => old_ensembles.remove(&tenant.owner()),
                 };
-                for key in old.into_iter().chain([tenant.ensemble_key()]) {
+                for key in previous.into_iter().chain(old).chain([tenant.ensemble_key()]) {
                     // The receiver lives as long as this task.
                     drop(changes.send(key).await);
                 }
@@ -250,6 +260,7 @@ impl Schedule {
         let pause = match outcome {
             Outcome::Unused => None,
             Outcome::Settled => Some(RESYNC),
+            Outcome::Moving => Some(MOVE_POLL),
             Outcome::Pending => Some(RESYNC.min(TICK * 2u32.pow(self.attempts.min(6)))),
         };
         self.attempts = if outcome == Outcome::Pending { self.attempts.saturating_add(1) } else { 0 };

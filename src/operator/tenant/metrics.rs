@@ -13,8 +13,9 @@ use super::status::ReadyReason;
 use crate::crd::CoordinationTenant;
 
 /// The reasons with which an admitted tenant has no working login. With the others it keeps its login.
-const LOCKOUTS: [ReadyReason; 5] = [
+const LOCKOUTS: [ReadyReason; 6] = [
     ReadyReason::EnsembleNotFound,
+    ReadyReason::MoveBlocked,
     ReadyReason::NamespaceNotAllowed,
     ReadyReason::PathNotGranted,
     ReadyReason::TenantsDisabled,
@@ -42,8 +43,9 @@ pub fn gather<'a>(tenants: impl Iterator<Item = &'a CoordinationTenant>) -> Vec<
 }
 
 fn lockout(tenant: &CoordinationTenant) -> Option<ReadyReason> {
-    // A tenant that is refused by a new ensemble still has the login of its old one.
+    // A tenant that is refused by a new ensemble still has the login of its old one, unless the move has revoked that.
     let was_admitted = tenant.status.as_ref().is_some_and(|status| !status.path.is_empty());
-    let needs_login = was_admitted && tenant.old_ensemble().is_none() && !tenant.is_deleted();
+    let has_old_login = tenant.old_ensemble().is_some() && !tenant.is_old_login_revoked();
+    let needs_login = was_admitted && !has_old_login && !tenant.is_deleted();
     LOCKOUTS.into_iter().find(|reason| needs_login && reason.is_reported_by(tenant))
 }

@@ -22,7 +22,8 @@ use crate::crd::{CoordinationEnsemble, CoordinationTenant};
 use crate::identity::GeneratedSecrets;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::admin_client::{self, AdminClient};
-use crate::observe::observed_state::PlanState;
+use crate::observe::member_report::ServingState;
+use crate::observe::observed_state::{NodeReadiness, ObservedState, PlanState, PodState, PodSummary};
 use crate::plan::changes::plain_port;
 use crate::plan::floor;
 use crate::plan::unknown_features::{self, IGNORE_UNKNOWN, is_ignored};
@@ -42,6 +43,8 @@ pub struct MemberAccess {
     pub leader: Option<AdminClient>,
     /// Names of all their pods.
     pub pods: Vec<String>,
+    /// Those that are known to serve no client.
+    pub idle_pods: BTreeSet<String>,
 }
 
 /// Lists the tenants of an ensemble in all watched namespaces that allow it.
@@ -87,17 +90,22 @@ pub async fn observe(
         secrets: BTreeMap::new(),
         endpoints: None,
         members: Err("tenants are off".to_owned()),
+        old_ensembles: BTreeMap::new(),
         seed: crate::security::random_bytes(),
         now_ms: k8s_openapi::jiff::Timestamp::now().as_millisecond(),
     };
 
     // An operator that watches both namespaces may serve these tenants, so only those without a status get one, and
-    // those that are moving from an ensemble of this operator.
+    // those that are moving from an ensemble of this operator, until another operator records the move.
     if !clients.namespaces.is_empty() && !clients.namespaces.contains(&key.namespace) {
         state.listing.tenants.retain(|tenant| {
             let is_new = !tenant.has_finalizer()
                 && tenant.status.as_ref().is_none_or(|status| status.conditions.is_empty());
-            is_new || tenant.old_ensemble().is_some_and(|old| clients.namespaces.contains(&old.namespace))
+            let pending = tenant.status.as_ref().and_then(|status| status.pending_move.as_ref());
+            let is_taken_over = pending.is_some_and(|pending| pending.to == key.to_string());
+            let is_leaving =
+                tenant.old_ensemble().is_some_and(|old| clients.namespaces.contains(&old.namespace));
+            is_new || (is_leaving && !is_taken_over)
         });
         return Ok(Some((state, access)));
     }
@@ -129,8 +137,8 @@ async fn read_secret(
 ) -> Result<Option<Secret>, String> {
     let (reader, key) =
         (context.cache.reader(), ObjectKey { kind: ObjectKind::Secret, name: tenant.secret_name() });
-    // A finish must not rest on a cached password.
-    if rotation::is_in_progress(tenant) {
+    // A finish must not rest on a cached password, nor a move on a cached address.
+    if rotation::is_in_progress(tenant) || tenant.old_ensemble().is_some() {
         reader.forget(tenant.own_namespace(), &key);
     }
     let object = reader.get(tenant.own_namespace(), &key).await.map_err(|error| error.to_string())?;
@@ -162,6 +170,8 @@ async fn read_ensemble(
     let desired = effective_state(&requested, &observed);
     state.has_unknown_features |= unknown_features::blocker(&desired, &observed).is_some();
     access.pods = observed.pods.iter().map(|pod| pod.name.clone()).collect();
+    let idle = observed.pods.iter().filter(|pod| is_idle(&observed, pod));
+    access.idle_pods = idle.map(|pod| pod.name.clone()).collect();
 
     let secrets = Api::<Secret>::namespaced(context.client.clone(), &desired.namespace);
     let users = secrets.get_opt(&render::users_name(&desired)).await.map_err(unreadable)?;
@@ -184,6 +194,20 @@ async fn read_ensemble(
     state.endpoints =
         Some(ClientEndpoints { plain: endpoints.client, secure: endpoints.secure_client, trusted });
     query_members(&view, access).await
+}
+
+/// Returns whether a pod is known to serve no client. The state of a pod on a lost node proves nothing.
+fn is_idle(observed: &ObservedState, pod: &PodSummary) -> bool {
+    if let Some(report) = observed.reports.get(&pod.name) {
+        return report.service == ServingState::Closed;
+    }
+    match pod.condition {
+        PodState::Running | PodState::Terminating => false,
+        PodState::Unschedulable(_) => true,
+        PodState::Starting | PodState::Stuck(..) => {
+            observed.nodes.get(&pod.node) == Some(&NodeReadiness::Ready)
+        }
+    }
 }
 
 /// Reads the entries and logins of all members in sync, in parallel.
@@ -224,7 +248,11 @@ async fn query_members(view: &EnsembleView<'_>, access: &mut MemberAccess) -> Re
         });
     }
 
-    let mut replies = MemberReplies { holes: holes(desired, observed), ..MemberReplies::default() };
+    let mut replies = MemberReplies {
+        holes: holes(desired, observed),
+        has_open_root: leader.has_open_root(),
+        ..MemberReplies::default()
+    };
     for (id, pod, reply) in join_all(requests).await {
         if id == leader.id {
             let report =

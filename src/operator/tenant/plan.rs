@@ -2,12 +2,12 @@
 //!
 //! Invariants:
 //! * a tenant gets its finalizer, then its entry, then its login, and its Secret once the members confirm the login;
-//! * a tenant that moves keeps its login in the old ensemble until its Secret leads to the new one;
+//! * a tenant that moves keeps its login in the old ensemble until the new one works, and its Secret until the move ends;
 //! * data is deleted only by a tenant that is being deleted, asks for it, owns the entry and still has its grant;
 //! * while a tenant or its ensemble uses unknown features, the tenant keeps its entry, and its Secret gets only new CAs;
 //! * logins and entries that no tenant claims are closed, but only if a listing would have shown their tenant.
 //!
-//! See also: the ensemble's rules (`admission`), new passwords (`rotation`), the writes (`apply`).
+//! See also: the ensemble's rules (`admission`), new passwords (`rotation`), moves (`moves`), the writes (`apply`).
 
 use std::collections::BTreeSet;
 
@@ -16,12 +16,13 @@ use serde_json::json;
 
 use super::admission::{self, Allowance, Reservations};
 use super::logins::{Logins, Passwords, is_accepted};
+use super::moves;
 use super::rotation::{self, RotationPhase};
 use super::secrets::{self, OLD_PASSWORD, SecretWrite};
 use super::state::{DEFAULT_ROOT, MemberReplies, TenancyState, is_open};
 use super::status::{Readiness, ReadyReason};
 use crate::api::tenant::{TenantChange, TenantMode, TenantRemoval, TenantReport, TenantSpec, TenantsReport};
-use crate::crd::{CoordinationTenant, DataRetention, FenceMode};
+use crate::crd::{CoordinationTenant, DataRetention, FenceMode, TenantMove};
 use crate::object;
 
 /// The writes of one reconcile, in their order.
@@ -42,6 +43,7 @@ pub struct TenantPlan<'a> {
     /// The condition `Ready` if all actions succeed.
     pub readiness: Readiness,
     pub rotation: RotationPhase,
+    pub pending_move: Option<TenantMove>,
 }
 
 #[derive(PartialEq)]
@@ -93,7 +95,7 @@ pub fn plan(state: &TenancyState) -> TenancyPlan<'_> {
         rotation: RotationPhase::Suspended,
     };
 
-    for tenant in &state.listing.leaving {
+    for tenant in state.listing.leaving.iter().filter(|tenant| !tenant.is_old_login_revoked()) {
         // The plan for the new ensemble writes the tenant's status.
         let _ = planner.claim(tenant);
     }
@@ -133,14 +135,14 @@ pub fn plan(state: &TenancyState) -> TenancyPlan<'_> {
 
 impl<'a> Planner<'a> {
     fn plan_tenant(&mut self, tenant: &'a CoordinationTenant) -> TenantPlan<'a> {
-        let readiness = if tenant.is_deleted() {
-            self.delete(tenant)
+        let (pending_move, readiness) = if tenant.is_deleted() {
+            (None, self.delete(tenant))
         } else {
             let ready = || ReadyReason::LoginWorks.because("the login works on all members in sync");
-            self.serve(tenant).err().unwrap_or_else(ready)
+            moves::advance(self.state, tenant, self.serve(tenant).err().unwrap_or_else(ready))
         };
         let rotation = std::mem::replace(&mut self.rotation, RotationPhase::Suspended);
-        TenantPlan { tenant, actions: std::mem::take(&mut self.actions), readiness, rotation }
+        TenantPlan { tenant, actions: std::mem::take(&mut self.actions), readiness, rotation, pending_move }
     }
 
     /// Plans a deletion. The tenant claims no login, which is therefore revoked whatever else has to wait.
@@ -206,12 +208,13 @@ impl<'a> Planner<'a> {
         // that has worked, neither a new CA nor the repair of the Secret waits for the members.
         let has_worked = secrets::is_handed_out(state, tenant)
             || (state.members.is_err() && tenant.serving_ensemble().as_ref() == Some(&state.key));
+        let may_hand_out = has_worked || (login.is_ok() && tenant.old_ensemble().is_none());
         if let (Some((password, old)), Some(endpoints)) = (handout, &state.endpoints) {
             self.add_finalizer(tenant);
             let mut texts = secrets::client_texts(tenant, endpoints, password);
             texts.extend(old.map(|old| (OLD_PASSWORD.to_owned(), old.to_owned())));
             let write = secrets::tenant_write(tenant, secret, &texts);
-            self.actions.extend(write.filter(|_| login.is_ok() || has_worked).map(TenantAction::WriteSecret));
+            self.actions.extend(write.filter(|_| may_hand_out).map(TenantAction::WriteSecret));
         }
 
         if state.members.is_ok() {

@@ -16,7 +16,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 
 use super::logins::Passwords;
-use super::secrets::{self, fingerprint};
+use super::secrets::{self, MOUNT_DELAY_MS, fingerprint};
 use super::state::TenancyState;
 use crate::api::rotation::{OldPasswordCount, OldPasswordUse};
 use crate::api::tenant::TenantsReport;
@@ -28,9 +28,6 @@ pub const START: &str = "quorate.dev/rotate-password";
 pub const FINISH: &str = "quorate.dev/finish-rotation";
 /// Length of an id, in hex digits. Two rotations of a tenant have the same id once in four billion times.
 const ID_DIGITS: usize = 8;
-/// How long a kubelet may take to update a mounted Secret, with its default sync period. Until then, a sidecar without a
-/// connection has the old password, and no member can count it.
-const MOUNT_DELAY_MS: i64 = 120_000;
 const FINISHED: &str = "Finished";
 const NOT_LOADED: &str = "has not loaded the change yet";
 
@@ -88,6 +85,7 @@ pub fn advance(
     // A reconcile follows each restart and election at once, which is before the clients are back.
     let count = survey(state, tenant, |report| Ok(OldPasswordUse::from(&loaded(report)?)));
     let is_old_unused = count.total() == Some(0);
+    // A sidecar without a connection has the old password until its mount changes, and no member can count it.
     let is_mounted = record
         .secret_change_time
         .is_some_and(|time| state.now_ms - time.0.as_millisecond() >= MOUNT_DELAY_MS);

@@ -35,6 +35,8 @@ pub const OLD_PASSWORD: &str = "oldPassword";
 const ENSEMBLE_SECRETS: [&str; 7] =
     ["-identity", "-ca", "-tls", "-guest", "-backup", "-users", "-tenant-users"];
 const PASSWORD_BYTES: usize = 16;
+/// How long a kubelet may take to update a mounted Secret, with its default sync period.
+pub const MOUNT_DELAY_MS: i64 = 120_000;
 
 /// Texts by their keys in a Secret.
 pub type Texts = BTreeMap<String, String>;

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::ResourceExt as _;
 
+use super::old_ensemble::OldEnsemble;
 use crate::api::tenant::{TenantReport, TenantsReport};
 use crate::crd::{ConditionType, CoordinationEnsemble, CoordinationTenant};
 
@@ -45,6 +46,8 @@ pub struct TenancyState {
     pub endpoints: Option<ClientEndpoints>,
     /// The members' replies, or the reason why entries cannot be read.
     pub members: Result<MemberReplies, String>,
+    /// The ensembles in which moving tenants lose their logins.
+    pub old_ensembles: BTreeMap<EnsembleKey, OldEnsemble>,
     /// Random bytes from which new passwords are derived.
     pub seed: [u8; 32],
     /// The time of the observation, in ms since 1970.
@@ -85,6 +88,8 @@ pub struct MemberReplies {
     pub absent: BTreeSet<String>,
     /// The servers that have the data but no fence.
     pub holes: Vec<String>,
+    /// Whether every client may write to `/`.
+    pub has_open_root: bool,
 }
 
 impl EnsembleKey {
@@ -146,15 +151,23 @@ impl CoordinationTenant {
         EnsembleKey { namespace: namespace.to_owned(), name: self.spec.ensemble.name.clone() }
     }
 
-    /// Returns the ensemble to which the tenant's Secret leads, according to its status.
+    /// Returns the ensemble to which the tenant's Secret leads, or is about to lead, according to its status.
     pub(super) fn serving_ensemble(&self) -> Option<EnsembleKey> {
-        let (namespace, name) = self.status.as_ref()?.ensemble.split_once('/')?;
+        let status = self.status.as_ref()?;
+        let switching = status.pending_move.as_ref().filter(|pending| pending.switching);
+        let (namespace, name) = switching.map_or(&status.ensemble, |pending| &pending.to).split_once('/')?;
         Some(EnsembleKey { namespace: namespace.to_owned(), name: name.to_owned() })
     }
 
     /// Returns the ensemble from which the tenant is moving; `None` once its Secret leads to the one in its spec.
     pub(super) fn old_ensemble(&self) -> Option<EnsembleKey> {
         self.serving_ensemble().filter(|key| *key != self.ensemble_key())
+    }
+
+    /// Returns whether the move has got so far that the old ensemble must refuse the tenant.
+    pub(super) fn is_old_login_revoked(&self) -> bool {
+        let pending = self.status.as_ref().and_then(|status| status.pending_move.as_ref());
+        self.old_ensemble().is_some() && pending.is_some_and(|pending| !pending.switching)
     }
 
     /// Returns the owner in the tenant's entry. It has no uid, so that the same manifest gets its data back.

@@ -2,13 +2,13 @@
 //!
 //! Invariants:
 //! * only the usage and `AtQuota` change with the tenant's traffic, so an idle tenant causes no write;
-//! * `Isolated` is true only for an entry that enforces, in an ensemble without holes.
+//! * `Isolated` is true only for an entry that enforces, in an ensemble without holes or an open root.
 //!
 //! See also: who gets which reason (`plan`, `admission`).
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
-use super::rotation::RotationPhase;
+use super::plan::TenantPlan;
 use super::state::{TenancyState, is_open};
 use super::{secrets, usage};
 use crate::api::tenant::TenantMode;
@@ -16,13 +16,17 @@ use crate::crd::{
     AuthScheme, ClientAuth, ClientTls, ConditionStatus, ConditionType, CoordinationEnsemble,
     CoordinationTenant, TenantStatus,
 };
+use crate::render::max_session_timeout;
 use crate::status::now;
+use crate::status::tenants::open_root;
 
 /// The reason of the condition `Ready`, which is true only for the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadyReason {
     LoginWorks,
     LoginPending,
+    Moving,
+    MoveBlocked,
     EnsembleNotFound,
     TenantsDisabled,
     EnsembleUnavailable,
@@ -58,14 +62,9 @@ impl ReadyReason {
     }
 }
 
-/// Returns the status of a tenant.
-pub fn status(
-    state: &TenancyState,
-    tenant: &CoordinationTenant,
-    ready: &Readiness,
-    rotation: &RotationPhase,
-    now_ms: i64,
-) -> TenantStatus {
+/// Returns the status of a tenant. `ready` differs from the readiness in `plan` if an action has failed.
+pub fn status(state: &TenancyState, plan: &TenantPlan<'_>, ready: &Readiness, now_ms: i64) -> TenantStatus {
+    let TenantPlan { tenant, rotation, pending_move, .. } = plan;
     let old = tenant.status.clone().unwrap_or_default();
     let condition = |kind: ConditionType, (status, reason, message): (ConditionStatus, &str, String)| {
         let same = old.conditions.iter().find(|old| old.type_ == kind && old.status == status);
@@ -80,7 +79,16 @@ pub fn status(
     };
 
     let is_served = ready.reason == ReadyReason::LoginWorks || secrets::is_handed_out(state, tenant);
+    let serving = if is_served { Some(state.key.clone()) } else { tenant.serving_ensemble() };
+    let is_switching = pending_move.as_ref().is_some_and(|pending| pending.switching);
+    let max_session_timeout = match &state.ensemble {
+        Some(ensemble) if is_served || is_switching => Some(max_session_timeout(&ensemble.spec.config)),
+        Some(_) | None => old.max_session_timeout,
+    };
     let message = match tenant.old_ensemble().filter(|_| !is_served) {
+        Some(old) if tenant.is_old_login_revoked() => {
+            format!("{}; the Secret still leads to the ensemble {old}, which ends the login", ready.message)
+        }
         Some(old) => format!("{}; the Secret still leads to the ensemble {old}", ready.message),
         None => ready.message.clone(),
     };
@@ -101,7 +109,9 @@ pub fn status(
         path: if state.entry_of(tenant).is_some_and(is_open) { tenant.path() } else { old.path.clone() },
         user: tenant.user(),
         secret_name: tenant.secret_name(),
-        ensemble: if is_served { state.key.to_string() } else { old.ensemble.clone() },
+        ensemble: serving.map(|key| key.to_string()).unwrap_or_default(),
+        max_session_timeout,
+        pending_move: pending_move.clone(),
         usage,
         rotation: rotation.record(tenant, now_ms),
         warnings: match &state.ensemble {
@@ -130,6 +140,11 @@ fn isolation(state: &TenancyState, tenant: &CoordinationTenant) -> (ConditionSta
         }
         (Ok(members), _) if !members.holes.is_empty() => {
             (ConditionStatus::False, "Holes", members.holes.join("; "))
+        }
+        (Ok(members), _) if members.has_open_root => {
+            let reason =
+                open_root(state.ensemble.as_ref().is_some_and(|ensemble| ensemble.spec.auth.closes_root()));
+            (ConditionStatus::False, reason.code, reason.text)
         }
         (Ok(_), Some(_)) => {
             (ConditionStatus::True, "Enforced", "the members refuse other clients at the path".to_owned())

@@ -14,6 +14,11 @@ use crate::render::{TENANT_USERS, tenant_users_of};
 
 pub(super) fn check(resource: &CoordinationEnsemble) -> Result<(), ValidationError> {
     let spec = &resource.spec;
+    // Only members with tenants report an open root, and only tenants get a path below a closed one.
+    if spec.auth.closes_root() && !spec.has_tenants() {
+        let problem = "a closed root needs tenants; set tenants.enabled, or remove the field";
+        return Err(ValidationError::new("spec.auth.closeRoot", problem));
+    }
     let Some(tenants) = spec.tenants.as_ref().filter(|tenants| tenants.enabled) else { return Ok(()) };
 
     if spec.auth.client_sasl == Some(ClientSasl::Disabled) {
@@ -62,6 +67,14 @@ fn check_namespace(namespace: &TenantNamespace) -> Result<(), String> {
 mod tests {
     use super::*;
     use crate::validate::{Defaults, validate};
+
+    #[test]
+    fn closed_root_needs_tenants() {
+        let spec = serde_yaml::from_str("auth: {closeRoot: true}").unwrap();
+        let result =
+            validate(&CoordinationEnsemble::new("zk", spec), &Defaults::of_image("quorate:0.3.0").unwrap());
+        assert!(result.unwrap_err().to_string().contains("set tenants.enabled"));
+    }
 
     #[test]
     fn invalid_fields_are_refused_only_while_tenants_are_enabled() {

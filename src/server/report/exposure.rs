@@ -3,6 +3,7 @@
 use super::environment::word_after;
 use crate::config::AcceptedTls;
 use crate::net::tls::ServerTls;
+use quorate_api::tenant::FenceReport;
 use quorate_core::proto::perms;
 use quorate_core::replica::{ServerContext, tree_limit_bytes};
 use quorate_core::tree::{AclCheck, acl};
@@ -48,7 +49,9 @@ pub(crate) fn root_warning(service: &ServerContext) -> Option<String> {
         AclCheck::Enforced => "run `quorate setAcl / world:anyone:r` as super",
         AclCheck::Skipped => "remove skipACL from zoo.cfg",
     };
-    is_open.then(|| format!("/ is open, so any client can write outside the fences and quotas; {remedy}"))
+    is_open.then(|| {
+        format!("{}, so any client can write outside the fences and quotas; {remedy}", FenceReport::OPEN_ROOT)
+    })
 }
 
 /// Returns the largest tree for the memory of this machine; `None` if that is unknown.

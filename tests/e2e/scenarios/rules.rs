@@ -50,6 +50,7 @@ const CASES: &[(&str, &str, &str)] = &[
     ),
     ("R42", "", "{deployment: {mode: Sidecar, statefulSet: shop}, network: {policy: {enabled: true}}}"),
     ("R48", "", "{tenants: {enabled: true}, auth: {clientSasl: Disabled}}"),
+    ("R70", "", "{auth: {closeRoot: true}}"),
 ];
 
 /// Every rule rejects its invalid object, with its own message.

@@ -4,12 +4,14 @@
 //!
 //! See also: the first ensemble of a new user (`quick_start`).
 
+use std::time::Duration;
+
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::scenarios::plugin::plugin;
 use crate::scenarios::{CHANGE_TIMEOUT, READY_TIMEOUT, ROLLOUT_TIMEOUT};
-use crate::support::cluster::{apply, json, kubectl, patch, pods, run, settled, until, wait};
+use crate::support::cluster::{apply, json, kubectl, never, patch, pods, reports, run, settled, until, wait};
 use crate::support::guide::Guide;
 use crate::support::report::Report;
 use crate::support::transport::{Admission, Transport};
@@ -51,6 +53,9 @@ async fn play(namespace: &str, report: &Report) -> anyhow::Result<()> {
     check_application(namespace).await?;
     report.log("another tenant, scaling and a rollout work with the closed root");
 
+    back_up_open_root(namespace).await?;
+    report.log("an open root is reported and closed, and a closed ACL stays");
+
     move_to_restored(namespace).await?;
     check_application(namespace).await?;
     let note = in_application(namespace, "get /note").await?;
@@ -58,20 +63,34 @@ async fn play(namespace: &str, report: &Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Runs the example's commands. Only the last one, which closes the root, may change an ACL.
+/// Runs the example's commands.
 async fn install(namespace: &str) -> anyhow::Result<()> {
     let guide = Guide::open(EXAMPLE, namespace).await?;
     let lines = guide.text().lines().filter_map(|line| line.strip_prefix("#   "));
-    let commands = lines.collect::<Vec<_>>().join("\n");
-    let (start, close_root) = commands.rsplit_once("\nkubectl ").context("the example has no commands")?;
+    guide.shell(&lines.collect::<Vec<_>>().join("\n")).await?;
+    ensure!(root_acl(namespace).await?.contains("super"), "the ensemble is ready with an open root");
+    Ok(())
+}
 
-    guide.shell(start).await?;
-    wait_for_application(namespace).await?;
-    for command in ["create", "delete"] {
-        let stray = in_application(namespace, &format!("{command} /stray {WITHOUT_PATH}")).await;
-        stray.context("the root was closed without the user's command")?;
-    }
-    guide.shell(&format!("kubectl {close_root}")).await.map(drop)
+async fn root_acl(namespace: &str) -> anyhow::Result<String> {
+    plugin(namespace, "shell main --super getAcl /").await
+}
+
+/// Takes a backup with an open root, which the operator must report, and close once it may. A closed ACL must stay.
+async fn back_up_open_root(namespace: &str) -> anyhow::Result<()> {
+    kubectl(namespace, &["annotate", "ens/main", "quorate.dev/paused=true"]).await?;
+    reports(namespace, "Paused", "True", &[], READY_TIMEOUT).await?;
+    plugin(namespace, "shell main --super setAcl / world:anyone:cdrwa").await?;
+    reports(namespace, "Isolated", "False", &["OpenRoot"], READY_TIMEOUT).await?;
+    plugin(namespace, "backup main").await?;
+    kubectl(namespace, &["annotate", "ens/main", "quorate.dev/paused-"]).await?;
+    wait(namespace, "ens/main", "condition=Isolated", READY_TIMEOUT).await?;
+    check_application(namespace).await?;
+
+    plugin(namespace, "shell main --super setAcl / world:anyone:r").await?;
+    // The operator looks at a settled ensemble every 10 s.
+    let changed = async || Ok(Some(root_acl(namespace).await?).filter(|acl| !acl.contains("anyone")));
+    never(Duration::from_secs(15), changed).await.context("the closed ACL was replaced")
 }
 
 /// Waits until both pods of the application have registered through their sidecars.
@@ -180,20 +199,18 @@ async fn add_and_delete_tenant(namespace: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Restores a backup from the volume into another ensemble, and moves the application there.
+/// Restores a backup from the volume into another ensemble, and moves the running application there.
 async fn move_to_restored(namespace: &str) -> anyhow::Result<()> {
-    plugin(namespace, "backup main").await?;
     apply(namespace, &plugin(namespace, "restore main --to other").await?).await?;
-    kubectl(namespace, &["scale", "deployment/shop", "--replicas=0"]).await?;
     for condition in ["condition=Ready", "condition=RolloutComplete", "condition=Ready"] {
         wait(namespace, "ens/other", condition, ROLLOUT_TIMEOUT).await?;
     }
 
     let moved = r#"{"spec": {"ensemble": {"name": "other"}}}"#;
     kubectl(namespace, &["patch", "cten/shop", "--type=merge", "-p", moved]).await?;
-    wait(namespace, "cten/shop", &format!("jsonpath={{.status.ensemble}}={namespace}/other"), READY_TIMEOUT)
+    wait(namespace, "cten/shop", &format!("jsonpath={{.status.ensemble}}={namespace}/other"), CHANGE_TIMEOUT)
         .await?;
-    kubectl(namespace, &["scale", "deployment/shop", "--replicas=2"]).await.map(drop)
+    wait(namespace, "cten/shop", "condition=Isolated", READY_TIMEOUT).await.map(drop)
 }
 
 /// Runs a command of `quorate` in the application's container, and returns its output.

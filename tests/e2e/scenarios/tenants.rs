@@ -39,7 +39,8 @@ pub async fn lifecycle(namespace: &str, report: &Report) -> anyhow::Result<()> {
 async fn play(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
-    let tenants = json!({"tenants": {"enabled": true, "namespaces": [{"name": TEAM}]}});
+    let tenants =
+        json!({"auth": {"closeRoot": true}, "tenants": {"enabled": true, "namespaces": [{"name": TEAM}]}});
     patch(namespace, &tenants.to_string()).await?;
     settled(namespace, ROLLOUT_TIMEOUT).await?;
     wait(namespace, "ens/main", "condition=Isolated", READY_TIMEOUT).await?;

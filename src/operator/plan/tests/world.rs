@@ -338,6 +338,7 @@ impl World {
             | PlanAction::Recreate { .. }
             | PlanAction::UpdateCertificates { .. }
             | PlanAction::Drain { .. }
+            | PlanAction::CloseRoot { .. }
             | PlanAction::ShedConnections { .. } => false,
         };
         assert!(plan.actions.iter().filter(disturbing).count() <= 1, "{:?}", plan.actions);

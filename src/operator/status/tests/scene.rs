@@ -141,6 +141,7 @@ impl StatusFixture {
                 | PlanAction::Reconfigure { .. }
                 | PlanAction::TransferLeadership { .. }
                 | PlanAction::Drain { .. }
+                | PlanAction::CloseRoot { .. }
                 | PlanAction::ShedConnections { .. }
                 | PlanAction::RestartPod { .. } => Vec::new(),
             });

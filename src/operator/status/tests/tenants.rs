@@ -4,6 +4,7 @@ use super::{StatusFixture, condition, invalid_status, pair};
 use crate::api::tenant::FenceReport;
 use crate::base::ServerId;
 use crate::observe::member_report::MemberReport;
+use crate::plan::{PlanAction, plan};
 
 fn enforcing() -> StatusFixture {
     let mut scene = StatusFixture::settled();
@@ -40,6 +41,34 @@ fn every_hole_is_named() {
         let member = report(scene).members.members.get_mut(&ServerId(1)).expect("it is a member");
         member.addresses[0].host = "apache".to_owned();
     });
+}
+
+#[test]
+fn open_root_is_reported_and_closed_only_on_request() {
+    let mut scene = enforcing();
+    let is_closing = |scene: &StatusFixture| {
+        let actions = plan(&scene.desired(), &scene.observed, scene.now_ms).actions;
+        actions.iter().any(|action| matches!(action, PlanAction::CloseRoot { .. }))
+    };
+    let set_warning = |scene: &mut StatusFixture, warning: &str| {
+        let fence = FenceReport { warnings: vec![warning.to_owned()], ..FenceReport::default() };
+        scene.observed.reports.values_mut().for_each(|report| report.fence = Some(fence.clone()));
+    };
+
+    // The words of 0.6.0.
+    let open = "/ is open, so any client can write outside the fences and quotas";
+    set_warning(&mut scene, open);
+    assert_eq!(scene.says("Isolated"), pair("False", "OpenRoot"));
+    assert!(scene.condition("Isolated").message.contains("set auth.closeRoot") && !is_closing(&scene));
+
+    scene.apply("{tenants: {enabled: true}, auth: {closeRoot: true}}");
+    assert!(is_closing(&scene));
+    set_warning(&mut scene, "anybody can join on the quorum port");
+    assert_eq!((scene.says("Isolated"), is_closing(&scene)), (pair("True", "Enforced"), false));
+
+    set_warning(&mut scene, open);
+    scene.observed.reports.values_mut().for_each(|report| report.is_standby = true);
+    assert!(!is_closing(&scene), "the tree is that of the followed ensemble");
 }
 
 #[test]

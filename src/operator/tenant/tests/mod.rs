@@ -14,6 +14,7 @@ use k8s_openapi::api::core::v1::Secret;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::old_ensemble::{OldEnsemble, OldMembers};
 use super::plan::{TenantAction, plan};
 use super::secrets::{self, SecretWrite, Texts};
 use super::state::{
@@ -100,6 +101,7 @@ impl World {
             secrets: BTreeMap::new(),
             endpoints: Some(ClientEndpoints { plain, secure, trusted: "CA".to_owned() }),
             members: Ok(MemberReplies::default()),
+            old_ensembles: BTreeMap::new(),
             seed: [0; 32],
             now_ms: 0,
         };
@@ -167,7 +169,7 @@ impl World {
     /// for each write of a Secret or a status, in their order, and says whether it takes effect.
     fn write(&mut self, mut arrives: impl FnMut() -> bool) -> bool {
         self.clock += 1000;
-        self.state.seed[0] += 1;
+        self.state.seed[..8].copy_from_slice(&self.clock.to_le_bytes());
         self.state.now_ms = self.clock;
         if let Ok(members) = &mut self.state.members {
             members.entries = self.entries.clone();
@@ -187,7 +189,7 @@ impl World {
                     self.execute(&plan.tenant.owner(), action);
                 }
             }
-            let status = Some(status(&state, plan.tenant, &plan.readiness, &plan.rotation, self.clock));
+            let status = Some(status(&state, plan, &plan.readiness, self.clock));
             has_written |= !plan.actions.is_empty() || status != plan.tenant.status;
             if status != plan.tenant.status && arrives() {
                 self.tenant(&plan.tenant.owner()).unwrap().status = status;

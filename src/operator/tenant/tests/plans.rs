@@ -253,8 +253,9 @@ fn ready_needs_the_login_on_every_member_in_sync() {
 
 #[test]
 fn status_names_holes_and_what_may_keep_clients_out() {
-    let cases: [(Event, &str, &str); 6] = [
+    let cases: [(Event, &str, &str); 7] = [
         (|_| {}, "True", "Enforced"),
+        (|world| world.state.members.as_mut().unwrap().has_open_root = true, "False", "set auth.closeRoot"),
         (|world| _ = world.apply("a/x", "path: /app, mode: Report"), "False", "ReportOnly"),
         (
             |world| world.state.members.as_mut().unwrap().holes.push("a sidecar".to_owned()),

@@ -53,6 +53,9 @@ async fn reply(
             (200, report)
         }
         _ if !head.headers.contains_key("authorization") => (401, json!({})),
+        ("GET", "dump") => {
+            (200, json!({"session_id_to_ephemeral_paths": {"26": ["/tenants/shop/app/lock"]}}))
+        }
         ("GET", _) => (200, json!(*member)),
         ("PUT", name) => match serde_json::from_slice::<TenantChange>(&body).unwrap() {
             change if name == "shop_old" && !change.adopts_data => {
@@ -325,6 +328,60 @@ async fn move_causes_one_event() {
     let objects = mock.paths().into_iter().filter_map(|path| mock.object(&path));
     let events: Vec<_> = objects.filter(|event| event["reason"] == "Moved").collect();
     assert!(matches!(&events[..], [event] if event.to_string().contains("shop/old")), "{events:?}");
+}
+
+#[tokio::test]
+async fn move_waits_for_the_pods_of_a_deleted_ensemble_and_clears_its_record() {
+    let cluster = Cluster::with_tenant().await;
+    let (mock, orphan) = (&cluster.mock, POD.replace("zk-0", "old-0"));
+    let status = || mock.object(TENANT).unwrap()["status"].clone();
+    let wait_for_pods = async |count: usize| {
+        let pods = async || cluster.context.cache.reader().pods("shop", crate::render::ENSEMBLE, "old").await;
+        until_async("the cache has the pods", async || pods().await.unwrap().len() == count).await;
+    };
+    let labels = "{quorate.dev/ensemble: old, quorate.dev/pool: voters}";
+    mock.put(&orphan, yaml(&format!("{{apiVersion: v1, kind: Pod, metadata: {{labels: {labels}}}}}")));
+    wait_for_pods(1).await;
+    edit(mock, TENANT, "status: {ensemble: shop/old}");
+    mock.remove(SECRET);
+
+    for expected in ["Moving", "MoveBlocked"] {
+        assert_eq!((cluster.reconcile().await, reason(mock, TENANT)), (Outcome::Moving, json!(expected)));
+    }
+    assert!(status().to_string().contains("is deleted, but old-0 may still serve"), "{}", status());
+
+    mock.remove(&orphan);
+    wait_for_pods(0).await;
+    cluster.reconcile().await;
+    assert!(status()["pendingMove"]["waitUntil"].is_string(), "{}", status());
+    edit(mock, TENANT, "status: {pendingMove: {waitUntil: '2020-01-01T00:00:00Z'}}");
+    cluster.reconcile().await;
+    assert_eq!((&status()["pendingMove"]["switching"], mock.object(SECRET)), (&json!(true), None));
+
+    cluster.reconcile().await;
+    assert_eq!((&status()["ensemble"], &status()["pendingMove"]), (&json!("shop/zk"), &Value::Null));
+    assert!(mock.object(SECRET).is_some());
+}
+
+#[tokio::test]
+async fn old_ensemble_revokes_the_login_and_lists_its_ephemeral_nodes_after_the_wait() {
+    let cluster = Cluster::with_tenant().await;
+    let mock = &cluster.mock;
+    edit(mock, TENANT, "spec: {ensemble: {name: new}}");
+    cluster.reconcile().await;
+    assert!(cluster.member.lock().unwrap().logins.contains_key("shop_app"));
+
+    let generation = mock.object(TENANT).unwrap()["metadata"]["generation"].clone();
+    let record = "{to: shop/new, waitUntil: '2020-01-01T00:00:00Z'}";
+    edit(mock, TENANT, &format!("status: {{observedGeneration: {generation}, pendingMove: {record}}}"));
+    cluster.reconcile().await;
+
+    let tenants = [serde_json::from_value(mock.object(TENANT).unwrap()).unwrap()];
+    let read = crate::tenant::old_ensemble::read_all(&cluster.context, &cluster.clients, &tenants).await;
+    let old = read.into_values().next().unwrap();
+    let OldMembers::Serving { replies, ephemerals } = old.members else { panic!("the member replies") };
+    assert!(old.users.is_empty() && !replies.entries.iter().any(is_open));
+    assert_eq!(ephemerals, Ok([(26, vec!["/tenants/shop/app/lock".to_owned()])].into()));
 }
 
 #[tokio::test]

@@ -445,8 +445,13 @@ fn move_takes_both_passwords_along_and_holds_the_finish_back() {
     (scene.world.state.users, scene.members) = Default::default();
 
     scene.finish("a/x");
-    while scene.status("a/x")["ensemble"] != "platform/other" {
-        assert!(scene.step(|| true), "the move is stuck");
+    while !scene.status("a/x")["pendingMove"]["switching"].is_boolean() {
+        let (users, now_ms) = (BTreeSet::new(), scene.world.clock);
+        let old = OldEnsemble { users, max_session_timeout: None, members: OldMembers::NoPods, now_ms };
+        let key = scene.world.tenant("a/x").unwrap().old_ensemble().unwrap();
+        scene.world.state.old_ensembles.insert(key, old);
+        scene.step(|| true);
+        assert!(scene.world.clock < 100_000_000, "the move is stuck");
         scene.assert_says("still moving from platform/main");
     }
     assert_eq!(passwords.clone().map(|password| scene.accepting(&password)), [3, 3]);

@@ -78,9 +78,9 @@ impl World {
                 self.leader = Some((*to, self.epoch, self.now_ms));
                 self.say(format!("{}: {}", reason.code, reason.text));
             }
-            PlanAction::Drain { reason, .. } | PlanAction::ShedConnections { reason, .. } => {
-                self.say(format!("{}: {}", reason.code, reason.text))
-            }
+            PlanAction::Drain { reason, .. }
+            | PlanAction::ShedConnections { reason, .. }
+            | PlanAction::CloseRoot { reason } => self.say(format!("{}: {}", reason.code, reason.text)),
             PlanAction::RestartPod { pod, removal: PodRemoval::Evict, .. }
                 if self.is_budget_outdated(pod) =>
             {

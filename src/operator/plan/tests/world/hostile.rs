@@ -120,6 +120,7 @@ impl World {
             PlanAction::Apply(object) => self.identity.is_none() && object.key().name == "main-identity",
             PlanAction::UpdateCertificates { .. }
             | PlanAction::Drain { .. }
+            | PlanAction::CloseRoot { .. }
             | PlanAction::ShedConnections { .. } => false,
         }
     }
