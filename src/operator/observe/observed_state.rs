@@ -169,6 +169,8 @@ pub struct PodSummary {
     pub last_termination: Option<(i32, String)>,
     /// `None` unless that exit was for lack of memory.
     pub oom_kill: Option<OomKill>,
+    /// Time of its last resize in place, in milliseconds since 1970. Its resources may then differ from its template's.
+    pub resized_ms: Option<i64>,
     /// Last lines of its server's previous log; empty if unknown, or while the pod is ready.
     pub last_lines: String,
 }

@@ -86,6 +86,7 @@ pub fn summary(requested: &RequestedState, pod: &Pod) -> Option<PodSummary> {
             .and_then(last_end)
             .map(|end| (end.exit_code, end.reason.unwrap_or_default())),
         oom_kill: container.and_then(|container| oom_kill(pod, container)),
+        resized_ms: last_write_ms(meta, "resize"),
         last_lines: String::new(),
         name,
     })
@@ -96,11 +97,16 @@ pub fn summary(requested: &RequestedState, pod: &Pod) -> Option<PodSummary> {
 /// The kubelet uses the clock of its node. If that time is before the creation of the pod or after the last write of its status,
 /// the clock is wrong, and the result is the time of that write, by the clock of the API server.
 fn ready_since_ms(meta: &ObjectMeta, reported_ms: i64) -> i64 {
-    let writes = meta.managed_fields.iter().flatten();
-    let writes = writes.filter(|write| write.subresource.as_deref() == Some("status"));
-    let written_ms = writes.filter_map(|write| Some(write.time.as_ref()?.0.as_millisecond())).max();
+    let written_ms = last_write_ms(meta, "status");
     let created_ms = meta.creation_timestamp.as_ref().map_or(i64::MIN, |time| time.0.as_millisecond());
     written_ms.filter(|written_ms| !(created_ms..=*written_ms).contains(&reported_ms)).unwrap_or(reported_ms)
+}
+
+/// Returns when a subresource of an object was last written, by the clock of the API server.
+fn last_write_ms(meta: &ObjectMeta, subresource: &str) -> Option<i64> {
+    let writes = meta.managed_fields.iter().flatten();
+    let writes = writes.filter(|write| write.subresource.as_deref() == Some(subresource));
+    writes.filter_map(|write| Some(write.time.as_ref()?.0.as_millisecond())).max()
 }
 
 /// Returns an error for each container of an application that cannot start.
@@ -166,7 +172,9 @@ fn oom_kill(pod: &Pod, status: &ContainerStatus) -> Option<OomKill> {
     let spec = pod.spec.as_ref()?;
     let mut containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let container = containers.find(|container| container.name == status.name)?;
-    let mut resources = [&container.resources, &spec.resources].into_iter().flatten();
+
+    // While a resize is pending, only the status has the limit that is in effect.
+    let mut resources = [&status.resources, &container.resources, &spec.resources].into_iter().flatten();
     Some(OomKill {
         time_ms: end.finished_at.map_or(0, |time| time.0.as_millisecond()),
         limit: resources.find_map(|resources| Some(resources.limits.as_ref()?.get("memory")?.0.clone())),
@@ -205,6 +213,16 @@ mod tests {
             );
         }
         assert_eq!(kill("server", "Error"), None);
+    }
+
+    #[test]
+    fn oom_kill_has_the_limit_in_effect_while_a_resize_is_pending() {
+        let limited = |memory: &str| json!({"limits": {"memory": memory}});
+        let pod = json!({"spec": {"containers": [{"name": "server", "resources": limited("8Gi")}]}});
+        let end = json!({"terminated": {"exitCode": 137, "reason": "OOMKilled"}});
+        let status = json!({"name": "server", "resources": limited("256Mi"), "lastState": end});
+        let kill = oom_kill(&crate::object::typed(pod), &crate::object::typed(status));
+        assert_eq!(kill.unwrap().limit.unwrap(), "256Mi");
     }
 
     #[test]

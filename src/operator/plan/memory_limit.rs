@@ -2,13 +2,13 @@
 //!
 //! Invariants:
 //! * such a template reaches no member: not by a rollout, a repair, hibernation or the first observers;
-//! * a template whose limit is at least that of the stable one is never held back, however full the memory is.
+//! * a template whose limit is at least that of the stable one, and of its pods, is never held back, however full the memory is.
 
 use super::view::EnsembleView;
 use crate::api::report::MemoryReport;
 use crate::base::memory::{limit_bytes_for, tree_limit_bytes};
 use crate::desired_state::Pool;
-use crate::observe::observed_state::OomKill;
+use crate::observe::observed_state::{OomKill, PodSummary};
 use crate::quantity;
 use crate::render::DefaultLimits;
 
@@ -48,16 +48,26 @@ pub fn fitting_mebibytes(view: &EnsembleView<'_>) -> Option<u64> {
     Some(limit_bytes_for(tree.saturating_add(tree / 3)).div_ceil(LIMIT_STEP_BYTES) * (LIMIT_STEP_BYTES / MIB))
 }
 
-/// Describes an OOM kill, with a limit that fits if the size of the tree explains the kill.
-pub fn explain(view: &EnsembleView<'_>, kill: &OomKill) -> String {
-    let fitting = fitting_mebibytes(view).map(|size| format!("{size}Mi"));
-    match (&kill.limit, fitting) {
-        (Some(limit), Some(fitting)) if quantity::parse(limit) < quantity::parse(&fitting) => {
-            format!(
-                "OOMKilled with a memory limit of {limit} (raise resources.limits.memory to {fitting} or more)"
-            )
-        }
-        (Some(_) | None, _) => kill.to_string(),
+/// Describes an OOM kill in a pod, with a limit that fits if the size of the tree explains the kill.
+pub fn explain(view: &EnsembleView<'_>, pod: &PodSummary, kill: &OomKill) -> String {
+    if pod.resized_ms.is_some_and(|resized_ms| resized_ms > kill.time_ms) {
+        return "OOMKilled before the pod was resized (new pods get resources.limits.memory)".to_owned();
+    }
+
+    let Some(limit) = &kill.limit else { return kill.to_string() };
+    let is_higher = |size: &u64| quantity::parse(limit) < quantity::parse(&format!("{size}Mi"));
+    let remedy = remedy(pod, fitting_mebibytes(view).filter(is_higher));
+    format!("OOMKilled with a memory limit of {limit} ({remedy})")
+}
+
+/// Returns how to give a pod more memory, with the limit `fitting_mib` if that is known.
+pub fn remedy(pod: &PodSummary, fitting_mib: Option<u64>) -> String {
+    let size = fitting_mib.map(|size| format!(" to {size}Mi or more")).unwrap_or_default();
+    match pod.resized_ms {
+        Some(_) => format!(
+            "the pod was resized in place: raise its memory limit{size}, and resources.limits.memory if that is lower"
+        ),
+        None => format!("raise resources.limits.memory{size}"),
     }
 }
 
@@ -70,7 +80,7 @@ pub fn tree_mebibytes(view: &EnsembleView<'_>) -> i64 {
     if view.leader.is_some() { reported } else { reported.max(view.observed.status.tree_mebibytes) }
 }
 
-/// Returns the largest tree that the limit of the last complete rollout allows.
+/// Returns the largest tree that the pods of the last complete rollout allow.
 fn allowed_by_stable(view: &EnsembleView<'_>) -> u64 {
     let templates = view.templates(Pool::Voters);
     let allowed = |limits: &DefaultLimits| limits.memory_limit(&templates.stable).map(tree_limit_bytes);
@@ -78,9 +88,11 @@ fn allowed_by_stable(view: &EnsembleView<'_>) -> u64 {
     // A LimitRange may have changed since the pods were created, so their servers know better what they got from it.
     let pods = view.observed.pods.iter().filter(|pod| pod.template_hash == templates.stable_hash);
     let reports = pods.filter_map(|pod| Some(view.reports.get(&view.id_of(pod))?.memory));
-    let reported =
-        reports.filter(|it| it.tree_bytes > 0).map(|it| it.tree_limit_bytes.unwrap_or(u64::MAX)).max();
+    let limits = reports.filter(|it| it.tree_bytes > 0).map(|it| it.tree_limit_bytes);
+    let reported = limits.clone().map(|limit| limit.unwrap_or(u64::MAX)).max();
 
-    let in_template = allowed(&DefaultLimits::default());
+    // Pods that were resized in place may hold more than their template allows, and a new pod would not get their limit.
+    let resized = limits.flatten().max();
+    let in_template = allowed(&DefaultLimits::default()).map(|allowed| allowed.max(resized.unwrap_or(0)));
     in_template.or(reported).or(allowed(&view.observed.default_limits)).unwrap_or(u64::MAX)
 }

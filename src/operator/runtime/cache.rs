@@ -335,11 +335,11 @@ where
     }));
 }
 
-/// Drops the managed fields except the times at which the status was written. They are as large as the object itself, and the
-/// operator does not use them.
+/// Drops the managed fields except the times at which the status was written, or a pod resized. They are as large as the
+/// object itself, and the operator does not use them.
 fn shorten_managed_fields(meta: &mut ObjectMeta) {
     let writes = meta.managed_fields.iter().flatten();
-    let writes = writes.filter(|write| write.subresource.as_deref() == Some("status"));
+    let writes = writes.filter(|write| matches!(write.subresource.as_deref(), Some("status" | "resize")));
     let writes = writes.map(|write| ManagedFieldsEntry {
         subresource: write.subresource.clone(),
         time: write.time.clone(),

@@ -95,7 +95,11 @@ fn fault(view: &EnsembleView<'_>, plan: &Plan) -> Option<Reason> {
 /// Returns the members that ran out of memory recently, even if they serve again.
 fn oom_kills(view: &EnsembleView<'_>) -> Option<Reason> {
     let describe = |pod: &PodSummary| {
-        Some(format!("pod {}: {}", pod.name, memory_limit::explain(view, pod.recent_oom_kill(view.now_ms)?)))
+        Some(format!(
+            "pod {}: {}",
+            pod.name,
+            memory_limit::explain(view, pod, pod.recent_oom_kill(view.now_ms)?)
+        ))
     };
     let kills: Vec<String> = view.observed.pods.iter().filter_map(describe).collect();
     Some(Reason::new("OOMKilled", messages::list(kills.into_iter())?))
@@ -107,11 +111,9 @@ pub(super) fn memory_limit(view: &EnsembleView<'_>) -> Option<Reason> {
     let (report, warning) =
         warnings.min_by_key(|(report, _)| (!report.memory.growth_refused, report.memory.tree_limit_bytes))?;
     let code = if report.memory.growth_refused { "MemoryFull" } else { "MemoryNearlyFull" };
-    let pod = &view.pod_of(report.id)?.name;
-    let fitting = memory_limit::fitting_mebibytes(view).map(|size| format!(" to {size}Mi or more"));
-    let advice =
-        format!("raise resources.limits.memory{}, or delete unused nodes", fitting.unwrap_or_default());
-    Some(Reason::new(code, format!("pod {pod}: {warning}; {advice}")))
+    let pod = view.pod_of(report.id)?;
+    let remedy = memory_limit::remedy(pod, memory_limit::fitting_mebibytes(view));
+    Some(Reason::new(code, format!("pod {}: {warning}; {remedy}, or delete unused nodes", pod.name)))
 }
 
 /// Returns the restarted member that the rollout no longer waits for.

@@ -201,7 +201,7 @@ fn absence(view: &EnsembleView<'_>, id: ServerId) -> Option<String> {
         (PodState::Running | PodState::Starting, None)
             if let Some(kill) = pod.recent_oom_kill(view.now_ms) =>
         {
-            memory_limit::explain(view, kill)
+            memory_limit::explain(view, pod, kill)
         }
         (PodState::Running, None) => "is unreachable".to_owned(),
         (PodState::Terminating, None) => "is terminating".to_owned(),

@@ -73,13 +73,14 @@ pub fn failure_reason(view: &EnsembleView<'_>, pod: &PodSummary) -> Option<Strin
     }
 
     let age = pod.age_ms(view.now_ms);
-    let cause =
-        |symptom: String| pod.oom_kill.as_ref().map_or(symptom, |kill| memory_limit::explain(view, kill));
+    let cause = |symptom: String| {
+        pod.oom_kill.as_ref().map_or(symptom, |kill| memory_limit::explain(view, pod, kill))
+    };
     match &pod.condition {
         PodState::Terminating => None,
         PodState::Unschedulable(why) if age > UNSCHEDULABLE_MS => Some(why.clone()),
         PodState::Stuck(reason, message) => Some(match &pod.oom_kill {
-            Some(kill) if reason == "CrashLoopBackOff" => memory_limit::explain(view, kill),
+            Some(kill) if reason == "CrashLoopBackOff" => memory_limit::explain(view, pod, kill),
             Some(_) | None => format!("{reason}: {message}"),
         }),
         PodState::Starting if age > STARTUP_MS => Some(cause("its startup timed out".to_owned())),

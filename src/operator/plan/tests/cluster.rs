@@ -272,6 +272,7 @@ impl World {
             restarts: 0,
             last_termination: None,
             oom_kill: None,
+            resized_ms: None,
             last_lines: String::new(),
         });
     }

@@ -141,6 +141,24 @@ fn default_of_a_limit_range_counts_as_the_memory_limit() {
     world.quiet(60);
 }
 
+#[test]
+fn resized_pods_stay_and_no_rollout_takes_away_memory_that_the_data_needs() {
+    let mut world = running(&limit("128Mi"));
+    world.placements.values_mut().for_each(|placement| placement.memory_limit = Some(1 << 30));
+    world.tree_mib = 57;
+    world.pass_time(1);
+    world.quiet(60);
+    assert_eq!([reason(&world, "Ready"), reason(&world, "Degraded")], ["AllMembersSynced", "AsExpected"]);
+
+    world.spec("{pod: {labels: {team: a}}}");
+    world.pass_time(20);
+    assert!(stall(&mut world).contains("limits.memory to 256Mi"));
+    assert!(!world.trace.contains("restarting pod"), "{}", world.trace);
+
+    world.spec(&limit("256Mi"));
+    world.settle(300);
+}
+
 fn random_story(seed: u64) -> Vec<String> {
     let mut dice = Rng::new(seed);
     let mut lines = vec![format!("pace 3\nsettle 120\ntree 57\npass 30\nhostile {seed}")];

@@ -130,6 +130,30 @@ fn tree_near_the_memory_limit_sets_degraded() {
 }
 
 #[test]
+fn memory_remedy_of_a_resized_pod_names_the_pod_and_no_later_limit() {
+    let mut scene = StatusFixture::settled();
+    scene.pod(2).resized_ms = Some(scene.now_ms - 1_000);
+    let memory = &mut scene.observed.reports.get_mut("main-2").unwrap().memory;
+    (memory.tree_bytes, memory.tree_limit_bytes) = (30 << 20, Some(33 << 20));
+    let remedy = "resized in place: raise its memory limit to 192Mi or more";
+    assert!(scene.condition("Degraded").message.contains(remedy));
+
+    kill(&mut scene, 2, Some("128Mi"));
+    let message = scene.condition("Degraded").message;
+    assert!(message.contains("memory limit of 128Mi") && message.contains(remedy), "{message}");
+
+    // The pod now shows a limit at which its server was never killed.
+    kill(&mut scene, 2, Some("2Gi"));
+    scene.now_ms += 1_000;
+    scene.pod(2).resized_ms = Some(scene.now_ms);
+    let message = scene.condition("Degraded").message;
+    assert!(
+        message.contains("OOMKilled before the pod was resized") && !message.contains("2Gi"),
+        "{message}"
+    );
+}
+
+#[test]
 fn restore_that_is_killed_for_memory_says_so_in_ready() {
     // The kernel kills the process that restores, or the whole container.
     for last_lines in ["cannot restore s3://backups/main: signal: 9 (SIGKILL)", ""] {

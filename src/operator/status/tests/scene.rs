@@ -212,6 +212,7 @@ impl StatusFixture {
             restarts: 0,
             last_termination: None,
             oom_kill: None,
+            resized_ms: None,
             last_lines: String::new(),
         };
 
