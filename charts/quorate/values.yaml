@@ -48,6 +48,9 @@ hostNetwork: false
 monitoring:
   enabled: auto
   interval: 30s
+  # Namespaces that get monitors and alerts of their own, for a Prometheus that applies them only there, as OpenShift's does.
+  # auto means watchNamespaces on OpenShift. With none, those in the operator's namespace apply to all.
+  namespaces: auto
   # Labels by which your Prometheus selects monitors and rules, such as release: prometheus.
   labels: {}
   dashboardLabels:

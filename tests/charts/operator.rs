@@ -32,8 +32,8 @@ monitoring.interval = "7s" => PodMonitor /spec/podMetricsEndpoints/0/interval = 
 monitoring.labels = {"release": "p"} => PodMonitor /metadata/labels/release = "p"
 monitoring.dashboardLabels = {"a": "b"} => ConfigMap /metadata/labels/a = "b"
 "#;
-/// Tested by `monitors_depend_on_cluster`, in all its combinations.
-const TESTED_ELSEWHERE: &str = "monitoring.enabled";
+/// Tested by `monitors_depend_on_cluster` and in `openshift`, in all their combinations.
+const TESTED_ELSEWHERE: [&str; 2] = ["monitoring.enabled", "monitoring.namespaces"];
 
 /// A line of [`EFFECTS`].
 struct Effect<'a> {
@@ -62,7 +62,8 @@ fn each_value_has_its_effect() -> anyhow::Result<()> {
     let effects: Vec<Effect<'_>> = EFFECTS.trim().lines().map(Effect::parse).collect::<Result<_, _>>()?;
     for value in paths(&defaults) {
         let is_tested = |tested: &str| value == tested || value.starts_with(&format!("{tested}."));
-        let is_known = effects.iter().any(|effect| is_tested(effect.value)) || is_tested(TESTED_ELSEWHERE);
+        let is_known = effects.iter().any(|effect| is_tested(effect.value))
+            || TESTED_ELSEWHERE.into_iter().any(is_tested);
         ensure!(is_known, "no effect is expected of the chart's value {value}");
     }
     for Effect { value, setting, kind, pointer, content } in effects {

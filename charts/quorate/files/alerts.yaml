@@ -2,6 +2,9 @@
 #
 # The members of an ensemble are the targets with the same job, and with the same labels namespace and ensemble if they
 # have these. Rules with two sources drop the label job where there is a label ensemble, so that both give one alert.
+#
+# Grafana Mimir accepts 20 rules in a group. Only the rules of one group are evaluated in order, so the first group has all
+# recording rules, and the alerts that must not see their results late.
 groups:
 - name: quorate
   rules:
@@ -149,7 +152,7 @@ groups:
       description: This costs redundancy or speed, or will cost service. `quorate status` (with the operator, `kubectl quorate status`) shows the cause and the remedy.
       runbook: 'docs/operate/troubleshooting.md#{{ $labels.code | toLower }}'
 
-  # Data and settings.
+  # Data.
   - alert: QuorateTwoLeaders
     expr: >-
       group by (job, namespace, ensemble) (label_replace(
@@ -169,6 +172,10 @@ groups:
       summary: The data of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.pod $labels.instance }} differs from its leader's
       description: If ZooKeeper leads, it may only have miscalculated a digest. Otherwise the member copies the leader's tree by itself; keep its disk.
       runbook: docs/operate/troubleshooting.md#digestmismatch
+
+- name: quorate-members
+  rules:
+  # Settings and limits.
   - alert: QuorateSettingsDiffer
     # A rolling restart that changes a setting has half an hour.
     expr: >-
@@ -295,6 +302,8 @@ groups:
       description: Unless the members were exchanged, their writes are missing in the new ensemble. Give them its address, and stop the old one.
       runbook: docs/operate/troubleshooting.md#sourceinuse
 
+- name: quorate-clients
+  rules:
   # Clients, tenants and sidecars.
   - alert: QuorateClientsRejected
     expr: group without (code, level) (quorate:condition{code="ClientsRejected"})
@@ -346,6 +355,8 @@ groups:
       description: Its application may lose its sessions when the sidecar restarts, or the old password ends. The sidecar's log and its /readyz have the reason.
       runbook: docs/kubernetes/sidecars.md#a-new-password-or-bundle
 
+- name: quorate-ensembles
+  rules:
   # What only the operator knows about an ensemble.
   - alert: QuorateStalled
     expr: quorate_ensemble_condition{condition="Stalled"} == 1
@@ -426,6 +437,7 @@ groups:
       summary: The operator cannot reach the members of {{ $labels.namespace }}/{{ $labels.ensemble }}
       description: Allow the operator to connect to their admin and client ports in the NetworkPolicies of the namespace.
       runbook: docs/kubernetes/conditions.md#problems-and-remedies
+
 - name: quorate-operator
   rules:
   - alert: QuorateOperatorDown

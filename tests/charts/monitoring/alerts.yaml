@@ -2,6 +2,7 @@
 # These cover the operator's metrics, and the members' disks, certificates and sources.
 rule_files: [../../../charts/quorate/files/alerts.yaml]
 evaluation_interval: 1m
+group_eval_order: [quorate, quorate-members, quorate-clients, quorate-ensembles, quorate-operator]
 tests:
 - interval: 1m
   input_series:

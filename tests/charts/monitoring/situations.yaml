@@ -1,6 +1,7 @@
 # Tests for `promtool test rules`: each situation raises its alerts and no others, on machines and on Kubernetes.
 rule_files: [../../../charts/quorate/files/alerts.yaml]
 evaluation_interval: 1m
+group_eval_order: [quorate, quorate-members, quorate-clients, quorate-ensembles, quorate-operator]
 tests:
 
 - name: notes, an election and the targets of others leave nothing pending

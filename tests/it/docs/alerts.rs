@@ -34,6 +34,17 @@ fn every_alert_links_to_a_heading_of_the_manual() {
 }
 
 #[test]
+fn rule_groups_fit_into_mimir_and_only_the_first_records() {
+    // The default of `ruler.max-rules-per-rule-group`.
+    const RULES_MAX: usize = 20;
+    for (index, group) in entries(&chart_file("alerts.yaml"), "groups").enumerate() {
+        let (name, count) = (&group["name"], entries(group, "rules").count());
+        assert!((1..=RULES_MAX).contains(&count), "{name:?} has {count} rules");
+        assert_eq!(entries(group, "rules").any(|rule| rule["record"].is_string()), index == 0, "{name:?}");
+    }
+}
+
+#[test]
 fn alerts_and_dashboard_select_only_codes_that_exist() {
     let text = source("charts/quorate/files/alerts.yaml") + &source("charts/quorate/files/dashboard.json");
     let text = text.replace("\\\"", "\"");
