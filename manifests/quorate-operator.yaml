@@ -99,7 +99,7 @@ rules:
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, list, patch]
-# Reasons why a pod or a PVC is pending.
+# Reasons why a pod or a PVC is pending, the zones of the members, and lost volumes.
 - apiGroups: [""]
   resources: [nodes]
   verbs: [get, list, watch]
@@ -245,6 +245,27 @@ spec:
         app.kubernetes.io/name: quorate-operator
     spec:
       serviceAccountName: quorate-operator
+      tolerations:
+      # Kubernetes calls a node unreachable after 50 s, and by default leaves its pods there for five more minutes.
+      - key: node.kubernetes.io/unreachable
+        operator: Exists
+        effect: NoExecute
+        tolerationSeconds: 0
+      - key: node.kubernetes.io/not-ready
+        operator: Exists
+        effect: NoExecute
+        tolerationSeconds: 30
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/name: quorate-operator
+              matchLabelKeys:
+              - pod-template-hash
+              topologyKey: topology.kubernetes.io/zone
+            weight: 100
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true

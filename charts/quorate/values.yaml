@@ -28,7 +28,9 @@ replicas: 2
 # Default: requests of 200m CPU and 64Mi of memory, and a limit of 256Mi.
 resources: {}
 nodeSelector: {}
+# In addition to those with which the pods leave a lost node within a minute. Yours take precedence.
 tolerations: []
+# In addition to the spread over nodes and zones.
 affinity: {}
 priorityClassName: ""
 # Annotations of the Deployment.

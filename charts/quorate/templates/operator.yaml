@@ -2,6 +2,14 @@
 {{- $healthPort := (.Values.ports).health | default 8081 | toString -}}
 {{- $webhookPort := (.Values.ports).webhook | default 9443 | toString -}}
 {{- $appliesCrd := and (ne (toString (.Values.crd).apply) "false") (not .Values.watchNamespaces) -}}
+{{- /* Zones are an anti-affinity, since a second spread constraint would void the first on nodes without a zone. */ -}}
+{{- $selector := dict "matchLabels" (dict "app.kubernetes.io/name" "quorate-operator") -}}
+{{- $zones := dict "topologyKey" "topology.kubernetes.io/zone" "labelSelector" $selector "matchLabelKeys" (list "pod-template-hash") -}}
+{{- $preferred := "preferredDuringSchedulingIgnoredDuringExecution" -}}
+{{- $affinity := deepCopy (.Values.affinity | default dict) -}}
+{{- $anti := $affinity.podAntiAffinity | default dict -}}
+{{- $_ := set $anti $preferred (append (get $anti $preferred | default list) (dict "weight" 100 "podAffinityTerm" $zones)) -}}
+{{- $_ := set $affinity "podAntiAffinity" $anti -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -106,7 +114,7 @@ rules:
   resources: [events]
   verbs: [create, list, patch]
 {{- if not $namespace }}
-# Reasons why a pod or a PVC is pending.
+# Reasons why a pod or a PVC is pending, the zones of the members, and lost volumes.
 - apiGroups: [""]
   resources: [nodes]
   verbs: [get, list, watch]
@@ -286,14 +294,21 @@ spec:
       nodeSelector:
         {{- toYaml . | nindent 8 }}
 {{- end }}
-{{- with .Values.tolerations }}
       tolerations:
-        {{- toYaml . | nindent 8 }}
+{{- with .Values.tolerations }}
+      {{- toYaml . | nindent 6 }}
 {{- end }}
-{{- with .Values.affinity }}
+      # Kubernetes calls a node unreachable after 50 s, and by default leaves its pods there for five more minutes.
+      - key: node.kubernetes.io/unreachable
+        operator: Exists
+        effect: NoExecute
+        tolerationSeconds: 0
+      - key: node.kubernetes.io/not-ready
+        operator: Exists
+        effect: NoExecute
+        tolerationSeconds: 30
       affinity:
-        {{- toYaml . | nindent 8 }}
-{{- end }}
+        {{- toYaml $affinity | nindent 8 }}
 {{- if .Values.hostNetwork }}
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
