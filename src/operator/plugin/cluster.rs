@@ -17,6 +17,8 @@ use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
 
 use super::forward::Forward;
+use super::freshness::CheckedEnsemble;
+use super::recover;
 use crate::crd::CoordinationEnsemble;
 use crate::inject::member::container_of;
 use crate::observe::admin_client::{self, AdminClient};
@@ -76,11 +78,19 @@ impl Cluster {
 
     /// Transfers leadership, and returns the pod of the previous leader.
     pub(super) async fn transfer(&self, name: &str, to: Option<&str>) -> anyhow::Result<String> {
-        let ensemble = self.fresh_ensemble(name).await?;
+        let CheckedEnsemble { resource: ensemble, staleness } = self.checked_ensemble(name).await?;
         let status = ensemble.status.clone().unwrap_or_default();
-        let leader = status.quorum.leader_pod;
+
+        // A transfer needs no operator: the members know their leader.
+        let leader = if staleness.is_some() {
+            let (reports, _) = recover::reports(self, &ensemble, &status).await;
+            let leaders = reports.into_iter().filter(|(_, report)| report.leader == Some(report.id));
+            leaders.max_by_key(|(_, report)| report.epoch).map(|(pod, _)| pod).unwrap_or_default()
+        } else {
+            status.quorum.leader_pod.clone()
+        };
         if leader.is_empty() {
-            bail!("{name} has no leader; {}", self.status_hint(name));
+            bail!("no leader of {name} is known; {}", self.status_hint(name));
         }
 
         let id = match to {

@@ -15,9 +15,12 @@ use tokio::io::{self, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 
 use super::cluster::Cluster;
+use super::wait;
 
 /// Timeout for opening the ports. The API server takes much longer to give up on a lost node.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
+/// The state while kubectl has not opened a port.
+const NO_REPLY: &str = "its node does not reply; check it with `kubectl get nodes`";
 /// Pause before kubectl is started again.
 const REOPEN_PAUSE: Duration = Duration::from_secs(1);
 
@@ -47,8 +50,8 @@ impl<const N: usize> Forward<N> {
 
         let mut local_ports = [0; N];
         for port in &mut local_ports {
-            let next = tokio::time::timeout(OPEN_TIMEOUT, kubectl.next_port()).await;
-            let next = next.context("timed out").flatten();
+            let next =
+                wait::on(&format!("a port of {target}"), OPEN_TIMEOUT, NO_REPLY, kubectl.next_port()).await;
             *port = next.with_context(|| format!("kubectl cannot forward a port to {target}"))?;
         }
         Ok(Forward { target: target.to_owned(), remote_ports: ports, local_ports, kubectl })

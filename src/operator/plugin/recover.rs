@@ -1,7 +1,8 @@
 //! `kubectl quorate recover`: shows the disks that are left, and orders the operator to continue with the latest one.
 //!
 //! Invariants:
-//! * the command changes only the resource, and only after the confirmation.
+//! * the command changes only the resource, and only after the confirmation;
+//! * both the members and a fresh status must show that the quorum is lost.
 //!
 //! See also: the choice (`api::recovery`), applying the order (`plan::recovery`).
 
@@ -31,6 +32,37 @@ use crate::render::RECOVER;
 const REPORT_WAIT: Duration = Duration::from_secs(5);
 /// How long the command waits for the ensemble to serve again.
 const SERVING_WAIT: Duration = Duration::from_secs(300);
+/// How long the operator may take to see the loss. Kubernetes shows the pods of a lost node as ready for up to a minute.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(120);
+
+/// The disks of the members that respond.
+struct DiskSurvey {
+    /// The reports by pod.
+    reports: Vec<(String, MemberReport)>,
+    all: Vec<DiskEvidence>,
+    /// The disks that count for the choice.
+    disks: Vec<DiskEvidence>,
+}
+
+impl DiskSurvey {
+    /// Asks the members, and prints their disks.
+    async fn take(
+        cluster: &Cluster,
+        ensemble: &CoordinationEnsemble,
+        print: &Print,
+    ) -> anyhow::Result<DiskSurvey> {
+        let status = ensemble.status.clone().unwrap_or_default();
+        let (reports, silent) = reports(cluster, ensemble, &status).await;
+        let all: Vec<DiskEvidence> = reports.iter().map(|(pod, report)| evidence(pod, report)).collect();
+        print(&format!("{}{}\n", describe(&all), silent.concat()))?;
+
+        // The additional observers can show that there is a leader, or later txns. But the operator cannot make one a voter.
+        let is_voter =
+            |id| status.members.iter().any(|member| member.id == id && member.pool == MemberPool::Voters);
+        let disks = all.iter().filter(|disk| disk.has_leader || is_voter(disk.id.0)).cloned().collect();
+        Ok(DiskSurvey { reports, all, disks })
+    }
+}
 
 /// Runs the command.
 pub(super) async fn run(
@@ -40,27 +72,10 @@ pub(super) async fn run(
     output: Output<'_>,
 ) -> anyhow::Result<()> {
     let print = output.text();
-    let ensemble = cluster.fresh_ensemble(name).await.context("not recovered")?;
-    ensure!(
-        ensemble.spec.deployment.is_none(),
-        "the members of {name} run in an application: restore a backup"
-    );
-
+    let ensemble = lost_ensemble(cluster, name, print).await.context("not recovered")?;
     let status = ensemble.status.clone().unwrap_or_default();
-    let (reports, silent) = reports(cluster, &ensemble, &status).await;
-    let all: Vec<DiskEvidence> = reports.iter().map(|(pod, report)| evidence(pod, report)).collect();
-    print(&format!("{}{}\n", describe(&all), silent.concat()))?;
-
-    // The additional observers can show that there is a leader, or later txns. But the operator cannot make one a voter.
-    let is_voter =
-        |id| status.members.iter().any(|member| member.id == id && member.pool == MemberPool::Voters);
-    let disks: Vec<DiskEvidence> =
-        all.iter().filter(|disk| disk.has_leader || is_voter(disk.id.0)).cloned().collect();
+    let DiskSurvey { reports, all, disks } = DiskSurvey::take(cluster, &ensemble, print).await?;
     let best = choose(&disks).map_err(|reason| anyhow!("not recovered: {reason}"))?;
-
-    // The operator must agree, since this command may just be unable to reach the members.
-    let state = &status.quorum.state;
-    ensure!(*state == QuorumHealth::Lost, "not recovered: the state of the quorum is {state}, not Lost");
 
     // The status remembers how far the members that no longer report had got.
     let seen = status.highest_zxid_seen.parse().unwrap_or(Zxid(0));
@@ -108,8 +123,38 @@ pub(super) async fn run(
     output.result(&result)?;
     print(&format!(
         "{name} serves again. The other members get their votes when their disks are filled.\n\
-         The condition DataLossPossible stays until you remove the annotation {RECOVER}.\n"
+         The condition DataLossPossible stays until you have checked the applications, and run: \
+         kubectl annotate -n {} ens/{name} {RECOVER}-\n",
+        cluster.namespace
     ))
+}
+
+/// Returns the ensemble once the operator says that its quorum is lost, since this command may just be unable to reach the
+/// members.
+async fn lost_ensemble(cluster: &Cluster, name: &str, print: &Print) -> anyhow::Result<CoordinationEnsemble> {
+    let ensemble = cluster.fresh_ensemble(name).await?;
+    ensure!(
+        ensemble.spec.deployment.is_none(),
+        "the members of {name} run in an application: restore a backup"
+    );
+
+    let if_lost = |ensemble: &CoordinationEnsemble| {
+        (ensemble.status.as_ref()?.quorum.state == QuorumHealth::Lost).then(|| ensemble.clone())
+    };
+    if let Some(lost) = if_lost(&ensemble) {
+        return Ok(lost);
+    }
+
+    choose(&DiskSurvey::take(cluster, &ensemble, print).await?.disks)
+        .map_err(|reason| anyhow!("{reason}"))?;
+    wait::for_status(
+        cluster,
+        name,
+        "the operator to confirm the loss of the quorum",
+        CONFIRMATION_WAIT,
+        if_lost,
+    )
+    .await
 }
 
 fn confirm(name: &str, print: &Print) -> anyhow::Result<()> {

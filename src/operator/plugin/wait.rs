@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use anyhow::bail;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::Cluster;
 use super::output::print_stderr;
@@ -20,6 +20,8 @@ use crate::crd::{ConditionStatus, ConditionType, CoordinationEnsemble};
 
 /// Interval at which the state is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Time after which a single call counts as slow.
+const SLOW_CALL: Duration = Duration::from_secs(5);
 /// Interval at which a wait shows that it goes on.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -32,6 +34,22 @@ pub(super) async fn until<T>(
     poll: impl AsyncFnMut() -> anyhow::Result<ControlFlow<T, String>>,
 ) -> anyhow::Result<T> {
     report_until(&print_stderr, goal, limit, poll).await
+}
+
+/// Waits for a single call, and shows `state` if the call is slow.
+pub(super) async fn on<T>(
+    goal: &str,
+    limit: Duration,
+    state: &str,
+    call: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let mut call = std::pin::pin!(call);
+    // The call's error is a result, since a call that has ended cannot be polled again.
+    let poll = async || {
+        let ended = timeout(SLOW_CALL, &mut call).await;
+        Ok(ended.map_or_else(|_| ControlFlow::Continue(state.to_owned()), ControlFlow::Break))
+    };
+    until(goal, limit, poll).await?
 }
 
 /// Waits until `outcome` returns a result for a fresh status of the current spec.
