@@ -19,6 +19,7 @@ pub mod ownership;
 pub mod pod_diagnostics;
 pub mod pod_summary;
 mod reports;
+mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,6 +43,7 @@ use super::render::{self, DETACHED, ENSEMBLE, MOVING_VOLUMES, STABLE_TEMPLATE};
 use super::secret::SecretContent;
 use crate::api::recovery::RecoveryOrder;
 use crate::observe::collector::ObjectCollector;
+use crate::observe::local_volume::{LocalVolume, VolumeNodeState};
 use crate::observe::observed_state::{
     ControlAnnotations, NodeReadiness, ObservedState, PlanState, PodSummary, PvcPhase, PvcSummary, PvcUsage,
     StatefulSetSummary,
@@ -104,7 +106,9 @@ pub async fn observe(
     Ok(ObservedState {
         local_volumes: local_volume::of_stranded_pods(client, requested, &pods, &nodes).await,
         nodes,
-        has_several_nodes: has_several_nodes(reader, &pods).await,
+        has_several_nodes: topology::has_several_nodes(reader, &pods).await,
+        zones: Box::pin(topology::zones(reader, &requested.zone_key, &pods)).await,
+        lost_backup_volume: Box::pin(lost_backup_volume(reader, requested)).await,
         missing_classes: missing_classes(client, requested, &claims, sets.get(&Pool::Voters)).await?,
         unexpandable_pvcs: unexpandable_pvcs(client, requested, &claims).await?,
         objects,
@@ -250,10 +254,11 @@ async fn read_nodes(
     Ok(names.into_iter().cloned().zip(nodes).collect())
 }
 
-/// Returns whether the cluster is known to have several nodes. Pods on two nodes show that without any right on nodes.
-async fn has_several_nodes(reader: ObjectReader<'_>, pods: &[PodSummary]) -> bool {
-    let nodes: Vec<&str> = pods.iter().map(|pod| &*pod.node).filter(|node| !node.is_empty()).collect();
-    nodes.iter().any(|node| *node != nodes[0]) || (nodes.len() >= 3 && reader.has_several_nodes().await)
+/// Returns the volume with the backups if its node is gone.
+async fn lost_backup_volume(reader: ObjectReader<'_>, requested: &RequestedState) -> Option<LocalVolume> {
+    let claim = &requested.spec.backup.as_ref()?.to.volume.as_ref()?.claim_name;
+    let volume = reader.local_volume(&requested.namespace, claim).await?;
+    (volume.node_state == VolumeNodeState::Gone).then_some(volume)
 }
 
 /// Returns whether a node's kubelet reports it as ready. If it never did, the outage started with the creation of the node.

@@ -11,6 +11,7 @@ pub mod http_server;
 pub mod installation;
 pub mod kube_clients;
 pub mod lease;
+mod memo;
 pub(crate) mod platform;
 pub mod reconcile;
 mod status_writer;

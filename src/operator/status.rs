@@ -17,6 +17,7 @@ mod exposure;
 mod member_conditions;
 pub(crate) mod messages;
 mod nodes;
+mod placement;
 mod ready;
 pub(crate) mod restarts;
 mod restore;

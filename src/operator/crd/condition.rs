@@ -108,6 +108,7 @@ named_enum! {
         RestoreFailed,
         Restored,
         StorageForeign,
+        VolumeLost,
         Warnings,
     }
 }

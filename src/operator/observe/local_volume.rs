@@ -67,15 +67,23 @@ pub(super) async fn of_stranded_pods(
 
 /// Returns the local volumes of the member whose PVCs end in `suffix`, such as `main-1`.
 pub async fn of_member(client: &Client, namespace: &str, suffix: &str) -> kube::Result<Vec<LocalVolume>> {
-    let claims = Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace);
     let mut volumes = Vec::new();
     for volume in ["data", "datalog"] {
-        let claim = claims.get_opt(&format!("{volume}-{suffix}")).await?;
-        if let Some(claim) = claim.filter(|claim| claim.metadata.deletion_timestamp.is_none()) {
-            volumes.extend(of_claim(client, &claim).await?);
-        }
+        volumes.extend(of_claim_name(client, namespace, &format!("{volume}-{suffix}")).await?);
     }
     Ok(volumes)
+}
+
+/// Returns the volume of a PVC; `None` if it is not local, or if the PVC is missing or being deleted.
+pub async fn of_claim_name(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+) -> kube::Result<Option<LocalVolume>> {
+    match Api::<PersistentVolumeClaim>::namespaced(client.clone(), namespace).get_opt(name).await? {
+        Some(claim) if claim.metadata.deletion_timestamp.is_none() => of_claim(client, &claim).await,
+        Some(_) | None => Ok(None),
+    }
 }
 
 async fn of_claim(client: &Client, claim: &PersistentVolumeClaim) -> kube::Result<Option<LocalVolume>> {

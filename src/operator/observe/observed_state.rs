@@ -60,6 +60,10 @@ pub struct ObservedState {
     pub local_volumes: BTreeMap<String, Vec<LocalVolume>>,
     /// Whether the cluster is known to have more than one node. Nodes are listed only if three or more pods share one.
     pub has_several_nodes: bool,
+    /// Zones of the voters' nodes, by node; empty unless the cluster is known to have several zones.
+    pub zones: BTreeMap<String, String>,
+    /// The volume with the scheduled backups, if it is tied to a node that is gone.
+    pub lost_backup_volume: Option<LocalVolume>,
     /// PVCs that should be expanded, but whose storage class does not allow it.
     pub unexpandable_pvcs: Vec<String>,
     /// Missing storage classes that the spec names; `default` if it names none and the cluster has no default class.

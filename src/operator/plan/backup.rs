@@ -63,14 +63,15 @@ fn job(view: &EnsembleView<'_>, schedule: &ManagedObject, uid: &str) -> Option<P
         return Some(PlanAction::Delete { object, uid: uid.clone(), reason });
     }
 
-    // A backup needs members that serve. Each template is tried once for an overdue backup, and the schedule does the rest.
+    // A backup needs members that serve, and its volume. Each template is tried once for an overdue backup, and the schedule does the rest.
     let is_true = |kind| {
         view.observed.status.condition(kind).map(|condition| condition.status == ConditionStatus::True)
     };
     let available = view.observed.status.condition(ConditionType::Available);
     let serves_reads = available
         .is_some_and(|it| it.status == ConditionStatus::True || it.reason == ConditionReason::DiskFull);
-    let is_needed = is_true(ConditionType::BackupHealthy) == Some(false) && serves_reads;
+    let can_succeed = serves_reads && view.observed.lost_backup_volume.is_none();
+    let is_needed = is_true(ConditionType::BackupHealthy) == Some(false) && can_succeed;
     let due_ms = view.observed.status.backup.due_time.as_ref().map_or(0, |due| due.0.as_millisecond());
     let job = is_needed.then(|| render::backup_job(schedule, uid, due_ms))?;
 

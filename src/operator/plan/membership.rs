@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 use super::action::{PlanAction, Reason};
 use super::changes::plain_port;
-use super::restarts::stranded;
+use super::restarts::stranded::{self, PLACING_MS};
 use super::server_list::Servers;
 use super::view::EnsembleView;
 use super::volume_migration;
@@ -328,7 +328,9 @@ fn promote(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
     let is_ready = |id: &ServerId| view.is_healthy_for(*id, view.desired.catch_up.settle);
     let is_late = |id: &ServerId| {
         let age = view.pod_of(*id).map(|pod| pod.age_ms(view.now_ms));
-        age.is_some_and(|age| age > view.desired.catch_up.timeout.0)
+        let timeout = view.desired.catch_up.timeout.0;
+        let limit = if stranded::reason(view, *id).is_some() { timeout.min(PLACING_MS) } else { timeout };
+        age.is_some_and(|age| age > limit)
     };
 
     // Candidates are promoted together, so those that are ready wait for the others, up to the catch-up timeout.
@@ -336,7 +338,7 @@ fn promote(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
         change.candidates.iter().copied().partition(is_ready);
     let awaited: Vec<ServerId> = waiting.iter().copied().filter(|id| !is_late(id)).collect();
     if !awaited.is_empty() {
-        let text = format!("waiting for {} to catch up", Servers(&awaited));
+        let text = format!("waiting for {} to catch up{}", Servers(&awaited), lack_of_room(view, &awaited));
         // Stranded members may need a rollout: pods on the old template may be in their way.
         let is_stranded = awaited.iter().all(|id| stranded::reason(view, *id).is_some());
         let waiting = change.wait(view, "WaitingForCatchUp", text);
@@ -355,7 +357,11 @@ fn promote(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
         return change.wait(view, "HeldForOddCount", text);
     }
     if chosen.is_empty() {
-        let text = format!("continuing without {}, which did not catch up in time", Servers(&waiting));
+        let text = format!(
+            "continuing without {}, which did not catch up in time{}",
+            Servers(&waiting),
+            lack_of_room(view, &waiting)
+        );
         return change.wait(view, ConditionReason::CatchUpStalled.name(), text);
     }
 
@@ -366,6 +372,17 @@ fn promote(view: &EnsembleView<'_>, change: &MembershipDiff) -> MembershipPlan {
         OperationStep::Promote,
         vec![reconfigure(view, &chosen, MemberRole::Participant, &[], reason)],
     )
+}
+
+/// Returns the end of a message about new members: why the first one cannot start, and the remedy. Empty if all have a place.
+fn lack_of_room(view: &EnsembleView<'_>, ids: &[ServerId]) -> String {
+    let explain = |id: &ServerId| {
+        let why = stranded::reason(view, *id)?;
+        Some(format!(
+            "; the cluster has no room for server {id}: add nodes or quota, or lower replicas ({why})"
+        ))
+    };
+    ids.iter().find_map(explain).unwrap_or_default()
 }
 
 /// Returns the reconfig that gives the servers `join` this role, and removes the servers `leave`.

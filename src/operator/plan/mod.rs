@@ -47,7 +47,7 @@ pub use restarts::listing::overdue_pod;
 pub use restarts::repair::failure_reason;
 pub use restarts::rollout::ApprovalStep;
 pub use restarts::standbys::AGE_SECONDS_MAX;
-pub use restarts::stranded::ACCEPT_OUTAGE;
+pub use restarts::stranded::{ACCEPT_OUTAGE, PLACING_MS};
 pub use restarts::upgrade_slot::{UpgradeSlot, UpgradeState, unpin_version};
 pub use restarts::version::{current_version, unsupported_field};
 pub use server_list::Servers;

@@ -103,20 +103,31 @@ fn ingress<T: PartialEq + Serialize>(ports: &[i32], from: &Vec<T>) -> Value {
     json!({"from": names::non_empty(from), "ports": ports})
 }
 
-/// Builds the PodDisruptionBudget of the voters.
+/// Builds the PodDisruptionBudget of the voters' pool, or of `only_pods` among them.
 pub fn budget(
     desired: &EffectiveState,
     unhealthy: UnhealthyPodEvictionPolicy,
     max_unavailable: u32,
+    only_pods: Option<Vec<String>>,
 ) -> ManagedObject {
-    let budget = json!({
+    let mut budget = json!({
         "metadata": names::owned(desired, names::budget_name(desired)),
         "spec": {
-            "maxUnavailable": max_unavailable,
             "selector": names::selector(desired, Pool::Voters),
             "unhealthyPodEvictionPolicy": unhealthy,
         },
     });
+
+    // Kubernetes subtracts `maxUnavailable` from the replicas of the StatefulSet, whichever of its pods are selected.
+    let spec = &mut budget["spec"];
+    match only_pods {
+        None => spec["maxUnavailable"] = json!(max_unavailable),
+        Some(pods) => {
+            spec["minAvailable"] = json!(pods.len().saturating_sub(max_unavailable as usize));
+            spec["selector"]["matchExpressions"] =
+                json!([{"key": "statefulset.kubernetes.io/pod-name", "operator": "In", "values": pods}]);
+        }
+    }
     ManagedObject::new::<PodDisruptionBudget>(ObjectKind::PodDisruptionBudget, budget)
 }
 

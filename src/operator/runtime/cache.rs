@@ -28,8 +28,10 @@ use tokio::time::Instant;
 
 use crate::inject::INJECT;
 use crate::object::{ObjectKey, ObjectKind};
+use crate::observe::local_volume::{self, LocalVolume};
 use crate::render::{BACKUP_OF, DefaultLimits, ENSEMBLE};
 use crate::runtime::kube_clients::{self, KubeClients};
+use crate::runtime::memo::Memo;
 
 /// Watched kinds. Secrets are missing, since the operator has no right to list them.
 const WATCHED: &[ObjectKind] = &[
@@ -47,6 +49,8 @@ const WATCHED: &[ObjectKind] = &[
 const REMEMBERED_FOR: Duration = Duration::from_secs(120);
 /// The same for a foreign object.
 const FOREIGN_FOR: Duration = Duration::from_secs(5);
+/// The same for the node of a local volume, which costs three reads.
+const LOCAL_VOLUME_FOR: Duration = Duration::from_secs(60);
 
 /// A cache of the objects with an ensemble's label in all namespaces.
 pub struct Cache {
@@ -58,8 +62,11 @@ pub struct Cache {
     limit_ranges: Stores<LimitRange>,
     /// Replies about objects that no watch covers, by namespace and key.
     replies: Mutex<BTreeMap<(String, ObjectKey), Reply>>,
-    /// Whether the last list of nodes had more than one, with its time.
-    several_nodes: Mutex<Option<(Instant, bool)>>,
+    /// Numbers of nodes by selector, and labels by node.
+    node_counts: Memo<usize>,
+    node_labels: Memo<BTreeMap<String, String>>,
+    /// The local volumes of PVCs, by namespace and name.
+    local_volumes: Memo<Option<LocalVolume>>,
     /// Tasks that update the stores.
     _watches: JoinSet<()>,
 }
@@ -112,7 +119,9 @@ impl Cache {
             pods: pods.into(),
             limit_ranges: Stores::fill(clients.watched(Api::all, Api::namespaced), &(), "", &mut watches),
             replies: Mutex::default(),
-            several_nodes: Mutex::default(),
+            node_counts: Memo::new(REMEMBERED_FOR),
+            node_labels: Memo::new(REMEMBERED_FOR),
+            local_volumes: Memo::new(LOCAL_VOLUME_FOR),
             _watches: watches,
         }
     }
@@ -238,27 +247,36 @@ impl ObjectReader<'_> {
         self.list(store, api, namespace, (label_of(kind), ensemble)).await
     }
 
-    /// Returns whether the cluster has more than one node; false if nodes cannot be listed. No action depends on the result, so
-    /// even a live reader takes it from the cache.
-    pub async fn has_several_nodes(&self) -> bool {
-        let cached = || {
-            self.cache
-                .map(|cache| cache.several_nodes.lock().expect("no read panics while it holds the lock"))
+    /// Counts the nodes that a label selector selects, up to two; 0 if nodes cannot be listed. Even a live reader may take
+    /// the result from the cache, as for the next two.
+    pub async fn count_nodes(&self, selector: &str) -> usize {
+        let read = async {
+            let params = ListParams::default().labels(selector).limit(2);
+            let nodes = Api::<Node>::all(self.client.clone()).list_metadata(&params).await;
+            let nodes = nodes.inspect_err(|error| tracing::debug!(%error, "cannot list the nodes"));
+            nodes.map_or(0, |nodes| nodes.items.len())
         };
-        if let Some((at, has_several)) = cached().and_then(|reply| *reply)
-            && at.elapsed() < REMEMBERED_FOR
-        {
-            return has_several;
-        }
+        Memo::get_or_read(self.cache.map(|cache| &cache.node_counts), selector.to_owned(), read).await
+    }
 
-        let nodes =
-            Api::<Node>::all(self.client.clone()).list_metadata(&ListParams::default().limit(2)).await;
-        let nodes = nodes.inspect_err(|error| tracing::debug!(%error, "cannot list the nodes; assuming one"));
-        let has_several = nodes.is_ok_and(|nodes| nodes.items.len() > 1);
-        if let Some(mut reply) = cached() {
-            *reply = Some((Instant::now(), has_several));
-        }
-        has_several
+    /// Returns the labels of a node; none if it cannot be read.
+    pub async fn node_labels(&self, name: &str) -> BTreeMap<String, String> {
+        let read = async {
+            let node = Api::<Node>::all(self.client.clone()).get_metadata(name).await;
+            let node = node.inspect_err(|error| tracing::debug!(%error, "cannot read a node"));
+            node.ok().and_then(|node| node.metadata.labels).unwrap_or_default()
+        };
+        Memo::get_or_read(self.cache.map(|cache| &cache.node_labels), name.to_owned(), read).await
+    }
+
+    /// Returns the volume of a PVC if it is known to be tied to one node.
+    pub async fn local_volume(&self, namespace: &str, claim: &str) -> Option<LocalVolume> {
+        let read = async {
+            let volume = local_volume::of_claim_name(self.client, namespace, claim).await;
+            volume.inspect_err(|error| tracing::debug!(%error, claim, "cannot read a volume")).ok().flatten()
+        };
+        let memo = self.cache.map(|cache| &cache.local_volumes);
+        Memo::get_or_read(memo, format!("{namespace}/{claim}"), read).await
     }
 
     /// Returns the default limits of containers in a namespace; none without the right to list LimitRanges.
@@ -394,19 +412,19 @@ mod tests {
         let uncached = ObjectReader::from(&client);
         let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {}});
         mock.put("/api/v1/nodes/a", node.clone());
-        assert!(!uncached.has_several_nodes().await);
+        assert_eq!(uncached.count_nodes("").await, 1);
 
         mock.put("/api/v1/nodes/b", node);
         let cache = operator(&mock).await.cache;
-        assert!(cache.reader().has_several_nodes().await);
+        assert_eq!(cache.reader().count_nodes("").await, 2);
 
         mock.plant(
             "list",
             "/api/v1/nodes",
             Fault::Refuse(ApiStatus::new(403, "Forbidden", "no right on nodes")),
         );
-        assert!(!uncached.has_several_nodes().await);
-        assert!(cache.reader().has_several_nodes().await);
+        assert_eq!(uncached.count_nodes("").await, 0);
+        assert_eq!(cache.reader().count_nodes("").await, 2);
     }
 
     #[tokio::test]

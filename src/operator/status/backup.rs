@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * an ensemble without scheduled backups has none of them;
-//! * `BackupHealthy` is True only while a verified backup is as recent as the schedule promises.
+//! * `BackupHealthy` is True only while a verified backup is as recent as the schedule promises, and its volume is not lost.
 //!
 //! See also: the CronJob (`render::backup`), its Jobs (`backup_run`).
 
@@ -13,9 +13,10 @@ use k8s_openapi::jiff::Timestamp;
 
 use super::conditions::NewCondition;
 use crate::api::duration;
-use crate::crd::{BackupStatus, ConditionType};
+use crate::crd::{BackupStatus, ConditionReason, ConditionType};
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::backup_run::{BackupRun, RunState};
+use crate::observe::local_volume::LocalVolume;
 use crate::plan::{EnsembleView, Reason};
 use crate::render;
 
@@ -98,6 +99,10 @@ fn health(view: &EnsembleView<'_>, status: &BackupStatus) -> NewCondition {
         None => "there is no backup yet".to_owned(),
     };
 
+    if let Some(text) = lost_volume(view, last_ms) {
+        return NewCondition::no(ConditionType::BackupHealthy, ConditionReason::VolumeLost.name(), text);
+    }
+
     // A failure counts until a backup succeeds, also while the next Job runs.
     let problem = |run: &BackupRun| match &run.state {
         RunState::Stuck(reason) => {
@@ -140,6 +145,26 @@ fn health(view: &EnsembleView<'_>, status: &BackupStatus) -> NewCondition {
         true => NewCondition::yes(ConditionType::BackupHealthy, "AsScheduled", text),
         false => NewCondition::no(ConditionType::BackupHealthy, code, text),
     }
+}
+
+/// Returns a message from the loss of the backups' volume until the next backup: a new PVC has none of the old ones.
+fn lost_volume(view: &EnsembleView<'_>, last_ms: Option<i64>) -> Option<String> {
+    if let Some(LocalVolume { claim, node, .. }) = &view.observed.lost_backup_volume {
+        return Some(format!(
+            "the backups are in PVC {claim} on node {node}, which is deleted or out of service, so none can be taken or \
+             restored; bring the node back, or name a new PVC or a bucket in backup.to"
+        ));
+    }
+
+    let before = view.observed.status.condition(ConditionType::BackupHealthy)?;
+    let is_replaced = last_ms >= Some(before.last_transition_time.0.as_millisecond());
+    (before.reason == ConditionReason::VolumeLost && !is_replaced).then(|| {
+        format!(
+            "no backup has succeeded since the volume with the backups was lost; if this lasts, run \
+             `kubectl quorate backup {} -n {}`",
+            view.desired.name, view.desired.namespace
+        )
+    })
 }
 
 /// Returns `ForeignBackups`; `None` before a Job has looked at the folder.

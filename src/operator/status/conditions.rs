@@ -132,20 +132,22 @@ pub(super) fn quorum(view: &EnsembleView<'_>) -> QuorumState {
         return QuorumState::Stopped;
     }
 
-    // A missing leader is an outage only if the operator can see the members, and they had a leader to lose.
-    if view.leader.is_none() {
-        return if may_serve_unreachable(view) {
+    // The pods that a hibernation stops may still serve when the ensemble is woken. Their end is no outage.
+    let is_resuming = is_resuming(view);
+    let mut level = view.in_sync_voters();
+    if is_resuming {
+        level.retain(|id| view.pod_of(*id).is_none_or(|pod| pod.condition != PodState::Terminating));
+    }
+
+    // A missing quorum is an outage only if the operator can see the members, and they had one to lose.
+    if !view.members.is_quorum(&level) {
+        return if view.leader.is_none() && may_serve_unreachable(view) {
             QuorumState::Unknown
-        } else if view.is_bootstrapping() || is_resuming(view) {
+        } else if view.is_bootstrapping() || is_resuming {
             QuorumState::Starting
         } else {
             QuorumState::Lost
         };
-    }
-
-    let level = view.in_sync_voters();
-    if !view.members.is_quorum(&level) {
-        return QuorumState::Lost;
     }
 
     // One or two voters can never lose one. That is normal for them, and not a risk.
@@ -167,9 +169,14 @@ pub(super) fn is_starting_copy(view: &EnsembleView<'_>, quorum: QuorumState) -> 
 /// Returns whether the ensemble has not served since it was stopped, and its members may still be starting.
 fn is_resuming(view: &EnsembleView<'_>) -> bool {
     let available = view.observed.status.condition(ConditionType::Available);
-    let limit = view.desired.rollout.member_timeout.0;
-    available.is_some_and(|available| available.reason == ConditionReason::NoClientEndpoint)
-        && view.observed.pods.iter().all(|pod| pod.age_ms(view.now_ms) <= limit)
+    let was_stopped =
+        available.is_some_and(|available| available.reason == ConditionReason::NoClientEndpoint);
+
+    // The state of the quorum is `None` while the members are stopped, and `Unknown` from their start.
+    let quorum = &view.observed.status.quorum;
+    let start = quorum.since.as_ref().filter(|_| quorum.state != QuorumHealth::None);
+    let elapsed_ms = start.map_or(0, |start| view.now_ms - start.0.as_millisecond());
+    was_stopped && u64::try_from(elapsed_ms).unwrap_or(0) <= view.desired.rollout.member_timeout.0
 }
 
 /// Returns whether a quorum may follow a leader that the operator cannot see. The kubelet, which network policies do not block,
@@ -374,7 +381,30 @@ fn initialized(view: &EnsembleView<'_>) -> NewCondition {
     }
 }
 
+/// Returns `QuorumLost`. A restore or a recovery starts the members like those of a new ensemble, but the outage goes on until
+/// they serve.
 fn quorum_lost(view: &EnsembleView<'_>, quorum: QuorumState) -> NewCondition {
+    let before = view.observed.status.condition(ConditionType::QuorumLost);
+    let goes_on = before.is_some_and(|before| before.status == ConditionStatus::True)
+        && match quorum {
+            QuorumState::Starting => !view.follows(),
+            QuorumState::Unknown => view.is_bootstrapping(),
+            QuorumState::Stopped => view.desired.spec.replicas > 0,
+            QuorumState::Healthy | QuorumState::AtRisk | QuorumState::Lost => false,
+        };
+    if goes_on {
+        let (code, text) = match view.desired.bootstrap.restore {
+            Some(_) => {
+                ("Restoring", "no member serves until the backup is restored; see the condition Ready")
+            }
+            None => (
+                disks::VOTERS_RESTARTING,
+                "the members have not elected a leader yet; see the condition Ready",
+            ),
+        };
+        return NewCondition::yes(ConditionType::QuorumLost, code, text);
+    }
+
     match quorum {
         QuorumState::Healthy | QuorumState::AtRisk => {
             NewCondition::no(ConditionType::QuorumLost, "QuorumPresent", "a quorum of the voters is in sync")

@@ -5,18 +5,15 @@
 //!
 //! See also: whether the spec is applied (`ready`), what the members report (`member_conditions`).
 
-use std::collections::BTreeMap;
-
 use super::conditions::{NewCondition, QuorumState, UNREACHABLE};
-use super::{certificates, changes, disks, dns, member_conditions, messages, nodes, restarts, version};
+use super::{
+    certificates, changes, disks, dns, member_conditions, messages, nodes, placement, restarts, version,
+};
 use crate::base::ServerId;
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
 use crate::observe::observed_state::{PodState, PodSummary};
-use crate::plan::{EnsembleView, Plan, Reason, RolloutStage, Servers, memory_limit, overdue_pod};
+use crate::plan::{EnsembleView, PLACING_MS, Plan, Reason, RolloutStage, Servers, memory_limit, overdue_pod};
 use crate::render;
-
-/// Age of a first pod until which no node or volume is normal, since clusters often create them on demand.
-const PLACING_MS: u64 = 120_000;
 
 pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> NewCondition {
     let fault = fault(view, plan);
@@ -34,7 +31,7 @@ pub(super) fn degraded(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState
         .or_else(|| missing_endpoint(view))
         .or_else(|| certificates::expiring(view).map(|text| Reason::new("CertificatesExpiring", text)))
         .or_else(|| version::old_members(view))
-        .or_else(|| majority_on_one_node(view));
+        .or_else(|| placement::concentrated_majority(view));
 
     // A difference from the spec may last for months, so it neither hides those problems nor gives way to them.
     let difference = changes::tolerated(view).or_else(|| changes::outdated_sidecars(view));
@@ -126,34 +123,6 @@ fn missing_endpoint(view: &EnsembleView<'_>) -> Option<Reason> {
         render::client_name(view.desired)
     );
     Some(Reason::new("MemberNotInService", text))
-}
-
-/// Returns the node that runs a majority of the voters. One or two voters, or a cluster of one node, cannot do better.
-fn majority_on_one_node(view: &EnsembleView<'_>) -> Option<Reason> {
-    let voters = view.members.voters().count();
-    if voters < 3 || !view.observed.has_several_nodes {
-        return None;
-    }
-
-    let mut pods_by_node: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    let pods = view.members.voters().filter_map(|voter| view.pod_of(voter.id));
-    for pod in pods.filter(|pod| !pod.node.is_empty()) {
-        pods_by_node.entry(&pod.node).or_default().push(&pod.name);
-    }
-
-    let (node, pods) = pods_by_node.into_iter().find(|(_, pods)| pods.len() > voters / 2)?;
-    // The pods of an application are scheduled by its own template, so the CRD rejects `pod.spread` for them.
-    let spread = match view.desired.workload.application() {
-        Some(name) => format!("give the pods of StatefulSet {name} an anti-affinity"),
-        None => "set pod.spread.host to Required".to_owned(),
-    };
-    let text = format!(
-        "node {node} runs {} of {voters} voters (pods {}), so its failure loses the quorum; if other nodes fit these pods and \
-         can reach their volumes, delete the pods one at a time, or {spread}",
-        pods.len(),
-        pods.join(", ")
-    );
-    Some(Reason::new("MajorityOnOneNode", text))
 }
 
 /// Returns a message if members are not healthy that should be.

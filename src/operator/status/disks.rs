@@ -90,10 +90,13 @@ fn restore_advice(view: &EnsembleView<'_>) -> Option<String> {
 
 fn recovery_advice(view: &EnsembleView<'_>) -> String {
     format!(
-        "the latest txns are on a disk that is not complete: keep every PVC, and run \
-         `kubectl quorate recover {}`",
-        view.desired.name
+        "the latest txns are on a disk that is not complete: keep every PVC, and run {}",
+        recover_command(view)
     )
+}
+
+fn recover_command(view: &EnsembleView<'_>) -> String {
+    format!("`kubectl quorate recover {} -n {}`", view.desired.name, view.desired.namespace)
 }
 
 /// Returns a message with the voters that may have the data, the reason why each is absent, and the remedy.
@@ -105,9 +108,9 @@ fn way_out(view: &EnsembleView<'_>) -> String {
     let awaited: Vec<String> = awaited_voters(view).iter().map(describe).collect();
     format!(
         "they wait for {}, whose disks may have the only copy of the data: restore the node or volume, and keep every PVC; if \
-         these disks are lost for good, run `kubectl quorate recover {}`",
+         these disks are lost for good, run {}",
         awaited.join(", "),
-        view.desired.name
+        recover_command(view)
     )
 }
 
@@ -177,10 +180,7 @@ pub(super) fn quorum_lost_message(view: &EnsembleView<'_>) -> String {
     } else if needs_recovery(view) {
         text = format!("{text}; {}", recovery_advice(view));
     } else if nodes::lost(view).is_some() {
-        text = format!(
-            "{text}; if their disks are lost for good, run `kubectl quorate recover {}`",
-            view.desired.name
-        );
+        text = format!("{text}; if their disks are lost for good, run {}", recover_command(view));
     }
     text
 }

@@ -10,12 +10,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use super::conditions::{ROLLING_UPDATE, stage_reasons};
 use super::disks::{FILLING_DISKS, VOTERS_RESTARTING};
-use super::{member_conditions, now};
+use super::{degraded, member_conditions, now};
 use crate::base::{Millis, ServerId};
 use crate::crd::{ConditionStatus, ConditionType, EnsembleStatus};
 use crate::observe::member_report::ServingState;
 use crate::observe::observed_state::{PodState, PodSummary};
-use crate::plan::{EnsembleView, Plan, PlanAction};
+use crate::plan::{EnsembleView, Plan, PlanAction, failure_reason};
 
 /// Time for which a member is healthy before its restart is over. The other of two voters may be ready a probe later.
 const RETURNED: Millis = Millis(5_000);
@@ -42,6 +42,15 @@ pub(super) fn since(view: &EnsembleView<'_>, plan: &Plan, id: ServerId) -> Optio
 /// Returns a member that is down for a planned restart.
 pub(super) fn awaited_member(view: &EnsembleView<'_>) -> Option<ServerId> {
     view.members.members.keys().copied().find(|id| is_on_schedule(view, *id) && !view.is_healthy(*id))
+}
+
+/// Returns whether a member that is not in sync needs nobody's help: the operator restarts, adds or removes it.
+pub fn is_absence_planned(view: &EnsembleView<'_>, id: ServerId) -> bool {
+    let pod = view.pod_of(id);
+    let is_joining = !view.members.is_voter(id)
+        && degraded::is_first_start(view, id)
+        && pod.is_none_or(|pod| failure_reason(view, pod).is_none());
+    is_on_schedule(view, id) || is_joining || !view.members.members.contains_key(&id)
 }
 
 /// Returns whether a planned restart explains that a member is not healthy.

@@ -8,6 +8,7 @@ mod degraded;
 mod disks;
 mod exposure;
 mod member_conditions;
+mod quorum;
 mod scene;
 mod tenants;
 

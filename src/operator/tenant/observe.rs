@@ -16,8 +16,9 @@ use kube::ResourceExt as _;
 use kube::api::{Api, ListParams};
 use kube::core::DeserializeGuard;
 
-use super::state::{ClientEndpoints, EnsembleKey, MemberReplies, TenancyState, TenantListing};
+use super::state::{Absence, ClientEndpoints, EnsembleKey, MemberReplies, TenancyState, TenantListing};
 use super::{rotation, secrets};
+use crate::base::ServerId;
 use crate::crd::{CoordinationEnsemble, CoordinationTenant};
 use crate::identity::GeneratedSecrets;
 use crate::object::{ObjectKey, ObjectKind};
@@ -31,6 +32,7 @@ use crate::plan::{EnsembleView, effective_state};
 use crate::render;
 use crate::runtime::controller::{ReconcileContext, ReconcileError};
 use crate::runtime::kube_clients::KubeClients;
+use crate::status::restarts::is_absence_planned;
 use crate::status::tenants::holes;
 use crate::validate::validate;
 
@@ -261,15 +263,18 @@ async fn query_members(view: &EnsembleView<'_>, access: &mut MemberAccess) -> Re
         }
         replies.in_sync.insert(pod, reply.ok());
     }
-    replies.absent = server_names(view).filter(|name| !replies.in_sync.contains_key(name)).collect();
+    for (id, name) in servers(view).filter(|(_, name)| !replies.in_sync.contains_key(name)) {
+        let absence = if is_absence_planned(view, id) { Absence::Planned } else { Absence::Fault };
+        replies.absent.insert(name, absence);
+    }
     Ok(replies)
 }
 
-/// Returns the names of all servers that clients may reach now or after a restart, with repetitions.
-fn server_names(view: &EnsembleView<'_>) -> impl Iterator<Item = String> {
+/// Returns the ids and names of all servers that clients may reach now or after a restart, with repetitions.
+fn servers(view: &EnsembleView<'_>) -> impl Iterator<Item = (ServerId, String)> {
     let members = view.members.members.keys().map(|id| match view.desired.locate(*id) {
-        Some((pool, ordinal)) => view.desired.pod_name(pool, ordinal),
-        None => format!("server {id}"),
+        Some((pool, ordinal)) => (*id, view.desired.pod_name(pool, ordinal)),
+        None => (*id, format!("server {id}")),
     });
-    members.chain(view.observed.pods.iter().map(|pod| pod.name.clone()))
+    members.chain(view.observed.pods.iter().map(|pod| (view.id_of(pod), pod.name.clone())))
 }

@@ -17,7 +17,7 @@ use kube::ResourceExt as _;
 
 use super::logins::Passwords;
 use super::secrets::{self, MOUNT_DELAY_MS, fingerprint};
-use super::state::TenancyState;
+use super::state::{Absence, TenancyState};
 use crate::api::rotation::{OldPasswordCount, OldPasswordUse};
 use crate::api::tenant::TenantsReport;
 use crate::crd::{ConditionStatus, ConditionType, CoordinationTenant, PasswordRotation};
@@ -192,8 +192,12 @@ fn survey(
     for (pod, report) in &members.in_sync {
         count.add(pod, report.as_ref().ok_or("does not reply (check its log)").and_then(&ask));
     }
-    for member in &members.absent {
-        count.add(member, Err("is down or not in sync (bring it back)"));
+    for (member, absence) in &members.absent {
+        let gap = match absence {
+            Absence::Planned => "is being restarted, added or removed by the operator (wait for it)",
+            Absence::Fault => "is down or not in sync (bring it back)",
+        };
+        count.add(member, Err(gap));
     }
     count
 }

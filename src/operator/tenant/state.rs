@@ -85,11 +85,19 @@ pub struct MemberReplies {
     /// The members in sync by pod name; `None` for one that gave no list.
     pub in_sync: BTreeMap<String, Option<TenantsReport>>,
     /// All other members, and the pods that are joining or leaving: by pod name, or else by id.
-    pub absent: BTreeSet<String>,
+    pub absent: BTreeMap<String, Absence>,
     /// The servers that have the data but no fence.
     pub holes: Vec<String>,
     /// Whether every client may write to `/`.
     pub has_open_root: bool,
+}
+
+/// Why a member is not in sync.
+#[derive(Clone, Copy)]
+pub enum Absence {
+    /// The operator restarts, adds or removes it.
+    Planned,
+    Fault,
 }
 
 impl EnsembleKey {

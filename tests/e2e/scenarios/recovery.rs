@@ -76,8 +76,8 @@ pub async fn two_disks_lost(namespace: &str, report: &Report) -> anyhow::Result<
 async fn without_nodes(namespace: &str, kept: &str, report: &Report) -> anyhow::Result<()> {
     let status = || async { Ok::<_, anyhow::Error>(json(namespace, &["ens/main"]).await?["status"].take()) };
     until("the status names the command", CHANGE_TIMEOUT, || async {
-        let advice = "run `kubectl quorate recover main`";
-        Ok(status().await?.to_string().contains(advice).then_some(()))
+        let advice = format!("run `kubectl quorate recover main -n {namespace}`");
+        Ok(status().await?.to_string().contains(&advice).then_some(()))
     })
     .await?;
     let epoch = status().await?["highestEpochSeen"].as_i64().context("the status has no epoch")?;

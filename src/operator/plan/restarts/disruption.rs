@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * the evictions that the budget allows leave a quorum, for whatever reason other pods are not ready;
-//! * failed pods never prevent the drain of each other's nodes.
+//! * failed pods never prevent the drain of each other's nodes, and those without a vote prevent no drain at all.
 //!
 //! See also: which pod is restarted next (`rollout`), the eviction (`apply`).
 
@@ -22,15 +22,34 @@ use crate::render;
 pub fn budget(view: &EnsembleView<'_>) -> Option<PlanAction> {
     let key = ObjectKey { kind: ObjectKind::PodDisruptionBudget, name: render::budget_name(view.desired) };
     match (view.desired.disruption, max_unavailable(view)) {
-        (Some(disruption), Some(number)) => objects::apply_if_changed(
-            view,
-            render::budget(view.desired, eviction_policy(view, disruption, number), number),
-        ),
+        (Some(disruption), Some(number)) => {
+            let policy = eviction_policy(view, disruption, number);
+            objects::apply_if_changed(view, render::budget(view.desired, policy, number, counted_pods(view)))
+        }
         (None, _) | (_, None) => {
             let text = "deleting the disruption budget: it is not needed";
             objects::delete(view, &key, Reason::new("BudgetRemoved", text))
         }
     }
+}
+
+/// Returns the pods that the budget counts; `None` for the whole pool.
+///
+/// A higher number in place of this list would allow too many evictions as soon as the exempt pods are ready.
+fn counted_pods(view: &EnsembleView<'_>) -> Option<Vec<String>> {
+    let (exempt, counted): (Vec<u32>, Vec<u32>) = view
+        .ordinals(Pool::Voters)
+        .partition(|ordinal| is_exempt(view, view.desired.id(Pool::Voters, *ordinal)));
+    let names = counted.into_iter().map(|ordinal| view.desired.pod_name(Pool::Voters, ordinal));
+    (!exempt.is_empty()).then(|| names.collect())
+}
+
+/// Returns whether a member has no vote and cannot start, and so must not use up the budget. It counts again from its start,
+/// which is before it gets a vote.
+fn is_exempt(view: &EnsembleView<'_>, id: ServerId) -> bool {
+    let has_failed = view.pod_of(id).is_some_and(|pod| failure_reason(view, pod).is_some());
+    let is_observer = view.members.members.contains_key(&id) && !view.members.is_voter(id);
+    is_observer && (has_failed || stranded::reason(view, id).is_some())
 }
 
 /// Returns how many voters may be disrupted at the same time; `None` for a single voter, which needs no budget.
@@ -75,8 +94,10 @@ fn eviction_policy(
 }
 
 /// Returns the pods of the voters' pool that Kubernetes counts as disrupted.
-fn unready_voters<'a>(view: &EnsembleView<'a>) -> impl Iterator<Item = &'a PodSummary> {
-    view.observed.pods.iter().filter(|pod| pod.pool == Pool::Voters && pod.ready_since_ms.is_none())
+fn unready_voters<'a>(view: &'a EnsembleView<'_>) -> impl Iterator<Item = &'a PodSummary> {
+    let unready =
+        view.observed.pods.iter().filter(|pod| pod.pool == Pool::Voters && pod.ready_since_ms.is_none());
+    unready.filter(|pod| !is_exempt(view, view.id_of(pod)))
 }
 
 /// Returns the action that restarts a pod.
@@ -99,7 +120,9 @@ pub fn removal(view: &EnsembleView<'_>, pod: &PodSummary) -> PodRemoval {
     };
 
     let unready = unready_voters(view).map(|other| view.id_of(other)).filter(|id| view.is_in_sync(*id));
-    let is_in_budget = |id: &ServerId| view.desired.locate(*id).is_some_and(|(pool, _)| pool == Pool::Voters);
+    let is_in_budget = |id: &ServerId| {
+        view.desired.locate(*id).is_some_and(|(pool, _)| pool == Pool::Voters) && !is_exempt(view, *id)
+    };
     let lasting = unready.chain(stranded::members(view).filter(is_in_budget));
     let lasting = lasting.filter(|id| *id != view.id_of(pod)).count();
     let is_forbidden =

@@ -16,6 +16,8 @@ use crate::quantity;
 
 /// Annotation by which an administrator accepts an outage.
 pub const ACCEPT_OUTAGE: &str = "quorate.dev/accept-outage";
+/// Age of a first pod until which no node or volume is normal, since clusters often create them on demand.
+pub const PLACING_MS: u64 = 120_000;
 /// Part of the scheduler's message if the anti-affinity of other pods excludes a pod from their nodes.
 pub(crate) const REPELLED: &str = "existing pods anti-affinity";
 /// Parts of the messages of the scheduler and the API server if other pods may have taken the resources of a pod.

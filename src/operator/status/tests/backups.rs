@@ -7,6 +7,7 @@ use super::scene::{DAY_MS, StatusFixture};
 use crate::api::report::SaveReport;
 use crate::object::ObjectKind;
 use crate::observe::backup_run::{BackupRun, RunState};
+use crate::observe::local_volume::{LocalVolume, VolumeNodeState};
 use crate::plan::{PlanAction, plan};
 
 const HOUR_MS: i64 = DAY_MS / 24;
@@ -177,4 +178,27 @@ fn restore_in_a_living_ensemble_is_reported_as_having_no_effect() {
     scene.apply("{bootstrap: {restore: {from: {s3: {url: 's3://backups/main', credentialsSecret: aws}}}}}");
     assert!(scene.condition("SpecAccepted").message.contains("bootstrap.restore has no effect"));
     assert_eq!(scene.says("RolloutComplete"), pair("True", "UpToDate"));
+}
+
+#[test]
+fn lost_volume_makes_backups_unhealthy_until_the_next_one() {
+    let mut scene = scheduled("0 3 * * *");
+    succeed(&mut scene, None);
+    assert_eq!(scene.says("BackupHealthy"), pair("True", "AsScheduled"));
+
+    scene.now_ms += HOUR_MS;
+    let [claim, claim_uid, name, node] = ["backups", "1", "disk", "node-3"].map(str::to_owned);
+    scene.observed.lost_backup_volume =
+        Some(LocalVolume { claim, claim_uid, name, node, node_state: VolumeNodeState::Gone });
+    assert_eq!(scene.says("BackupHealthy"), pair("False", "VolumeLost"));
+    assert!(scene.condition("BackupHealthy").message.contains("PVC backups on node node-3"));
+    assert!(job_actions(&mut scene).is_empty(), "no Job can mount the volume");
+
+    // The user replaces the PVC.
+    scene.observed.lost_backup_volume = None;
+    assert_eq!(scene.says("BackupHealthy"), pair("False", "VolumeLost"));
+    assert_eq!(job_actions(&mut scene), ["create"]);
+    scene.now_ms += 60_000;
+    succeed(&mut scene, None);
+    assert_eq!(scene.says("BackupHealthy"), pair("True", "AsScheduled"));
 }

@@ -176,3 +176,21 @@ fn restore_that_is_killed_for_memory_says_so_in_ready() {
         }
     }
 }
+
+#[test]
+fn majority_in_one_zone_of_several_is_degraded_unless_the_spec_ignores_zones() {
+    let mut scene = StatusFixture::settled();
+    (0..3).for_each(|ordinal| scene.pod(ordinal).node = format!("node-{ordinal}"));
+    let zones = |zones: [&str; 3]| (0..3).map(|at| (format!("node-{at}"), zones[at].to_owned())).collect();
+    scene.observed.zones = zones(["a", "b", "c"]);
+    assert_eq!(scene.says("Degraded"), pair("False", "AsExpected"));
+
+    scene.observed.zones = zones(["a", "b", "a"]);
+    let degraded = scene.condition("Degraded");
+    assert_eq!(degraded.reason, "MajorityInOneZone");
+    assert!(degraded.message.starts_with("zone a runs 2 of 3 voters (pods main-0, main-2)"), "{degraded:?}");
+    assert_eq!(scene.says("Ready").0, "True");
+
+    scene.apply("{replicas: 3, pod: {spread: {zone: None}}}");
+    assert_eq!(scene.says("Degraded"), pair("False", "AsExpected"));
+}

@@ -60,6 +60,8 @@ impl StatusFixture {
             nodes: BTreeMap::new(),
             local_volumes: BTreeMap::new(),
             has_several_nodes: false,
+            zones: BTreeMap::new(),
+            lost_backup_volume: None,
             missing_classes: Vec::new(),
             unexpandable_pvcs: Vec::new(),
             reports: BTreeMap::new(),

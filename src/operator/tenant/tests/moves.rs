@@ -4,6 +4,7 @@ use super::*;
 use crate::observe::admin_client::Ephemerals;
 use crate::render::max_session_timeout;
 use crate::tenant::moves::OLD_ENSEMBLE_DOWN;
+use crate::tenant::state::Absence;
 
 const NAMES: [&str; 3] = ["main", "other", "third"];
 const MAIN: usize = 0;
@@ -180,7 +181,8 @@ fn wait_begins_once_every_member_in_sync_confirms_the_revocation() {
     }
 
     // A member that is down has no say.
-    let members = MemberReplies { absent: ["main-1".to_owned()].into(), ..MemberReplies::default() };
+    let members =
+        MemberReplies { absent: [("main-1".to_owned(), Absence::Fault)].into(), ..MemberReplies::default() };
     scene.worlds[MAIN].state.members = Ok(members);
     scene.assert_switch(MAIN, OTHER, TIMEOUT);
 }

@@ -6,6 +6,7 @@ use super::*;
 use crate::crd::ConditionType;
 use crate::tenant::rotation::{FINISH, START};
 use crate::tenant::secrets::OLD_PASSWORD;
+use crate::tenant::state::Absence;
 
 const OWNERS: [&str; 2] = ["a/x", "a/y"];
 
@@ -18,6 +19,7 @@ enum Health {
     /// In sync, but its admin port does not reply.
     Silent,
     Down,
+    Restarting,
     /// In sync, but its clients have not had the time to return.
     Restarted,
 }
@@ -126,7 +128,9 @@ impl Scene {
             for (name, member) in names.iter().cloned().zip(&self.members) {
                 let report = (member.health != Health::Silent).then(|| member.report(&self.world.entries));
                 if member.health == Health::Down {
-                    replies.absent.insert(name);
+                    replies.absent.insert(name, Absence::Fault);
+                } else if member.health == Health::Restarting {
+                    replies.absent.insert(name, Absence::Planned);
                 } else {
                     replies.in_sync.insert(name, report);
                 }
@@ -222,7 +226,11 @@ fn each_request_rotates_once_whichever_writes_of_a_plan_are_lost() {
 
 #[test]
 fn secret_waits_for_a_member_that_is_down_or_silent() {
-    for (health, text) in [(Health::Down, "main-2 is down"), (Health::Silent, "main-2 does not reply")] {
+    for (health, text) in [
+        (Health::Down, "main-2 is down"),
+        (Health::Restarting, "by the operator (wait for it)"),
+        (Health::Silent, "main-2 does not reply"),
+    ] {
         let mut scene = Scene::new();
         let before = scene.world.secret("a_x").clone();
         scene.members[2].health = health;

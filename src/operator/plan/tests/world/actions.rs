@@ -225,16 +225,25 @@ impl World {
             }
             ObjectKind::PodDisruptionBudget => {
                 let budget: PodDisruptionBudget = typed(json.clone());
-                let number = budget.spec.as_ref().and_then(|spec| spec.max_unavailable.clone());
-                let IntOrString::Int(number) = number.expect("a budget has a number") else {
-                    panic!("a budget is no share")
+                let spec = budget.spec.clone().expect("a budget has a spec");
+                let named = spec.selector.and_then(|selector| selector.match_expressions?.pop()?.values);
+                let number = match (spec.max_unavailable, spec.min_available, &named) {
+                    (Some(IntOrString::Int(number)), None, None) => number,
+                    (None, Some(IntOrString::Int(needed)), Some(pods)) => pods.len() as i32 - needed,
+                    other => panic!("the budget has no number: {other:?}"),
                 };
+                for voter in self.members.voters() {
+                    let pod = self.desired.locate(voter.id).map(|(pool, at)| self.desired.pod_name(pool, at));
+                    let is_counted = pod.zip(named.as_ref()).is_none_or(|(pod, named)| named.contains(&pod));
+                    assert!(is_counted, "the budget omits the voter {}", voter.id);
+                }
                 let voters = self.members.voters().count() as i32;
                 assert!(number <= ((voters - 1) / 2).max(1), "{number} of {voters} voters may be evicted");
                 let policy =
                     budget.spec.as_ref().and_then(|spec| spec.unhealthy_pod_eviction_policy.as_deref());
                 let others = if policy == Some("AlwaysAllow") { ", and every broken one" } else { "" };
-                self.say(format!("budget: {number} may be evicted{others}"));
+                let of = named.map(|pods| format!(" of {}", pods.join(", "))).unwrap_or_default();
+                self.say(format!("budget: {number}{of} may be evicted{others}"));
             }
             ObjectKind::Job => return self.take_backup(&object.json),
             ObjectKind::ConfigMap => {

@@ -52,6 +52,8 @@ impl World {
             nodes: BTreeMap::new(),
             local_volumes: BTreeMap::new(),
             has_several_nodes: false,
+            zones: BTreeMap::new(),
+            lost_backup_volume: None,
             missing_classes: self.missing_classes(),
             unexpandable_pvcs: Vec::new(),
             reports,
