@@ -21,6 +21,7 @@ pub mod reason;
 pub mod recovery;
 pub mod refusal;
 pub mod report;
+pub mod restore;
 pub mod rotation;
 pub mod server_info;
 mod table;

@@ -17,6 +17,7 @@ pub(crate) mod log_volume;
 pub(crate) mod membership;
 pub mod memory_limit;
 pub mod misread_dirs;
+pub(crate) mod ordered_restore;
 pub(crate) mod process;
 pub(crate) mod settings;
 pub(crate) mod start;

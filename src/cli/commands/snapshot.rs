@@ -12,6 +12,8 @@ mod backup;
 mod backup_folder;
 mod protocol_copy;
 mod restore;
+pub(crate) mod space;
+mod stage;
 mod undo_restore;
 
 use std::io::{self, BufWriter, Write};
@@ -128,6 +130,9 @@ Examples:
   quorate snapshot diff server1/snapshot.100000095 server2/snapshot.100000095.gz
   quorate snapshot diff --bytes 1000 --nodes 10 old/snapshot.5 new/snapshot.9")]
     Diff(DiffArgs),
+    /// For `kubectl quorate restore`: its steps in pods.
+    #[command(subcommand, hide = true)]
+    Stage(stage::StageCommand),
 }
 
 #[derive(Debug, clap::Args)]
@@ -189,6 +194,7 @@ pub fn run(args: &SnapshotArgs) -> anyhow::Result<ExitCode> {
         SnapshotCommand::Stat(args) => stat(&with_file(&args.file, load)??, args),
         SnapshotCommand::Save(args) => backup::save(args),
         SnapshotCommand::Restore(args) => restore::restore(args),
+        SnapshotCommand::Stage(command) => stage::run(command),
         SnapshotCommand::List(args) => backup_folder::list(args),
         SnapshotCommand::Prune(args) => backup_folder::prune(args),
         SnapshotCommand::Diff(args) => snapshot_diff::run(args),

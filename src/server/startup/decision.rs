@@ -21,9 +21,10 @@ use crate::startup::identity::{self, DataContent, DiskIdentity, FILE, StartMode,
 use crate::startup::load::LoadedConfig;
 use crate::startup::log_volume::{self, LogChange};
 use crate::startup::membership::{disk_of, layout_of};
-use crate::startup::settings;
+use crate::startup::{ordered_restore, settings};
 use quorate_api::exit_message::FOREIGN_DISK;
 use quorate_api::recovery::{RecoveryOrder, Sessions};
+use quorate_api::restore::{DiskOrder, RestoreAction};
 use quorate_base::text;
 use quorate_base::{EnsembleConfig, Epoch, ServerId, SourceRecord};
 use quorate_storage::undo_restore::refuse_unfinished;
@@ -56,7 +57,7 @@ enum DiskChange {
     /// Its data must not be used, for this reason. It gets a new identity.
     Retire(&'static str),
     Keep {
-        /// The ensemble from which it was copied, or under whose id it is recovered.
+        /// The ensemble from which it was copied, or under whose id it is recovered or restored.
         former_id: Option<String>,
         /// The epoch in which a recovery lets it continue.
         recovery: Option<Epoch>,
@@ -189,10 +190,11 @@ impl DiskPlan {
                     let first = disk_of(layout).begin_epoch(epoch, Sessions::End)?.zxid;
                     tracing::warn!(%first, "recovery: this disk continues in a new epoch");
                 } else if let Some(from) = &former_id {
-                    tracing::info!(from, to = identity.ensemble_id, "copied disk: ensemble id replaced");
+                    tracing::info!(from, to = identity.ensemble_id, "ensemble id replaced");
                 }
                 if former_id.is_some() {
                     store(&identity)?;
+                    ordered_restore::remove_staged(&config.data_dir);
                 }
                 log.apply(&identity, log_identity.as_ref(), config, layout)?;
             }
@@ -206,15 +208,26 @@ impl DiskPlan {
     }
 }
 
-/// Decides about a disk that has an identity. A copied or recovered one gets the current ensemble id in `stored`.
+/// Decides about a disk that has an identity. A copied, recovered or restored one gets the current ensemble id in `stored`.
 fn judge_stored(
     stored: &mut DiskIdentity,
     log: Option<&DiskIdentity>,
     (ensemble_id, former_ids): (&str, &[String]),
     (config, files): (&Config, &IdentityFiles),
 ) -> Result<DiskChange, Failure> {
+    // `ordered_restore` has changed the data already, so the disk only lacks the new id, as a copy does.
+    let is_copy = match disk_order(files, stored)? {
+        Some(DiskOrder::Retire) => return Ok(DiskChange::Retire("the ensemble was restored without this disk")),
+        Some(DiskOrder::Apply(order)) => {
+            if matches!(order.action, RestoreAction::Restore { .. }) {
+                (stored.initialised, stored.is_behind) = (true, false);
+            }
+            true
+        }
+        None => former_ids.contains(&stored.ensemble_id),
+    };
+
     // An order applies only to a disk that still has the id from before the recovery.
-    let is_copy = former_ids.contains(&stored.ensemble_id);
     let text = read_optional(files.retired.as_deref())?;
     let is_for_disk =
         |order: &RecoveryOrder| order.ensemble_id == stored.ensemble_id && order.ensemble_id != ensemble_id;
@@ -383,6 +396,13 @@ fn bootstrap_voters(files: &IdentityFiles) -> Result<BTreeSet<ServerId>, Failure
     let text = read_optional(files.bootstrap_token.as_deref())?;
     let words = text.split([' ', ',', '\n', '\t', '\r']).filter(|word| !word.is_empty());
     Ok(words.skip(1).filter_map(|word| word.parse().ok().map(ServerId)).collect())
+}
+
+/// Returns what the operator's restores mean for this disk; `None` if it has missed none.
+pub(super) fn disk_order(files: &IdentityFiles, stored: &DiskIdentity) -> Result<Option<DiskOrder>, Failure> {
+    let text = read_optional(files.retired.as_deref())?;
+    let Some(order) = DiskOrder::find(&text, &stored.ensemble_id, &stored.incarnation) else { return Ok(None) };
+    Ok(Some(if is_retired(files, stored)? { DiskOrder::Retire } else { order }))
 }
 
 /// Returns whether the operator retired this disk.

@@ -47,7 +47,10 @@ pub async fn restore(
     };
 
     // After an interrupted first start the backup is there already.
-    let restored = if known.mode == StartMode::Bootstrap { Some(run(config, backup).await?) } else { None };
+    let restored = match known.mode {
+        StartMode::Bootstrap => Some(run(config, backup, assigned_epoch(config)).await?),
+        StartMode::Join | StartMode::Resume => None,
+    };
 
     // The mark withholds the vote until the disks are compared. The identity is read again, since the disk now has
     // data.
@@ -65,15 +68,15 @@ fn assigned_epoch(config: &Config) -> Epoch {
 }
 
 /// Restores a backup to the data directories. Returns where it was found, and what it holds.
-async fn run(config: &Config, backup: &str) -> Result<String, Failure> {
-    info!(backup, "new disk: restoring the backup");
+pub(super) async fn run(config: &Config, backup: &str, epoch_min: Epoch) -> Result<String, Failure> {
+    info!(backup, "restoring the backup");
 
     // The operator looks for "cannot restore" in the last line of the log, so the message must be one line.
     let failed = |cause: &str, reason: &str| {
         let reason = reason.lines().next_back().unwrap_or_default();
         Failure::Unexpected(format!("{RESTORE_FAILED}{backup}: {cause}{reason}"))
     };
-    match run_process(config, backup).await {
+    match run_process(config, backup, epoch_min).await {
         Ok(RestoreReport::Restored(result)) => {
             info!(result, "backup restored");
             Ok(result)
@@ -87,7 +90,7 @@ async fn run(config: &Config, backup: &str) -> Result<String, Failure> {
 
 /// Runs the restore in a process of its own, whose memory is free again when the server loads the data. Returns its
 /// report, or why there is none.
-async fn run_process(config: &Config, backup: &str) -> Result<RestoreReport, String> {
+async fn run_process(config: &Config, backup: &str, epoch_min: Epoch) -> Result<RestoreReport, String> {
     let mut command = Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
     command.args([
         "snapshot",
@@ -95,7 +98,7 @@ async fn run_process(config: &Config, backup: &str) -> Result<RestoreReport, Str
         backup,
         "--report",
         "--min-epoch",
-        &assigned_epoch(config).to_string(),
+        &epoch_min.to_string(),
     ]);
     command.arg("--data-dir").arg(&config.data_dir);
     if config.data_log_dir != config.data_dir {

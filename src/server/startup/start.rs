@@ -59,7 +59,7 @@ use crate::startup::load::LoadedConfig;
 use crate::startup::loaded_data::{LoadedData, build_replica, load_stats, open};
 use crate::startup::membership::{self, disk_of, layout_of};
 use crate::startup::memory_limit::MemoryShares;
-use crate::startup::{config_pointer, guest, initial_restore, settings};
+use crate::startup::{config_pointer, guest, initial_restore, ordered_restore, settings};
 use crate::{ServerArgs, clock, logs, monitors};
 use quorate_api::report::STANDALONE_MEMBER;
 use quorate_base::{Millis, WriteSeq};
@@ -227,10 +227,11 @@ impl Startup {
         let ports = BoundPorts::bind(&self.loaded.config, &ensemble).await?;
 
         // The order matters: the identity decides whether the disk counts as empty, and only an empty disk is restored.
+        let replaced = ordered_restore::apply(&self.loaded).await?;
         let identity = StartDecision::reach(&self.loaded)?.execute(&self.loaded)?;
         let (identity, restored) = initial_restore::restore(&self.loaded, identity).await?;
         if let Some(identity) = &identity {
-            disk.get_or_init(|| identity.as_disk_info(restored));
+            disk.get_or_init(|| identity.as_disk_info(restored.or(replaced)));
         }
 
         // A guest may be unable to load the data, or not yet know its ensemble.

@@ -33,7 +33,7 @@ use crate::state::{committed_mark, synced_mark};
 use crate::store::{lock_dirs, lock_used_dirs};
 use crate::{archive, rewrite};
 use quorate_base::{
-    DigestRule, DiskCondition, DiskState, DroppedZxids, Epochs, Lineage, Origin, StateDecoder, Zxid,
+    DigestRule, DiskCondition, DiskState, DroppedZxids, Epoch, Epochs, Lineage, Origin, StateDecoder, Zxid,
 };
 
 const COPY_PREFIX: &str = "replaced-";
@@ -86,6 +86,34 @@ pub struct UndoJournal {
     pub kept_as: u32,
     /// Whether the present history is set aside, so that snapshots and logs without a prefix are of the old one.
     is_cleared: bool,
+}
+
+/// Whether a member's disk can go back to the data from before a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UndoState {
+    /// The restore has not reached the disk, or is undone.
+    HasOldData,
+    /// The disk has the old files, for [`exchange`].
+    Possible,
+    Impossible,
+}
+
+impl UndoState {
+    /// Judges a disk by the names of its files, so its server may be running. The restore began the epoch `since`.
+    pub fn read(disk: &dyn Disk, layout: &Layout, since: Epoch) -> Result<UndoState, Error> {
+        if UndoJournal::find(disk, layout)?.is_some() {
+            return Ok(UndoState::Possible);
+        }
+        let (present, all) = (Evidence::read(disk, layout)?, copies(disk, layout, COPY_PREFIX)?);
+        if present.named_zxids().all(|zxid| zxid.epoch() < since) {
+            return Ok(UndoState::HasOldData);
+        }
+        match select(disk, layout, UndoRequest { copy: None, has_peers: true }, &present, &all) {
+            Ok(_) => Ok(UndoState::Possible),
+            Err(Error::Refused { .. }) => Ok(UndoState::Impossible),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 /// Reads and checks the old history. Changes nothing.

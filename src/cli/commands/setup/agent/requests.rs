@@ -10,7 +10,6 @@ use std::time::UNIX_EPOCH;
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use nix::sys::statvfs::statvfs;
 use quorate_base::settings::ZooCfg;
 use serde_json::{Value, json};
 
@@ -30,13 +29,12 @@ use crate::commands::setup::install::{InstallPlan, OlderFolder, PROGRAM, server_
 use crate::commands::setup::member_dirs::{MemberDirs, create_dir};
 use crate::commands::setup::roster::{LABEL, MemberLabel};
 use crate::commands::setup::settings::{CONFIG_DIR, admin_port, init_limit};
+use crate::commands::snapshot::space::{DATA_BYTES_MIN, check_space};
 
 /// Has the lock, and the staged folder. It is in memory, so no copy of a secret outlasts a crash.
 const RUN_DIR: &str = "/run/quorate-deploy";
 /// The free space that a change of the files needs, with room to spare.
 const CONFIG_BYTES_MIN: u64 = 1 << 20;
-/// The free space that a new member needs for its first log, which is allocated in steps of 64 MiB.
-pub const DATA_BYTES_MIN: u64 = 128 << 20;
 const TEXT: OutputFormat = OutputFormat { json: false };
 
 pub struct Agent {
@@ -260,15 +258,6 @@ pub fn installed_config() -> anyhow::Result<ZooCfg> {
 
 fn staged_folder() -> PathBuf {
     Path::new(RUN_DIR).join("folder")
-}
-
-/// Fails unless the file system of `dir`, which may be missing, has so much free space.
-pub fn check_space(dir: &Path, bytes_min: u64) -> anyhow::Result<()> {
-    let found = statvfs(dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir))?;
-    // The types of these numbers differ between platforms.
-    let free = u128::from(found.blocks_free()) * u128::from(found.fragment_size());
-    ensure!(free >= bytes_min.into(), "{} needs {} MiB of free space", dir.display(), bytes_min >> 20);
-    Ok(())
 }
 
 /// Stops the server of a removed member. The machine may have become something else since.

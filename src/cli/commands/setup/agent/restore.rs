@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::connection::receive;
 use super::due_steps::{DueSteps, Step};
 use super::protocol::{RestoreRecord, RestoreRequest};
-use super::requests::{DATA_BYTES_MIN, check_space, installed_config};
+use super::requests::installed_config;
 use super::service::{Service, systemctl};
 use super::trial::Trial;
 use crate::commands::setup::files;
@@ -24,6 +24,7 @@ use crate::commands::setup::folders::CONFIG;
 use crate::commands::setup::install::{DROP_INS, PROGRAM};
 use crate::commands::setup::member_dirs::{MemberDirs, create_dir};
 use crate::commands::setup::settings::{CONFIG_DIR, session_timeout_max};
+use crate::commands::snapshot::space::{DATA_BYTES_MIN, check_space};
 
 const RECORD: &str = "/etc/quorate/.setup/restore.json";
 /// The addition to the unit that prevents a start. No path has a file below /dev/null.

@@ -7,13 +7,13 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
-use quorate_datadir::snapshot::nodes;
 use quorate_tools::backup::restore::Backup;
 
 use super::plan::common_epoch;
 use super::run::Run;
 use super::state::WantedBackup;
 use crate::commands::setup::agent::protocol::{Request, RestoreRequest};
+use crate::commands::snapshot::space::tree_bytes;
 use crate::runtime::block_on;
 use crate::terminal::activity::during;
 use crate::terminal::confirm::has_terminal;
@@ -21,9 +21,6 @@ use crate::terminal::output::Terminal;
 
 /// The start of 2026, in seconds since 1970.
 const YEAR_2026: u64 = 1_767_225_600;
-
-/// The size of a node in a snapshot without its data: its stat, and a usual path.
-const NODE_BYTES: u64 = 150;
 
 /// A backup that has been loaded without an error.
 pub struct CheckedBackup {
@@ -46,9 +43,7 @@ impl CheckedBackup {
             let directory = (path.is_dir() || backup.path() != path).then(|| place.display().to_string());
             let wanted = WantedBackup { id, directory };
             let summary = format!("{} holds {}", backup.path().display(), loaded.contents());
-            let tree_bytes =
-                nodes(&loaded.tree).map(|node| NODE_BYTES + node.data().map_or(0, <[u8]>::len) as u64).sum();
-            Ok(CheckedBackup { backup, summary, tree_bytes, wanted })
+            Ok(CheckedBackup { backup, summary, tree_bytes: tree_bytes(&loaded), wanted })
         })
     }
 
