@@ -1,7 +1,8 @@
 //! The Secret `NAME-identity`, which makes servers one ensemble and outlives every pod.
 //!
 //! Invariants:
-//! * the ensemble's id is generated once;
+//! * the ensemble's id is generated once, and changes only with a recovery, a restore or a copy;
+//! * while a restore is pending, the Secret has no id with which a server could start;
 //! * the bootstrap token names the servers that may use it, and is deleted after the first commit.
 //!
 //! See also: the Secret as an object (`render::access`), when it changes (`plan::identity`).
@@ -10,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::restore::RestoreOrder;
 use crate::base::{EnsembleConfig, Epoch, ServerId, Zxid};
 use crate::crd::BootstrapSpec;
 use crate::secret::{self, SecretData};
@@ -24,6 +26,11 @@ const START_OF_2026: i64 = 1_767_225_600;
 /// Bits of a zxid that count the transactions of an epoch.
 const COUNTER: i64 = 0xffff_ffff;
 
+/// Takes the place of the ensemble id during a restore. Servers of every version refuse an id with spaces.
+const NO_ID: &str = "stopped for a restore";
+/// Precedes the epoch in the id of an ensemble that was restored in place. No UUID has it.
+const RESTORED_IN: &str = "-r";
+
 /// Identity of an ensemble: the id on its disks, its members and its passwords.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Identity {
@@ -35,7 +42,8 @@ pub struct Identity {
     pub ensemble: Option<String>,
     /// Allows empty disks to take part in the first election; `None` after the first commit.
     pub bootstrap: Option<Bootstrap>,
-    /// Disks that must not be used again: an incarnation, `id=N` for any disk of a server, or the order of a recovery.
+    /// Disks that must not be used again: an incarnation, `id=N` for any disk of a server, or the order of a recovery or
+    /// a restore.
     pub retired: Vec<String>,
     /// The last known committed config; before the first commit, the initial one.
     pub members: EnsembleConfig,
@@ -54,8 +62,36 @@ pub struct Identity {
     pub rebuilt: Option<String>,
     /// The folder that had nothing to restore, if the ensemble began without data for that reason.
     pub empty_folder: Option<String>,
+    /// The order for which the members are stopped.
+    pub restore: Option<PendingRestore>,
     /// `None` if an operator before 0.6 wrote the Secret last, or if the Secret was lost.
     pub changes: Option<ChangeRecord>,
+}
+
+/// An order to replace the data, from its acceptance until the members may start again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingRestore {
+    pub order: RestoreOrder,
+    /// The longest session timeout that a client may have got.
+    pub session_timeout_ms: i64,
+    /// When the members may start, in milliseconds since 1970; `None` until they have stopped.
+    pub release_ms: Option<i64>,
+}
+
+impl PendingRestore {
+    fn parse(text: &str) -> Option<PendingRestore> {
+        let mut lines = text.lines();
+        Some(PendingRestore {
+            order: RestoreOrder::parse(lines.next()?)?,
+            session_timeout_ms: lines.next()?.parse().ok()?,
+            release_ms: lines.next().and_then(|time| time.parse().ok()),
+        })
+    }
+
+    fn text(&self) -> String {
+        let release = self.release_ms.map(|time| format!("\n{time}")).unwrap_or_default();
+        format!("{}\n{}{release}", self.order, self.session_timeout_ms)
+    }
 }
 
 /// What the operator must remember about changes of the spec. Fields are named by their paths.
@@ -170,6 +206,7 @@ impl Identity {
             refuses_growth: true,
             rebuilt: None,
             empty_folder: None,
+            restore: None,
             changes: Some(ChangeRecord::default()),
         }
     }
@@ -184,12 +221,17 @@ impl Identity {
         let source = text("bootstrap")?.map(|json| serde_json::from_str(&json)).transpose();
         let source = source.map_err(|error| format!("bootstrap: {error}"))?.unwrap_or_default();
 
+        let restore = text("restore")?.map(|text| PendingRestore::parse(&text).ok_or("restore: expected an order"));
+        let restore = restore.transpose()?;
+
         // The first line has the current id, and further lines have former ones.
         let ids = required("ensembleId")?;
         let mut ids = ids.lines().map(str::to_owned);
+        let current_id = ids.next().unwrap_or_default();
 
         Ok(Identity {
-            ensemble_id: ids.next().unwrap_or_default(),
+            ensemble_id: restore.as_ref().map_or(current_id, |restore| restore.order.ensemble_id.clone()),
+            restore,
             former_ids: ids.collect(),
             ensemble: text("ensemble")?,
             bootstrap: text("bootstrapToken")?.map(|line| parse_bootstrap(&line, source)).transpose()?,
@@ -209,8 +251,8 @@ impl Identity {
 
     /// Returns the data of the Secret.
     pub fn to_data(&self) -> SecretData {
-        let ids: Vec<&str> =
-            std::iter::once(&self.ensemble_id).chain(&self.former_ids).map(String::as_str).collect();
+        let current_id = if self.restore.is_some() { NO_ID } else { &self.ensemble_id };
+        let ids: Vec<&str> = std::iter::once(current_id).chain(self.former_ids.iter().map(String::as_str)).collect();
 
         let bootstrap = self.bootstrap.as_ref().map(|bootstrap| {
             let ids: Vec<String> = bootstrap.ids.iter().map(ServerId::to_string).collect();
@@ -227,6 +269,7 @@ impl Identity {
             ("ensemble", self.ensemble.clone()),
             ("rebuilt", self.rebuilt.clone()),
             ("emptyFolder", self.empty_folder.clone()),
+            ("restore", self.restore.as_ref().map(PendingRestore::text)),
             ("changes", self.changes.as_ref().map(|record| serde_json::json!(record).to_string())),
             ("retired", (!self.retired.is_empty()).then(|| self.retired.join("\n"))),
         ];
@@ -250,6 +293,11 @@ impl Identity {
         self.changes.as_ref().is_some_and(|record| record.follow_ups.contains(follow_up.field()))
     }
 
+    /// Returns the last order that has replaced the data, unless a recovery came after it.
+    pub fn last_restore(&self) -> Option<RestoreOrder> {
+        RestoreOrder::last(self.retired.iter().map(String::as_str))
+    }
+
     /// Adds disks that must not be used again.
     pub fn retire(&mut self, entries: impl IntoIterator<Item = String>) {
         for entry in entries {
@@ -260,6 +308,18 @@ impl Identity {
         let excess = self.retired.len().saturating_sub(RETIRED_MAX);
         self.retired.drain(..excess);
     }
+}
+
+/// Returns the id of an ensemble after an order that replaces its data in this epoch.
+pub fn id_after_restore(id: &str, epoch: Epoch) -> String {
+    format!("{}{RESTORED_IN}{epoch}", split_id(id).0)
+}
+
+/// Returns the part of an ensemble id that restores keep, and the epoch of the last one. Backups are named after the first
+/// part, so that the retention still covers the earlier ones.
+pub fn split_id(id: &str) -> (&str, Option<Epoch>) {
+    let parts = id.rsplit_once(RESTORED_IN).and_then(|(base, epoch)| Some((base, Epoch(epoch.parse().ok()?))));
+    parts.map_or((id, None), |(base, epoch)| (base, Some(epoch)))
 }
 
 /// Returns a config version for members that the operator sets without a `reconfig`.
@@ -309,6 +369,19 @@ mod tests {
         identity.retire(["abc".to_owned(), any_disk_of(ServerId(3)), "abc".to_owned()]);
         assert_eq!(identity.retired, ["abc", "id=3"]);
         assert_eq!(Identity::parse(&identity.to_data()), Ok(identity));
+    }
+
+    #[test]
+    fn pending_restore_round_trips_and_hides_the_id_from_servers() {
+        let mut identity = identity();
+        let order = format!("ensemble={} restore=ab disks=one epoch=7", identity.ensemble_id);
+        for text in [format!("{order}\n40000"), format!("{order}\n40000\n123")] {
+            identity.restore = Some(PendingRestore::parse(&text).unwrap());
+            assert_eq!(secret::required(&identity.to_data(), "ensembleId").unwrap(), NO_ID);
+            assert_eq!(Identity::parse(&identity.to_data()), Ok(identity.clone()));
+        }
+        let twice = id_after_restore(&id_after_restore(&identity.ensemble_id, Epoch(7)), Epoch(9));
+        assert_eq!(split_id(&twice), (&*identity.ensemble_id, Some(Epoch(9))));
     }
 
     #[test]

@@ -42,6 +42,7 @@ use super::object::{ObjectKey, ObjectKind};
 use super::render::{self, DETACHED, ENSEMBLE, MOVING_VOLUMES, STABLE_TEMPLATE};
 use super::secret::SecretContent;
 use crate::api::recovery::RecoveryOrder;
+use crate::api::restore::RestoreOrder;
 use crate::observe::collector::ObjectCollector;
 use crate::observe::local_volume::{LocalVolume, VolumeNodeState};
 use crate::observe::observed_state::{
@@ -364,6 +365,7 @@ pub fn control_annotations(resource: &CoordinationEnsemble) -> ControlAnnotation
             .get(render::RESTORE)
             .and_then(|order| order.split_once(' '))
             .map(|(disk, backup)| (disk.to_owned(), backup.to_owned())),
+        replace_data: annotations.get(render::REPLACE_DATA).and_then(|order| RestoreOrder::parse(order)),
         checked_history: annotations.get(render::CHECKED_HISTORY).cloned(),
     }
 }

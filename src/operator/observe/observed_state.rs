@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 
 use crate::api::exit_message::FOREIGN_DISK;
 use crate::api::recovery::RecoveryOrder;
+use crate::api::restore::RestoreOrder;
 use crate::base::ServerId;
 use crate::certificates::Certificates;
 use crate::crd::EnsembleStatus;
@@ -289,6 +290,8 @@ pub struct ControlAnnotations {
     /// `quorate.dev/restore`: an empty disk of an ensemble that has lost all of its data, and the backup with which it begins
     /// again.
     pub restore: Option<(String, String)>,
+    /// `quorate.dev/replace-data`: the staged backup that replaces the data, or the undo of that.
+    pub replace_data: Option<RestoreOrder>,
     /// `quorate.dev/checked-history`: the id of a recovered history that is no longer reported as `DataLossPossible`.
     pub checked_history: Option<String>,
 }

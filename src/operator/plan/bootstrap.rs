@@ -1,10 +1,11 @@
-//! Decides which part of `spec.bootstrap` is in effect, and begins an ensemble again that has lost all of its disks.
+//! Decides which part of `spec.bootstrap` is in effect, and lets members that have lost all of their disks fetch a backup.
+//! That is for members to which no backup can be copied (`restore::blocker`).
 //!
 //! Invariants:
 //! * until the first leader, a source that the identity has recorded stays in effect, even if the spec has lost it;
 //! * afterwards no pod needs the store, and adding a source restarts none;
 //! * only one pod mounts a volume that is restored, since it may be attached to one node at a time. The other members are added
-//!   once no template has the volume, so that the user may delete it;
+//!   once no template has the volume. That pod is replaced after they have their votes, so that the service goes on;
 //! * empty disks get a new bootstrap token only after the settings name the backup. Otherwise they could begin without data.
 //!
 //! See also: the settings and volumes (`render::bootstrap`), adding members (`membership`).

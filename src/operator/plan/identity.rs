@@ -14,10 +14,11 @@ use super::changes::{domain, follow_ups};
 use super::objects::{apply_if_changed, settings_files};
 use super::view::EnsembleView;
 use super::{bootstrap, empty_start, membership, recovery};
+use crate::api::restore::RestoreOrder;
 use crate::base::{EnsembleConfig, Member, MemberRole, ServerId, Zxid};
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType, MemberState};
 use crate::desired_state::{EffectiveState, PeerTlsMode, Pool};
-use crate::identity::{Bootstrap, Identity, any_disk_of, assigned_version};
+use crate::identity::{Bootstrap, Identity, any_disk_of, assigned_version, split_id};
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::member_report::{MemberReport, StartMode};
 use crate::observe::observed_state::ObservedState;
@@ -35,6 +36,7 @@ pub fn current(desired: &EffectiveState, observed: &ObservedState) -> Option<Ide
                 separated(desired, observed, identity)
             }
             Some(_) => Identity::clone(identity),
+            None if identity.restore.is_some() => Identity::clone(identity),
             None => recovery::ordered(observed, identity)
                 .or_else(|| bootstrap::restored(desired, observed, identity))
                 .or_else(|| with_restored_disks(observed, identity))
@@ -83,15 +85,15 @@ pub fn original(desired: &EffectiveState, observed: &ObservedState) -> Option<St
     other_ensemble(desired, identity).filter(|other| observed.orders.copy_of.as_ref() != Some(other))
 }
 
-/// Stops the members of a copy, which would join the original ensemble otherwise.
-pub fn stop_copy(desired: &EffectiveState, observed: &ObservedState, now_ms: i64) -> Vec<PlanAction> {
+/// Stops all members, and keeps their membership and their disks.
+pub fn stop_members(desired: &EffectiveState, observed: &ObservedState, now_ms: i64) -> Vec<PlanAction> {
     let stopped = EffectiveState { size: 0, voters: 0, observers: 0, ..desired.clone() };
     let has_pods = observed.sets.values().any(|set| set.replicas > 0);
     let Some(view) = EnsembleView::new(&stopped, observed, now_ms).filter(|_| has_pods) else {
         return Vec::new();
     };
     let actions = super::objects::stateful_sets(&view, &[]).into_iter();
-    actions.filter(|action| matches!(action, PlanAction::Apply(_))).collect()
+    actions.filter(|action| matches!(action, PlanAction::Apply(_) | PlanAction::Recreate { .. })).collect()
 }
 
 /// Returns the ensemble of a Secret, if it is another one. A stored Secret may not name its ensemble, but the
@@ -134,21 +136,26 @@ fn separated(desired: &EffectiveState, observed: &ObservedState, original: &Iden
         members,
         admin_token: generated.admin_token,
         super_password: generated.super_password,
+        restore: None,
         ..original.clone()
     }
 }
 
 /// Plans the write of the Secret if it is missing or outdated.
 pub fn decide(view: &EnsembleView<'_>) -> Option<PlanAction> {
-    let next = next(view);
+    write(view, &next(view))
+}
+
+/// Plans the write of the Secret, unless it has this content.
+pub(super) fn write(view: &EnsembleView<'_>, next: &Identity) -> Option<PlanAction> {
     match &view.observed.identity {
         SecretContent::Missing => {
-            Some(PlanAction::Create(Box::new(render::identity(view.desired, &next, None))))
+            Some(PlanAction::Create(Box::new(render::identity(view.desired, next, None))))
         }
         SecretContent::Valid(_) => {
             let key = ObjectKey { kind: ObjectKind::Secret, name: render::identity_name(view.desired) };
             let version = view.observed.metadata(&key, "resourceVersion");
-            apply_if_changed(view, render::identity(view.desired, &next, version))
+            apply_if_changed(view, render::identity(view.desired, next, version))
         }
         SecretContent::Invalid(_) => None,
     }
@@ -291,6 +298,15 @@ fn rebuilt(desired: &EffectiveState, observed: &ObservedState) -> Option<Identit
         changes: None,
         ..Identity::first(observed.generated.clone(), members)
     };
+
+    // Disks that have not obeyed the last restore yet still need its order, and so does an undo.
+    if let Some(order) = &observed.orders.replace_data
+        && let (base, Some(epoch)) = split_id(&identity.ensemble_id)
+        && split_id(&order.ensemble_id).0 == base
+        && order.ensemble_id != identity.ensemble_id
+    {
+        identity.retire([RestoreOrder { epoch, ..order.clone() }.to_string()]);
+    }
     // The passwords are lost for good, and the restart makes sure that no member keeps an old one.
     identity.restart_members(&observed.generated);
     Some(identity)

@@ -25,6 +25,7 @@ mod own_pods;
 pub mod recovery;
 mod restarts;
 pub mod root;
+pub mod restore;
 mod server_list;
 mod target;
 pub mod tls;
@@ -128,7 +129,7 @@ pub fn plan(desired: &EffectiveState, observed: &ObservedState, now_ms: i64) -> 
     // Copied disks and their Secret have the addresses of the original ensemble, where a member could take a seat. This
     // comes before every step that starts a pod.
     if identity::original(desired, observed).is_some() {
-        return Plan { actions: identity::stop_copy(desired, observed, now_ms), ..idle };
+        return Plan { actions: identity::stop_members(desired, observed, now_ms), ..idle };
     }
 
     // There is no view if the identity Secret is invalid. Only the user can restore or delete it.
@@ -140,6 +141,11 @@ pub fn plan(desired: &EffectiveState, observed: &ObservedState, now_ms: i64) -> 
     if is_frozen(desired, observed) {
         let action = unknown_features::renew_certificates(&view).or_else(|| ca_rotation::publish(&view));
         return Plan { actions: Vec::from_iter(action), ..idle };
+    }
+
+    // An order to replace the data stops all members, and nothing may start one or change the membership meanwhile.
+    if let Some(actions) = restore::decide(&view) {
+        return Plan { actions, requeue_after: REQUEUE_ACTIVE, ..idle };
     }
 
     // Repairs need neither a leader nor the gate, so that a corrected spec also reaches an ensemble without a quorum.

@@ -13,7 +13,7 @@ use super::workload_steps::WorkloadSteps;
 use super::{log_volume, tls, volumes};
 use crate::desired_state::{EffectiveState, Pool};
 use crate::observe::observed_state::ObservedState;
-use crate::render::InjectedTemplates;
+use crate::render::{InjectedTemplates, has_restore_volume};
 
 /// The steps for members with their own pods.
 pub(super) struct OwnPods;
@@ -32,7 +32,9 @@ impl WorkloadSteps for OwnPods {
         let has_no_pods = view.observed.sets.get(&pool).is_some_and(|set| set.replicas == 0)
             && view.observed.pods.iter().all(|pod| pod.pool != pool);
         let is_untried = rollout::has_stable_never_worked(view) && view.templates(pool).without_log.is_none();
-        if has_no_pods || is_untried || rollout::is_complete(view) { Target::Proven } else { Target::Trying }
+        // The only member that has restored a volume keeps its pod until the others have joined from the target template.
+        let has_restored = !view.is_bootstrapping() && has_restore_volume(&view.templates(pool).stable);
+        if has_no_pods || is_untried || has_restored || rollout::is_complete(view) { Target::Proven } else { Target::Trying }
     }
 
     fn repairs(&self, view: &EnsembleView<'_>) -> Vec<PlanAction> {

@@ -26,9 +26,9 @@ use crate::identity::is_assigned;
 use crate::object::{self, ManagedObject, ObjectKind};
 
 /// Mount path of the data volume.
-pub(super) const DATA_PATH: &str = "/var/lib/quorate/data";
+pub const DATA_PATH: &str = "/var/lib/quorate/data";
 /// Mount path of the log volume.
-pub(super) const LOG_PATH: &str = "/var/lib/quorate/log";
+pub const LOG_PATH: &str = "/var/lib/quorate/log";
 /// Mount path of the ConfigMap.
 pub(super) const CONFIG_PATH: &str = "/etc/quorate/config";
 /// Mount path of the identity.

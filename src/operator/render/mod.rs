@@ -24,21 +24,21 @@ mod store;
 pub use access::{adopt, budget, claim, identity, network_policy, service_account, users};
 pub use backup::{
     BACKUP_CONTAINER, BACKUP_OF, VOLUME_PATH, backup_folder, backup_hash, backup_job, backup_schedule,
-    backup_secret, backup_template,
+    backup_secret, backup_template, reader_template,
 };
 pub use bootstrap::{RESTORE_SETTING, has_restore_volume, has_source_volume, restore_location};
 pub use certificates::{certificate, certificate_spec, issuer, tls_secret};
 pub use config::{
-    IDENTITY_PATH, InjectedTemplates, LIVE_SETTINGS, REFUSE_GROWTH, TENANTS, TLS_PATH, config_map, has_sasl,
-    max_session_timeout, member_template, needs_users, next_member_template, peer_tls_mode, settings_file,
-    settings_key, settings_of, settings_text, start_settings,
+    DATA_PATH, LOG_PATH, IDENTITY_PATH, InjectedTemplates, LIVE_SETTINGS, REFUSE_GROWTH, TENANTS, TLS_PATH, config_map, has_sasl,
+    max_session_timeout, member_template, needs_users, next_member_template, peer_tls_mode, settings_file, settings_key,
+    settings_of, settings_text, start_settings,
 };
 pub use default_limits::DefaultLimits;
 pub use discovery::{discovery, discovery_with, endpoints, external_addresses};
 pub use image::ServerImage;
 pub use names::{
     CHECKED_HISTORY, DETACHED, ENSEMBLE, EVICTABLE_VOLUMES, LISTED_MEMBER, MEMBER, MEMBER_VERSION,
-    MOVING_VOLUMES, PINNED, POOL, RECOVER, RESTART_AT, RESTORE, SERVICE_LABEL, STABLE_TEMPLATE,
+    MOVING_VOLUMES, PINNED, POOL, RECOVER, REPLACE_DATA, RESTART_AT, RESTORE, SERVICE_LABEL, STABLE_TEMPLATE,
     TEMPLATE_HASH, account_name, backup_name, budget_name, ca_secret_name, client_name, config_name,
     discovery_name, external_name, guests_name, identity_name, identity_name_of, is_optional, peers_name,
     secret_of, selector, selector_text, tenant_users, tenant_users_of, tls_secret_name, users_name,

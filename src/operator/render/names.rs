@@ -44,6 +44,8 @@ pub const STABLE_TEMPLATE: &str = "quorate.dev/stable-template";
 pub const RECOVER: &str = "quorate.dev/recover";
 /// Annotation of the resource: the order to restore a backup after all disks were lost. It is `DISK BACKUP`.
 pub const RESTORE: &str = "quorate.dev/restore";
+/// Annotation of the resource: the order to replace the data with a staged backup, or to undo that.
+pub const REPLACE_DATA: &str = "quorate.dev/replace-data";
 /// Annotation of the resource: the id of a recovered history whose possible loss of writes an administrator has checked.
 pub const CHECKED_HISTORY: &str = "quorate.dev/checked-history";
 

@@ -306,6 +306,9 @@ fn progressing(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> New
     if view.observed.orders.pause.is_some() {
         return NewCondition::no(ConditionType::Progressing, ConditionReason::Idle.name(), PAUSED);
     }
+    if let Some(Reason { code, text }) = restore::progress(view) {
+        return NewCondition::yes(ConditionType::Progressing, code, text);
+    }
     if view.follows() {
         return NewCondition::yes(ConditionType::Progressing, FOLLOWING, FOLLOWING_TEXT);
     }

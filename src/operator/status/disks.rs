@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::conditions::NewCondition;
-use super::{ALL_DISKS_LOST, dns, messages, nodes};
+use super::{ALL_DISKS_LOST, dns, messages, nodes, restore};
 use crate::api::condition::ConditionCode;
 use crate::base::{DiskSpace, ServerId, Zxid};
 use crate::crd::{ConditionReason, ConditionType, VolumeType};
@@ -162,6 +162,10 @@ pub(super) fn can_return(view: &EnsembleView<'_>) -> bool {
 
 /// Returns a message with the causes of a lost quorum.
 pub(super) fn quorum_lost_message(view: &EnsembleView<'_>) -> String {
+    if let Some(progress) = restore::progress(view) {
+        return progress.text;
+    }
+
     let mut text = "no leader with a quorum is known".to_owned();
     let missing = missing_voters(view);
     if !missing.is_empty() {

@@ -26,6 +26,7 @@
 //! | volumes cannot match the spec | False, NotExpandable | the same |
 //! | a local volume is lost with its node | False, MemberVolumeLost | the same |
 //! | disk of another ensemble | False, StorageForeign | the same |
+//! | the members are stopped for a restore | False, Restoring | RestoreBlocked if a quorum is on lost nodes |
 //! | the backup cannot be restored | False, RestoreFailed | the same |
 //! | disks copied from another ensemble | False, CopiedIdentity | the same |
 //! | features of a newer operator are in use | False, UnknownFeatures | the same |
@@ -66,6 +67,10 @@ pub(super) fn conditions(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumSta
 }
 
 fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Option<Reason>) -> NewCondition {
+    if let Some(Reason { code, text }) = restore::progress(view) {
+        return NewCondition::no(ConditionType::Ready, code, text);
+    }
+
     let served = match quorum {
         QuorumState::Unknown => {
             return NewCondition::unknown(ConditionType::Ready, conditions::UNREACHABLE, view);
@@ -119,6 +124,9 @@ fn ready(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState, stalled: Opt
 fn stalled(view: &EnsembleView<'_>, plan: &Plan, quorum: QuorumState) -> Option<Reason> {
     if let Some(reason) = conditions::two_leaders(view) {
         return Some(reason);
+    }
+    if view.identity.restore.is_some() {
+        return restore::blocker(view);
     }
     if quorum == QuorumState::Lost && !disks::can_return(view) {
         return Some(Reason::new("VotersUnrecoverable", disks::quorum_lost_message(view)));

@@ -3,17 +3,54 @@
 //! Invariants:
 //! * what was restored stays in the status after the pod that reported it is gone.
 //!
-//! See also: the steps (`plan::bootstrap`, `plan::recovery`).
+//! See also: the steps (`plan::bootstrap`, `plan::recovery`, `plan::restore`).
+
+use k8s_openapi::jiff::Timestamp;
 
 use super::conditions::NewCondition;
 use super::messages;
 use crate::api::exit_message::RESTORE_FAILED;
 use crate::api::recovery::RecoveryOrder;
+use crate::api::restore::RestoreAction;
 use crate::base::recovery::next_epoch;
 use crate::crd::{BootstrapSpec, ConditionReason, ConditionType};
-use crate::observe::observed_state::PodSummary;
-use crate::plan::{EnsembleView, Reason, empty_start, recovery, unsupported_field};
+use crate::observe::local_volume::OUT_OF_SERVICE;
+use crate::observe::observed_state::{PodState, PodSummary};
+use crate::plan::{EnsembleView, Reason, empty_start, recovery, restore, unsupported_field};
 use crate::render::{self, CHECKED_HISTORY, RECOVER};
+
+/// Parts of the scheduler's message if no node can mount all volumes of a pod.
+const VOLUMES_APART: [&str; 2] = ["volume node affinity conflict", "PersistentVolume's node affinity"];
+
+/// Returns the step at which an order to replace the data is; `None` unless the members are stopped for one.
+pub(super) fn progress(view: &EnsembleView<'_>) -> Option<Reason> {
+    let pending = view.identity.restore.as_ref()?;
+    let pods: Vec<&str> = view.observed.pods.iter().map(|pod| &*pod.name).collect();
+    let step = match pending.release_ms.and_then(|time| Timestamp::from_second(time / 1000 + 1).ok()) {
+        Some(time) => format!("the members start at {time}, when clients have given up their locks"),
+        None if pods.is_empty() => "the members have stopped".to_owned(),
+        None => format!("waiting for {} to stop", pods.join(", ")),
+    };
+    let goal = match pending.order.action {
+        RestoreAction::Restore { .. } => "restoring a backup",
+        RestoreAction::Undo { .. } => "undoing the restore",
+    };
+    Some(blocker(view).unwrap_or_else(|| Reason::new("Restoring", format!("{goal}: {step}"))))
+}
+
+/// Returns the remedy if the members cannot be stopped for an order.
+pub(super) fn blocker(view: &EnsembleView<'_>) -> Option<Reason> {
+    if view.identity.restore.is_none() || !restore::may_serve_on_lost_nodes(view) {
+        return None;
+    }
+    let nodes: Vec<&str> = view.observed.nodes.keys().map(String::as_str).collect();
+    let text = format!(
+        "a quorum may still serve the old data on unreachable nodes. Bring them back, or shut them down and run: kubectl \
+         taint node {} {OUT_OF_SERVICE}=nodeshutdown:NoExecute",
+        nodes.join(" ")
+    );
+    Some(Reason::new("RestoreBlocked", text))
+}
 
 /// Returns `DataLossPossible` from a recovery until an administrator has changed an annotation.
 pub(super) fn data_loss(view: &EnsembleView<'_>) -> Option<NewCondition> {
@@ -56,12 +93,17 @@ pub(super) fn bootstrap_warning(view: &EnsembleView<'_>) -> Option<String> {
 
     let BootstrapSpec { restore: Some(restore), .. } = wanted else { return None };
     let location = render::restore_location(restore);
-    let is_used = effective.restore.is_some() || origin(view).is_some_and(|it| it.text.contains(&location));
+    let is_replaced = view.identity.restore.is_some() || view.identity.last_restore().is_some();
+    let is_used = effective.restore.is_some() || is_replaced || origin(view).is_some_and(|it| it.text.contains(&location));
     (!is_used).then(|| "bootstrap.restore has no effect: only a new ensemble begins with a backup".to_owned())
 }
 
 /// Returns what the members have restored, or that there was nothing; `None` if the ensemble was not to begin with a backup.
 pub(super) fn origin(view: &EnsembleView<'_>) -> Option<Reason> {
+    // What the status says until now is about the data that is being replaced.
+    if view.identity.restore.is_some() {
+        return None;
+    }
     if let Some(folder) = &view.identity.empty_folder {
         return Some(Reason::new(
             "StartedEmpty",
@@ -79,8 +121,19 @@ pub(super) fn origin(view: &EnsembleView<'_>) -> Option<Reason> {
 
 /// Returns why the members cannot restore their backup.
 pub(super) fn failure(view: &EnsembleView<'_>) -> Option<Reason> {
-    let restore = view.desired.bootstrap.restore.as_ref()?;
+    let Some(restore) = &view.desired.bootstrap.restore else { return order_failure(view) };
     let error = |pod: &PodSummary| {
+        if let (Some(volume), PodState::Unschedulable(why)) = (&restore.from.volume, &pod.condition)
+            && VOLUMES_APART.iter().any(|part| why.contains(part))
+            && view.is_bootstrapping()
+        {
+            return Some(format!(
+                "pod {0} cannot restore from PVC {1}, since no node can mount both that and its own. If PVC data-{0} has \
+                 nothing that you need, delete it and the pod, which then gets a volume beside {1}",
+                pod.name, volume.claim_name
+            ));
+        }
+
         // The log only says that the restore was killed, if the server has outlived it.
         if let Some(kill) = pod
             .oom_kill
@@ -105,6 +158,23 @@ pub(super) fn failure(view: &EnsembleView<'_>) -> Option<Reason> {
         Some(format!("pod {} cannot restore {}{advice}", pod.name, messages::head(error)))
     };
     Some(Reason::new(ConditionReason::RestoreFailed.name(), view.observed.pods.iter().find_map(error)?))
+}
+
+/// Returns why a member cannot obey the last order to replace the data.
+fn order_failure(view: &EnsembleView<'_>) -> Option<Reason> {
+    let remedy = match view.identity.last_restore().filter(|_| view.identity.restore.is_none())?.action {
+        RestoreAction::Restore { .. } => format!(
+            "enlarge its volume or its memory limit, or go back with `kubectl quorate restore -n {} {} --undo`",
+            view.desired.namespace, view.desired.name
+        ),
+        RestoreAction::Undo { .. } => "keep its PVC until the other members serve".to_owned(),
+    };
+    let error = |pod: &PodSummary| {
+        let (_, error) = pod.last_lines.lines().next_back()?.split_once(RESTORE_FAILED)?;
+        Some(format!("pod {} cannot restore {}; {remedy}", pod.name, messages::head(error)))
+    };
+    let mut silent = view.observed.pods.iter().filter(|pod| !view.reports.contains_key(&view.id_of(pod)));
+    Some(Reason::new(ConditionReason::RestoreFailed.name(), silent.find_map(error)?))
 }
 
 /// Returns the remedy for a pod of a new ensemble whose disk was restored without the Secret with its id.

@@ -143,7 +143,7 @@ fn check_step(current: &str, target: &str) -> Option<(RolloutStage, String)> {
 }
 
 /// Parses the major and the minor version.
-pub(super) fn major_minor(version: &str) -> Option<(u32, u32)> {
+pub(crate) fn major_minor(version: &str) -> Option<(u32, u32)> {
     let mut parts = version.split('.').map(str::parse);
     match (parts.next()?, parts.next()?) {
         (Ok(major), Ok(minor)) => Some((major, minor)),

@@ -126,6 +126,7 @@ impl World {
         self.read_files();
         self.check_old_disks();
         self.elect();
+        self.check_served_data();
         self.link_servers();
         self.update_readiness();
         self.update_endpoints();
@@ -365,8 +366,10 @@ impl World {
             return;
         }
 
-        // The kubelet does not start the pod without the Secret.
-        let Some(identity) = &self.identity else { return };
+        // The kubelet does not start the pod without the Secret, and the server does not start without an id.
+        let Some(identity) = &self.identity.clone().filter(|it| it.restore.is_none()) else { return };
+        self.obey_orders(id);
+        let pod = &mut self.pods[index];
         if let Some(folder) = &self.manifests.empty_folder
             && origin == DataOrigin::Backup
             && identity.bootstrap.is_some()

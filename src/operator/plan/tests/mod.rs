@@ -24,6 +24,7 @@ mod listing;
 mod manifests;
 mod memory_limits;
 mod recoveries;
+mod restores;
 mod rollouts;
 pub(super) mod template_cache;
 mod versions;

@@ -100,12 +100,13 @@ fn recovery_order_is_void_after_a_later_election_or_without_its_disk() {
 }
 
 #[test]
-fn one_member_restores_a_volume_and_the_others_never_mount_it() {
+fn one_member_restores_a_volume_and_serves_until_the_others_have_joined() {
     let mut world = World::new();
     world.spec("{replicas: 3, bootstrap: {restore: {from: {volume: {claimName: old}}}}}");
     let mut has_mounted = false;
-    for _ in 0..crate::tier::pick(60, 300) {
+    for _ in 0..crate::tier::pick(90, 300) {
         world.run(1);
+        assert!(!world.has_served || world.leader.is_some(), "the service stops\n{}", world.trace);
         for set in
             world.observe().sets.values().filter(|set| crate::render::has_restore_volume(&set.template))
         {
@@ -114,6 +115,7 @@ fn one_member_restores_a_volume_and_the_others_never_mount_it() {
         }
     }
     assert!(has_mounted);
+    assert!(!world.pods.iter().any(|pod| crate::render::has_restore_volume(&world.placements[&pod.uid].template)));
     assert_eq!(world.observe().status.voting_members, 3);
 }
 

@@ -20,6 +20,7 @@ mod hostile;
 mod manifests;
 mod memory;
 mod rest;
+mod restores;
 mod servers;
 mod snapshot;
 mod tls;
@@ -151,6 +152,7 @@ pub(super) struct World {
     /// Whether a fault has not taken effect yet.
     is_stirred: bool,
     pub(super) manifests: manifests::ManifestHistory,
+    pub(super) restores: restores::RestoreHistory,
     /// Log of the events.
     pub(super) trace: String,
 }
@@ -204,6 +206,7 @@ impl World {
             has_served: false,
             is_stirred: false,
             manifests: manifests::ManifestHistory::default(),
+            restores: restores::RestoreHistory::default(),
             trace: String::new(),
         }
     }

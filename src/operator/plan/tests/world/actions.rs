@@ -311,7 +311,11 @@ impl World {
             let configs = self.disks.values_mut().filter_map(|disk| disk.config.as_mut());
             configs.for_each(|config| config.clone_from(&identity.members));
         }
-        assert_eq!(self.ensemble_id, identity.ensemble_id, "a new id locks the members out of their disks");
+        let on_disks = self.unread_order(&identity).map_or(identity.ensemble_id.clone(), |it| it.ensemble_id);
+        assert!(
+            [&identity.ensemble_id, &on_disks].contains(&&self.ensemble_id),
+            "a new id locks the members out of their disks"
+        );
         let has_token = identity.bootstrap.is_some();
         let had_token = self.identity.as_ref().is_some_and(|old| old.bootstrap.is_some());
         if has_token && identity.members.version > self.members.version {
