@@ -221,7 +221,8 @@ impl Identity {
         let source = text("bootstrap")?.map(|json| serde_json::from_str(&json)).transpose();
         let source = source.map_err(|error| format!("bootstrap: {error}"))?.unwrap_or_default();
 
-        let restore = text("restore")?.map(|text| PendingRestore::parse(&text).ok_or("restore: expected an order"));
+        let restore =
+            text("restore")?.map(|text| PendingRestore::parse(&text).ok_or("restore: expected an order"));
         let restore = restore.transpose()?;
 
         // The first line has the current id, and further lines have former ones.
@@ -252,7 +253,8 @@ impl Identity {
     /// Returns the data of the Secret.
     pub fn to_data(&self) -> SecretData {
         let current_id = if self.restore.is_some() { NO_ID } else { &self.ensemble_id };
-        let ids: Vec<&str> = std::iter::once(current_id).chain(self.former_ids.iter().map(String::as_str)).collect();
+        let ids: Vec<&str> =
+            std::iter::once(current_id).chain(self.former_ids.iter().map(String::as_str)).collect();
 
         let bootstrap = self.bootstrap.as_ref().map(|bootstrap| {
             let ids: Vec<String> = bootstrap.ids.iter().map(ServerId::to_string).collect();
@@ -318,7 +320,8 @@ pub fn id_after_restore(id: &str, epoch: Epoch) -> String {
 /// Returns the part of an ensemble id that restores keep, and the epoch of the last one. Backups are named after the first
 /// part, so that the retention still covers the earlier ones.
 pub fn split_id(id: &str) -> (&str, Option<Epoch>) {
-    let parts = id.rsplit_once(RESTORED_IN).and_then(|(base, epoch)| Some((base, Epoch(epoch.parse().ok()?))));
+    let parts =
+        id.rsplit_once(RESTORED_IN).and_then(|(base, epoch)| Some((base, Epoch(epoch.parse().ok()?))));
     parts.map_or((id, None), |(base, epoch)| (base, Some(epoch)))
 }
 

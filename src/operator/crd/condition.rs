@@ -107,6 +107,7 @@ named_enum! {
         RefusedByApiServer,
         RestoreFailed,
         Restored,
+        Restoring,
         StorageForeign,
         VolumeLost,
         Warnings,

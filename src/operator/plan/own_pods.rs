@@ -34,7 +34,11 @@ impl WorkloadSteps for OwnPods {
         let is_untried = rollout::has_stable_never_worked(view) && view.templates(pool).without_log.is_none();
         // The only member that has restored a volume keeps its pod until the others have joined from the target template.
         let has_restored = !view.is_bootstrapping() && has_restore_volume(&view.templates(pool).stable);
-        if has_no_pods || is_untried || has_restored || rollout::is_complete(view) { Target::Proven } else { Target::Trying }
+        if has_no_pods || is_untried || has_restored || rollout::is_complete(view) {
+            Target::Proven
+        } else {
+            Target::Trying
+        }
     }
 
     fn repairs(&self, view: &EnsembleView<'_>) -> Vec<PlanAction> {

@@ -23,11 +23,11 @@
 use std::collections::BTreeSet;
 
 use super::action::PlanAction;
+use super::identity;
 use super::objects::settings_files;
 use super::recovery::highest_epoch;
 use super::restarts::version::{current_version, major_minor};
 use super::view::EnsembleView;
-use super::identity;
 use crate::api::restore::{RestoreAction, RestoreOrder};
 use crate::base::recovery::next_epoch;
 use crate::base::settings::keys;
@@ -143,7 +143,8 @@ fn wait_ms(view: &EnsembleView<'_>, pending: &PendingRestore) -> i64 {
 /// Returns the highest value of a numeric setting in the spec, and in the files that members may have started with.
 fn highest_setting(view: &EnsembleView<'_>, key: &str) -> i64 {
     let files = settings_files(view.desired, view.observed);
-    let files: Vec<String> = files.into_values().chain([crate::render::settings_text(view.desired)]).collect();
+    let files: Vec<String> =
+        files.into_values().chain([crate::render::settings_text(view.desired)]).collect();
     let lines = files.iter().flat_map(|text| text.lines());
     let values = lines.filter_map(|line| line.strip_prefix(key)?.strip_prefix('=')?.parse().ok());
     values.max().expect("the operator writes this setting")

@@ -6,6 +6,7 @@
 //! See also: the execution of the commands (`plugin`).
 
 use super::confirm::ConfirmFlags;
+use super::restore::RestoreArgs;
 
 /// The flags of `kubectl quorate`.
 #[derive(Clone, Debug, clap::Args)]
@@ -74,23 +75,17 @@ Examples:
         /// Name of the ensemble
         name: String,
     },
-    /// Restore the newest scheduled backup: into a new ensemble, or into this one if all of its disks are lost
+    /// Restore a backup into this ensemble or into a new one, or list the backups
     #[command(after_help = "\
+The ensemble keeps its name, passwords and CA, and all sessions end. No data is deleted.
+
 Examples:
-  quorate kubectl restore main --to main-2 | kubectl apply -f -    main stays as it is
-  quorate kubectl restore main                                     with the same name, passwords and CA")]
-    Restore {
-        /// Name of the ensemble
-        name: String,
-        /// Only print a new ensemble with this name
-        #[arg(long, value_name = "NAME")]
-        to: Option<String>,
-        /// Another backup than the newest one: its URL in the same store, or its path on the same volume
-        #[arg(long, value_name = "FILE")]
-        file: Option<String>,
-        #[command(flatten)]
-        flags: ConfirmFlags,
-    },
+  quorate kubectl restore main --list
+  quorate kubectl restore main                                     if all disks are lost
+  quorate kubectl restore main --replace-data --file 20261224T030000Z
+  quorate kubectl restore main --undo
+  quorate kubectl restore main --to main-2 | kubectl apply -f -    main stays as it is")]
+    Restore(RestoreArgs),
     /// Continue with the latest disk that is left, after the quorum was lost for good
     #[command(after_help = "\
 Shows what each disk holds and which writes may be missing, and asks for a confirmation. Nothing is deleted.

@@ -146,12 +146,17 @@ impl Cluster {
 
     /// Returns the `kubectl exec` that runs a command of `quorate` in a member's pod.
     pub(super) fn exec(&self, pod: &Pod, command: &str) -> tokio::process::Command {
+        self.exec_in(pod, container_of(pod), command)
+    }
+
+    /// The same for any container whose process is `quorate`.
+    pub(super) fn exec_in(&self, pod: &Pod, container: &str, command: &str) -> tokio::process::Command {
         let mut kubectl = tokio::process::Command::new("kubectl");
         kubectl.args(["exec", "--stdin", "--namespace", &self.namespace]);
         if let Some(context) = &self.context {
             kubectl.args(["--context", context]);
         }
-        kubectl.args([&pod.name_any(), "--container", container_of(pod), "--", program(pod), command]);
+        kubectl.args([&pod.name_any(), "--container", container, "--", program(pod), command]);
         kubectl
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * commands change only the resource, and the operator applies the change. The exceptions are a leadership transfer and a
-//!   promotion, which are commands to members, a backup, which is a Job, the replacement of a PVC, and the commands that run as
+//!   promotion, which are commands to members, a backup, which is a Job, the copy of a backup to the members, the replacement of a PVC, and the commands that run as
 //!   clients on this machine (`local_command`);
 //! * a command that decides by the status checks that it is fresh (`freshness`), and every wait shows its progress (`wait`);
 //! * secrets are never printed.
@@ -16,6 +16,7 @@ mod cluster;
 mod confirm;
 mod forward;
 mod freshness;
+mod job;
 mod local_command;
 mod output;
 mod promote;
@@ -101,12 +102,7 @@ async fn perform(cluster: &Cluster, command: Command, output: Output<'_>) -> any
         }
         Command::Promote { name, flags } => return promote::run(cluster, &name, &flags, print).await,
         Command::Backup { name } => backup::take(cluster, &name, output).await?,
-        Command::Restore { name, to: None, file, flags } => {
-            restore::in_place(cluster, &name, file.as_deref(), flags, output).await?
-        }
-        Command::Restore { name, to: Some(to), file, .. } => {
-            output.document(&restore::manifest(&cluster.ensemble(&name).await?, &to, file.as_deref())?)?;
-        }
+        Command::Restore(args) => restore::run(cluster, &args, output).await?,
         Command::Recover { name, flags } => recover::run(cluster, &name, flags, output).await?,
         Command::ReplaceVolume { name, pod, flags } => {
             replace_volume::run(cluster, &name, &pod, flags, output).await?

@@ -31,12 +31,11 @@ impl<'a> Output<'a> {
         if self.is_json { (self.stdout)(&format!("{result}\n")) } else { Ok(()) }
     }
 
-    /// Prints one YAML document, or the same as JSON. Its leading comments count as text.
+    /// Prints one YAML document, or the same as JSON.
     pub(super) fn document(self, yaml: &str) -> anyhow::Result<()> {
         if !self.is_json {
             return (self.stdout)(yaml);
         }
-        yaml.split_inclusive('\n').take_while(|line| line.starts_with('#')).for_each(print_stderr);
         self.result(&serde_yaml::from_str(yaml).context("cannot convert a document to JSON")?)
     }
 }

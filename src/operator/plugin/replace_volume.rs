@@ -41,31 +41,7 @@ pub(super) async fn run(
     let confirmed = lost_volumes(cluster, &ensemble, name, pod).await.context("not replaced")?;
     ensure!(confirmed == volumes, "not replaced: the volumes of pod {pod} have changed in the meantime");
 
-    // A dry run makes the same calls, so that it shows missing rights.
-    for volume in &volumes {
-        retain(cluster, &volume.name, flags).await.with_context(|| {
-            format!(
-                "not replaced: cannot set the reclaim policy of PersistentVolume {} to Retain",
-                volume.name
-            )
-        })?;
-    }
-    let params = DeleteParams { dry_run: flags.dry_run, ..DeleteParams::default() };
-    let api = Api::<PersistentVolumeClaim>::namespaced(cluster.client.clone(), &cluster.namespace);
-    for LocalVolume { claim, claim_uid, .. } in &volumes {
-        let same = Preconditions { uid: Some(claim_uid.clone()), resource_version: None };
-        let deleted = api.delete(claim, &params.clone().preconditions(same)).await;
-        deleted.with_context(|| format!("cannot delete PVC {claim}"))?;
-    }
-
-    // A StatefulSet creates PVCs along with a pod. For the pod of an application, the operator creates them.
-    if ensemble.spec.deployment.is_none() {
-        match Api::<Pod>::namespaced(cluster.client.clone(), &cluster.namespace).delete(pod, &params).await {
-            Err(kube::Error::Api(status)) if status.is_not_found() => {}
-            deleted => drop(deleted.with_context(|| format!("cannot delete pod {pod} after its PVC"))?),
-        }
-    }
-
+    delete_claims(cluster, &ensemble, pod, &volumes, flags).await?;
     output.result(
         &json!({"ensemble": name, "pod": pod, "replaced": claims, "kept": kept, "dryRun": flags.dry_run}),
     )?;
@@ -78,6 +54,41 @@ pub(super) async fn run(
          The old data stays in PersistentVolume {kept}, with the reclaim policy Retain.\n",
         cluster.status_hint(name)
     ))
+}
+
+/// Deletes the PVCs of these volumes and their pod, and keeps the PersistentVolumes.
+pub(super) async fn delete_claims(
+    cluster: &Cluster,
+    ensemble: &CoordinationEnsemble,
+    pod: &str,
+    volumes: &[LocalVolume],
+    flags: ConfirmFlags,
+) -> anyhow::Result<()> {
+    // A dry run makes the same calls, so that it shows missing rights.
+    for volume in volumes {
+        retain(cluster, &volume.name, flags).await.with_context(|| {
+            format!(
+                "not replaced: cannot set the reclaim policy of PersistentVolume {} to Retain",
+                volume.name
+            )
+        })?;
+    }
+    let params = DeleteParams { dry_run: flags.dry_run, ..DeleteParams::default() };
+    let api = Api::<PersistentVolumeClaim>::namespaced(cluster.client.clone(), &cluster.namespace);
+    for LocalVolume { claim, claim_uid, .. } in volumes {
+        let same = Preconditions { uid: Some(claim_uid.clone()), resource_version: None };
+        let deleted = api.delete(claim, &params.clone().preconditions(same)).await;
+        deleted.with_context(|| format!("cannot delete PVC {claim}"))?;
+    }
+
+    // A StatefulSet creates PVCs along with a pod. For the pod of an application, the operator creates them.
+    if ensemble.spec.deployment.is_none() {
+        match Api::<Pod>::namespaced(cluster.client.clone(), &cluster.namespace).delete(pod, &params).await {
+            Err(kube::Error::Api(status)) if status.is_not_found() => {}
+            deleted => drop(deleted.with_context(|| format!("cannot delete pod {pod} after its PVC"))?),
+        }
+    }
+    Ok(())
 }
 
 /// Returns the volumes of a pod that are lost and not needed, at least one.

@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 use super::config::TLS_PATH;
 use super::names::{ENSEMBLE, POOL, TEMPLATE_HASH};
 use super::store::secret_volume;
-use super::{ServerImage, names, pod, store};
-use crate::crd::{BackupSpec, MemberPodSpec};
+use super::{ServerImage, bootstrap, names, pod, store};
+use crate::crd::{BackupSpec, EnsembleSpec, MemberPodSpec, RestoreSource, StoreSpec};
 use crate::desired_state::{EffectiveState, Pool};
-use crate::identity::Identity;
+use crate::identity::{Identity, split_id};
 use crate::inject::{INJECT, INJECT_TENANT};
 use crate::object::{self, ManagedObject, ObjectKind, typed};
 use crate::secret;
@@ -101,12 +101,79 @@ pub fn backup_template(
     identity: &Identity,
     members: &PodTemplateSpec,
 ) -> PodTemplateSpec {
-    let (spec, member) = (&desired.spec.pod, members.spec.clone().unwrap_or_default());
-    let (image, certificate) = (ServerImage::of(members), pod::certificate_secret(members));
+    let certificate = pod::certificate_secret(members);
+    let task = StoreTask {
+        store: &backup.to.store,
+        arguments: arguments(desired, backup, certificate),
+        variables: variables(identity),
+        volumes: volumes(desired, backup, certificate),
+        fs_group: pod::image_group(desired),
+        overrides: backup.pod_overrides.clone(),
+    };
+    store_template(&desired.name, &desired.spec, members, task)
+}
+
+/// Builds the pod template of a Job that only reads backups. The path of `from` is the last argument of `command`.
+pub fn reader_template(
+    name: &str,
+    spec: &EnsembleSpec,
+    members: &PodTemplateSpec,
+    from: &RestoreSource,
+    command: &[&str],
+) -> PodTemplateSpec {
+    let mut volumes = vec![(json!({"name": "tmp", "emptyDir": {}}), "/tmp")];
+    volumes.extend(store::ca_volume("store", &from.store));
+    volumes.extend(from.volume.as_ref().map(|volume| {
+        let claim = json!({"claimName": volume.claim_name, "readOnly": true});
+        (json!({"name": "backups", "persistentVolumeClaim": claim}), VOLUME_PATH)
+    }));
+
+    let path = bootstrap::location(from, VOLUME_PATH);
+    let task = StoreTask {
+        store: &from.store,
+        arguments: command.iter().map(|word| (*word).to_owned()).chain([path]).collect(),
+        variables: Vec::new(),
+        volumes,
+        fs_group: members.spec.as_ref().and_then(|spec| spec.security_context.as_ref()?.fs_group),
+        overrides: spec.backup.as_ref().and_then(|backup| backup.pod_overrides.clone()),
+    };
+    let mut template = store_template(name, spec, members, task);
+    // It has nothing to finish.
+    template.spec.get_or_insert_default().termination_grace_period_seconds = Some(1);
+    template
+}
+
+/// What differs between the pods that work with backups.
+struct StoreTask<'a> {
+    store: &'a StoreSpec,
+    arguments: Vec<String>,
+    /// Those besides the variables of the members and the store.
+    variables: Vec<Value>,
+    /// Each with the path at which it is mounted.
+    volumes: Vec<(Value, &'static str)>,
+    fs_group: Option<i64>,
+    overrides: Option<PodTemplateSpec>,
+}
+
+fn store_template(
+    name: &str,
+    ensemble: &EnsembleSpec,
+    members: &PodTemplateSpec,
+    task: StoreTask<'_>,
+) -> PodTemplateSpec {
+    let (spec, member, image) =
+        (&ensemble.pod, members.spec.clone().unwrap_or_default(), ServerImage::of(members));
     let pull_secrets: Vec<Value> = image.pull_secrets.iter().map(|name| json!({"name": name})).collect();
     let mount = |(volume, path): &(Value, &str)| json!({"name": volume["name"], "mountPath": path});
-    let volumes = volumes(desired, backup, certificate);
-    let mounts: Vec<Value> = volumes.iter().map(mount).collect();
+    let mounts: Vec<Value> = task.volumes.iter().map(mount).collect();
+
+    // A reference to the resources of the server's container would make the pod invalid.
+    let is_usable = |variable: &&EnvVar| {
+        variable.value_from.as_ref().is_none_or(|source| source.resource_field_ref.is_none())
+    };
+    let of_members = spec.env.iter().filter(is_usable).map(|variable| json!(variable));
+    let variables: Vec<Value> =
+        of_members.chain(store::variables(task.store)).chain(task.variables).collect();
 
     let mut template: PodTemplateSpec = typed(json!({
         "metadata": {"labels": spec.labels, "annotations": names::non_empty(&spec.annotations)},
@@ -121,7 +188,7 @@ pub fn backup_template(
             "imagePullSecrets": names::non_empty(&pull_secrets),
             "securityContext": {
                 "runAsNonRoot": true,
-                "fsGroup": pod::image_group(desired),
+                "fsGroup": task.fs_group,
                 "fsGroupChangePolicy": "OnRootMismatch",
                 "seccompProfile": {"type": "RuntimeDefault"},
             },
@@ -131,10 +198,10 @@ pub fn backup_template(
                 "name": BACKUP_CONTAINER,
                 "image": image.reference,
                 "imagePullPolicy": image.pull_policy,
-                "args": arguments(desired, backup, certificate),
-                "env": variables(desired, backup, identity),
-                "envFrom": store::credentials(&backup.to.store),
-                "resources": resources(desired, &member),
+                "args": task.arguments,
+                "env": variables,
+                "envFrom": store::credentials(task.store),
+                "resources": resources(ensemble, &member),
                 "terminationMessagePolicy": "FallbackToLogsOnError",
                 "securityContext": {
                     "allowPrivilegeEscalation": false,
@@ -143,29 +210,29 @@ pub fn backup_template(
                 },
                 "volumeMounts": mounts,
             }],
-            "volumes": volumes.into_iter().map(|(volume, _)| volume).collect::<Vec<_>>(),
+            "volumes": task.volumes.into_iter().map(|(volume, _)| volume).collect::<Vec<_>>(),
         },
     }));
 
     // The Job's own overrides come last, so that they win.
     template.merge_from(shared_overrides(spec));
-    template.merge_from(backup.pod_overrides.clone().unwrap_or_default());
+    template.merge_from(task.overrides.unwrap_or_default());
 
     // With the labels from the spec, the pod could be taken for a member, or get a sidecar.
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
     labels.retain(|label, _| ![ENSEMBLE, POOL, INJECT, INJECT_TENANT].contains(&label.as_str()));
-    labels.insert(BACKUP_OF.to_owned(), desired.name.clone());
+    labels.insert(BACKUP_OF.to_owned(), name.to_owned());
     labels.insert("app.kubernetes.io/name".to_owned(), "quorate-backup".to_owned());
 
-    store::add_identity_label(&mut template, &backup.to.store);
+    store::add_identity_label(&mut template, task.store);
     pod::add_requests(&mut template);
     template
 }
 
 /// Returns the resources of a member's server without the default requests, which may exceed a limit in the Job's overrides.
-fn resources(desired: &EffectiveState, member: &PodSpec) -> Option<ResourceRequirements> {
+fn resources(ensemble: &EnsembleSpec, member: &PodSpec) -> Option<ResourceRequirements> {
     let mut resources = member.containers.iter().find(|it| it.name == pod::SERVER)?.resources.clone()?;
-    let written = desired.spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+    let written = ensemble.resources.as_ref().and_then(|resources| resources.requests.as_ref());
     if let Some(requests) = &mut resources.requests {
         requests.retain(|name, amount| {
             written.is_some_and(|written| written.contains_key(name))
@@ -184,19 +251,12 @@ fn shared_overrides(pod: &MemberPodSpec) -> PodTemplateSpec {
     typed(overrides)
 }
 
-fn variables(desired: &EffectiveState, backup: &BackupSpec, identity: &Identity) -> Vec<Value> {
+fn variables(identity: &Identity) -> Vec<Value> {
     // Variables instead of flags: the image may be that of 0.6.0, which reads these variables.
-    let own = [
-        json!({"name": "QUORATE_BACKUP_ENSEMBLE", "value": identity.ensemble_id}),
+    vec![
+        json!({"name": "QUORATE_BACKUP_ENSEMBLE", "value": split_id(&identity.ensemble_id).0}),
         json!({"name": "QUORATE_BACKUP_REPORT", "value": "/dev/termination-log"}),
-    ];
-
-    // A reference to the resources of the server's container would make the pod invalid.
-    let is_usable = |variable: &&EnvVar| {
-        variable.value_from.as_ref().is_none_or(|source| source.resource_field_ref.is_none())
-    };
-    let of_members = desired.spec.pod.env.iter().filter(is_usable).map(|variable| json!(variable));
-    of_members.chain(store::variables(&backup.to.store)).chain(own).collect()
+    ]
 }
 
 /// Returns the URL of the folder with the backups, or its path in the pod of a Job.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::store;
 use crate::base::Address;
 use crate::base::settings::{Key, keys, tls_keys};
-use crate::crd::{BootstrapSpec, RestoreSpec, StoreSpec};
+use crate::crd::{BootstrapSpec, RestoreSource, RestoreSpec, StoreSpec};
 
 /// Mount path of the Secrets for the followed ensemble.
 const SOURCE_PATH: &str = "/etc/quorate/source";
@@ -46,9 +46,14 @@ pub(super) fn settings(bootstrap: &BootstrapSpec) -> Vec<(&'static Key, String)>
 
 /// Returns the URL of the backup, or its path in the pod.
 pub fn restore_location(restore: &RestoreSpec) -> String {
-    let path = restore.from.volume.as_ref().and_then(|volume| volume.path.as_deref());
-    let on_volume = || format!("{RESTORE_PATH}/{}", path.unwrap_or_default().trim_matches('/'));
-    restore.from.store.url().cloned().unwrap_or_else(on_volume)
+    location(&restore.from, RESTORE_PATH)
+}
+
+/// Returns the URL of a backup, or its path in a pod that mounts the volume at `mount_path`.
+pub(super) fn location(from: &RestoreSource, mount_path: &str) -> String {
+    let path = from.volume.as_ref().and_then(|volume| volume.path.as_deref());
+    let on_volume = || format!("{mount_path}/{}", path.unwrap_or_default().trim_matches('/'));
+    from.store.url().cloned().unwrap_or_else(on_volume)
 }
 
 /// Returns the client ports of the followed ensemble. Members check them after the promotion, too.

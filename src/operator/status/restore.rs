@@ -35,7 +35,8 @@ pub(super) fn progress(view: &EnsembleView<'_>) -> Option<Reason> {
         RestoreAction::Restore { .. } => "restoring a backup",
         RestoreAction::Undo { .. } => "undoing the restore",
     };
-    Some(blocker(view).unwrap_or_else(|| Reason::new("Restoring", format!("{goal}: {step}"))))
+    let step = blocker(view).map_or(step, |blocker| blocker.text);
+    Some(Reason::new(ConditionReason::Restoring.name(), format!("{goal}: {step}")))
 }
 
 /// Returns the remedy if the members cannot be stopped for an order.
@@ -94,7 +95,9 @@ pub(super) fn bootstrap_warning(view: &EnsembleView<'_>) -> Option<String> {
     let BootstrapSpec { restore: Some(restore), .. } = wanted else { return None };
     let location = render::restore_location(restore);
     let is_replaced = view.identity.restore.is_some() || view.identity.last_restore().is_some();
-    let is_used = effective.restore.is_some() || is_replaced || origin(view).is_some_and(|it| it.text.contains(&location));
+    let is_used = effective.restore.is_some()
+        || is_replaced
+        || origin(view).is_some_and(|it| it.text.contains(&location));
     (!is_used).then(|| "bootstrap.restore has no effect: only a new ensemble begins with a backup".to_owned())
 }
 

@@ -217,7 +217,9 @@ fn judge_stored(
 ) -> Result<DiskChange, Failure> {
     // `ordered_restore` has changed the data already, so the disk only lacks the new id, as a copy does.
     let is_copy = match disk_order(files, stored)? {
-        Some(DiskOrder::Retire) => return Ok(DiskChange::Retire("the ensemble was restored without this disk")),
+        Some(DiskOrder::Retire) => {
+            return Ok(DiskChange::Retire("the ensemble was restored without this disk"));
+        }
         Some(DiskOrder::Apply(order)) => {
             if matches!(order.action, RestoreAction::Restore { .. }) {
                 (stored.initialised, stored.is_behind) = (true, false);
@@ -401,7 +403,9 @@ fn bootstrap_voters(files: &IdentityFiles) -> Result<BTreeSet<ServerId>, Failure
 /// Returns what the operator's restores mean for this disk; `None` if it has missed none.
 pub(super) fn disk_order(files: &IdentityFiles, stored: &DiskIdentity) -> Result<Option<DiskOrder>, Failure> {
     let text = read_optional(files.retired.as_deref())?;
-    let Some(order) = DiskOrder::find(&text, &stored.ensemble_id, &stored.incarnation) else { return Ok(None) };
+    let Some(order) = DiskOrder::find(&text, &stored.ensemble_id, &stored.incarnation) else {
+        return Ok(None);
+    };
     Ok(Some(if is_retired(files, stored)? { DiskOrder::Retire } else { order }))
 }
 

@@ -92,14 +92,7 @@ pub(super) async fn run(config: &Config, backup: &str, epoch_min: Epoch) -> Resu
 /// report, or why there is none.
 async fn run_process(config: &Config, backup: &str, epoch_min: Epoch) -> Result<RestoreReport, String> {
     let mut command = Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
-    command.args([
-        "snapshot",
-        "restore",
-        backup,
-        "--report",
-        "--min-epoch",
-        &epoch_min.to_string(),
-    ]);
+    command.args(["snapshot", "restore", backup, "--report", "--min-epoch", &epoch_min.to_string()]);
     command.arg("--data-dir").arg(&config.data_dir);
     if config.data_log_dir != config.data_dir {
         command.arg("--data-log-dir").arg(&config.data_log_dir);

@@ -112,7 +112,10 @@ fn receive(data_dir: &Path, backup: &VerifiedBackup, input: impl Read) -> anyhow
     let in_dir = || format!("cannot write {}", dir.display());
     fs::create_dir_all(&dir).with_context(in_dir)?;
     let mut file = tempfile::NamedTempFile::new_in(&stage).with_context(in_dir)?;
-    ensure!(copy(input, &mut file).with_context(in_dir)? == backup.checksum, "the backup has arrived damaged");
+    ensure!(
+        copy(input, &mut file).with_context(in_dir)? == backup.checksum,
+        "the backup has arrived damaged"
+    );
 
     file.as_file().sync_all().with_context(in_dir)?;
     file.persist(dir.join(name)).with_context(in_dir)?;

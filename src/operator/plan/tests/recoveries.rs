@@ -115,7 +115,9 @@ fn one_member_restores_a_volume_and_serves_until_the_others_have_joined() {
         }
     }
     assert!(has_mounted);
-    assert!(!world.pods.iter().any(|pod| crate::render::has_restore_volume(&world.placements[&pod.uid].template)));
+    assert!(
+        !world.pods.iter().any(|pod| crate::render::has_restore_volume(&world.placements[&pod.uid].template))
+    );
     assert_eq!(world.observe().status.voting_members, 3);
 }
 
