@@ -10,6 +10,7 @@ pub mod charts;
 pub mod contexts;
 pub mod crashes;
 pub mod curator;
+pub mod disasters;
 pub mod drift;
 pub mod edits;
 pub mod faults;

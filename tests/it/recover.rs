@@ -5,7 +5,7 @@
 //!
 //! See also: the same on Kubernetes (`tests/e2e/scenarios/recovery.rs`).
 
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 
 use crate::testkit::client::{Client, http};
@@ -315,6 +315,76 @@ fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
 
     // Here the membership stays, so one complete disk of three is left, and its recovery jumps once more.
     assert_eq!(std::fs::read_to_string(ensemble.dir(1).path("data/version-2/currentEpoch")).unwrap(), "2002");
+}
+
+#[test]
+fn operator_restore_order_replaces_the_data_once_and_its_undo_brings_it_back() {
+    let files = Dir::new();
+    files.write("id", "old");
+    files.write("token", "token 1,2,3");
+    let [id, token, retired, backup] =
+        ["id", "token", "retired", "tree.gz"].map(|name| files.path(name).display().to_string());
+    let identity = format!(
+        "quorate.ensembleIdFile={id}\nquorate.bootstrapTokenFile={token}\nquorate.retiredFile={retired}\n"
+    );
+    let ensemble = Disks::new(3, &format!("{DYNAMIC}{identity}"));
+    let run = |arguments: &[&str]| ProgramOutput::new(quorate().args(arguments).output().unwrap());
+    let has = |id, path| ensemble.client(id).data(path).is_ok();
+
+    let servers = ensemble.start(&[1, 2, 3]);
+    ensemble.create("/saved", &[1, 2, 3]);
+    let mut holder = ensemble.client(1);
+    assert_eq!(holder.create_ephemeral("/lock"), 0);
+    drop(servers);
+    files.remove("token");
+    run(&["snapshot", "save", &backup, "--config", &ensemble.file(1)]).expect_success();
+    let servers = ensemble.start(&[1, 2, 3]);
+    ensemble.create("/later", &[1, 2, 3]);
+
+    // The backup is copied to two running members. A copy that has changed on its way is refused.
+    let mut verify =
+        quorate().args(["snapshot", "stage", "verify", &backup]).stdout(Stdio::piped()).spawn().unwrap();
+    let verified = BufReader::new(verify.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    verify.kill().and_then(|()| verify.wait()).unwrap();
+    let receive = |id, content: &str| {
+        let mut command = quorate();
+        command.args(["snapshot", "stage", "receive", &ensemble.dir(id).data(), &verified]);
+        ProgramOutput::new(command.stdin(std::fs::File::open(content).unwrap()).output().unwrap())
+    };
+    assert!(receive(3, &id).expect_failure(1).contains("damaged"));
+    let disks = [1, 2].map(|id| {
+        receive(id, &backup).expect_success();
+        let text = std::fs::read_to_string(ensemble.dir(id).path("data/quorate-identity")).unwrap();
+        text.lines().find_map(|line| line.strip_prefix("incarnation=")).unwrap().to_owned()
+    });
+    drop(servers);
+
+    let checksum = serde_json::from_str::<serde_json::Value>(&verified).unwrap()["checksum"].take();
+    let restore =
+        format!("ensemble=old restore={} disks={} epoch=5000\n", checksum.as_str().unwrap(), disks.join(","));
+    files.write("id", "restored");
+    files.write("retired", &restore);
+    let servers = ensemble.start(&[3, 1, 2]);
+    assert!((1..=3).all(|id| has(id, "/saved") && !has(id, "/later") && !has(id, "/lock")));
+    assert!(!ensemble.dir(1).path("data/quorate-restore").exists());
+    ensemble.create("/restored", &[1, 2, 3]);
+    drop(servers);
+
+    let servers = ensemble.start(&[1, 2, 3]);
+    assert!(has(1, "/restored"), "the order was applied again");
+    for (id, expected) in [(1, "true\n"), (3, "false\n")] {
+        let check = ["snapshot", "stage", "has-old-data", "5000", "--data-dir", &ensemble.dir(id).data()];
+        assert_eq!(run(&check).expect_success(), expected);
+    }
+    drop(servers);
+
+    files.write("id", "undone");
+    files.write(
+        "retired",
+        &format!("{restore}ensemble=restored undo=5000 disks={} epoch=6000\n", disks.join(",")),
+    );
+    let _servers = ensemble.start(&[3, 1, 2]);
+    assert!((1..=3).all(|id| has(id, "/later") && !has(id, "/restored")));
 }
 
 /// Flips a bit in the txn that has created this node.
