@@ -2,6 +2,7 @@
 //!
 //! See also: the states of such a Job (`observe::backup_run`).
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -12,14 +13,10 @@ use kube::api::{Api, DeleteParams, ListParams, LogParams, PostParams};
 use tokio::time::Instant;
 
 use super::cluster::Cluster;
-use super::output::print_stderr;
+use super::wait;
 use crate::observe::backup_run::{BackupRun, JOB_NAME, RunState};
 use crate::render::BACKUP_CONTAINER;
 
-/// Interval at which the Job is checked.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval at which a state that stays the same is printed again.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a Job may be unable to start. A new node, or moving a volume to another one, takes some minutes.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -44,32 +41,25 @@ impl<'a> StartedJob<'a> {
         Ok(StartedJob { cluster, name: job.name_any() })
     }
 
-    /// Waits until the Job has ended, or its log satisfies `is_done`. Prints the progress on standard error.
+    /// Waits until the Job has ended, or its log satisfies `is_done`.
     pub(super) async fn follow(&self, is_done: impl Fn(&str) -> bool) -> anyhow::Result<JobProgress> {
         let (name, started) = (&self.name, Instant::now());
-        let (mut printed, mut printed_at) = (String::new(), started);
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
+        let poll = async || {
             let (progress, is_active) = self.read().await?;
-            let text = match &progress.state {
-                RunState::Succeeded(..) => return Ok(progress),
-                _ if !is_active || is_done(&progress.log) => return Ok(progress),
+            Ok(ControlFlow::Continue(match &progress.state {
+                RunState::Succeeded(..) => return Ok(ControlFlow::Break(progress)),
+                _ if !is_active || is_done(&progress.log) => return Ok(ControlFlow::Break(progress)),
                 RunState::Stuck(reason) if started.elapsed() > START_TIMEOUT => {
                     bail!("the Job {name} cannot start: {reason}")
                 }
-                RunState::Stuck(reason) => {
-                    format!("waiting for the Job {name}, which cannot start: {reason}")
-                }
-                RunState::Starting => format!("waiting for the Job {name} to start"),
-                RunState::Running => format!("the Job {name} is running"),
+                RunState::Stuck(reason) => format!("it cannot start: {reason}"),
+                RunState::Starting => "it is starting".to_owned(),
+                RunState::Running => "it is running".to_owned(),
                 // The Job tries again for as long as it is active.
-                RunState::Failed(error) => format!("an attempt of the Job {name} has failed: {error}"),
-            };
-            if text != printed || printed_at.elapsed() > PROGRESS_INTERVAL {
-                print_stderr(&format!("{text}\n"));
-                (printed, printed_at) = (text, Instant::now());
-            }
-        }
+                RunState::Failed(error) => format!("an attempt has failed: {error}"),
+            }))
+        };
+        wait::until(&format!("the Job {name}"), Duration::MAX, poll).await
     }
 
     /// Deletes the Job and its pods. If that fails, its own time limits do it.

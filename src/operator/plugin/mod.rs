@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! * commands change only the resource, and the operator applies the change. The exceptions are a leadership transfer and a
-//!   promotion, which are commands to members, a backup, which is a Job, the copy of a backup to the members, the replacement of a PVC, and the commands that run as
-//!   clients on this machine (`local_command`);
+//!   promotion, which are commands to members, a backup, which is a Job, the copy of a backup to the members, the replacement
+//!   of a PVC, and the commands that run as clients on this machine (`local_command`);
 //! * a command that decides by the status checks that it is fresh (`freshness`), and every wait shows its progress (`wait`);
 //! * secrets are never printed.
 //!

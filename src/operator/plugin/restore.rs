@@ -15,12 +15,13 @@ mod source;
 
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use serde_json::json;
 
 use super::cluster::Cluster;
 use super::confirm::ConfirmFlags;
 use super::output::{Output, print_stderr};
+use super::wait;
 use crate::api::table;
 use crate::crd::{
     ConditionReason, ConditionStatus, ConditionType, CoordinationEnsemble, EnsemblePhase, EnsembleStatus,
@@ -31,7 +32,7 @@ use crate::plan::restore::blocker;
 const SERVING_WAIT: Duration = Duration::from_secs(1_200);
 
 /// Arguments of `kubectl quorate restore`.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(super) struct RestoreArgs {
     /// Name of the ensemble
     name: String,
@@ -57,19 +58,24 @@ pub(super) struct RestoreArgs {
 /// Runs the command.
 pub(super) async fn run(cluster: &Cluster, args: &RestoreArgs, output: Output<'_>) -> anyhow::Result<()> {
     let (name, file) = (&args.name, args.file.as_deref());
-    let ensemble = cluster.ensemble(name).await?;
+    let checked = cluster.checked_ensemble(name).await?;
+    let (warning, ensemble) = (checked.warning(), checked.resource);
     if args.list {
         return list(cluster, &ensemble, output).await;
     }
     if let Some(to) = &args.to {
         ensure!(to != name, "--to needs a new name; to restore {name} itself, leave it out");
+        warning.iter().for_each(|warning| print_stderr(warning));
         let from = source::choose(cluster, &ensemble, file).await?;
         let (manifest, notes) = new_ensemble::manifest(&ensemble, to, from)?;
         notes.iter().for_each(|note| print_stderr(&format!("note: {note}\n")));
         return output.document(&manifest);
     }
 
-    // The other ways work without an operator, whereas these rely on the status.
+    // The other ways work without an operator.
+    if let Some(warning) = warning {
+        bail!("nothing was changed: {}", warning.trim_end());
+    }
     let status = ensemble.status.clone().unwrap_or_default();
     let obstacle = match status.phase == EnsemblePhase::Bootstrapping {
         true => Some("the members have not had a leader yet"),
@@ -104,32 +110,15 @@ async fn wait_until_serving(
     name: &str,
     is_after_order: impl Fn(&EnsembleStatus) -> bool,
 ) -> anyhow::Result<()> {
-    let outcome = |status: &EnsembleStatus| {
+    let outcome = |ensemble: &CoordinationEnsemble| {
+        let status = ensemble.status.as_ref()?;
         let if_true = |kind| status.condition(kind).filter(|it| it.status == ConditionStatus::True);
         let failure =
             if_true(ConditionType::Stalled).filter(|it| it.reason == ConditionReason::RestoreFailed);
         let success = if_true(ConditionType::Available).map(|_| Ok(()));
-        success
-            .or(failure.map(|it| Err(anyhow::anyhow!("{}", it.message))))
-            .filter(|_| is_after_order(status))
+        success.or(failure.map(|it| Err(anyhow!("{}", it.message)))).filter(|_| is_after_order(status))
     };
-    wait_for(cluster, name, SERVING_WAIT, outcome).await?
-}
-
-async fn wait_for<T>(
-    cluster: &Cluster,
-    name: &str,
-    limit: Duration,
-    outcome: impl Fn(&EnsembleStatus) -> Option<T>,
-) -> anyhow::Result<T> {
-    let end = tokio::time::Instant::now() + limit;
-    loop {
-        if let Some(found) = cluster.ensemble(name).await?.status.as_ref().and_then(&outcome) {
-            return Ok(found);
-        }
-        ensure!(tokio::time::Instant::now() < end, "{}", cluster.status_hint(name));
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
+    wait::for_status(cluster, name, &format!("{name} to serve"), SERVING_WAIT, outcome).await?
 }
 
 fn has_reason(status: &EnsembleStatus, kind: ConditionType, reason: ConditionReason) -> bool {

@@ -123,8 +123,8 @@ fn wait_begins_only_when_the_remaining_servers_are_shut_out() {
         observed.pods = pods[..left].to_vec();
         observed.nodes =
             pods[..lost].iter().map(|pod| (pod.node.clone(), NodeReadiness::NotReady(0))).collect();
-        let (desired, storage) = effective_state(&world.desired, &observed);
-        let plan = plan(&desired, &storage, &observed, world.now_ms);
+        let desired = effective_state(&world.desired, &observed);
+        let plan = plan(&desired, &observed, world.now_ms);
         assert_eq!(plan.actions.is_empty(), !text.is_empty(), "{left} {lost}: {:?}", plan.actions);
 
         if plan.actions.is_empty() {

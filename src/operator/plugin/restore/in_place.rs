@@ -9,6 +9,7 @@
 //!
 //! See also: the safety argument (`plan::restore`), the steps in the pods (`quorate snapshot stage`).
 
+use std::ops::ControlFlow;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -18,25 +19,22 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use serde_json::json;
 use tokio::process::Command;
-use tokio::time::Instant;
 
 use super::disks::Disks;
-use super::{RestoreArgs, has_reason, reader, source, wait_for, wait_until_serving};
+use super::{RestoreArgs, has_reason, reader, source, wait_until_serving};
 use crate::api::restore::{RestoreAction, RestoreOrder, VerifiedBackup};
 use crate::base::Epoch;
 use crate::crd::{ConditionReason, ConditionType, CoordinationEnsemble, EnsemblePhase, EnsembleStatus};
 use crate::plugin::cluster::Cluster;
 use crate::plugin::confirm::ConfirmFlags;
 use crate::plugin::output::{Output, print_stderr};
-use crate::plugin::replace_volume;
+use crate::plugin::{replace_volume, wait};
 use crate::render::{BACKUP_CONTAINER, DATA_PATH, LOG_PATH, REPLACE_DATA};
 
 /// How long the operator may take to accept an order.
 const ACCEPT_WAIT: Duration = Duration::from_secs(60);
 /// How long members may take to start on new volumes.
 const START_WAIT: Duration = Duration::from_secs(600);
-/// Interval at which such members are asked.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Restores a backup, and waits until the ensemble serves it.
 pub(super) async fn restore(
@@ -47,14 +45,14 @@ pub(super) async fn restore(
 ) -> anyhow::Result<()> {
     let (name, flags) = (&args.name, args.flags);
     let status = check_idle(cluster, ensemble).await.context("not restored")?;
-    let read_disks = async || {
+    let check_disks = async || {
         let disks = Disks::read(cluster, ensemble).await?;
         if !args.replace_data {
             disks.check_empty()?;
         }
-        anyhow::Ok(disks)
+        disks.check_reachable().map(|()| disks)
     };
-    read_disks().await?.check_reachable()?;
+    check_disks().await?;
 
     let from = source::choose(cluster, ensemble, args.file.as_deref()).await?;
     let prepare = async |reader: &Pod, backup: &VerifiedBackup| {
@@ -64,8 +62,7 @@ pub(super) async fn restore(
             .ask(&format!("{replaced} {} with this backup, and end all sessions?", cluster.describe(name)))?;
 
         // The question may stay open for long, so the disks are read again.
-        let mut disks = read_disks().await?;
-        disks.check_reachable()?;
+        let disks = check_disks().await?;
         for (pod, volumes) in disks.lost() {
             replace_volume::delete_claims(cluster, ensemble, pod, volumes, flags).await?;
             let kept: Vec<&str> = volumes.iter().map(|volume| &*volume.name).collect();
@@ -79,16 +76,14 @@ pub(super) async fn restore(
             return Ok((backup.clone(), Vec::new()));
         }
 
-        let deadline = Instant::now() + START_WAIT;
-        while !disks.has_quorum() {
-            let hint = cluster.status_hint(name);
-            ensure!(Instant::now() < deadline, "not restored: too few members run; {hint}");
-            print_stderr(&format!(
-                "waiting for a majority of the members to start, each on a node that fits it; {hint}\n"
-            ));
-            tokio::time::sleep(POLL_INTERVAL).await;
-            disks = read_disks().await?;
-        }
+        let poll = async || {
+            let disks = Disks::read(cluster, ensemble).await?;
+            Ok(match disks.has_quorum() {
+                true => ControlFlow::Break(disks),
+                false => ControlFlow::Continue(wait::state(&cluster.fresh_ensemble(name).await?)),
+            })
+        };
+        let disks = wait::until("a majority of the members to run", START_WAIT, poll).await?;
         Ok((backup.clone(), stage(cluster, name, reader, backup, &disks).await?))
     };
     let (backup, disks) = reader::verify(cluster, ensemble, &from, prepare).await?;
@@ -253,8 +248,12 @@ async fn submit(cluster: &Cluster, name: &str, order: &RestoreOrder) -> anyhow::
 
     // An order that stays behind could stop the members much later, when nobody expects it.
     let has_new_id = |status: &EnsembleStatus| status.ensemble_id != order.ensemble_id;
-    let is_accepted = |status: &EnsembleStatus| (is_stopped(status) || has_new_id(status)).then_some(());
-    if let Err(error) = wait_for(cluster, name, ACCEPT_WAIT, is_accepted).await {
+    let is_accepted = |ensemble: &CoordinationEnsemble| {
+        ensemble.status.as_ref().filter(|status| is_stopped(status) || has_new_id(status)).map(drop)
+    };
+    if let Err(error) =
+        wait::for_status(cluster, name, "the operator to accept the order", ACCEPT_WAIT, is_accepted).await
+    {
         annotate(None).await?;
         return Err(error.context("the operator has not accepted the order, which is withdrawn"));
     }

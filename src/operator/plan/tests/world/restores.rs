@@ -71,7 +71,7 @@ impl World {
     pub(in crate::plan::tests) fn pass_time_with_crashes(&mut self, seconds: u32, actions: usize) {
         for _ in 0..seconds {
             let (plan, observed) = self.plan();
-            let (desired, _) = effective_state(&self.desired, &observed);
+            let desired = effective_state(&self.desired, &observed);
             self.status = status(&desired, &observed, &plan, self.now_ms);
             for action in plan.actions.iter().take(actions) {
                 self.perform(action, &desired, &observed);
