@@ -44,8 +44,8 @@ fn every_command_with_a_result_takes_json() {
         .iter()
         .filter(|(name, options)| !has_subcommands(&commands, name) && !options.contains("--json"));
     let names = without.map(|(name, _)| name.trim_start_matches("quorate "));
-    let is_internal = |name: &str| name.contains(" help") || name.starts_with("snapshot stage ");
-    let missing = Vec::from_iter(names.filter(|name| !WITHOUT_RESULT.contains(name) && !is_internal(name)));
+    let missing =
+        Vec::from_iter(names.filter(|name| !WITHOUT_RESULT.contains(name) && !name.contains(" help")));
     assert_eq!(missing, Vec::<&str>::new());
 }
 

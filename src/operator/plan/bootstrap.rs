@@ -10,6 +10,8 @@
 //!
 //! See also: the settings and volumes (`render::bootstrap`), adding members (`membership`).
 
+pub mod empty_start;
+
 use super::identity::{first_members, has_led};
 use super::objects::settings_files;
 use super::recovery::highest_epoch;

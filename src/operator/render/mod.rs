@@ -30,8 +30,8 @@ pub use bootstrap::{RESTORE_SETTING, has_restore_volume, has_source_volume, rest
 pub use certificates::{certificate, certificate_spec, issuer, tls_secret};
 pub use config::{
     DATA_PATH, IDENTITY_PATH, InjectedTemplates, LIVE_SETTINGS, LOG_PATH, REFUSE_GROWTH, TENANTS, TLS_PATH,
-    config_map, has_sasl, max_session_timeout, member_template, needs_users, next_member_template, peer_tls_mode, settings_file,
-    settings_key, settings_of, settings_text, start_settings,
+    config_map, has_sasl, max_session_timeout, member_template, needs_users, next_member_template,
+    peer_tls_mode, settings_file, settings_key, settings_of, settings_text, start_settings,
 };
 pub use default_limits::DefaultLimits;
 pub use discovery::{discovery, discovery_with, endpoints, external_addresses};

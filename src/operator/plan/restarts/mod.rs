@@ -6,6 +6,7 @@ pub mod floor;
 pub(crate) mod listing;
 pub(crate) mod repair;
 pub(crate) mod restart_gate;
+pub mod restore;
 pub(crate) mod rollout;
 pub(crate) mod standbys;
 pub(crate) mod stranded;

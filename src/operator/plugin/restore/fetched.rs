@@ -6,7 +6,11 @@
 //!
 //! See also: what the operator does with the order (`plan::bootstrap`).
 
+use std::ops::ControlFlow;
+use std::time::Duration;
+
 use anyhow::{Context as _, bail};
+use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
@@ -14,7 +18,8 @@ use super::{RestoreArgs, has_reason, source, wait_until_serving};
 use crate::crd::{ConditionReason, ConditionType, CoordinationEnsemble, RestoreSpec};
 use crate::plugin::cluster::Cluster;
 use crate::plugin::output::Output;
-use crate::render::{RESTORE, restore_location};
+use crate::plugin::wait;
+use crate::render::{RESTORE, max_session_timeout, restore_location};
 
 /// Names the backup in the spec, and waits until the ensemble serves it. `why` is the reason why no data can be replaced.
 pub(super) async fn restore(
@@ -55,6 +60,15 @@ pub(super) async fn restore(
         return print(&format!("would restore {described} from {location}\n"));
     }
     flags.ask(&format!("Restore {described} from {location}?"))?;
+
+    // A holder of a lock has given it up once it has been without the ensemble for its session timeout.
+    let lost_ms = status.quorum.since.as_ref().map_or(0, |since| since.0.as_millisecond());
+    let end_ms = lost_ms + i64::from(max_session_timeout(&ensemble.spec.config));
+    let poll = async || match Timestamp::now().as_millisecond() < end_ms {
+        true => Ok(ControlFlow::Continue("the longest session timeout has not passed yet".to_owned())),
+        false => Ok(ControlFlow::Break(())),
+    };
+    wait::until("clients to give up their locks", Duration::MAX, poll).await?;
 
     let order = format!("{disk} {location}");
     let bootstrap = json!({"restore": restore});

@@ -22,12 +22,6 @@
 
 use std::collections::BTreeSet;
 
-use super::action::PlanAction;
-use super::identity;
-use super::objects::settings_files;
-use super::recovery::highest_epoch;
-use super::restarts::version::{current_version, major_minor};
-use super::view::EnsembleView;
 use crate::api::restore::{RestoreAction, RestoreOrder};
 use crate::base::recovery::next_epoch;
 use crate::base::settings::keys;
@@ -35,6 +29,12 @@ use crate::base::{ServerId, Zxid};
 use crate::crd::{EnsembleSpec, VolumeType};
 use crate::identity::{Identity, PendingRestore, assigned_version, id_after_restore};
 use crate::observe::observed_state::{NodeReadiness, ObservedState, PodState, PodSummary};
+use crate::plan::action::PlanAction;
+use crate::plan::identity;
+use crate::plan::objects::settings_files;
+use crate::plan::recovery::highest_epoch;
+use crate::plan::restarts::version::{current_version, major_minor};
+use crate::plan::view::EnsembleView;
 
 /// The first version whose servers obey an order.
 const FIRST_VERSION: (u32, u32) = (0, 7);
@@ -56,7 +56,7 @@ pub fn blocker(spec: &EnsembleSpec, versions: [&str; 2]) -> Option<&'static str>
 }
 
 /// Plans the next step of an order; `None` if there is no order to accept or to continue.
-pub(super) fn decide(view: &EnsembleView<'_>) -> Option<Vec<PlanAction>> {
+pub(in crate::plan) fn decide(view: &EnsembleView<'_>) -> Option<Vec<PlanAction>> {
     let Some(pending) = &view.identity.restore else {
         return Some(Vec::from_iter(identity::write(view, &accepted(view)?)));
     };

@@ -3,16 +3,16 @@
 //! Servers never decide that: one that finds nothing to restore stops, and says so in its log. The operator records the decision
 //! in the identity, and then replaces the pods by ones that restore nothing. So all members begin alike.
 
-use super::view::EnsembleView;
 use crate::api::exit_message;
 use crate::base::Zxid;
 use crate::crd::RestoreSpec;
 use crate::identity::Identity;
 use crate::observe::observed_state::{PodState, PodSummary};
+use crate::plan::view::EnsembleView;
 use crate::render;
 
 /// Records the decision in `next`, once a quorum of the first members has found the folder empty and none has started.
-pub(super) fn decide(view: &EnsembleView<'_>, next: &mut Identity) {
+pub(in crate::plan) fn decide(view: &EnsembleView<'_>, next: &mut Identity) {
     let Some(restore) = &view.desired.bootstrap.restore else { return };
     let folder = render::restore_location(restore);
 
@@ -49,7 +49,7 @@ pub fn has_found_empty(pod: &PodSummary, folder: &str) -> bool {
 }
 
 /// Returns the pods that still try to restore, although the ensemble begins without data.
-pub(super) fn outdated_pods<'a>(view: &EnsembleView<'a>) -> Vec<(&'a PodSummary, String)> {
+pub(in crate::plan) fn outdated_pods<'a>(view: &EnsembleView<'a>) -> Vec<(&'a PodSummary, String)> {
     let Some(folder) = &view.identity.empty_folder else { return Vec::new() };
     let has_stopped = |pod: &&PodSummary| {
         matches!(pod.condition, PodState::Stuck(..) | PodState::Starting)
