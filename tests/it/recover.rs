@@ -278,8 +278,8 @@ fn recover_without_reconfig_names_the_missing_config_lines() {
     assert!(stderr.contains("reconfigEnabled=true and standaloneEnabled=false"), "{stderr}");
 }
 
-#[test]
-fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
+/// Returns three members with the identity files of an operator, and the directory with those files.
+fn with_identity_files() -> (Dir, Disks) {
     let files = Dir::new();
     files.write("id", "old");
     files.write("token", "token 1,2,3");
@@ -288,6 +288,12 @@ fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
         "quorate.ensembleIdFile={id}\nquorate.bootstrapTokenFile={token}\nquorate.retiredFile={retired}\n"
     );
     let ensemble = Disks::new(3, &format!("{DYNAMIC}{identity}"));
+    (files, ensemble)
+}
+
+#[test]
+fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
+    let (files, ensemble) = with_identity_files();
 
     let mut servers = ensemble.start(&[1, 2, 3]);
     let mut holder = ensemble.client(1);
@@ -319,23 +325,18 @@ fn operator_recovery_order_keeps_one_disk_and_sets_the_others_aside() {
 
 #[test]
 fn operator_restore_order_replaces_the_data_once_and_its_undo_brings_it_back() {
-    let files = Dir::new();
-    files.write("id", "old");
-    files.write("token", "token 1,2,3");
-    let [id, token, retired, backup] =
-        ["id", "token", "retired", "tree.gz"].map(|name| files.path(name).display().to_string());
-    let identity = format!(
-        "quorate.ensembleIdFile={id}\nquorate.bootstrapTokenFile={token}\nquorate.retiredFile={retired}\n"
-    );
-    let ensemble = Disks::new(3, &format!("{DYNAMIC}{identity}"));
+    let (files, ensemble) = with_identity_files();
+    let [id, backup] = ["id", "tree.gz"].map(|name| files.path(name).display().to_string());
     let run = |arguments: &[&str]| ProgramOutput::new(quorate().args(arguments).output().unwrap());
+    let stop =
+        |servers: Vec<Server>| servers.into_iter().for_each(|mut server| assert!(server.stop().success()));
     let has = |id, path| ensemble.client(id).data(path).is_ok();
 
     let servers = ensemble.start(&[1, 2, 3]);
     ensemble.create("/saved", &[1, 2, 3]);
     let mut holder = ensemble.client(1);
     assert_eq!(holder.create_ephemeral("/lock"), 0);
-    drop(servers);
+    stop(servers);
     files.remove("token");
     run(&["snapshot", "save", &backup, "--config", &ensemble.file(1)]).expect_success();
     let servers = ensemble.start(&[1, 2, 3]);
@@ -357,7 +358,7 @@ fn operator_restore_order_replaces_the_data_once_and_its_undo_brings_it_back() {
         let text = std::fs::read_to_string(ensemble.dir(id).path("data/quorate-identity")).unwrap();
         text.lines().find_map(|line| line.strip_prefix("incarnation=")).unwrap().to_owned()
     });
-    drop(servers);
+    stop(servers);
 
     let checksum = serde_json::from_str::<serde_json::Value>(&verified).unwrap()["checksum"].take();
     let restore =
@@ -368,7 +369,7 @@ fn operator_restore_order_replaces_the_data_once_and_its_undo_brings_it_back() {
     assert!((1..=3).all(|id| has(id, "/saved") && !has(id, "/later") && !has(id, "/lock")));
     assert!(!ensemble.dir(1).path("data/quorate-restore").exists());
     ensemble.create("/restored", &[1, 2, 3]);
-    drop(servers);
+    stop(servers);
 
     let servers = ensemble.start(&[1, 2, 3]);
     assert!(has(1, "/restored"), "the order was applied again");
@@ -376,7 +377,7 @@ fn operator_restore_order_replaces_the_data_once_and_its_undo_brings_it_back() {
         let check = ["snapshot", "stage", "has-old-data", "5000", "--data-dir", &ensemble.dir(id).data()];
         assert_eq!(run(&check).expect_success(), expected);
     }
-    drop(servers);
+    stop(servers);
 
     files.write("id", "undone");
     files.write(
