@@ -16,6 +16,7 @@ use quorate_tools::backup::save::{AclSources, BackupSummary, NewBackup, SaveOpti
 use quorate_tools::discovery::Replies;
 use quorate_tools::environment::Console as _;
 use serde_json::json;
+use tokio::time::{sleep, timeout};
 
 use super::protocol_copy::{self, Counters};
 use crate::commands::data_dirs::{DataDir, DataDirArgs, OutputFormat, Purpose, describe};
@@ -26,6 +27,12 @@ use crate::terminal::activity::during;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{Terminal, say};
 use crate::terminal::password::prompt_credential;
+
+/// How long a scheduled backup waits for a server.
+const SERVER_WAIT: Duration = Duration::from_secs(20);
+/// Timeout for asking one server meanwhile, since a firewall may drop the packets, and the pause before the next one.
+const PROBE_WAIT: Duration = Duration::from_secs(2);
+const PROBE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The credential that the user has typed last. A backup may need several requests, and asks only for the first.
 static TYPED: Mutex<Option<Credential>> = Mutex::new(None);
@@ -137,6 +144,10 @@ impl BackupSource {
                 }),
             (BackupSource::Files(files), Some(moment)) => read_past(files.history().tree_at(moment)?, moment),
             (BackupSource::AdminPorts(AdminTarget { endpoint, .. }, ports), None) => {
+                // The operator's Jobs ask for a report. A NetworkPolicy admits their pods only some time after the start.
+                if args.report.is_some() {
+                    call(wait_for_server(&ports))?;
+                }
                 let download = call(backup.download(ports.clone(), &args.terminal()))?;
 
                 let typed = TYPED.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -162,6 +173,20 @@ impl BackupSource {
             }
         }
     }
+}
+
+/// Waits until one of these servers serves, for [`SERVER_WAIT`] at most. The download reports why none does.
+async fn wait_for_server(ports: &[AdminPort]) -> anyhow::Result<()> {
+    let wait = async {
+        for port in ports.iter().cycle() {
+            if let Ok(Some(_)) = timeout(PROBE_WAIT, port.server_state()).await {
+                return;
+            }
+            sleep(PROBE_PAUSE).await;
+        }
+    };
+    let _ = timeout(SERVER_WAIT, wait).await;
+    Ok(())
 }
 
 /// Gives this login to the ports that would prompt for a credential.
