@@ -107,8 +107,12 @@ impl AdminClient {
 
 /// Reads the report of a server.
 pub async fn report(access: AdminClient) -> Result<MemberReport, Error> {
-    let answer = call(access, Method::GET, REPORT_PATH, Bytes::new(), REPORT_TIMEOUT).await?;
-    MemberReport::parse(&answer).map_err(Error::Report)
+    MemberReport::parse(&raw_report(access, REPORT_TIMEOUT).await?).map_err(Error::Report)
+}
+
+/// Reads the report of a server as it is sent.
+pub async fn raw_report(access: AdminClient, limit: Duration) -> Result<Bytes, Error> {
+    call(access, Method::GET, REPORT_PATH, Bytes::new(), limit).await
 }
 
 /// Reads how far the promotion of a standby has got.

@@ -6,15 +6,19 @@
 //! See also: flags (`plugin`), the layout of tables (`tables`).
 
 use std::os::unix::process::ExitStatusExt as _;
+use std::pin::pin;
 use std::process::{ExitCode, ExitStatus};
+use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
+use futures_util::future::{Either, select};
 use hyper::Request;
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, Secret};
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::config::Kubeconfig;
 use kube::{Client, ResourceExt as _};
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::forward::Forward;
 use super::freshness::CheckedEnsemble;
@@ -24,6 +28,9 @@ use crate::inject::member::container_of;
 use crate::observe::admin_client::{self, AdminClient};
 use crate::render::ENSEMBLE;
 use crate::runtime::kube_clients;
+
+/// How long a member may take to report, with the start of kubectl. The API server waits much longer for a pod on a lost node.
+const REPORT_WAIT: Duration = Duration::from_secs(10);
 
 /// A client of a cluster, with the configuration and the rights of kubectl's user.
 pub(super) struct Cluster {
@@ -101,22 +108,60 @@ impl Cluster {
             }
         };
 
-        // The admin port accepts connections without TLS even if the members use it, so the token is enough.
         let token = self.identity(name, "adminToken").await?;
         let port = ensemble.spec.network.ports.admin;
-        let forward = Forward::open(self, &format!("pod/{leader}"), [port]).await?;
-        let address = format!("127.0.0.1:{}", forward.local_ports[0]);
-        let order = json!({"to": id});
-        admin_client::command(AdminClient::plain(&address, &token), "/v1/transfer", order)
+        let (_forward, admin) = self.forward_admin_port(&leader, port, &token).await?;
+        admin_client::command(admin, "/v1/transfer", json!({"to": id}))
             .await
             .with_context(|| format!("cannot transfer leadership from {leader}"))?;
         Ok(leader)
     }
 
-    /// Reads a member's report through the proxy of the API server.
-    pub(super) async fn member_report(&self, pod: &str, port: i32) -> kube::Result<Value> {
+    /// Reads a member's report by a forwarded port or by the proxy of the API server, whichever works first. A NetworkPolicy
+    /// shuts the proxy out, and a user may have the right to only one of the two.
+    pub(super) async fn member_report(&self, pod: &str, port: i32) -> anyhow::Result<Value> {
+        let forwarded = pin!(self.forwarded_report(pod, port));
+        let proxied = pin!(self.proxied_report(pod, port));
+        let either = async {
+            let (first, other) = match select(forwarded, proxied).await {
+                Either::Left((first, other)) => (first, Either::Left(other)),
+                Either::Right((first, other)) => (first, Either::Right(other)),
+            };
+            match first {
+                Ok(report) => Ok(report),
+                Err(first) => other.await.map_err(|second| anyhow!("{first:#}; {second:#}")),
+            }
+        };
+        timeout(REPORT_WAIT, either).await.with_context(|| format!("pod {pod} does not respond"))?
+    }
+
+    async fn forwarded_report(&self, pod: &str, port: i32) -> anyhow::Result<Value> {
+        let pods = Api::<Pod>::namespaced(self.client.clone(), &self.namespace);
+        let found = pods.get(pod).await.with_context(|| format!("cannot read pod {pod}"))?;
+        anyhow::ensure!(is_server_running(&found), "the server of pod {pod} does not run");
+
+        let (_forward, admin) = self.forward_admin_port(pod, port, "").await?;
+        let report = admin_client::raw_report(admin, REPORT_WAIT).await?;
+        serde_json::from_slice(&report).context("cannot parse the report")
+    }
+
+    async fn proxied_report(&self, pod: &str, port: i32) -> anyhow::Result<Value> {
         let path = format!("/api/v1/namespaces/{}/pods/{pod}:{port}/proxy/v1/member", self.namespace);
-        self.client.request(Request::get(path).body(Vec::new()).map_err(kube::Error::HttpError)?).await
+        let report = self.client.request(Request::get(path).body(Vec::new())?).await;
+        report.context("cannot use the proxy of the API server")
+    }
+
+    /// Returns a client of a member's admin port, which works until the [`Forward`] is dropped. That port accepts connections
+    /// without TLS even if the members use it, so the token is enough.
+    async fn forward_admin_port(
+        &self,
+        pod: &str,
+        port: i32,
+        token: &str,
+    ) -> anyhow::Result<(Forward<1>, AdminClient)> {
+        let forward = Forward::open(self, &format!("pod/{pod}"), [port]).await?;
+        let admin = AdminClient::plain(&format!("127.0.0.1:{}", forward.local_ports[0]), token);
+        Ok((forward, admin))
     }
 
     /// Checks that this user may change the ensemble. Changes nothing.
@@ -131,9 +176,7 @@ impl Cluster {
         let pods = Api::<Pod>::namespaced(self.client.clone(), &self.namespace);
         let own = ListParams::default().labels(&format!("{ENSEMBLE}={name}"));
         let mut pods = pods.list(&own).await.context("cannot list the pods of the ensemble")?.items;
-        pods.retain(|pod| {
-            server_status(pod).and_then(|server| server.state.as_ref()?.running.as_ref()).is_some()
-        });
+        pods.retain(is_server_running);
 
         // The status of a pod on a lost node is outdated. Such a pod is being evicted after a while.
         pods.sort_by_key(|pod| {
@@ -175,6 +218,10 @@ pub(super) fn server_status(pod: &Pod) -> Option<&ContainerStatus> {
     let status = pod.status.as_ref()?;
     let lists = [&status.container_statuses, &status.init_container_statuses];
     lists.into_iter().flatten().flatten().find(|container| container.name == container_of(pod))
+}
+
+fn is_server_running(pod: &Pod) -> bool {
+    server_status(pod).and_then(|server| server.state.as_ref()?.running.as_ref()).is_some()
 }
 
 /// Returns the exit code of a program that has ended, as a shell reports it.

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use serde_json::json;
-use tokio::time::timeout;
 
 use super::cluster::Cluster;
 use super::confirm::ConfirmFlags;
@@ -28,8 +27,6 @@ use crate::plan::floor::OLDEST_VERSION;
 use crate::plan::recovery::highest_epoch;
 use crate::render::RECOVER;
 
-/// How long a member may take to report. The API server waits much longer for a pod on a lost node.
-const REPORT_WAIT: Duration = Duration::from_secs(5);
 /// How long the command waits for the ensemble to serve again.
 const SERVING_WAIT: Duration = Duration::from_secs(300);
 /// How long the operator may take to see the loss. Kubernetes shows the pods of a lost node as ready for up to a minute.
@@ -172,9 +169,8 @@ pub(super) async fn reports(
     status: &EnsembleStatus,
 ) -> (Vec<(String, MemberReport)>, Vec<String>) {
     let ask = async |pod: &str| {
-        let report =
-            timeout(REPORT_WAIT, cluster.member_report(pod, ensemble.spec.network.ports.admin)).await;
-        let report = MemberReport::parse(report.ok()?.ok()?.to_string().as_bytes()).ok()?;
+        let report = cluster.member_report(pod, ensemble.spec.network.ports.admin).await;
+        let report = MemberReport::parse(report.ok()?.to_string().as_bytes()).ok()?;
         (report.ensemble_id.as_ref() == Some(&status.ensemble_id)).then_some(report)
     };
 

@@ -117,7 +117,10 @@ async fn lost_volumes(
     }
 
     let (reports, _) = recover::reports(cluster, ensemble, &status).await;
-    ensure!(!reports.is_empty(), "no member responds; check that they run, and that you may use pods/proxy");
+    ensure!(
+        !reports.is_empty(),
+        "no member responds; check that they run, and that you may create pods/portforward"
+    );
     let reports = reports.iter().map(|(_, report)| (report.id, report)).collect();
     if let Some(why) = volume_replacement::blocker(&reports, ServerId(member.id)) {
         bail!("pod {pod} must keep its PVC: {why}");
@@ -245,7 +248,7 @@ mod tests {
         let forbidden = || Fault::Refuse(ApiStatus::new(403, "Forbidden", "no right"));
         for (verb, path, fault, why) in [
             ("list", "nodes", forbidden(), "cannot read"),
-            ("get", "proxy", forbidden(), "pods/proxy"),
+            ("get", "proxy", forbidden(), "no member responds"),
             ("patch", VOLUME, forbidden(), "to Retain"),
             ("patch", VOLUME, Fault::Drop(vec!["/spec".to_owned()]), "has stored Delete"),
         ] {

@@ -117,7 +117,7 @@ pub(super) async fn events(cluster: &Cluster, name: &str) -> anyhow::Result<Vec<
     Ok(events)
 }
 
-fn missing(what: &str, error: &kube::Error) -> anyhow::Result<String> {
+fn missing(what: &str, error: &impl std::fmt::Display) -> anyhow::Result<String> {
     document(&json!({"kind": "NotRead", "what": what, "error": error.to_string()}))
 }
 
