@@ -296,6 +296,14 @@ spec:
           value: IfNotPresent
         - name: QUORATE_UPGRADES
           value: Pinned
+        - name: POD_IP
+          valueFrom:
+            fieldRef:
+              fieldPath: status.podIP
+        - name: NODE_IP
+          valueFrom:
+            fieldRef:
+              fieldPath: status.hostIP
         ports:
         - name: health
           containerPort: 8081

@@ -13,7 +13,7 @@ pub use effective::EffectiveState;
 
 use super::crd::{
     ClientTls, EnsembleSpec, EvenReplicas, ExternalMode, PinnedStatus, PullPolicy, Retention, RolloutMode,
-    Spread, UnhealthyPodEvictionPolicy, VolumeSpec,
+    ServiceType, Spread, UnhealthyPodEvictionPolicy, VolumeSpec,
 };
 use super::workload::Workload;
 use crate::base::{Millis, ServerId};
@@ -71,8 +71,17 @@ pub struct RequestedState {
     pub zone_key: String,
     /// `trafficDistribution` of the client Service; `None` if the spec does not set it or the cluster lacks the field.
     pub traffic_distribution: Option<String>,
+    /// Namespace of the operator's lease, which names its installation.
     pub operator_namespace: String,
+    pub operator_pod: OperatorPod,
     pub certificates: CertificateTimes,
+}
+
+/// What a NetworkPolicy must know of the operator's pods.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OperatorPod {
+    pub namespace: String,
+    pub has_host_network: bool,
 }
 
 /// A field of the spec whose change may not reach a running ensemble by itself.
@@ -316,6 +325,11 @@ impl RequestedState {
     /// Returns the type of the members' external Services; `None` if they have none.
     pub fn external_mode(&self) -> Option<ExternalMode> {
         self.spec.network.external.mode.filter(|mode| *mode != ExternalMode::None)
+    }
+
+    /// Returns whether the client Service is reachable from outside of the cluster.
+    pub fn is_client_service_exposed(&self) -> bool {
+        self.spec.network.client_service.kind.is_some_and(|kind| kind != ServiceType::ClusterIP)
     }
 }
 

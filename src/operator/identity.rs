@@ -57,6 +57,9 @@ pub struct Identity {
     pub has_external_plaintext: bool,
     /// The default of `config.refuseGrowth`: false for ensembles that were created by an operator before 0.3.
     pub refuses_growth: bool,
+    /// Whether the members get a NetworkPolicy if the spec leaves that open: false for ensembles that were created by an
+    /// operator before 0.7, and for members in the pods of an application.
+    pub has_network_policy: bool,
     /// Random text whose change restarts the members, as `rollout.restartAt` does. It changes when a lost Secret is rebuilt, and
     /// for changes that servers read only at their start. The operator of 0.6.0 knows it, and finishes such a rollout.
     pub rebuilt: Option<String>,
@@ -204,6 +207,7 @@ impl Identity {
             has_tls: true,
             has_external_plaintext: false,
             refuses_growth: true,
+            has_network_policy: true,
             rebuilt: None,
             empty_folder: None,
             restore: None,
@@ -243,6 +247,7 @@ impl Identity {
             has_tls: text("tls")?.is_some(),
             has_external_plaintext: text("externalPlaintext")?.is_none(),
             refuses_growth: text("refuseGrowth")?.is_some(),
+            has_network_policy: text("networkPolicy")?.is_some(),
             rebuilt: text("rebuilt")?,
             empty_folder: text("emptyFolder")?,
             // Without the record the operator only does less, so a damaged one need not stop it.
@@ -268,6 +273,7 @@ impl Identity {
             ("tls", self.has_tls.then(|| "on by default".to_owned())),
             ("externalPlaintext", (!self.has_external_plaintext).then(|| "off by default".to_owned())),
             ("refuseGrowth", self.refuses_growth.then(|| "on by default".to_owned())),
+            ("networkPolicy", self.has_network_policy.then(|| "on by default".to_owned())),
             ("ensemble", self.ensemble.clone()),
             ("rebuilt", self.rebuilt.clone()),
             ("emptyFolder", self.empty_folder.clone()),

@@ -12,6 +12,7 @@ pub mod application_issues;
 pub mod backup_run;
 mod collector;
 mod endpoint_slices;
+mod host_callers;
 pub mod local_volume;
 pub mod member_report;
 pub mod observed_state;
@@ -105,6 +106,7 @@ pub async fn observe(
 
     let (objects, foreign) = collector.into_objects();
     Ok(ObservedState {
+        host_callers: host_callers::addresses(&requested.operator_pod, &pods, &sidecars),
         local_volumes: local_volume::of_stranded_pods(client, requested, &pods, &nodes).await,
         nodes,
         has_several_nodes: topology::has_several_nodes(reader, &pods).await,

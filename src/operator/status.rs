@@ -18,6 +18,7 @@ mod member_conditions;
 pub(crate) mod messages;
 mod nodes;
 mod placement;
+mod reach;
 mod ready;
 pub(crate) mod restarts;
 mod restore;
@@ -126,6 +127,7 @@ pub fn status(
     let unpaused_plan = plan_without_pause(desired, observed, now_ms);
     status.conditions = conditions::all(&view, unpaused_plan.as_ref().unwrap_or(plan), quorum)
         .into_iter()
+        .chain(reach::condition(&view))
         .chain(exposure::condition(&view))
         .chain(tenants::condition(&view))
         .map(|condition| condition.into_condition(&old.conditions, desired.generation, now_ms))
@@ -143,7 +145,7 @@ fn effective(view: &EnsembleView<'_>) -> EffectiveStatus {
         pdb_max_unavailable: max_unavailable(view).map_or(0, |number| number as i32),
         voters: desired.voters as i32,
         held_as_observer,
-        network_policy: desired.spec.network.policy.enabled == Some(true),
+        network_policy: render::PolicyKind::of(desired, &view.identity).is_some(),
         pinned: desired.pinned.clone(),
     }
 }

@@ -16,7 +16,7 @@ use super::crd::{
     is_managed_setting,
 };
 use super::desired_state::{
-    CatchUp, CertificateTimes, Disruption, FsGroup, MEMBERS_MAX, RequestedState, RolloutPolicy,
+    CatchUp, CertificateTimes, Disruption, FsGroup, MEMBERS_MAX, OperatorPod, RequestedState, RolloutPolicy,
     UpgradePolicy, voters_of,
 };
 use super::quantity;
@@ -44,8 +44,9 @@ pub struct Defaults {
     pub upgrades: UpgradePolicy,
     /// Whether Services have the field `trafficDistribution`, which Kubernetes 1.31 introduced.
     pub has_traffic_distribution: bool,
-    /// The operator's namespace.
+    /// Namespace of the operator's lease.
     pub namespace: String,
+    pub operator_pod: OperatorPod,
 }
 
 impl Defaults {
@@ -63,6 +64,7 @@ impl Defaults {
             upgrades: UpgradePolicy::Pinned,
             has_traffic_distribution: true,
             namespace: "quorate-system".to_owned(),
+            operator_pod: OperatorPod { namespace: "quorate-system".to_owned(), has_host_network: false },
         })
     }
 
@@ -152,6 +154,7 @@ pub fn validate(
             .filter(|_| defaults.has_traffic_distribution),
         certificates: certificates(resource)?,
         operator_namespace: defaults.namespace.clone(),
+        operator_pod: defaults.operator_pod.clone(),
         spec,
     })
 }

@@ -9,9 +9,10 @@ use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, curator, disasters, drift,
     edits, faults, hardening, helm, images, injection, issuers, losses, manifests, monitoring,
-    operator_faults, outages, plugin, quick_start, recovery, refusals, restores, rollouts, rules,
-    secure_example, sidecars, sizes, slow_api, standbys, tenant_curator, tenant_moves, tenant_passwords,
-    tenants, tls, velero, versions, volume_restores, volumes, webhooks, zookeeper_chart, zookeeper_failures,
+    network_policy, operator_faults, outages, plugin, quick_start, recovery, refusals, restores, rollouts,
+    rules, secure_example, sidecars, sizes, slow_api, standbys, tenant_curator, tenant_moves,
+    tenant_passwords, tenants, tls, velero, versions, volume_restores, volumes, webhooks, zookeeper_chart,
+    zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -309,6 +310,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
 
     // Faults of nodes and of the network.
     slice {
+        /// With enforced NetworkPolicies, the default one keeps other namespaces out, while backups, the plugin, a sidecar and
+        /// an operator with `hostNetwork` work.
+        "policy", Exclusive, needs [Enforcer] => network_policy::enforced(namespace, report);
         /// A leader that is cut off from both followers steps down; there are never two leaders.
         "isolated-leader", Exclusive => outages::isolated_leader(namespace, report);
         /// Clients keep writing while every node is drained in turn.

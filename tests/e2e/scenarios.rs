@@ -23,6 +23,7 @@ pub mod issuers;
 pub mod losses;
 pub mod manifests;
 pub mod monitoring;
+pub mod network_policy;
 pub mod operator_faults;
 pub mod outages;
 pub mod plugin;
@@ -106,6 +107,8 @@ pub enum Requirement {
     CertManager,
     /// The image `curator:e2e`, an application that holds a latch.
     CuratorImage,
+    /// The program that enforces NetworkPolicies, for `kube enforce`.
+    Enforcer,
     /// The program `helm3` on this machine.
     Helm3,
     /// kazoo and Apache ZooKeeper on this machine.

@@ -135,7 +135,7 @@ network.ipFamilies:
 network.ipFamilyPolicy: {values: [null, PreferDualStack], inCi: [OneVoter]}
 network.policy.allowClientsFrom: &policy {values: [null, [{podSelector: {matchLabels: {app: a}}}]], with: {network: {policy: {enabled: true}}}}
 network.policy.allowMetricsFrom: *policy
-network.policy.enabled: {values: [null, true]}
+network.policy.enabled: {values: [null, true, false]}
 network.ports.admin: *fixed
 network.ports.client: *fixed
 network.ports.election: *fixed

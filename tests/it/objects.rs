@@ -105,6 +105,7 @@ fn render(spec: &str) -> String {
         unreachable: BTreeMap::new(),
         default_limits: quorate_operator::render::DefaultLimits::default(),
         guests: Vec::new(),
+        host_callers: Default::default(),
         kept_issuer: None,
         sidecars: Vec::new(),
         application: ApplicationIssues::default(),

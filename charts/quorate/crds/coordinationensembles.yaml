@@ -969,7 +969,8 @@ spec:
                       allowClientsFrom:
                         description: |-
                           Peers that may connect as clients, as `from` in a NetworkPolicy. List the pods of tenants here, also those with a
-                          sidecar. Empty allows all.
+                          sidecar. Default: the ensemble's namespace, tenants.namespaces, and all at ports that a Service exposes; with enabled:
+                          true, all.
                         items:
                           description: NetworkPolicyPeer describes a peer to allow traffic to/from. Only certain combinations of fields are allowed
                           properties:
@@ -1147,7 +1148,8 @@ spec:
                       enabled:
                         description: |-
                           Whether to create a NetworkPolicy, by which members accept only each other, the operator, backups, sidecars with a copy of
-                          the data, and the peers below. Default: false.
+                          the data, and the peers below. If it is not set, an ensemble gets one, unless it has deployment or was created by an
+                          operator before 0.7.
                         nullable: true
                         type: boolean
                     type: object

@@ -355,6 +355,14 @@ spec:
           value: {{ .Values.image.pullPolicy }}
         - name: QUORATE_UPGRADES
           value: {{ .Values.upgrades | default "Pinned" }}
+        - name: POD_IP
+          valueFrom:
+            fieldRef:
+              fieldPath: status.podIP
+        - name: NODE_IP
+          valueFrom:
+            fieldRef:
+              fieldPath: status.hostIP
         ports:
         - name: health
           containerPort: {{ $healthPort }}

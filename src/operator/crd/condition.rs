@@ -65,6 +65,7 @@ named_enum! {
         DisksComplete,
         DataLossPossible,
         CertificatesReady,
+        AnonymousAccess,
         ExternalAccessSafe,
         Isolated,
         BackupHealthy,

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * no setting can disconnect the members from each other.
 //!
-//! See also: Services (`render::services`) and the NetworkPolicy (`render::access`).
+//! See also: Services (`render::services`) and the NetworkPolicy (`render::network_policy`).
 
 use std::collections::BTreeMap;
 
@@ -145,11 +145,13 @@ pub enum ExternalMode {
 #[serde(rename_all = "camelCase")]
 pub struct PolicySpec {
     /// Whether to create a NetworkPolicy, by which members accept only each other, the operator, backups, sidecars with a copy of
-    /// the data, and the peers below. Default: false.
+    /// the data, and the peers below. If it is not set, an ensemble gets one, unless it has deployment or was created by an
+    /// operator before 0.7.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
     /// Peers that may connect as clients, as `from` in a NetworkPolicy. List the pods of tenants here, also those with a
-    /// sidecar. Empty allows all.
+    /// sidecar. Default: the ensemble's namespace, tenants.namespaces, and all at ports that a Service exposes; with enabled:
+    /// true, all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
     pub allow_clients_from: Vec<NetworkPolicyPeer>,

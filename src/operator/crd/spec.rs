@@ -25,6 +25,7 @@ use super::status::EnsembleStatus;
 use super::storage::StorageSpec;
 use super::tenancy::TenantsSpec;
 use super::tls::TlsSpec;
+use super::{AuthScheme, ClientAuth, ClientSasl, ClientTls};
 
 /// An ensemble of coordination servers compatible with ZooKeeper's clients: its size, storage, settings and rollout.
 #[derive(CustomResource, Serialize, Deserialize, Clone, Debug, Default, PartialEq, JsonSchema)]
@@ -310,6 +311,15 @@ impl EnsembleSpec {
     /// Returns whether the spec enables tenants.
     pub fn has_tenants(&self) -> bool {
         self.tenants.as_ref().is_some_and(|tenants| tenants.enabled)
+    }
+
+    /// Returns whether every client of these ports needs a valid credential.
+    pub fn requires_login(&self, ports: ClientTls) -> bool {
+        // The scheme digest accepts any user with any password.
+        let schemes = &self.auth.enforce_schemes;
+        self.auth.client_sasl == Some(ClientSasl::Required)
+            || !schemes.is_empty() && !schemes.contains(&AuthScheme::Digest)
+            || self.tls.client_auth == Some(ClientAuth::Need) && ports == ClientTls::Required
     }
 }
 

@@ -162,6 +162,14 @@ impl EffectiveState {
         self.tls.map_or(ClientTls::Disabled, |tls| tls.clients)
     }
 
+    /// Returns the client ports that any Service exposes outside of the cluster; `None` if no Service does.
+    pub fn exposed_tls(&self, identity: &Identity) -> Option<ClientTls> {
+        if self.is_client_service_exposed() {
+            return Some(self.client_tls());
+        }
+        self.external_mode().map(|_| self.external_tls(identity))
+    }
+
     /// Returns the client ports that the external Services have.
     pub fn external_tls(&self, identity: &Identity) -> ClientTls {
         let has_plaintext = self.spec.network.external.plaintext.unwrap_or(identity.has_external_plaintext);

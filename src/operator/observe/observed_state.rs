@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 
@@ -79,6 +80,8 @@ pub struct ObservedState {
     pub sidecars: Vec<(String, String)>,
     /// The sidecars with a copy that run or are about to.
     pub guests: Vec<GuestSummary>,
+    /// Addresses of this operator and of those sidecars, as far as they run on the network of their nodes.
+    pub host_callers: BTreeSet<IpAddr>,
     /// Problems of the application whose pods run the members.
     pub application: ApplicationIssues,
     /// The Jobs that take backups, oldest first; `None` without a CronJob, or without the right to list them.

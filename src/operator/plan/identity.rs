@@ -13,7 +13,7 @@ use super::action::PlanAction;
 use super::changes::{domain, follow_ups};
 use super::objects::{apply_if_changed, settings_files};
 use super::view::EnsembleView;
-use super::{bootstrap, empty_start, membership, recovery};
+use super::{bootstrap, empty_start, membership, network_policy, recovery};
 use crate::api::restore::RestoreOrder;
 use crate::base::{EnsembleConfig, Member, MemberRole, ServerId, Zxid};
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType, MemberState};
@@ -53,7 +53,8 @@ fn first(desired: &EffectiveState, observed: &ObservedState) -> Identity {
     if desired.bootstrap.restore.is_some() {
         members.version = assigned_version(Zxid::new(observed.generated.epoch, 0));
     }
-    Identity::first(observed.generated.clone(), members)
+    let has_network_policy = network_policy::is_default_of_new(desired, observed);
+    Identity { has_network_policy, ..Identity::first(observed.generated.clone(), members) }
 }
 
 /// Returns the identity of a new ensemble that accepts disks which were restored without their Secret; `None` unless the user has
@@ -294,6 +295,7 @@ fn rebuilt(desired: &EffectiveState, observed: &ObservedState) -> Option<Identit
             .values()
             .any(|text| text.contains(render::REFUSE_GROWTH)),
         has_tls: has_certificates,
+        has_network_policy: network_policy::was_default(desired, observed),
         has_external_plaintext: has_both_ports && desired.spec.network.external.plaintext.is_none(),
         changes: None,
         ..Identity::first(observed.generated.clone(), members)

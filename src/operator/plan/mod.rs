@@ -19,6 +19,7 @@ pub mod injected_members;
 mod log_volume;
 mod membership;
 pub mod memory_limit;
+mod network_policy;
 mod objects;
 mod own_pods;
 pub mod recovery;

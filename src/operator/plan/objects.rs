@@ -44,7 +44,7 @@ pub fn supporting_objects(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     let mut actions: Vec<PlanAction> = objects.filter_map(|object| apply_if_changed(view, object)).collect();
 
     actions.extend(disruption::budget(view));
-    actions.extend(network_policy(view));
+    actions.extend(super::network_policy::decide(view));
     actions.extend(view.steps.member_services(view));
     actions.extend(stale_external_services(view));
     actions.extend(users(view));
@@ -76,15 +76,6 @@ fn users(view: &EnsembleView<'_>) -> Option<PlanAction> {
     let is_ours = render::needs_users(view.desired) && auth.credentials_secret.is_none();
     let password = &view.observed.generated.client_password;
     (is_ours && is_missing).then(|| PlanAction::Create(Box::new(render::users(view.desired, password))))
-}
-
-fn network_policy(view: &EnsembleView<'_>) -> Option<PlanAction> {
-    if view.desired.spec.network.policy.enabled == Some(true) {
-        return apply_if_changed(view, render::network_policy(view.desired));
-    }
-    let key = ObjectKey { kind: ObjectKind::NetworkPolicy, name: render::budget_name(view.desired) };
-    let text = "deleting the network policy: network.policy.enabled is not true";
-    delete(view, &key, Reason::new("PolicyRemoved", text))
 }
 
 /// Deletes the external Services of members that were removed, or that no longer need one.
@@ -289,10 +280,11 @@ fn claim_action(view: &EnsembleView<'_>, claim: &PvcSummary) -> Option<PlanActio
         && existing.is_none_or(|existing| {
             has_desired_owner(view, existing)
                 && !has_instance(existing)
+                && render::has_policy_mark(existing) == view.identity.has_network_policy
                 && view.desired.pvc_metadata.is_met_by(existing)
         });
-    (!is_met)
-        .then(|| PlanAction::Apply(Box::new(render::claim(view.desired, &claim.name, attachment, &size))))
+    let wanted = || render::claim(view.desired, &view.identity, &claim.name, attachment, &size);
+    (!is_met).then(|| PlanAction::Apply(Box::new(wanted())))
 }
 
 /// Returns whether the owners of a PVC follow `storage.retention.whenDeleted`. Existing PVCs may be owned by the StatefulSet.

@@ -19,6 +19,7 @@ use crate::plan::{ApprovalStep, RolloutStage};
 
 /// Conditions that are False for a healthy ensemble. All others but `Progressing` are True.
 const GOOD_IF_FALSE: &[ConditionType] = &[
+    ConditionType::AnonymousAccess,
     ConditionType::DataLossPossible,
     ConditionType::Degraded,
     ConditionType::ForeignBackups,

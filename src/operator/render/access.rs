@@ -1,4 +1,4 @@
-//! Builds the objects for access and limits: ServiceAccount, Secrets, NetworkPolicy, PodDisruptionBudget, and metadata of PVCs.
+//! Builds the objects for access and limits: ServiceAccount, Secrets, PodDisruptionBudget, and metadata of PVCs.
 //!
 //! Invariants:
 //! * the ServiceAccount of the pods has no rights, and its token is not mounted;
@@ -7,17 +7,13 @@
 //! See also: the content of the identity (`identity`).
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Secret, ServiceAccount};
-use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::backup::BACKUP_OF;
 use super::names;
 use crate::crd::{Retention, UnhealthyPodEvictionPolicy};
 use crate::desired_state::{EffectiveState, Pool};
 use crate::identity::Identity;
-use crate::inject::INJECT;
 use crate::object::{CustomMetadata, ManagedObject, ObjectKind, has_instance};
 use crate::observe::observed_state::PvcUsage;
 use crate::secret;
@@ -66,43 +62,6 @@ pub fn adopt(desired: &EffectiveState, existing: &Value) -> Option<ManagedObject
     (!is_met).then(|| ManagedObject::new::<Secret>(ObjectKind::Secret, secret))
 }
 
-/// Builds the NetworkPolicy: members accept each other, sidecars with a copy, the operator, backups, and the peers in the spec.
-pub fn network_policy(desired: &EffectiveState) -> ManagedObject {
-    let (ports, wanted) = (&desired.spec.network.ports, &desired.spec.network.policy);
-    let clients = [ports.client, ports.secure_client];
-    let members = json!({"matchLabels": {names::ENSEMBLE: desired.name}});
-    let sidecars = json!({"matchLabels": {INJECT: desired.name}});
-    let backups = json!({"podSelector": {"matchLabels": {BACKUP_OF: desired.name}}});
-    let operator = json!({
-        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": desired.operator_namespace}},
-        "podSelector": {"matchLabels": {"app.kubernetes.io/name": "quorate-operator"}},
-    });
-
-    let policy = json!({
-        "metadata": names::owned(desired, names::budget_name(desired)),
-        "spec": {
-            "podSelector": members,
-            "policyTypes": ["Ingress"],
-            "ingress": [
-                ingress(&clients, &wanted.allow_clients_from),
-                ingress(&[ports.metrics], &wanted.allow_metrics_from),
-                // A promotion runs in one member's pod, and needs the admin ports of the others.
-                ingress(&[ports.peer, ports.election, ports.admin], &vec![json!({"podSelector": members})]),
-                ingress(&[ports.peer, clients[0], clients[1]], &vec![json!({"podSelector": sidecars})]),
-                ingress(&[ports.admin, clients[0], clients[1]], &vec![operator]),
-                ingress(&[ports.admin], &vec![backups]),
-            ],
-        },
-    });
-    ManagedObject::new::<NetworkPolicy>(ObjectKind::NetworkPolicy, policy)
-}
-
-/// Builds a rule that opens ports for these peers; for all if there are none.
-fn ingress<T: PartialEq + Serialize>(ports: &[i32], from: &Vec<T>) -> Value {
-    let ports: Vec<Value> = ports.iter().map(|port| json!({"port": port, "protocol": "TCP"})).collect();
-    json!({"from": names::non_empty(from), "ports": ports})
-}
-
 /// Builds the PodDisruptionBudget of the voters' pool, or of `only_pods` among them.
 pub fn budget(
     desired: &EffectiveState,
@@ -132,11 +91,17 @@ pub fn budget(
 }
 
 /// Builds the managed fields of a PVC: the label of a removed member, the owner if the PVC is deleted with the ensemble, the
-/// metadata from the spec, and the requested size.
+/// metadata from the spec, the mark of the default NetworkPolicy, and the requested size.
 ///
 /// The owner is the ensemble, not the StatefulSet: the StatefulSet controller updates owners only for existing pods, but the
 /// retention may change while the ensemble is hibernated or has fewer members.
-pub fn claim(desired: &EffectiveState, claim: &str, attachment: PvcUsage, size: &str) -> ManagedObject {
+pub fn claim(
+    desired: &EffectiveState,
+    identity: &Identity,
+    claim: &str,
+    attachment: PvcUsage,
+    size: &str,
+) -> ManagedObject {
     let labels = match attachment {
         PvcUsage::Detached => json!({names::DETACHED: "true", names::ENSEMBLE: desired.name}),
         PvcUsage::InUse => json!({}),
@@ -146,6 +111,7 @@ pub fn claim(desired: &EffectiveState, claim: &str, attachment: PvcUsage, size: 
         "name": claim,
         "namespace": desired.namespace,
         "labels": labels,
+        "annotations": identity.has_network_policy.then(|| json!({names::NETWORK_POLICY: "on by default"})),
         "ownerReferences": is_owned.then(|| [names::owner(desired)]),
     });
     let claim = json!({
@@ -153,4 +119,9 @@ pub fn claim(desired: &EffectiveState, claim: &str, attachment: PvcUsage, size: 
         "spec": (!size.is_empty()).then(|| json!({"resources": {"requests": {"storage": size}}})),
     });
     ManagedObject::new::<PersistentVolumeClaim>(ObjectKind::PersistentVolumeClaim, claim)
+}
+
+/// Returns whether a PVC belongs to an ensemble that has a NetworkPolicy by default.
+pub fn has_policy_mark(claim: &Value) -> bool {
+    claim["metadata"]["annotations"].get(names::NETWORK_POLICY).is_some()
 }

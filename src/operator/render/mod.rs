@@ -15,13 +15,14 @@ mod default_limits;
 mod discovery;
 mod image;
 mod names;
+mod network_policy;
 mod pod;
 mod services;
 mod size_limits;
 mod statefulset;
 mod store;
 
-pub use access::{adopt, budget, claim, identity, network_policy, service_account, users};
+pub use access::{adopt, budget, claim, has_policy_mark, identity, service_account, users};
 pub use backup::{
     BACKUP_CONTAINER, BACKUP_OF, VOLUME_PATH, backup_folder, backup_hash, backup_job, backup_schedule,
     backup_secret, backup_template, reader_template,
@@ -41,8 +42,10 @@ pub use names::{
     MOVING_VOLUMES, PINNED, POOL, RECOVER, REPLACE_DATA, RESTART_AT, RESTORE, SERVICE_LABEL, STABLE_TEMPLATE,
     TEMPLATE_HASH, account_name, backup_name, budget_name, ca_secret_name, client_name, config_name,
     discovery_name, external_name, guests_name, identity_name, identity_name_of, is_optional, peers_name,
-    secret_of, selector, selector_text, tenant_users, tenant_users_of, tls_secret_name, users_name,
+    policy_key, secret_of, selector, selector_text, tenant_users, tenant_users_of, tls_secret_name,
+    users_name,
 };
+pub use network_policy::{AdmittedClients, NAMESPACE_NAME, PolicyKind, has_host_network, network_policy};
 pub use pod::{
     CERTIFICATES, SECURE_CLIENT, TENANT_USERS, certificate_secret, has_certificates, has_log_claim,
     has_secure_port, has_tenants, has_users, image_group, matches_spec, taken_name, template,

@@ -29,6 +29,8 @@ pub const LISTED_MEMBER: (&str, &str) = ("quorate.dev/listed", "true");
 pub const MEMBER: &str = "quorate.dev/member";
 /// Label of a PVC whose member was removed.
 pub const DETACHED: &str = "quorate.dev/detached";
+/// Annotation of a PVC whose ensemble has a NetworkPolicy by default. The identity Secret says so too, but may be lost.
+pub const NETWORK_POLICY: &str = "quorate.dev/network-policy";
 /// Annotation of a pod: the hash of its template.
 pub const TEMPLATE_HASH: &str = "quorate.dev/template-hash";
 /// Annotation of a pod: `rollout.restartAt`, followed by the mark of a rebuilt identity.
@@ -142,6 +144,11 @@ pub fn tenant_users_of(ensemble: &str) -> String {
 /// Returns the name of the pods' ServiceAccount.
 pub fn account_name(requested: &RequestedState) -> String {
     format!("{}-server", requested.name)
+}
+
+/// Returns kind and name of the NetworkPolicy.
+pub fn policy_key(requested: &RequestedState) -> ObjectKey {
+    ObjectKey { kind: ObjectKind::NetworkPolicy, name: budget_name(requested) }
 }
 
 /// Returns the name of the PodDisruptionBudget, and of the NetworkPolicy.

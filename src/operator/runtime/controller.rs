@@ -33,7 +33,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::apply::MANAGER;
 use crate::crd::{CoordinationEnsemble, PullPolicy};
-use crate::desired_state::UpgradePolicy;
+use crate::desired_state::{OperatorPod, UpgradePolicy};
 use crate::inject::{self, Webhook};
 use crate::plan::{self, UpgradeSlot, UpgradeState};
 use crate::render::{ENSEMBLE, POOL};
@@ -194,7 +194,8 @@ async fn run_operator(args: OperatorArgs) -> anyhow::Result<ExitReason> {
     let identity = identity.unwrap_or_else(|| format!("operator-{}", std::process::id()));
     let namespace = lease_namespace(&args, &config);
     let reporter = Reporter { controller: MANAGER.to_owned(), instance: Some(identity.clone()) };
-    let defaults = Defaults { namespace: namespace.clone(), ..defaults(&args)? };
+    let defaults =
+        Defaults { namespace: namespace.clone(), operator_pod: own_pod(&config), ..defaults(&args)? };
     let defaults = tokio::select! {
         defaults = detect_platform(defaults, &clients.calls, &health, PLATFORM_RETRY) => defaults,
         () = terminated() => return Ok(ExitReason::Shutdown),
@@ -226,6 +227,12 @@ async fn run_operator(args: OperatorArgs) -> anyhow::Result<ExitReason> {
     let end = run_with_lease(context, config, stop).await;
     tasks.shutdown().await;
     Ok(end)
+}
+
+fn own_pod(config: &kube::Config) -> OperatorPod {
+    let address = env("POD_IP");
+    let has_host_network = address.is_some() && address == env("NODE_IP");
+    OperatorPod { namespace: config.default_namespace.clone(), has_host_network }
 }
 
 fn lease_namespace(args: &OperatorArgs, config: &kube::Config) -> String {

@@ -8,9 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::conditions::NewCondition;
-use crate::crd::{
-    AuthScheme, ClientAuth, ClientSasl, ClientTls, ConditionType, IssuerType, ServiceType, TrafficPolicy,
-};
+use crate::crd::{ClientTls, ConditionType, IssuerType, TrafficPolicy};
 use crate::desired_state::{EffectiveState, Pool};
 use crate::observe::pod_summary;
 use crate::plan::{self, EnsembleView, Reason};
@@ -41,11 +39,14 @@ pub(super) fn published_addresses(view: &EnsembleView<'_>) -> Vec<String> {
 /// Returns the condition, whose message has every problem; `None` if no Service is reachable from outside.
 pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
     let desired = view.desired;
-    if desired.size == 0 || desired.external_mode().is_none() && !is_client_service_exposed(desired) {
-        return None;
-    }
+    let exposed = desired.exposed_tls(&view.identity).filter(|_| desired.size > 0)?;
 
-    let problems = [plaintext(view), anonymous_clients(view), missing_names(view), shared_limit(desired)];
+    let problems = [
+        plaintext(desired, exposed),
+        anonymous_clients(desired, exposed),
+        missing_names(view),
+        shared_limit(desired),
+    ];
     let problem = problems
         .into_iter()
         .flatten()
@@ -54,28 +55,19 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
     Some(NewCondition::unless(ConditionType::ExternalAccessSafe, problem, "Protected", text))
 }
 
-fn plaintext(view: &EnsembleView<'_>) -> Option<Reason> {
-    let remedy = match view.desired.client_tls() {
+fn plaintext(desired: &EffectiveState, exposed: ClientTls) -> Option<Reason> {
+    let remedy = match exposed {
         ClientTls::Required => return None,
-        ClientTls::Both if !is_client_service_exposed(view.desired) => {
-            (view.desired.external_tls(&view.identity) == ClientTls::Both)
-                .then_some("network.external.plaintext to false")?
-        }
+        ClientTls::Both if !desired.is_client_service_exposed() => "network.external.plaintext to false",
         ClientTls::Both | ClientTls::Disabled => "tls.client to Required",
     };
     Some(Reason::new("Plaintext", format!("external clients can connect without TLS: set {remedy}")))
 }
 
-fn anonymous_clients(view: &EnsembleView<'_>) -> Option<Reason> {
-    let spec = &view.desired.spec;
-    let schemes = &spec.auth.enforce_schemes;
-    // The scheme digest accepts any user with any password.
-    let is_enforced = spec.auth.client_sasl == Some(ClientSasl::Required)
-        || !schemes.is_empty() && !schemes.contains(&AuthScheme::Digest)
-        || spec.tls.client_auth == Some(ClientAuth::Need) && plaintext(view).is_none();
+fn anonymous_clients(desired: &EffectiveState, exposed: ClientTls) -> Option<Reason> {
     let text = "external clients need no valid credential: set auth.clientSasl to Required, or allow only TLS and set \
                 tls.clientAuth to Need";
-    (!is_enforced).then(|| Reason::new("Unauthenticated", text))
+    (!desired.spec.requires_login(exposed)).then(|| Reason::new("Unauthenticated", text))
 }
 
 fn missing_names(view: &EnsembleView<'_>) -> Option<Reason> {
@@ -103,7 +95,7 @@ fn missing_names(view: &EnsembleView<'_>) -> Option<Reason> {
 
 fn shared_limit(desired: &EffectiveState) -> Option<Reason> {
     let alternative = match desired.spec.network.external.traffic_policy {
-        _ if is_client_service_exposed(desired) => "",
+        _ if desired.is_client_service_exposed() => "",
         Some(TrafficPolicy::Local) => return None,
         Some(TrafficPolicy::Cluster) | None => ", or network.external.trafficPolicy to Local",
     };
@@ -113,10 +105,6 @@ fn shared_limit(desired: &EffectiveState) -> Option<Reason> {
     );
     (desired.spec.config.max_client_connections != Some(0))
         .then(|| Reason::new("SharedConnectionLimit", text))
-}
-
-fn is_client_service_exposed(desired: &EffectiveState) -> bool {
-    desired.spec.network.client_service.kind.is_some_and(|kind| kind != ServiceType::ClusterIP)
 }
 
 fn addresses(view: &EnsembleView<'_>) -> Vec<(u32, String, i32)> {

@@ -9,6 +9,7 @@ mod disks;
 mod exposure;
 mod member_conditions;
 mod quorum;
+mod reach;
 mod scene;
 mod tenants;
 

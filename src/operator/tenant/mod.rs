@@ -17,6 +17,7 @@ mod moves;
 mod observe;
 mod old_ensemble;
 mod plan;
+mod policy_warning;
 mod rotation;
 mod secrets;
 mod state;

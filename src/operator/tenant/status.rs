@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 use super::plan::TenantPlan;
 use super::state::{TenancyState, is_open};
-use super::{secrets, usage};
+use super::{policy_warning, secrets, usage};
 use crate::api::tenant::TenantMode;
 use crate::crd::{
     AuthScheme, ClientAuth, ClientTls, ConditionStatus, ConditionType, CoordinationEnsemble,
@@ -115,7 +115,7 @@ pub fn status(state: &TenancyState, plan: &TenantPlan<'_>, ready: &Readiness, no
         usage,
         rotation: rotation.record(tenant, now_ms),
         warnings: match &state.ensemble {
-            Some(ensemble) if ready.reason != ReadyReason::NamespaceNotAllowed => warnings(ensemble),
+            Some(ensemble) if ready.reason != ReadyReason::NamespaceNotAllowed => warnings(ensemble, tenant),
             Some(_) | None => Vec::new(),
         },
         conditions,
@@ -153,15 +153,9 @@ fn isolation(state: &TenancyState, tenant: &CoordinationTenant) -> (ConditionSta
 }
 
 /// Returns the settings that may keep out a client that has nothing but its Secret.
-fn warnings(ensemble: &CoordinationEnsemble) -> Vec<String> {
-    let (spec, name) = (&ensemble.spec, ensemble.metadata.name.as_deref().unwrap_or_default());
-    let (policy, schemes) = (&spec.network.policy, &spec.auth.enforce_schemes);
-    let mut warnings = Vec::new();
-    if policy.enabled == Some(true) && !policy.allow_clients_from.is_empty() {
-        warnings.push(format!(
-            "the NetworkPolicy {name} admits only the clients in the ensemble's network.policy.allowClientsFrom"
-        ));
-    }
+fn warnings(ensemble: &CoordinationEnsemble, tenant: &CoordinationTenant) -> Vec<String> {
+    let (spec, schemes) = (&ensemble.spec, &ensemble.spec.auth.enforce_schemes);
+    let mut warnings = Vec::from_iter(policy_warning::warning(ensemble, tenant));
     if spec.tls.client_auth == Some(ClientAuth::Need) && spec.tls.client != Some(ClientTls::Disabled) {
         warnings.push(
             "the ensemble has tls.clientAuth: Need, but the Secret has no client certificate".to_owned(),

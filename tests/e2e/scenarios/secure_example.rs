@@ -1,6 +1,6 @@
 //! The scenario of `manifests/ensemble-secure.yaml`, which is applied as it is, by the commands in its first comment.
 //!
-//! The cluster does not enforce NetworkPolicies, so the scenario compares the policy's selectors with the pods' labels.
+//! The cluster enforces no NetworkPolicy here, so the scenario compares the policy's selectors with the pods' labels.
 //!
 //! See also: the first ensemble of a new user (`quick_start`).
 

@@ -10,6 +10,7 @@ data:
   ensembleId: MDEwMTAxMDEtMDEwMS00MTAxLTgxMDEtMDEwMTAxMDEwMTAx
   externalPlaintext: b2ZmIGJ5IGRlZmF1bHQ=
   members: c2VydmVyLjE9bWFpbi0wLm1haW4tcGVlcnMuY29vcmQuc3ZjLmNsdXN0ZXIubG9jYWw6Mjg4ODozODg4OnBhcnRpY2lwYW50OzAuMC4wLjA6MjE4MQpzZXJ2ZXIuMj1tYWluLTEubWFpbi1wZWVycy5jb29yZC5zdmMuY2x1c3Rlci5sb2NhbDoyODg4OjM4ODg6cGFydGljaXBhbnQ7MC4wLjAuMDoyMTgxCnNlcnZlci4zPW1haW4tMi5tYWluLXBlZXJzLmNvb3JkLnN2Yy5jbHVzdGVyLmxvY2FsOjI4ODg6Mzg4ODpwYXJ0aWNpcGFudDswLjAuMC4wOjIxODEKdmVyc2lvbj0w
+  networkPolicy: b24gYnkgZGVmYXVsdA==
   refuseGrowth: b24gYnkgZGVmYXVsdA==
   superPassword: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDE=
   tls: b24gYnkgZGVmYXVsdA==
@@ -244,6 +245,101 @@ spec:
       quorate.dev/ensemble: main
       quorate.dev/pool: voters
   unhealthyPodEvictionPolicy: IfHealthyBudget
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  annotations:
+    quorate.dev/applied-hash: 8dd5bf6038
+  labels:
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/managed-by: quorate-operator
+    app.kubernetes.io/name: quorate
+    quorate.dev/ensemble: main
+  name: main
+  namespace: coord
+  ownerReferences:
+  - apiVersion: quorate.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: CoordinationEnsemble
+    name: main
+    uid: 0b7e6d7c-0000-4000-8000-000000000000
+spec:
+  ingress:
+  - from:
+    - namespaceSelector:
+        matchExpressions:
+        - key: kubernetes.io/metadata.name
+          operator: In
+          values:
+          - coord
+    ports:
+    - port: 2181
+      protocol: TCP
+    - port: 2281
+      protocol: TCP
+  - ports:
+    - port: 7000
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          quorate.dev/ensemble: main
+    ports:
+    - port: 2888
+      protocol: TCP
+    - port: 3888
+      protocol: TCP
+    - port: 8080
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          quorate.dev/inject: main
+    ports:
+    - port: 2888
+      protocol: TCP
+    - port: 2181
+      protocol: TCP
+    - port: 2281
+      protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: quorate-system
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: quorate-operator
+    ports:
+    - port: 8080
+      protocol: TCP
+    - port: 2181
+      protocol: TCP
+    - port: 2281
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          quorate.dev/backup-of: main
+    ports:
+    - port: 8080
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchExpressions:
+        - key: quorate.dev/ensemble
+          operator: Exists
+    ports:
+    - port: 2888
+      protocol: TCP
+    - port: 3888
+      protocol: TCP
+  podSelector:
+    matchLabels:
+      quorate.dev/ensemble: main
+  policyTypes:
+  - Ingress
 ---
 apiVersion: apps/v1
 kind: StatefulSet

@@ -55,6 +55,7 @@ data:
   ensembleId: MDEwMTAxMDEtMDEwMS00MTAxLTgxMDEtMDEwMTAxMDEwMTAx
   externalPlaintext: b2ZmIGJ5IGRlZmF1bHQ=
   members: c2VydmVyLjEwPW1haW4tMC5tYWluLXBlZXJzLmNvb3JkLnN2Yy5leGFtcGxlLmludGVybmFsOjI4ODg6Mzg4ODpwYXJ0aWNpcGFudDswLjAuMC4wOjIxODIKc2VydmVyLjExPW1haW4tMS5tYWluLXBlZXJzLmNvb3JkLnN2Yy5leGFtcGxlLmludGVybmFsOjI4ODg6Mzg4ODpwYXJ0aWNpcGFudDswLjAuMC4wOjIxODIKc2VydmVyLjEyPW1haW4tMi5tYWluLXBlZXJzLmNvb3JkLnN2Yy5leGFtcGxlLmludGVybmFsOjI4ODg6Mzg4ODpwYXJ0aWNpcGFudDswLjAuMC4wOjIxODIKdmVyc2lvbj0w
+  networkPolicy: b24gYnkgZGVmYXVsdA==
   refuseGrowth: b24gYnkgZGVmYXVsdA==
   superPassword: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDE=
   tls: b24gYnkgZGVmYXVsdA==
@@ -301,6 +302,106 @@ spec:
       quorate.dev/ensemble: main
       quorate.dev/pool: voters
   unhealthyPodEvictionPolicy: IfHealthyBudget
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  annotations:
+    quorate.dev/applied-hash: 0a2a3e3c3d
+  labels:
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/managed-by: quorate-operator
+    app.kubernetes.io/name: quorate
+    quorate.dev/ensemble: main
+  name: main
+  namespace: coord
+  ownerReferences:
+  - apiVersion: quorate.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: CoordinationEnsemble
+    name: main
+    uid: 0b7e6d7c-0000-4000-8000-000000000000
+spec:
+  ingress:
+  - from:
+    - namespaceSelector:
+        matchExpressions:
+        - key: kubernetes.io/metadata.name
+          operator: In
+          values:
+          - coord
+    ports:
+    - port: 2182
+      protocol: TCP
+    - port: 2281
+      protocol: TCP
+  - ports:
+    - port: 7000
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          quorate.dev/ensemble: main
+    ports:
+    - port: 2888
+      protocol: TCP
+    - port: 3888
+      protocol: TCP
+    - port: 8090
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          quorate.dev/inject: main
+    ports:
+    - port: 2888
+      protocol: TCP
+    - port: 2182
+      protocol: TCP
+    - port: 2281
+      protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: quorate-system
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: quorate-operator
+    ports:
+    - port: 8090
+      protocol: TCP
+    - port: 2182
+      protocol: TCP
+    - port: 2281
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          quorate.dev/backup-of: main
+    ports:
+    - port: 8090
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchExpressions:
+        - key: quorate.dev/ensemble
+          operator: Exists
+    ports:
+    - port: 2888
+      protocol: TCP
+    - port: 3888
+      protocol: TCP
+  - ports:
+    - port: 2182
+      protocol: TCP
+    - port: 2281
+      protocol: TCP
+  podSelector:
+    matchLabels:
+      quorate.dev/ensemble: main
+  policyTypes:
+  - Ingress
 ---
 apiVersion: apps/v1
 kind: StatefulSet

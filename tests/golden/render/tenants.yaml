@@ -1,4 +1,4 @@
-# Tenants add SASL, two settings and an optional volume. Their namespaces appear in no object.
+# Tenants add SASL, two settings and an optional volume. Their namespaces appear only in the NetworkPolicy.
 replicas: 1
 tls: {quorum: Disabled, client: Disabled}
 tenants: {enabled: true, namespaces: [{name: search, paths: [/solr], quota: {nodes: 1000, bytes: 1000000}}]}
@@ -12,6 +12,7 @@ data:
   ensembleId: MDEwMTAxMDEtMDEwMS00MTAxLTgxMDEtMDEwMTAxMDEwMTAx
   externalPlaintext: b2ZmIGJ5IGRlZmF1bHQ=
   members: c2VydmVyLjE9bWFpbi0wLm1haW4tcGVlcnMuY29vcmQuc3ZjLmNsdXN0ZXIubG9jYWw6Mjg4ODozODg4OnBhcnRpY2lwYW50OzAuMC4wLjA6MjE4MQp2ZXJzaW9uPTA=
+  networkPolicy: b24gYnkgZGVmYXVsdA==
   refuseGrowth: b24gYnkgZGVmYXVsdA==
   superPassword: MDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDEwMTAxMDE=
   tls: b24gYnkgZGVmYXVsdA==
@@ -204,6 +205,102 @@ metadata:
     kind: CoordinationEnsemble
     name: main
     uid: 0b7e6d7c-0000-4000-8000-000000000000
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  annotations:
+    quorate.dev/applied-hash: 4ae951fefd
+  labels:
+    app.kubernetes.io/instance: main
+    app.kubernetes.io/managed-by: quorate-operator
+    app.kubernetes.io/name: quorate
+    quorate.dev/ensemble: main
+  name: main
+  namespace: coord
+  ownerReferences:
+  - apiVersion: quorate.dev/v1alpha1
+    blockOwnerDeletion: true
+    controller: true
+    kind: CoordinationEnsemble
+    name: main
+    uid: 0b7e6d7c-0000-4000-8000-000000000000
+spec:
+  ingress:
+  - from:
+    - namespaceSelector:
+        matchExpressions:
+        - key: kubernetes.io/metadata.name
+          operator: In
+          values:
+          - coord
+          - search
+    ports:
+    - port: 2181
+      protocol: TCP
+    - port: 2281
+      protocol: TCP
+  - ports:
+    - port: 7000
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          quorate.dev/ensemble: main
+    ports:
+    - port: 2888
+      protocol: TCP
+    - port: 3888
+      protocol: TCP
+    - port: 8080
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          quorate.dev/inject: main
+    ports:
+    - port: 2888
+      protocol: TCP
+    - port: 2181
+      protocol: TCP
+    - port: 2281
+      protocol: TCP
+  - from:
+    - namespaceSelector:
+        matchLabels:
+          kubernetes.io/metadata.name: quorate-system
+      podSelector:
+        matchLabels:
+          app.kubernetes.io/name: quorate-operator
+    ports:
+    - port: 8080
+      protocol: TCP
+    - port: 2181
+      protocol: TCP
+    - port: 2281
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchLabels:
+          quorate.dev/backup-of: main
+    ports:
+    - port: 8080
+      protocol: TCP
+  - from:
+    - podSelector:
+        matchExpressions:
+        - key: quorate.dev/ensemble
+          operator: Exists
+    ports:
+    - port: 2888
+      protocol: TCP
+    - port: 3888
+      protocol: TCP
+  podSelector:
+    matchLabels:
+      quorate.dev/ensemble: main
+  policyTypes:
+  - Ingress
 ---
 apiVersion: v1
 data:

@@ -39,6 +39,7 @@ pub(super) const DAY_MS: i64 = 86_400_000;
 pub(super) struct StatusFixture {
     pub(super) spec: serde_json::Value,
     pub(super) observed: ObservedState,
+    pub(super) defaults: Defaults,
     pub(super) generation: i64,
     pub(super) now_ms: i64,
 }
@@ -68,6 +69,7 @@ impl StatusFixture {
             unreachable: BTreeMap::new(),
             default_limits: crate::render::DefaultLimits::default(),
             guests: Vec::new(),
+            host_callers: Default::default(),
             kept_issuer: None,
             sidecars: Vec::new(),
             application: ApplicationIssues::default(),
@@ -78,7 +80,8 @@ impl StatusFixture {
         };
 
         let spec = serde_yaml::from_str(spec).expect("a test's spec is YAML");
-        StatusFixture { spec, observed, generation: 1, now_ms: 10 * DAY_MS }
+        let defaults = Defaults::of_image("quorate:1").expect("it has a tag");
+        StatusFixture { spec, observed, defaults, generation: 1, now_ms: 10 * DAY_MS }
     }
 
     /// Creates an ensemble of three members that have served for a day. Server 3 leads.
@@ -102,11 +105,10 @@ impl StatusFixture {
     pub(super) fn desired(&self) -> EffectiveState {
         let spec: EnsembleSpec =
             serde_json::from_value(self.spec.clone()).expect("a test's spec fits the schema");
-        let defaults = Defaults::of_image("quorate:1").expect("it has a tag");
         let mut resource = CoordinationEnsemble::new("main", spec);
         resource.metadata.namespace = Some("coord".to_owned());
         resource.metadata.generation = Some(self.generation);
-        effective_state(&validate(&resource, &defaults).expect("a test's spec is valid"), &self.observed)
+        effective_state(&validate(&resource, &self.defaults).expect("a test's spec is valid"), &self.observed)
     }
 
     /// Updates the status as a reconcile would, without executing the plan.

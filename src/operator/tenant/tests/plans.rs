@@ -265,7 +265,9 @@ fn status_names_holes_and_what_may_keep_clients_out() {
         (stop_members, "Unknown", "down"),
         (|world| world.edit_ensemble("tls: {clientAuth: Need}"), "True", "clientAuth: Need"),
         (
-            |world| world.edit_ensemble("network: {policy: {enabled: true, allowClientsFrom: [{}]}}"),
+            |world| {
+                world.edit_ensemble("network: {policy: {enabled: true, allowClientsFrom: [{podSelector: {matchLabels: {app: a}}}]}}")
+            },
             "True",
             "NetworkPolicy main",
         ),

@@ -61,6 +61,7 @@ impl World {
             default_limits: self.default_limits.clone(),
             sidecars: Vec::new(),
             guests: self.guests.clone(),
+            host_callers: Default::default(),
             application: ApplicationIssues::default(),
             backup_runs: Some(self.manifests.runs.clone()),
             status: self.status.clone(),
