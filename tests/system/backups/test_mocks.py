@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -192,6 +193,19 @@ def test_backups_of_earlier_releases(store, program):
     assert "other ensembles" not in output, output
     assert program.listed(FOLDER, "ensemble") == [None, "a"], output
     assert "found " + output.split(" holds ")[0] in program.restore(FOLDER, "--dry-run")
+
+
+def test_scheduled_backup_waits_for_a_server(store, program, site, ensemble):
+    members = ensemble(name="late", first_port=CLIENT_PORT + 50, has_client_addresses=True, settings=SETTINGS)
+    admin = f"{HOST}:{members[1].admin_port}"
+    kill([members[1]])
+    program.save(FOLDER, admin=admin, status=1)
+
+    with ThreadPoolExecutor() as pool:
+        saved = pool.submit(program.save, FOLDER, "--report", site.directory / "report", admin=admin)
+        time.sleep(1)
+        members[1].start()
+        assert [saved.result()] == program.listed(FOLDER)
 
 
 def test_ensemble_that_comes_back_empty(store, program, site, ensemble):

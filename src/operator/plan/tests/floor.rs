@@ -59,6 +59,7 @@ fn ensemble_of_the_last_release_is_taken_over_without_a_restart() {
         let is_kept = |pod: &PodSummary| pod.pool != Pool::Voters || pod.template_hash == hash;
         assert!(world.pods.iter().all(is_kept), "{name}: {}", world.trace);
         assert!(!world.trace.contains("new template"), "{name}: {}", world.trace);
+        assert!(!world.objects.contains_key(&render::policy_key(&world.desired)), "{name} keeps its reach");
     }
 }
 
