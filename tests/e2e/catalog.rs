@@ -11,8 +11,8 @@ use crate::scenarios::{
     edits, faults, hardening, helm, images, injection, issuers, losses, manifests, monitoring,
     network_policy, operator_faults, outages, plugin, quick_start, recovery, refusals, restores, rollouts,
     rules, secure_example, sidecars, sizes, slow_api, standbys, tenant_curator, tenant_moves,
-    tenant_passwords, tenants, tls, velero, versions, volume_restores, volumes, webhooks, zookeeper_chart,
-    zookeeper_failures,
+    tenant_passwords, tenants, tls, velero, versions, volume_restores, volumes, webhooks, zones,
+    zookeeper_chart, zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -327,6 +327,9 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// Two of three nodes are lost with their disks; the ensemble is recovered from the third, and a disk that returns is set
         /// aside.
         "two-disks-lost", Exclusive => recovery::two_disks_lost(namespace, report);
+        /// A zone is lost with two members of the secure example, the operator and the backups. The printed commands recover the
+        /// ensemble, and a lock never has two holders. New members without a node block no drain.
+        "zone-lost", Exclusive => zones::zone_lost(namespace, report);
         /// Clients keep their sessions and write again after the leader's node loses power.
         "leader-off", Exclusive => losses::leader_off(namespace, report);
         /// Sessions of 10 s, which one unreachable address would expire, survive a power cut of the leader's node.

@@ -48,6 +48,7 @@ pub mod versions;
 pub mod volume_restores;
 pub mod volumes;
 pub mod webhooks;
+pub mod zones;
 pub mod zookeeper_chart;
 pub mod zookeeper_failures;
 
