@@ -7,7 +7,7 @@
 //! See also: the measurement, and what happens to a leak (`quorate-server`), the limit of the tree (`replica::limits::memory`).
 
 use std::fmt;
-use std::sync::OnceLock;
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 /// Memory is short if less than one part in this many is free. A hash table that doubles needs most of that at once.
 const SHORT_DIVISOR: u64 = 5;
@@ -29,7 +29,7 @@ pub enum Capacity {
 
 /// The free memory of the server. Until [`MemoryGauge::attach`] is called, there is always enough.
 #[derive(Default)]
-pub struct MemoryGauge(OnceLock<(Capacity, FreeBytes)>);
+pub struct MemoryGauge(RwLock<Option<(Capacity, FreeBytes)>>);
 
 type FreeBytes = Box<dyn Fn() -> u64 + Send + Sync>;
 
@@ -41,13 +41,17 @@ pub struct Shortage {
 }
 
 impl MemoryGauge {
-    /// Sets the source of measurements, unless there is one. `free_bytes` may take microseconds, and must not block.
+    /// Sets or replaces the source of measurements. `free_bytes` may take microseconds, and must not block.
     pub fn attach(&self, capacity: Capacity, free_bytes: impl Fn() -> u64 + Send + Sync + 'static) {
-        self.0.get_or_init(|| (capacity, Box::new(free_bytes)));
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some((capacity, Box::new(free_bytes)));
+    }
+
+    fn source(&self) -> RwLockReadGuard<'_, Option<(Capacity, FreeBytes)>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn limit_bytes(&self) -> Option<u64> {
-        match self.0.get()?.0 {
+        match self.source().as_ref()?.0 {
             Capacity::Limit(bytes) => Some(bytes),
             Capacity::Machine(_) => None,
         }
@@ -55,22 +59,25 @@ impl MemoryGauge {
 
     /// Measures the memory. Returns `None` if it is not short, or has no limit.
     pub fn shortage(&self) -> Option<Shortage> {
-        let (limit_bytes, (_, free_bytes)) = (self.limit_bytes()?, self.0.get()?);
+        let source = self.source();
+        let (Capacity::Limit(limit_bytes), ref free_bytes) = *source.as_ref()? else { return None };
         let free_bytes = free_bytes();
         (free_bytes < limit_bytes / SHORT_DIVISOR).then_some(Shortage { limit_bytes, free_bytes })
     }
 
     /// Measures the memory, and returns whether a reply of this size may grow further.
     pub fn has_room_for_reply(&self, reply_bytes: u64) -> bool {
-        self.0.get().is_none_or(|(Capacity::Limit(bytes) | Capacity::Machine(bytes), free_bytes)| {
-            free_bytes() >= (bytes / REPLY_RESERVE_DIVISOR).min(REPLY_RESERVE_FACTOR * reply_bytes)
-        })
+        self.source().as_ref().is_none_or(
+            |(Capacity::Limit(bytes) | Capacity::Machine(bytes), free_bytes)| {
+                free_bytes() >= (bytes / REPLY_RESERVE_DIVISOR).min(REPLY_RESERVE_FACTOR * reply_bytes)
+            },
+        )
     }
 }
 
 impl fmt::Debug for MemoryGauge {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("MemoryGauge").field(&self.0.get().map(|(capacity, _)| capacity)).finish()
+        f.debug_tuple("MemoryGauge").field(&self.source().as_ref().map(|(capacity, _)| capacity)).finish()
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod condition_monitor;
 pub(crate) mod dns_monitor;
 pub(crate) mod leak_monitor;
 pub(crate) mod limit_monitor;
+pub(crate) mod memory_monitor;
 pub(crate) mod reach_monitor;
 pub(crate) mod reachability;
 pub(crate) mod replication_timer;
@@ -26,7 +27,8 @@ use crate::startup::membership::layout_of;
 use quorate_datadir::past::LocalHistory;
 use quorate_datadir::session_log::SessionLog;
 
-/// Starts the tasks that watch the conditions, the disk, the tree, the sessions, the backups, DNS and the election port.
+/// Starts the tasks that watch the conditions, the disk, the memory, the tree, the sessions, the backups, DNS and the
+/// election port.
 pub(crate) fn start(
     loaded: &LoadedConfig,
     executor: &EffectExecutor,
@@ -51,7 +53,9 @@ pub(crate) fn start(
     let (health, snapshots) = (Arc::clone(&executor.health), executor.snapshots.clone());
     let monitor = condition_monitor::run(Arc::clone(clients), health, snapshots, crash_count);
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
-    leak_monitor::attach_gauge(clients, config.memory_limit_bytes);
+    drop(memory_monitor::attach_gauge(clients, config.memory_limits.hard)); // without it, memory is never short
+    let monitor = memory_monitor::run(config.clone(), Arc::clone(clients));
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let monitor = leak_monitor::run(Arc::clone(clients));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let log = SessionLog::in_dir(&config.data_dir);

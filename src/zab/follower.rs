@@ -66,6 +66,8 @@ pub(super) struct Follower {
     /// When the last packet from the leader arrived, or the first attempt to connect began.
     last_received: Millis,
     last_keep_alive: Millis,
+    /// The memory limit of this server that the leader knows.
+    reported_memory_limit: Option<u64>,
     phase: FollowerPhase,
     touches: Touches,
     /// The observers that sync from this server, and pending requests to the leader.
@@ -141,6 +143,7 @@ impl Follower {
             history: LeaderHistory::default(),
             last_received: now,
             last_keep_alive: now,
+            reported_memory_limit: None,
             phase: FollowerPhase::Connecting(Connecting::default()),
             touches: Touches::default(),
             observers: Observers::default(),

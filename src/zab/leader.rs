@@ -41,7 +41,7 @@ use super::election::Looking;
 use super::inspect::ZabStatus;
 use super::lease::Renewer;
 use super::machine::ZabRole;
-use crate::codec::packet::Packet;
+use crate::codec::packet::{NO_MEMORY_LIMIT, Packet};
 use crate::election::vote::{Notification, PeerState};
 use crate::invariants::{Check, ensure};
 use crate::replication::learner_feed::LearnerType;
@@ -217,7 +217,7 @@ impl Leader {
                 None
             }
             Packet::MemoryLimit(bytes) if learner.is_identified() => {
-                learner.resources.set_memory_limit(Some(bytes));
+                learner.resources.set_memory_limit((bytes != NO_MEMORY_LIMIT).then_some(bytes));
                 None
             }
             Packet::DiskProgress if learner.is_identified() => {

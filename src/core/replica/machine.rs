@@ -30,7 +30,7 @@ use super::service::ClientService;
 use super::service::pause::PauseCause;
 use super::sessions::guests::Guests;
 use super::sessions::lease::LeaseRenewer;
-use super::settings::{RuntimeSettings, Settings};
+use super::settings::{MemorySettings, RuntimeSettings, Settings};
 use super::snapshot_scheduler::{SnapshotScheduler, SnapshotTrigger};
 use crate::session::LocalSessions;
 use crate::session::ids::SessionIds;
@@ -113,6 +113,13 @@ impl Replica {
     pub fn set(&mut self, settings: RuntimeSettings) {
         self.settings.timeouts = settings.timeouts;
         self.snapshots.set_policy(settings.snapshots);
+    }
+
+    /// Applies a changed memory limit. A leader's limit for the tree follows at its next tick.
+    pub fn set_memory(&mut self, memory: MemorySettings) {
+        self.settings.memory = memory.policy;
+        self.zab.set_memory_limit(memory.policy.limit_bytes);
+        self.zab.resize_log_tail(memory.pinned_bytes_max, memory.tail_bytes_max);
     }
 
     /// Returns the current tree for a snapshot that was requested. `None` while another one is being written, or the

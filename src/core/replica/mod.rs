@@ -44,7 +44,7 @@ pub use reports::inspect::{ReplicaStatus, ReplicaSummary};
 pub use restore::RestoreError;
 pub use sessions::lease::{ServerLease, SessionLease};
 pub use sessions::relays::{RELAY_WAIT, Relays};
-pub use settings::{Reaping, RecoverError, RuntimeSettings, Settings};
+pub use settings::{MemorySettings, Reaping, RecoverError, RuntimeSettings, Settings};
 pub use snapshot_scheduler::SnapshotPolicy;
 
 #[cfg(test)]

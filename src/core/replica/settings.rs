@@ -3,7 +3,7 @@
 //! See also: the text of a `zoo.cfg` and its defaults (`config`).
 //!
 //! Invariants:
-//! * only the settings in [`RuntimeSettings`] change while a server runs.
+//! * only the settings in [`RuntimeSettings`] and [`MemorySettings`] change while a server runs.
 
 use super::ClientSettings;
 use super::keeper::KeeperSettings;
@@ -71,6 +71,16 @@ pub struct RuntimeSettings {
     /// The range of negotiable session timeouts. Existing sessions keep theirs.
     pub timeouts: TimeoutLimits,
     pub snapshots: SnapshotPolicy,
+}
+
+/// Settings that follow the memory limit of the process, which may change while a server runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemorySettings {
+    pub policy: MemoryPolicy,
+    /// See [`zab::Settings::pinned_bytes_max`].
+    pub pinned_bytes_max: usize,
+    /// See [`zab::Settings::tail_bytes_max`].
+    pub tail_bytes_max: usize,
 }
 
 impl Settings {

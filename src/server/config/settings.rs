@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::security::SecuritySettings;
+use crate::startup::memory_limit::MemoryLimits;
 use quorate_base::{Address, Compression, DigestAlgorithm, EnsembleConfig, Millis, ServerId};
 use quorate_core::replica::MultiReadLimits;
 
@@ -70,10 +71,8 @@ pub struct Config {
     pub pods: Option<super::Pods>,
     /// `quorate.startupWaitInMs`: how long the startup probe fails while this member is not in sync.
     pub startup_wait: Millis,
-    /// The memory at which the kernel kills this process, read at the start; `None` if there is no limit, or it is unknown.
-    pub memory_limit_bytes: Option<u64>,
-    /// The same for `memory.high`, above which the kernel only slows the process down.
-    pub memory_high_bytes: Option<u64>,
+    /// The limits of the process when the configuration was loaded.
+    pub memory_limits: MemoryLimits,
     /// `quorate.refuseGrowth`: whether a leader refuses to enlarge a tree that is at its memory limit.
     pub refuses_growth: bool,
 }

@@ -18,6 +18,7 @@ use super::settings::{
     ServerMode, SessionSettings, WriteSettings,
 };
 use super::{access, ports};
+use crate::startup::memory_limit::MemoryLimits;
 use quorate_base::Millis;
 use quorate_base::settings::rules::{self, Violation};
 use quorate_base::settings::{self, Domain, JavaParser, Key, KeySupport, Values, keys};
@@ -101,8 +102,7 @@ pub fn check(raw: &RawConfig, found: &HostInputs) -> Result<(Config, Vec<String>
         log: checker.log(),
         reload_on_change: checker.is_on(keys::RELOAD_ON_CHANGE),
         startup_wait: checker.millis(keys::STARTUP_WAIT_IN_MS),
-        memory_limit_bytes: None,
-        memory_high_bytes: None,
+        memory_limits: MemoryLimits::default(),
         refuses_growth: checker.is_on(keys::REFUSE_GROWTH),
         pods,
         guest,

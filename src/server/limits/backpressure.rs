@@ -25,7 +25,7 @@ const SHARE_TIME: Duration = Duration::from_millis(500);
 /// The length of the queues that writes fill.
 #[derive(Debug)]
 pub struct Backpressure {
-    pub shares: MemoryShares,
+    pub shares: CurrentShares,
     /// Size of the txns that wait for the disk.
     pub disk_bytes: AtomicUsize,
     /// Size of the packets that wait for the leader or for followers.
@@ -34,19 +34,42 @@ pub struct Backpressure {
     last_turn: Mutex<Instant>,
 }
 
+/// The [`MemoryShares`] that connections and links read. They change with the memory limit.
+#[derive(Debug, Default)]
+pub struct CurrentShares {
+    pub requests: AtomicUsize,
+    pub inbox: AtomicUsize,
+    pub replies: AtomicUsize,
+    pub outdated_replies: AtomicUsize,
+    pub send_queue: AtomicUsize,
+    disk_queue: AtomicUsize,
+}
+
+impl CurrentShares {
+    pub fn set(&self, shares: MemoryShares) {
+        self.requests.store(shares.requests, Relaxed);
+        self.inbox.store(shares.inbox, Relaxed);
+        self.replies.store(shares.replies, Relaxed);
+        self.outdated_replies.store(shares.outdated_replies, Relaxed);
+        self.send_queue.store(shares.send_queue, Relaxed);
+        self.disk_queue.store(shares.disk_queue, Relaxed);
+    }
+}
+
 impl Backpressure {
-    pub fn new(shares: MemoryShares) -> Backpressure {
-        let (disk_bytes, link_bytes) = Default::default();
+    pub fn new(initial: MemoryShares) -> Backpressure {
+        let (shares, (disk_bytes, link_bytes)) = (CurrentShares::default(), Default::default());
+        shares.set(initial);
         Backpressure { shares, disk_bytes, link_bytes, last_turn: Mutex::new(Instant::now()) }
     }
 
     pub fn is_disk_queue_full(&self) -> bool {
-        self.disk_bytes.load(Relaxed) > self.shares.disk_queue
+        self.disk_bytes.load(Relaxed) > self.shares.disk_queue.load(Relaxed)
     }
 
     /// Returns whether writes must be throttled. Most of a send queue is left for the writes that have passed already.
     pub fn is_congested(&self) -> bool {
-        self.is_disk_queue_full() || self.link_bytes.load(Relaxed) > self.shares.send_queue / 4
+        self.is_disk_queue_full() || self.link_bytes.load(Relaxed) > self.shares.send_queue.load(Relaxed) / 4
     }
 
     /// Waits until the congestion ends, or until it is the turn of these `bytes` of writes at the lowest rate.
@@ -55,7 +78,7 @@ impl Backpressure {
             return;
         }
 
-        let cost = SHARE_TIME.mul_f64(bytes as f64 / self.shares.requests as f64);
+        let cost = SHARE_TIME.mul_f64(bytes as f64 / self.shares.requests.load(Relaxed) as f64);
         let turn = {
             let mut last_turn = lock(&self.last_turn);
             *last_turn = Instant::now().max(*last_turn) + cost;
@@ -86,7 +109,7 @@ mod tests {
     #[tokio::test]
     async fn full_queue_slows_writes_down_without_stopping_them() {
         let queues = Backpressure::default();
-        let large = queues.shares.requests / 10;
+        let large = queues.shares.requests.load(Relaxed) / 10;
         let is_immediate = async |bytes| {
             tokio::select! {
                 biased;

@@ -7,19 +7,19 @@
 //! See also: the number of requests, which limits the small ones (`request_throttler`).
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use crate::net::lock;
+
 /// Time after which a frame that is still incomplete returns its part. A MiB takes that long at 16 Mbit/s.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub(crate) struct RequestBudget {
-    free: Arc<Semaphore>,
-    bytes: usize,
-}
+/// The free bytes, and the size of the whole budget.
+pub(crate) struct RequestBudget(Mutex<(Arc<Semaphore>, usize)>);
 
 /// One connection's part of the budget.
 #[derive(Default)]
@@ -43,7 +43,16 @@ enum NextFrame {
 
 impl RequestBudget {
     pub(crate) fn new(bytes: usize) -> RequestBudget {
-        RequestBudget { free: Arc::new(Semaphore::new(bytes)), bytes }
+        RequestBudget(Mutex::new((Arc::new(Semaphore::new(bytes)), bytes)))
+    }
+
+    /// Gives later requests a new budget. Earlier ones stay in the old one: a request that waits for more than a
+    /// reduced budget has would block all others.
+    pub(crate) fn resize(&self, bytes: usize) {
+        let mut budget = lock(&self.0);
+        if budget.1 != bytes {
+            *budget = (Arc::new(Semaphore::new(bytes)), bytes);
+        }
     }
 }
 
@@ -51,8 +60,9 @@ impl Reservation {
     /// Queues for the memory of the next frame, unless that is done.
     pub(crate) fn request(&mut self, budget: &RequestBudget, bytes: usize) {
         if matches!(self.next, NextFrame::Unreserved) {
-            let bytes = u32::try_from(bytes.min(budget.bytes)).expect("a budget is below 4 GiB");
-            self.next = NextFrame::Queued(Box::pin(Arc::clone(&budget.free).acquire_many_owned(bytes)));
+            let (free, total_bytes) = lock(&budget.0).clone();
+            let bytes = u32::try_from(bytes.min(total_bytes)).expect("a budget is below 4 GiB");
+            self.next = NextFrame::Queued(Box::pin(free.acquire_many_owned(bytes)));
         }
     }
 
@@ -77,7 +87,12 @@ impl Reservation {
     /// Records that the next frame is complete.
     pub(crate) fn on_frame(&mut self) {
         if let NextFrame::Arriving(mut permit, _) = std::mem::take(&mut self.next) {
-            self.pending.take().into_iter().for_each(|earlier| permit.merge(earlier));
+            // A part of the budget before a resize cannot be merged, and is returned.
+            if let Some(earlier) = self.pending.take()
+                && Arc::ptr_eq(earlier.semaphore(), permit.semaphore())
+            {
+                permit.merge(earlier);
+            }
             self.pending = Some(permit);
         }
     }
@@ -121,5 +136,20 @@ mod tests {
         }
         stalled.shrink_to(0);
         assert!(is_granted(&mut last, &budget, 60).await && !stalled.is_queued());
+    }
+
+    #[tokio::test]
+    async fn resize_limits_later_requests_and_strands_no_queued_one() {
+        let budget = RequestBudget::new(100);
+        let [mut first, mut queued, mut later] = <[Reservation; 3]>::default();
+        assert!(is_granted(&mut first, &budget, 60).await);
+        first.on_frame();
+        assert!(!is_granted(&mut queued, &budget, 90).await);
+
+        budget.resize(10);
+        assert!(is_granted(&mut first, &budget, 8).await);
+        first.on_frame();
+        assert!(is_granted(&mut queued, &budget, 90).await);
+        assert!(!is_granted(&mut later, &budget, 8).await);
     }
 }

@@ -1,17 +1,14 @@
-//! Measures the memory, warns of clients and addresses that take much of it, and evicts a client whose watches no longer
-//! grow.
+//! Warns of clients and addresses that take much memory, and evicts a client whose watches no longer grow.
 //!
 //! Invariants:
 //! * only a shortage that lasts evicts a client here, since the allocator needs seconds to return freed memory;
 //! * a warning is repeated only when the usage has doubled.
 //!
-//! See also: clients whose watches grow (`watch::usage`), sessions (`limits::leaks`).
+//! See also: the measurement (`memory_monitor`), clients whose watches grow (`watch::usage`), sessions (`limits::leaks`).
 
 use std::collections::HashMap;
-use std::fs::File;
 use std::hash::Hash;
 use std::net::IpAddr;
-use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,42 +16,13 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use crate::net::client::port::ClientPort;
-use crate::report::environment::word_after;
 use quorate_base::ConnId;
-use quorate_core::memory_gauge::Capacity;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of checks in a row that must find a shortage, with no eviction between them.
 const SHORT_CHECKS: u32 = 4;
 /// Number of checks between two scans of all connections for warnings.
 const CHECKS_PER_SCAN: u32 = 5;
-/// The kernel's memory for a socket, which counts against the limit, but not as resident.
-const SOCKET_BYTES: u64 = 5 << 10;
-
-/// Connects the server's gauge to the system's figures. A system without `/proc` leaves it unconnected.
-pub fn attach_gauge(clients: &Arc<ClientPort>, limit_bytes: Option<u64>) {
-    // The file stays open, since a leak of sessions may use up the descriptors.
-    let path = if limit_bytes.is_some() { "/proc/self/status" } else { "/proc/meminfo" };
-    let Ok(file) = File::open(path) else { return };
-
-    let gauge = &clients.server.service.memory;
-    if let Some(limit) = limit_bytes {
-        let clients = Arc::downgrade(clients);
-        gauge.attach(Capacity::Limit(limit), move || {
-            let sockets = clients.upgrade().map_or(0, |clients| clients.count() as u64);
-            limit.saturating_sub(read_bytes(&file, "VmRSS:").unwrap_or(0) + sockets * SOCKET_BYTES)
-        });
-    } else if let Some(total) = read_bytes(&file, "MemTotal:") {
-        gauge.attach(Capacity::Machine(total), move || read_bytes(&file, "MemAvailable:").unwrap_or(total));
-    }
-}
-
-/// Reads the current value of a line in KiB, near the start of a file below `/proc`.
-fn read_bytes(file: &File, name: &str) -> Option<u64> {
-    let mut text = [0; 4096];
-    let count = file.read_at(&mut text, 0).ok()?;
-    Some(word_after(&String::from_utf8_lossy(&text[..count]), name)?.parse::<u64>().ok()? << 10)
-}
 
 /// Checks the clients regularly. Never returns.
 pub async fn run(clients: Arc<ClientPort>) {

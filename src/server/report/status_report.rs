@@ -22,7 +22,7 @@ use crate::net::quorum::link_stats::LinkStats;
 use crate::net::resolver::Resolver;
 use quorate_api::dns::DnsFailure;
 use quorate_base::{LinkId, Member, Millis, ServerId, SessionId, Zxid};
-use quorate_core::replica::{ReplicaStatus, RuntimeSettings};
+use quorate_core::replica::{MemorySettings, ReplicaStatus, RuntimeSettings};
 use quorate_core::tree::NamespaceQuotas;
 use quorate_core::tree::TreeSnapshot;
 use quorate_core::tree::near_limits::NearLimit;
@@ -145,6 +145,7 @@ pub enum LoopRequest {
     /// Restores the tree of a snapshot, given the last txn in it, and its body. The reply is the new zxid.
     Restore(Zxid, Bytes, oneshot::Sender<Result<Zxid, String>>),
     UpdateSettings(SettingsUpdate, oneshot::Sender<()>),
+    SetMemory(MemorySettings),
     /// Takes a step in the promotion of this standby. The reply is its last zxid.
     Promote(PromotionStep, oneshot::Sender<Result<Zxid, String>>),
     /// Transfers leadership to this voter, or with `None` to the one with the most txns.
@@ -212,6 +213,11 @@ impl LoopHandle {
         let (answer, answered) = oneshot::channel();
         self.requests.try_send(LoopRequest::UpdateSettings(change, answer)).ok()?;
         Some(async move { drop(timeout(ANSWER_WAIT, answered).await) })
+    }
+
+    /// Applies changed memory limits. Returns `None` if the queue of the event loop is full, and then nothing changes.
+    pub fn set_memory(&self, memory: MemorySettings) -> Option<()> {
+        self.requests.try_send(LoopRequest::SetMemory(memory)).ok()
     }
 
     /// Takes a step in the promotion of this standby, and returns once it is durable. Returns `None` if the event loop

@@ -135,6 +135,7 @@ impl Driver {
                 self.update_settings(change);
                 let _ = reply.send(()); // the requester may have timed out
             }
+            LoopRequest::SetMemory(memory) => self.replica.set_memory(memory),
             LoopRequest::Expiries(reply) => drop(reply.send(self.replica.expiries())),
             LoopRequest::Transfer(to, reply) => {
                 self.executor.transfers.push(reply);

@@ -52,7 +52,6 @@ impl PeerTransports {
         // A standby must accept whatever its source has accepted.
         let buffer_bytes_min = if source.is_some() { SOURCE_BUFFER_BYTES_MAX } else { 0 };
         let buffer_bytes_max = buffer_bytes_min.max(config.storage.txn_bytes_max as usize);
-        let link_bytes_max = backpressure.shares.send_queue.max(2 * buffer_bytes_min);
         let presence = Arc::new(PeerMonitor::new(clock::mono));
 
         let settings = QuorumSettings {
@@ -61,7 +60,7 @@ impl PeerTransports {
             connect_limit: ticks(mode.connect_limit_ticks),
             tick: config.tick.as_duration(),
             limits: Limits { buffer_bytes_max },
-            waiting: SendQueueLimits { link_bytes_max, ..SendQueueLimits::default() },
+            waiting: SendQueueLimits { link_bytes_min: 2 * buffer_bytes_min, ..SendQueueLimits::default() },
             backpressure,
             source,
             observer_master: config.observer_master(),

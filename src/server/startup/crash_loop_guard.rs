@@ -3,7 +3,7 @@
 //! Invariants:
 //! * a guest that needs more memory than its limit re-executes its program, and then only proxies its clients;
 //! * so does a guest that crashed twice within its first minutes, for any reason;
-//! * an hour later it loads the data again.
+//! * an hour later, or once its limit is raised, it loads the data again.
 //!
 //! See also: proxying clients (`net::client::ensemble_proxy`).
 
@@ -12,13 +12,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, warn};
 
 use crate::config::GuestSettings;
 use crate::exit::re_exec;
-use crate::startup::memory_limit::{self, UNLIMITED};
+use crate::startup::memory_limit::MemoryLimits;
 
 /// The file in the guest's directory with the number of failed attempts.
 const FILE: &str = "failed-attempts";
@@ -35,14 +35,21 @@ const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug)]
 pub struct CrashLoopGuard {
     file: PathBuf,
-    limit_bytes: u64,
+    /// `quorate.guestMemoryInMb`, in bytes.
+    configured_bytes: Option<u64>,
+    /// The limits of the process at its start.
+    limits: MemoryLimits,
 }
 
 impl CrashLoopGuard {
-    /// Creates the guard of the guest whose data is in `dir`. The default limit is 90 % of the container's.
-    pub fn new(guest: &GuestSettings, dir: &Path) -> CrashLoopGuard {
-        let cgroup_limit = || memory_limit::of_process().map_or(u64::MAX, |limit| limit / 10 * 9);
-        CrashLoopGuard { file: dir.join(FILE), limit_bytes: guest.memory_bytes.unwrap_or_else(cgroup_limit) }
+    /// Creates the guard of the guest whose data is in `dir`.
+    pub fn new(guest: &GuestSettings, dir: &Path, limits: MemoryLimits) -> CrashLoopGuard {
+        CrashLoopGuard { file: dir.join(FILE), configured_bytes: guest.memory_bytes, limits }
+    }
+
+    /// Returns the memory that the guest may use: by default 90 % of the container's limit.
+    fn limit_bytes(&self, limits: MemoryLimits) -> u64 {
+        self.configured_bytes.or(limits.hard.map(|limit| limit / 10 * 9)).unwrap_or(u64::MAX)
     }
 
     /// Counts an attempt as failed, until `reset`, so that a crash needs no further write. Returns `false` if too many
@@ -73,26 +80,35 @@ impl CrashLoopGuard {
     /// Checks the memory until `shutdown`. Above the limit the process re-executes its program, before the kernel kills
     /// it.
     pub async fn watch(self, shutdown: CancellationToken) {
-        // Without a limit, only the end of the first minutes matters.
-        let interval = if self.limit_bytes < UNLIMITED { MEMORY_CHECK_INTERVAL } else { STABLE_AFTER };
-        let started = tokio::time::Instant::now();
-        let mut is_stable = false;
+        let count_success = async {
+            sleep(STABLE_AFTER).await;
+            self.reset();
+        };
+        shutdown.run_until_cancelled(async { tokio::join!(count_success, self.enforce_limit()) }).await;
+    }
 
-        while shutdown.run_until_cancelled(sleep(interval)).await.is_some() {
-            let used_bytes = resident_bytes();
-            if used_bytes > self.limit_bytes {
-                let (used_mb, limit_mb) = (used_bytes >> 20, self.limit_bytes >> 20);
+    async fn enforce_limit(&self) {
+        let mut limits = self.limits;
+        loop {
+            let limit_bytes = self.limit_bytes(limits);
+            let used_bytes = tokio::select! {
+                used_bytes = usage_above(limit_bytes), if limit_bytes < u64::MAX => used_bytes,
+                changed = limits.changed() => {
+                    limits = changed;
+                    continue;
+                }
+            };
+
+            // The limit may have been raised a moment ago.
+            limits = MemoryLimits::read().unwrap_or(limits);
+            if used_bytes > self.limit_bytes(limits) {
+                let (used_mb, limit_mb) = (used_bytes >> 20, self.limit_bytes(limits) >> 20);
                 error!(
                     used_mb,
                     limit_mb, "the data exceeds the memory limit; restarting without it; raise the limit"
                 );
                 self.write(ATTEMPTS_MAX); // the new process then only proxies clients
                 re_exec();
-            }
-
-            if !is_stable && started.elapsed() >= STABLE_AFTER {
-                is_stable = true;
-                self.reset();
             }
         }
     }
@@ -101,9 +117,15 @@ impl CrashLoopGuard {
     pub async fn back_off(&self, stop: &CancellationToken) {
         warn!(
             file = %self.file.display(),
-            "earlier attempts to load the data failed; only proxying clients for an hour"
+            "earlier attempts to load the data failed; only proxying clients for an hour, or until the memory limit is raised"
         );
-        if stop.run_until_cancelled(sleep(BACKOFF)).await.is_some() {
+        let raised = async {
+            let mut limits = self.limits;
+            while self.limit_bytes(limits) <= self.limit_bytes(self.limits) {
+                limits = limits.changed().await;
+            }
+        };
+        if stop.run_until_cancelled(timeout(BACKOFF, raised)).await.is_some() {
             self.reset();
             re_exec();
         }
@@ -112,6 +134,17 @@ impl CrashLoopGuard {
     fn write(&self, failed: u32) {
         if let Err(error) = fs::write(&self.file, failed.to_string()) {
             warn!(file = %self.file.display(), %error, "cannot record the attempt to load the data");
+        }
+    }
+}
+
+/// Waits until the resident memory exceeds `limit_bytes`, and returns it.
+async fn usage_above(limit_bytes: u64) -> u64 {
+    loop {
+        sleep(MEMORY_CHECK_INTERVAL).await;
+        let used_bytes = resident_bytes();
+        if used_bytes > limit_bytes {
+            return used_bytes;
         }
     }
 }
@@ -135,7 +168,8 @@ mod tests {
     #[test]
     fn third_attempt_is_blocked_until_reset() {
         let dir = std::env::temp_dir().join(format!("quorate-attempts-{}", std::process::id()));
-        let attempts = CrashLoopGuard { file: dir.join(FILE), limit_bytes: 0 };
+        let attempts =
+            CrashLoopGuard { file: dir.join(FILE), configured_bytes: None, limits: MemoryLimits::default() };
         assert_eq!(
             [attempts.start_attempt(), attempts.start_attempt(), attempts.start_attempt()],
             [true, true, false]

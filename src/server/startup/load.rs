@@ -199,9 +199,8 @@ fn load_beside(
         mode.id = ServerId(-2 - (clock::seed() >> 2).cast_signed());
     }
 
-    config.memory_limit_bytes = memory_limit::of_process();
-    config.memory_high_bytes = memory_limit::high_of_process();
-    if config.refuses_growth && config.memory_limit_bytes.is_none() {
+    config.memory_limits = memory_limit::MemoryLimits::read().unwrap_or_default();
+    if config.refuses_growth && config.memory_limits.hard.is_none() {
         notes.push(UNLIMITED_GROWTH.to_owned());
     }
 

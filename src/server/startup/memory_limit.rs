@@ -2,18 +2,27 @@
 //!
 //! Invariants:
 //! * the shares add up to about a quarter of the limit;
-//! * each share holds at least one largest txn.
+//! * each share holds at least one largest txn;
+//! * a lack of file descriptors is not taken for the removal of a limit.
 //!
-//! See also: what happens when a share is used up (`limits::backpressure`).
+//! See also: what happens when a share is used up (`limits::backpressure`), a change of the limits
+//! (`monitors::memory_monitor`).
 
-use std::fs;
 use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
+
+use nix::errno::Errno;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
 
 use crate::config::Config;
 use quorate_zab::PINNED_BYTES_MAX;
 
 /// Control groups of version 1 without a limit report a number beyond this one.
-pub const UNLIMITED: u64 = 1 << 60;
+const UNLIMITED: u64 = 1 << 60;
+/// Interval at which a running server reads its limits. The kernel has no notification of a change.
+const READ_INTERVAL: Duration = Duration::from_secs(2);
 /// A snapshot frees no space before the txns that were queued ahead of it are in the log. So each queue on the way to a
 /// directory with a limit holds at most this fraction (1/64) of it.
 const QUEUED_PART_OF_DIR: u64 = 64;
@@ -42,8 +51,8 @@ pub struct MemoryShares {
 impl MemoryShares {
     pub fn of(config: &Config) -> MemoryShares {
         let of_guest = config.guest.as_ref().and_then(|guest| guest.memory_bytes);
-        let limit =
-            [config.memory_limit_bytes, config.memory_high_bytes, of_guest].into_iter().flatten().min();
+        let MemoryLimits { hard, high } = config.memory_limits;
+        let limit = [hard, high, of_guest].into_iter().flatten().min();
         let storage = &config.storage;
         let mut shares = MemoryShares::new(limit, storage.txn_bytes_max as usize);
 
@@ -85,20 +94,56 @@ enum LimitKind {
     High,
 }
 
-/// Returns the memory at which the kernel kills this process: the lowest hard limit of its control group and the parents
-/// of that. `None` if there is none, or it is unknown.
-pub fn of_process() -> Option<u64> {
-    lowest_limit(LimitKind::Hard, |file| fs::read_to_string(file).ok())
+/// The lowest limits of this process's control group and its parents, in bytes; `None` if there is none, or it is unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryLimits {
+    /// The memory at which the kernel kills the process.
+    pub hard: Option<u64>,
+    /// The memory above which the kernel only slows the process down.
+    pub high: Option<u64>,
 }
 
-/// Like [`of_process`], for the memory above which the kernel only slows this process down.
-pub fn high_of_process() -> Option<u64> {
-    lowest_limit(LimitKind::High, |file| fs::read_to_string(file).ok())
+impl MemoryLimits {
+    /// Reads the current limits. Fails only while the process lacks file descriptors or memory.
+    pub fn read() -> io::Result<MemoryLimits> {
+        let read = |file: &Path| or_empty(fs::read_to_string(file));
+        let groups = read(Path::new("/proc/self/cgroup"))?;
+        let hard = lowest_limit(LimitKind::Hard, &groups, read)?;
+        Ok(MemoryLimits { hard, high: lowest_limit(LimitKind::High, &groups, read)? })
+    }
+
+    /// Waits until the limits differ from these, as after the resize of a pod, and returns the new ones.
+    pub async fn changed(self) -> MemoryLimits {
+        loop {
+            sleep(READ_INTERVAL).await;
+
+            // Not on a worker, since the kernel sums up all groups below a `memory.stat`.
+            if let Ok(Ok(limits)) = spawn_blocking(MemoryLimits::read).await
+                && limits != self
+            {
+                return limits;
+            }
+        }
+    }
 }
 
-fn lowest_limit(kind: LimitKind, read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+/// Takes a file that is missing or unreadable for an empty one, unless the cause is temporary.
+fn or_empty(text: io::Result<String>) -> io::Result<String> {
+    let errno = text.as_ref().err().and_then(io::Error::raw_os_error).map(Errno::from_raw);
+    match errno {
+        Some(Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM) => text,
+        _ => Ok(text.unwrap_or_default()),
+    }
+}
+
+/// Returns the lowest limit of `groups`, which is the text of `/proc/self/cgroup`.
+fn lowest_limit(
+    kind: LimitKind,
+    groups: &str,
+    read: impl Fn(&Path) -> io::Result<String>,
+) -> io::Result<Option<u64>> {
     let mut limits = Vec::new();
-    for line in read(Path::new("/proc/self/cgroup"))?.lines() {
+    for line in groups.lines() {
         let Some((controllers, group)) = line.split_once(':').and_then(|(_, rest)| rest.split_once(':'))
         else {
             continue;
@@ -119,12 +164,12 @@ fn lowest_limit(kind: LimitKind, read: impl Fn(&Path) -> Option<String>) -> Opti
         // A container may have its own group mounted as the root. Then only the last of these directories exists.
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
             for (file, key) in files {
-                let text = read(&Path::new(root).join(group).join(file)).unwrap_or_default();
+                let text = read(&Path::new(root).join(group).join(file))?;
                 limits.extend(text.lines().find_map(|line| line.strip_prefix(key)?.parse::<u64>().ok()));
             }
         }
     }
-    limits.into_iter().min().filter(|limit| *limit < UNLIMITED)
+    Ok(limits.into_iter().min().filter(|limit| *limit < UNLIMITED))
 }
 
 #[cfg(test)]
@@ -137,10 +182,11 @@ mod tests {
     }
 
     fn limit_of_kind(kind: LimitKind, groups: &str, files: &[(&str, &str)]) -> Option<u64> {
-        lowest_limit(kind, |path| match path.strip_prefix("/sys/fs/cgroup") {
-            Ok(path) => files.iter().find(|file| Path::new(file.0) == path).map(|file| file.1.to_owned()),
-            Err(_) => Some(groups.to_owned()),
-        })
+        let read = |path: &Path| {
+            let file = files.iter().find(|file| Path::new("/sys/fs/cgroup").join(file.0) == path);
+            Ok(file.map(|file| file.1.to_owned()).unwrap_or_default())
+        };
+        lowest_limit(kind, groups, read).unwrap()
     }
 
     #[test]
@@ -170,10 +216,18 @@ mod tests {
     }
 
     #[test]
+    fn missing_file_means_no_limit_but_a_lack_of_descriptors_is_an_error() {
+        let limit_after =
+            |errno: Errno| lowest_limit(LimitKind::Hard, "0::/\n", |_| or_empty(Err(errno.into())));
+        assert_eq!(limit_after(Errno::ENOENT).unwrap(), None);
+        assert!(limit_after(Errno::EMFILE).is_err());
+    }
+
+    #[test]
     fn memory_high_sizes_the_shares() {
         let raw = RawConfig::parse("zoo.cfg", "dataDir=/data\nclientPort=2181\n").unwrap();
         let (mut config, _) = check(&raw, &HostInputs::default()).unwrap();
-        (config.memory_limit_bytes, config.memory_high_bytes) = (Some(1 << 30), Some(256 << 20));
+        config.memory_limits = MemoryLimits { hard: Some(1 << 30), high: Some(256 << 20) };
         assert_eq!(MemoryShares::of(&config).log_tail, 16 << 20);
     }
 

@@ -12,7 +12,7 @@ use quorate_base::settings::tls_keys;
 use quorate_base::{EnsembleConfig, Millis, Zxid};
 use quorate_core::replica::keeper::KeeperSettings;
 use quorate_core::replica::prepare::Switch;
-use quorate_core::replica::{ClientSettings, MemoryPolicy, Reaping, Sasl, Settings};
+use quorate_core::replica::{ClientSettings, MemoryPolicy, MemorySettings, Reaping, Sasl, Settings};
 use quorate_core::session::SessionMode;
 use quorate_core::tree::acl::{SchemeState, SuperDigest};
 use quorate_core::tree::{AclCheck, Schemes};
@@ -29,6 +29,7 @@ pub fn of_replica(
 ) -> Settings {
     let config = &loaded.config;
     let (changes, runtime) = (&config.changes, runtime_config::of_replica(config));
+    let memory = of_memory(config);
     let reconfig = if changes.reconfig_enabled { Reconfig::Enabled } else { Reconfig::Disabled };
 
     // A standalone server has no learners, so it needs no members and keeps no txns for a DIFF.
@@ -37,7 +38,6 @@ pub fn of_replica(
             (zab::Settings::standalone(config.tick, reconfig), EnsembleConfig::default(), Ratio(0))
         }
         ServerMode::Ensemble(mode) => {
-            let shares = MemoryShares::of(config);
             let zab = zab::Settings {
                 id: mode.id,
                 tick: config.tick,
@@ -51,8 +51,8 @@ pub fn of_replica(
                 source: config.source.clone(),
                 commit_log_count: mode.commit_log_count as usize,
                 observer_bytes_max: config.observer_master().map(|master| master.bytes_max as usize),
-                pinned_bytes_max: shares.pinned,
-                tail_bytes_max: if config.guest.is_some() { GUEST_TAIL_BYTES } else { shares.log_tail },
+                pinned_bytes_max: memory.pinned_bytes_max,
+                tail_bytes_max: memory.tail_bytes_max,
                 epoch_txns_max: Zxid::LAST_COUNTER,
                 portion_txns: zab::PORTION_TXNS,
                 ensemble_id: identity.map(|it| &it.ensemble_id).or(loaded.ensemble_id.as_ref()).cloned(),
@@ -80,11 +80,7 @@ pub fn of_replica(
         // A guest offers what its ensemble offers.
         keeper: (changes.clickhouse || config.guest.is_some())
             .then_some(KeeperSettings { request_bytes_max: config.connections.frame_bytes_max }),
-        memory: MemoryPolicy {
-            limit_bytes: config.memory_limit_bytes,
-            high_bytes: config.memory_high_bytes,
-            refuses_growth: config.refuses_growth,
-        },
+        memory: memory.policy,
         snapshots: runtime.snapshots,
         reaping: Reaping {
             every: changes.reap_every,
@@ -93,6 +89,20 @@ pub fn of_replica(
         },
         txn_bytes_max: config.storage.txn_bytes_max,
         diff_per_mille: u64::from(size_factor.0 / 1_000),
+    }
+}
+
+/// Returns the settings of a replica that follow the memory limits.
+pub fn of_memory(config: &Config) -> MemorySettings {
+    let (limits, shares) = (config.memory_limits, MemoryShares::of(config));
+    MemorySettings {
+        policy: MemoryPolicy {
+            limit_bytes: limits.hard,
+            high_bytes: limits.high,
+            refuses_growth: config.refuses_growth,
+        },
+        pinned_bytes_max: shares.pinned,
+        tail_bytes_max: if config.guest.is_some() { GUEST_TAIL_BYTES } else { shares.log_tail },
     }
 }
 

@@ -236,7 +236,8 @@ impl Startup {
 
         // A guest may be unable to load the data, or not yet know its ensemble.
         if let (Some(guest), Some(proxy)) = (&self.loaded.config.guest, proxy) {
-            let attempts = CrashLoopGuard::new(guest, &self.loaded.config.data_dir);
+            let attempts =
+                CrashLoopGuard::new(guest, &self.loaded.config.data_dir, self.loaded.config.memory_limits);
             if !attempts.start_attempt() {
                 health.wait_as_guest(Millis(0));
 

@@ -42,6 +42,8 @@ pub struct PrevTxn {
 
 /// The operation code of `sync`.
 pub(crate) const SYNC_OP: i32 = 9;
+/// The value of [`Packet::MemoryLimit`] from a learner whose limit was removed.
+pub(crate) const NO_MEMORY_LIMIT: u64 = u64::MAX;
 const CLOSE_SESSION_OP: i32 = -11;
 /// The operations that learners forward to the leader: writes of clients, and the opening and closing of sessions.
 pub(crate) const FORWARDED_OPS: [i32; 13] = [1, 2, 5, 7, 13, 14, 15, 16, 19, 20, 21, -10, -11];

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::inform::FeedTrigger;
 use super::{Follower, FollowerPhase};
 use crate::Zab;
-use crate::codec::packet::{Claim, ForwardedRequest, Packet, SYNC_OP, WriteRoom};
+use crate::codec::packet::{Claim, ForwardedRequest, NO_MEMORY_LIMIT, Packet, SYNC_OP, WriteRoom};
 use crate::context::ZabContext;
 use crate::effects::SendOrder;
 use crate::lease::{LeaseKind, LocalRequester, Renewer, Requester};
@@ -59,9 +59,16 @@ impl Zab {
         }
     }
 
-    /// Sets this server's memory limit, which it reports to every leader that it joins from now on.
+    /// Sets this server's memory limit, which it reports to its leader.
     pub fn set_memory_limit(&mut self, limit_bytes: Option<u64>) {
         self.ctx.resources.set_memory_limit(limit_bytes);
+    }
+
+    /// Changes `Settings::pinned_bytes_max` and `Settings::tail_bytes_max`.
+    pub fn resize_log_tail(&mut self, pinned_bytes_max: usize, tail_bytes_max: usize) {
+        self.ctx.settings.pinned_bytes_max = pinned_bytes_max;
+        self.ctx.settings.tail_bytes_max = tail_bytes_max;
+        self.ctx.log_tail.set_bytes_max(tail_bytes_max);
     }
 
     /// The free space of this server's disk.
@@ -119,19 +126,23 @@ impl Follower {
         if ctx.resources.space() != DiskSpace::Enough {
             self.report_free_space(ctx);
         }
+        self.report_memory_limit(ctx);
 
         let touched = self.touches.take_all();
         self.send(ctx, Packet::Pong { zxid, touched }, SendOrder::Unordered);
     }
 
-    /// Reports the memory limit behind ACKEPOCH, so that the leader has it before its first proposal.
+    /// Reports the memory limit unless the leader knows it. The first report follows ACKEPOCH, so that the leader has it
+    /// before its first proposal.
     pub(super) fn report_memory_limit(&mut self, ctx: &mut ZabContext) {
-        if let Some(bytes) = ctx.resources.memory_limit_bytes()
+        let limit = ctx.resources.memory_limit_bytes();
+        if limit != self.reported_memory_limit
             && self.quorate
             && self.observer_master.is_none()
             && !ctx.is_following()
         {
-            self.send(ctx, Packet::MemoryLimit(bytes), SendOrder::AfterSync);
+            self.reported_memory_limit = limit;
+            self.send(ctx, Packet::MemoryLimit(limit.unwrap_or(NO_MEMORY_LIMIT)), SendOrder::AfterSync);
         }
     }
 

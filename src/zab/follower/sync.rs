@@ -97,6 +97,7 @@ impl Follower {
             ctx.accept_epoch(epoch);
         }
         self.send(ctx, reply, SendOrder::AfterSync);
+        self.reported_memory_limit = None; // the leader knows nothing about a new link
         self.report_memory_limit(ctx);
         self.phase = FollowerPhase::AwaitingSync;
         None

@@ -97,6 +97,12 @@ impl LogTail {
         LogTail { bytes_max, ..self }
     }
 
+    /// Changes the memory limit, and drops the txns that exceed it.
+    pub(crate) fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+        self.trim();
+    }
+
     /// The end of the log, durable or not.
     pub(crate) fn last(&self) -> Zxid {
         self.entries.back().map_or(self.base, |entry| entry.zxid)
@@ -518,6 +524,9 @@ mod tests {
             let mut history = LogTail::new(Zxid::ZERO, vec![], 500).with_bytes_max(bytes_max);
             deliver_one_by_one(&mut history, 10);
             assert_eq!(history.after(Zxid::ZERO).count(), kept);
+
+            history.set_bytes_max(0);
+            assert_eq!(history.after(Zxid::ZERO).count(), 1);
         }
     }
 

@@ -427,7 +427,7 @@ impl Connection {
         // The replies to pending requests will wait, too.
         let service = &clients.server.service;
         let _unsent = service.unsent.hold(replies.own.bytes.capacity() + self.conn.pending_bytes());
-        let outdated_bytes = clients.context.backpressure.shares.outdated_replies as u64;
+        let outdated_bytes = clients.context.backpressure.shares.outdated_replies.load(Relaxed) as u64;
         let mut shared = HeldParts::new(&clients.shared_parts);
         replies.shared_parts().for_each(|part| shared.add(part));
 

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::startup::memory_limit::MemoryShares;
 use quorate_api::inspection::Client;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -97,14 +98,14 @@ impl ClientPort {
     pub fn new(server: Arc<ServerHandle>, context: ClientPortContext) -> Arc<ClientPort> {
         server.service.is_audited.store(context.limits.audit, Relaxed); // also set at runtime
         logs::audit::follow(&context.limits);
-        server.service.unsent.set_budget(context.backpressure.shares.replies);
+        server.service.unsent.set_budget(context.backpressure.shares.replies.load(Relaxed));
         let now = (server.clock)();
 
         Arc::new(ClientPort {
             per_address_max: AtomicU32::new(context.limits.per_address_max),
             total_max: AtomicU32::new(context.limits.total_max),
             throttle: Mutex::new(TokenBucket::new(context.limits.throttle, now, now.0)),
-            request_budget: RequestBudget::new(context.backpressure.shares.requests),
+            request_budget: RequestBudget::new(context.backpressure.shares.requests.load(Relaxed)),
             gate: RequestThrottler::new(context.limits.requests),
             server,
             context,
@@ -211,6 +212,13 @@ impl ClientPort {
         self.gate.set(settings.requests);
         self.server.service.is_audited.store(settings.audit, Relaxed);
         logs::audit::follow(settings);
+    }
+
+    /// Applies the shares of a changed memory limit to all connections, and to the links, which read the same values.
+    pub fn resize_buffers(&self, shares: MemoryShares) {
+        self.context.backpressure.shares.set(shares);
+        self.server.service.unsent.set_budget(shares.replies);
+        self.request_budget.resize(shares.requests);
     }
 
     /// Returns the probability that a connect request is refused, from 0 to 1.

@@ -312,7 +312,7 @@ async fn wait_for_capacity(link: &LinkContext, packets: &[Packet], bytes: usize)
 
     // The larger the events are, the fewer may be queued. A network is also faster than the decoding of a snapshot,
     // whose parts would delay the votes behind them.
-    let mut events_max = backpressure.shares.inbox / bytes.max(1);
+    let mut events_max = backpressure.shares.inbox.load(Ordering::Relaxed) / bytes.max(1);
     if matches!(packets.last(), Some(Packet::SnapPart(_))) {
         events_max = events_max.min(QUEUED_EVENTS_MAX);
     }

@@ -92,16 +92,16 @@ pub struct SourcePorts {
 /// Limits of the bytes in send queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SendQueueLimits {
-    /// Maximum for one link, for instance while its learner receives a snapshot. More bytes close the link.
-    pub link_bytes_max: usize,
+    /// The bytes that one link may queue even if its share of the memory is smaller.
+    pub link_bytes_min: usize,
     /// Maximum for all links. More bytes close the link with the longest queue.
     pub all_bytes_max: usize,
 }
 
 impl Default for SendQueueLimits {
-    /// 512 MiB, and 1 GiB for all links: enough for two slow learners.
+    /// 1 GiB for all links: enough for two slow learners with the largest share.
     fn default() -> SendQueueLimits {
-        SendQueueLimits { link_bytes_max: 512 << 20, all_bytes_max: 1 << 30 }
+        SendQueueLimits { link_bytes_min: 0, all_bytes_max: 1 << 30 }
     }
 }
 
@@ -149,8 +149,7 @@ enum LinkOrigin {
 struct Handle {
     writer: Arc<LinkWriter>,
     queue: mpsc::Sender<Outgoing>,
-    /// Maximum number of queued bytes. More close the link.
-    bytes_max: usize,
+    origin: LinkOrigin,
     traffic: Arc<LinkStats>,
     stop: CancellationToken,
     /// Cancels the link's `closing` token when the event loop drops the link.
@@ -313,8 +312,10 @@ async fn admit(stream: TcpStream, from: SocketAddr, origin: LinkOrigin, state: A
     }
 }
 
+/// Returns how many bytes a link may queue, for instance while its learner receives a snapshot. More close the link.
 fn queue_bytes_max(origin: LinkOrigin, settings: &QuorumSettings) -> usize {
-    let limit = settings.waiting.link_bytes_max;
+    let share = settings.backpressure.shares.send_queue.load(Ordering::Relaxed);
+    let limit = share.max(settings.waiting.link_bytes_min);
     match origin {
         // Forwarded requests are limited by their senders. A burst from guests must not cost a follower its leader.
         LinkOrigin::Dialed(_) => settings.waiting.all_bytes_max / 2,
@@ -352,7 +353,6 @@ async fn open(
     } else {
         Input::LinkUp { link: id, dialed }
     };
-    let bytes_max = queue_bytes_max(origin, &state.settings);
 
     let (queue, outgoing) = mpsc::channel(PACKETS_MAX);
     let queued = QueuedBytes::new(Arc::clone(&state.waiting_bytes));
@@ -379,7 +379,7 @@ async fn open(
     let handle = Handle {
         writer: Arc::clone(&writer),
         queue,
-        bytes_max,
+        origin,
         traffic: Arc::clone(&link.traffic),
         stop,
         _closing: closing.drop_guard(),

@@ -1,8 +1,8 @@
 //! The refusal of growth near the memory limit.
 
-use crate::replica::MemoryPolicy;
 use crate::replica::tests::test_ensemble::TestEnsemble;
 use crate::replica::tests::*;
+use crate::replica::{MemoryPolicy, MemorySettings};
 
 const THROTTLED: i32 = -127;
 /// Allows a tree of 10,000 bytes.
@@ -90,4 +90,27 @@ fn memory_limit_of_one_voter_counts_only_while_the_quorum_needs_it() {
     ensemble.wait(100);
     assert_eq!(ensemble.err(conn, create(1, "/a", 0)), THROTTLED);
     assert_eq!(ensemble.err(conn, delete(1, "/n0", -1)), 0);
+}
+
+#[test]
+fn leader_follows_changed_memory_limits_of_its_followers() {
+    let mut ensemble =
+        TestEnsemble::with(|settings| settings.memory = MemoryPolicy { limit_bytes: None, ..SMALL });
+    assert_eq!(ensemble.leader(), 3);
+    let conn = ensemble.client(1);
+    for number in 0..120 {
+        assert_eq!(ensemble.err(conn, create(1, &format!("/n{number}"), 0)), 0);
+    }
+
+    let small = (SMALL.limit_bytes, THROTTLED);
+    for (number, (limit_bytes, err)) in [small, (Some(1 << 30), 0), small, (None, 0)].into_iter().enumerate()
+    {
+        let policy = MemoryPolicy { limit_bytes, ..SMALL };
+        for follower in [1, 2] {
+            let memory = MemorySettings { policy, pinned_bytes_max: 1 << 20, tail_bytes_max: usize::MAX };
+            ensemble.replicas.get_mut(&follower).unwrap().set_memory(memory);
+        }
+        ensemble.wait(100);
+        assert_eq!(ensemble.err(conn, create(1, &format!("/a{number}"), 0)), err, "{limit_bytes:?}");
+    }
 }

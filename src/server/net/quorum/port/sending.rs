@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 
 use tracing::{debug, warn};
 
-use super::{Handle, QuorumTransport};
+use super::{Handle, QuorumTransport, queue_bytes_max};
 use crate::net::lock;
 use crate::net::quorum::link::Outgoing;
 use crate::net::quorum::outbox::{EncodedPackets, Outbox};
@@ -70,7 +70,7 @@ impl QuorumTransport {
 
         // The event loop cannot wait, and a link must have no gaps. So a full queue closes the link.
         let is_full = handle.queue.try_send(outgoing).is_err();
-        if is_full || handle.traffic.queued_bytes() > handle.bytes_max {
+        if is_full || handle.traffic.queued_bytes() > queue_bytes_max(handle.origin, &self.state.settings) {
             handle.close_overloaded();
         }
 

@@ -126,7 +126,7 @@ async fn closed_link_ends_even_if_its_peer_does_not_read() {
 
 #[tokio::test]
 async fn total_queue_limit_closes_the_link_with_the_longest_queue() {
-    let mut port = Port::open(SendQueueLimits { link_bytes_max: 60 << 20, all_bytes_max: 100 << 20 }).await;
+    let mut port = Port::open(SendQueueLimits { link_bytes_min: 0, all_bytes_max: 100 << 20 }).await;
     let (_slow, slow) = port.connect().await;
     let (_other, other) = port.connect().await;
     let (_third, third) = port.connect().await;
@@ -143,9 +143,10 @@ async fn total_queue_limit_closes_the_link_with_the_longest_queue() {
 }
 
 #[tokio::test]
-async fn send_queue_of_one_link_is_limited() {
-    let mut port = Port::open(SendQueueLimits { link_bytes_max: 20 << 20, all_bytes_max: 100 << 20 }).await;
+async fn send_queue_of_one_link_is_limited_by_the_current_share() {
+    let mut port = Port::open(SendQueueLimits::default()).await;
     let (_slow, slow) = port.connect().await;
+    port.quorum.state.settings.backpressure.shares.send_queue.store(20 << 20, Ordering::Relaxed);
     port.send_mib(slow, 40);
     assert_eq!(port.events.recv().await, Some(Event::Zab(Input::LinkDown(slow))));
 }
