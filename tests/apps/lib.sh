@@ -78,6 +78,13 @@ start() {
   PIDS[$1]=$!
 }
 
+# start_server NAME SETTING...: starts a server of Quorate, behind the kit's prefix.
+start_server() {
+  local prefix
+  read -ra prefix <<<"$WITHOUT_CAPABILITIES"
+  start "$1" "${prefix[@]}" "$QUORATE_BIN" server "${@:2}"
+}
+
 is_running() { kill -0 "${PIDS[$1]}" 2>/dev/null; }
 has_exited() { ! is_running "$1"; }
 

@@ -17,7 +17,7 @@ from system.apps import manual
 from system.apps.manual import APPS
 from system.kit.clock import until
 from system.kit.ensemble import OPEN
-from system.kit.programs import Product, install
+from system.kit.programs import WITHOUT_CAPABILITIES, Product, install
 from system.kit.sidecar import restart_in_turn, start_sidecar
 
 HOME = Path(os.environ.get("SYSTEMS_HOME") or "~/.cache/quorate-systems").expanduser().resolve()
@@ -108,6 +108,7 @@ def write_large_request(ensemble):
 
 def start_script(site, name, directory, **variables):
     env = dict(os.environ, SYSTEMS_HOME=HOME, KIT_PYTHON=sys.executable, **variables)
+    env["WITHOUT_CAPABILITIES"] = " ".join(WITHOUT_CAPABILITIES)
     del env["CLASSPATH"], env["TMPDIR"]
     command = [*ISOLATE, "bash", "-c", INIT, APPS / name / "test"]
     return site.spawn(name, command, cwd=directory, env=env, stdout=None, stderr=None)

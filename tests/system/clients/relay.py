@@ -13,7 +13,7 @@ from system.kit import security
 from system.kit.client import listens
 from system.kit.clock import until
 from system.kit.ensemble import Ensemble
-from system.kit.programs import QUORATE
+from system.kit.programs import QUORATE, WITHOUT_CAPABILITIES
 from system.kit.site import Site
 
 APP = "shop"
@@ -28,7 +28,8 @@ class Relay:
     def __init__(self, site: Site, bundle: Path, *options: str):
         self.site, self.bundle = site, site.directory / "bundle"
         self.give(bundle)
-        self.process = site.spawn("sidecar", [QUORATE, "sidecar", "--bundle", self.bundle, *options])
+        command = [*WITHOUT_CAPABILITIES, QUORATE, "sidecar", "--bundle", self.bundle, *options]
+        self.process = site.spawn("sidecar", command)
         until("the sidecar listens", lambda: listens(self) and listens("127.0.0.1:2180"))
 
     def give(self, bundle: Path) -> None:

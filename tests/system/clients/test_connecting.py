@@ -9,7 +9,7 @@ import pytest
 from system.clients import examples
 from system.clients.driver import APP, Application
 from system.kit.clock import LIMIT_SECONDS
-from system.kit.programs import QUORATE
+from system.kit.programs import QUORATE, WITHOUT_CAPABILITIES
 from system.kit.setup_ensemble import SetupEnsemble
 
 BUILDERS = {"Java": examples.java, "Python": examples.python, "Go": examples.go, "Rust": examples.rust}
@@ -75,7 +75,7 @@ def test_without_a_bundle(site, language):
 
 
 def _start_local(site, *options: str) -> dict:
-    local = site.spawn("local", [QUORATE, "local", "--json", *options], stdout=PIPE)
+    local = site.spawn("local", [*WITHOUT_CAPABILITIES, QUORATE, "local", "--json", *options], stdout=PIPE)
     # Its members end with it only if it may clean up.
     site.callback(local.wait, LIMIT_SECONDS)
     site.callback(local.terminate)

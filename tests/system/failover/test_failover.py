@@ -11,14 +11,15 @@ from pathlib import Path
 import pytest
 
 from system.kit.clock import until
-from system.kit.programs import QUORATE
+from system.kit.programs import QUORATE, WITHOUT_CAPABILITIES
 
 
 def start_storm(site, sizes: str) -> subprocess.Popen:
     arguments = (
         f"bench compare --storm failover --members 3 --rounds 1 --json --time-limit 300 {sizes}".split()
     )
-    return site.spawn("storm", [QUORATE, *arguments, "--data", site.directory], stdout=subprocess.PIPE)
+    command = [*WITHOUT_CAPABILITIES, QUORATE, *arguments, "--data", site.directory]
+    return site.spawn("storm", command, stdout=subprocess.PIPE)
 
 
 def figures_of(storm: subprocess.Popen) -> dict[str, float]:

@@ -14,7 +14,7 @@ from system.kit import client, security
 from system.kit.clock import LIMIT_SECONDS, until
 from system.kit.limits import memory_volume
 from system.kit.network import LOOPBACK, Host, links, proxy, refusal, resolve_names
-from system.kit.programs import BUILD, QUORATE, Product, install_shell
+from system.kit.programs import BUILD, QUORATE, WITHOUT_CAPABILITIES, Product, install_shell
 from system.kit.site import Site
 from system.kit.writer import in_session
 
@@ -147,7 +147,7 @@ class Server:
         self.write_config()
         faults = {"DISK_FAULT": self.directory / "fault", "DISK_FULL": self.directory / "full"}
         env = {**os.environ, "LD_PRELOAD": BUILD / "disk.so", **faults, **self.env}
-        command = [*self.host.prefix, *self.command()]
+        command = [*self.host.prefix, *WITHOUT_CAPABILITIES, *self.command()]
         self.process = self.site.spawn(self.name, command, env=env, cwd=self.directory)
 
     def stop(self) -> int:

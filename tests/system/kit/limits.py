@@ -57,17 +57,26 @@ def memory_limit(mib: int):
     try:
         # A server that runs as another user reads its limit, too.
         group.chmod(0o755)
-        if (group / "memory.max").exists():
-            limit, swap, swap_bytes = "memory.max", "memory.swap.max", 0
-        else:
-            limit, swap, swap_bytes = "memory.limit_in_bytes", "memory.memsw.limit_in_bytes", mib * MIB
-        (group / limit).write_text(str(mib * MIB))
-        if (group / swap).exists():
-            (group / swap).write_text(str(swap_bytes))
-        yield ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(group / "cgroup.procs")]
+        prefix = ["sh", "-c", 'echo $$ >"$0" && exec "$@"', str(group / "cgroup.procs")]
+        resize(prefix, mib)
+        yield prefix
     finally:
         until("the processes under the memory limit end", lambda: not (group / "cgroup.procs").read_text())
         group.rmdir()
+
+
+def resize(prefix: list[str], mib: int) -> None:
+    """Changes a `memory_limit` while its processes run, as the resize of a pod does."""
+    group, size = Path(prefix[-1]).parent, mib * MIB
+    if (group / "memory.max").exists():
+        writes = [("memory.max", size), ("memory.swap.max", 0)]
+    else:
+        # The limit that includes swap must never be the lower one.
+        with_swap = "memory.memsw.limit_in_bytes"
+        writes = [(with_swap, -1), ("memory.limit_in_bytes", size), (with_swap, size)]
+    for name, value in writes:
+        if "sw" not in name or (group / name).exists():
+            (group / name).write_text(str(value))
 
 
 def _parent_cgroup() -> Path:

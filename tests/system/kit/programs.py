@@ -15,6 +15,10 @@ CACHE = Path(os.environ["CONF_HOME"])
 KAZOO = CACHE / "kazoo-2.11.0"
 QUORATE = os.environ["QUORATE_BIN"]
 
+# Every server and sidecar starts behind this prefix, unless it runs as another user. As in its pod or its
+# unit, it then has no capabilities. It stays root, and so owns the files that a case writes for it.
+WITHOUT_CAPABILITIES = ["setpriv", "--bounding-set=-all", "--inh-caps=-all", "--no-new-privs"]
+
 # Dozens of these JVMs run at once under a light load, so they are tuned for a cheap start.
 JAVA = [
     "java",

@@ -174,7 +174,7 @@ class Contender:
 
     def start_sidecar(self, program="quorate"):
         """Starts the sidecar, whose log is `NAME-sidecar.log`."""
-        self.sidecar = self.host.spawn(f"exec {program} sidecar --bundle bundle", f"{self}-sidecar")
+        self.sidecar = self.host.spawn_server(f"{program} sidecar --bundle bundle", f"{self}-sidecar")
 
     def start(self):
         """Starts the program, which contends for the locks that it wanted before, and waits for a session."""

@@ -11,7 +11,7 @@ from subprocess import PIPE, STDOUT
 from system.kit.client import srvr
 from system.kit.clock import LIMIT_SECONDS, until, within
 from system.kit.ensemble import read_config, write_config
-from system.kit.programs import QUORATE, Product
+from system.kit.programs import QUORATE, WITHOUT_CAPABILITIES, Product
 from system.manual import ssh
 
 NAMES = ("zk1", "zk2", "zk3", "new1", "new2", "new3", "desk")
@@ -87,6 +87,10 @@ class Host:
         with _pid_namespace(self.proc / "ns/pid_for_children"):
             return self.site.spawn(log, [*self.prefix, *shell], env=self.env, **options)
 
+    def spawn_server(self, command, log, **options):
+        """Like `spawn`, for a server or a sidecar, which replaces the shell."""
+        return self.spawn(f"exec {unprivileged(command)}", log, **options)
+
     def attempt(self, command, typed=""):
         """Runs a command in a shell. Returns its exit status and its output."""
         process = self.spawn(command, stdin=PIPE, stdout=PIPE, stderr=STDOUT)
@@ -134,8 +138,9 @@ class Host:
         kept.pop(without, None)
         write_config(self.path(file), kept | dict(line.split("=", 1) for line in lines if "=" in line))
 
-    def start(self, command=f"quorate server {CONFIG}"):
-        self.run(f"{{ {command} {IN_BACKGROUND}; }}")
+    def start(self, command=f"quorate server {CONFIG}", *, as_root=False):
+        """Starts a server. It has capabilities only `as_root`, for a page that asks for root."""
+        self.run(f"{{ {command if as_root else unprivileged(command)} {IN_BACKGROUND}; }}")
 
     def start_apache(self):
         self.run("zkServer.sh start")
@@ -208,6 +213,11 @@ class Network:
         """Puts a shell script on the PATH of every host."""
         (self.programs / name).write_text(f"#!/bin/sh\n{script}\n")
         (self.programs / name).chmod(0o755)
+
+
+def unprivileged(command):
+    """Returns the command without capabilities. One that changes its user loses them by that."""
+    return command if command.startswith("sudo -u ") else f"{shlex.join(WITHOUT_CAPABILITIES)} {command}"
 
 
 def serve(hosts):

@@ -18,7 +18,7 @@ STYLE = """
 
 
 def test_draw(network):
-    local = network.desk.spawn("exec quorate local", stdout=subprocess.PIPE)
+    local = network.desk.spawn_server("quorate local", "local", stdout=subprocess.PIPE)
     # The addresses come after an empty line.
     printed = [("quorate local", [local.stdout.readline().rstrip() for _ in range(3)])]
     printed += [(command, network.desk.run(command).rstrip().splitlines()) for command in COMMANDS]

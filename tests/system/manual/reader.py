@@ -132,7 +132,7 @@ class Terminal:
 
     def __init__(self, host, command, name):
         self.log = host.site.logs / f"{name}.log"
-        self.process = host.spawn(f"exec {command}", log=name)
+        self.process = host.spawn_server(command, name)
 
     def output(self):
         return self.log.read_text(errors="replace")

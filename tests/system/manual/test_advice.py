@@ -49,7 +49,7 @@ def test_commands_on_a_member_find_its_ensemble_or_name_the_login(network):
     for command in "quorate member list --server localhost", "QUORATE_SERVER=localhost quorate member list":
         host.run(command, "localhost:2181: connection refused", status=1)
     host.write("other.cfg", "dataDir=other", "clientPort=2181", "admin.enableServer=false")
-    host.spawn("quorate server other.cfg", "other")
+    host.spawn_server("quorate server other.cfg", "other")
     host.run_until("quorate member list", "localhost:2181 has no membership", status=1)
     assert "needs a login" not in host.run("quorate ls /", "[zookeeper]")
 

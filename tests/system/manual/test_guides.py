@@ -362,7 +362,7 @@ def read_one_member(prod, guide):
     guide.run(">alone.cfg", on=host)
     guide.run("alone.cfg --yes", on=host)
     append(host, "alone.cfg", pages.settings(guide.page, "superPasswordFile"))
-    host.start(guide.command("--config alone.cfg"))
+    host.start(guide.command("--config alone.cfg"), as_root=True)
     shell = "quorate shell --server localhost:12181"
     login = '-e "addauth digest super:$(cat /etc/quorate/users/super)"'
     host.run_until(f"{shell} {login} -e 'get /shop/welcome'", "world")

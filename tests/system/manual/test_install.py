@@ -21,8 +21,8 @@ def machine_with_folder(network):
 
 def test_repeated_install_touches_only_a_file_with_a_wrong_owner(network):
     host = machine_with_folder(network)
-    host.run(f"{INSTALL} && touch /var/lib/quorate/initialize")
-    host.start("quorate server /etc/quorate/zoo.cfg")
+    host.run(f"{INSTALL} && sudo -u quorate touch /var/lib/quorate/initialize")
+    host.start("sudo -u quorate quorate server /etc/quorate/zoo.cfg")
     host.run_until("quorate status", "leads")
     versions = "find /etc/quorate /etc/systemd/system/quorate* -printf '%p %i %C@\\n' | sort"
     before = host.run(versions)

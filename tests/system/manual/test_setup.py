@@ -70,7 +70,7 @@ def test_session_of_a_removed_login_can_be_closed_by_its_user(network):
     host.path("/usr/bin/quorate").symlink_to(QUORATE)
     host.run("quorate setup new prod zk1 --app shop && sudo quorate setup install prod/zk1")
     host.run("touch /var/lib/quorate/initialize")
-    host.start("quorate server /etc/quorate/zoo.cfg")
+    host.start("sudo -u quorate quorate server /etc/quorate/zoo.cfg")
     host.run_until("quorate status", "leads")
     host.run("quorate tenant add shop --writer sasl:shop")
 

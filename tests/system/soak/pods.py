@@ -12,8 +12,8 @@ import subprocess
 from pathlib import Path
 
 from system.kit.ensemble import Server, connect_string, write_config
-from system.kit.limits import MIB, memory_limit, volume
-from system.kit.programs import QUORATE, Product
+from system.kit.limits import MIB, memory_limit, resize, volume
+from system.kit.programs import QUORATE, WITHOUT_CAPABILITIES, Product
 from system.kit.site import Site
 
 TESTS = Path(__file__).parents[2]
@@ -37,7 +37,7 @@ class Pod(Server):
 
     def start(self) -> None:
         write_config(self.config, self.settings)
-        command = [*self._limit, *self.host.prefix, self.program, *self.arguments]
+        command = [*self._limit, *self.host.prefix, *WITHOUT_CAPABILITIES, self.program, *self.arguments]
         self.process = self.site.spawn(self.name, command)
 
     def stop(self, number: int = signal.SIGTERM) -> None:
@@ -45,6 +45,9 @@ class Pod(Server):
         self.process.send_signal(number)
         status = self.process.wait()
         assert status == (0 if number == signal.SIGTERM else -number), f"{self.name} has ended with {status}"
+
+    def resize(self, memory_mib: int) -> None:
+        resize(self._limit, memory_mib)
 
     def mode(self) -> str | None:
         self.check_running()

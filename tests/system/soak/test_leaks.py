@@ -22,10 +22,14 @@ EVICTED = "quorate_connections_closed_for_watches"
 BATCH_BYTES = 128 << 10
 
 
-def start_members(site, count: int = 1, limit_mib: int | None = LIMIT_MIB) -> list[Pod]:
+def start_members(
+    site, count: int = 1, limit_mib: int | None = LIMIT_MIB, settings: dict | None = None
+) -> list[Pod]:
     members = [Pod(site, f"member{myid}", myid, 256, limit_mib) for myid in range(1, count + 1)]
     for member in members:
-        member.settings |= OPEN | {"maxSessionTimeout": 600_000, "jute.maxbuffer": 10 * MIB}
+        member.settings |= (
+            OPEN | {"maxSessionTimeout": 600_000, "jute.maxbuffer": 10 * MIB} | (settings or {})
+        )
         if count > 1:
             member.add_lines(members)
     start(members)
