@@ -6,8 +6,8 @@
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 
-use socket2::{Domain, Socket, Type};
-use tokio::net::TcpListener;
+use socket2::{Domain, SockRef, Socket, Type};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -15,6 +15,8 @@ use quorate_relay::PortMode;
 
 /// Length of the queue of connections that are not accepted yet.
 const BACKLOG: i32 = 1_024;
+/// The highest TTL of an IP packet. Clients send with 64 by default.
+const TTL_MAX: u32 = 255;
 
 /// A bound port that does not listen.
 pub struct ReservedPort(Socket);
@@ -62,15 +64,15 @@ impl ReservedPort {
     }
 }
 
-/// Ignores or refuses connections until the port may accept them again. Without a socket filter it can only refuse.
+/// Ignores or refuses connections until the port may accept them again. Some systems can only refuse.
 pub async fn suspend(
     mut listener: TcpListener,
     port_mode: &mut watch::Receiver<PortMode>,
 ) -> io::Result<TcpListener> {
-    let log_error = |error: &io::Error| info!(%error, "cannot attach a socket filter to the client port");
-    let has_filter = *port_mode.borrow() == PortMode::Ignore
-        && attach_syn_filter(&listener).inspect_err(log_error).is_ok();
-    if has_filter {
+    let log_error = |error: &io::Error| info!(%error, "the client port cannot ignore connections");
+    let is_ignoring = *port_mode.borrow() == PortMode::Ignore
+        && set_min_ttl(SockRef::from(&listener), TTL_MAX).inspect_err(log_error).is_ok();
+    if is_ignoring {
         warn!("no member replies to new connections; ignoring those of the application");
         drop(port_mode.wait_for(|mode| *mode != PortMode::Ignore).await); // the sender outlives this function
     }
@@ -82,49 +84,47 @@ pub async fn suspend(
         listener = port.listen()?;
     }
 
-    // The filter goes last, so that no connection is accepted between ignoring and refusing.
-    if has_filter {
-        detach_syn_filter(&listener)?;
+    // This comes last, so that no connection is accepted between ignoring and refusing.
+    if is_ignoring {
+        set_min_ttl(SockRef::from(&listener), 0)?;
     }
     Ok(listener)
 }
 
-/// Makes the kernel drop each SYN, so that a client's connection stays pending. Connections that were accepted stay open.
-#[cfg(target_os = "linux")]
-fn attach_syn_filter(listener: &TcpListener) -> io::Result<()> {
-    use socket2::{SockFilter, SockRef};
-
-    // Classic BPF. The filter of a TCP socket sees a packet from its TCP header on, and returns how many bytes to keep.
-    SockRef::from(listener).attach_filter(&[
-        SockFilter::new(0x30, 0, 0, 13),       // ldb [13]: the flags
-        SockFilter::new(0x45, 0, 1, 0x02),     // jset SYN, or else skip one
-        SockFilter::new(0x06, 0, 0, 0),        // ret: drop
-        SockFilter::new(0x06, 0, 0, u32::MAX), // ret: keep
-    ])
+/// Lets an accepted connection receive packets. If its handshake ended during [`suspend`], it has inherited the
+/// listener's minimum TTL.
+pub fn unmute(stream: &TcpStream) {
+    drop(set_min_ttl(SockRef::from(stream), 0)); // where this fails, the listener had no minimum either
 }
 
+/// Makes the kernel drop the packets for `socket` whose TTL is below `ttl_min`. New connections to a listener then stay
+/// pending, and those that were accepted stay open. A socket filter could do the same, but needs `CAP_NET_ADMIN`.
 #[cfg(target_os = "linux")]
-fn detach_syn_filter(listener: &TcpListener) -> io::Result<()> {
-    socket2::SockRef::from(listener).detach_filter()
+fn set_min_ttl(socket: SockRef<'_>, ttl_min: u32) -> io::Result<()> {
+    let is_ipv4 = socket.domain()? == Domain::IPV4;
+
+    // The application shares this network namespace, and so its default TTL.
+    let default_ttl = if is_ipv4 { socket.ttl_v4()? } else { socket.unicast_hops_v6()? };
+    if ttl_min > 0 && default_ttl >= ttl_min {
+        return Err(io::Error::other(format!("the system's default TTL is {default_ttl}")));
+    }
+    if is_ipv4 { socket.set_min_ttl_v4(ttl_min) } else { socket.set_min_hopcount_v6(ttl_min) }
 }
 
 #[cfg(not(target_os = "linux"))]
-fn attach_syn_filter(_: &TcpListener) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-#[cfg(not(target_os = "linux"))]
-fn detach_syn_filter(_: &TcpListener) -> io::Result<()> {
+fn set_min_ttl(_: SockRef<'_>, _: u32) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]
 #[cfg(target_os = "linux")]
 mod tests {
-    use std::net::Ipv4Addr;
+    use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+    use std::pin::pin;
+    use std::time::Duration;
 
-    use tokio::io::AsyncReadExt as _;
-    use tokio::net::TcpStream;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -158,5 +158,61 @@ mod tests {
             drop(listener.accept().await.unwrap());
             assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
         }
+    }
+
+    #[tokio::test]
+    async fn ignored_connection_stays_pending_until_the_port_accepts() {
+        for ip in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
+            let port = match ReservedPort::bind((ip, 0).into()) {
+                Err(_) if ip.is_ipv6() => continue, // a machine without IPv6
+                port => port.unwrap(),
+            };
+            let listener = port.listen().unwrap();
+            let address = listener.local_addr().unwrap();
+            let mut open = TcpStream::connect(address).await.unwrap();
+            let (mut accepted, _) = listener.accept().await.unwrap();
+
+            let (sender, mut port_mode) = watch::channel(PortMode::Ignore);
+            let mut suspended = pin!(suspend(listener, &mut port_mode));
+            assert!(timeout(Duration::ZERO, &mut suspended).await.is_err());
+            let mut pending = pin!(TcpStream::connect(address));
+            assert!(timeout(Duration::from_millis(100), &mut pending).await.is_err(), "{ip} replies");
+            open.write_u8(7).await.unwrap();
+            assert_eq!(accepted.read_u8().await.unwrap(), 7);
+
+            sender.send_replace(PortMode::Accept);
+            let _listener = suspended.await.unwrap();
+            pending.await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn unmute_clears_an_inherited_min_ttl() {
+        let listener = ReservedPort::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap().listen().unwrap();
+        set_min_ttl(SockRef::from(&listener), TTL_MAX).unwrap();
+
+        // Only the handshake gets through, like one that was under way.
+        let client = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        client.set_ttl_v4(TTL_MAX).unwrap();
+        client.connect(&listener.local_addr().unwrap().into()).unwrap();
+        let (mut accepted, _) = listener.accept().await.unwrap();
+        client.set_ttl_v4(64).unwrap();
+        client.send(&[7]).unwrap();
+
+        assert!(timeout(Duration::from_millis(50), accepted.read_u8()).await.is_err());
+        unmute(&accepted);
+        assert_eq!(accepted.read_u8().await.unwrap(), 7);
+    }
+
+    #[tokio::test]
+    async fn port_refuses_if_the_default_ttl_would_pass() {
+        let listener = ReservedPort::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap().listen().unwrap();
+        let address = listener.local_addr().unwrap();
+        listener.set_ttl(TTL_MAX).unwrap();
+
+        let (_sender, mut port_mode) = watch::channel(PortMode::Ignore);
+        let mut suspended = pin!(suspend(listener, &mut port_mode));
+        assert!(timeout(Duration::ZERO, &mut suspended).await.is_err());
+        assert_eq!(TcpStream::connect(address).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
     }
 }

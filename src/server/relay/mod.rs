@@ -31,7 +31,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use self::bundle::BundleFiles;
-use self::listener::{ReservedPort, suspend};
+use self::listener::{ReservedPort, suspend, unmute};
 use self::state::Relay;
 use crate::config::{ConfigError, LogFormat, LogSettings};
 use crate::exit::{Failure, PortKind};
@@ -109,6 +109,7 @@ async fn accept(
         let serve = async {
             while let Some((stream, _)) = incoming::accept(&listener, stop, log_error).await {
                 while connections.try_join_next().is_some() {}
+                unmute(&stream);
                 connections.spawn(connection::serve(Arc::clone(relay), stream));
             }
         };
