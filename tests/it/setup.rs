@@ -194,7 +194,7 @@ fn bad_arguments_write_nothing() {
 
     work.write("prod/admin/members-ca.key", &work.read("prod/admin/ca.key"));
     work.assert_refused("setup renew prod/admin", "members-ca.key");
-    work.run("context add prod --server 127.0.0.1:1");
+    work.run("context add prod --force --server 127.0.0.1:1");
     work.assert_refused("setup install prod/admin", "another context named prod");
 }
 

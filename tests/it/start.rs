@@ -34,7 +34,7 @@ fn config_file_is_given_as_for_zkserver_or_by_flag() {
         assert!(status == Some(2) && text.contains(expected), "{arguments:?}: {text}");
     }
 
-    let (status, text) = run_with(&dir, &["--check", "zoo.cfg", "tickTime=5", "clientPort=1"]);
+    let (status, text) = run_with(&dir, &["--check", "zoo.cfg", "tickTime=50", "clientPort=1"]);
     assert_eq!((status, text.as_str()), (Some(0), "configuration is valid\n"), "a setting wins");
 
     let (status, text) = run_with(&dir, &["--config", "zoo.cfg", "other.cfg"]);

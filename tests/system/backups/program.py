@@ -15,7 +15,9 @@ ADMIN = f"{HOST}:{CLIENT_PORT + 3}"
 NOWHERE = f"{HOST}:{CLIENT_PORT + 8}"
 KEYS = {"AWS_ACCESS_KEY_ID": "tester", "AWS_SECRET_ACCESS_KEY": "secret of the tester"}
 # No other variable is inherited, so no credential or proxy of this machine is used.
-ISOLATED = {"HOME": "/nonexistent", "GCE_METADATA_HOST": NOWHERE, "GCE_METADATA_IP": NOWHERE} | {
+NO_HOME = {"HOME": "/nonexistent", "QUORATE_CONTEXTS_FILE": "/dev/null"}
+ISOLATED = NO_HOME | {"GCE_METADATA_HOST": NOWHERE, "GCE_METADATA_IP": NOWHERE}
+ISOLATED |= {
     name: "http://" + NOWHERE
     for name in (
         "AWS_ENDPOINT_URL",

@@ -55,7 +55,7 @@ pub struct DeployArgs {
     #[arg(long, value_name = "DIR")]
     pub folder: Option<PathBuf>,
     /// Take the folder of this context.
-    #[arg(long, value_name = "NAME", conflicts_with = "folder")]
+    #[arg(id = "folder_context", long = "context", value_name = "NAME", conflicts_with = "folder")]
     pub context: Option<String>,
     /// Change no membership and no tenant, and start nothing without --start, as `admin/deploy` does.
     #[arg(long)]
