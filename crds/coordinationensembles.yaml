@@ -2578,6 +2578,10 @@ spec:
                     format: date-time
                     nullable: true
                     type: string
+                  lastStore:
+                    description: PVC or endpoint that has the last successful backup; empty for a cloud's own endpoint.
+                    nullable: true
+                    type: string
                   lastSuccessfulTime:
                     description: Time at which the last successful backup was complete.
                     format: date-time

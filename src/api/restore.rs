@@ -31,8 +31,8 @@ pub struct RestoreOrder {
 /// The data that an order gives to a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreAction {
-    /// The staged backup with this SHA-256.
-    Restore { checksum: String },
+    /// The staged backup with this SHA-256. Unless it `replaces_data`, all disks were empty, and there is nothing to undo.
+    Restore { checksum: String, replaces_data: bool },
     /// The data from before the restore that began this epoch.
     Undo { since: Epoch },
 }
@@ -72,8 +72,8 @@ impl RestoreOrder {
         };
         let parse_epoch = |text: &str| text.parse().ok().map(Epoch).filter(|epoch| *epoch < Epoch::MAX);
         let action = match action.split_once('=')? {
-            ("restore", checksum) if is_checksum(checksum) => {
-                RestoreAction::Restore { checksum: checksum.to_owned() }
+            (verb @ ("restore" | "replace"), checksum) if is_checksum(checksum) => {
+                RestoreAction::Restore { checksum: checksum.to_owned(), replaces_data: verb == "replace" }
             }
             ("undo", since) => RestoreAction::Undo { since: parse_epoch(since)? },
             _ => return None,
@@ -84,6 +84,11 @@ impl RestoreOrder {
             disks: disks.strip_prefix("disks=")?.split(',').map(str::to_owned).collect(),
             epoch: parse_epoch(epoch.strip_prefix("epoch=")?)?,
         })
+    }
+
+    /// Returns whether this is a restore that has set data aside.
+    pub fn can_be_undone(&self) -> bool {
+        matches!(self.action, RestoreAction::Restore { replaces_data: true, .. })
     }
 
     /// Returns the last order among the lines of retired disks; `None` if there is none, or a recovery came after it.
@@ -119,7 +124,8 @@ impl fmt::Display for RestoreOrder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "ensemble={} ", self.ensemble_id)?;
         match &self.action {
-            RestoreAction::Restore { checksum } => write!(f, "restore={checksum}")?,
+            RestoreAction::Restore { checksum, replaces_data: false } => write!(f, "restore={checksum}")?,
+            RestoreAction::Restore { checksum, replaces_data: true } => write!(f, "replace={checksum}")?,
             RestoreAction::Undo { since } => write!(f, "undo={since}")?,
         }
         write!(f, " disks={} epoch={}", self.disks.join(","), self.epoch)

@@ -63,8 +63,7 @@ pub async fn observe(
     generated: GeneratedSecrets,
 ) -> Result<ObservedState, kube::Error> {
     let reader = reader.into();
-    let (client, namespace, name) = (reader.client(), &requested.namespace, &requested.name);
-    let collector = ObjectCollector::new(reader, requested);
+    let (client, collector) = (reader.client(), ObjectCollector::new(reader, requested));
 
     // Reads run in parallel, in two rounds. One after the other, they would take a minute if each takes seconds. The
     // large futures are on the heap, to spare the stack.
@@ -72,22 +71,20 @@ pub async fn observe(
         collector.read::<Secret>(ObjectKind::Secret, render::identity_name(requested)),
         Box::pin(collector.read_supporting_objects()),
         read_sets(&collector),
-        reader.pods(namespace, ENSEMBLE, name),
+        reader.pods(&requested.namespace, ENSEMBLE, &requested.name),
         collector.application(),
         read_claims(&collector),
-        reader.pods(namespace, INJECT, name),
+        reader.pods(&requested.namespace, INJECT, &requested.name),
         endpoint_slices::listed_pods(client, resource, requested).map(Ok),
-        reader.default_limits(namespace),
+        reader.default_limits(&requested.namespace),
     )?;
     sets.extend(application_set.iter().map(|set| (Pool::Voters, collector.members_of(set))));
-    let application =
-        application_issues::application_issues(client, requested, application_set.as_ref(), &pods);
-    let mut pods: Vec<PodSummary> =
-        pods.iter().filter_map(|pod| pod_summary::summary(requested, pod)).collect();
+    let issues = application_issues::application_issues(client, requested, application_set.as_ref(), &pods);
+    let mut pods = Vec::from_iter(pods.iter().filter_map(|pod| pod_summary::summary(requested, pod)));
 
     let replaced = issuer::replaced_secret(requested, sets.get(&Pool::Voters), &pods);
     let (application, backup_runs, (certificates, kept_issuer), mut nodes) = try_join!(
-        application,
+        issues,
         Box::pin(collector.backup_runs()),
         Box::pin(collector.certificates(replaced)),
         read_nodes(client, pods.iter().filter(|pod| pod.ready_since_ms.is_none())),

@@ -89,6 +89,8 @@ fn serve_objects(issuers: &str) -> u16 {
     let backup = json!({"schedule": "@daily", "to": {"volume": {"claimName": "backups"}}});
     let spec = json!({"tls": {"client": "Required"}, "auth": {"clientSasl": "Required"}, "backup": backup});
     let lost = json!({
+        // Later members get their backup from a Job, which this mock cannot run.
+        "version": {"current": "0.6.0"},
         "members": [{"voting": true, "incarnation": "disk"}],
         "conditions": [{
             "type": "DisksComplete", "status": "False", "reason": "AllDisksLost", "message": "",

@@ -86,6 +86,8 @@ fn render(spec: &str) -> String {
     let desired = validate(&resource, &defaults).expect("a script's spec is valid");
 
     let observed = ObservedState {
+        lost_backup_volume: None,
+        zones: Default::default(),
         objects: BTreeMap::new(),
         foreign: BTreeMap::new(),
         refusals: Vec::new(),
@@ -115,8 +117,8 @@ fn render(spec: &str) -> String {
         memory: PlanState::default(),
     };
 
-    let (desired, _) = effective_state(&desired, &observed);
-    let objects = plan(&desired, "", &observed, 0).actions.into_iter().filter_map(|action| match action {
+    let desired = effective_state(&desired, &observed);
+    let objects = plan(&desired, &observed, 0).actions.into_iter().filter_map(|action| match action {
         PlanAction::Create(object) | PlanAction::Apply(object) => {
             Some(serde_yaml::to_string(&object.json).expect("an object is plain data"))
         }

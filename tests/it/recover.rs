@@ -49,6 +49,7 @@ impl Disks {
             "no voter",
             "member unreachable",
             "set aside",
+            "not voting until synced",
             "is damaged or missing",
             "skipACL",
             "4 participants",

@@ -100,6 +100,9 @@ pub struct BackupStatus {
     /// URL or path of the last successful backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_file: Option<String>,
+    /// PVC or endpoint that has the last successful backup; empty for a cloud's own endpoint.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_store: Option<String>,
     /// URL or path of the newest backup of another ensemble in the same folder.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub newest_foreign_file: Option<String>,

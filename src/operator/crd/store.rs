@@ -84,6 +84,14 @@ impl StoreSpec {
         s3.or(self.gcs.as_ref().map(|gcs| &gcs.url)).or(self.azure.as_ref().map(|azure| &azure.url))
     }
 
+    /// Returns what tells two stores with the same URL apart: the endpoint, or the account at Azure.
+    pub fn endpoint(&self) -> Option<&String> {
+        self.s3
+            .as_ref()
+            .and_then(|s3| s3.endpoint.as_ref())
+            .or(self.azure.as_ref().map(|azure| &azure.account))
+    }
+
     /// Returns the name of the Secret with the credentials.
     pub fn credentials_secret(&self) -> Option<&String> {
         let secrets = [

@@ -9,11 +9,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::access::network_policy;
 use super::action::PlanAction;
 use super::changes::{domain, follow_ups};
 use super::objects::{apply_if_changed, settings_files};
 use super::view::EnsembleView;
-use super::{bootstrap, empty_start, membership, network_policy, recovery};
+use super::{bootstrap, empty_start, membership, recovery};
 use crate::api::restore::RestoreOrder;
 use crate::base::{EnsembleConfig, Member, MemberRole, ServerId, Zxid};
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType, MemberState};

@@ -8,6 +8,7 @@
 //!
 //! See also: executing the actions (`apply`), writing the status (`status`).
 
+pub mod access;
 mod action;
 mod backup;
 pub mod bootstrap;
@@ -19,12 +20,10 @@ pub mod injected_members;
 mod log_volume;
 mod membership;
 pub mod memory_limit;
-mod network_policy;
 mod objects;
 mod own_pods;
 pub mod recovery;
 mod restarts;
-pub mod root;
 mod server_list;
 mod target;
 pub mod tls;
@@ -41,6 +40,7 @@ mod tests;
 
 pub use action::{Plan, PlanAction, PodRemoval, Progress, Reason, RolloutProgress, RolloutStage};
 pub use bootstrap::empty_start;
+pub use changes::effective::effective_state;
 pub use objects::{external, rests_on};
 pub use restarts::disruption::max_unavailable;
 pub use restarts::listing::overdue_pod;
@@ -56,34 +56,16 @@ pub use view::{EnsembleView, PoolTemplates, annotation};
 
 use std::time::Duration;
 
-use super::desired_state::{EffectiveState, Pool, RequestedState};
+use super::desired_state::{EffectiveState, Pool};
 use crate::observe::observed_state::{ObservedState, PlanState};
-use changes::{domain, follow_ups, inherited, issuer, settings};
-use restarts::{balance, listing, stranded, version};
+use changes::settings;
+use restarts::{balance, listing, stranded};
 use target::Target;
 
 /// Requeue interval while a change is in progress.
 const REQUEUE_ACTIVE: Duration = Duration::from_secs(1);
 /// Requeue interval of a settled ensemble, whose reports are still checked.
 const REQUEUE_IDLE: Duration = Duration::from_secs(10);
-
-/// Returns the part of a request that the existing pods, volumes and certificates allow.
-pub fn effective_state(requested: &RequestedState, observed: &ObservedState) -> EffectiveState {
-    let mut desired = EffectiveState::unadapted(requested);
-    desired.inherited = inherited::fields(&desired, observed);
-
-    let steps = [
-        identity::with_restart,
-        bootstrap::effective_bootstrap,
-        domain::effective_domain,
-        issuer::effective_issuer,
-        follow_ups::with_ip_family_policy,
-        version::effective_version,
-        identity::with_growth_refusal,
-    ];
-    let desired = steps.into_iter().fold(desired, |desired, step| step(desired, observed));
-    workload_steps::of(&desired).effective_state(&desired, observed)
-}
 
 /// Returns whether the operator only renews the certificates of an ensemble, which is too new or too old for it.
 pub fn is_frozen(desired: &EffectiveState, observed: &ObservedState) -> bool {
@@ -112,12 +94,9 @@ fn restarted_pods(desired: &EffectiveState, actions: &[PlanAction]) -> Vec<(Pool
 /// 4. Clients are balanced only when nothing else is left to do.
 pub fn plan(desired: &EffectiveState, observed: &ObservedState, now_ms: i64) -> Plan {
     // An idle plan closes the restart gate: a restart must be safe without interruption, and an idle plan checks nothing.
-    let idle = Plan {
-        actions: Vec::new(),
-        requeue_after: REQUEUE_IDLE,
-        progress: Progress::default(),
-        memory: PlanState { gate: None, ..observed.memory.clone() },
-    };
+    let memory = PlanState { gate: None, ..observed.memory.clone() };
+    let idle =
+        Plan { actions: Vec::new(), requeue_after: REQUEUE_IDLE, progress: Progress::default(), memory };
 
     // An ensemble that starts hibernated gets no identity yet, as that would fix an empty list of first members. With a name
     // conflict, pods would mount or join the objects of another owner.
@@ -193,7 +172,7 @@ pub fn plan(desired: &EffectiveState, observed: &ObservedState, now_ms: i64) -> 
     actions.extend(volume_migration::decide(&view));
     actions.extend(last);
     // A failure ends the reconcile, so nothing that the quorum needs may follow.
-    actions.extend(root::decide(&view));
+    actions.extend(access::root::decide(&view));
 
     // A plan without actions may still wait for members, whose reports no watch delivers. Such waits are polled quickly.
     let waits = membership.blocks_restarts || is_changing(&view, &rollout.progress);

@@ -44,7 +44,7 @@ pub fn supporting_objects(view: &EnsembleView<'_>) -> Vec<PlanAction> {
     let mut actions: Vec<PlanAction> = objects.filter_map(|object| apply_if_changed(view, object)).collect();
 
     actions.extend(disruption::budget(view));
-    actions.extend(super::network_policy::decide(view));
+    actions.extend(super::access::network_policy::decide(view));
     actions.extend(view.steps.member_services(view));
     actions.extend(stale_external_services(view));
     actions.extend(users(view));

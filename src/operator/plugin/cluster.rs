@@ -194,12 +194,18 @@ impl Cluster {
 
     /// The same for any container whose process is `quorate`.
     pub(super) fn exec_in(&self, pod: &Pod, container: &str, command: &str) -> tokio::process::Command {
+        let mut kubectl = self.kubectl(["exec", "--stdin"]);
+        kubectl.args([&pod.name_any(), "--container", container, "--", program(pod), command]);
+        kubectl
+    }
+
+    /// Returns a command of kubectl for this context and namespace.
+    pub(super) fn kubectl<const N: usize>(&self, words: [&str; N]) -> tokio::process::Command {
         let mut kubectl = tokio::process::Command::new("kubectl");
-        kubectl.args(["exec", "--stdin", "--namespace", &self.namespace]);
+        kubectl.args(words).args(["--namespace", &self.namespace]);
         if let Some(context) = &self.context {
             kubectl.args(["--context", context]);
         }
-        kubectl.args([&pod.name_any(), "--container", container, "--", program(pod), command]);
         kubectl
     }
 

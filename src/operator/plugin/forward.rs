@@ -80,11 +80,7 @@ impl Kubectl {
         target: &str,
         ports: impl IntoIterator<Item = String>,
     ) -> anyhow::Result<Kubectl> {
-        let mut command = Command::new("kubectl");
-        command.args(["port-forward", "--address", "127.0.0.1", "--namespace", &cluster.namespace]);
-        if let Some(context) = &cluster.context {
-            command.args(["--context", context]);
-        }
+        let mut command = cluster.kubectl(["port-forward", "--address", "127.0.0.1"]);
         command.arg(target).args(ports);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
 

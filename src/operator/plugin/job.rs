@@ -3,6 +3,7 @@
 //! See also: the states of such a Job (`observe::backup_run`).
 
 use std::ops::ControlFlow;
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -10,6 +11,7 @@ use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt as _;
 use kube::api::{Api, DeleteParams, ListParams, LogParams, PostParams};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 use super::cluster::Cluster;
@@ -19,6 +21,8 @@ use crate::render::BACKUP_CONTAINER;
 
 /// How long a Job may be unable to start. A new node, or moving a volume to another one, takes some minutes.
 const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long an interrupted command tries to delete its Job.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A Job that this command has created.
 pub(super) struct StartedJob<'a> {
@@ -65,6 +69,26 @@ impl<'a> StartedJob<'a> {
     /// Deletes the Job and its pods. If that fails, its own time limits do it.
     pub(super) async fn delete(self) {
         drop(self.jobs().delete(&self.name, &DeleteParams::background()).await);
+    }
+
+    /// From now on, Ctrl-C and SIGTERM delete the Job before they end this process.
+    pub(super) fn delete_on_signal(&self) {
+        let mut delete =
+            self.cluster.kubectl(["delete", "job", &self.name, "--ignore-not-found", "--wait=false"]);
+        delete.stdout(Stdio::null());
+
+        // It has its own thread, since a question to the user blocks this one.
+        let watch = async move {
+            let (mut interrupt, mut terminate) =
+                (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+            let received = tokio::select! {
+                _ = interrupt.recv() => SignalKind::interrupt(),
+                _ = terminate.recv() => SignalKind::terminate(),
+            };
+            drop(tokio::time::timeout(DELETE_TIMEOUT, delete.status()).await);
+            std::process::exit(128 + received.as_raw_value())
+        };
+        std::thread::spawn(|| super::block_on::<()>(watch));
     }
 
     /// Returns the progress, and whether the Job is still active.

@@ -5,7 +5,7 @@
 //! * only the default policy follows other parts of the spec: tenants, Services and a followed ensemble;
 //! * a list of clients is never extended by namespaces or by external clients.
 //!
-//! See also: which ensembles have the default (`plan::network_policy`), what the status says (`status::reach`).
+//! See also: which ensembles have the default (`plan::access::network_policy`), what the status says (`status::reach`).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -256,7 +256,7 @@ impl ObjectReader<'_> {
             let nodes = nodes.inspect_err(|error| tracing::debug!(%error, "cannot list the nodes"));
             nodes.map_or(0, |nodes| nodes.items.len())
         };
-        Memo::get_or_read(self.cache.map(|cache| &cache.node_counts), selector.to_owned(), read).await
+        Memo::recall_or_read(self.cache.map(|cache| &cache.node_counts), selector.to_owned(), read).await
     }
 
     /// Returns the labels of a node; none if it cannot be read.
@@ -266,7 +266,7 @@ impl ObjectReader<'_> {
             let node = node.inspect_err(|error| tracing::debug!(%error, "cannot read a node"));
             node.ok().and_then(|node| node.metadata.labels).unwrap_or_default()
         };
-        Memo::get_or_read(self.cache.map(|cache| &cache.node_labels), name.to_owned(), read).await
+        Memo::recall_or_read(self.cache.map(|cache| &cache.node_labels), name.to_owned(), read).await
     }
 
     /// Returns the volume of a PVC if it is known to be tied to one node.
@@ -276,7 +276,7 @@ impl ObjectReader<'_> {
             volume.inspect_err(|error| tracing::debug!(%error, claim, "cannot read a volume")).ok().flatten()
         };
         let memo = self.cache.map(|cache| &cache.local_volumes);
-        Memo::get_or_read(memo, format!("{namespace}/{claim}"), read).await
+        Memo::recall_or_read(memo, format!("{namespace}/{claim}"), read).await
     }
 
     /// Returns the default limits of containers in a namespace; none without the right to list LimitRanges.

@@ -20,7 +20,11 @@ impl<V: Clone> Memo<V> {
     }
 
     /// Returns the result that `memo` has for `key`, or else that of `read`.
-    pub(super) async fn get_or_read(memo: Option<&Memo<V>>, key: String, read: impl Future<Output = V>) -> V {
+    pub(super) async fn recall_or_read(
+        memo: Option<&Memo<V>>,
+        key: String,
+        read: impl Future<Output = V>,
+    ) -> V {
         let Some(memo) = memo else { return read.await };
         let is_recent = |at: &Instant| at.elapsed() < memo.lifetime;
         if let Some((_, known)) = memo.results().get(&key).filter(|(at, _)| is_recent(at)) {

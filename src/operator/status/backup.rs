@@ -44,11 +44,19 @@ pub(super) fn status(view: &EnsembleView<'_>) -> BackupStatus {
         status.last_successful_time = status.last_successful_time.max(Some(Time(*time)));
     }
 
-    // A backup in an earlier folder does not count: a restore would not find it.
+    // A Job does not report its store, so that is the one in the spec when its backup first shows.
+    let store = backup.to.volume.as_ref().map(|volume| &volume.claim_name).or(backup.to.store.endpoint());
+    let store = Some(store.cloned().unwrap_or_default());
+    let is_new = status.last_file != view.observed.status.backup.last_file || status.last_store.is_none();
+    if is_new && status.last_file.is_some() {
+        status.last_store.clone_from(&store);
+    }
+
+    // A backup in an earlier folder or store does not count: a restore would not find it.
     let folder = render::backup_folder(view.desired, backup);
     let is_elsewhere =
         |file: &String| file.rsplit_once('/').is_some_and(|(dir, _)| dir != folder.trim_end_matches('/'));
-    if status.last_file.as_ref().is_some_and(is_elsewhere) {
+    if status.last_file.as_ref().is_some_and(|file| is_elsewhere(file) || status.last_store != store) {
         (status.last_successful_time, status.newest_foreign_file) = (None, None);
     } else if view.observed.backup_runs.is_none() || status.last_successful_time.is_none() {
         status.last_successful_time = status.last_successful_time.max(recorded.last_successful_time);

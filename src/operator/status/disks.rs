@@ -106,6 +106,9 @@ fn way_out(view: &EnsembleView<'_>) -> String {
         None => format!("server {id}"),
     };
     let awaited: Vec<String> = awaited_voters(view).iter().map(describe).collect();
+    if restore::awaits_first_leader(view) {
+        return format!("they wait for {}, to start with the restored data", awaited.join(", "));
+    }
     format!(
         "they wait for {}, whose disks may have the only copy of the data: restore the node or volume, and keep every PVC; if \
          these disks are lost for good, run {}",
@@ -183,7 +186,7 @@ pub(super) fn quorum_lost_message(view: &EnsembleView<'_>) -> String {
         text = format!("{text}; {}, and {way_out}", with_incomplete_disks(&incomplete));
     } else if needs_recovery(view) {
         text = format!("{text}; {}", recovery_advice(view));
-    } else if nodes::lost(view).is_some() {
+    } else if nodes::lost(view).is_some() && !restore::awaits_first_leader(view) {
         text = format!("{text}; if their disks are lost for good, run {}", recover_command(view));
     }
     text

@@ -79,7 +79,7 @@ pub(super) fn head(text: &str) -> String {
 }
 
 /// Returns the end of a text, which has the reason in logs.
-fn tail(text: &str) -> String {
+pub(super) fn tail(text: &str) -> String {
     let line = one_line(text);
     match line.char_indices().rev().nth(QUOTE_CHARS_MAX) {
         Some((begin, first)) => format!("…{}", &line[begin + first.len_utf8()..]),

@@ -48,7 +48,7 @@
 use super::conditions::{self, NewCondition, QuorumState, stage_reasons};
 use super::{certificates, changes, degraded, disks, dns, nodes, restore, spec, volumes};
 use crate::crd::{ConditionReason, ConditionStatus, ConditionType};
-use crate::plan::{EnsembleView, Plan, PlanAction, Reason, RolloutProgress, RolloutStage, root};
+use crate::plan::{EnsembleView, Plan, PlanAction, Reason, RolloutProgress, RolloutStage, access::root};
 
 /// Parts of the API server's errors that no retry ends: those of its validation, of an admission policy, and of a webhook.
 const FINAL_REFUSALS: [&str; 3] = [" is invalid: ", " denied request", " denied the request"];

@@ -39,6 +39,13 @@ pub(super) fn progress(view: &EnsembleView<'_>) -> Option<Reason> {
     Some(Reason::new(ConditionReason::Restoring.name(), format!("{goal}: {step}")))
 }
 
+/// Returns whether the members have had no leader since the operator has released them for an order.
+pub(super) fn awaits_first_leader(view: &EnsembleView<'_>) -> bool {
+    let seen =
+        recovery::highest_epoch(view.observed.status.highest_epoch_seen, view.reports.values().copied());
+    view.leader.is_none() && view.identity.last_restore().is_some_and(|order| seen <= order.epoch)
+}
+
 /// Returns the remedy if the members cannot be stopped for an order.
 pub(super) fn blocker(view: &EnsembleView<'_>) -> Option<Reason> {
     if view.identity.restore.is_none() || !restore::may_serve_on_lost_nodes(view) {
@@ -166,7 +173,10 @@ pub(super) fn failure(view: &EnsembleView<'_>) -> Option<Reason> {
 /// Returns why a member cannot obey the last order to replace the data.
 fn order_failure(view: &EnsembleView<'_>) -> Option<Reason> {
     let remedy = match view.identity.last_restore().filter(|_| view.identity.restore.is_none())?.action {
-        RestoreAction::Restore { .. } => format!(
+        RestoreAction::Restore { replaces_data: false, .. } => {
+            "enlarge its volume or its memory limit".to_owned()
+        }
+        RestoreAction::Restore { replaces_data: true, .. } => format!(
             "enlarge its volume or its memory limit, or go back with `kubectl quorate restore -n {} {} --undo`",
             view.desired.namespace, view.desired.name
         ),
@@ -174,7 +184,7 @@ fn order_failure(view: &EnsembleView<'_>) -> Option<Reason> {
     };
     let error = |pod: &PodSummary| {
         let (_, error) = pod.last_lines.lines().next_back()?.split_once(RESTORE_FAILED)?;
-        Some(format!("pod {} cannot restore {}; {remedy}", pod.name, messages::head(error)))
+        Some(format!("pod {} cannot restore {}; {remedy}", pod.name, messages::tail(error)))
     };
     let mut silent = view.observed.pods.iter().filter(|pod| !view.reports.contains_key(&view.id_of(pod)));
     Some(Reason::new(ConditionReason::RestoreFailed.name(), silent.find_map(error)?))

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use super::conditions::NewCondition;
 use super::messages;
-use crate::crd::ConditionType;
+use crate::crd::{AuthSpec, ConditionType};
 use crate::desired_state::EffectiveState;
 use crate::observe::observed_state::{ObservedState, PodState};
 use crate::plan::{EnsembleView, Reason};
@@ -56,8 +56,9 @@ pub fn holes(desired: &EffectiveState, observed: &ObservedState) -> Vec<String> 
     holes.into_iter().collect()
 }
 
-/// Returns the reason for a root to which every client may write. `closes_root` is the ensemble's `auth.closeRoot`.
-pub fn open_root(closes_root: bool) -> Reason {
+/// Returns the reason for a root to which every client may write.
+pub fn open_root(auth: Option<&AuthSpec>) -> Reason {
+    let closes_root = auth.is_some_and(AuthSpec::closes_root);
     let remedy = if closes_root { "the operator closes it" } else { "set auth.closeRoot in the ensemble" };
     Reason::new(
         OPEN_ROOT,
@@ -95,7 +96,7 @@ pub(super) fn condition(view: &EnsembleView<'_>) -> Option<NewCondition> {
     }
     let problem = match problem {
         Some(holes) => Some(Reason::new("Holes", holes)),
-        None => has_open_root(view).then(|| open_root(view.desired.spec.auth.closes_root())),
+        None => has_open_root(view).then(|| open_root(Some(&view.desired.spec.auth))),
     };
     Some(NewCondition::unless(ConditionType::Isolated, problem, "Enforced", text))
 }

@@ -187,7 +187,11 @@ impl<'a> Planner<'a> {
         let Some(logins) = &mut self.logins else {
             return Err(foreign_secret(&state.key.namespace, &state.key.users_name(), "rename that Secret"));
         };
-        let stored = logins.passwords(&user);
+        // A pod from before the tenant moved away still has this address. With its password, it could take a lock here
+        // while the other pods hold that lock in the other ensemble.
+        let is_returning =
+            tenant.old_ensemble().is_some() && admitted.is_none() && state.entry_of(tenant).is_some();
+        let stored = logins.passwords(&user).or_else(|| is_returning.then(|| new_passwords(state, tenant)));
         let may_log_in = stored.is_some() || admitted.is_some();
         let mut passwords = may_log_in.then(|| current_passwords(state, tenant, stored, secret));
         if let Some(passwords) = &mut passwords {
@@ -366,13 +370,16 @@ fn current_passwords(
 ) -> Passwords {
     let known = own.and_then(secrets::known_passwords);
     let Some(stored) = stored else {
-        let new = || Passwords { present: secrets::new_password(state, &tenant.user()), next: None };
-        return known.unwrap_or_else(new);
+        return known.unwrap_or_else(|| new_passwords(state, tenant));
     };
 
     // Outside of a rotation, an edit of the tenant's Secret must not add a password.
     let has_lost_next = stored.next.is_none() && rotation::is_in_progress(tenant);
     known.filter(|known| has_lost_next && known.present == stored.present).unwrap_or(stored)
+}
+
+fn new_passwords(state: &TenancyState, tenant: &CoordinationTenant) -> Passwords {
+    Passwords { present: secrets::new_password(state, &tenant.user()), next: None }
 }
 
 fn foreign_secret(namespace: &str, name: &str, remedy: &str) -> Readiness {

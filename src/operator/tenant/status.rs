@@ -115,7 +115,9 @@ pub fn status(state: &TenancyState, plan: &TenantPlan<'_>, ready: &Readiness, no
         usage,
         rotation: rotation.record(tenant, now_ms),
         warnings: match &state.ensemble {
-            Some(ensemble) if ready.reason != ReadyReason::NamespaceNotAllowed => warnings(ensemble, tenant),
+            Some(ensemble) if ready.reason != ReadyReason::NamespaceNotAllowed => {
+                warnings(ensemble, tenant).into_iter().chain(former_secret(&old, tenant)).collect()
+            }
             Some(_) | None => Vec::new(),
         },
         conditions,
@@ -142,14 +144,23 @@ fn isolation(state: &TenancyState, tenant: &CoordinationTenant) -> (ConditionSta
             (ConditionStatus::False, "Holes", members.holes.join("; "))
         }
         (Ok(members), _) if members.has_open_root => {
-            let reason =
-                open_root(state.ensemble.as_ref().is_some_and(|ensemble| ensemble.spec.auth.closes_root()));
+            let reason = open_root(state.ensemble.as_ref().map(|ensemble| &ensemble.spec.auth));
             (ConditionStatus::False, reason.code, reason.text)
         }
         (Ok(_), Some(_)) => {
             (ConditionStatus::True, "Enforced", "the members refuse other clients at the path".to_owned())
         }
     }
+}
+
+/// Returns a warning from a change of `secretName` until the next change of the spec.
+fn former_secret(old: &TenantStatus, tenant: &CoordinationTenant) -> Option<String> {
+    const ADVICE: &str = "gets no more updates; delete it once no pod uses it";
+    if !old.secret_name.is_empty() && old.secret_name != tenant.secret_name() {
+        return Some(format!("the former Secret {} {ADVICE}", old.secret_name));
+    }
+    let is_same_spec = old.observed_generation == tenant.metadata.generation;
+    old.warnings.iter().find(|warning| is_same_spec && warning.ends_with(ADVICE)).cloned()
 }
 
 /// Returns the settings that may keep out a client that has nothing but its Secret.

@@ -34,7 +34,7 @@ pub async fn apply(loaded: &LoadedConfig) -> Result<Option<String>, Failure> {
     let Some(DiskOrder::Apply(order)) = disk_order(files, &stored)? else { return Ok(None) };
 
     match order.action {
-        RestoreAction::Restore { checksum } => {
+        RestoreAction::Restore { checksum, .. } => {
             let dir = config.data_dir.join(STAGE_DIR).join(checksum);
             let file = fs::read_dir(&dir).into_iter().flatten().flatten().next().ok_or_else(|| {
                 Failure::InvalidData(format!("{RESTORE_FAILED}{}: the backup is missing", dir.display()))

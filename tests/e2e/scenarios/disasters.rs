@@ -51,6 +51,8 @@ async fn play(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let advice = message(namespace, "main", "QuorumLost").await?;
     report.log(follow(&advice).await?);
     check(namespace, "main", "second").await?;
+    let refusal = plugin(namespace, "restore main --undo").await.err().context("empty disks came back")?;
+    ensure!(refusal.to_string().contains("no disk had data"), "{refusal}");
 
     plugin(namespace, "shell main set /note third").await?;
     let refusal = plugin(namespace, "restore main").await.err().context("data was replaced unasked")?;

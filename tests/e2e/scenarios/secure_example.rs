@@ -105,7 +105,7 @@ async fn wait_for_application(namespace: &str) -> anyhow::Result<()> {
 /// Checks that the application can write with its path, and gets an error without it.
 async fn check_application(namespace: &str) -> anyhow::Result<()> {
     wait_for_application(namespace).await?;
-    in_application(namespace, "create -e /probe").await?;
+    in_application(namespace, "create -e -s /probe").await?;
     for path in ["/stray", "/tenants/stray", &format!("/tenants/{namespace}/stray")] {
         let created = in_application(namespace, &format!("create {path} {WITHOUT_PATH}")).await;
         ensure_error(created, NO_AUTH).with_context(|| format!("the tenant creates {path}"))?;

@@ -8,6 +8,7 @@
 //! See also: refused versions (`restarts::version`), the conditions (`status::changes`).
 
 pub mod domain;
+pub(super) mod effective;
 pub(super) mod follow_ups;
 pub mod inherited;
 pub mod issuer;

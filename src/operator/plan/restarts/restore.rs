@@ -96,9 +96,9 @@ fn accepted(view: &EnsembleView<'_>) -> Option<Identity> {
             view.members.is_quorum(&view.reports.keys().copied().filter(has_backup).collect())
         }
         // No member needs to run: the restore may be what keeps them from starting.
-        RestoreAction::Undo { since } => stored
-            .last_restore()
-            .is_some_and(|last| last.epoch == since && matches!(last.action, RestoreAction::Restore { .. })),
+        RestoreAction::Undo { since } => {
+            stored.last_restore().is_some_and(|last| last.epoch == since && last.can_be_undone())
+        }
     };
     if !is_prepared {
         return None;

@@ -15,6 +15,9 @@ use crate::plugin::recover;
 /// The members that have a disk, or may have one.
 pub(super) struct Disks(Vec<(MemberStatus, Disk)>);
 
+/// The name of a pod, and its volumes.
+pub(super) type LostMember = (String, Vec<LocalVolume>);
+
 /// What is known about the disk of one member.
 enum Disk {
     Reported(Box<MemberReport>),
@@ -22,8 +25,10 @@ enum Disk {
     Lost(Vec<LocalVolume>),
     /// Its PVC has no volume yet.
     Missing,
-    /// Its server does not respond.
-    Unknown,
+    /// Its server does not respond. `node` is set if its volume is on a node that is unreachable.
+    Unknown {
+        node: Option<String>,
+    },
 }
 
 impl Disks {
@@ -49,7 +54,7 @@ impl Disks {
             Disk::Reported(report) if report.last_zxid > Zxid::ZERO || report.leader.is_some() => {
                 Some(format!("{} has data", member.pod))
             }
-            Disk::Unknown => Some(format!("{} does not respond, and may have data", member.pod)),
+            Disk::Unknown { .. } => Some(format!("{} does not respond, and may have data", member.pod)),
             Disk::Reported(_) | Disk::Lost(_) | Disk::Missing => None,
         };
         let problems: Vec<String> = self.0.iter().filter_map(problem).collect();
@@ -64,13 +69,23 @@ impl Disks {
 
     /// Fails unless a quorum of the voters runs, or can run on new volumes.
     pub(super) fn check_reachable(&self) -> anyhow::Result<()> {
-        let silent = self.0.iter().filter(|(_, disk)| matches!(disk, Disk::Unknown));
+        let silence = |(member, disk): &(MemberStatus, Disk)| match disk {
+            Disk::Unknown { node: Some(node) } => Some(format!(
+                "\n  {}: its node is unreachable; if that is lost for good, run `kubectl taint node {node} \
+                 {OUT_OF_SERVICE}=nodeshutdown:NoExecute`",
+                member.pod
+            )),
+            Disk::Unknown { node: None } if member.message.is_empty() => {
+                Some(format!("\n  {}: no response", member.pod))
+            }
+            Disk::Unknown { node: None } => Some(format!("\n  {}: {}", member.pod, member.message)),
+            Disk::Reported(_) | Disk::Lost(_) | Disk::Missing => None,
+        };
         ensure!(
-            self.is_quorum(|disk| !matches!(disk, Disk::Unknown)),
-            "not restored: a majority of the voters must run to receive the backup, but there is no response from {}. If a \
-             node is lost for good, run `kubectl taint node NODE {OUT_OF_SERVICE}=nodeshutdown:NoExecute`, and try again. \
-             To restore into a new ensemble, add --to NEW",
-            silent.map(|(member, _)| &*member.pod).collect::<Vec<_>>().join(", ")
+            self.is_quorum(|disk| !matches!(disk, Disk::Unknown { .. })),
+            "not restored: a majority of the voters must run to receive the backup. Bring these back, or add --to NEW to \
+             restore into a new ensemble:{}",
+            String::from_iter(self.0.iter().filter_map(silence))
         );
         Ok(())
     }
@@ -86,16 +101,24 @@ impl Disks {
             Disk::Reported(report) if member.pool == MemberPool::Voters => {
                 Some((&*member.pod, report.incarnation.as_deref()?))
             }
-            Disk::Reported(_) | Disk::Lost(_) | Disk::Missing | Disk::Unknown => None,
+            Disk::Reported(_) | Disk::Lost(_) | Disk::Missing | Disk::Unknown { .. } => None,
         })
     }
 
-    /// Returns the pods whose volumes are lost with their node.
-    pub(super) fn lost(&self) -> impl Iterator<Item = (&str, &[LocalVolume])> {
-        self.0.iter().filter_map(|(member, disk)| match disk {
-            Disk::Lost(volumes) => Some((&*member.pod, &volumes[..])),
-            Disk::Reported(_) | Disk::Missing | Disk::Unknown => None,
-        })
+    /// Returns the pods whose volumes are lost with their node: those to replace before the order, and those to replace after it.
+    ///
+    /// Once all voters run, they continue with the best disk that is left. So one stays away while a disk has data.
+    pub(super) fn lost(&self) -> [Vec<LostMember>; 2] {
+        let lost = |(member, disk): &(MemberStatus, Disk)| match disk {
+            Disk::Lost(volumes) => Some((member.pod.clone(), volumes.clone())),
+            Disk::Reported(_) | Disk::Missing | Disk::Unknown { .. } => None,
+        };
+        let mut first = Vec::from_iter(self.0.iter().filter_map(lost));
+        let voters = self.0.iter().filter(|(member, _)| member.voting);
+        let available = voters.clone().filter(|(_, disk)| !matches!(disk, Disk::Unknown { .. })).count();
+        let can_wait = available > voters.count() / 2 + 1 && self.check_empty().is_err();
+        let last = Vec::from_iter(first.pop_if(|_| can_wait));
+        [first, last]
     }
 
     fn is_quorum(&self, counts: impl Fn(&Disk) -> bool) -> bool {
@@ -115,8 +138,10 @@ impl Disk {
         // Without the right to read nodes, no volume is known to be lost.
         let mut volumes =
             local_volume::of_member(&cluster.client, &cluster.namespace, pod).await.unwrap_or_default();
+        let unreachable = volumes.iter().find(|volume| volume.node_state == VolumeNodeState::Unreachable);
+        let node = unreachable.map(|volume| volume.node.clone());
         volumes.retain(|volume| volume.node_state == VolumeNodeState::Gone);
-        Ok(if volumes.is_empty() { Disk::Unknown } else { Disk::Lost(volumes) })
+        Ok(if volumes.is_empty() { Disk::Unknown { node } } else { Disk::Lost(volumes) })
     }
 }
 
@@ -125,7 +150,7 @@ mod tests {
     use super::*;
     use crate::observe::member_report::tests::SAMPLE;
 
-    /// Returns three voters, whose disks are empty, have data, are lost, missing or unknown.
+    /// Returns three voters, whose disks are empty, have data, are lost, missing, on an unreachable node or unknown.
     fn disks(letters: &str) -> Disks {
         let report = MemberReport::parse(SAMPLE.as_bytes()).unwrap();
         let disk = |letter| match letter {
@@ -139,7 +164,8 @@ mod tests {
             }
             'l' => Disk::Lost(Vec::new()),
             'm' => Disk::Missing,
-            _ => Disk::Unknown,
+            'n' => Disk::Unknown { node: Some("b".to_owned()) },
+            _ => Disk::Unknown { node: None },
         };
         let member = MemberStatus { voting: true, ..MemberStatus::default() };
         Disks(letters.chars().map(|letter| (member.clone(), disk(letter))).collect())
@@ -158,5 +184,18 @@ mod tests {
             let found = (disks.check_empty().is_ok(), disks.check_reachable().is_ok(), disks.has_quorum());
             assert_eq!(found, (is_empty, is_reachable, has_quorum), "{letters}");
         }
+    }
+
+    #[test]
+    fn one_lost_voter_stays_away_while_another_disk_has_data() {
+        for (letters, counts) in [("dll", [1, 1]), ("ell", [2, 0]), ("ull", [2, 0])] {
+            assert_eq!(disks(letters).lost().map(|members| members.len()), counts, "{letters}");
+        }
+    }
+
+    #[test]
+    fn only_an_unreachable_node_gets_the_advice_to_taint_it() {
+        let error = |letters| disks(letters).check_reachable().unwrap_err().to_string();
+        assert!(error("dnu").contains("taint node b ") && !error("duu").contains("taint"));
     }
 }

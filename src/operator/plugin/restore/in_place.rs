@@ -20,7 +20,7 @@ use kube::ResourceExt as _;
 use serde_json::json;
 use tokio::process::Command;
 
-use super::disks::Disks;
+use super::disks::{Disks, LostMember};
 use super::{RestoreArgs, has_reason, reader, source, wait_until_serving};
 use crate::api::restore::{RestoreAction, RestoreOrder, VerifiedBackup};
 use crate::base::Epoch;
@@ -52,9 +52,16 @@ pub(super) async fn restore(
         }
         disks.check_reachable().map(|()| disks)
     };
-    check_disks().await?;
+    let has_data = check_disks().await?.check_empty().is_err();
+    if has_data && last_order(cluster, name).await.is_some_and(|last| last.can_be_undone()) {
+        print_stderr(
+            "warning: after this restore, --undo brings back only the present data. To get back the data from before the \
+             last restore, undo that one first\n",
+        );
+    }
 
     let from = source::choose(cluster, ensemble, args.file.as_deref()).await?;
+    let mut lost_until_served = Vec::new();
     let prepare = async |reader: &Pod, backup: &VerifiedBackup| {
         print_stderr(&format!("{} holds {}\n", backup.source, backup.contents));
         let replaced = if args.replace_data { "Replace all data of" } else { "Restore" };
@@ -63,17 +70,12 @@ pub(super) async fn restore(
 
         // The question may stay open for long, so the disks are read again.
         let disks = check_disks().await?;
-        for (pod, volumes) in disks.lost() {
-            replace_volume::delete_claims(cluster, ensemble, pod, volumes, flags).await?;
-            let kept: Vec<&str> = volumes.iter().map(|volume| &*volume.name).collect();
-            let verb = if flags.dry_run { "would get" } else { "gets" };
-            print_stderr(&format!(
-                "{pod} {verb} a new volume, since its node is gone. Its old data stays in PersistentVolume {}\n",
-                kept.join(" and ")
-            ));
-        }
+        let [first, last] = disks.lost();
+        replace_lost(cluster, ensemble, &first, flags).await?;
+        lost_until_served = last;
+        let replaces_data = disks.check_empty().is_err();
         if flags.dry_run {
-            return Ok((backup.clone(), Vec::new()));
+            return Ok((backup.clone(), Vec::new(), replaces_data));
         }
 
         let poll = async || {
@@ -84,25 +86,48 @@ pub(super) async fn restore(
             })
         };
         let disks = wait::until("a majority of the members to run", START_WAIT, poll).await?;
-        Ok((backup.clone(), stage(cluster, name, reader, backup, &disks).await?))
+        Ok((backup.clone(), stage(cluster, name, reader, backup, &disks).await?, replaces_data))
     };
-    let (backup, disks) = reader::verify(cluster, ensemble, &from, prepare).await?;
+    let (backup, disks, replaces_data) = reader::verify(cluster, ensemble, &from, prepare).await?;
 
     let result =
         json!({"ensemble": name, "from": backup.source, "serving": !flags.dry_run, "dryRun": flags.dry_run});
     if flags.dry_run {
+        replace_lost(cluster, ensemble, &lost_until_served, flags).await?;
         output.result(&result)?;
         return output.text()(&format!("would restore {} from {}\n", cluster.describe(name), backup.source));
     }
 
-    let action = RestoreAction::Restore { checksum: backup.checksum };
+    let action = RestoreAction::Restore { checksum: backup.checksum, replaces_data };
     let order = RestoreOrder { ensemble_id: status.ensemble_id, action, disks, epoch: Epoch(backup.epoch) };
     submit(cluster, name, &order).await?;
+    replace_lost(cluster, ensemble, &lost_until_served, flags)
+        .await
+        .context("restored, but with a voter less")?;
     output.result(&result)?;
     output.text()(&format!("{name} serves again: restored {}\n", backup.source))?;
-    if args.replace_data {
+    if replaces_data {
         let undo = format!("kubectl quorate restore -n {} {name} --undo", cluster.namespace);
         output.text()(&format!("The members keep the replaced data. To bring it back, run `{undo}`\n"))?;
+    }
+    Ok(())
+}
+
+/// Gives new volumes to members whose nodes are gone.
+async fn replace_lost(
+    cluster: &Cluster,
+    ensemble: &CoordinationEnsemble,
+    members: &[LostMember],
+    flags: ConfirmFlags,
+) -> anyhow::Result<()> {
+    for (pod, volumes) in members {
+        replace_volume::delete_claims(cluster, ensemble, pod, volumes, flags).await?;
+        let kept: Vec<&str> = volumes.iter().map(|volume| &*volume.name).collect();
+        let verb = if flags.dry_run { "would get" } else { "gets" };
+        print_stderr(&format!(
+            "{pod} {verb} a new volume, since its node is gone. Its old data stays in PersistentVolume {}\n",
+            kept.join(" and ")
+        ));
     }
     Ok(())
 }
@@ -116,12 +141,12 @@ pub(super) async fn undo(
 ) -> anyhow::Result<()> {
     let name = &ensemble.name_any();
     let status = check_idle(cluster, ensemble).await.context("not undone")?;
-    let retired = cluster.identity(name, "retired").await.context("not undone: no restore is recorded")?;
-    let last = RestoreOrder::last(retired.lines()).context("not undone: no restore is recorded")?;
+    let last = last_order(cluster, name).await.context("not undone: no restore is recorded")?;
     ensure!(
         matches!(last.action, RestoreAction::Restore { .. }),
         "not undone: the last restore is undone already"
     );
+    ensure!(last.can_be_undone(), "not undone: no disk had data before the last restore");
 
     // A member that does not run cannot be asked, and the restore may be the reason. It checks its disk when it starts.
     let pods = cluster.running_members(name).await.unwrap_or_default();
@@ -130,12 +155,21 @@ pub(super) async fn undo(
     let checks = restored.map(async |member| {
         let responds = disks.running().any(|(pod, _)| pod == member.pod);
         match pods.iter().find(|pod| responds && pod.name_any() == member.pod) {
-            Some(pod) => Ok(has_old_data(cluster, ensemble, pod, last.epoch).await?.then_some(member)),
-            None => anyhow::Ok(Some(member)),
+            Some(pod) => Ok((member, Some(has_old_data(cluster, ensemble, pod, last.epoch).await?))),
+            None => anyhow::Ok((member, None)),
         }
     });
-    let holders: Vec<_> = try_join_all(checks).await?.into_iter().flatten().collect();
+    let replies = try_join_all(checks).await?;
+    let holders =
+        Vec::from_iter(replies.iter().filter(|(_, has)| *has != Some(false)).map(|(member, _)| member));
     ensure!(!holders.is_empty(), "not undone: no disk has data from before the last restore");
+
+    // If the silent members lack the old data, too, every disk would set the restored data aside.
+    let has_reply = |wanted| replies.iter().any(|(_, has)| *has == Some(wanted));
+    ensure!(
+        has_reply(true) || !has_reply(false),
+        "not undone: no member that runs has data from before the last restore; try again when all members run"
+    );
 
     // Each acknowledged write was on a majority of the disks.
     if holders.len() < last.disks.len() {
@@ -146,7 +180,9 @@ pub(super) async fn undo(
         ));
     }
     let described = cluster.describe(name);
-    flags.ask(&format!("Replace all data of {described} with the data from before its last restore?"))?;
+    flags.ask(&format!(
+        "Replace all data of {described} with the data from before its last restore? This cannot be undone."
+    ))?;
 
     let result = json!({"ensemble": name, "undone": !flags.dry_run, "dryRun": flags.dry_run});
     if flags.dry_run {
@@ -160,6 +196,11 @@ pub(super) async fn undo(
         .await?;
     output.result(&result)?;
     output.text()(&format!("{name} serves the data from before the restore again\n"))
+}
+
+/// Returns the last order that the operator has accepted; `None` if there is none, or it cannot be read.
+async fn last_order(cluster: &Cluster, name: &str) -> Option<RestoreOrder> {
+    RestoreOrder::last(cluster.identity(name, "retired").await.ok()?.lines())
 }
 
 /// Checks that the operator would accept an order now, and that this user may give one. Returns the status.
@@ -259,5 +300,10 @@ async fn submit(cluster: &Cluster, name: &str, order: &RestoreOrder) -> anyhow::
     }
 
     print_stderr("the operator has the order, and completes it even if you interrupt this command\n");
-    wait_until_serving(cluster, name, has_new_id).await
+    wait_until_serving(cluster, name, has_new_id).await?;
+
+    // Of two commands at the same time, only one has its order accepted.
+    let is_replaced = last_order(cluster, name).await.is_some_and(|last| last.action != order.action);
+    ensure!(!is_replaced, "{name} serves, but with the data of another restore that ran at the same time");
+    Ok(())
 }

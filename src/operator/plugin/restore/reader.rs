@@ -59,6 +59,7 @@ pub(super) async fn verify<T>(
 ) -> anyhow::Result<T> {
     print_stderr("verifying the backup\n");
     let job = start(cluster, ensemble, from, &["snapshot", "stage", "verify"]).await?;
+    job.delete_on_signal();
     let outcome = async {
         let progress = job.follow(|log| !results::<VerifiedBackup>(log).is_empty()).await?;
         let JobProgress { pod, log, .. } =

@@ -88,6 +88,20 @@ fn backup_in_an_earlier_folder_does_not_count() {
 }
 
 #[test]
+fn backup_in_an_earlier_store_does_not_count() {
+    let mut scene = scheduled("@daily");
+    succeed(&mut scene, None);
+    assert_eq!(scene.says("BackupHealthy"), pair("True", "AsScheduled"));
+
+    scene.apply(
+        "{backup: {schedule: '@daily', to: {s3: {url: 's3://backups/main', endpoint: 'https://new'}}}}",
+    );
+    for _ in 0..2 {
+        assert_eq!(scene.says("BackupHealthy"), pair("False", "NoBackupYet"));
+    }
+}
+
+#[test]
 fn every_kind_of_schedule_has_a_due_time() {
     for (schedule, hours) in [
         ("@daily", 24),

@@ -6,6 +6,7 @@ use crate::api::condition::{Condition, ConditionCode};
 use crate::base::{Epoch, ServerId};
 use crate::observe::member_report::{DiskState, StartMode};
 use crate::plan::{EnsembleView, PlanAction, max_unavailable, plan};
+use crate::secret::SecretContent;
 use crate::status::condition;
 
 /// Marks the disk of a pod's server as incomplete.
@@ -50,6 +51,22 @@ fn empty_disks_wait_for_the_member_that_may_have_the_only_copy() {
         ] {
             assert!(message.contains(part), "{part:?} in {message}");
         }
+    }
+}
+
+#[test]
+fn recovery_is_not_advised_until_a_restored_ensemble_has_had_a_leader() {
+    for (epoch, is_advised) in [(0, true), (5_000, false)] {
+        let mut scene = StatusFixture::settled();
+        scene.lose_leader();
+        scene.observed.pods.retain(|pod| pod.name != "main-2");
+        scene.observed.reports.remove("main-2");
+        ["main-0", "main-1"].iter().for_each(|pod| lose_data(&mut scene, pod, &[3]));
+        let mut identity = scene.observed.identity.present().unwrap().clone();
+        identity.retire([format!("ensemble=old replace=1f disks=a epoch={epoch}")]);
+        scene.observed.identity = SecretContent::Valid(Box::new(identity));
+        let message = scene.condition("QuorumLost").message;
+        assert_eq!(message.contains("quorate recover"), is_advised, "{message}");
     }
 }
 

@@ -100,6 +100,15 @@ fn created_without_default() -> StatusFixture {
 }
 
 #[test]
+fn users_policy_with_the_name_of_a_new_ensemble_stands_in_for_the_default() {
+    let mut scene = StatusFixture::new("{}");
+    scene.observed.foreign.insert(policy_key(), "no owner".to_owned());
+    scene.write_objects();
+    assert!(!scene.observed.identity.present().unwrap().has_network_policy);
+    assert_ne!(scene.says("Stalled").1, "ForeignObjects");
+}
+
+#[test]
 fn network_policy_admits_exactly_these_callers() {
     let own: &[(Caller, &[i32])] =
         &[(OPERATOR, &[2181, 2281, 7000, 8080]), (SIDECAR, &[2181, 2281, 2888, 7000])];

@@ -183,7 +183,9 @@ impl StatusFixture {
             self.observed.sets.insert(pool, summary);
         }
 
-        assert_ne!(object.key().kind, ObjectKind::PersistentVolumeClaim, "no test changes a claim");
+        let is_changed_claim = object.kind == ObjectKind::PersistentVolumeClaim
+            && self.observed.objects.contains_key(&object.key());
+        assert!(!is_changed_claim, "no test changes a claim");
         self.observed.objects.insert(object.key(), json);
     }
 

@@ -165,9 +165,12 @@ fn secret_changes_a_session_timeout_after_the_revocation_and_the_old_data_stays(
     assert_eq!(secrets::texts(&scene.secret)["password"], secrets::texts(&before)["password"]);
     assert_eq!(scene.worlds[MAIN].settle(), "||(/tenants/a/x)");
 
+    // Pods that still have the first Secret must stay locked out.
     scene.move_to(MAIN);
     scene.assert_switch(OTHER, MAIN, 40);
-    assert_eq!(scene.secret, before);
+    let [now, before] = [&scene.secret, &before].map(secrets::texts);
+    assert_eq!(now["connectString"], before["connectString"]);
+    assert_ne!(now["password"], before["password"]);
 }
 
 #[test]

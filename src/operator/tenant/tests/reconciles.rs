@@ -440,7 +440,7 @@ async fn rotation_waits_for_every_pod_and_member_and_clears_its_count() {
 
     edit(mock, TENANT, &format!("metadata: {{annotations: {{{START}: first}}}}"));
     let status = cluster.rotate().await;
-    assert!(status.starts_with("Starting") && status.contains("zk-1 is down"), "{status}");
+    assert!(status.starts_with("Starting") && status.contains("zk-1 is being restarted, added"), "{status}");
     assert_eq!(data(SECRET), before);
 
     mock.remove(&down);

@@ -53,22 +53,9 @@ impl World {
             }
             PlanAction::Reconfigure { from, join, leave, reason } => {
                 assert_eq!(*from, self.members.version, "planned on the committed configuration");
-                let leads = |pod: &&PodSummary| {
-                    Some(desired.id(pod.pool, pod.ordinal)) == self.leader.map(|(id, ..)| id)
-                };
-                let is_refused =
-                    self.pods.iter().filter(leads).any(|pod| self.with_old_password.contains(&pod.uid));
-                if is_refused {
+                if !self.accepts_reconfig(desired) {
                     return self.say("the leader does not know the password for the reconfig yet".to_owned());
                 }
-                let is_closed = |pod: &PodSummary| {
-                    pod.secure_client.is_none() && self.servers[&pod.uid].plain_port() == PlainPort::Closed
-                };
-                assert!(
-                    !self.pods.iter().filter(leads).any(is_closed),
-                    "the leader has no port\n{}",
-                    self.trace
-                );
                 self.reconfigure(join, leave, desired);
                 let voters: Vec<String> = self.members.voters().map(|member| member.id.to_string()).collect();
                 self.say(format!("{}: {}; voters {}", reason.code, reason.text, voters.join(",")));
@@ -101,6 +88,20 @@ impl World {
                 self.say(format!("{}: {}", reason.code, reason.text));
             }
         }
+    }
+
+    /// Returns whether the leader knows the operator's password. It must have a port for the operator.
+    fn accepts_reconfig(&self, desired: &EffectiveState) -> bool {
+        let leads =
+            |pod: &&PodSummary| Some(desired.id(pod.pool, pod.ordinal)) == self.leader.map(|(id, ..)| id);
+        if self.pods.iter().filter(leads).any(|pod| self.with_old_password.contains(&pod.uid)) {
+            return false;
+        }
+        let is_closed = |pod: &PodSummary| {
+            pod.secure_client.is_none() && self.servers[&pod.uid].plain_port() == PlainPort::Closed
+        };
+        assert!(!self.pods.iter().filter(leads).any(is_closed), "the leader has no port\n{}", self.trace);
+        true
     }
 
     /// Returns whether the disruption budget allows no eviction of the pod: its controller has not yet counted the pods of a new
@@ -223,28 +224,7 @@ impl World {
             ObjectKind::Certificate => {
                 self.secrets.insert("main-tls".to_owned(), self.secrets["company-a"].clone());
             }
-            ObjectKind::PodDisruptionBudget => {
-                let budget: PodDisruptionBudget = typed(json.clone());
-                let spec = budget.spec.clone().expect("a budget has a spec");
-                let named = spec.selector.and_then(|selector| selector.match_expressions?.pop()?.values);
-                let number = match (spec.max_unavailable, spec.min_available, &named) {
-                    (Some(IntOrString::Int(number)), None, None) => number,
-                    (None, Some(IntOrString::Int(needed)), Some(pods)) => pods.len() as i32 - needed,
-                    other => panic!("the budget has no number: {other:?}"),
-                };
-                for voter in self.members.voters() {
-                    let pod = self.desired.locate(voter.id).map(|(pool, at)| self.desired.pod_name(pool, at));
-                    let is_counted = pod.zip(named.as_ref()).is_none_or(|(pod, named)| named.contains(&pod));
-                    assert!(is_counted, "the budget omits the voter {}", voter.id);
-                }
-                let voters = self.members.voters().count() as i32;
-                assert!(number <= ((voters - 1) / 2).max(1), "{number} of {voters} voters may be evicted");
-                let policy =
-                    budget.spec.as_ref().and_then(|spec| spec.unhealthy_pod_eviction_policy.as_deref());
-                let others = if policy == Some("AlwaysAllow") { ", and every broken one" } else { "" };
-                let of = named.map(|pods| format!(" of {}", pods.join(", "))).unwrap_or_default();
-                self.say(format!("budget: {number}{of} may be evicted{others}"));
-            }
+            ObjectKind::PodDisruptionBudget => self.check_budget(&typed(json.clone())),
             ObjectKind::Job => return self.take_backup(&object.json),
             ObjectKind::ConfigMap => {
                 self.tell_links(&typed(json.clone()));
@@ -257,6 +237,27 @@ impl World {
         }
 
         self.objects.insert(object.key(), json);
+    }
+
+    fn check_budget(&mut self, budget: &PodDisruptionBudget) {
+        let spec = budget.spec.clone().expect("a budget has a spec");
+        let named = spec.selector.and_then(|selector| selector.match_expressions?.pop()?.values);
+        let number = match (spec.max_unavailable, spec.min_available, &named) {
+            (Some(IntOrString::Int(number)), None, None) => number,
+            (None, Some(IntOrString::Int(needed)), Some(pods)) => pods.len() as i32 - needed,
+            other => panic!("the budget has no number: {other:?}"),
+        };
+        for voter in self.members.voters() {
+            let pod = self.desired.locate(voter.id).map(|(pool, at)| self.desired.pod_name(pool, at));
+            let is_counted = pod.zip(named.as_ref()).is_none_or(|(pod, named)| named.contains(&pod));
+            assert!(is_counted, "the budget omits the voter {}", voter.id);
+        }
+        let voters = self.members.voters().count() as i32;
+        assert!(number <= ((voters - 1) / 2).max(1), "{number} of {voters} voters may be evicted");
+        let policy = budget.spec.as_ref().and_then(|spec| spec.unhealthy_pod_eviction_policy.as_deref());
+        let others = if policy == Some("AlwaysAllow") { ", and every broken one" } else { "" };
+        let of = named.map(|pods| format!(" of {}", pods.join(", "))).unwrap_or_default();
+        self.say(format!("budget: {number}{of} may be evicted{others}"));
     }
 
     fn write_claim(&mut self, object: &ManagedObject) {

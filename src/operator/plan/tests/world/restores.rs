@@ -47,7 +47,7 @@ impl World {
     /// Orders the restore of a backup that is staged on the disks of these servers. Returns the order.
     pub(in crate::plan::tests) fn replace_data(&mut self, checksum: &str, ids: &[i64]) -> RestoreOrder {
         let disks = ids.iter().map(|id| self.disks[&ServerId(*id)].incarnation.clone()).collect();
-        self.order(RestoreAction::Restore { checksum: checksum.to_owned() }, disks)
+        self.order(RestoreAction::Restore { checksum: checksum.to_owned(), replaces_data: true }, disks)
     }
 
     /// Orders the undo of a restore.
@@ -108,7 +108,7 @@ impl World {
         let order = DiskOrder::find(&identity.retired.join("\n"), &former_id, &disk.incarnation);
         match order.unwrap_or_else(|| panic!("server {id} refuses its disk\n{}", self.trace)) {
             DiskOrder::Retire => return drop(self.disks.remove(&id)),
-            DiskOrder::Apply(RestoreOrder { action: RestoreAction::Restore { checksum }, .. }) => {
+            DiskOrder::Apply(RestoreOrder { action: RestoreAction::Restore { checksum, .. }, .. }) => {
                 data.replaced = Some(data.backup.replace(checksum));
                 (disk.level, disk.origin) = (true, DataOrigin::Backup);
             }

@@ -5,16 +5,16 @@
 //!
 //! See also: the rules of the policy (`render::network_policy`).
 
-use super::action::{PlanAction, Reason};
-use super::objects::{apply_if_changed, delete};
-use super::view::EnsembleView;
 use crate::desired_state::EffectiveState;
 use crate::object::ObjectKind;
 use crate::observe::observed_state::{ObservedState, PvcPhase};
+use crate::plan::action::{PlanAction, Reason};
+use crate::plan::objects::{apply_if_changed, delete};
+use crate::plan::view::EnsembleView;
 use crate::render::{self, PolicyKind};
 
 /// Plans the write or the deletion of the policy.
-pub(super) fn decide(view: &EnsembleView<'_>) -> Option<PlanAction> {
+pub(in crate::plan) fn decide(view: &EnsembleView<'_>) -> Option<PlanAction> {
     let Some(kind) = PolicyKind::of(view.desired, &view.identity) else {
         let text = "deleting the network policy: network.policy.enabled is not true";
         return delete(view, &render::policy_key(view.desired), Reason::new("PolicyRemoved", text));
@@ -24,14 +24,16 @@ pub(super) fn decide(view: &EnsembleView<'_>) -> Option<PlanAction> {
 }
 
 /// Returns whether an ensemble with a new identity has the policy by default. One on existing PVCs keeps the default that they
-/// had. In the pods of an application, a policy would also close the application's ports.
-pub(super) fn is_default_of_new(desired: &EffectiveState, observed: &ObservedState) -> bool {
+/// had. In the pods of an application, a policy would also close the application's ports. A user's own policy with
+/// the ensemble's name stands in for it.
+pub(in crate::plan) fn is_default_of_new(desired: &EffectiveState, observed: &ObservedState) -> bool {
     let has_volumes = observed.claims.iter().any(|claim| claim.binding != PvcPhase::Terminating);
-    desired.spec.deployment.is_none() && (!has_volumes || has_marked_claim(observed))
+    let has_own_policy = observed.foreign.contains_key(&render::policy_key(desired));
+    desired.spec.deployment.is_none() && !has_own_policy && (!has_volumes || has_marked_claim(observed))
 }
 
 /// Returns whether an ensemble that has lost its identity had the policy by default.
-pub(super) fn was_default(desired: &EffectiveState, observed: &ObservedState) -> bool {
+pub(in crate::plan) fn was_default(desired: &EffectiveState, observed: &ObservedState) -> bool {
     // Members without PVCs leave only the policy itself as a trace.
     let has_unrequested_policy = desired.spec.network.policy.enabled.is_none()
         && observed.objects.contains_key(&render::policy_key(desired));

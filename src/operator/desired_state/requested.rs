@@ -1,22 +1,11 @@
-//! The desired state of an ensemble, in two stages: what its spec requests, and what is in effect for the existing objects.
-//!
-//! Invariants:
-//! * no value is missing, negative or out of range;
-//! * nothing changes a [`RequestedState`], so its `spec` is always what the user wrote;
-//! * objects are rendered only from an [`EffectiveState`].
-//!
-//! See also: the observed state (`observed_state`).
+//! The state that a spec requests, with its defaults filled in.
 
-mod effective;
-
-pub use effective::EffectiveState;
-
-use super::crd::{
+use crate::base::{Millis, ServerId};
+use crate::crd::{
     ClientTls, EnsembleSpec, EvenReplicas, ExternalMode, PinnedStatus, PullPolicy, Retention, RolloutMode,
     ServiceType, Spread, UnhealthyPodEvictionPolicy, VolumeSpec,
 };
-use super::workload::Workload;
-use crate::base::{Millis, ServerId};
+use crate::workload::Workload;
 
 /// Maximum size of the voters' pool.
 pub const MEMBERS_MAX: u32 = 9;
