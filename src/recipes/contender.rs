@@ -113,6 +113,18 @@ pub fn lock_states(children: &[(&str, i64)]) -> Vec<Option<LockState>> {
     states.map(|(state, child)| state.filter(|_| is_contender(child))).collect()
 }
 
+/// What kazoo appends to the path of a semaphore for the lock at which its clients queue.
+pub const KAZOO_SEMAPHORE_QUEUE: &str = "-__lock__";
+
+/// Like [`lock_states`], for the children of `path`. In the queue of a semaphore, even the first one waits.
+pub fn lock_states_at(path: &str, children: &[(&str, i64)]) -> Vec<Option<LockState>> {
+    let mut states = lock_states(children);
+    if path.ends_with(KAZOO_SEMAPHORE_QUEUE) {
+        states.iter_mut().flatten().for_each(|state| *state = LockState::Waits);
+    }
+    states
+}
+
 /// Like [`lock_states`], for a node that is known to be a lock: every sequential child is a contender.
 pub(crate) fn states_of_sequential(children: &[(&str, i64)]) -> Vec<Option<LockState>> {
     let numbers =

@@ -29,6 +29,8 @@ mod session_builder;
 pub use barrier::Barrier;
 pub use config::{Config, Versioned};
 pub use contender::{Contender, ForeignLock, LockState, lock_states};
+#[doc(hidden)]
+pub use contender::{KAZOO_SEMAPHORE_QUEUE, lock_states_at};
 pub use double_barrier::DoubleBarrier;
 pub use election::Election;
 pub use error::{Error, Result};

@@ -7,6 +7,8 @@
 //!
 //! See also: their transport (`http`), their callers (`page/api.js`).
 
+use std::rc::Rc;
+
 use anyhow::anyhow;
 use quorate_client::transport::is_without_reply;
 use quorate_tools::tenants::TenantList;
@@ -17,6 +19,7 @@ use zookeeper_client::Error;
 
 use super::changes::PendingPlan;
 use super::children::ListingCache;
+use super::known_members::KnownMembers;
 use super::session::Session;
 use super::{ensemble, locks, nodes, past_data, subtrees, undo_point};
 use crate::connection::Endpoint;
@@ -89,7 +92,7 @@ struct NodeQuery {
 
 /// The state behind the calls.
 pub struct Api {
-    endpoint: Endpoint,
+    known: Rc<KnownMembers>,
     access: Access,
     session: Session,
     listings: ListingCache,
@@ -98,9 +101,10 @@ pub struct Api {
 
 impl Api {
     pub fn new(endpoint: Endpoint, access: Access) -> Api {
+        let known = Rc::new(KnownMembers::new(endpoint));
         Api {
-            session: Session::new(endpoint.clone()),
-            endpoint,
+            session: Session::new(Rc::clone(&known)),
+            known,
             access,
             listings: ListingCache::default(),
             plan: PendingPlan::default(),
@@ -108,23 +112,24 @@ impl Api {
     }
 
     pub async fn call(&self, name: &str, body: &[u8]) -> Result<Value, CallError> {
-        let Api { endpoint, session, listings, plan, .. } = self;
+        let Api { known, session, listings, plan, .. } = self;
+        let endpoint = &known.endpoint();
         let (clients, members) = (&endpoint.ensemble(), &endpoint.members());
         let path = || parse(body).map(|query: NodeQuery| query.path);
         let is_writable = self.access == Access::ReadWrite;
         match name {
             "about" => Ok(json!({
-                "ensemble": endpoint.to_string(),
-                "server": endpoint.servers.to_string(),
+                "ensemble": known.named().to_string(),
+                "server": known.named().servers.to_string(),
                 "chroot": endpoint.servers.chroot,
                 "isWritable": is_writable,
             })),
-            "members" => Ok(ensemble::members(members).await),
+            "members" => Ok(ensemble::members(known).await),
             "tenants" => Ok(TenantList::fetch(members).await?.to_json()),
             "sessions" => ensemble::sessions(members, parse(body)?).await,
             "watchers" => ensemble::watchers(members, &endpoint.server_path(&path()?)?).await,
             "history" => ensemble::history(endpoint, parse(body)?).await,
-            "undo-point" => undo_point::find(endpoint, parse(body)?).await,
+            "undo-point" => undo_point::find(session, endpoint, parse(body)?).await,
             "top" => ensemble::top(endpoint, parse(body)?).await,
 
             "children" => session.run(async |client| Ok(listings.page(client, &parse(body)?).await?)).await,
@@ -138,7 +143,7 @@ impl Api {
             "edit" | "plan-delete" | "plan-undo" | "apply" if !is_writable => Err(CallError::ReadOnly),
             "edit" => session.run(async |client| nodes::edit(client, &parse(body)?).await).await,
             "plan-delete" => plan.prepare_delete(clients, &path()?).await,
-            "plan-undo" => plan.prepare_undo(clients, members, parse(body)?).await,
+            "plan-undo" => plan.prepare_undo(session, clients, members, parse(body)?).await,
             "apply" => plan.apply(parse(body)?).await,
             _ => Err(CallError::Unknown),
         }

@@ -8,14 +8,18 @@
 
 use std::cell::{Cell, RefCell};
 
+use quorate_base::text::counted;
 use quorate_datadir::past::Moment;
 use quorate_tools::discovery::Members;
+use quorate_tools::names::escaped;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::api::{CallError, NodePath};
 use super::ensemble::explain;
+use super::session::Session;
 use super::subtrees::unreadable_remark;
+use super::undo_point::undone_top;
 use crate::terminal::output::with_commas;
 use quorate_tools::subtree::{Action, Change, Ensemble, Omissions, Plan, PlanSummary, Risks, is_within};
 
@@ -53,22 +57,29 @@ impl PendingPlan {
                 "the root and the nodes of /zookeeper cannot be deleted".to_owned(),
             ));
         }
-        let plan = Plan::delete(ensemble, path, &mut |_| {}).await?;
+        let mut plan = Plan::delete(ensemble, path, &mut |_| {}).await?;
+        plan.check_deletes().await?;
         let bytes = format!("{} bytes of data", with_commas(plan.summary.deleted_bytes));
         self.preview(plan, &bytes)
     }
 
     pub async fn prepare_undo(
         &self,
+        session: &Session,
         ensemble: &Ensemble,
         members: &Members,
         query: UndoQuery,
     ) -> Result<Value, CallError> {
         let moment: Moment = query.to.parse().map_err(CallError::Invalid)?;
-        let past = members.subtree_at(moment, &ensemble.server_path(&query.path)).await.map_err(explain)?;
-        let detail = format!("compared with zxid {}, for {}; {}", past.zxid, moment.describe(), past.reach);
-        let plan =
-            Plan::undo(ensemble, members, &query.path, past, Omissions::default(), &mut |_| {}).await?;
+        let top = undone_top(session, &query.path).await?;
+        let past = members.subtree_at(moment, &ensemble.server_path(&top)).await.map_err(explain)?;
+        let mut detail =
+            format!("compared with zxid {}, for {}; {}", past.zxid, moment.describe(), past.reach);
+        if top != *query.path {
+            detail = format!("{} is gone, too, so all of it comes back. It is {detail}", escaped(&top));
+        }
+        let mut plan = Plan::undo(ensemble, members, &top, past, Omissions::default(), &mut |_| {}).await?;
+        plan.check_deletes().await?;
         self.preview(plan, &detail)
     }
 
@@ -127,9 +138,7 @@ fn step_json(change: &Change) -> Value {
 fn totals(summary: &PlanSummary, verbs: [&str; 4]) -> String {
     let counts = [summary.creates, summary.updates, summary.deletes, summary.advances];
     let words = verbs.into_iter().zip(["node", "node", "node", "sequence counter"]);
-    let part = |((verb, noun), count)| {
-        format!("{verb} {} {noun}{}", with_commas(count as u64), if count == 1 { "" } else { "s" })
-    };
+    let part = |((verb, noun), count)| format!("{verb} {}", counted(count, noun));
     let parts: Vec<String> = words.zip(counts).filter(|(_, count)| *count > 0).map(part).collect();
     if parts.is_empty() { "no change".to_owned() } else { parts.join(", ") }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use quorate_recipes::{LockState, lock_states};
+use quorate_recipes::{LockState, lock_states_at};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use zookeeper_client::{Client, Error, Stat};
@@ -31,7 +31,7 @@ const STALE_MAX: Duration = Duration::from_secs(30);
 #[serde(rename_all = "camelCase")]
 pub struct PageQuery {
     path: NodePath,
-    /// Text that the names contain.
+    /// Text that the names contain, in any case.
     #[serde(default)]
     filter: String,
     /// Number of matching names before the page.
@@ -60,8 +60,9 @@ pub struct ListingCache(RefCell<Option<Rc<Listing>>>);
 impl ListingCache {
     pub async fn page(&self, client: &Client, query: &PageQuery) -> Result<Value, Error> {
         let listing = self.listing(client, query).await?;
-        let matching: Vec<&String> =
-            listing.names.iter().filter(|name| name.contains(&query.filter)).collect();
+        let filter = query.filter.to_lowercase();
+        let is_match = |name: &&String| filter.is_empty() || name.to_lowercase().contains(&filter);
+        let matching: Vec<&String> = listing.names.iter().filter(is_match).collect();
         let wanted = match &query.around {
             Some(around) => matching.partition_point(|name| sort_key(name) < sort_key(around)),
             None => query.offset,
@@ -72,7 +73,7 @@ impl ListingCache {
 
         let names = &matching[offset..matching.len().min(offset + PAGE_SIZE)];
         let children = stats_of(client, &query.path, names).await?;
-        let states = children.iter().zip(lock_states_of(&listing.names, &children));
+        let states = children.iter().zip(lock_states_of(&query.path, &listing.names, &children));
         let children: Vec<Value> = states.map(|(child, lock)| child_json(child, lock)).collect();
 
         Ok(json!({
@@ -149,7 +150,7 @@ pub async fn stats_of<'a>(
 }
 
 /// Returns whether each of `children` holds a lock. Of their siblings, the `names` are enough.
-pub fn lock_states_of(names: &[String], children: &[Child<'_>]) -> Vec<Option<LockState>> {
+pub fn lock_states_of(path: &str, names: &[String], children: &[Child<'_>]) -> Vec<Option<LockState>> {
     let owners =
         children.iter().map(|(name, stat)| (*name, stat.as_ref().map_or(0, |stat| stat.ephemeral_owner)));
     let mut all = Vec::from_iter(owners);
@@ -157,7 +158,7 @@ pub fn lock_states_of(names: &[String], children: &[Child<'_>]) -> Vec<Option<Lo
         let known = BTreeMap::from_iter(all.clone());
         all.extend(names.iter().map(|name| (name.as_str(), 0)).filter(|(name, _)| !known.contains_key(name)));
     }
-    lock_states(&all).into_iter().take(children.len()).collect()
+    lock_states_at(path, &all).into_iter().take(children.len()).collect()
 }
 
 fn child_json((name, stat): &Child<'_>, lock: Option<LockState>) -> Value {

@@ -19,6 +19,7 @@ use serde_json::{Value, json};
 
 use super::api::{CallError, NodePath};
 use super::counters;
+use super::known_members::KnownMembers;
 use crate::connection::Endpoint;
 use quorate_tools::subtree::{is_within, join};
 
@@ -27,30 +28,46 @@ const ROWS_MAX: usize = 200;
 /// How long the members count for one table of the traffic.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Adds the reason to the error of an admin port that does not have a command.
+/// Words the error of an admin port for the page.
 pub fn explain(error: anyhow::Error) -> anyhow::Error {
     match is_unknown_command(&error) {
         true => {
             anyhow!("this needs a current Quorate; the servers are Apache ZooKeeper, or an older version")
         }
-        false => error,
+        // The name of the admin port's command means nothing to the user.
+        false => {
+            let causes =
+                error.chain().map(ToString::to_string).filter(|cause| !cause.starts_with("cannot run "));
+            anyhow!(Vec::from_iter(causes).join(": "))
+        }
     }
 }
 
 /// Returns the JSON of `quorate status`, with the texts of its table, and the counters for the charts.
-pub async fn members(members: &Members) -> Value {
+pub async fn members(known: &KnownMembers) -> Value {
+    let members = &known.endpoint().members();
     let overview = members.status().await;
+    known.update(&overview);
     let mut reply = table::json(&overview);
     for (member, row) in reply["members"].as_array_mut().into_iter().flatten().zip(&overview.rows) {
         member["id"] = row.id.map(|id| id.to_string()).into();
         member["state"] = table::state(&overview, row).into();
     }
 
-    let conditions = of_ensemble(&overview);
-    for (entry, condition) in reply["conditions"].as_array_mut().into_iter().flatten().zip(&conditions) {
-        entry["line"] = condition.to_string().into();
+    let mut conditions = of_ensemble(&overview);
+    let next = next_step(&overview, &conditions);
+    for (entry, line) in reply["conditions"].as_array_mut().into_iter().flatten().zip(&mut conditions) {
+        if next.as_ref().is_some_and(|next| next.starts_with(&line.condition.remedy)) {
+            line.condition.remedy.clear();
+        }
+        entry["line"] = line.to_string().into();
     }
-    reply["nextStep"] = next_step(&overview, &conditions).into();
+    reply["nextStep"] = next.into();
+    reply["isUnknown"] = (overview.is_quorum_unknown() || !known.has_seen_any()).into();
+    if !known.has_seen_any() {
+        let line = "no named server replies, and the ensemble may have other members";
+        reply["conditions"] = json!([{"level": "Warning", "line": line}]);
+    }
 
     // After two counts, a bare id would read like a third.
     reply["summary"] = table::summary_with(&overview, |id| format!(". The leader is member {id}")).into();
@@ -92,6 +109,9 @@ fn session_table(replies: Replies<Session>, is_wanted: impl Fn(&Session) -> bool
 pub struct ChangeQuery {
     path: NodePath,
     is_recursive: bool,
+    #[serde(default)]
+    is_deletions_only: bool,
+    limit: Option<usize>,
 }
 
 /// Returns the newest changes, and how far back the history reaches.
@@ -99,14 +119,15 @@ pub async fn history(endpoint: &Endpoint, query: ChangeQuery) -> Result<Value, C
     let query = HistoryQuery {
         path: endpoint.server_path(&query.path)?,
         recursive: query.is_recursive,
+        deletions_only: query.is_deletions_only,
         since: None,
-        limit: ROWS_MAX,
+        limit: query.limit.unwrap_or(ROWS_MAX),
     };
     let mut history = endpoint.members().history(&query).await.map_err(explain)?;
     history.changes.iter_mut().for_each(|change| strip_chroot(endpoint, &mut change.path));
     let (reach, gaps) =
         (history.start.to_string(), Vec::from_iter(history.gaps.iter().map(ToString::to_string)));
-    Ok(json!({"changes": history.changes, "omitted": history.omitted, "reach": reach, "gaps": gaps}))
+    Ok(json!({"changes": history.changes, "isCut": history.is_cut(), "reach": reach, "gaps": gaps}))
 }
 
 #[derive(Deserialize)]

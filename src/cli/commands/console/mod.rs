@@ -16,6 +16,7 @@ mod counters;
 mod ensemble;
 mod guard;
 mod http;
+mod known_members;
 mod locks;
 mod nodes;
 mod past_data;

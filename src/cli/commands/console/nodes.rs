@@ -14,7 +14,10 @@ use zookeeper_client::{Acl, Client, Error, Stat};
 
 use super::api::{CallError, NodePath};
 use crate::commands::shell::zkcli_format::letters;
-use quorate_tools::subtree::unpack_gzip;
+use crate::terminal::output::with_commas;
+use quorate_client::transport::is_without_reply;
+use quorate_core::proto::frame::FRAME_BYTES_MAX;
+use quorate_tools::subtree::{SET_BYTES, unpack_gzip};
 
 /// New data for a node.
 #[derive(Deserialize)]
@@ -91,6 +94,17 @@ pub async fn edit(client: &Client, edit: &Edit) -> Result<Value, CallError> {
     let stat = stat.filter(|stat| hex(stat.mzxid) == edit.mzxid).ok_or_else(conflict)?;
     match client.set_data(&edit.path, &data, Some(stat.version)).await {
         Err(Error::BadVersion | Error::NoNode) => Err(conflict()),
+        // A server closes the connection after a request that is too large.
+        Err(error)
+            if is_without_reply(&error)
+                && data.len() + edit.path.len() > FRAME_BYTES_MAX as usize - SET_BYTES =>
+        {
+            let [bytes, limit] = [data.len() as u64, FRAME_BYTES_MAX.into()].map(with_commas);
+            Err(CallError::Invalid(format!(
+                "the server has closed the connection: {bytes} bytes are too many for a request, by default at most {limit} \
+                 (jute.maxbuffer)"
+            )))
+        }
         written => Ok(stat_json(&written?)),
     }
 }

@@ -57,7 +57,13 @@ pub async fn read(session: &Session, endpoint: &Endpoint, query: PastQuery) -> R
         Side::Before if zxid.counter() > 1 => moment_before(zxid, query.time_ms, &[]),
         Side::Before => {
             let limit = HistoryQuery::LIMIT_MAX;
-            let all = HistoryQuery { path: path.clone(), recursive: false, since: None, limit };
+            let all = HistoryQuery {
+                deletions_only: false,
+                path: path.clone(),
+                recursive: false,
+                since: None,
+                limit,
+            };
             moment_before(zxid, query.time_ms, &members.history(&all).await.map_err(explain)?.changes)
         }
         Side::After => Moment::Zxid(zxid),

@@ -2,27 +2,38 @@
 //!
 //! Invariants:
 //! * it is opened by the first call that needs it, so that the members can be shown without a quorum;
-//! * it is replaced after it has expired, as it does while a laptop sleeps.
+//! * it is replaced after it has expired, as it does while a laptop sleeps, and when it has lost its server and does not
+//!   know all members.
 
+use std::rc::Rc;
+
+use quorate_base::Address;
 use quorate_client::session_tunnel::SessionTunnel;
 use quorate_client::transport::close;
 use tokio::sync::Mutex;
-use zookeeper_client::Client;
+use zookeeper_client::{Client, SessionState};
 
 use super::api::CallError;
+use super::known_members::KnownMembers;
 use crate::commands::shell::connection::stays_disconnected;
-use crate::connection::Endpoint;
 
 /// A session that is opened on demand.
 pub struct Session {
-    endpoint: Endpoint,
+    known: Rc<KnownMembers>,
     /// Locked while a session is opened, so that concurrent calls share it.
-    current: Mutex<Option<(Client, Option<SessionTunnel>)>>,
+    current: Mutex<Option<OpenSession>>,
+}
+
+struct OpenSession {
+    client: Client,
+    /// The servers to which the client reconnects.
+    servers: Vec<Address>,
+    _tunnel: Option<SessionTunnel>,
 }
 
 impl Session {
-    pub fn new(endpoint: Endpoint) -> Session {
-        Session { endpoint, current: Mutex::new(None) }
+    pub fn new(known: Rc<KnownMembers>) -> Session {
+        Session { known, current: Mutex::new(None) }
     }
 
     /// Runs requests. Fails if the session has no server for long, since the client would hold them until it expires.
@@ -44,17 +55,25 @@ impl Session {
 
     async fn client(&self) -> anyhow::Result<Client> {
         let mut current = self.current.lock().await;
-        if let Some((client, _)) = current.as_ref().filter(|(client, _)| !client.state().is_terminated()) {
-            return Ok(client.clone());
+        let endpoint = self.known.endpoint();
+        let is_usable = |open: &&OpenSession| match open.client.state() {
+            SessionState::Disconnected => open.servers == endpoint.servers.addresses,
+            state => !state.is_terminated(),
+        };
+        if let Some(open) = current.as_ref().filter(is_usable) {
+            return Ok(open.client.clone());
         }
 
-        let opened = self.endpoint.connect(Client::connector().with_fail_eagerly()).await?;
-        Ok(current.insert(opened).0.clone())
+        let (client, _tunnel) = endpoint.connect(Client::connector().with_fail_eagerly()).await?;
+        Ok(current
+            .insert(OpenSession { client, servers: endpoint.servers.addresses, _tunnel })
+            .client
+            .clone())
     }
 
     pub async fn close(&self) {
-        if let Some((client, _tunnel)) = self.current.lock().await.take() {
-            close(client).await;
+        if let Some(open) = self.current.lock().await.take() {
+            close(open.client).await;
         }
     }
 }

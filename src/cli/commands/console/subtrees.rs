@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::api::{CallError, NodePath};
 use super::session::Session;
+use quorate_tools::names::escaped;
 use quorate_tools::subtree::{self, Ensemble, Filter, Size, SizeOrder, SizeQuery};
 
 /// Number of nodes up to which a subtree is measured without the user's confirmation. Opening a branch must not load
@@ -71,29 +72,31 @@ enum SearchField {
     Data,
 }
 
-/// Returns the first nodes whose name or data contains a text.
+/// Returns the first nodes whose name or data contains a text. Case matters only in data, which may be binary.
 pub async fn search(ensemble: &Ensemble, query: SearchQuery) -> Result<Value, CallError> {
-    let filter = match query.by {
-        SearchField::Name => Filter { name: Some(format!("*{}*", query.text)), ..Filter::default() },
-        SearchField::Data => Filter { data: Some(query.text.into_bytes()), ..Filter::default() },
+    let (in_name, data) = match query.by {
+        SearchField::Name => (query.text.to_lowercase(), None),
+        SearchField::Data => (String::new(), Some(query.text.into_bytes())),
     };
-    let mut paths = Vec::new();
-    let mut collect = |path, _: &_| {
-        paths.push(path);
+    let (filter, mut paths) = (Filter { data, ..Filter::default() }, Vec::new());
+    let mut collect = |path: String, _: &_| {
+        if path.rsplit('/').next().unwrap_or_default().to_lowercase().contains(&in_name) {
+            paths.push(path);
+        }
         if paths.len() > MATCHES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
     let unreadable = subtree::find(ensemble, &query.path, &filter, &mut collect, &mut |_| {}).await?;
 
     let cut = (paths.len() > MATCHES_MAX).then(|| "there are more, which find in the shell lists".to_owned());
     paths.truncate(MATCHES_MAX);
-    Ok(
-        json!({"paths": paths, "remarks": Vec::from_iter(cut.into_iter().chain(unreadable_remark(&unreadable)))}),
-    )
+    let case = filter.data.is_some().then(|| "in data, upper and lower case differ".to_owned());
+    let remarks = [cut, unreadable_remark(&unreadable), case];
+    Ok(json!({"paths": paths, "remarks": Vec::from_iter(remarks.into_iter().flatten())}))
 }
 
 /// Says which nodes were skipped for lack of permission.
 pub fn unreadable_remark(paths: &[String]) -> Option<String> {
     let (first, others) = paths.split_first()?;
     let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    Some(format!("left out, since you may not read it: {first}{others}"))
+    Some(format!("left out, since you may not read it: {}{others}", escaped(first)))
 }

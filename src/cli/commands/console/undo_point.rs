@@ -6,12 +6,15 @@
 use anyhow::Context as _;
 use quorate_api::inspection::parse_id;
 use quorate_base::Zxid;
+use quorate_base::path::parent_of;
 use quorate_datadir::past::{Change, HistoryQuery, Moment};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use zookeeper_client::Client;
 
 use super::api::{CallError, NodePath};
 use super::ensemble::explain;
+use super::session::Session;
 use crate::connection::Endpoint;
 
 /// The longest pause between two deletions that belong together.
@@ -25,19 +28,39 @@ pub struct PointQuery {
     zxid: String,
 }
 
-/// Returns the moment as `to`, in the form that an undo takes.
-pub async fn find(endpoint: &Endpoint, query: PointQuery) -> Result<Value, CallError> {
+/// Returns the subtree as `path`, and the moment as `to`, in the form that an undo takes.
+pub async fn find(session: &Session, endpoint: &Endpoint, query: PointQuery) -> Result<Value, CallError> {
     let zxid = parse_id(&query.zxid).ok_or_else(|| CallError::Invalid("expected a zxid".to_owned()))?;
-    let limit = HistoryQuery::LIMIT_MAX;
-    let all = HistoryQuery { path: endpoint.server_path(&query.path)?, recursive: true, since: None, limit };
-    let history = endpoint.members().history(&all).await.map_err(explain)?;
+    let (top, limit) = (undone_top(session, &query.path).await?, HistoryQuery::LIMIT_MAX);
+    let all = HistoryQuery {
+        deletions_only: false,
+        path: endpoint.server_path(&top)?,
+        recursive: true,
+        since: None,
+        limit,
+    };
+    let history = endpoint.members().changes(&all).await.map_err(explain)?;
 
     // The oldest change in a list that is cut may not be the beginning.
-    let start = start_of(&history.changes, zxid).filter(|start| *start > 0 || history.omitted == 0);
+    let start = start_of(&history.changes, zxid).filter(|start| *start > 0 || !history.is_cut());
     let start = start.context("cannot find where this change began; press u, and enter a time before it")?;
 
     let first = &history.changes[start];
-    Ok(json!({"to": moment_before(Zxid(first.zxid), first.time_ms, &history.changes).to_string()}))
+    Ok(
+        json!({"path": top, "to": moment_before(Zxid(first.zxid), first.time_ms, &history.changes).to_string()}),
+    )
+}
+
+/// Returns `path`, or the highest of its ancestors that no longer exists, without which it cannot come back.
+pub async fn undone_top(session: &Session, path: &str) -> Result<String, CallError> {
+    let climb = async |client: &Client| {
+        let mut top = path;
+        while top != "/" && parent_of(top) != "/" && client.check_stat(parent_of(top)).await == Ok(None) {
+            top = parent_of(top);
+        }
+        Ok(top.to_owned())
+    };
+    session.run(climb).await
 }
 
 /// Returns a moment at which a subtree was as just before a txn. Its `changes` matter only if that txn begins an epoch.

@@ -9,7 +9,7 @@ export async function call(name, parameters = {}) {
     throw new Error("cannot reach `quorate console`; is it still running?");
   }
   const reply = await response.json();
-  if (!response.ok) throw new Error(reply.error);
+  if (!response.ok) throw Object.assign(new Error(reply.error.replaceAll("\n", "; ")), { isConflict: response.status === 409 });
   return reply;
 }
 

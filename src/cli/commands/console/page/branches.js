@@ -60,13 +60,15 @@ export async function reveal(path) {
   await Promise.all(loads);
 }
 
+export const showsLock = (path) => branches.get(path)?.page?.children.some((child) => child.lock) ?? false;
+
+/** Reads the children of a branch again, if it is open. */
+export const refresh = (path) => isOpen(path) && open(path, { offset: branches.get(path).page?.offset, isReload: true });
+
 /** Reads every open branch again. */
 export async function reload() {
-  const again = ([path, branch]) => {
-    branch.hasAskedSizes = false;
-    return open(path, { offset: branch.page?.offset, isReload: true });
-  };
-  await Promise.all([...branches].map(again));
+  for (const branch of branches.values()) branch.hasAskedSizes = false;
+  await Promise.all([...branches.keys()].map(refresh));
 }
 
 /** Returns the rows. A node's has a `path`; the others have a `text`, and `run` if they are commands. */

@@ -3,14 +3,20 @@
 import { Latest, about, call } from "./api.js";
 import { editable, toBase64 } from "./data.js";
 import { byId, element, fill, note, table, toast } from "./dom.js";
-import { capitalized, count, visible } from "./format.js";
+import { capitalized, count, visible, visibleLines, visibleName } from "./format.js";
 
 const dialog = byId("change");
+/** Number of the editor's lines with invisible characters that are shown with escapes. */
+const INVISIBLE_LINES_MAX = 5;
 
-/** Opens the dialog. `submit` returns the message for its success; if it throws, the dialog stays open. */
+/** Opens the dialog. `submit` returns the message for its success; if it throws, the dialog stays open.
+ *  A dialog that is open already stays as it is, since it may hold typed text. */
 function open(title, content, confirm, submit, hasEdits = () => false) {
+  if (dialog.open) return;
   const error = element("p", { class: "bad", role: "alert" });
-  const cancel = element("button", { type: "button", click: () => dialog.close() }, "Cancel");
+  const ask = () => ([error.textContent, cancel.textContent] = ["Your changes are not saved. Discard them?", "Discard"]);
+  const onCancel = () => (hasEdits() && cancel.textContent === "Cancel" ? ask() : dialog.close());
+  const cancel = element("button", { type: "button", click: onCancel }, "Cancel");
   const onSubmit = async (event) => {
     event.preventDefault();
     if (confirm.disabled || form.ariaBusy === "true") return;
@@ -19,7 +25,7 @@ function open(title, content, confirm, submit, hasEdits = () => false) {
       toast(await submit());
       if (form.isConnected) dialog.close();
     } catch (failure) {
-      error.textContent = visible(capitalized(failure.message));
+      [error.textContent, cancel.textContent] = [visible(capitalized(failure.message)), "Cancel"];
       // A write goes on after its dialog was closed.
       if (!dialog.open || !form.isConnected) toast(failure.message);
       if (confirm.disabled) cancel.focus();
@@ -36,8 +42,11 @@ function open(title, content, confirm, submit, hasEdits = () => false) {
   dialog.onkeydown = (event) => {
     if (event.key !== "Escape" || !hasEdits()) return;
     event.preventDefault();
-    [error.textContent, cancel.textContent] = ["Your changes are not saved. Discard them?", "Discard"];
+    ask();
     (document.activeElement === cancel ? form.querySelector("textarea") : cancel).focus();
+  };
+  window.onbeforeunload = (event) => {
+    if (dialog.open && hasEdits()) event.preventDefault();
   };
   dialog.replaceChildren(form);
   dialog.showModal();
@@ -45,30 +54,61 @@ function open(title, content, confirm, submit, hasEdits = () => false) {
   (form.querySelector("textarea, input") ?? cancel).focus();
 }
 
+/** Returns the lines of the editor in which it hides characters, with escapes for these. */
+function invisibleLines(text) {
+  const lines = text.split("\n");
+  const shown = visibleLines(text).split("\n").flatMap((line, index) => (line === lines[index] ? [] : [`${index + 1}: ${line}`]));
+  return shown.length > 0 && [note("These lines have invisible characters:"), element("pre", {}, shown.slice(0, INVISIBLE_LINES_MAX).join("\n"))];
+}
+
 export async function edit(path, format, onChange) {
-  const node = await call("node", { path }).catch((error) => toast(error.message));
+  // After a conflict, this is the node that the user has been shown beside their text.
+  let node = await call("node", { path }).catch((error) => toast(error.message));
   if (!node) return;
   if (node.data === null) return toast("You may not read this node");
 
   const { text, description, encode } = editable(node, format);
+  const [invisible, theirs] = [element("div", { id: "invisible" }), element("div", { id: "theirs" })];
   const saveOnCtrlEnter = (event) => event.key === "Enter" && (event.ctrlKey || event.metaKey) && field.form.requestSubmit();
-  const field = element("textarea", { "aria-label": "Data", spellcheck: "false", keydown: saveOnCtrlEnter });
+  const showInvisible = () => fill(invisible, invisibleLines(field.value));
+  const field = element("textarea", { "aria-label": "Data", spellcheck: "false", keydown: saveOnCtrlEnter, input: showInvisible });
   field.value = text;
+  showInvisible();
+
+  const button = element("button", { class: "primary" }, "Save");
+  const onConflict = async () => {
+    const current = await call("node", { path });
+    if (current.data === null) throw new Error("the node has changed, and you may no longer read it");
+    node = current;
+    const value = element("pre", { tabindex: 0 }, visibleLines(editable(node, format).text));
+    fill(theirs, element("h2", {}, `Version ${node.stat.version}, on the server`), value);
+    button.textContent = "Save mine";
+    throw new Error("the node has changed since it was read, so nothing was written. Saving again replaces the value shown here");
+  };
+  const save = async () => {
+    // What was typed during the request would be lost when the dialog closes.
+    field.readOnly = true;
+    try {
+      const data = toBase64(await encode(field.value));
+      const stat = await call("edit", { path, data, mzxid: node.stat.mzxid });
+      onChange();
+      return `Saved version ${stat.version} of ${visibleName(path)}`;
+    } catch (error) {
+      if (error.isConflict) await onConflict();
+      throw error;
+    } finally {
+      field.readOnly = false;
+    }
+  };
 
   const hint = `Version ${node.stat.version}, as ${description}. Ctrl+Enter saves, unless the node has changed meanwhile.`;
-  const save = async () => {
-    const edited = await encode(field.value);
-    const stat = await call("edit", { path, data: toBase64(edited), mzxid: node.stat.mzxid });
-    onChange();
-    return `Saved version ${stat.version} of ${path}`;
-  };
-  const content = [field, element("p", { class: "muted" }, hint)];
-  open(`Edit ${path}`, content, element("button", { class: "primary" }, "Save"), save, () => field.value !== text);
+  const content = [field, element("p", { class: "muted" }, hint), invisible, theirs];
+  open(`Edit ${visibleName(path)}`, content, button, save, () => field.value !== text);
 }
 
 const STEP_COLUMNS = [
   { title: "Change", cell: (step) => step.action },
-  { title: "Node", style: "mono wrap", cell: (step) => step.path },
+  { title: "Node", style: "mono wrap", cell: (step) => visibleName(step.path) },
   { title: "", style: "muted wrap", cell: (step) => step.detail },
 ];
 
@@ -131,7 +171,7 @@ class Preview {
 
 export function remove(path, onChange) {
   const preview = new Preview("Delete");
-  open(`Delete ${path}`, preview.place, preview.button, () => preview.apply(onChange));
+  open(`Delete ${visibleName(path)}`, preview.place, preview.button, () => preview.apply(onChange));
   preview.load("plan-delete", { path });
 }
 
@@ -148,6 +188,6 @@ export function undo(path, to, onChange) {
   const field = element("input", { size: 34, placeholder, value: to, keydown: onKey, input: () => preview.clear() });
 
   const controls = [element("label", {}, "Back to ", field), element("button", { type: "button", click: compare }, "Show the difference")];
-  open(`Undo changes of ${path}`, [element("div", { class: "toolbar" }, controls), preview.place], preview.button, () => preview.apply(onChange));
+  open(`Undo changes of ${visibleName(path)}`, [element("div", { class: "toolbar" }, controls), preview.place], preview.button, () => preview.apply(onChange));
   if (to) compare();
 }

@@ -66,14 +66,20 @@ function coloredJson(text) {
   });
 }
 
-/** Puts edited JSON on one line, with the spacing and the ending of the original. */
-function joinJson(edited, original) {
-  if (edited === indentJson(original)) return original;
+/** Returns the text, or throws unless it is JSON. */
+function checkedJson(text) {
   try {
-    JSON.parse(edited);
+    JSON.parse(text);
+    return text;
   } catch (error) {
     throw new Error(`this is not JSON: ${error.message}. To save other data, choose Text before you edit`);
   }
+}
+
+/** Puts edited JSON on one line, with the spacing and the ending of the original. */
+function joinJson(edited, original) {
+  if (edited === indentJson(original)) return original;
+  checkedJson(edited);
   const join = (text, blank) => jsonTokens(text).map((token) => (token === "," || token === ":" ? token + blank : token)).join("");
   return join(edited, join(original, "") === original.trim() ? "" : " ") + original.slice(original.trimEnd().length);
 }
@@ -108,19 +114,22 @@ async function gzip(data) {
 /** Returns the `text` for the editor, its `description`, and `encode`, which gives edited text the node's form again. */
 export function editable(node, format) {
   const data = fromBase64(node.unpacked ?? node.data);
-  const text = asText(data);
-  // A text area would turn carriage returns into line feeds.
-  if (format === "hex" || text === undefined || text.includes("\r")) {
+  const stored = asText(data);
+  // A text area turns carriage returns into line feeds, which can be undone only if all lines end alike.
+  const lineEnd = stored?.includes("\r") ? "\r\n" : "\n";
+  const text = stored?.replaceAll("\r\n", "\n");
+  if (format === "hex" || text === undefined || text.includes("\r") || text.replaceAll("\n", lineEnd) !== stored) {
     return { text: toHex(fromBase64(node.data)), description: "hex", encode: fromHex };
   }
 
   const [pack, packing] = node.unpacked === null ? [(plain) => plain, ""] : [gzip, ", packed with gzip again"];
-  const encode = (edited) => pack(new TextEncoder().encode(edited));
+  const form = `${lineEnd === "\n" ? "" : " with CRLF"}${packing}`;
+  const encode = (edited) => pack(new TextEncoder().encode(edited.replaceAll("\n", lineEnd)));
+  if (format === "text" || detectFormat(data) !== "json") return { text, description: `text${form}`, encode };
+
   // JSON of several lines keeps the layout of its author.
-  if (format === "text" || detectFormat(data) !== "json" || text.trim().includes("\n")) {
-    return { text, description: `text${packing}`, encode };
-  }
-  return { text: indentJson(text), description: `JSON, saved on one line${packing}`, encode: (edited) => encode(joinJson(edited, text)) };
+  if (text.trim().includes("\n")) return { text, description: `JSON${form}`, encode: (edited) => encode(checkedJson(edited)) };
+  return { text: indentJson(text), description: `JSON, saved on one line${form}`, encode: (edited) => encode(joinJson(edited, text)) };
 }
 
 /** Returns the lines of the data in the format that suits it. */

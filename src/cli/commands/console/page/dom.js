@@ -1,6 +1,6 @@
 // Builds elements. Strings always become text nodes, so that names and data of nodes are never markup.
 
-import { capitalized, visible } from "./format.js";
+import { capitalized, visible, visibleName } from "./format.js";
 
 export const byId = (id) => document.getElementById(id);
 
@@ -30,7 +30,7 @@ export function fill(parent, ...children) {
 export const note = (...children) => element("p", { class: "note" }, ...children);
 
 /** Returns the explanation of an empty panel. */
-export const failure = (title, error) => note(element("strong", {}, title), visible(capitalized(error.message.replaceAll("\n", "; "))));
+export const failure = (title, error) => note(element("strong", {}, title), visible(capitalized(error.message)));
 
 /** Returns a warning that names the members whose part of a table is missing. */
 export const silentNote = (silent) => silent.length > 0 && note(`Incomplete: ${visible(silent.join("; "))}`);
@@ -40,7 +40,7 @@ export const linkButton = (text, click, key = text) =>
 
 export const nodeAddress = (path) => `#tree${path.split("/").map(encodeURIComponent).join("/")}`;
 
-export const nodeLink = (path, text = path) => element("a", { href: nodeAddress(path), "data-key": path }, visible(text));
+export const nodeLink = (path, text = path) => element("a", { href: nodeAddress(path), "data-key": path }, visibleName(text));
 
 /** Returns a row of buttons of which one is pressed. `labels` maps values to their labels. */
 export function choices(name, labels, chosen, choose) {

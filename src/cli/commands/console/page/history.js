@@ -2,12 +2,17 @@
 
 import { about, call } from "./api.js";
 import { element, linkButton, nodeLink, note, table, toast } from "./dom.js";
-import { bytes, capitalized, plural, time, visible } from "./format.js";
+import { bytes, capitalized, time, visible } from "./format.js";
 import { sessionLink, userNames } from "./sessions.js";
 import { showValues } from "./values.js";
 
 /** A deleted node is found in the history of its parent, so descendants are included at first. */
 let isRecursive = true;
+let isDeletionsOnly = false;
+/** The number of changes that each click on "Show older changes" adds. */
+const PAGE_ROWS = 200;
+/** The node whose history was shown last, and its number of rows. */
+let shown = {};
 
 /** Returns the node to put back for a change: its own, or the highest ancestor that was deleted later. */
 function undonePath(change, changes) {
@@ -27,15 +32,20 @@ function author({ session, address, users }) {
 
 /** Returns the elements of the panel. `reload` loads it again; `undo` opens that dialog for a path and a moment. */
 export async function historyPanel(path, { reload, undo }) {
-  const { changes, omitted, reach, gaps } = await call("history", { path, isRecursive });
-  const undoChange = async (change) => {
-    const top = undonePath(change, changes);
+  if (shown.path !== path) shown = { path, limit: PAGE_ROWS };
+  const { changes, isCut, reach, gaps } = await call("history", { path, isRecursive, isDeletionsOnly, limit: shown.limit });
+  const undoChange = async (change, top) => {
     const point = await call("undo-point", { path: top, zxid: change.zxid }).catch((error) => toast(error.message));
-    if (point) undo(top, point.to);
+    if (point) undo(point.path, point.to);
   };
+  const undoButton = (label, change, top) => element("div", {}, linkButton(label, () => undoChange(change, top), `${label} ${change.zxid}`));
+
+  // A deletion that has stopped halfway has left this node, so no row stands for all of it.
+  const isPart = (change) => change.operation === "delete" && undonePath(change, changes).length > path.length;
   const actions = (change) => [
     change.operation !== "setAcl" && element("div", {}, linkButton("Values…", () => showValues(change), `values ${change.zxid}`)),
-    about.isWritable && element("div", {}, linkButton("Undo…", () => undoChange(change), change.zxid)),
+    about.isWritable && undoButton("Undo…", change, undonePath(change, changes)),
+    about.isWritable && isPart(change) && undoButton("Undo for all…", change, path),
   ];
   const columns = [
     { title: "Time, UTC", cell: (change) => withDetail(time(change.time_ms), change.zxid) },
@@ -45,16 +55,27 @@ export async function historyPanel(path, { reload, undo }) {
     { title: "", cell: actions },
   ];
 
-  const toggle = (event) => {
-    isRecursive = event.target.checked;
+  const option = (label, isChecked, set) => {
+    const change = (event) => {
+      set(event.target.checked);
+      reload();
+    };
+    return element("label", {}, element("input", { type: "checkbox", checked: isChecked && "", "data-key": label, change }), ` ${label}`);
+  };
+  const showOlder = () => {
+    shown.limit += PAGE_ROWS;
     reload();
   };
-  const checkbox = element("input", { type: "checkbox", checked: isRecursive && "", "data-key": "recursive", change: toggle });
-  const head = [element("label", {}, checkbox, " With descendants"), element("span", { class: "muted detail" }, capitalized(reach))];
+  const head = [
+    option("With descendants", isRecursive, (isChecked) => (isRecursive = isChecked)),
+    option("Only deletions", isDeletionsOnly, (isChecked) => (isDeletionsOnly = isChecked)),
+    element("span", { class: "muted detail" }, capitalized(reach)),
+  ];
+  const kind = isDeletionsOnly ? "deletion" : "change";
   return [
     element("div", { class: "toolbar" }, head),
-    changes.length > 0 ? table(columns, changes.reverse()) : note(gaps.length > 0 ? "No known change" : "No change since then"),
+    changes.length > 0 ? table(columns, changes.reverse()) : note(gaps.length > 0 ? `No known ${kind}` : `No ${kind} since then`),
     ...gaps.map((gap) => note(capitalized(gap))),
-    omitted > 0 && note(`${plural(omitted, "older change")}: see quorate history`),
+    isCut && note(linkButton("Show older changes", showOlder)),
   ];
 }

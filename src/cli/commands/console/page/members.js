@@ -32,7 +32,8 @@ function diskSpace({ freeBytes, usedBytes }) {
 }
 
 /** Returns the word and the style for the highest level among the conditions. */
-function badge({ healthy, conditions }) {
+function badge({ healthy, isUnknown, conditions }) {
+  if (isUnknown) return ["Unknown", "warning"];
   const at = (level) => conditions.filter((condition) => condition.level === level).length;
   if (!healthy || at("Outage") > 0) return ["Unhealthy", "bad"];
   return at("Warning") > 0 ? [`Serving, ${plural(at("Warning"), "warning")}`, "warning"] : ["Healthy", "good"];

@@ -5,7 +5,7 @@ import { rememberSizes } from "./branches.js";
 import * as changes from "./changes.js";
 import { FORMATS, dataView, detectFormat, fromBase64 } from "./data.js";
 import { bar, byId, choices, element, failure, fill, nodeLink, note, table, toast } from "./dom.js";
-import { bytes, childPath, count, plural, subtreeSize, time, visible } from "./format.js";
+import { bytes, childPath, count, plural, subtreeSize, time, visible, visibleName } from "./format.js";
 import { historyPanel } from "./history.js";
 import { lockSection } from "./lock.js";
 import { CLIENT_COLUMNS, sessionTable } from "./sessions.js";
@@ -135,7 +135,7 @@ function showTab(chosen) {
 export function show(selected) {
   if (selected !== path) format = undefined;
   path = selected;
-  byId("node-path").textContent = visible(path);
+  byId("node-path").textContent = visibleName(path);
   load();
 }
 

@@ -3,7 +3,7 @@
 import { Latest, call } from "./api.js";
 import * as branches from "./branches.js";
 import { byId, element, fill, nodeAddress } from "./dom.js";
-import { baseName, count, parentPath, plural, subtreeSize, visible } from "./format.js";
+import { baseName, count, parentPath, plural, subtreeSize, visible, visibleName } from "./format.js";
 import { lockBadge } from "./lock.js";
 import * as node from "./node.js";
 
@@ -25,7 +25,7 @@ const searches = new Latest();
 /** Returns the parts of a node's name. A long one is cut before its sequence number, which tells siblings apart. */
 function nameParts({ name, lock, isEphemeral }) {
   const number = name.match(/\d{10}$/)?.[0] ?? "";
-  const stem = element("span", { class: "stem" }, visible(name.slice(0, name.length - number.length)));
+  const stem = element("span", { class: "stem" }, visibleName(name).slice(0, -number.length || undefined));
   return [stem, number, lock ? lockBadge(lock) : isEphemeral && element("span", { class: "ephemeral" }, "ephemeral")];
 }
 
@@ -44,7 +44,7 @@ function rowElement(row, index) {
     id: `row-${index}`,
     class: `row ${style}`,
     role: "treeitem",
-    title: row.path && visible(row.path),
+    title: row.path && visibleName(row.path),
     "aria-level": row.depth + 1,
     "aria-selected": "false",
     "aria-expanded": isBranch && String(branches.isOpen(row.path)),
@@ -80,7 +80,7 @@ function markCursor() {
     scope = row.path && row.children !== 0 ? row.path : row.parent;
     if (mode.value === "filter") input.value = branches.filterOf(scope);
   }
-  input.placeholder = `${mode.value === "filter" ? "Filter" : "Search below"} ${visible(scope)}`;
+  input.placeholder = `${mode.value === "filter" ? "Filter" : "Search below"} ${visibleName(scope)}`;
 }
 
 function select(path) {
@@ -142,7 +142,7 @@ async function search() {
   const found = await call("search", { path: scope, by: mode.value, text: input.value }).catch((error) => ({ error }));
   if (!isCurrent()) return;
   const paths = found.paths ?? [];
-  const summary = found.error?.message ?? [`${plural(paths.length, "node")} found below ${scope}`, ...found.remarks].join("; ");
+  const summary = found.error?.message ?? [`${plural(paths.length, "node")} found below ${visibleName(scope)}`, ...found.remarks].join("; ");
   results = [remark(summary), ...paths.map((path) => ({ key: path, path, name: path, depth: 0 }))];
   draw();
   moveTo(rows[1]);

@@ -3,7 +3,7 @@
 import { call } from "./api.js";
 import { asLines, fromBase64 } from "./data.js";
 import { byId, element, failure, fill, note } from "./dom.js";
-import { bytes, time, visible } from "./format.js";
+import { bytes, time, visibleName } from "./format.js";
 
 /** More lines are not compared: an element for each would make the page slow. */
 const MARKED_MAX = 5000;
@@ -43,7 +43,7 @@ export async function showValues(change) {
   const [dialog, sides, values] = [byId("values"), sidesOf(change), {}];
   const place = element("div", { class: "sides" });
   const draw = () => fill(place, sides.map((side) => column(side, values)));
-  byId("values-title").textContent = visible(change.path);
+  byId("values-title").textContent = visibleName(change.path);
   byId("values-change").textContent = `${change.operation} at ${time(change.time_ms)} UTC, zxid ${change.zxid}`;
   dialog.querySelector(".sides").replaceWith(place);
   draw();
