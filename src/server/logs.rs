@@ -9,6 +9,7 @@
 
 pub mod audit;
 pub mod audit_file;
+mod audit_loss;
 pub mod lines;
 mod queue;
 mod stderr;

@@ -189,3 +189,31 @@ fn audit_file_leaves_the_reserve_to_the_log() {
     server.wait_for("condition ended code=AuditQueueFull");
     assert!(has_record());
 }
+
+#[test]
+#[ignore = "needs root: tests/run full-disk"]
+fn audit_log_blocks_no_lock_on_a_nearly_full_disk() {
+    let dir = Dir::new();
+    let _mounted = SmallFileSystem::mount(&dir);
+    let ports = [free_port(), free_port()];
+    let config = config(&dir, ports, "audit.enable=true\naudit.file=audit.log\n");
+    dir.write("data/other", &"x".repeat(3 << 20));
+
+    let mut server = Server::start(&dir, &config, &["auditRecordsLost"]);
+    let mut client = Client::connect(ports[0]);
+    assert_eq!(client.create_ephemeral("/held"), 0);
+    assert_eq!(fill(&mut client, 0).1, -127);
+    assert_eq!(client.create("/refused", b"x"), -127);
+    server.wait_for("only the reserve of the volume is left");
+    assert!(get(ports[1], "/v1/member").contains("run `quorate purge`"));
+
+    // Their records are more than the queue takes.
+    let long = format!("/{}", "x".repeat(100_000));
+    (0..60).for_each(|_| assert_eq!(client.create(&long, b"x"), -127));
+    assert_eq!([client.delete("/held"), client.create_ephemeral("/next")], [0, 0]);
+
+    dir.remove("data/other");
+    let records = || std::fs::read_to_string(dir.path("data/audit.log")).unwrap();
+    crate::testkit::wait::until("the loss is recorded", || records().contains("operation=auditRecordsLost"));
+    assert!(records().contains("znode=/next\tznode_type=ephemeral\tresult=success"));
+}

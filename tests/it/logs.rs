@@ -104,9 +104,9 @@ impl Drop for StalledServer {
 
 #[test]
 fn stalled_reader_costs_log_lines_but_no_request() {
-    const KEYS: usize = 300;
+    const KEYS: usize = 2_000;
     let (dir, ports) = (Dir::new(), Ports::new());
-    let unknown = String::from_iter((0..KEYS).map(|key| format!("odd{key:03}={}\n", "x".repeat(10_000))));
+    let unknown = String::from_iter((0..KEYS).map(|key| format!("odd{key:04}={}\n", "x".repeat(1_500))));
     let mut server = StalledServer::spawn(&dir, &ports.config(&dir, &unknown));
 
     assert!(ports.metric("quorate_log_lines_dropped") > 0);
@@ -120,7 +120,7 @@ fn stalled_reader_costs_log_lines_but_no_request() {
     let kept = Vec::from_iter(lines.iter().filter(|line| line.contains("=xxx")));
     assert!((100..KEYS).contains(&kept.len()), "{} warnings", kept.len());
     for (key, line) in kept.iter().enumerate() {
-        assert!(line.starts_with("<4>") && line.contains(&format!("odd{key:03}=")), "{line:.200}");
+        assert!(line.starts_with("<4>") && line.contains(&format!("odd{key:04}=")), "{line:.200}");
     }
     assert!(lines.iter().any(|line| line.contains("log lines dropped")));
 }
@@ -134,6 +134,29 @@ fn stalled_reader_prevents_no_exit() {
     ports.fill_audit_queue();
     assert!(server.stop().success());
     assert_eq!(refused.wait_for_exit().code(), Some(2));
+}
+
+#[test]
+fn next_start_reports_lost_audit_records() {
+    let (dir, ports) = (Dir::new(), Ports::new());
+    let config = ports.config(&dir, "audit.enable=true\n");
+    let mut stalled = StalledServer::spawn(&dir, &config);
+    until("the server serves", || try_query(ports.0, "srvr").is_ok_and(|text| text.contains("Mode:")));
+    let mut client = Client::connect(ports.0);
+    (0..7).for_each(|number| assert_eq!(client.create(&format!("/n{number}"), b""), 0));
+    assert!(stalled.stop().success());
+
+    // The records of the start and of the stop are lost, too.
+    let expected = ["the last run has", "auditRecordsLost"];
+    let mut server = Server::start(&dir, &config, &expected);
+    server.retry_until_logged("operation=auditRecordsLost\tcount=9\tsince=20", || ());
+    server.kill();
+
+    let mut server = Server::start(&dir, &config, &expected);
+    server.retry_until_logged("operation=auditRecordsLost\tcount=unknown", || ());
+    assert!(server.has_logged("audit records may be missing") && !server.has_logged("count=9"));
+    assert!(server.stop().success());
+    assert!(!Server::start(&dir, &config, &[]).has_logged("audit records"));
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! The queue of the audit log, and the thread that writes it in batches to a file or to standard error.
 //!
 //! Invariants:
-//! * a record of a client's request is always queued, and a failed write is repeated until it succeeds. The queue is
-//!   bounded because connections submit no further write while it [`is_full`];
-//! * other records are dropped while it is full, and counted.
+//! * a failed write is repeated until it succeeds. The queue is bounded because connections submit no further write while
+//!   they [`must_wait`];
+//! * no request waits for disk space, since a lock must be released and taken even then. Records without room in the
+//!   queue are dropped instead, those of refused requests first;
+//! * every lost record is counted and reported, also by the next start.
 //!
-//! See also: the content of a record (`net::client::audit`), the file (`audit_file`).
+//! See also: the content of a record (`net::client::audit`), the file (`audit_file`), losses (`audit_loss`).
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,16 +15,19 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use tracing::{Level, error, info};
+use tracing::{Level, error, info, warn};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 
 use super::audit_file::AuditFile;
+use super::audit_loss::{self, AuditLoss};
 use super::queue::LogQueue;
 use super::stderr;
 use crate::config::{AuditFileSettings, Config, ConnectionSettings, LogFormat};
 use crate::exit::Failure;
 use crate::net::lock;
+use crate::report::environment::user_name;
+use crate::startup::crash_record::CrashRecord;
 use crate::systemd::{is_journal, journal_prefix};
 use quorate_api::condition::{Condition, ConditionCode, ConditionLevel};
 use quorate_base::DiskSpace;
@@ -45,7 +50,16 @@ static DESTINATION: OnceLock<Destination> = OnceLock::new();
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 /// Whether only the reserve is left on a volume with the server's data.
 static IS_DISK_LOW: AtomicBool = AtomicBool::new(false);
+/// Whether the last write of the file has failed for lack of space.
+static LACKS_SPACE: AtomicBool = AtomicBool::new(false);
 static DROPPED: AtomicU64 = AtomicU64::new(0);
+/// The lost records that the audit log does not mention yet.
+static LOSS: Mutex<AuditLoss> = Mutex::new(AuditLoss::NONE);
+/// Where a stop leaves the loss. Set once this server has its data directory.
+static LOSS_FILE: OnceLock<PathBuf> = OnceLock::new();
+/// The number of records that are not written, and a time not after the first of them.
+static UNWRITTEN: AtomicU64 = AtomicU64::new(0);
+static UNWRITTEN_SINCE: Mutex<String> = Mutex::new(String::new());
 static LAST_FULL: Mutex<Option<Instant>> = Mutex::new(None);
 /// Why the last write has failed; `None` if it has succeeded.
 static WRITE_ERROR: Mutex<Option<String>> = Mutex::new(None);
@@ -83,8 +97,14 @@ pub fn start(config: &Config) -> Result<(), Failure> {
         [&config.data_dir, &config.data_log_dir].iter().any(|dir| file.path.starts_with(dir))
     };
     let shares_volume = config.audit_file.as_ref().is_some_and(is_in_data_dir);
-    let writer =
-        AuditWriter { file, shares_volume, format: config.log.format, buffer: Vec::new(), buffered_bytes: 0 };
+    let writer = AuditWriter {
+        file,
+        shares_volume,
+        format: config.log.format,
+        buffer: Vec::new(),
+        buffered_bytes: 0,
+        buffered_count: 0,
+    };
     let thread = std::thread::Builder::new().name("audit".to_owned()).spawn(|| writer.run());
     thread.map(drop).map_err(|error| Failure::Unexpected(format!("cannot start the audit thread: {error}")))
 }
@@ -113,8 +133,35 @@ pub fn on_disk_space(space: DiskSpace) {
     IS_DISK_LOW.store(space != DiskSpace::Enough, Relaxed);
 }
 
+/// Reports what the last run has lost, or may have. The writer records a known loss behind its next batch.
+pub fn on_start(data_dir: &Path) {
+    let file = data_dir.join(audit_loss::FILE_NAME);
+    if DESTINATION.get().is_none() || LOSS_FILE.set(file.clone()).is_err() {
+        return;
+    }
+
+    if let Some(AuditLoss { count, since }) = AuditLoss::take(&file) {
+        warn!(count, since, "the last run has lost audit records");
+        if IS_ENABLED.load(Relaxed) {
+            lock(&LOSS).add(count, &since);
+        }
+    }
+    if CrashRecord::in_dir(data_dir).exists() && IS_ENABLED.load(Relaxed) {
+        warn!("the last run has crashed, so its last audit records may be missing");
+        enqueue_event(Level::ERROR, loss_record("count=unknown"));
+    }
+}
+
+fn loss_record(fields: &str) -> String {
+    format!("user={}\toperation=auditRecordsLost\t{fields}\tresult=failure", user_name())
+}
+
 /// Returns whether audited requests must wait.
-pub fn is_full() -> bool {
+pub fn must_wait() -> bool {
+    is_full() && !LACKS_SPACE.load(Relaxed)
+}
+
+fn is_full() -> bool {
     let is_full = QUEUE.pending_bytes() >= QUEUE_BYTES_MAX;
     if is_full {
         *lock(&LAST_FULL) = Some(Instant::now());
@@ -122,18 +169,35 @@ pub fn is_full() -> bool {
     is_full
 }
 
-/// Queues the records of a client's requests, even if the queue is full. Each is `author` and one of `lines`.
-pub fn enqueue_requests(author: &Arc<str>, lines: String) {
+/// Queues the records of a client's requests. Each is `author` and one of `lines`. A full queue takes them, too, unless
+/// the disk is full.
+pub fn enqueue_requests(author: &Arc<str>, mut lines: String) {
+    // Clients retry the writes that a full disk refuses, so half of the queue is kept for those that succeed.
+    if LACKS_SPACE.load(Relaxed) && QUEUE.pending_bytes() >= QUEUE_BYTES_MAX / 2 {
+        let is_full = is_full();
+        let (kept, dropped): (Vec<_>, Vec<_>) =
+            lines.split_inclusive('\n').partition(|line| !is_full && !line.ends_with("\tresult=failure\n"));
+        on_dropped(dropped.len() as u64);
+        lines = kept.concat();
+        if lines.is_empty() {
+            return;
+        }
+    }
     enqueue(Level::INFO, Arc::clone(author), lines);
 }
 
 /// Queues a record of the server itself, or drops it if the queue is full.
 pub fn enqueue_event(level: Level, record: String) {
     if is_full() {
-        DROPPED.fetch_add(1, Relaxed);
+        on_dropped(1);
     } else {
         enqueue(level, Arc::default(), record);
     }
+}
+
+fn on_dropped(count: u64) {
+    DROPPED.fetch_add(count, Relaxed);
+    lock(&LOSS).add(count, &now());
 }
 
 fn enqueue(level: Level, author: Arc<str>, lines: String) {
@@ -144,10 +208,15 @@ fn enqueue(level: Level, author: Arc<str>, lines: String) {
         });
     }
 
+    UNWRITTEN.fetch_add(lines.lines().count() as u64, Relaxed);
+    let bytes = author.len() + lines.capacity();
+    QUEUE.push(Records { time: now(), level, author, lines }, bytes);
+}
+
+fn now() -> String {
     let mut time = String::with_capacity(32);
     SystemTime.format_time(&mut Writer::new(&mut time)).expect("writing to a string cannot fail");
-    let bytes = author.len() + lines.capacity();
-    QUEUE.push(Records { time, level, author, lines }, bytes);
+    time
 }
 
 /// Returns the number of dropped records since the start.
@@ -162,8 +231,17 @@ pub fn pending_bytes() -> u64 {
 
 pub(super) fn flush(deadline: Instant) {
     QUEUE.flush(deadline);
-    if let bytes @ 1.. = QUEUE.pending_bytes() {
-        error!(bytes, "audit records are lost, since they could not be written before the exit");
+    let mut loss = lock(&LOSS).clone();
+    loss.add(UNWRITTEN.load(Relaxed), &lock(&UNWRITTEN_SINCE));
+    if loss.count == 0 {
+        return;
+    }
+
+    // The reader of this line may be the one that has stalled, so the next start repeats it.
+    let (count, since) = (loss.count, &loss.since);
+    error!(count, since, "audit records are lost, since they could not be written before the exit");
+    if let Some(Err(error)) = LOSS_FILE.get().map(|file| loss.save(file)) {
+        error!(%error, "cannot record the loss for the next start");
     }
 }
 
@@ -175,9 +253,13 @@ pub(super) fn conditions() -> Vec<Condition> {
     let mut conditions = Vec::new();
     if is_full || error.is_some() {
         let (reason, remedy) = destination.explain(error.as_deref());
-        let (level, effect) = match is_full {
-            true => (ConditionLevel::Outage, "writes wait, because the audit queue is full"),
-            false => (ConditionLevel::Warning, "writes will wait once the audit queue is full"),
+        let (level, effect) = match (LACKS_SPACE.load(Relaxed), is_full) {
+            (true, _) if lock(&LOSS).count > 0 => {
+                (ConditionLevel::Warning, "audit records are being dropped")
+            }
+            (true, _) => (ConditionLevel::Warning, "audit records will be dropped once their queue is full"),
+            (false, true) => (ConditionLevel::Outage, "writes wait, because the audit queue is full"),
+            (false, false) => (ConditionLevel::Warning, "writes will wait once the audit queue is full"),
         };
         let cause = format!("{effect}: {reason}");
         conditions.push(Condition::new(ConditionCode::AuditQueueFull, cause, remedy).with_level(level));
@@ -224,6 +306,8 @@ struct AuditWriter {
     buffer: Vec<u8>,
     /// The size in the queue of the records that are complete with the next write.
     buffered_bytes: u64,
+    /// The number of records in `buffer`.
+    buffered_count: u64,
 }
 
 impl AuditWriter {
@@ -234,8 +318,22 @@ impl AuditWriter {
                 self.buffered_bytes += bytes;
             }
             self.write();
+            self.report_loss();
             std::thread::sleep(BATCH_PAUSE);
         }
+    }
+
+    /// Writes a record of the losses so far. They count as lost until it is written, so that a stop reports them, too.
+    fn report_loss(&mut self) {
+        let AuditLoss { count, since } = lock(&LOSS).clone();
+        if count == 0 {
+            return;
+        }
+        let lines = loss_record(&format!("count={count}\tsince={since}"));
+        UNWRITTEN.fetch_add(1, Relaxed);
+        self.add(&Records { time: now(), level: Level::ERROR, author: Arc::default(), lines });
+        self.write();
+        lock(&LOSS).count -= count;
     }
 
     fn add(&mut self, records: &Records) {
@@ -251,6 +349,10 @@ impl AuditWriter {
             if self.buffer.len() + parts.iter().map(|part| part.len()).sum::<usize>() > write_bytes {
                 self.write();
             }
+            if self.buffer.is_empty() {
+                lock(&UNWRITTEN_SINCE).clone_from(&records.time);
+            }
+            self.buffered_count += 1;
             parts.iter().for_each(|part| self.buffer.extend_from_slice(part.as_bytes()));
         }
     }
@@ -258,21 +360,30 @@ impl AuditWriter {
     /// Writes the buffer, however long that takes.
     fn write(&mut self) {
         while let Err(error) = self.try_write() {
+            let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+            LACKS_SPACE.store(is_full, Relaxed);
             *lock(&WRITE_ERROR) = Some(error.to_string());
             std::thread::sleep(RETRY_PAUSE);
         }
         *lock(&WRITE_ERROR) = None;
+        LACKS_SPACE.store(false, Relaxed);
         self.buffer.clear();
+        UNWRITTEN.fetch_sub(std::mem::take(&mut self.buffered_count), Relaxed);
         QUEUE.on_written(std::mem::take(&mut self.buffered_bytes));
     }
 
     fn try_write(&mut self) -> io::Result<()> {
         match &mut self.file {
             Some(_) if self.shares_volume && IS_DISK_LOW.load(Relaxed) => {
-                Err(io::Error::other("only the reserve of the volume is left"))
+                Err(io::Error::new(io::ErrorKind::StorageFull, "only the reserve of the volume is left"))
             }
             Some(file) => file.append(&self.buffer),
-            None => stderr::write(&self.buffer),
+            None => {
+                let mut rest = &self.buffer[..];
+                let outcome = stderr::write(&mut rest);
+                self.buffer.drain(..self.buffer.len() - rest.len());
+                outcome
+            }
         }
     }
 }

@@ -7,15 +7,11 @@
 //!
 //! See also: the queue before it (`audit`).
 
-use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use file_rotate::compression::Compression;
-use file_rotate::suffix::{Representation as _, SuffixScheme};
-use file_rotate::{ContentLimit, FileRotate, SuffixInfo};
 use nix::unistd::{AccessFlags, access};
 
 use crate::config::{AuditFileSettings, Config, RawConfig};
@@ -64,14 +60,11 @@ impl AuditFile {
         let path = &self.settings.path;
         let mut found = fs::metadata(path).ok();
 
-        // `FileRotate` only rotates, since its writes report success if it cannot open the file. A new one is made each
-        // time, because it panics if a file that it knows is gone.
         let bytes_max = self.settings.total_bytes_max / FILE_COUNT as u64;
         let is_full = |size: u64| size > 0 && size + lines.len() as u64 > bytes_max;
         if found.as_ref().is_some_and(|found| is_full(found.len())) {
             (self.open, found) = (None, None);
-            FileRotate::new(path, Numbers, ContentLimit::None, Compression::None, Some(options()))
-                .rotate()?;
+            rotate(path)?;
         }
 
         let open = self.open.take().filter(|(_, inode)| found.is_some_and(|found| found.ino() == *inode));
@@ -93,30 +86,20 @@ fn options() -> OpenOptions {
     options
 }
 
-/// The suffixes `.1` to `.9`. The library's own scheme lists the directory, and panics if it cannot.
-struct Numbers;
-
-impl SuffixScheme for Numbers {
-    type Repr = usize;
-
-    fn rotate_file(&mut self, _: &Path, _: Option<&usize>, number: &Option<usize>) -> io::Result<usize> {
-        Ok(number.map_or(1, |number| number + 1))
+/// Renames the current file to `.1`, and its predecessors up to the first free number. Without one, the oldest is
+/// replaced. So a rotation that fails, and is repeated, gives up no further file.
+fn rotate(path: &Path) -> io::Result<()> {
+    let numbered = |number: usize| -> PathBuf {
+        if number == 0 { path.to_owned() } else { path.with_added_extension(number.to_string()) }
+    };
+    let free = (1..FILE_COUNT).find(|number| !numbered(*number).exists()).unwrap_or(FILE_COUNT - 1);
+    for number in (0..free).rev() {
+        match fs::rename(numbered(number), numbered(number + 1)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            renamed => renamed?,
+        }
     }
-
-    fn parse(&self, suffix: &str) -> Option<usize> {
-        suffix.parse().ok()
-    }
-
-    fn too_old(&self, number: &usize, _: usize) -> bool {
-        *number >= FILE_COUNT
-    }
-
-    fn scan_suffixes(&self, path: &Path) -> BTreeSet<SuffixInfo<usize>> {
-        // Beyond the last kept number, too: a deletion may have failed.
-        let exists = |number: &usize| number.to_path(path).exists();
-        let numbers = (1..FILE_COUNT).filter(exists).chain((FILE_COUNT..).take_while(exists));
-        numbers.map(|suffix| SuffixInfo { suffix, compressed: false }).collect()
-    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -161,6 +144,21 @@ mod tests {
         (7..10).for_each(|number| file.append(line(number).as_bytes()).unwrap());
         let texts = [".3", ".2", ".saved", ".1", ""].map(|suffix| read(dir.path(), suffix));
         assert_eq!(texts, ["000\n001\n", "004\n005\n", "006\n", "007\n008\n", "009\n"]);
+    }
+
+    #[test]
+    fn rotation_survives_files_that_vanish_during_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut file = small_file(dir.path());
+        std::thread::scope(|scope| {
+            let writer =
+                scope.spawn(|| (0..1_000).try_for_each(|number| file.append(line(number).as_bytes())));
+            for number in (1..FILE_COUNT).cycle().take_while(|_| !writer.is_finished()) {
+                drop(fs::remove_file(dir.path().join(format!("audit.log.{number}"))));
+            }
+            writer.join().unwrap().unwrap();
+        });
+        assert_eq!(read(dir.path(), ""), "998\n999\n");
     }
 
     #[test]

@@ -51,7 +51,7 @@ pub(super) fn enqueue(level: Level, bytes_max: u64, text: &[u8]) {
         QUEUE.push(lines, bytes);
     } else {
         // A process that gets no thread cannot serve either, and this may be its message about that.
-        drop(stderr::write(&lines));
+        drop(stderr::write(&mut &lines[..]));
     }
 }
 
@@ -60,7 +60,7 @@ fn write_queue() {
     loop {
         let mut is_writable = true;
         for (lines, bytes) in QUEUE.take() {
-            is_writable = stderr::write(&lines).is_ok();
+            is_writable = stderr::write(&mut &lines[..]).is_ok();
             if !is_writable {
                 on_drop();
             }

@@ -9,8 +9,9 @@ use crate::net::lock;
 /// Pause before the next attempt on a full pipe that another process has made non-blocking.
 const FULL_PIPE_PAUSE: Duration = Duration::from_millis(10);
 
-/// Writes whole lines, however long the reader takes. No other thread writes between them.
-pub(super) fn write(mut lines: &[u8]) -> io::Result<()> {
+/// Writes whole lines, however long the reader takes. No other thread writes between them. After an error, `lines`
+/// is what was not written.
+pub(super) fn write(lines: &mut &[u8]) -> io::Result<()> {
     // The lock of standard error is unfair: behind a slow reader, one writer would keep it for good.
     static NEXT_WRITER: Mutex<()> = Mutex::new(());
     let turn = lock(&NEXT_WRITER);
@@ -20,7 +21,7 @@ pub(super) fn write(mut lines: &[u8]) -> io::Result<()> {
     while !lines.is_empty() {
         match stderr.write(lines) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(count) => lines = &lines[count..],
+            Ok(count) => *lines = &lines[count..],
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => std::thread::sleep(FULL_PIPE_PAUSE),
             Err(error) => return Err(error),
