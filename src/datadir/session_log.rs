@@ -52,6 +52,15 @@ impl SessionLog {
 
     /// Returns the records of these sessions, oldest first.
     pub fn find(&self, sessions: &BTreeSet<i64>) -> io::Result<Vec<SessionRecord>> {
+        self.filter(|session| sessions.contains(&session))
+    }
+
+    /// Returns all records, oldest first.
+    pub fn all(&self) -> io::Result<Vec<SessionRecord>> {
+        self.filter(|_| true)
+    }
+
+    fn filter(&self, is_wanted: impl Fn(i64) -> bool) -> io::Result<Vec<SessionRecord>> {
         let mut found = Vec::new();
         for path in [&self.previous, &self.current] {
             let file = match File::open(path) {
@@ -60,7 +69,7 @@ impl SessionLog {
             };
             for line in BufReader::new(file).split(b'\n') {
                 let record = serde_json::from_slice::<SessionRecord>(&line?).ok();
-                found.extend(record.filter(|record| sessions.contains(&record.client.session)));
+                found.extend(record.filter(|record| is_wanted(record.client.session)));
             }
         }
         Ok(found)

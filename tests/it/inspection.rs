@@ -307,3 +307,24 @@ fn handshake_of_clickhouse_with_a_64_bit_xid_is_logged_with_the_setting() {
     stream.write_all(&request).unwrap();
     fixture.server.wait_for("use_xid_64");
 }
+
+#[test]
+fn history_with_a_limit_reads_only_the_logs_that_it_needs() {
+    let fixture = Fixture::start("forceSync=no\n", Server::spawn);
+    let mut client = Client::connect(fixture.port);
+    assert_eq!(client.create("/a", b""), 0);
+    for bytes in 1..=3 {
+        // A snapshot begins a new log.
+        let saved =
+            http(fixture.admin, "GET /commands/snapshot?streaming=false", &token_header(fixture.admin));
+        assert_eq!((saved.0, client.set("/a", &vec![0; bytes])), (200, 0));
+    }
+
+    for (limit, expected, is_cut) in [(1, &[3][..], true), (3, &[1, 2, 3], true), (9, &[0, 1, 2, 3], false)] {
+        let history = fixture.json(&format!("history /a --json --limit {limit} {{server}} {{admin}}"));
+        let sizes =
+            history["changes"].as_array().unwrap().iter().map(|change| change["bytes"].as_u64().unwrap());
+        assert_eq!((Vec::from_iter(sizes), &history["hasUnreadLogs"]), (expected.to_vec(), &is_cut.into()));
+        assert_eq!(history["gaps"], serde_json::json!([]));
+    }
+}

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use quorate_api::date;
 use quorate_api::table;
 use quorate_datadir::past::{Change, HistoryQuery, Moment};
+use quorate_tools::names::escaped;
 
 use super::data_dirs::{DataDirArgs, Purpose};
 use crate::connection::{ConnectionArgs, Endpoint};
@@ -54,8 +55,13 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<ExitCode> {
         (false, _) => args.connection.resolve_admin()?,
     };
     let path = endpoint.server_path(&args.path)?;
-    let query =
-        HistoryQuery { path, recursive: args.recursive, since: args.since, limit: args.limit as usize };
+    let query = HistoryQuery {
+        deletions_only: false,
+        path,
+        recursive: args.recursive,
+        since: args.since,
+        limit: args.limit as usize,
+    };
     let history = match args.directories.are_given() {
         true => args.directories.open(Purpose::Read)?.history().history(&query)?,
         false => call(endpoint.members().history(&query))?,
@@ -82,8 +88,10 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<ExitCode> {
         let lines: Vec<_> = [head].into_iter().chain(history.changes.iter().map(row)).collect();
         output::print(table(&lines).as_bytes())?;
     }
-    if history.omitted > 0 {
-        say!("older changes left out: {}; raise --limit to see them", with_commas(history.omitted))?;
+    match (history.has_unread_logs, history.omitted) {
+        (true, _) => say!("older logs were not read; raise --limit to see their changes")?,
+        (false, 0) => {}
+        (false, count) => say!("older changes left out: {}; raise --limit to see them", with_commas(count))?,
     }
 
     // Always print how far back the history reaches: changes before that are unknown, not absent.
@@ -104,6 +112,6 @@ fn row(change: &Change) -> [String; 8] {
         if change.session == 0 { dash() } else { format!("{:#x}", change.session) },
         users_cell(&change.users),
         change.address.as_deref().map_or_else(dash, printable),
-        printable(&change.path),
+        escaped(&change.path),
     ]
 }

@@ -179,6 +179,12 @@ impl Replica {
         self.has_backlog
     }
 
+    /// Returns the time at which a tick would let this server delete containers or TTL nodes, which may have passed.
+    pub fn next_reap(&self) -> Option<Millis> {
+        let ServingRole::Leading(leading) = &self.role else { return None };
+        (self.disk_room() == WriteRoom::All).then(|| leading.next_reap())
+    }
+
     /// Returns whether observers or guests have yet to leave after `Event::PrepareStop`.
     pub fn is_dismissing(&self) -> bool {
         self.zab.is_dismissing()

@@ -105,6 +105,7 @@ mod tests {
         let gaps: Vec<Gap> = gaps.map(|pair| Gap { after: at(pair[0]), until: at(pair[1]) }).collect();
         let (start, changes) = (at(zxids[0]), zxids.iter().map(change).collect());
         History {
+            has_unread_logs: false,
             changes,
             omitted: 0,
             reach: gaps.last().map_or(start, |gap| gap.until),

@@ -6,8 +6,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use anyhow::{Context as _, ensure};
 use quorate_base::{ServerId, Zxid};
@@ -29,6 +31,7 @@ pub struct HistoryQuery {
     pub path: String,
     /// Whether the changes of all descendants are wanted, too.
     pub recursive: bool,
+    pub deletions_only: bool,
     /// Only changes after this moment.
     pub since: Option<Moment>,
     /// Only this many: the newest. At most [`HistoryQuery::LIMIT_MAX`].
@@ -41,6 +44,11 @@ impl HistoryQuery {
 
     fn is_wanted(&self, path: &str) -> bool {
         path == self.path || self.recursive && path_below(path.as_bytes(), &self.path).is_some()
+    }
+
+    /// Returns whether changes of this kind are wanted.
+    pub fn has_operation(&self, operation: &str) -> bool {
+        !self.deletions_only || matches!(operation, "delete" | "reap")
     }
 
     fn is_recent(&self, txn: &PastTxn) -> bool {
@@ -107,6 +115,9 @@ pub struct History {
     pub changes: Vec<Change>,
     /// Number of older changes, beyond the limit. It may be too low if another member has filled a gap.
     pub omitted: u64,
+    /// Whether older logs were not read, since the newer ones have enough changes. They may have more than `omitted`.
+    #[serde(default)]
+    pub has_unread_logs: bool,
     /// The txn from which on there is no gap.
     pub reach: Reach,
     /// The oldest txn, before which no change is known.
@@ -127,6 +138,11 @@ impl History {
                 Moment::Time(time) => start.time_ms.is_some_and(|start| start <= time),
                 Moment::Zxid(zxid) => start.first_known() - 1 <= zxid.0,
             }
+    }
+
+    /// Returns whether the logs have changes before these, or may have.
+    pub fn is_cut(&self) -> bool {
+        self.omitted > 0 || self.has_unread_logs
     }
 
     /// Returns the sessions that have made the changes.
@@ -152,12 +168,18 @@ impl History {
 pub struct LocalHistory {
     pub data_dir: PathBuf,
     pub log_dir: PathBuf,
+    /// Once this is set, every scan of the logs fails.
+    pub is_cancelled: Arc<AtomicBool>,
 }
 
 impl LocalHistory {
+    pub fn new(data_dir: PathBuf, log_dir: PathBuf) -> LocalHistory {
+        LocalHistory { data_dir, log_dir, is_cancelled: Arc::default() }
+    }
+
     pub fn files(&self) -> anyhow::Result<PastFiles<'static>> {
         let layout = Layout { log_dir: self.log_dir.clone(), ..Layout::in_dir(&self.data_dir, ServerId(0)) };
-        Ok(PastFiles::list(&FileSystem, &layout)?)
+        Ok(PastFiles::list(&FileSystem, &layout)?.until(Arc::clone(&self.is_cancelled)))
     }
 
     /// Returns the changes, with the clients that this server has recorded.
@@ -183,49 +205,90 @@ impl LocalHistory {
             None => Reach { zxid: files.oldest_current_snapshot().unwrap_or(Zxid::ZERO).0, time_ms: None },
         };
 
-        let (mut changes, mut omitted, mut gaps, mut previous) = (VecDeque::new(), 0, Vec::new(), None);
-        let limit = query.limit.min(HistoryQuery::LIMIT_MAX);
-        files.visit_from(first_log.unwrap_or(Zxid::ZERO), |logged| {
-            // The log of a running server may end with proposals that are not committed yet.
-            if applied.is_some_and(|applied| logged.zxid > applied) {
-                return ControlFlow::Break(());
+        // The newest log comes first, and older ones only until the limit is reached. With `since`, all count.
+        let (oldest, limit) = (first_log.unwrap_or(Zxid::ZERO), query.limit.min(HistoryQuery::LIMIT_MAX));
+        let (mut history, mut last, mut until) =
+            (History { start, ..History::default() }, None, Zxid(i64::MAX));
+        while until > oldest {
+            let from = files.log_start_before_txn(Zxid(until.0 - 1)).map_or(oldest, |log| log.max(oldest));
+            let part = scan(&files, from..until, query, limit - history.changes.len(), applied)?;
+            history.changes.splice(..0, part.changes);
+            history.gaps.splice(..0, part.gaps);
+            history.omitted += part.omitted;
+            (last, until) = (last.or(part.last), from);
+
+            if query.since.is_none() && history.changes.len() == limit && last.is_some() {
+                history.has_unread_logs = from.0 > start.zxid;
+                break;
             }
-            let Ok(txn) = Txn::decode(logged.bytes.clone()) else { return ControlFlow::Continue(()) };
-
-            // Txns are missing after damage, and after a leader has sent its whole tree.
-            let until = Reach::of(&logged);
-            gaps.extend(previous.replace(until).and_then(|after| Gap::between(&files, after, until)));
-
-            visit_changes(&txn.body, &mut |operation, path, bytes| {
-                if !query.is_recent(&logged) || !query.is_wanted(path) {
-                    return;
-                }
-                changes.push_back(Change {
-                    zxid: logged.zxid.0,
-                    time_ms: logged.time_ms,
-                    operation: operation.to_owned(),
-                    path: path.to_owned(),
-                    bytes,
-                    session: txn.header.session.0,
-                    address: None,
-                    users: Vec::new(),
-                });
-                if changes.len() > limit {
-                    changes.pop_front();
-                    omitted += 1;
-                }
-            });
-            ControlFlow::Continue(())
-        })?;
+        }
 
         // Without this check, a log that breaks off would look as if the node had not changed since.
-        check_end(&files, previous.map_or(Zxid::ZERO, |last| Zxid(last.zxid)), applied)?;
-        gaps.extend(previous.and_then(|last| Gap::at_end(&files, last, applied)));
+        check_end(&files, last.map_or(Zxid::ZERO, |last| Zxid(last.zxid)), applied)?;
+        history.gaps.extend(last.and_then(|last| Gap::at_end(&files, last, applied)));
 
-        let reach = gaps.last().map_or(start, |gap| gap.until);
-        gaps.retain(|gap| query.since.is_none_or(|since| gap.ends_after(since)));
-        Ok(History { changes: changes.into(), omitted, reach, start, gaps, silent: Vec::new() })
+        history.reach = history.gaps.last().map_or(start, |gap| gap.until);
+        history.gaps.retain(|gap| query.since.is_none_or(|since| gap.ends_after(since)));
+        Ok(history)
     }
+}
+
+/// What a range of the logs contributes to a history.
+#[derive(Default)]
+struct HistoryPart {
+    changes: VecDeque<Change>,
+    omitted: u64,
+    /// Includes the gap between this range and the next txn.
+    gaps: Vec<Gap>,
+    last: Option<Reach>,
+}
+
+/// Returns the newest `limit` changes among the txns in `range`.
+fn scan(
+    files: &PastFiles<'_>,
+    range: Range<Zxid>,
+    query: &HistoryQuery,
+    limit: usize,
+    applied: Option<Zxid>,
+) -> anyhow::Result<HistoryPart> {
+    let mut part = HistoryPart::default();
+    files.visit_from(range.start, |logged| {
+        // The log of a running server may end with proposals that are not committed yet.
+        if applied.is_some_and(|applied| logged.zxid > applied) {
+            return ControlFlow::Break(());
+        }
+        let Ok(txn) = Txn::decode(logged.bytes.clone()) else { return ControlFlow::Continue(()) };
+
+        // Txns are missing after damage, and after a leader has sent its whole tree.
+        let until = Reach::of(&logged);
+        part.gaps.extend(part.last.and_then(|after| Gap::between(files, after, until)));
+        if logged.zxid >= range.end {
+            return ControlFlow::Break(());
+        }
+        part.last = Some(until);
+
+        visit_changes(&txn.body, &mut |operation, path, bytes| {
+            if !query.is_recent(&logged) || !query.is_wanted(path) || !query.has_operation(operation) {
+                return;
+            }
+            part.changes.push_back(Change {
+                zxid: logged.zxid.0,
+                time_ms: logged.time_ms,
+                operation: operation.to_owned(),
+                path: path.to_owned(),
+                bytes,
+                session: txn.header.session.0,
+                address: None,
+                users: Vec::new(),
+            });
+            if part.changes.len() > limit {
+                part.changes.pop_front();
+                part.omitted += 1;
+            }
+        });
+        ControlFlow::Continue(())
+    })?;
+    Ok(part)
 }
 
 /// Fails unless the history really ends with `last`, the last txn that could be read, or with a leader's snapshot.

@@ -29,6 +29,8 @@ use quorate_core::replica::event::Event;
 use quorate_core::tree::TreeSnapshot;
 
 const TICK: Duration = Duration::from_millis(25);
+/// The interval of ticks while containers or TTL nodes are due.
+const TICK_MIN: Duration = Duration::from_millis(1);
 /// Delay from which a tick counts as late. The event loop drains its inbox before a late tick.
 const LATE_TICK: Duration = Duration::from_millis(250);
 /// Timeout for pending requests and the leadership transfer once the relays have left.
@@ -122,10 +124,11 @@ impl EventLoop {
                     driver.step_all(self.inbox.take_queued().into_iter());
                 }
 
-                next_tick = Instant::now() + TICK;
-                tick.as_mut().reset(next_tick);
-                let space = *self.disk_space.borrow();
+                let (started, space) = (Instant::now(), *self.disk_space.borrow());
                 driver.tick(space);
+                let until_reap = driver.replica.next_reap().map(|due| due.since(clock::mono()).as_duration());
+                next_tick = started + until_reap.map_or(TICK, |wait| wait.clamp(TICK_MIN, TICK));
+                tick.as_mut().reset(next_tick);
             }
 
             if stop.advance(&mut driver) {

@@ -31,6 +31,8 @@ use quorate_datadir::session_log::client_at;
 const REPLY_WAIT: Duration = Duration::from_secs(10);
 /// Number of session ids in one URL. The admin port accepts a head of 16 KiB.
 const IDS_PER_REQUEST: usize = 500;
+/// Number of such requests beyond which all records are fetched instead. A member reads all of them for each request.
+const ID_REQUESTS_MAX: usize = 4;
 
 /// The body of a reply of the admin port.
 #[derive(Deserialize)]
@@ -84,34 +86,19 @@ impl Members {
         Ok(Replies { items: items.into_iter().flatten().collect(), silent })
     }
 
-    /// Returns the changes from the member whose history is longest, with the clients that all members have recorded.
-    /// The other members fill its gaps.
+    /// Returns the changes, with the clients that all members have recorded.
     pub async fn history(&self, query: &HistoryQuery) -> anyhow::Result<History> {
-        let HistoryQuery { path, recursive, since, limit } = query;
-        let since =
-            since.map(|since| format!("&since={}", encode_parameter(&since.to_string()))).unwrap_or_default();
-        let command =
-            format!("history?path={}&recursive={recursive}&limit={limit}{since}", encode_parameter(path));
-
         let ports = self.admin_ports().await?;
-        let ask_one = async |port: &AdminPort| anyhow::Ok((port.host.clone(), ask(port, &command).await?));
-        let (first, mut history): (_, History) = ports.first_success(ask_one).await?;
-
-        // A member that fails leaves the gaps as they are, and they are reported.
-        for port in &ports.items {
-            if !history.gaps.is_empty()
-                && port.host != first
-                && timeout(REPLY_WAIT, ask::<Reach>(port, "history_reach")).await.is_ok()
-                && let Ok(other) = ask(port, &command).await
-            {
-                history.fill_gaps(other, *limit);
-            }
-        }
-
+        let mut history = ports.changes(query).await?;
         let Replies { items, silent } = ports.records(&history.sessions()).await;
         history.name_clients(items);
         history.silent = silent;
         Ok(history)
+    }
+
+    /// Like [`history`](Self::history), without the clients.
+    pub async fn changes(&self, query: &HistoryQuery) -> anyhow::Result<History> {
+        self.admin_ports().await?.changes(query).await
     }
 
     /// Downloads the files for the tree of a moment, and builds it.
@@ -138,6 +125,35 @@ impl Replies<AdminPort> {
         self.first_success(async |port| download_tree(port, moment, "/").await).await
     }
 
+    /// Returns the changes from the member whose history is longest. The other members fill its gaps.
+    async fn changes(&self, query: &HistoryQuery) -> anyhow::Result<History> {
+        let HistoryQuery { path, recursive, deletions_only, since, limit } = query;
+        let since =
+            since.map(|since| format!("&since={}", encode_parameter(&since.to_string()))).unwrap_or_default();
+        let command = format!(
+            "history?path={}&recursive={recursive}&deletions={deletions_only}&limit={limit}{since}",
+            encode_parameter(path)
+        );
+
+        let ask_one = async |port: &AdminPort| anyhow::Ok((port.host.clone(), ask(port, &command).await?));
+        let (first, mut history): (_, History) = self.first_success(ask_one).await?;
+
+        // A member that fails leaves the gaps as they are, and they are reported.
+        for port in &self.items {
+            if !history.gaps.is_empty()
+                && port.host != first
+                && timeout(REPLY_WAIT, ask::<Reach>(port, "history_reach")).await.is_ok()
+                && let Ok(other) = ask(port, &command).await
+            {
+                history.fill_gaps(other, *limit);
+            }
+        }
+
+        // A member of the last release ignores the parameter.
+        history.changes.retain(|change| query.has_operation(&change.operation));
+        Ok(history)
+    }
+
     /// Runs a command that takes `duration` on every port at once.
     async fn ask_all<T: DeserializeOwned>(
         &self,
@@ -161,11 +177,16 @@ impl Replies<AdminPort> {
     async fn records(&self, sessions: &BTreeSet<i64>) -> Replies<SessionRecord> {
         let ids: Vec<String> = sessions.iter().map(|id| format!("{id:#x}")).collect();
         let mut records = Replies { items: Vec::new(), silent: Vec::new() };
-        for ids in ids.chunks(IDS_PER_REQUEST) {
-            let command = format!("session_records?ids={}", ids.join(","));
+        let lists = match ids.len() > ID_REQUESTS_MAX * IDS_PER_REQUEST {
+            true => vec!["all".to_owned()],
+            false => ids.chunks(IDS_PER_REQUEST).map(|ids| ids.join(",")).collect(),
+        };
+        for ids in lists {
+            let command = format!("session_records?ids={ids}");
             match self.ask_all::<Vec<SessionRecord>>(&command, Duration::ZERO).await {
                 Ok(Replies { items, silent }) => {
-                    records.items.extend(items.into_iter().flatten());
+                    let found = items.into_iter().flatten();
+                    records.items.extend(found.filter(|record| sessions.contains(&record.client.session)));
                     records.silent = silent;
                 }
                 Err(error) => records.silent = vec![format!("{error:#}")],
@@ -222,7 +243,7 @@ async fn download_tree(port: &AdminPort, moment: Moment, top: &str) -> anyhow::R
         port.download(&command, |chunk| file.write_all(chunk).with_context(in_file)).await?;
     }
 
-    let copy = LocalHistory { data_dir: dir.path().to_owned(), log_dir: dir.path().to_owned() };
+    let copy = LocalHistory::new(dir.path().to_owned(), dir.path().to_owned());
     tokio::task::spawn_blocking(move || copy.build(&recipe)).await?
 }
 

@@ -66,6 +66,8 @@ pub(crate) struct Leading {
     /// Proposals that are deferred during a leadership transfer. If the transfer fails, they are submitted.
     waiting: VecDeque<PendingProposal>,
     reaper: Reaper,
+    /// The last txn of the reaper's latest portion.
+    reap_portion_end: Zxid,
     /// The buffer of [`TXNS_BYTES`] for encoded txns.
     writer: Writer,
 }
@@ -121,6 +123,7 @@ impl Leading {
             proposed: VecDeque::new(),
             waiting: VecDeque::new(),
             reaper: Reaper::new(settings.reaping, now),
+            reap_portion_end: Zxid::ZERO,
             writer: Writer::with_capacity(TXNS_BYTES),
         }
     }
@@ -249,12 +252,21 @@ impl Leading {
         self.last_tick = ctx.now.mono;
         self.close_expired(ctx);
 
-        // Reaping can wait, so it neither uses the last free space nor adds to the deferred proposals.
-        if self.space.room(ctx.own_space) == WriteRoom::All && ctx.zab.next_zxid().is_some() {
+        // Reaping can wait, so it neither uses the last free space nor adds to the deferred proposals. A portion follows
+        // only once the previous one is applied.
+        let is_pending =
+            self.proposed.front().is_some_and(|due| due.txn.header.zxid <= self.reap_portion_end);
+        if self.space.room(ctx.own_space) == WriteRoom::All && ctx.zab.next_zxid().is_some() && !is_pending {
             for path in self.reaper.poll(ctx.now, &ctx.service.tree) {
+                self.reap_portion_end = ctx.zab.next_zxid().unwrap_or(self.reap_portion_end);
                 self.submit(ctx, PendingProposal::DeleteExpired(path));
             }
         }
+    }
+
+    /// Returns when the next container or TTL node may be due.
+    pub fn next_reap(&self) -> Millis {
+        self.reaper.next_due()
     }
 
     /// Proposes the end of a portion of the expired sessions, once the previous portion is applied. So expiry advances

@@ -53,6 +53,25 @@ fn reaping_is_rate_limited() {
 }
 
 #[test]
+fn one_round_deletes_all_due_nodes_in_portions() {
+    let limits = Reaping { every: Millis(60_000), per_minute_max: 1_000_000, unused_after: None };
+    let (mut server, id) = server_with_reaping(limits);
+    for first in (0..30_000).step_by(500) {
+        server.frames(id, (first..first + 500).map(|number| create_ttl(&format!("/n{number}"), 1)));
+        assert_eq!(server.replies(id).len(), 500);
+    }
+    wait(&mut server, id, 59_000);
+
+    let mut counts = vec![count(&server)];
+    for _ in 0..400 {
+        server.wait(10);
+        counts.push(count(&server));
+    }
+    assert_eq!((counts[0], counts[400]), (30_000, 0));
+    assert!(counts.windows(2).all(|pair| pair[0] - pair[1] <= 256), "{counts:?}");
+}
+
+#[test]
 fn node_used_during_a_reaper_round_is_kept() {
     let limits = Reaping { every: Millis(10_000), per_minute_max: 30, unused_after: None };
     let (mut server, id) = server_with_reaping(limits);

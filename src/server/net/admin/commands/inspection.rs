@@ -3,13 +3,14 @@
 //! Invariants:
 //! * a reply has its content in the field `result`;
 //! * the past includes every txn that was committed before the request, so a server that lags refuses;
-//! * one request at a time reads the files.
+//! * one request at a time scans the logs, and only while its caller waits.
 //!
 //! See also: the types and their users (`tools::inspection`), access control (`commands`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use hyper::StatusCode;
@@ -48,6 +49,15 @@ pub struct Inspection {
     reading: Arc<Semaphore>,
 }
 
+/// Ends a scan when its request is dropped.
+struct CancelOnDrop(Arc<AtomicBool>);
+
+impl Drop for CancelOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
 /// The query of a URL.
 #[derive(Clone, Copy)]
 struct Parameters<'a>(Option<&'a str>);
@@ -72,6 +82,10 @@ fn keep_history(server: &ServerHandle, bytes: u64) {
 impl Inspection {
     pub fn new(id: ServerId, files: LocalHistory) -> Inspection {
         Inspection { id, files, reading: Arc::new(Semaphore::new(1)) }
+    }
+
+    pub(super) fn data_dir(&self) -> &Path {
+        &self.files.data_dir
     }
 
     /// Runs a command whose access is already checked.
@@ -107,12 +121,12 @@ impl Inspection {
             // A record would confirm the id that was asked for.
             "session_records" if ids == SessionIds::Hidden => Ok(json!([])),
             "session_records" => {
-                let ids: BTreeSet<i64> =
-                    parameters.required::<String>("ids")?.split(',').filter_map(parse_id).collect();
+                let list = parameters.required::<String>("ids")?;
+                let ids: BTreeSet<i64> = list.split(',').filter_map(parse_id).collect();
                 let (log, clients) = (SessionLog::in_dir(&self.files.data_dir), Arc::clone(clients));
                 let find = move |_: &LocalHistory| {
                     drop(session_recorder::flush(&log, &clients)); // the older records can still be read
-                    Ok(json!(log.find(&ids)?))
+                    Ok(json!(if list == "all" { log.all()? } else { log.find(&ids)? }))
                 };
                 self.read(find).await
             }
@@ -120,6 +134,7 @@ impl Inspection {
                 let query = HistoryQuery {
                     path: parameters.required("path")?,
                     recursive: parameters.optional("recursive")?.unwrap_or(false),
+                    deletions_only: parameters.optional("deletions")?.unwrap_or(false),
                     since: parameters.optional("since")?,
                     limit: parameters.optional("limit")?.unwrap_or(HistoryQuery::LIMIT_MAX),
                 };
@@ -136,7 +151,11 @@ impl Inspection {
                 })
                 .await
             }
-            "history_reach" => self.read(|files| Ok(json!(files.reach()?))).await,
+            // This reads one txn, and must not wait for a scan: tools choose a member by it.
+            "history_reach" => {
+                let files = self.files.clone();
+                Ok(json!(tokio::task::spawn_blocking(move || files.reach()).await??))
+            }
             name => unreachable!("{name} is in the table of names, but has no handler"),
         }
     }
@@ -146,8 +165,10 @@ impl Inspection {
         &self,
         read: impl FnOnce(&LocalHistory) -> Outcome<Value> + Send + 'static,
     ) -> Outcome<Value> {
-        // The thread keeps the permit, since it runs on if the caller disconnects.
-        let (files, permit) = (self.files.clone(), Arc::clone(&self.reading).acquire_owned().await?);
+        // The thread keeps the permit until it has noticed that the caller has left.
+        let permit = Arc::clone(&self.reading).acquire_owned().await?;
+        let files = LocalHistory { is_cancelled: Arc::default(), ..self.files.clone() };
+        let _cancel = CancelOnDrop(Arc::clone(&files.is_cancelled));
         let read = move || {
             let _permit = permit;
             read(&files)
