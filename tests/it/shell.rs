@@ -7,6 +7,8 @@
 
 mod browse;
 mod edited_files;
+mod huge_input;
+mod incomplete;
 mod questions;
 mod site;
 mod slips;

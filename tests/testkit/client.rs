@@ -127,6 +127,11 @@ impl Client {
         self.request(5, &body).0
     }
 
+    /// Deletes a node, whatever its version. Returns the error code.
+    pub fn delete(&mut self, path: &str) -> i32 {
+        self.request(2, &[buffer(path.as_bytes()), (-1i32).to_be_bytes().to_vec()].concat()).0
+    }
+
     /// Sets a watch on the existence and the data of a node.
     pub fn watch(&mut self, path: &str) {
         let mut body = buffer(path.as_bytes());

@@ -3,9 +3,11 @@
 //! Invariants:
 //! * nothing is written if a node of the plan has changed since it was compared, and each write is conditional on the
 //!   version that was compared;
+//! * after a lost connection, only the writes that have not taken effect are repeated;
 //! * an ACL that may lock this session out is set after the changes below its node. Until then the node has the same
 //!   ACL with one more entry, for this session's identity, so that an interrupted command can be repeated.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -15,17 +17,20 @@ use quorate_core::tree::NodeKind;
 
 use super::OnProgress;
 use super::change::{Action, Change};
-use super::counters::{multi_error, push_steps};
+use super::counters::{multi_error, step_request};
+use super::lost_writes::unapplied;
 use super::node::is_within;
 use super::plan::Plan;
-use super::session::{Batch, Ensemble, NodeError, Session, is_unimplemented};
-use quorate_base::text::printable;
+use super::session::{Batch, Ensemble, NodeError, Reply, Session, is_unimplemented};
+use quorate_base::text::{counted, printable};
 
 /// Limits of the requests that are sent before their replies are checked.
 const BATCH_REQUESTS: usize = 2_000;
 const BATCH_BYTES: usize = 4 << 20;
 /// The limit while counters advance: their bytes cost a server much more than those of data.
 const STEP_BATCH_BYTES: usize = 256 << 10;
+/// How often a batch is repeated after a lost connection. A request that is too large loses every connection.
+const REPEATS_MAX: usize = 3;
 
 /// What to do with a plan that has [risks](super::PlanSummary::risks).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +62,7 @@ impl Plan {
 
         let ensemble = self.ensemble.clone();
         let mut applier = Applier::new(ensemble.open().await?, ensemble, risks, is_interrupted);
+        applier.unread = self.summary.total();
 
         // All nodes are verified before the first write, so that a conflict found then changes nothing.
         let outcome = async {
@@ -85,8 +91,10 @@ struct Applier<'a> {
     session: Session,
     ensemble: Ensemble,
     batch: Batch,
-    /// The operation and the path of each request in the batch.
-    requests: Vec<(Op, String)>,
+    /// Each request in the batch, with its path. After an error: those that have not succeeded.
+    requests: Vec<(Request, String)>,
+    /// The number of changes that have no request yet.
+    unread: usize,
     /// The final ACLs of the current node's ancestors.
     ancestors: Vec<FinalAcl>,
     /// Final ACLs that wait for the batch to succeed: their versions are only right if it does.
@@ -103,7 +111,7 @@ impl<'a> Applier<'a> {
         risks: Risks,
         is_interrupted: &'a AtomicBool,
     ) -> Applier<'a> {
-        let (batch, requests, ancestors, due, identity, refused_counters) = Default::default();
+        let (batch, requests, unread, ancestors, due, identity, refused_counters) = Default::default();
         Applier {
             risks,
             is_interrupted,
@@ -111,6 +119,7 @@ impl<'a> Applier<'a> {
             ensemble,
             batch,
             requests,
+            unread,
             ancestors,
             due,
             identity,
@@ -125,7 +134,12 @@ impl<'a> Applier<'a> {
     /// Describes the state after writes have stopped halfway.
     fn describe_stop(&self) -> String {
         let first = if self.is_interrupted() { "to complete them," } else { "correct the cause, and" };
-        let mut text = format!("stopped with the changes applied in part; {first} repeat the command");
+        let unfinished = self.requests.iter().map(|(_, path)| path);
+        let unfinished =
+            BTreeSet::from_iter(unfinished.chain(self.ancestors.iter().chain(&self.due).map(|it| &it.path)));
+        let left = counted(self.unread + unfinished.len(), "node");
+        let mut text =
+            format!("stopped with the changes applied in part, and {left} left; {first} repeat the command");
 
         // These nodes keep their temporary ACL. With the final one, this user could neither complete nor delete them.
         for FinalAcl { path, .. } in self.ancestors.iter().chain(&self.due) {
@@ -213,6 +227,7 @@ impl<'a> Applier<'a> {
                 acl => acl.clone(),
             };
             self.enqueue(&change, acl.as_deref());
+            self.unread -= 1;
             if is_sent_alone {
                 self.flush().await?;
                 has_extended_types = true;
@@ -234,8 +249,9 @@ impl<'a> Applier<'a> {
     /// Advances the sequence counter of `path`.
     async fn advance(&mut self, path: &str, mut steps: u32) -> anyhow::Result<()> {
         while steps > 0 && self.refused_counters.last().is_none_or(|refused| refused != path) {
-            steps -= push_steps(&mut self.batch, &self.ensemble.server_path(path), steps);
-            self.requests.push((Op::Multi, path.to_owned()));
+            let (request, count) = step_request(&self.ensemble.server_path(path), steps);
+            steps -= count;
+            self.push(path, |_| request);
             if self.batch.bytes() >= STEP_BATCH_BYTES {
                 self.flush().await?;
                 ensure!(!self.is_interrupted(), "interrupted");
@@ -329,7 +345,7 @@ impl<'a> Applier<'a> {
     fn push(&mut self, path: &str, build: impl FnOnce(Option<String>) -> Request) {
         let request = build(Some(self.ensemble.server_path(path)));
         self.batch.push(&request);
-        self.requests.push((request.op(), path.to_owned()));
+        self.requests.push((request, path.to_owned()));
     }
 
     /// Sends the batch, and then the ACLs that are due.
@@ -342,46 +358,68 @@ impl<'a> Applier<'a> {
     }
 
     async fn send(&mut self) -> anyhow::Result<()> {
-        let replies = self.session.send(&std::mem::take(&mut self.batch)).await?;
-        for ((op, path), reply) in self.requests.drain(..).zip(replies) {
-            let code = match reply {
-                Err(code) => code,
-                Ok(body)
-                    if op == Op::Multi
-                        && let Some(code) = multi_error(body.clone())? =>
-                {
-                    code
-                }
-                Ok(_) => continue,
+        let mut outcome = self.session.send(&std::mem::take(&mut self.batch)).await;
+        for _ in 0..REPEATS_MAX {
+            if outcome.is_ok() || self.is_interrupted() {
+                break;
+            }
+            let Some(batch) = unapplied(&mut self.session, &self.ensemble, &mut self.requests).await else {
+                break;
             };
-            let error = anyhow!(NodeError { path: path.clone(), code });
-            return Err(match (op, ErrorCode::from_wire(code)) {
-                // A container disappears by itself after its last child.
-                (Op::Delete | Op::Multi, Some(ErrorCode::NoNode)) => continue,
-                (Op::Multi, Some(ErrorCode::NoAuth | ErrorCode::QuotaExceeded)) => match self.risks {
-                    Risks::Refuse => {
-                        error.context("cannot advance a sequence counter; --force leaves it behind")
-                    }
-                    Risks::Accept => {
-                        if self.refused_counters.last() != Some(&path) {
-                            self.refused_counters.push(path);
-                        }
-                        continue;
-                    }
-                },
-                (Op::CreateTtl, Some(ErrorCode::Unimplemented)) => {
-                    error.context("TTL nodes need extendedTypesEnabled=true, which ZooKeeper has since 3.5")
-                }
-                (Op::CreateContainer, Some(ErrorCode::Unimplemented)) => {
-                    error.context("container nodes need ZooKeeper 3.5 or later")
-                }
-                (_, Some(ErrorCode::BadVersion | ErrorCode::NodeExists | ErrorCode::NotEmpty)) => {
-                    error.context("a node has changed since it was compared")
-                }
-                _ => error,
-            });
+            outcome = self.session.send(&batch).await;
         }
-        Ok(())
+
+        // The server goes on after a refusal, so later requests may have succeeded.
+        let replies = outcome.map_err(|error| match self.requests.first() {
+            Some((_, path)) => error.context(format!("no reply for {}", printable(path))),
+            None => error,
+        })?;
+        let mut first_error = None;
+        for ((request, path), reply) in std::mem::take(&mut self.requests).into_iter().zip(replies) {
+            if let Err(error) = self.check(request.op(), &path, reply) {
+                first_error.get_or_insert(error);
+                self.requests.push((request, path));
+            }
+        }
+        first_error.map_or(Ok(()), Err)
+    }
+
+    /// Fails if the reply to a write means that the plan cannot be completed.
+    fn check(&mut self, op: Op, path: &str, reply: Reply) -> anyhow::Result<()> {
+        let code = match reply {
+            Err(code) => code,
+            Ok(body)
+                if op == Op::Multi
+                    && let Some(code) = multi_error(body.clone())? =>
+            {
+                code
+            }
+            Ok(_) => return Ok(()),
+        };
+        let error = anyhow!(NodeError { path: path.to_owned(), code });
+        Err(match (op, ErrorCode::from_wire(code)) {
+            // A container disappears by itself after its last child.
+            (Op::Delete | Op::Multi, Some(ErrorCode::NoNode)) => return Ok(()),
+            (Op::Multi, Some(ErrorCode::NoAuth | ErrorCode::QuotaExceeded)) => match self.risks {
+                Risks::Refuse => error.context("cannot advance a sequence counter; --force leaves it behind"),
+                Risks::Accept => {
+                    if self.refused_counters.last().is_none_or(|last| last != path) {
+                        self.refused_counters.push(path.to_owned());
+                    }
+                    return Ok(());
+                }
+            },
+            (Op::CreateTtl, Some(ErrorCode::Unimplemented)) => {
+                error.context("TTL nodes need extendedTypesEnabled=true, which ZooKeeper has since 3.5")
+            }
+            (Op::CreateContainer, Some(ErrorCode::Unimplemented)) => {
+                error.context("container nodes need ZooKeeper 3.5 or later")
+            }
+            (_, Some(ErrorCode::BadVersion | ErrorCode::NodeExists | ErrorCode::NotEmpty)) => {
+                error.context("a node has changed since it was compared")
+            }
+            _ => error,
+        })
     }
 }
 

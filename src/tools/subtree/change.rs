@@ -3,14 +3,13 @@
 use std::fmt;
 use std::io::{BufReader, BufWriter, Read as _, Seek as _, Write as _};
 
+use crate::names::escaped;
 use anyhow::Context as _;
 use bytes::Bytes;
 use quorate_base::wire::{Reader, Writer};
 use quorate_core::proto::{Acl, Stat};
 use quorate_core::tree::NodeKind;
 use tempfile::SpooledTempFile;
-
-use quorate_base::text::printable;
 
 /// Size up to which the changes stay in memory, so that most plans need no writable directory.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
@@ -48,7 +47,7 @@ impl fmt::Display for Change {
             Action::Delete => '-',
         };
         let colon = if self.detail.is_empty() { "" } else { ": " };
-        write!(f, "{sign} {}{colon}{}", printable(&self.path), self.detail)
+        write!(f, "{sign} {}{colon}{}", escaped(&self.path), self.detail)
     }
 }
 

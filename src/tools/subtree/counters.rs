@@ -13,7 +13,6 @@ use quorate_core::proto::request::ANY_VERSION;
 use quorate_core::proto::{Acl, CreateMode, CreateRequest, MultiOp, Request};
 
 use super::node::{join, sequence_number};
-use super::session::Batch;
 use crate::discovery::Members;
 use quorate_datadir::past::{HistoryQuery, Moment, PastTree};
 
@@ -42,16 +41,15 @@ impl StepBudget {
     }
 }
 
-/// Appends a multi that advances the counter of `parent` by at most `gap`. Returns by how much.
-pub(super) fn push_steps(batch: &mut Batch, parent: &str, gap: u32) -> u32 {
+/// Returns a multi that advances the counter of `parent` by at most `gap`, and by how much.
+pub(super) fn step_request(parent: &str, gap: u32) -> (Request, u32) {
     let child = join(parent, TEMPORARY_CHILD);
     let steps = u32::try_from(MULTI_BYTES / (STEP_BYTES + 2 * child.len())).unwrap_or(gap).clamp(1, gap);
 
     let create =
         MultiOp::Create(CreateRequest::new(&child, Bytes::new(), Acl::open(), CreateMode::Persistent));
     let step = [create, MultiOp::Delete { path: Some(child), version: ANY_VERSION }];
-    batch.push(&Request::Multi((0..steps).flat_map(|_| step.clone()).collect()));
-    steps
+    (Request::Multi((0..steps).flat_map(|_| step.clone()).collect()), steps)
 }
 
 /// Returns the error code in the reply to a multi; `None` if it has succeeded.
@@ -75,8 +73,14 @@ pub(super) async fn later_counters(
     past: &PastTree,
 ) -> anyhow::Result<HashMap<String, u32>> {
     let since = Some(Moment::Zxid(past.zxid));
-    let query = HistoryQuery { path: top, recursive: true, since, limit: HistoryQuery::LIMIT_MAX };
-    let history = members.history(&query).await?;
+    let query = HistoryQuery {
+        deletions_only: false,
+        path: top,
+        recursive: true,
+        since,
+        limit: HistoryQuery::LIMIT_MAX,
+    };
+    let history = members.changes(&query).await?;
     if let Some(gap) = history.gaps.first() {
         anyhow::bail!("{gap}");
     }

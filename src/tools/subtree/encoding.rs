@@ -1,10 +1,10 @@
 //! Decodes what other programs make of data and files: gzip, byte order marks and UTF-16.
 
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Cursor, Read, Seek, Write};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Cursor, Read, Seek, Write};
 
 use flate2::read::MultiGzDecoder;
-use quorate_base::text;
+use quorate_base::text::{self, LINE_BYTES_MAX};
 use tempfile::SpooledTempFile;
 
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
@@ -90,7 +90,15 @@ impl InputFile {
                 copy.write_all(line?.trim_end_matches('\0').as_bytes())?;
             }
         } else {
-            io::copy(&mut input, &mut copy)?;
+            // An endless line must not fill the disk.
+            let mut line = Vec::new();
+            while (&mut input).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line)? > 0 {
+                if line.len() == LINE_BYTES_MAX {
+                    return Err(text::too_large("a line", LINE_BYTES_MAX));
+                }
+                copy.write_all(&line)?;
+                line.clear();
+            }
         }
         Ok(Box::new(copy.into_inner()?))
     }

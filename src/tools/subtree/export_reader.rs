@@ -6,11 +6,11 @@
 //!
 //! See also: the format (`export_file`).
 
-use std::io::{BufRead as _, BufReader, ErrorKind, Seek as _, SeekFrom};
+use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Seek as _, SeekFrom};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use quorate_base::path::{parent_of, validate};
-use quorate_base::text::{NOT_TEXT, is_text, printable};
+use quorate_base::text::{LINE_BYTES_MAX, NOT_TEXT, is_text, printable, too_large};
 
 use super::encoding::{InputFile, SeekableText, UTF8_BOM};
 use super::export_file::{FORMAT_VERSION, Header, Record, Trailer};
@@ -89,12 +89,15 @@ impl LineReader {
     fn read(&mut self) -> anyhow::Result<Option<Line>> {
         loop {
             self.buffer.clear();
-            let length = self.input.read_until(b'\n', &mut self.buffer);
+            let length = (&mut self.input).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut self.buffer);
             let length = length.with_context(|| format!("cannot read {}", self.name))?;
             if length == 0 {
                 return Ok(None);
             }
             self.next = Position { bytes: self.next.bytes + length as u64, lines: self.next.lines + 1 };
+            if length == LINE_BYTES_MAX {
+                return Err(too_large(&self.place(), LINE_BYTES_MAX).into());
+            }
             if let Some(line) = Line::parse(&self.buffer).with_context(|| self.place())? {
                 return Ok(Some(line));
             }
@@ -183,6 +186,7 @@ impl ExportReader {
     pub fn open(file: InputFile, name: &str) -> anyhow::Result<ExportReader> {
         let mut text = file.into_text().map_err(|error| match error.kind() {
             ErrorKind::UnexpectedEof => anyhow!("{name}: the export is truncated"),
+            ErrorKind::FileTooLarge => anyhow!("{name}: {error}"),
             _ => anyhow!("cannot decode {name} into a temporary file in TMPDIR: {error}"),
         })?;
         text.rewind()?;

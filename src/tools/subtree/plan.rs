@@ -30,7 +30,7 @@ use quorate_datadir::past::PastTree;
 
 /// Bytes of a request to set data besides path and data; those that a create has in addition; those of an ACL entry
 /// besides its scheme and id.
-const SET_BYTES: usize = 20;
+pub const SET_BYTES: usize = 20;
 const CREATE_BYTES: usize = 4;
 const ACL_ENTRY_BYTES: usize = 12;
 /// How far the number of a new child may be ahead of its parent's counter, as in an edited export. A higher one is
@@ -82,6 +82,8 @@ pub struct PlanSummary {
     pub plain_passwords: Vec<String>,
     /// Parents whose counter the server has refused to advance, while the plan was applied with its risks.
     pub refused_counters: Vec<String>,
+    /// Parents whose children this user may not delete, once [`Plan::check_deletes`] has run.
+    pub protected_parents: Vec<String>,
     /// The source's ACL for the root, as text, if a copy leaves it out to keep the root closed.
     pub skipped_root_acl: Option<String>,
 }
@@ -183,7 +185,13 @@ impl PlanSummary {
         let refused = self.refused_counters.iter().map(|path| {
             format!("{}: its ACL or quota does not let the sequence counter advance", printable(path))
         });
-        restarts.chain(oversized).chain(passwords).chain(refused).collect()
+        let protected = self.protected_parents.iter().map(|path| {
+            format!(
+                "{}: its ACL does not let you delete its children, so this would stop halfway",
+                printable(path)
+            )
+        });
+        restarts.chain(oversized).chain(passwords).chain(refused).chain(protected).collect()
     }
 }
 

@@ -3,7 +3,7 @@
 //! The client library is not used: it cannot tell null from empty data, and needs a channel for each request.
 //!
 //! Invariants:
-//! * reads are repeated on a new session if the connection is lost; writes never are.
+//! * reads are repeated on a new session if the connection is lost. Only the caller can tell which writes to repeat.
 
 use std::time::{Duration, Instant};
 
@@ -181,17 +181,24 @@ impl Session {
     /// Like [`Session::send`], but repeats the batch on a new session after a failure. That includes a session which
     /// has expired while its command was blocked, for example by a pager.
     pub async fn read(&mut self, batch: &Batch) -> anyhow::Result<Vec<Reply>> {
-        let mut outcome = self.send(batch).await;
+        match self.send(batch).await {
+            Err(lost) => self.read_on_new_session(batch).await.ok_or(lost),
+            replies => replies,
+        }
+    }
+
+    /// Replaces the session, and sends reads on the new one. Returns `None` if no server replies in time.
+    pub async fn read_on_new_session(&mut self, batch: &Batch) -> Option<Vec<Reply>> {
         let deadline = Instant::now() + RECONNECT_WAIT;
-        while outcome.is_err() && Instant::now() < deadline {
+        while Instant::now() < deadline {
             sleep(RECONNECT_PAUSE).await;
-            let ensemble = self.ensemble.clone();
-            if let Ok(session) = ensemble.open_on_any().await {
-                *self = session;
-                outcome = self.send(batch).await;
+            let Ok(session) = self.ensemble.open_on_any().await else { continue };
+            *self = session;
+            if let Ok(replies) = self.send(batch).await {
+                return Some(replies);
             }
         }
-        outcome
+        None
     }
 
     /// Sends requests, and returns their replies.

@@ -54,8 +54,10 @@ fn removed_and_appended_lines_are_imported() {
 fn export_that_contains_the_target_needs_part_or_whole() {
     let site = Site::start();
     site.prepare(&["create -p /app/config good", "create /kafka x", "export / all", "set /app/config bad"]);
-    for command in ["import --delete all /app", "cp file:all /app", "diff /app file:all"] {
-        assert_has(&site.shell(command).expect_failure(1), "the export of / contains /app");
+    for (command, status) in
+        [("import --delete all /app", 1), ("cp file:all /app", 1), ("diff /app file:all", 2)]
+    {
+        assert_has(&site.shell(command).expect_failure(status), "the export of / contains /app");
     }
     let mut below_chroot = site.program("shell", "/app");
     below_chroot.args(["import", "all", "/"]);

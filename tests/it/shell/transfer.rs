@@ -196,7 +196,7 @@ fn each_end_of_cp_and_diff_has_the_credential_of_its_own_context() {
 
     assert_has(&quorate("cp old:/a new:/b").stderr, "/tenant (context new)");
     quorate("diff /a new:/b").expect_success();
-    assert_has(&quorate(&format!("diff /a {}", other.url("/tenant/b"))).expect_failure(1), "no permission");
+    assert_has(&quorate(&format!("diff /a {}", other.url("/tenant/b"))).expect_failure(2), "no permission");
     assert_has(&quorate("cp /a old:/a/b").expect_failure(1), "one contains the other");
     assert_has(&quorate("cp /a typo:/a").expect_failure(1), "typo");
 }

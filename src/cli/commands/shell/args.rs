@@ -141,7 +141,8 @@ fn user_of_container() -> anyhow::Result<Option<(String, Secret)>> {
     let plain = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let variable = |name: &str| -> anyhow::Result<Option<String>> {
         let read = |file: String| {
-            std::fs::read(&file)
+            std::fs::File::open(&file)
+                .and_then(quorate_base::text::read)
                 .and_then(decode_strict)
                 .with_context(|| format!("cannot read {name}_FILE={file}"))
         };

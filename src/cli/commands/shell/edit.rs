@@ -3,7 +3,8 @@
 //! Invariants:
 //! * `edit` writes only if the node is unchanged since it was read; otherwise the edited text stays in a file.
 
-use std::io::{self, Read as _, Write as _};
+use std::fs::File;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -14,6 +15,7 @@ use super::connection::StdinUse;
 use super::execute::CommandRunner;
 use super::output::{CommandError, CommandOutput, FailureCode};
 use super::zkcli_format::{self, error_on};
+use quorate_base::text::{DATA_BYTES_MAX, read_at_most};
 use quorate_core::proto::frame::FRAME_BYTES_MAX;
 
 /// Bytes of a request that are not its data, for a usual path and ACL.
@@ -22,15 +24,15 @@ const REQUEST_BYTES: usize = 1_024;
 impl CommandRunner<'_> {
     /// Returns the data of `create` or `set`: the content of `--file`, or else the argument.
     pub(super) fn data(&self) -> anyhow::Result<Vec<u8>> {
-        let mut data = Vec::new();
         match self.command.value("-file") {
-            None => data.extend(self.command.word(1).bytes()),
+            None => Ok(self.command.word(1).into()),
             Some("-") => {
-                _ = self.connection.stdin()?.read_to_end(&mut data).context("cannot read standard input")?
+                read_at_most(self.connection.stdin()?, DATA_BYTES_MAX).context("cannot read standard input")
             }
-            Some(file) => data = std::fs::read(file).with_context(|| format!("cannot read {file}"))?,
+            Some(file) => File::open(file)
+                .and_then(|file| read_at_most(file, DATA_BYTES_MAX))
+                .with_context(|| format!("cannot read {file}")),
         }
-        Ok(data)
     }
 
     /// Returns zkCli's message for a failed write. A server closes the connection after a request that is too large, so

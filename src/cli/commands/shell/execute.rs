@@ -4,7 +4,7 @@
 //! * a command prints the same text as zkCli 3.10;
 //! * an invalid path is reported before anything is sent.
 //!
-//! See also: parsing (`command`), subtrees (`subtree`), quotas (`quota`), the membership (`reconfig`), the shell's own
+//! See also: parsing (`command`), subtrees (`subtree`, `subtrees`), quotas (`quota`), the membership (`reconfig`), the shell's own
 //! commands (`session`).
 
 use std::time::Duration;
@@ -12,8 +12,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
-use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Error, Permission, Stat};
+use zookeeper_client::{Acl, Acls, Client, CreateMode, Error, Permission, Stat};
 
+use super::acl_text::parse_acl;
 use super::command::ParsedCommand;
 use super::command_table::Verb;
 use super::connection::Connection;
@@ -454,36 +455,9 @@ fn in_create(failure: CommandError, path: &str) -> CommandError {
     CommandError { message: format!("{more}\n{}", failure.message), ..failure }
 }
 
-/// Parses `scheme:id:permissions[,…]`. The id may contain colons. One invalid entry makes the whole ACL invalid.
-pub fn parse_acl(text: &str) -> Result<Vec<Acl>, CommandError> {
-    let entry = |entry: &str| {
-        let parts = entry.split_once(':').and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once(':')?)));
-        let Some((scheme, (id, letters))) = parts else {
-            return Err(format!("{entry} does not have the form scheme:id:perm\nAcl is not valid : null"));
-        };
-        let permission = zkcli_format::permission(letters)
-            .map_err(|letter| format!("Unknown perm type: {letter}\nAcl is not valid : null"))?;
-        Ok(Acl::new(permission, AuthId::new(scheme, id)))
-    };
-    let acl: Result<_, String> = text.split(',').map(entry).collect();
-    acl.map_err(|message| CommandError { message, code: Some(FailureCode::AclSyntax) })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn acl_is_a_list_of_scheme_id_and_permissions() {
-        let acl = parse_acl("ip:127.0.0.1:cdrwa,digest:bob:x=:r,auth::r").expect("it is an ACL");
-        let ids: Vec<_> = acl.iter().map(|acl| (acl.scheme(), acl.id())).collect();
-        assert_eq!(ids, [("ip", "127.0.0.1"), ("digest", "bob:x="), ("auth", "")]);
-        let why = parse_acl("world:anyone:r,nonsense").expect_err("it is none");
-        assert_eq!(why.message, "nonsense does not have the form scheme:id:perm\nAcl is not valid : null");
-        let why = parse_acl("world:anyone:rx").expect_err("it is none");
-        assert_eq!(why.message, "Unknown perm type: x\nAcl is not valid : null");
-        assert_eq!(why.json().get("code"), None, "no server was involved");
-    }
 
     #[test]
     fn invalid_acl_on_create_prints_both_zkcli_messages() {

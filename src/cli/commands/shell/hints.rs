@@ -142,8 +142,8 @@ fn missing_parent(command: &ParsedCommand, chroot: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::shell::acl_text::parse_acl;
     use crate::commands::shell::command::{Input, split};
-    use crate::commands::shell::execute::parse_acl;
 
     fn command(line: &str) -> ParsedCommand {
         ParsedCommand::parse(&split(line), Input::Terminal).expect("it is a command")

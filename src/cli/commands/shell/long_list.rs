@@ -8,13 +8,13 @@
 use anyhow::ensure;
 use quorate_api::date;
 use quorate_api::table;
-use quorate_recipes::{LockState, lock_states};
+use quorate_recipes::{LockState, lock_states_at};
+use quorate_tools::names::escaped;
 use serde_json::{Value, json};
 
 use super::execute::CommandRunner;
 use super::output::{CommandOutput, hex};
 use super::owners::OwnerTable;
-use crate::terminal::output::printable;
 use quorate_tools::subtree::{Detail, Node, Walk, sequence_number};
 
 impl CommandRunner<'_> {
@@ -44,8 +44,10 @@ impl CommandRunner<'_> {
         }
 
         let session = |child: &Node| if child.is_ephemeral() { child.stat.ephemeral_owner } else { 0 };
-        let states =
-            lock_states(&Vec::from_iter(children.iter().map(|child| (child.name(), session(child)))));
+        let states = lock_states_at(
+            self.path(),
+            &Vec::from_iter(children.iter().map(|child| (child.name(), session(child)))),
+        );
         let rows = children.iter().zip(states.into_iter().map(|state| state.map(LockState::as_str)));
         if self.connection.screen.is_json() {
             let rows = rows.map(|(child, lock)| to_json(child, lock, owners.as_ref()));
@@ -63,7 +65,7 @@ impl CommandRunner<'_> {
 }
 
 fn to_cells(child: &Node, lock: Option<&str>, owners: Option<&OwnerTable>) -> [String; 6] {
-    let (stat, name) = (&child.stat, printable(child.name()));
+    let (stat, name) = (&child.stat, escaped(child.name()));
     if child.is_unreadable {
         return ["?", "?", "?", "no permission", &name, ""].map(str::to_owned);
     }

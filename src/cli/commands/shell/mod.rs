@@ -4,10 +4,12 @@
 //! * commands, texts and exit codes are those of zkCli 3.10, so that scripts work unchanged; advice is printed only on
 //!   terminals. The usage texts are zkCli's, too, so they omit our own commands and options;
 //! * data goes to standard output, confirmations and errors to standard error;
-//! * the exit code is that of the last command: 0, 1 for a failure, 127 for an unknown command.
+//! * the exit code is that of the last command: 0, 1 for a failure, 127 for an unknown command. `diff` has 1 for a
+//!   difference, and 2 for a failure.
 //!
 //! See also: the arguments (`args`), single commands (`execute`), the line editor (`terminal`).
 
+pub mod acl_text;
 pub mod args;
 pub mod command;
 pub mod command_table;
@@ -41,18 +43,25 @@ use anyhow::Context as _;
 pub use args::{ShellArgs, asks_for_help, lift_options, translate_zkcli_options};
 
 use crate::connection::Endpoint;
+use crate::terminal::output::report_error;
 use command::{Input, ParsedCommand, split};
 use command_table::Verb;
 use connection::{Connection, StdinUse};
 use screen::{Audience, Screen};
-use session::Shell;
+use session::{DIFF_FAILURE, Shell, failure_code};
 
 /// Runs the shell until its input ends.
 pub fn run(args: &ShellArgs) -> anyhow::Result<ExitCode> {
     let screen = Screen::new(args);
     let is_one_shot = !args.commands.is_empty() || !args.words.is_empty();
     let code = match (is_one_shot, io::stdin().is_terminal()) {
-        (true, _) => one_shot(args, screen)?,
+        (true, _) => match one_shot(args, screen) {
+            Err(error) if args.words.first().is_some_and(|name| name == "diff") => {
+                let _: ExitCode = report_error(error);
+                DIFF_FAILURE
+            }
+            code => code?,
+        },
         (false, true) => terminal::run(args, screen)?,
         (false, false) => pipe(args, screen)?,
     };
@@ -89,8 +98,13 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
                     connector = connector.with_detached();
                 }
             }
-            Err(error) if args.short_form => return Ok(screen.print_typo_error(&words[0], &error)),
-            Err(error) => return Ok(screen.print_script_error(&words[0], &error)),
+            Err(error) => {
+                let code = match args.short_form {
+                    true => screen.print_typo_error(&words[0], &error),
+                    false => screen.print_script_error(&words[0], &error),
+                };
+                return Ok(failure_code(&words[0], code));
+            }
         }
     }
 
@@ -100,6 +114,10 @@ fn one_shot(args: &ShellArgs, screen: Screen) -> anyhow::Result<u8> {
         Connection::new(args.connection.clone(), Endpoint::default(), connector, screen, StdinUse::Data)
     };
     connection.is_short_form = args.short_form;
+    if args.short_form {
+        // The events of a reconnect would be mixed into the result.
+        connection.screen.hide_events();
+    }
     let mut shell = Shell::new(connection, Input::Script)?;
     if needs_session && let Err(code) = shell.begin() {
         return Ok(code);

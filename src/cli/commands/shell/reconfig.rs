@@ -78,7 +78,8 @@ fn config_json(text: &str) -> Value {
 
 /// Returns the server lines of a dynamic configuration file, as `reconfig -members` takes them.
 fn members_of_file(path: &str) -> Result<String, String> {
-    let text = std::fs::read(path)
+    let text = std::fs::File::open(path)
+        .and_then(quorate_base::text::read)
         .and_then(properties::decode)
         .map_err(|error| format!("Error processing {path}: {error}"))?;
     let settings = properties::parse(&text).map_err(|error| format!("Error processing {path}: {error}"))?;

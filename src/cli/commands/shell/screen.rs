@@ -10,6 +10,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use quorate_base::text::shortened;
 use serde_json::Value;
 
 use super::ShellArgs;
@@ -208,7 +209,7 @@ impl Screen {
 
     /// Prints a note about a command to standard error.
     pub fn note(&self, text: &str) {
-        write_err(&self.err.lines(TextStyle::Event, text));
+        write_err(&self.err.lines(TextStyle::Event, &shortened(text)));
     }
 
     /// Prints advice, only on a terminal.
@@ -246,7 +247,7 @@ impl Screen {
                     }
                 }
                 if let Some(ended) = &answer.ended {
-                    write_err(&self.err.lines(TextStyle::Error, &ended.message));
+                    write_err(&self.err.lines(TextStyle::Error, &shortened(&ended.message)));
                 }
             }
         }
@@ -256,6 +257,7 @@ impl Screen {
 
     /// Prints a failure, and returns the exit code.
     pub fn print_error(&self, failure: &CommandError) -> u8 {
+        let failure = CommandError { message: shortened(&failure.message), code: failure.code };
         match self.is_json {
             true => write_out(&failure.json().to_string()),
             false if failure.message.is_empty() => {}

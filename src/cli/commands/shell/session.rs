@@ -30,6 +30,13 @@ use quorate_core::tree::acl::digest_id;
 
 /// Number of commands that `history` shows, as in zkCli.
 const HISTORY_SHOWN: usize = 11;
+/// The exit code of a `diff` that has failed, as in diff(1).
+pub const DIFF_FAILURE: u8 = 2;
+
+/// Returns the exit code for a failure of the command `name`, where other commands have `usual`.
+pub fn failure_code(name: &str, usual: u8) -> u8 {
+    if name == "diff" { DIFF_FAILURE } else { usual }
+}
 
 pub struct Shell {
     pub runtime: Runtime,
@@ -113,7 +120,7 @@ impl Shell {
                     Input::Terminal => self.connection.screen.print_typo_error(&words[0], &error),
                     Input::Script => self.connection.screen.print_script_error(&words[0], &error),
                 };
-                return self.done(code);
+                return self.done(failure_code(&words[0], code));
             }
             Err(_) => return self.done(self.not_connected()),
             Ok(command) => command,
@@ -152,6 +159,7 @@ impl Shell {
         }
 
         let code = screen.show(&outcome);
+        let code = if outcome.is_err() { failure_code(command.form.name, code) } else { code };
         if screen.reader() == Audience::Human
             && let Some(hint) =
                 hints::hint_for_error(&command, &outcome, (&endpoint.servers, &endpoint.transport))

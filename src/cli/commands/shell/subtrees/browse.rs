@@ -10,13 +10,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow};
 use quorate_core::proto::Stat;
+use quorate_tools::names::escaped;
 use serde_json::{Value, json};
 
 use super::listing::Listing;
 use super::progress::Progress;
 use crate::commands::shell::execute::CommandRunner;
 use crate::commands::shell::output::CommandOutput;
-use crate::terminal::output::{printable, with_commas};
+use crate::terminal::output::with_commas;
 use quorate_tools::subtree::{Detail, Filter, Size, SizeOrder, SizeQuery, Walk, find, join, sizes};
 
 /// Default number of subtrees that `du` shows: they fit on a screen.
@@ -41,7 +42,7 @@ impl CommandRunner<'_> {
         };
         let row = |size: &Size| {
             let note = if size.is_incomplete && size.nodes == 1 { " (unreadable)" } else { "" };
-            line(&with_commas(size.nodes), &with_commas(size.bytes), &(printable(&size.path) + note))
+            line(&with_commas(size.nodes), &with_commas(size.bytes), &(escaped(&size.path) + note))
         };
         let mut lines = vec![line("NODES", "BYTES", "PATH"), row(&sizes.total)];
         lines.extend(sizes.largest.iter().map(row));
@@ -69,12 +70,12 @@ impl CommandRunner<'_> {
         let mut next = Some(walk.top().await?);
         while let Some(node) = next {
             let (path, depth) = (join(self.path(), &node.path), node.depth());
-            let mut line = printable(&path);
+            let mut line = escaped(&path);
             if depth > 0 {
                 let (branch, indent) =
                     if node.is_last_child { ("└── ", "    ") } else { ("├── ", "│   ") };
                 indents.truncate(depth - 1);
-                line = format!("{}{branch}{}", indents.concat(), printable(node.name()));
+                line = format!("{}{branch}{}", indents.concat(), escaped(node.name()));
                 indents.push(indent);
             }
 
@@ -109,7 +110,7 @@ impl CommandRunner<'_> {
         // The visitor cannot return an error, so it stores the error and stops the search.
         let (mut listing, mut printed) = (Listing::new(&self.connection.screen), Ok(()));
         let mut visit = |path: String, _: &Stat| {
-            printed = listing.push(&printable(&path), || path.as_str().into());
+            printed = listing.push(&escaped(&path), || path.as_str().into());
             if printed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
         let mut progress = Progress::new(self.connection.screen.reader(), "searched");

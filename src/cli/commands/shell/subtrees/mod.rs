@@ -1,4 +1,4 @@
-//! The commands that read or copy many nodes, and their progress.
+//! The commands that read, copy or change many nodes, and their progress.
 
 pub mod browse;
 pub mod interrupt;
@@ -6,3 +6,4 @@ pub mod listing;
 pub mod location;
 pub mod progress;
 pub mod transfer;
+mod writes;

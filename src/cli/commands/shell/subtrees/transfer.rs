@@ -12,7 +12,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use quorate_base::text::counted;
 use quorate_tools::backup::is_url;
+use quorate_tools::names::escaped;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
@@ -87,7 +89,7 @@ impl<'a> Transfer<'a> {
                 Difference::Changed(path, detail) => ('!', "changed", path, detail),
             };
             let line =
-                format!("{sign} {}{}{detail}", printable(&path), if detail.is_empty() { "" } else { ": " });
+                format!("{sign} {}{}{detail}", escaped(&path), if detail.is_empty() { "" } else { ": " });
             listing.push(&line, || json!({"path": path, "change": change, "detail": detail}))?;
             count += 1;
         }
@@ -171,9 +173,9 @@ impl<'a> Transfer<'a> {
 
         let ExportSummary { nodes, bytes, ephemerals, unreadable } = summary;
         let mut text = format!(
-            "{} {} nodes with {} bytes of data",
+            "{} {} with {} bytes of data",
             if is_dry { "Would export" } else { "Exported" },
-            with_commas(nodes as u64),
+            counted(nodes, "node"),
             with_commas(bytes)
         );
         if ephemerals > 0 {
@@ -320,16 +322,11 @@ impl<'a> Transfer<'a> {
 
 /// Returns the totals of a plan, such as `3 nodes: 2 created, 1 updated, 0 deleted`.
 pub fn totals(summary: &PlanSummary) -> String {
-    let [total, creates, updates, deletes, kept, ephemerals] = [
-        summary.total() - summary.advances,
-        summary.creates,
-        summary.updates,
-        summary.deletes,
-        summary.kept,
-        summary.omitted_ephemerals,
-    ]
-    .map(|count| with_commas(count as u64));
-    let mut text = format!("{total} nodes: {creates} created, {updates} updated, {deletes} deleted");
+    let [creates, updates, deletes, kept, ephemerals] =
+        [summary.creates, summary.updates, summary.deletes, summary.kept, summary.omitted_ephemerals]
+            .map(|count| with_commas(count as u64));
+    let total = counted(summary.total() - summary.advances, "node");
+    let mut text = format!("{total}: {creates} created, {updates} updated, {deletes} deleted");
     if summary.advances > 0 {
         text += &format!("; sequence counters advanced: {}", with_commas(summary.advances as u64));
     }
