@@ -41,7 +41,7 @@ pub use durable::{
 pub use ensemble_config::{Address, EnsembleConfig, EnsembleConfigError, Member, MemberRole, PeerAddress};
 pub use id::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};
 pub use lineage::{Ancestors, Branch, Continuity, Fingerprint, Lineage, LineageId, Origin};
-pub use log_state::{LogState, PurgeScope};
+pub use log_state::{AutoPurge, LogState, PurgeScope, full_disk_remedy};
 pub use time::{LogThrottle, Millis, Now};
 
 // Cargo tells checkouts apart only by the times of their files, so two that share a target directory would get each other's

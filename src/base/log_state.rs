@@ -16,6 +16,24 @@ pub enum PurgeScope {
     Redundant,
 }
 
+/// Whether a server deletes old snapshots and logs by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AutoPurge {
+    On,
+    Off,
+}
+
+/// Returns what to do about a full disk. Without the automatic purge, a larger volume would only fill up again.
+pub fn full_disk_remedy(purge: AutoPurge) -> &'static str {
+    match purge {
+        AutoPurge::On => "enlarge the volume, or move other files off it",
+        AutoPurge::Off => {
+            "no old snapshot or log is ever deleted, so run `quorate purge`, or set autopurge.purgeInterval=1 and reload; \
+             or else enlarge the volume, or move other files off it"
+        }
+    }
+}
+
 /// What a server must know to keep its files within their volumes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogState {

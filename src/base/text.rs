@@ -2,7 +2,18 @@
 //!
 //! The caller reads the bytes, and adds the name of the file to an error.
 
-use std::io::{self, BufRead};
+use std::borrow::Cow;
+use std::io::{self, BufRead, Read};
+
+/// Maximum size of a file with settings, users or a password.
+const FILE_BYTES_MAX: usize = 8 << 20;
+/// Maximum size of a node's data on its way into a tool: 64 times the default of `jute.maxbuffer`.
+pub const DATA_BYTES_MAX: usize = 64 << 20;
+/// Maximum size of a line, which may hold such data in base64.
+pub const LINE_BYTES_MAX: usize = 2 * DATA_BYTES_MAX;
+/// Length from which the line of a message loses its middle, and the length of each end that stays.
+const MESSAGE_BYTES_MAX: usize = 2_000;
+const MESSAGE_END_BYTES: usize = 400;
 
 /// The problem with a line that fails [`is_text`]. It omits the line's content, which may be a password.
 pub const NOT_TEXT: &str = "found bytes that are no text; save it as UTF-8";
@@ -16,6 +27,26 @@ impl From<NotText> for io::Error {
     fn from(error: NotText) -> io::Error {
         io::Error::new(io::ErrorKind::InvalidData, error)
     }
+}
+
+/// Reads a file with settings, users or a password: `File::open(path).and_then(text::read)`.
+pub fn read(input: impl Read) -> io::Result<Vec<u8>> {
+    read_at_most(input, FILE_BYTES_MAX)
+}
+
+/// Reads all of `input`, unless it has more than `bytes_max`.
+pub fn read_at_most(input: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    input.take(bytes_max as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > bytes_max { Err(too_large("it", bytes_max)) } else { Ok(bytes) }
+}
+
+/// Returns the error for an input that exceeds its limit.
+pub fn too_large(subject: &str, bytes_max: usize) -> io::Error {
+    io::Error::new(
+        io::ErrorKind::FileTooLarge,
+        format!("{subject} exceeds the limit of {} MiB", bytes_max >> 20),
+    )
 }
 
 /// Decodes a text that a person may have written: as its byte order mark says, or else as UTF-8.
@@ -46,6 +77,10 @@ pub fn decode_lines(mut input: impl BufRead) -> impl Iterator<Item = io::Result<
 
             let mut lines = Vec::new();
             for part in if is_malformed { mark_malformed(&text) } else { text }.split_inclusive('\n') {
+                if line.len() + part.len() > LINE_BYTES_MAX {
+                    (is_end, line) = (true, String::new());
+                    return Some(Err(too_large("a line", LINE_BYTES_MAX)));
+                }
                 line += part;
                 if line.ends_with('\n') {
                     lines.push(std::mem::take(&mut line));
@@ -71,7 +106,7 @@ pub fn with_placeholders(text: &str) -> String {
     text.replace('\0', "\u{fffd}")
 }
 
-/// Decodes a file without comments: `fs::read(path).and_then(text::decode_strict)`.
+/// Decodes a file without comments: `File::open(path).and_then(text::read).and_then(text::decode_strict)`.
 pub fn decode_strict(bytes: impl AsRef<[u8]>) -> io::Result<String> {
     decode_commented(bytes, |_| false)
 }
@@ -111,6 +146,24 @@ pub fn printable_json(json: &str) -> String {
 
 fn is_special(char: char) -> bool {
     char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Returns a message whose very long lines lack their middle. Such a line quotes a path, a key or a value.
+pub fn shortened(message: &str) -> String {
+    let shorten = |line: &'_ str| -> String {
+        let start = &line[..line.floor_char_boundary(MESSAGE_END_BYTES)];
+        let end = &line[line.ceil_char_boundary(line.len() - MESSAGE_END_BYTES)..];
+        format!("{start}[… {} bytes …]{end}", with_commas((line.len() - start.len() - end.len()) as u64))
+    };
+    let lines = message.split_inclusive('\n');
+    lines
+        .map(|line| if line.len() > MESSAGE_BYTES_MAX { shorten(line).into() } else { Cow::from(line) })
+        .collect()
+}
+
+/// Formats a number with a noun whose plural ends in `s`, such as `1 node` or `1,024 nodes`.
+pub fn counted(count: usize, noun: &str) -> String {
+    format!("{} {noun}{}", with_commas(count as u64), if count == 1 { "" } else { "s" })
 }
 
 /// Formats a number in groups of three digits, such as `38,135`.

@@ -9,8 +9,8 @@ use crate::arguments::command_line;
 #[cfg(feature = "operator")]
 use crate::commands::kubernetes;
 use crate::commands::{
-    bench, console, context, data_dirs, history, local, log, manual, member, promote, recipes, recover,
-    sessions, setup, shell, sidecar, snapshot, status, tenant, top, undo,
+    bench, console, context, data_dirs, history, local, log, manual, member, promote, purge, recipes,
+    recover, sessions, setup, shell, sidecar, snapshot, status, tenant, top, undo,
 };
 use crate::connection;
 use crate::terminal::output;
@@ -101,7 +101,7 @@ Examples:
     /// Continue with one disk after an ensemble has lost its quorum for good.
     Recover(recover::RecoverArgs),
     /// Remove old snapshots and logs.
-    Purge(data_dirs::PurgeArgs),
+    Purge(purge::PurgeArgs),
     /// Create the data directories of a new server.
     Init(data_dirs::InitArgs),
     /// Run the Kubernetes operator.
@@ -180,7 +180,7 @@ pub fn main() -> ExitCode {
         Command::Undo(args) => undo::run(&args),
         Command::Promote(args) => promote::run(&args),
         Command::Recover(args) => recover::run(&args),
-        Command::Purge(args) => data_dirs::run_purge(&args),
+        Command::Purge(args) => purge::run(&args),
         Command::Init(args) => data_dirs::run_init(&args),
         #[cfg(feature = "operator")]
         Command::Operator(args) => quorate_operator::run(args).map(|()| ExitCode::SUCCESS),

@@ -31,6 +31,8 @@ const CLOSE_WAIT: Duration = Duration::from_secs(2);
 pub struct Transport {
     /// `None` for plain connections.
     tls: Option<Arc<TlsContext>>,
+    /// The context for admin ports, if it differs.
+    admin_tls: Option<Arc<TlsContext>>,
     /// User and password; `None` without SASL.
     user: Option<(String, Secret)>,
 }
@@ -48,7 +50,7 @@ impl Transport {
         if settings.trust_store.is_none() {
             bail!("TLS needs a trust store");
         }
-        Ok(Transport { tls: Some(Arc::new(TlsContext::load(settings)?)), user })
+        Ok(Transport { tls: Some(Arc::new(TlsContext::load(settings)?)), admin_tls: None, user })
     }
 
     /// Creates a transport with TLS that trusts the certificate authorities in a PEM file. `own` is the client certificate.
@@ -83,12 +85,12 @@ impl Transport {
 
         let tls =
             TlsContext::of_authorities(authorities).context("cannot read the certificate authorities")?;
-        Ok(Transport { tls: Some(Arc::new(tls)), user: None })
+        Ok(Transport { tls: Some(Arc::new(tls)), ..Transport::default() })
     }
 
     /// Reads zkCli's file: the properties of ZooKeeper's Java client.
     pub fn in_file(file: &Path) -> anyhow::Result<Transport> {
-        let text = std::fs::read(file).and_then(properties::decode);
+        let text = std::fs::File::open(file).and_then(quorate_base::text::read).and_then(properties::decode);
         let properties = properties::parse(&text.with_context(|| format!("cannot read {}", file.display()))?);
         let properties = properties.with_context(|| format!("cannot read {}", file.display()))?;
 
@@ -108,7 +110,7 @@ impl Transport {
         };
 
         if !is("client.secure", "true") {
-            return Ok(Transport { tls: None, user });
+            return Ok(Transport { user, ..Transport::default() });
         }
 
         let store = |name: &str| -> anyhow::Result<Option<StoreSettings>> {
@@ -153,6 +155,16 @@ impl Transport {
     /// Returns the same transport with a user and a password for SASL.
     pub fn with_user(self, user: Option<(String, Secret)>) -> Transport {
         Transport { user, ..self }
+    }
+
+    /// Returns the same transport with the TLS of `admin` for admin ports.
+    pub fn with_admin_tls(self, admin: Transport) -> Transport {
+        Transport { admin_tls: admin.tls, ..self }
+    }
+
+    /// Returns the transport to admin ports.
+    pub fn for_admin(&self) -> Transport {
+        Transport { tls: self.admin_tls.clone().or(self.tls.clone()), ..self.clone() }
     }
 
     /// Returns whether connections have TLS.

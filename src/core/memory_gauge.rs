@@ -7,7 +7,8 @@
 //! See also: the measurement, and what happens to a leak (`quorate-server`), the limit of the tree (`replica::limits::memory`).
 
 use std::fmt;
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 
 /// Memory is short if less than one part in this many is free. A hash table that doubles needs most of that at once.
 const SHORT_DIVISOR: u64 = 5;
@@ -29,9 +30,13 @@ pub enum Capacity {
 
 /// The free memory of the server. Until [`MemoryGauge::attach`] is called, there is always enough.
 #[derive(Default)]
-pub struct MemoryGauge(RwLock<Option<(Capacity, FreeBytes)>>);
+pub struct MemoryGauge {
+    free_bytes: OnceLock<FreeBytes>,
+    /// The bytes of the [`Capacity`], negated for that of the machine. One number changes in one step.
+    capacity: AtomicI64,
+}
 
-type FreeBytes = Box<dyn Fn() -> u64 + Send + Sync>;
+type FreeBytes = Box<dyn Fn(Capacity) -> u64 + Send + Sync>;
 
 /// A measurement in which little of the limit was free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,17 +46,25 @@ pub struct Shortage {
 }
 
 impl MemoryGauge {
-    /// Sets or replaces the source of measurements. `free_bytes` may take microseconds, and must not block.
-    pub fn attach(&self, capacity: Capacity, free_bytes: impl Fn() -> u64 + Send + Sync + 'static) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Some((capacity, Box::new(free_bytes)));
+    /// Sets the capacity, and the source of measurements unless there is one. `free_bytes` may take microseconds, and must not block.
+    pub fn attach(&self, capacity: Capacity, free_bytes: impl Fn(Capacity) -> u64 + Send + Sync + 'static) {
+        let signed = |bytes| i64::try_from(bytes).unwrap_or(i64::MAX);
+        let number = match capacity {
+            Capacity::Limit(bytes) => signed(bytes),
+            Capacity::Machine(bytes) => -signed(bytes),
+        };
+        self.capacity.store(number, Relaxed);
+        self.free_bytes.get_or_init(|| Box::new(free_bytes));
     }
 
-    fn source(&self) -> RwLockReadGuard<'_, Option<(Capacity, FreeBytes)>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    fn source(&self) -> Option<(Capacity, &FreeBytes)> {
+        let (free_bytes, number) = (self.free_bytes.get()?, self.capacity.load(Relaxed));
+        let kind = if number > 0 { Capacity::Limit } else { Capacity::Machine };
+        Some((kind(number.unsigned_abs()), free_bytes))
     }
 
     pub fn limit_bytes(&self) -> Option<u64> {
-        match self.source().as_ref()?.0 {
+        match self.source()?.0 {
             Capacity::Limit(bytes) => Some(bytes),
             Capacity::Machine(_) => None,
         }
@@ -59,25 +72,23 @@ impl MemoryGauge {
 
     /// Measures the memory. Returns `None` if it is not short, or has no limit.
     pub fn shortage(&self) -> Option<Shortage> {
-        let source = self.source();
-        let (Capacity::Limit(limit_bytes), ref free_bytes) = *source.as_ref()? else { return None };
-        let free_bytes = free_bytes();
+        let (capacity @ Capacity::Limit(limit_bytes), free_bytes) = self.source()? else { return None };
+        let free_bytes = free_bytes(capacity);
         (free_bytes < limit_bytes / SHORT_DIVISOR).then_some(Shortage { limit_bytes, free_bytes })
     }
 
     /// Measures the memory, and returns whether a reply of this size may grow further.
     pub fn has_room_for_reply(&self, reply_bytes: u64) -> bool {
-        self.source().as_ref().is_none_or(
-            |(Capacity::Limit(bytes) | Capacity::Machine(bytes), free_bytes)| {
-                free_bytes() >= (bytes / REPLY_RESERVE_DIVISOR).min(REPLY_RESERVE_FACTOR * reply_bytes)
-            },
-        )
+        self.source().is_none_or(|(capacity, free_bytes)| {
+            let (Capacity::Limit(bytes) | Capacity::Machine(bytes)) = capacity;
+            free_bytes(capacity) >= (bytes / REPLY_RESERVE_DIVISOR).min(REPLY_RESERVE_FACTOR * reply_bytes)
+        })
     }
 }
 
 impl fmt::Debug for MemoryGauge {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("MemoryGauge").field(&self.source().as_ref().map(|(capacity, _)| capacity)).finish()
+        f.debug_tuple("MemoryGauge").field(&self.source().map(|(capacity, _)| capacity)).finish()
     }
 }
 
@@ -94,14 +105,14 @@ mod tests {
 
     fn is_leak(capacity: Capacity, free_bytes: u64, bytes: u64) -> bool {
         let gauge = MemoryGauge::default();
-        gauge.attach(capacity, move || free_bytes);
+        gauge.attach(capacity, move |_| free_bytes);
         gauge.shortage().is_some_and(|shortage| shortage.is_caused_by(bytes))
     }
 
     #[test]
     fn reply_needs_a_tenth_of_the_memory_only_if_it_is_large() {
         let gauge = MemoryGauge::default();
-        gauge.attach(Capacity::Machine(64 << 30), || 5 << 30);
+        gauge.attach(Capacity::Machine(64 << 30), |_| 5 << 30);
         assert!(gauge.has_room_for_reply(1 << 30));
         assert!(!gauge.has_room_for_reply(2 << 30));
     }

@@ -110,7 +110,7 @@ fn resolve(value: String, line: usize) -> Result<Secret, JaasError> {
     let Some(path) = value.strip_prefix("${file:").and_then(|rest| rest.strip_suffix('}')) else {
         return expand(&value, line).map(Secret::new);
     };
-    match std::fs::read(path).and_then(text::decode_strict) {
+    match std::fs::File::open(path).and_then(text::read).and_then(text::decode_strict) {
         Ok(text) => Ok(Secret::new(text.trim_end_matches(['\r', '\n']))),
         Err(error) => Err(JaasError::File { line, path: path.to_owned(), reason: error.to_string() }),
     }
@@ -141,7 +141,7 @@ fn expand(value: &str, line: usize) -> Result<String, JaasError> {
 
 /// Reads a JAAS file. [`section`] refuses bytes that are no text, unless they are in a comment.
 pub fn read(file: &std::path::Path) -> std::io::Result<String> {
-    Ok(text::decode(&std::fs::read(file)?))
+    Ok(text::decode(&text::read(std::fs::File::open(file)?)?))
 }
 
 /// Returns the user and password in the section of a client.
@@ -165,9 +165,8 @@ fn expect((line, token): (usize, Token), sign: char, expected: &'static str) -> 
 
 fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
     let mut tokens = Vec::new();
-    let mut rest = text;
+    let (mut rest, mut line) = (text, 1);
     while let Some(c) = rest.chars().next() {
-        let line = 1 + text[..text.len() - rest.len()].matches('\n').count();
         let end_of_line = || rest.find(['\n', '\r']).unwrap_or(rest.len());
 
         // Each arm returns the number of bytes that it has consumed. Blanks and comments give no token.
@@ -194,10 +193,11 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
             }
             _ => {
                 // A word ends at a blank, a sign or a quote, or where a comment begins.
-                let ends = |c: char| c.is_whitespace() || "{};=\"'".contains(c);
-                let word = &rest[..rest.find(ends).unwrap_or(rest.len())];
-                let length =
-                    ["//", "/*"].iter().filter_map(|comment| word.find(comment)).min().unwrap_or(word.len());
+                let ends = |&(at, c): &(usize, char)| {
+                    let is_comment = rest[at..].starts_with("//") || rest[at..].starts_with("/*");
+                    c.is_whitespace() || "{};=\"'".contains(c) || is_comment
+                };
+                let length = rest.char_indices().find(ends).map_or(rest.len(), |(at, _)| at);
                 tokens.push((line, Token::Word(rest[..length].to_owned())));
                 length
             }
@@ -206,6 +206,7 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, JaasError> {
         if tokens.len() > count && !text::is_text(&rest[..length]) {
             return Err(NotText(line).into());
         }
+        line += rest[..length].matches('\n').count();
         rest = &rest[length..];
     }
 

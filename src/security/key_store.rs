@@ -217,7 +217,7 @@ impl StoreSettings {
 
     fn password(&self) -> Result<Option<Secret>, String> {
         let Some(path) = &self.password_file else { return Ok(self.password.clone()) };
-        let line = std::fs::read(path).and_then(text::decode_first_line);
+        let line = std::fs::File::open(path).and_then(text::read).and_then(text::decode_first_line);
         let line = line.map_err(|error| format!("password file {}: {error}", path.display()))?;
         Ok(Some(Secret::new(line)))
     }

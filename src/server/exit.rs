@@ -95,7 +95,7 @@ impl From<ConfigError> for Failure {
 pub(super) fn report(command: &str, outcome: Result<(), Failure>) -> ExitCode {
     // Printed in addition to the log line, because logging starts only after the configuration is read.
     if let Err(failure) = &outcome {
-        logs::print_error(&format!("{command}: {failure}"));
+        logs::print_error(&quorate_base::text::shortened(&format!("{command}: {failure}")));
     }
     logs::flush();
     outcome.map_or_else(|failure| ExitCode::from(failure.status()), |()| ExitCode::SUCCESS)

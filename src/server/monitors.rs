@@ -40,7 +40,7 @@ pub(crate) fn start(
     let monitor = set_aside_monitor::run(layout_of(loaded), Arc::clone(&clients.server));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let layout = layout_of(loaded);
-    let history = LocalHistory { data_dir: layout.data_dir, log_dir: layout.log_dir };
+    let history = LocalHistory::new(layout.data_dir, layout.log_dir);
     let monitor = reach_monitor::run(history, Arc::clone(&clients.server));
     tasks.spawn(shutdown.clone().run_until_cancelled_owned(monitor));
     let monitor = limit_monitor::run(Arc::clone(&clients.server), config.connections.frame_bytes_max);

@@ -2,7 +2,9 @@
 //!
 //! See also: the watchdog (`monitors::watchdog`).
 
+use std::collections::BTreeSet;
 use std::io;
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use tracing::Level;
@@ -30,6 +32,25 @@ pub fn journal_prefix(level: Level) -> &'static str {
         Level::INFO => "<6>",
         _ => "<7>",
     }
+}
+
+/// Returns a note for each data directory that the shipped unit would make read-only. A check runs outside the unit.
+pub fn sandbox_notes(config: &Config) -> Vec<String> {
+    let is_protected = |dir: &&PathBuf| {
+        ["/etc", "/boot", "/efi", "/usr"].iter().any(|top| dir.starts_with(top))
+            && !dir.starts_with("/usr/local")
+    };
+    let note = |dir: &PathBuf| {
+        let dir = dir.display();
+        format!(
+            "under systemd, ProtectSystem makes {dir} read-only, unless the unit has ReadWritePaths=\"{dir}\""
+        )
+    };
+    BTreeSet::from([&config.data_dir, &config.data_log_dir])
+        .into_iter()
+        .filter(is_protected)
+        .map(note)
+        .collect()
 }
 
 /// Fails with the line to add to the unit if a data directory of a service is read-only.

@@ -112,7 +112,7 @@ pub enum Error {
     },
     /// A snapshot does not fit, although every file that may go has made way. The other files are unchanged.
     #[error(
-        "no space for a snapshot in {}: it needs {} MiB more; enlarge the volume, or move other files off it",
+        "no space for a snapshot in {}: it needs {} MiB more",
         dir.display(), missing_bytes.div_ceil(1 << 20)
     )]
     NoRoom { dir: PathBuf, snapshot_bytes: u64, missing_bytes: u64 },

@@ -114,7 +114,7 @@ impl Scheme {
     pub(crate) fn transport(self, of_clients: &Transport) -> Transport {
         match self {
             Scheme::Http => Transport::default(),
-            Scheme::AsClientPort | Scheme::Https => of_clients.clone(),
+            Scheme::AsClientPort | Scheme::Https => of_clients.for_admin(),
         }
     }
 }

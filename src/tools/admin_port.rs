@@ -99,7 +99,9 @@ impl std::fmt::Debug for Credential {
 impl Credential {
     /// Reads a credential from the first line of a file.
     pub fn in_file(path: &Path) -> anyhow::Result<Credential> {
-        let line = std::fs::read(path).and_then(quorate_base::text::decode_first_line);
+        let line = std::fs::File::open(path)
+            .and_then(quorate_base::text::read)
+            .and_then(quorate_base::text::decode_first_line);
         let parsed = Credential::parse(&line.with_context(|| format!("cannot read {}", path.display()))?);
         parsed.with_context(|| format!("cannot use the first line of {}", path.display()))
     }
@@ -339,7 +341,10 @@ impl AdminPort {
         wait: Duration,
     ) -> anyhow::Result<Reply> {
         let transport = self.scheme.transport(&self.transport);
-        ensure!(self.scheme != Scheme::Https || transport.has_tls(), "https needs --tls-ca");
+        ensure!(
+            self.scheme != Scheme::Https || transport.has_tls(),
+            "https needs --tls-ca, or --admin-tls-ca if the client port has no TLS"
+        );
         let stream = timeout(CONNECT_WAIT, self.connect(&transport)).await;
         let (stream, ends) = match stream.context("connection timed out")? {
             // A bad certificate is no reason to suggest plain text.

@@ -26,6 +26,7 @@ pub mod inspection;
 mod local_token;
 pub mod membership;
 #[cfg(feature = "network")]
+pub mod names;
 pub mod peers;
 pub mod promote;
 pub mod recovery;

@@ -250,7 +250,7 @@ fn sessions_close_ends_global_and_local_sessions_on_every_member() {
     assert!(close("bobby:b", &[&id]).expect_failure(1).contains("close_sessions"));
     let close = |arguments: &[&str]| close("super:secret", arguments);
     assert!(close(&[&id, "0x1"]).expect_failure(1).contains("there is no session 0x1"));
-    assert!(close(&["--user", "sasl:bob"]).expect_failure(1).contains("found no session"));
+    assert!(close(&["--user", "sasl:bob"]).expect_success().contains("found no session"));
     assert!(close(&["--user", "digest:bob", "--dry-run"]).expect_success().contains(&id));
     let request =
         "POST /commands/close_sessions?ids=x HTTP/1.0\r\nAuthorization: digest super:secret\r\n\r\n";

@@ -36,6 +36,7 @@ mod observers;
 mod operations;
 mod passwords;
 mod peers;
+mod purge;
 mod recipes;
 mod recover;
 mod relay;

@@ -58,13 +58,10 @@ fn listeners_are_the_bound_addresses_after_a_reconfig_and_a_restart() {
     let address: SocketAddr = wildcard.as_str().unwrap().parse().unwrap();
     assert!(address.ip().is_unspecified() && address.port() == peer.client, "{address}");
 
-    // On Linux, the old listener has the port for every address, so the new one cannot be bound.
+    // On Linux, the old listener has the port for every address, so it must close first.
     let local = peer.with_client_address(ClientAddress::Loopback);
     reconfig(peer, local);
-    if cfg!(target_os = "linux") {
-        server.wait_for("cannot listen yet");
-        assert_eq!(client(), wildcard);
-    }
+    wait_for_value(json!(format!("127.0.0.1:{}", peer.client)), client);
     assert!(server.stop().success());
 
     // The reconfig has rewritten the file.
@@ -73,7 +70,7 @@ fn listeners_are_the_bound_addresses_after_a_reconfig_and_a_restart() {
     let listeners = json!({"client": at(peer.client), "secureClient": null, "quorum": at(peer.quorum), "election": at(peer.election)});
     assert_eq!(report(files.admin_ports[0])["listeners"], listeners);
 
-    // Another port needs no restart.
+    // The port changes, too.
     let moved = Peer { client: free_port(), ..local };
     reconfig(local, moved);
     wait_for_value(json!(at(moved.client)), client);

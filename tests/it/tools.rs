@@ -283,7 +283,11 @@ fn tools_do_not_touch_a_running_servers_directory() {
     dir.write("zoo.cfg", &config);
     let zoo_cfg = dir.path("zoo.cfg").display().to_string();
 
-    let tools: [&[&str]; 3] = [&["log", "check"], &["purge"], &["init", "--myid", "1", "--force"]];
+    let output = quorate(&dir, &["purge", "--config", &zoo_cfg]);
+    assert_eq!(output.status, 1);
+    assert!(output.stderr.contains("no admin port; set autopurge.purgeInterval=1"), "{}", output.stderr);
+
+    let tools: [&[&str]; 2] = [&["log", "check"], &["init", "--myid", "1", "--force"]];
     for tool in tools {
         let output = quorate(&dir, &[tool, &["--config", &zoo_cfg]].concat());
         assert_eq!(output.status, 21, "{tool:?}: {}{}", output.stdout, output.stderr);

@@ -75,7 +75,7 @@ fn with_advice(error: clap::Error, args: &[OsString]) -> clap::Error {
 pub(crate) fn may_connect(matches: &ArgMatches) -> bool {
     !matches!(
         matches.subcommand_name(),
-        Some("server" | "local" | "setup" | "deploy" | "sidecar" | "log" | "purge" | "init" | "completions")
+        Some("server" | "local" | "setup" | "deploy" | "sidecar" | "log" | "init" | "completions")
     )
 }
 

@@ -1,4 +1,4 @@
-//! `quorate purge` and `quorate init`, and what all commands on data files share: directories, the output format,
+//! `quorate init`, and what all commands on data files share: directories, the output format,
 //! checks.
 //!
 //! In: a `zoo.cfg`, a container or directories. Out: changed directories of a stopped server, an exit status.
@@ -11,17 +11,14 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
 
 use super::stopped_server::{StoppedServer, is_same_dir};
-use crate::terminal::activity::during;
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{StdoutError, Terminal, report_failure, say};
 use crate::terminal::result_output::{explain, print_result};
-use crate::terminal::transcript::Transcript;
 use quorate_base::ServerId;
 use quorate_base::settings::keys;
 use quorate_core::tree::Tree;
@@ -32,10 +29,9 @@ use quorate_server::check::check_writable;
 use quorate_server::config::{ConfigError, HostInputs, RawConfig, check};
 use quorate_server::config_pointer::ConfigSource;
 use quorate_storage::inspect::preview_recovery;
-use quorate_storage::offline::{ExistingData, initialize, purge};
+use quorate_storage::offline::{ExistingData, initialize};
 use quorate_storage::{Error, FileSystem, LOCK_FILE, Layout, Options, lock_dirs};
 use quorate_tools::backup::stopped_server::{DataDirs, find, find_below};
-use quorate_tools::environment::Console as _;
 
 /// Returns the given directory; by default the one with this name in the user's data directory, which is `quorate` in
 /// `$XDG_DATA_HOME`, else in `~/.local/share`.
@@ -89,7 +85,7 @@ impl DataDir {
     /// Returns the files of the server, which may be running.
     pub fn history(&self) -> LocalHistory {
         let Layout { data_dir, log_dir, .. } = self.server.layout.clone();
-        LocalHistory { data_dir, log_dir }
+        LocalHistory::new(data_dir, log_dir)
     }
 
     /// Returns the newest tree of the server, which must be stopped.
@@ -123,27 +119,6 @@ pub struct OutputFormat {
     /// Print JSON, one object per line.
     #[arg(long)]
     pub json: bool,
-}
-
-/// Arguments of `quorate purge`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Keeps the newest valid snapshots, and every log needed to replay from the oldest of them.
-The server must be stopped. A running server purges by itself (autopurge.purgeInterval).
-
-Examples:
-  quorate purge --config /etc/zookeeper/zoo.cfg --dry-run
-  quorate purge --data-dir /var/lib/zookeeper --data-log-dir /var/log/zookeeper --keep 5")]
-pub struct PurgeArgs {
-    #[command(flatten)]
-    directories: DataDirArgs,
-    /// Number of snapshots to keep, at least 3.
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..))]
-    keep: u32,
-    #[command(flatten)]
-    form: OutputFormat,
-    #[command(flatten)]
-    confirm: ConfirmArgs,
 }
 
 /// Arguments of `quorate init`.
@@ -316,30 +291,6 @@ pub fn check_files<T>(
         }
     }
     Ok(status)
-}
-
-/// Runs `quorate purge`.
-pub fn run_purge(args: &PurgeArgs) -> anyhow::Result<ExitCode> {
-    let (layout, confirm) = (args.directories.open(Purpose::Change)?.server.layout, args.confirm);
-    let out = Transcript::new(args.form);
-    let run = |old, word: &str| -> anyhow::Result<Vec<String>> {
-        let work = || purge(Arc::new(FileSystem), &layout, args.keep as usize, old);
-        let files = during("checking the snapshots", work)?;
-        let files: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
-        files.iter().try_for_each(|path| out.print(&format!("{word} {path}")))?;
-        Ok(files)
-    };
-
-    if confirm.is_interactive() && !run(ExistingData::Keep, "would remove")?.is_empty() {
-        confirm.confirm(&format!("Remove these files from {}?", describe(&layout)))?;
-    }
-    let files = match confirm.dry_run {
-        true => run(ExistingData::Keep, "would remove")?,
-        false => run(ExistingData::Remove, "removed")?,
-    };
-    out.print(&format!("{} files", files.len()))?;
-    out.finish(json!({"dryRun": confirm.dry_run, "files": files}))?;
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Runs `quorate init`.

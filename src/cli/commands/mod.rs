@@ -13,6 +13,7 @@ pub mod log_repair;
 pub mod manual;
 pub(crate) mod member;
 pub mod promote;
+pub(crate) mod purge;
 pub(crate) mod recipes;
 pub mod recover;
 pub(crate) mod sessions;

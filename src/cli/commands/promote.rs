@@ -59,9 +59,6 @@ pub struct PromoteArgs {
     /// The session of a client that has seen one of those expires.
     #[arg(long)]
     force: bool,
-    /// Use TLS on the admin ports only, and trust the certificate authorities in this PEM file.
-    #[arg(long, value_name = "FILE", conflicts_with = "tls_ca")]
-    admin_tls_ca: Option<PathBuf>,
     /// Use TLS on the standbys' client ports, with ca.crt, tls.crt and tls.key of this directory.
     #[arg(long, value_name = "DIR")]
     standby_tls_dir: Option<PathBuf>,
@@ -96,11 +93,10 @@ pub fn run(args: &PromoteArgs) -> anyhow::Result<ExitCode> {
     // The source's client ports, the standbys' client ports and the admin ports may each need other TLS settings.
     let (transport, credential) = (target.endpoint.transport.clone(), target.endpoint.credential.clone());
     let standby_transport = standby_transport(args, &transport)?;
-    let of_admin = args.admin_tls_ca.as_ref().map(|trusted| Transport::of_pem(trusted, None)).transpose()?;
 
     // `--admin` need not name every standby: the others are found through those that it names.
     let mut named = call(target.ports())?;
-    named.iter_mut().for_each(|port| port.transport = of_admin.as_ref().unwrap_or(&transport).clone());
+    named.iter_mut().for_each(|port| port.transport = transport.for_admin());
     target.check_intended(&named, args.confirm)?;
     let out = &Transcript::new(args.form);
     let ports = call(async { Ok(with_other_standbys(named, &standby_transport, out).await) })?;

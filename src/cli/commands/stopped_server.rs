@@ -14,6 +14,7 @@ use quorate_server::config::RawConfig;
 use quorate_server::config_pointer::{self, ConfigSource};
 use quorate_storage::stopped::stored_membership;
 use quorate_storage::{Error, FileSystem, Layout, source_record};
+use quorate_tools::discovery::query::USUAL_PORT;
 use quorate_tools::peers::KnownPeers;
 
 use quorate_base::settings::{Key, keys, tls_keys};
@@ -79,7 +80,7 @@ impl StoppedServer {
         self.config.is_some()
     }
 
-    fn value(&self, key: &Key) -> Option<&str> {
+    pub fn value(&self, key: &Key) -> Option<&str> {
         self.config.as_ref()?.value(key)
     }
 
@@ -116,7 +117,10 @@ impl StoppedServer {
     }
 
     fn id(&self) -> Option<ServerId> {
-        let line = std::fs::read(self.layout.data_dir.join("myid")).and_then(decode_first_line).ok()?;
+        let line = std::fs::File::open(self.layout.data_dir.join("myid"))
+            .and_then(quorate_base::text::read)
+            .and_then(decode_first_line)
+            .ok()?;
         line.trim().parse().ok().map(ServerId)
     }
 
@@ -159,16 +163,48 @@ impl StoppedServer {
     /// the result trusts the authorities of its client port, if they are in a readable PEM file.
     pub fn with_own_trust(&self, given: Transport) -> Transport {
         let has_plain_line = |it: &EnsembleConfig| it.members.values().any(|member| member.client.is_some());
-        let is_tls_only =
-            self.value(keys::ADMIN_FORCE_HTTPS).is_some_and(|it| it.eq_ignore_ascii_case("true"))
-                && self.value(keys::CLIENT_PORT).is_none()
-                && !self.memberships().iter().any(has_plain_line);
+        let is_tls_only = self.is_on(keys::ADMIN_FORCE_HTTPS) == Some(true)
+            && self.value(keys::CLIENT_PORT).is_none()
+            && !self.memberships().iter().any(has_plain_line);
 
         // A standby also queries its source, which may have no TLS.
         if given.has_tls() || !is_tls_only || self.kind() == ServerKind::Standby {
             return given;
         }
         let trusted = self.value(tls_keys::CLIENTS.trust_store);
+        trusted.and_then(|file| Transport::of_pem(Path::new(file), None).ok()).unwrap_or(given)
+    }
+
+    fn is_on(&self, key: &Key) -> Option<bool> {
+        self.value(key).map(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Returns the URL of the commands on the server's admin port, for a caller on its machine; `None` without that port.
+    pub fn admin_address(&self) -> Option<String> {
+        if self.is_on(keys::ADMIN_ENABLE_SERVER) == Some(false) {
+            return None;
+        }
+        let is_https = self.is_on(keys::ADMIN_FORCE_HTTPS) == Some(true);
+
+        // A certificate names the member's host, and seldom `localhost`.
+        let member =
+            self.memberships().pop().zip(self.id()).and_then(|(mut all, id)| all.members.remove(&id));
+        let named = member.as_ref().map(|member| member.hosts()[0]).filter(|_| is_https);
+        let mut hosts = self.value(keys::ADMIN_SERVER_ADDRESS).into_iter().chain(named);
+        let host = hosts.find(|host| !["0.0.0.0", "::"].contains(host)).unwrap_or("localhost").to_owned();
+
+        let port = self.value(keys::ADMIN_SERVER_PORT).map_or(Some(USUAL_PORT), |port| port.parse().ok())?;
+        let path = self.value(keys::ADMIN_COMMAND_URL).unwrap_or("/commands");
+        Some(format!("{}://{}{path}", if is_https { "https" } else { "http" }, Address { host, port }))
+    }
+
+    /// Returns `given`, or if that lacks TLS, a transport that trusts the authorities of the admin port's certificate.
+    pub fn with_admin_trust(&self, given: Transport) -> Transport {
+        let keys = match self.value(keys::ADMIN_TLS) {
+            None | Some("quorum") => tls_keys::MEMBERS,
+            Some(_) => tls_keys::CLIENTS,
+        };
+        let trusted = self.value(keys.trust_store).filter(|_| !given.has_tls());
         trusted.and_then(|file| Transport::of_pem(Path::new(file), None).ok()).unwrap_or(given)
     }
 

@@ -165,7 +165,7 @@ impl ContextFile {
         let Some(path) = variable("QUORATE_CONTEXTS_FILE").filter(|path| path != "/dev/null") else {
             return Ok(());
         };
-        let flaw = match fs::read(&path).and_then(decode_strict) {
+        let flaw = match fs::File::open(&path).and_then(quorate_base::text::read).and_then(decode_strict) {
             Ok(text) if text.trim().is_empty() => "is empty".to_owned(),
             Ok(_) => return Ok(()),
             Err(error) => format!("cannot be read: {error}"),

@@ -39,6 +39,10 @@ pub struct ConnectionOptions {
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_ca: Option<PathBuf>,
+    /// Use TLS on the admin ports only, and trust the certificate authorities in this PEM file.
+    #[arg(long, value_name = "FILE", help_heading = HEADING)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub admin_tls_ca: Option<PathBuf>,
     /// Client certificate (PEM), which may include the private key [env: QUORATE_TLS_CERT].
     #[arg(long, value_name = "FILE", help_heading = HEADING)]
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -102,6 +106,7 @@ impl ConnectionOptions {
             admin: self.admin.or(weaker.admin),
             auth_file: self.auth_file.or(weaker.auth_file),
             tls_ca: self.tls_ca.or(weaker.tls_ca),
+            admin_tls_ca: self.admin_tls_ca.or(weaker.admin_tls_ca),
             tls_cert: self.tls_cert.or(weaker.tls_cert),
             tls_key: self.tls_key.or(key),
             sasl_user: self.sasl_user.or(weaker.sasl_user),
@@ -133,8 +138,10 @@ impl ConnectionOptions {
     }
 
     pub(crate) fn files_mut(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let ConnectionOptions { auth_file, tls_ca, tls_cert, tls_key, sasl_password_file, .. } = self;
-        [auth_file, tls_ca, tls_cert, tls_key, sasl_password_file].into_iter().flatten()
+        let ConnectionOptions {
+            auth_file, tls_ca, admin_tls_ca, tls_cert, tls_key, sasl_password_file, ..
+        } = self;
+        [auth_file, tls_ca, admin_tls_ca, tls_cert, tls_key, sasl_password_file].into_iter().flatten()
     }
 
     /// Reads the files of the options for TLS.
@@ -146,6 +153,12 @@ impl ConnectionOptions {
     }
 
     fn read_transport(&self, base: &Transport) -> anyhow::Result<Transport> {
+        let transport = self.read_client_transport(base)?;
+        let Some(trusted) = &self.admin_tls_ca else { return Ok(transport) };
+        Ok(transport.with_admin_tls(Transport::of_pem(trusted, None)?))
+    }
+
+    fn read_client_transport(&self, base: &Transport) -> anyhow::Result<Transport> {
         if let Some(file) = &self.client_configuration {
             return Transport::in_file(file);
         }

@@ -13,6 +13,7 @@ use std::fmt::Arguments;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
+use quorate_base::text::shortened;
 use quorate_server::Failure;
 use quorate_tools::environment::Console;
 use serde_json::Value;
@@ -119,6 +120,6 @@ pub fn to_failure(error: anyhow::Error) -> Failure {
 /// Prints why files cannot be used, and returns the exit code that a server would have.
 pub fn report_failure(failure: impl Into<Failure>) -> ExitCode {
     let failure = failure.into();
-    eprintln!("quorate: {failure}");
+    eprintln!("quorate: {}", shortened(&failure.to_string()));
     ExitCode::from(failure.status())
 }

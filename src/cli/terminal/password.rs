@@ -17,7 +17,7 @@ const INTERRUPT: u8 = 3;
 
 /// Returns the first line of a file with a password.
 pub fn first_line(file: &Path) -> anyhow::Result<Secret> {
-    let line = std::fs::read(file).and_then(text::decode_first_line);
+    let line = std::fs::File::open(file).and_then(text::read).and_then(text::decode_first_line);
     let line = line.with_context(|| format!("cannot read {}", file.display()))?;
     if line.ends_with([' ', '\t']) {
         eprintln!("quorate: the password in {} ends in a blank, which counts as part of it", file.display());

@@ -258,7 +258,7 @@ fn usage_counts_the_watches_that_a_client_holds() {
 fn only_a_large_connection_that_grows_in_a_shortage_is_evicted() {
     let (memory, free) = (Arc::new(MemoryGauge::default()), Arc::new(AtomicUsize::new(4 << 20)));
     let measured = Arc::clone(&free);
-    memory.attach(Capacity::Limit(16 << 20), move || measured.load(Ordering::Relaxed) as u64);
+    memory.attach(Capacity::Limit(16 << 20), move |_| measured.load(Ordering::Relaxed) as u64);
     let watches = Watches::new(AclCheck::Enforced, MAILBOX_BYTES_MAX).with_memory(memory);
     let [leaker, cache, small] = [1, 2, 3].map(|conn| watcher(&watches, conn));
     let watch = |watcher: &Arc<Watcher>, numbers: std::ops::Range<usize>| {

@@ -39,9 +39,12 @@ impl Users {
             else {
                 continue;
             };
-            let password = std::fs::read(entry.path()).and_then(text::decode_strict).map_err(|error| {
-                io::Error::new(error.kind(), format!("{}: {error}", entry.path().display()))
-            })?;
+            let password = std::fs::File::open(entry.path())
+                .and_then(text::read)
+                .and_then(text::decode_strict)
+                .map_err(|error| {
+                    io::Error::new(error.kind(), format!("{}: {error}", entry.path().display()))
+                })?;
             users.add(name, Secret::new(password.trim_end_matches(['\r', '\n'])));
         }
         Ok(users)

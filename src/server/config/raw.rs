@@ -80,12 +80,13 @@ impl fmt::Display for ConfigError {
 }
 
 /// Escapes control characters, which keys and values may contain through the escapes of properties files.
+/// Shortens a very long text.
 pub(super) fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for c in text.chars() {
         if c.is_control() { line.extend(c.escape_default()) } else { line.push(c) }
     }
-    line
+    quorate_base::text::shortened(&line)
 }
 
 /// Every setting as written, before validation.

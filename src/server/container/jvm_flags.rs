@@ -133,7 +133,7 @@ impl JavaFlags {
         // The properties of this script are applied. Those of the others are only reported, so a warning is enough.
         if let Some(file) = first_java_env(dirs) {
             let check = |bytes: Vec<u8>| Ok(java_env::check_text(&text::decode(&bytes))?);
-            std::fs::read(&file).and_then(check).map_err(in_file(&file))?;
+            std::fs::File::open(&file).and_then(text::read).and_then(check).map_err(in_file(&file))?;
         }
         let flags = JavaFlags::find(dirs, |name| environment.take(name));
 

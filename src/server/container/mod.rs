@@ -164,7 +164,9 @@ impl Container {
         if variable == "default" {
             return Ok(());
         }
-        let Some(stored) = if_exists(&file, fs::read(&file).and_then(text::decode_first_line))? else {
+        let Some(stored) =
+            if_exists(&file, fs::File::open(&file).and_then(text::read).and_then(text::decode_first_line))?
+        else {
             return fs::write(&file, format!("{id}\n")).map_err(in_written_file(&file));
         };
         if stored.trim() != id {

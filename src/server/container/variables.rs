@@ -57,8 +57,10 @@ impl Environment {
         };
         let files = values.extract_if(.., |name, _| name.ends_with("_FILE") && is_indirect(name));
         for (name, file) in Vec::from_iter(files) {
-            let text =
-                std::fs::read(&file).and_then(text::decode_strict).map_err(in_file(Path::new(&file)))?;
+            let text = std::fs::File::open(&file)
+                .and_then(text::read)
+                .and_then(text::decode_strict)
+                .map_err(in_file(Path::new(&file)))?;
             values.insert(
                 name[..name.len() - "_FILE".len()].to_owned(),
                 text.trim_end_matches(['\r', '\n']).replace("\r\n", "\n"),

@@ -48,23 +48,23 @@ fn apply(config: &Config, clients: &Arc<ClientPort>) -> Option<()> {
 
 /// Connects the server's gauge to the system's figures. A system without `/proc` leaves it unconnected.
 pub fn attach_gauge(clients: &Arc<ClientPort>, limit_bytes: Option<u64>) -> io::Result<()> {
-    // The file stays open, since a leak of sessions may use up the descriptors.
-    let path = if limit_bytes.is_some() { "/proc/self/status" } else { "/proc/meminfo" };
-    let file = match File::open(path) {
-        Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => return Ok(()),
-        file => file?,
-    };
+    // The files stay open, since a leak of sessions may use up the descriptors.
+    let (process, machine) =
+        match File::open("/proc/self/status").and_then(|own| Ok((own, File::open("/proc/meminfo")?))) {
+            Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => return Ok(()),
+            files => files?,
+        };
+    let of_machine = || read_bytes(&machine, "MemTotal:").map(Capacity::Machine);
+    let Some(capacity) = limit_bytes.map(Capacity::Limit).or_else(of_machine) else { return Ok(()) };
 
-    let gauge = &clients.server.service.memory;
-    if let Some(limit) = limit_bytes {
-        let clients = Arc::downgrade(clients);
-        gauge.attach(Capacity::Limit(limit), move || {
-            let sockets = clients.upgrade().map_or(0, |clients| clients.count() as u64);
-            limit.saturating_sub(read_bytes(&file, "VmRSS:").unwrap_or(0) + sockets * SOCKET_BYTES)
-        });
-    } else if let Some(total) = read_bytes(&file, "MemTotal:") {
-        gauge.attach(Capacity::Machine(total), move || read_bytes(&file, "MemAvailable:").unwrap_or(total));
-    }
+    let port = Arc::downgrade(clients);
+    clients.server.service.memory.attach(capacity, move |capacity| match capacity {
+        Capacity::Limit(limit) => {
+            let sockets = port.upgrade().map_or(0, |port| port.count() as u64);
+            limit.saturating_sub(read_bytes(&process, "VmRSS:").unwrap_or(0) + sockets * SOCKET_BYTES)
+        }
+        Capacity::Machine(total) => read_bytes(&machine, "MemAvailable:").unwrap_or(total),
+    });
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use super::fence;
 use super::status_report::StatusReport;
 use crate::handle::ServerHandle;
 use crate::runtime::peer_transports::PeerTransports;
-use quorate_base::{DiskCondition, DiskSummary, Epoch, Millis, ServerId, Zxid};
+use quorate_base::{AutoPurge, DiskCondition, DiskSummary, Epoch, Millis, ServerId, Zxid};
 use quorate_core::replica::Replica;
 use quorate_zab::{LearnerProgress, ZabStatus};
 
@@ -20,7 +20,7 @@ pub fn collect(
     if server.stats.disk_missing.value() > 0 {
         hide_unwritten_snapshot(&mut replica_status.zab);
     }
-    let (digests, quotas) = replica.service().tree.read(|tree| (tree.digests().collect(), tree.quotas()));
+    let digests = replica.service().tree.read(|tree| tree.digests().collect());
     let link = |learner: &LearnerProgress| {
         Some((learner.link, between.and_then(|between| between.quorum.traffic(learner.link))?))
     };
@@ -31,8 +31,8 @@ pub fn collect(
         id,
         status_age,
         has_left_ensemble: false,
+        auto_purge: AutoPurge::Off,
         digests,
-        quotas,
         peers: between.map(|between| between.election.presence().peers()).unwrap_or_default(),
         listen_warning: between.and_then(|between| between.reachability.listen_warning()),
         cut_off_voters: between.map(|between| between.reachability.cut_off_voters()).unwrap_or_default(),

@@ -157,7 +157,7 @@ pub struct ClientPortMetrics<'a> {
 pub fn of_server(report: &StatusReport, clients: &ClientPortMetrics<'_>) -> Vec<Metric> {
     let ClientPortMetrics { stats, service, connections, remote, local, drop_probability, tls } = *clients;
     let mut metrics = gauges(report, stats, connections);
-    metrics.extend(of_leader(report, stats).into_iter().chain(of_namespaces(report)));
+    metrics.extend(of_leader(report, stats).into_iter().chain(of_namespaces(report, service)));
     metrics.push(of_tallies("read_per_namespace", &service.meters.reads()));
     metrics.extend(tenants::metrics(service));
     let is_serving = report.status().is_serving();
@@ -346,11 +346,12 @@ fn of_leader(report: &StatusReport, stats: &ServerStats) -> Vec<Metric> {
 }
 
 /// Returns the metrics by top-level node. Empty sets are left out, as in ZooKeeper.
-fn of_namespaces(report: &StatusReport) -> Vec<Metric> {
+fn of_namespaces(report: &StatusReport, service: &ServerContext) -> Vec<Metric> {
+    let quotas = service.tree.read(|tree| tree.quotas());
     let quota = |name, of: fn(&NamespaceQuotas) -> Option<i64>| {
-        let quotas = report.quotas.iter();
-        let values =
-            quotas.filter_map(|(namespace, quotas)| Some((namespace.clone(), Value::Whole(of(quotas)?))));
+        let values = quotas
+            .iter()
+            .filter_map(|(namespace, quotas)| Some((namespace.clone(), Value::Whole(of(quotas)?))));
         Metric::of_keys(name, MetricKind::Gauge, values)
     };
 

@@ -17,7 +17,7 @@ use super::status_report::{Admission, StatusReport};
 use crate::net::client::port::ClientPort;
 use quorate_api::condition::ConditionCode;
 use quorate_api::reason::ReasonCode;
-use quorate_base::ServerId;
+use quorate_base::{ServerId, full_disk_remedy};
 use quorate_zab::effects::ServerState;
 
 pub(super) const DRAINING: &str = "server is draining";
@@ -129,19 +129,20 @@ impl StatusReport {
     }
 
     fn lack_of_space(&self, clients: &ClientPort) -> Option<Explanation> {
+        let remedy = full_disk_remedy(self.auto_purge);
         if self.replica.is_sending_clients_away {
             return Some(Explanation::new(
                 "disk full: clients are sent to the other members, which have space",
-                ". ",
-                "Free space on this server's volume, or enlarge it",
+                "; ",
+                remedy,
             ));
         }
         let missing_mb = clients.server.stats.disk_missing.value().div_ceil(1 << 20);
         (missing_mb > 0).then(|| {
             Explanation::new(
                 format!("disk full: the leader's snapshot needs {missing_mb} MiB more"),
-                ". ",
-                "Enlarge this server's volume, or move other files off it; the server then joins by itself",
+                "; ",
+                format!("{remedy}. The server then joins by itself"),
             )
         })
     }

@@ -21,11 +21,11 @@ use crate::net::quorum::LinkFault;
 use crate::net::quorum::link_stats::LinkStats;
 use crate::net::resolver::Resolver;
 use quorate_api::dns::DnsFailure;
-use quorate_base::{LinkId, Member, Millis, ServerId, SessionId, Zxid};
+use quorate_base::{AutoPurge, LinkId, Member, Millis, ServerId, SessionId, Zxid};
 use quorate_core::replica::{MemorySettings, ReplicaStatus, RuntimeSettings};
-use quorate_core::tree::NamespaceQuotas;
 use quorate_core::tree::TreeSnapshot;
 use quorate_core::tree::near_limits::NearLimit;
+use quorate_storage::Snapshots;
 use quorate_zab::effects::ServerState;
 use quorate_zab::{LearnerProgress, PromotionStep};
 
@@ -49,11 +49,10 @@ pub struct StatusReport {
     pub status_age: Millis,
     /// Whether this is a standalone server on the disk of a member.
     pub has_left_ensemble: bool,
+    pub auto_purge: AutoPurge,
     pub replica: ReplicaStatus,
     /// The latest digests of the tree, oldest first.
     pub digests: Vec<(Zxid, u64)>,
-    /// Quotas by top-level node.
-    pub quotas: BTreeMap<String, NamespaceQuotas>,
     /// The other members; empty for a standalone server. An observer only has those with a vote.
     pub peers: Vec<PeerStatus>,
     /// Why the other members cannot reach this one.
@@ -146,6 +145,8 @@ pub enum LoopRequest {
     Restore(Zxid, Bytes, oneshot::Sender<Result<Zxid, String>>),
     UpdateSettings(SettingsUpdate, oneshot::Sender<()>),
     SetMemory(MemorySettings),
+    /// Returns the snapshots and logs, for a purge.
+    Files(oneshot::Sender<Snapshots>),
     /// Takes a step in the promotion of this standby. The reply is its last zxid.
     Promote(PromotionStep, oneshot::Sender<Result<Zxid, String>>),
     /// Transfers leadership to this voter, or with `None` to the one with the most txns.
@@ -199,6 +200,11 @@ impl LoopHandle {
     /// Returns when sessions expire, or `None` if another server's clock decides, or if the event loop does not reply.
     pub async fn expiries(&self) -> Option<Expiries> {
         self.request(ANSWER_WAIT, LoopRequest::Expiries).await?
+    }
+
+    /// Returns the snapshots and logs, or `None` if the event loop does not reply.
+    pub async fn files(&self) -> Option<Snapshots> {
+        self.request(ANSWER_WAIT, LoopRequest::Files).await
     }
 
     /// Restores the tree of a snapshot, and returns once it is durable. Returns `None` if the event loop does not

@@ -116,7 +116,7 @@ fn on_no_room(missing_bytes: u64, stats: &ServerStats, health: &Health) {
     if stats.disk_missing.value() == 0 {
         error!(
             missing_mb = missing_bytes.div_ceil(1 << 20),
-            "no space for the leader's snapshot; waiting until the volume is enlarged, or other files are moved off it"
+            "no space for the leader's snapshot; waiting until there is some"
         );
     }
     stats.disk_missing.set(missing_bytes);

@@ -118,7 +118,8 @@ impl Driver {
                 let peers = self.executor.peers.as_ref();
                 let clients = &self.executor.clients;
                 let report = collect::collect(self.id, &self.replica, age, peers, &clients.server);
-                drop(reply.send(StatusReport { has_left_ensemble: self.has_left_ensemble, ..report })); // the requester may have timed out
+                let (has_left_ensemble, auto_purge) = (self.has_left_ensemble, self.housekeeper.auto_purge());
+                drop(reply.send(StatusReport { has_left_ensemble, auto_purge, ..report })); // the requester may have timed out
             }
             LoopRequest::Snapshot(reply) => {
                 self.snapshot_requests.push_back(reply);
@@ -136,6 +137,7 @@ impl Driver {
                 let _ = reply.send(()); // the requester may have timed out
             }
             LoopRequest::SetMemory(memory) => self.replica.set_memory(memory),
+            LoopRequest::Files(reply) => drop(reply.send(self.executor.snapshots.clone())),
             LoopRequest::Expiries(reply) => drop(reply.send(self.replica.expiries())),
             LoopRequest::Transfer(to, reply) => {
                 self.executor.transfers.push(reply);

@@ -16,7 +16,7 @@ use tracing::info;
 use self::round::{Round, RoundOutcome};
 use crate::clock;
 use crate::config::{HistorySettings, StorageSettings};
-use quorate_base::{DiskSpace, LogState, Millis, Zxid};
+use quorate_base::{AutoPurge, DiskSpace, LogState, Millis, Zxid};
 use quorate_core::replica::Replica;
 use quorate_storage::{Housekeeping, Retention, Snapshots, Volumes};
 
@@ -91,6 +91,10 @@ impl Housekeeper {
             self.outcome = RoundOutcome::default();
         }
         self.policy = policy;
+    }
+
+    pub fn auto_purge(&self) -> AutoPurge {
+        self.policy.interval.map_or(AutoPurge::Off, |_| AutoPurge::On)
     }
 
     pub fn on_tick(

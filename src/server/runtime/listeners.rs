@@ -198,7 +198,7 @@ impl Listeners {
                     Some(handle) => handle.stop.cancel(),
                     None => info!(%kind, %at, "moving port"),
                 }
-                let obsolete = obsolete.iter().map(|(_, handle)| handle.stop.clone());
+                let obsolete = obsolete.iter().map(|(at, handle)| (at.port, handle.stop.clone()));
                 self.retry_in_background(kind, at, obsolete.collect());
             }
         }
@@ -218,15 +218,22 @@ impl Listeners {
         handle
     }
 
-    /// Tries to listen until it succeeds, and then closes the listeners that this one replaces.
-    fn retry_in_background(&mut self, kind: PortKind, at: Address, replaced: Vec<CancellationToken>) {
+    /// Tries to listen until it succeeds, and then closes the listeners that this one replaces, each with its port.
+    fn retry_in_background(&mut self, kind: PortKind, at: Address, replaced: Vec<(u16, CancellationToken)>) {
         let (options, handle) = (options(&self.config, kind), self.add(kind, at.clone()));
         let acceptors = self.acceptors.clone();
         self.tasks.spawn(async move {
             let listeners = match listen(&at, options).await {
                 Ok(listeners) => listeners,
                 Err(error) => {
-                    warn!(%kind, %at, %error, "cannot listen yet");
+                    // A wildcard address and a single one cannot share a port, so the old listener must go first.
+                    let is_in_use = error.kind() == io::ErrorKind::AddrInUse;
+                    let in_the_way =
+                        Vec::from_iter(replaced.iter().filter(|(port, _)| is_in_use && *port == at.port));
+                    in_the_way.iter().for_each(|(_, listener)| listener.cancel());
+                    if in_the_way.is_empty() {
+                        warn!(%kind, %at, %error, "cannot listen yet");
+                    }
                     let pending = &acceptors.clients.server.findings.pending_ports;
                     let port = PendingPort { kind, at, error: error.to_string() };
                     let Some(listeners) = retry(port, options, pending, &handle.stop).await else { return };
@@ -237,8 +244,8 @@ impl Listeners {
             info!(%kind, at = %bound(&listeners), "listening");
             handle.accept(kind, listeners, &acceptors);
 
-            // Only now, so that the port is never closed at both addresses.
-            replaced.iter().for_each(CancellationToken::cancel);
+            // Only now, so that the port is not closed at both addresses.
+            replaced.iter().for_each(|(_, listener)| listener.cancel());
         });
     }
 }

@@ -61,6 +61,7 @@ pub fn run(args: &ServerArgs) -> Result<(), Failure> {
         text += &format!("{line}\n");
     }
     text.extend(root_users_note(&loaded).map(|line| format!("{line}\n")));
+    text.extend(crate::systemd::sandbox_notes(&loaded.config).into_iter().map(|line| line + "\n"));
     text.extend(listen_warning(&loaded.config, &stored).map(|line| line + "\n"));
     text.extend(certificate_warnings(&loaded).iter().map(|condition| format!("{condition}\n")));
     let text = match args.json {

@@ -33,7 +33,10 @@ impl ConfigSource {
     pub fn read(&self) -> Result<RawConfig, Failure> {
         match self {
             ConfigSource::File(path) => {
-                let text = fs::read(path).and_then(properties::decode).map_err(in_file(path))?;
+                let text = fs::File::open(path)
+                    .and_then(quorate_base::text::read)
+                    .and_then(properties::decode)
+                    .map_err(in_file(path))?;
                 Ok(RawConfig::parse(&path.display().to_string(), &text)?)
             }
             ConfigSource::Container => {

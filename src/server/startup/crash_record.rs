@@ -1,7 +1,7 @@
 //! A file that exists while a server runs, so that the next start can tell a crash from a stop.
 //!
 //! Invariants:
-//! * it only feeds a condition, so it is never synced, and an error is ignored.
+//! * it only feeds a condition and a line of the audit log, so it is never synced, and an error is ignored.
 
 use std::fs;
 use std::io::Write as _;
@@ -19,6 +19,11 @@ pub struct CrashRecord(PathBuf);
 impl CrashRecord {
     pub fn in_dir(data_dir: &Path) -> CrashRecord {
         CrashRecord(data_dir.join("quorate-running"))
+    }
+
+    /// Returns whether a server runs here, or the last one has crashed.
+    pub fn exists(&self) -> bool {
+        self.0.exists()
     }
 
     /// Records a start, and returns the number of recent crashes.

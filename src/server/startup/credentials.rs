@@ -233,7 +233,10 @@ fn load_tenant_users(
 /// rotation writes in the other order, so one of the two reads then has the new password.
 pub(crate) fn read_next_passwords(sasl: &config::Sasl) -> Result<Option<NextPasswords>, String> {
     let Some(dir) = &sasl.tenant_users else { return Ok(None) };
-    match std::fs::read(dir.join(NEXT_FILE)).and_then(quorate_base::text::decode_strict) {
+    match std::fs::File::open(dir.join(NEXT_FILE))
+        .and_then(quorate_base::text::read)
+        .and_then(quorate_base::text::decode_strict)
+    {
         Ok(text) => NextPasswords::parse(&text).map(Some),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(format!("cannot read {NEXT_FILE}: {error}")),

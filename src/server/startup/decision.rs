@@ -375,7 +375,10 @@ fn check(stored: &DiskIdentity, ensemble_id: &str, config: &Config) -> Result<()
 
 /// Reads the ensemble's id from the first line, and from the others the ids of ensembles whose copied disks it accepts.
 fn read_ensemble_ids(path: &Path) -> Result<(String, Vec<String>), Failure> {
-    let text = std::fs::read(path).and_then(text::decode_strict).map_err(in_file(path))?;
+    let text = std::fs::File::open(path)
+        .and_then(text::read)
+        .and_then(text::decode_strict)
+        .map_err(in_file(path))?;
     let id = text.lines().next().unwrap_or_default().trim();
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if id.is_empty() || id.len() > ENSEMBLE_ID_BYTES_MAX || !id.chars().all(is_allowed) {

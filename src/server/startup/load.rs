@@ -89,7 +89,7 @@ impl LoadedConfig {
             limits: admin.map_or_else(CommandLimits::default, limits),
             read_snapshot,
             standby_settings: standby_settings(&self.config),
-            inspection: Inspection::new(self.config.id(), LocalHistory { data_dir, log_dir }),
+            inspection: Inspection::new(self.config.id(), LocalHistory::new(data_dir, log_dir)),
         }
     }
 
@@ -273,7 +273,7 @@ fn set_defaults(raw: &mut RawConfig) -> Result<Vec<String>, Failure> {
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
-    std::fs::read(path).and_then(properties::decode).map_err(in_file(path))
+    std::fs::File::open(path).and_then(text::read).and_then(properties::decode).map_err(in_file(path))
 }
 
 fn read_my_id(raw: &RawConfig) -> Result<Option<(String, String)>, Failure> {
@@ -292,7 +292,8 @@ fn read_ensemble_id(config: &Config) -> Result<Option<String>, Failure> {
         return Ok(None);
     }
     let path = config.data_dir.join(quorate_storage::ENSEMBLE_ID_FILE);
-    let line = if_exists(&path, std::fs::read(&path).and_then(text::decode_first_line))?;
+    let line =
+        if_exists(&path, std::fs::File::open(&path).and_then(text::read).and_then(text::decode_first_line))?;
     Ok(line.map(|line| line.trim().to_owned()).filter(|id| !id.is_empty()))
 }
 
@@ -310,7 +311,10 @@ fn host_name() -> Option<String> {
 
 /// Reads a secret from the first line of a file.
 pub fn read_secret(path: &Path) -> Result<String, Failure> {
-    let line = std::fs::read(path).and_then(text::decode_first_line).map_err(in_file(path))?;
+    let line = std::fs::File::open(path)
+        .and_then(text::read)
+        .and_then(text::decode_first_line)
+        .map_err(in_file(path))?;
     let secret = line.trim().to_owned();
     if secret.is_empty() {
         let source = io::Error::new(io::ErrorKind::InvalidData, "the first line is empty, expected a secret");

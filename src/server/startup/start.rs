@@ -171,8 +171,12 @@ impl Startup {
         self.tasks.spawn(reload.run(reload_signal, self.shutdown.clone()));
         self.tasks.spawn(memory::trim_periodically(Arc::clone(&health), self.shutdown.clone()));
 
-        // A failed start is audited, too.
         let prepared = self.prepare(&health).await;
+        if matches!(prepared, Ok(Some(_))) {
+            crate::logs::audit::on_start(&self.loaded.config.data_dir);
+        }
+
+        // A failed start is audited, too.
         if self.loaded.config.connections.audit {
             let outcome = if prepared.is_ok() { AuditResult::Success } else { AuditResult::Failure };
             audit::log_server_event("serverStart", outcome);

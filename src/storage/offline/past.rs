@@ -9,6 +9,8 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 
@@ -46,6 +48,7 @@ pub struct PastFiles<'a> {
     archive: Archive,
     /// The oldest snapshot that is not archived.
     oldest_current: Option<Zxid>,
+    is_cancelled: Arc<AtomicBool>,
 }
 
 impl<'a> PastFiles<'a> {
@@ -60,7 +63,12 @@ impl<'a> PastFiles<'a> {
         let (mut snapshots, mut logs) = (archive.snapshots_and(snapshots), archive.logs_and(logs));
         snapshots.sort();
         logs.sort();
-        Ok(PastFiles { disk, snapshots, logs, archive, oldest_current })
+        Ok(PastFiles { disk, snapshots, logs, archive, oldest_current, is_cancelled: Arc::default() })
+    }
+
+    /// Makes every scan of a log fail once `is_cancelled` is set.
+    pub fn until(self, is_cancelled: Arc<AtomicBool>) -> PastFiles<'a> {
+        PastFiles { is_cancelled, ..self }
     }
 
     /// Returns the snapshot or log that has this name, or had it before it was archived.
@@ -203,6 +211,9 @@ impl<'a> PastFiles<'a> {
         let archived = self.archive.files.iter().find(|archived| archived.file.path == log.path);
         let mut offset = HEADER.len() as u64;
         while let Some((chunk, entries)) = read_piece(self.disk, log, offset, PIECE_BYTES)? {
+            if self.is_cancelled.load(Relaxed) {
+                return Err(Error::refused(&log.path, "the scan is cancelled"));
+            }
             for entry in entries {
                 if archived.is_some_and(|archived| entry.zxid > archived.label.committed) {
                     return Ok(ControlFlow::Continue(()));

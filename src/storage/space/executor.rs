@@ -15,8 +15,9 @@ use super::plan::{Goal, Step, is_archive_fitting, next_step};
 use super::{Housekeeping, Purged, Removal, Sacrifice, headroom};
 use crate::error::Error;
 use crate::layout::list_snapshots;
+use crate::offline::ExistingData;
 use crate::snapshot::Snapshots;
-use quorate_base::Zxid;
+use quorate_base::{LogState, PurgeScope, Zxid};
 
 /// What the plans of all threads share.
 #[derive(Debug, Default)]
@@ -56,6 +57,32 @@ impl Snapshots {
     /// Removes what the settings of a running server do not keep, or its volumes cannot.
     pub fn keep_house(&self, server: &Housekeeping) -> Result<Purged, Error> {
         self.execute(&Goal::Housekeeping(*server), Requester::Other)
+    }
+
+    /// Runs an administrator's purge on a running server, by the settings of [`set_housekeeping`](Self::set_housekeeping).
+    /// However short the space is, `keep` snapshots stay, and as many as those settings keep. Returns the files that are
+    /// removed, or with [`ExistingData::Keep`] would be.
+    pub fn purge_on_request(&self, keep: usize, old: ExistingData) -> Result<Vec<PathBuf>, Error> {
+        let server = self.space().server;
+        if server.state.scope == PurgeScope::Archive {
+            return Err(Error::refused(
+                &self.dir,
+                "the server may need all of these files until it is in sync",
+            ));
+        }
+
+        let goal = Goal::Housekeeping(Housekeeping {
+            is_purging: true,
+            is_purge_due: true,
+            snapshots_kept: keep.max(server.snapshots_kept),
+            state: LogState { scope: PurgeScope::Expired, ..server.state },
+            ..server
+        });
+        let requester = match old {
+            ExistingData::Keep => Requester::Preview,
+            ExistingData::Remove => Requester::Other,
+        };
+        self.execute(&goal, requester).map(Purged::into_files)
     }
 
     /// Records the settings and the state by which later snapshots make room. Until then only the archive makes way.

@@ -103,7 +103,7 @@ fn choose_endpoint(variables: &mut Variables, bucket: &str, style: Option<&str>)
 /// Returns the keys of a section in a file of the AWS command line; none if there is no file. A nested key is `outer.inner`.
 fn section(file: &Path, name: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let decode = |bytes| decode_commented(bytes, |line| line.starts_with(['#', ';']));
-    let text = match std::fs::read(file).and_then(decode) {
+    let text = match std::fs::File::open(file).and_then(quorate_base::text::read).and_then(decode) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         text => text.with_context(|| format!("cannot read {}", file.display()))?,
     };

@@ -275,7 +275,8 @@ impl Target<'_> {
 
     /// Sends a request to the admin port. Once it has accepted the connection, its reply may be `grace` too late.
     async fn get(&self, path: &str, grace: Duration) -> Option<(StatusCode, Bytes)> {
-        let (stream, _) = timeout_at(self.deadline, self.open()).await.ok()?.ok()?;
+        let admin = Target { transport: &self.transport.for_admin(), ..*self };
+        let (stream, _) = timeout_at(self.deadline, admin.open()).await.ok()?.ok()?;
         timeout_at(self.deadline + grace, http::get(stream, path, ANSWER_BYTES_MAX)).await.ok()?.ok()
     }
 
@@ -348,7 +349,11 @@ async fn connect(sockets: &[SocketAddr]) -> Result<TcpStream, UnavailableReason>
     let mut fault = UnavailableReason::UnknownHost;
     for socket in sockets {
         match TcpStream::connect(socket).await {
-            Ok(stream) => return Ok(stream),
+            Ok(stream) => {
+                // After a TLS handshake, the request would otherwise wait for a delayed ACK.
+                drop(stream.set_nodelay(true));
+                return Ok(stream);
+            }
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => fault = UnavailableReason::Refused,
             Err(error) => fault = UnavailableReason::Unreachable(error.kind().to_string()),
         }

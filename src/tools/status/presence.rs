@@ -88,7 +88,7 @@ impl EnsembleOverview {
     }
 
     /// Returns whether no quorum was found, but the servers that could not be asked may have one.
-    pub(super) fn is_quorum_unknown(&self) -> bool {
+    pub fn is_quorum_unknown(&self) -> bool {
         let unknown = || self.members().filter(|row| self.presence(row) == Presence::Unknown);
         if self.has_quorum() {
             return false;

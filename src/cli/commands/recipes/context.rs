@@ -20,7 +20,7 @@ use zookeeper_client::Acl;
 
 use super::session::open_session;
 use crate::arguments::time::parse_duration;
-use crate::commands::shell::{execute, hints};
+use crate::commands::shell::{acl_text, hints};
 use crate::connection::{ConnectionArgs, Endpoint};
 use crate::stop_signals::StopSignals;
 use crate::terminal::output::{self, StdoutError, say};
@@ -335,7 +335,7 @@ pub(super) fn parse_path(text: &str) -> Result<String, String> {
 }
 
 fn parse_acl(text: &str) -> Result<Arc<[Acl]>, String> {
-    let acl = execute::parse_acl(text).map_err(
+    let acl = acl_text::parse_acl(text).map_err(
         |_| "expected scheme:id:permissions with letters of cdrwa, such as auth::cdrwa,world:anyone:r",
     )?;
     hints::plain_password(text).map_or(Ok(acl.into()), Err)

@@ -17,6 +17,8 @@ use crate::terminal::members::warn_of_silent;
 use crate::terminal::output::printable;
 use crate::terminal::result_output::{explain, print_result};
 
+const INCOMPLETE: &str = "the user may have further sessions on the members that are left out";
+
 /// Arguments of `quorate sessions close`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -60,18 +62,18 @@ pub fn run(args: &CloseArgs) -> anyhow::Result<ExitCode> {
     if let Some(id) = args.ids.iter().find(|id| !ids.contains(id)) {
         bail!("there is no session {id:#x}; nothing was closed");
     }
-    if let Some(user) = &args.user {
-        ensure!(
-            !ids.is_empty(),
-            "found no session of {}; `quorate sessions` lists the users",
-            printable(user)
-        );
-    }
 
     let report = |closed: usize| {
         let ids = Vec::from_iter(ids.iter().map(|id| format!("{id:#x}")));
         print_result(args.form, &json!({"sessions": ids, "closed": closed, "dryRun": args.confirm.dry_run}))
     };
+    let is_complete = args.user.is_none() || silent.is_empty() || unknown == 0;
+    if let Some(user) = args.user.as_ref().filter(|_| ids.is_empty()) {
+        ensure!(is_complete, INCOMPLETE);
+        report(0)?;
+        explain!(args.form, "found no session of {}; `quorate sessions` lists the users", printable(user))?;
+        return Ok(ExitCode::SUCCESS);
+    }
     explain!(args.form, "{}", to_table(&sessions, &silent).trim_end())?;
     if args.confirm.dry_run {
         report(0)?;
@@ -84,10 +86,7 @@ pub fn run(args: &CloseArgs) -> anyhow::Result<ExitCode> {
     report(closed.items.len())?;
     explain!(args.form, "closed {} of {}", closed.items.len(), ids.len())?;
     ensure!(closed.items.len() == ids.len() || closed.silent.is_empty(), "{}", closed.silent.join("\n"));
-    ensure!(
-        args.user.is_none() || silent.is_empty() || unknown == 0,
-        "the user may have further sessions on the members that are left out"
-    );
+    ensure!(is_complete, INCOMPLETE);
     Ok(ExitCode::SUCCESS)
 }
 

@@ -46,7 +46,10 @@ fn read_with(path: &Path, decode: impl FnOnce(Vec<u8>) -> io::Result<String>) ->
 
 /// Reads a file that an option names. It may be a pipe, so that a secret need not be on a disk.
 pub fn read_given(path: &Path, decode: impl FnOnce(Vec<u8>) -> io::Result<String>) -> anyhow::Result<String> {
-    fs::read(path).and_then(decode).with_context(|| format!("cannot read {}", path.display()))
+    fs::File::open(path)
+        .and_then(text::read)
+        .and_then(decode)
+        .with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Returns `None` for a missing file. A broken link is an error.

@@ -7,6 +7,7 @@ use quorate_tools::inspection::{Grouping, SortKey, Traffic, TrafficRow};
 use super::navigation::{LEGEND, Page};
 use crate::terminal::members::users_cell;
 use crate::terminal::output::{printable, with_commas};
+use quorate_tools::names::escaped;
 
 /// Number of rows that a report has.
 const REPORT_ROWS: usize = 20;
@@ -108,7 +109,7 @@ fn row_line(row: &TrafficRow, columns: usize) -> String {
     ];
     let details =
         row.client.as_ref().map(|client| format!("  {}  {:#x}", users_cell(&client.users), client.session));
-    line(&numbers[..columns], &(printable(&row.name) + &details.unwrap_or_default()))
+    line(&numbers[..columns], &(escaped(&row.name) + &details.unwrap_or_default()))
 }
 
 /// The numbers come first and have a fixed width, so that they stay in place from one sample to the next.
@@ -123,7 +124,7 @@ fn slowest_lines(requests: &[SlowRequest]) -> Vec<String> {
     let row = |request: &SlowRequest| {
         let SlowRequest { micros, operation, path, client } = request;
         let took = format!("{:.1} ms", *micros as f64 / 1_000.0);
-        [took, operation.clone(), client.address.clone(), users_cell(&client.users), printable(path)]
+        [took, operation.clone(), client.address.clone(), users_cell(&client.users), escaped(path)]
     };
     let head = ["SLOWEST", "OPERATION", "CLIENT", "USER", "PATH"].map(str::to_owned);
     let rows: Vec<_> = [head].into_iter().chain(requests.iter().take(SLOWEST_SHOWN).map(row)).collect();

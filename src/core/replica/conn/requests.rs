@@ -45,6 +45,7 @@ impl ConnectionCore {
             // The client has not satisfied a required scheme. Until it has, it may only authenticate.
             if !self.is_admitted {
                 self.record_failed_digest_login(now);
+                self.record_missing_login(now);
                 return Some((
                     header.xid,
                     RequestKind::Local(self.refuse(ErrorCode::SessionClosedRequireSaslAuth)),

@@ -229,6 +229,16 @@ impl ConnectionCore {
         }
     }
 
+    /// Logs a client that sends a request before it has tried to log in.
+    pub(super) fn record_missing_login(&self, now: Millis) {
+        if !self.has_failed_digest_login()
+            && let Some(suppressed) = self.service.rejections.record(now)
+        {
+            let required = self.schemes().required.join(",");
+            info!(conn = %self.id, from = %self.address, required, suppressed, "client refused: it has not logged in");
+        }
+    }
+
     fn record_failure(&self, now: Millis, user: Option<&str>, reason: &str) {
         self.service.meters.auth_failures.add(1);
         if let Some(suppressed) = self.service.rejections.record(now) {

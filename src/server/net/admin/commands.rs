@@ -16,6 +16,7 @@ pub mod authorization;
 mod close_sessions;
 pub mod inspection;
 pub mod promotion;
+mod purge;
 mod snapshot_transfer;
 
 use std::net::IpAddr;
@@ -62,6 +63,7 @@ const NAMES: &[(&str, &[&str])] = &[
     ("observer_connection_stat_reset", &["orst"]),
     ("observers", &["obsr"]),
     ("promote", &[]),
+    ("purge", &[]),
     ("restore", &["rest"]),
     ("ruok", &[]),
     ("server_stats", &["srvr"]),
@@ -83,7 +85,7 @@ const NAMES: &[(&str, &[&str])] = &[
     ("zabstate", &[]),
 ];
 /// The commands that change more than counters, which need the method POST.
-const BY_POST: &[&str] = &["close_sessions", "promote", "restore", "shed_connections"];
+const BY_POST: &[&str] = &["close_sessions", "promote", "purge", "restore", "shed_connections"];
 /// Commands that need more than [`Access::Public`], each with its four-letter word. If the word is allowed, so is the
 /// command. These commands list paths, which ACLs may hide, or ids of sessions, with which a session can be taken over;
 /// or they reset counters.
@@ -143,7 +145,7 @@ impl Commands {
 
     /// Returns whether a request for this path may take long: it reads or writes large files, or samples the traffic.
     pub fn is_slow(&self, path: &str) -> bool {
-        let names = ["snapshot", "snap", "restore", "rest", "traffic"];
+        let names = ["snapshot", "snap", "restore", "rest", "purge", "traffic"];
         self.name_in(path).is_some_and(|name| names.contains(&name) || name.starts_with("history"))
     }
 

@@ -120,7 +120,8 @@ fn write_private(path: &Path, token: &str) -> io::Result<()> {
 }
 
 fn first_line(file: &Path) -> io::Result<String> {
-    let token = fs::read(file).and_then(text::decode_first_line)?.trim().to_owned();
+    let token =
+        fs::File::open(file).and_then(text::read).and_then(text::decode_first_line)?.trim().to_owned();
     if token.is_empty() {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the first line is empty, expected a token"));
     }

@@ -1,7 +1,7 @@
 //! The conditions of a server's disk space, memory, tree and settings.
 
 use quorate_api::condition::{Condition, ConditionCode};
-use quorate_base::{DiskSpace, Zxid};
+use quorate_base::{DiskSpace, Zxid, full_disk_remedy};
 use quorate_zab::WriteRoom;
 
 use crate::handle::ServerHandle;
@@ -10,8 +10,6 @@ use crate::net::lock;
 use crate::report::fence::{self, Audience};
 use crate::report::member_document::memory_report;
 use crate::report::status_report::StatusReport;
-
-const FREE_SPACE: &str = "enlarge the volume, or move other files off it";
 
 pub(super) fn conditions(report: &StatusReport, server: &ServerHandle) -> Vec<Condition> {
     let mut conditions = of_disk(report, server);
@@ -27,20 +25,20 @@ pub(super) fn conditions(report: &StatusReport, server: &ServerHandle) -> Vec<Co
 
 fn of_disk(report: &StatusReport, server: &ServerHandle) -> Vec<Condition> {
     let (replica, stats) = (&report.replica, &server.stats);
-    let mut conditions = Vec::new();
+    let (mut conditions, remedy) = (Vec::new(), full_disk_remedy(report.auto_purge));
 
     if let missing_mb @ 1.. = stats.snapshot_missing.value().div_ceil(1 << 20) {
         let cause = format!(
             "no disk space for a snapshot: {missing_mb} MiB are missing, and the log will fill the volume"
         );
-        conditions.push(Condition::new(ConditionCode::SnapshotFails, cause, FREE_SPACE));
+        conditions.push(Condition::new(ConditionCode::SnapshotFails, cause, remedy));
     }
 
     if report.is_serving() && replica.disk_room != WriteRoom::All {
         let refused =
             if replica.disk_room == WriteRoom::Nothing { "writes and new sessions" } else { "writes" };
         let cause = format!("{refused} are refused, since too few voters have disk space");
-        let remedy = format!("on each member whose disk is full, {FREE_SPACE}");
+        let remedy = format!("on each member whose disk is full, {remedy}");
         conditions.push(Condition::new(ConditionCode::WritesRefused, cause, remedy));
     }
 
@@ -51,7 +49,7 @@ fn of_disk(report: &StatusReport, server: &ServerHandle) -> Vec<Condition> {
         DiskSpace::Scarce => Some("disk full: most of the reserve is used up"),
     };
     let shortage = shortage.filter(|_| !replica.is_sending_clients_away);
-    conditions.extend(shortage.map(|cause| Condition::new(ConditionCode::DiskFull, cause, FREE_SPACE)));
+    conditions.extend(shortage.map(|cause| Condition::new(ConditionCode::DiskFull, cause, remedy)));
 
     if stats.set_aside_copies.value() > 0 {
         let size_mb = stats.set_aside_bytes.value().div_ceil(1 << 20);

@@ -3,7 +3,7 @@
 use tracing::{error, info, warn};
 
 use crate::clock;
-use quorate_base::Millis;
+use quorate_base::{AutoPurge, Millis, full_disk_remedy};
 use quorate_storage::{Error, Housekeeping, Purged, Remedy, Sacrifice, Snapshots, VolumeSpace, Volumes};
 
 /// How often a lasting shortage is logged.
@@ -66,7 +66,8 @@ impl Round {
             {
                 error!(
                     needed_mb = bytes.div_ceil(1 << 20),
-                    "disk nearly full, and no purge can free enough; enlarge the volume, or move other files off it"
+                    "disk nearly full, and no purge can free enough; {}",
+                    full_disk_remedy(AutoPurge::On)
                 );
             }
             Some(Remedy::MoreSpace(_)) | None => {}

@@ -17,7 +17,11 @@ pub(super) fn conditions(overview: &EnsembleOverview, row: &Row) -> Vec<Conditio
     // Only a report tells whether the leader refuses writes.
     if info.disk_is_low {
         let cause = "the disk is nearly full, so writes may be refused";
-        list.push(Condition::new(ConditionCode::DiskFull, cause, "free space on the volume, or enlarge it"));
+        list.push(Condition::new(
+            ConditionCode::DiskFull,
+            cause,
+            quorate_base::full_disk_remedy(quorate_base::AutoPurge::On),
+        ));
     }
 
     // These servers do not tell for how long they have been joining.

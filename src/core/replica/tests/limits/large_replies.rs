@@ -70,7 +70,7 @@ fn reply_without_memory_closes_the_connection_after_the_earlier_replies() {
         let (mut server, id) = server_with(&[0, 900]);
         let free = Arc::new(AtomicU64::new(10));
         let measured = Arc::clone(&free);
-        server.replica.service().memory.attach(Capacity::Limit(100), move || measured.load(Relaxed));
+        server.replica.service().memory.attach(Capacity::Limit(100), move |_| measured.load(Relaxed));
         let reads = |times| multi_read(&[(Op::GetData, Some("/1"))], times);
         assert_eq!(server.err(id, reads(5_000)), 0);
 

@@ -110,7 +110,7 @@ fn leader_follows_changed_memory_limits_of_its_followers() {
             let memory = MemorySettings { policy, pinned_bytes_max: 1 << 20, tail_bytes_max: usize::MAX };
             ensemble.replicas.get_mut(&follower).unwrap().set_memory(memory);
         }
-        ensemble.wait(100);
+        ensemble.wait(2_000); // for the next ping
         assert_eq!(ensemble.err(conn, create(1, &format!("/a{number}"), 0)), err, "{limit_bytes:?}");
     }
 }

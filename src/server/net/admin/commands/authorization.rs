@@ -103,6 +103,11 @@ impl Commands {
         if name == "promote" {
             return super::promotion::promote(request.uri().query(), &clients).await;
         }
+        // A full disk may be why the server does not serve.
+        if name == "purge" {
+            return super::purge::answer(request.uri().query(), self.inspection.data_dir(), &clients.server)
+                .await;
+        }
         if !clients.is_serving() {
             return refused(StatusCode::OK, name, NOT_SERVING);
         }

@@ -83,7 +83,7 @@ impl LoopRequests {
         let stats = &clients.server.stats;
         conn.move_events(&mut self.events);
 
-        if clients.is_audited() && logs::audit::is_full() {
+        if clients.is_audited() && logs::audit::must_wait() {
             let mut gate = self.audit_gate.take().unwrap_or_default();
             gate.hold(&mut self.events);
             self.audit_gate = Some(gate).filter(|gate| !gate.is_empty());

@@ -1,30 +1,9 @@
-//! Decides what a deployment does next: a pure function of the goal and the facts.
-//!
-//! The caller takes the first step once it has no [`obstacle`], and then plans again with new facts. So a run that was
-//! interrupted needs no log.
-//!
-//! Invariants:
-//! * while a chosen machine cannot be used, or has failed a check, only revocations proceed;
-//! * a member that serves is restarted only while all voters serve, and while this run has the lock of every machine;
-//! * the change of one running member is proved before the next one is made;
-//! * a stopped member is started only on request, on the first day, or by the restore that has stopped it;
-//! * an empty plan without `unfinished` work means that the machines are as wanted.
+//! The order in which the parts of a deployment are planned, and its first and last steps.
 
-mod gate;
-mod members;
-mod programs;
-mod restore;
-mod settings;
-#[cfg(test)]
-mod tests;
-
-use super::pending::MissedChange;
-use super::state::{Facts, Goal};
-use super::step::Step;
 use crate::commands::setup::agent::protocol::MachineReport;
-pub use gate::{interrupts_service, obstacle, undo_obstacle};
-pub use restore::common_epoch;
-pub use settings::is_first_day;
+use crate::commands::setup::deploy::pending::MissedChange;
+use crate::commands::setup::deploy::state::{Facts, Goal};
+use crate::commands::setup::deploy::step::Step;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
@@ -36,12 +15,12 @@ pub struct Plan {
 }
 
 /// A plan that is being made.
-struct Planner<'a> {
-    goal: &'a Goal,
-    facts: &'a Facts,
+pub(super) struct Planner<'a> {
+    pub goal: &'a Goal,
+    pub facts: &'a Facts,
     /// The chosen machines that can be used.
-    machines: Vec<(u8, &'a MachineReport)>,
-    plan: Plan,
+    pub machines: Vec<(u8, &'a MachineReport)>,
+    pub plan: Plan,
 }
 
 /// Returns the remaining steps.
@@ -86,13 +65,13 @@ pub fn plan(goal: &Goal, facts: &Facts) -> Plan {
 
 impl Planner<'_> {
     /// Adds a step for each chosen machine that needs it.
-    fn add_each(&mut self, step: fn(u8) -> Step, needs_step: impl Fn(u8, &MachineReport) -> bool) {
+    pub(super) fn add_each(&mut self, step: fn(u8) -> Step, needs_step: impl Fn(u8, &MachineReport) -> bool) {
         let ids = self.machines.iter().filter(|(id, report)| needs_step(*id, report));
         let steps = Vec::from_iter(ids.map(|(id, _)| step(*id)));
         steps.into_iter().for_each(|step| self.add(step));
     }
 
-    fn add(&mut self, step: Step) {
+    pub(super) fn add(&mut self, step: Step) {
         if !self.plan.steps.contains(&step) {
             self.plan.steps.push(step);
         }
@@ -130,7 +109,7 @@ impl Planner<'_> {
         Ok(())
     }
 
-    fn plan_logins(&mut self) {
+    pub(super) fn plan_logins(&mut self) {
         self.add_each(Step::InstallLogins, |_, report| !report.pending.logins.is_empty());
     }
 
@@ -173,7 +152,7 @@ impl Planner<'_> {
     }
 
     /// Returns whether the ensemble should serve at the end.
-    fn expects_quorum(&self) -> bool {
+    pub(super) fn expects_quorum(&self) -> bool {
         let voters = self.facts.voters(self.goal);
         let running = voters.iter().filter(|id| self.will_run(**id)).count();
 
@@ -184,7 +163,7 @@ impl Planner<'_> {
         self.facts.ensemble.has_quorum || 2 * running > voters.len() && !is_partial_start
     }
 
-    fn will_run(&self, id: u8) -> bool {
+    pub(super) fn will_run(&self, id: u8) -> bool {
         self.facts.ensemble.serving.contains(&id)
             || self.facts.report(id).is_some_and(|report| report.service.is_active())
             || self.plan.steps.iter().any(
