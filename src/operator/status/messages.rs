@@ -6,10 +6,10 @@
 //!
 //! See also: the conditions that contain the messages (`conditions`).
 
-use crate::object::ObjectKey;
+use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::observed_state::{ObservedState, PodSummary};
 use crate::plan::{EnsembleView, failure_reason, identity};
-use crate::render::{ENSEMBLE, identity_name, is_optional};
+use crate::render::{ENSEMBLE, PolicyKind, identity_name, is_optional};
 
 /// Maximum length of a quoted text, in characters. The note of an event is limited to 1,024 bytes.
 const QUOTE_CHARS_MAX: usize = 400;
@@ -19,8 +19,11 @@ const ENTRIES_MAX: usize = 5;
 /// Returns a message about foreign objects under names that the operator needs, with the remedy; `None` if there are none.
 pub(super) fn foreign_objects(view: &EnsembleView<'_>) -> Option<String> {
     let entry = |(key, owner): (&ObjectKey, &String)| format!("{key} belongs to {}", head(owner));
+    let has_policy = PolicyKind::of(view.desired, &view.identity).is_some();
+    let is_needed =
+        |key: &ObjectKey| !is_optional(key) && (has_policy || key.kind != ObjectKind::NetworkPolicy);
     let needed: Vec<String> =
-        view.observed.foreign.iter().filter(|(key, _)| !is_optional(key)).map(entry).collect();
+        view.observed.foreign.iter().filter(|(key, _)| is_needed(key)).map(entry).collect();
     let objects = list(needed.into_iter())?;
     Some(format!(
         "{objects}; the operator does not change them. If they are part of this ensemble, for example after a restore, label \

@@ -48,6 +48,7 @@ pub(super) fn awaited_member(view: &EnsembleView<'_>) -> Option<ServerId> {
 pub fn is_absence_planned(view: &EnsembleView<'_>, id: ServerId) -> bool {
     let pod = view.pod_of(id);
     let is_joining = !view.members.is_voter(id)
+        && view.desired.locate(id).is_some()
         && degraded::is_first_start(view, id)
         && pod.is_none_or(|pod| failure_reason(view, pod).is_none());
     is_on_schedule(view, id) || is_joining || !view.members.members.contains_key(&id)

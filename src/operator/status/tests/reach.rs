@@ -12,6 +12,7 @@ use crate::crd::{ConditionType, CoordinationEnsemble, EnsembleStatus};
 use crate::identity::Identity;
 use crate::object::{ObjectKey, ObjectKind};
 use crate::observe::observed_state::{PvcPhase, PvcSummary, PvcUsage};
+use crate::plan::EnsembleView;
 use crate::plan::{PlanAction, plan};
 use crate::secret::SecretContent;
 
@@ -166,8 +167,13 @@ fn network_policy_admits_exactly_these_callers() {
 
 #[test]
 fn no_network_policy_if_disabled_or_in_an_application() {
-    for spec in ["network: {policy: {enabled: false}}", "deployment: {mode: Sidecar, statefulSet: app}"] {
-        assert_eq!(open_ports(&created(spec), STRANGER), PORTS, "{spec}");
+    assert_eq!(open_ports(&created("network: {policy: {enabled: false}}"), STRANGER), PORTS);
+
+    for (spec, has_policy) in [("{}", true), ("{deployment: {mode: Sidecar, statefulSet: app}}", false)] {
+        let scene = StatusFixture::new(spec);
+        let desired = scene.desired();
+        let view = EnsembleView::new(&desired, &scene.observed, scene.now_ms).unwrap();
+        assert_eq!(view.identity.has_network_policy, has_policy, "{spec}");
     }
 }
 

@@ -183,9 +183,7 @@ impl StatusFixture {
             self.observed.sets.insert(pool, summary);
         }
 
-        let is_changed_claim = object.kind == ObjectKind::PersistentVolumeClaim
-            && self.observed.objects.contains_key(&object.key());
-        assert!(!is_changed_claim, "no test changes a claim");
+        assert_ne!(object.key().kind, ObjectKind::PersistentVolumeClaim, "no test changes a claim");
         self.observed.objects.insert(object.key(), json);
     }
 

@@ -448,7 +448,7 @@ async fn rotation_waits_for_every_pod_and_member_and_clears_its_count() {
     *cluster.peers.lock().unwrap() =
         "server.3=c:2888:3888:observer;2181\nserver.200=d:2888:3888:observer;2181";
     let status = cluster.rotate().await;
-    assert!(status.contains("zk-2 is down") && status.contains("server 200 is down"), "{status}");
+    assert!(status.contains("zk-2 is being") && status.contains("server 200 is down"), "{status}");
     assert_eq!(data(SECRET), before);
 
     *cluster.peers.lock().unwrap() = "";
