@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::{Millis, ServerId, SessionId, Zxid};
 
-/// Maximum time between two steps that counts for expiry. The event loop ticks every 25 ms, so a longer gap means that
+/// Maximum time between two steps that counts for expiry. The event loop ticks at least every 200 ms, so a longer gap means that
 /// the process was paused or starved.
 const STEP_MAX: Millis = Millis(250);
 /// Maximum number of local sessions that expire at one tick.
@@ -272,6 +272,10 @@ impl SessionTracker {
         self.due.iter().map(|(at, sessions)| (*at + self.clock.paused, sessions))
     }
 
+    pub fn next_expiry(&self) -> Option<Millis> {
+        self.expiries().next().map(|(at, _)| at)
+    }
+
     /// Returns the number of tracked sessions, including closing ones.
     pub fn count(&self) -> usize {
         self.sessions.len()
@@ -375,6 +379,10 @@ impl LocalSessions {
         self.tracker.sessions.clear();
         self.tracker.due.clear();
         self.timeouts.clear();
+    }
+
+    pub fn next_expiry(&self) -> Option<Millis> {
+        self.tracker.next_expiry()
     }
 
     /// Returns the number of local sessions.

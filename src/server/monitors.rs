@@ -2,6 +2,7 @@
 
 pub(crate) mod acl_monitor;
 pub(crate) mod backup_monitor;
+pub(crate) mod beat;
 pub(crate) mod condition_monitor;
 pub(crate) mod dns_monitor;
 pub(crate) mod leak_monitor;

@@ -173,13 +173,6 @@ impl Looking {
         None
     }
 
-    pub(super) fn next_deadline(&self, now: Millis) -> Millis {
-        match &self.campaign {
-            None => self.pause.until.max(now + Millis(1)),
-            Some(campaign) => campaign.decide_at.unwrap_or(campaign.resend_at).min(campaign.resend_at),
-        }
-    }
-
     /// Processes a notification: counts the vote, and replies if the sender needs this server's vote.
     pub(super) fn on_vote(
         &mut self,

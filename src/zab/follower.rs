@@ -335,11 +335,10 @@ impl Follower {
         )
     }
 
-    pub(super) fn next_deadline(&self, now: Millis) -> Millis {
-        match &self.phase {
-            FollowerPhase::Connecting(Connecting { again_at: Some(at), .. }) => *at,
-            _ => now + Millis(1_000),
-        }
+    /// When the leader's silence would be too long; `None` while this server joins, or has observers.
+    pub(super) fn quiet_until(&self) -> Option<Millis> {
+        let is_steady = self.is_serving() && !self.has_observers();
+        is_steady.then(|| self.last_received + self.announced.silence_max)
     }
 
     /// Reacts to the leader's own vote in a later round or for another candidate, which means that it gave up leadership.

@@ -312,6 +312,20 @@ impl Leader {
         None
     }
 
+    /// When the next ping or check is due; `None` unless every learner is in sync.
+    pub(super) fn quiet_until(&self, ctx: &ZabContext) -> Option<Millis> {
+        let is_exhausted = self.last_proposed.counter() >= ctx.settings.epoch_txns_max;
+        let is_changing = self.transfer.is_some() || self.is_missing_voter || is_exhausted;
+        if self.phase != LeaderPhase::Broadcast || is_changing {
+            return None;
+        }
+        let timers = self.timers.next_due(ctx.settings.tick, ctx.settings.ping_interval());
+        self.learners.values().try_fold(timers, |until, learner| {
+            let is_steady = learner.has_up_to_date() && learner.unacked.since().is_none();
+            is_steady.then(|| until.min(learner.last_received + ctx.sync_limit()))
+        })
+    }
+
     /// Whether a quorum is connected and learners are still synchronizing, so that the time limit is extended.
     fn is_progressing(&self, ctx: &ZabContext) -> bool {
         matches!(self.phase, LeaderPhase::Synchronization(_))

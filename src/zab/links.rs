@@ -150,6 +150,14 @@ impl Links {
         expired
     }
 
+    pub(super) fn has_lingering(&self) -> bool {
+        self.links.values().any(|link| link.lingers_until.is_some())
+    }
+
+    pub(super) fn has_undecided(&self) -> bool {
+        self.links.values().any(|link| link.kind == LinkKind::Accepted)
+    }
+
     fn ids_where(&self, matches: impl Fn(&Link) -> bool) -> Vec<LinkId> {
         self.links.iter().filter(|(_, link)| matches(link)).map(|(id, _)| *id).collect()
     }

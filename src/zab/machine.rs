@@ -7,6 +7,7 @@
 //! See also: the roles (`election`, `leader`, `follower`, `standby::role`, `standalone`), the tree and sessions
 //! (`replica`).
 
+mod quiet;
 mod requests;
 
 use super::context::ZabContext;
@@ -459,19 +460,6 @@ impl Zab {
     /// The proposed membership that is not committed yet; `None` if there is none.
     pub fn ensemble_proposed(&self) -> Option<&EnsembleConfig> {
         self.ctx.membership.proposed()
-    }
-
-    /// The latest time for the next `Input::Tick`.
-    pub fn next_deadline(&self) -> Millis {
-        let now = self.ctx.now();
-        let interval = self.ctx.settings.ping_interval();
-        match &self.role {
-            ZabRole::Standalone(_) => now + self.ctx.settings.tick,
-            ZabRole::Looking(looking) => looking.next_deadline(now),
-            ZabRole::Following(follower) => follower.next_deadline(now).min(now + interval),
-            ZabRole::Standby(standby) => standby.next_deadline(now).min(now + interval),
-            ZabRole::Leading(_) => now + interval,
-        }
     }
 
     /// Size of the txns in memory, in bytes.

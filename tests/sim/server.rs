@@ -110,6 +110,8 @@ pub struct ServerProcess {
     pub role_changes: u64,
     /// Whether a tick is queued with which it continues to apply its backlog.
     pub is_continuing: bool,
+    /// Until when a real server would sleep, if the last step was a tick.
+    pub quiet_until: Option<Millis>,
     next_link: u64,
     next_conn: u64,
 }
@@ -323,6 +325,7 @@ impl Server {
             stop: None,
             role_changes: 0,
             is_continuing: false,
+            quiet_until: None,
             next_link: 0,
             next_conn: 0,
         });

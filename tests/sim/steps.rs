@@ -63,12 +63,19 @@ impl World {
         }
 
         let mut effects = std::mem::take(&mut self.effects);
-        running.is_continuing &= event != Event::Tick;
+        let is_tick = event == Event::Tick;
+        running.is_continuing &= !is_tick;
         let (applied, portion) = (running.step(now, event, &mut effects), self.setup.portion_txns);
         assert!(
             applied <= portion as u64,
             "portions: {slot:?} applies {applied} txns in one step, more than {portion}"
         );
+
+        let is_asleep = is_tick && running.quiet_until.is_some_and(|until| now.mono < until);
+        assert!(!is_asleep || effects.is_empty(), "quiet: {slot:?} would sleep through {effects:?}");
+        if !is_asleep {
+            running.quiet_until = running.replica.quiet_until(now.mono).filter(|_| is_tick);
+        }
 
         // A portion takes time, in which other events and faults occur.
         if running.replica.has_backlog() && !std::mem::replace(&mut running.is_continuing, true) {
@@ -81,6 +88,7 @@ impl World {
 
     /// Performs effects that a process has returned for something other than an event.
     pub fn perform_step(&mut self, process: Process, effects: Vec<Effect>) {
+        self.servers[process.slot.0].running.iter_mut().for_each(|running| running.quiet_until = None);
         let mut events = VecDeque::new();
         self.perform_effects(process, effects, &mut events);
         events.into_iter().for_each(|event| self.step(process, event));

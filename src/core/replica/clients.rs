@@ -184,6 +184,10 @@ impl Clients {
         self.deferred.insert(client.conn, client);
     }
 
+    pub fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
+    }
+
     /// Takes all deferred clients, in the order in which they connected.
     pub fn take_deferred(&mut self) -> impl Iterator<Item = DeferredClient> + use<> {
         std::mem::take(&mut self.deferred).into_values()

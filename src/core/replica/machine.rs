@@ -10,6 +10,7 @@
 //! See also: replication (`zab`), the meaning of a request (`prepare`), applying it (`deliver`), reads (`read`).
 
 mod packets;
+mod quiet;
 mod start;
 
 use std::collections::BTreeSet;

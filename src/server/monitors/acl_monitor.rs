@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use tracing::info;
 
 use crate::handle::ServerHandle;
+use crate::monitors::beat;
 use crate::report::fence::Audience;
 use quorate_core::tree::{LostAclWarning, Tree};
 
-/// The pause after a scan is at least this long, and this multiple of its duration.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after a scan is at least this multiple of its duration.
 const PAUSE_FACTOR: u32 = 100;
 
 /// Scans the tree at once, and then whenever it has changed. Never returns.
@@ -35,7 +36,7 @@ pub async fn run(server: Arc<ServerHandle>) {
             let known = server.findings.lost_acls.send_replace(found.clone()).map_or(0, |known| known.count);
             found.iter().filter(|found| found.count > known).for_each(|found| info!("{found}"));
         }
-        tokio::time::sleep(PAUSE_MIN.max(started.elapsed() * PAUSE_FACTOR)).await;
+        beat::after(started.elapsed() * PAUSE_FACTOR, INTERVAL).await;
     }
 }
 

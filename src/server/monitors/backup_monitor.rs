@@ -13,6 +13,7 @@ use quorate_api::date;
 use quorate_base::text::printable;
 
 use crate::handle::ServerHandle;
+use crate::monitors::beat;
 use crate::net::lock;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -32,14 +33,14 @@ pub async fn run(config_file: PathBuf, data_dir: PathBuf, server: Arc<ServerHand
     let files = Arc::new((config_file.with_file_name(SCHEDULE_FILE), data_dir.join(RESULT_FILE)));
     loop {
         let files = Arc::clone(&files);
-        let read = tokio::task::spawn_blocking(move || BackupState::read(&files.0, &files.1));
-        let Ok(state) = read.await else { return };
+        let read = beat::check(move || BackupState::read(&files.0, &files.1));
+        let Some(state) = read.await else { return };
 
         let now = u64::try_from((server.now)().wall_ms / 1000).unwrap_or(0);
         server.stats.backup_saved.set(state.as_ref().and_then(BackupState::saved_at).unwrap_or(0));
         server.stats.backup_due.set(state.as_ref().map_or(0, BackupState::due_at));
         *lock(&server.findings.backup) = state.and_then(|state| state.condition(now));
-        tokio::time::sleep(INTERVAL).await;
+        beat::next(INTERVAL).await;
     }
 }
 

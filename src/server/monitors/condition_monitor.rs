@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use quorate_storage::Snapshots;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::handle::ServerHandle;
+use crate::monitors::beat;
 use crate::net::admin::health::Health;
 use crate::net::client::port::ClientPort;
 use crate::net::lock;
@@ -33,7 +34,7 @@ pub async fn run(clients: Arc<ClientPort>, health: Arc<Health>, snapshots: Snaps
         let sampled = machine.sample(now, &health, &clients);
         let changes = lock(&server.findings.conditions).record(elapsed, reported, sampled);
         changes.iter().for_each(|change| change.log());
-        sleep(INTERVAL).await;
+        beat::next(INTERVAL).await;
     }
 }
 

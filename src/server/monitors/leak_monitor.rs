@@ -12,9 +12,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
 use tracing::warn;
 
+use crate::monitors::beat;
 use crate::net::client::port::ClientPort;
 use quorate_base::ConnId;
 
@@ -29,7 +29,7 @@ pub async fn run(clients: Arc<ClientPort>) {
     let mut monitor = LeakMonitor::default();
     loop {
         for _ in 0..CHECKS_PER_SCAN {
-            sleep(CHECK_INTERVAL).await;
+            beat::next(CHECK_INTERVAL).await;
             monitor.check(&clients);
         }
         monitor.scan(&clients);

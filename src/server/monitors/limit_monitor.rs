@@ -12,24 +12,25 @@ use quorate_api::condition::{Condition, ConditionCode};
 use tracing::info;
 
 use crate::handle::ServerHandle;
+use crate::monitors::beat;
 use quorate_core::tree::Tree;
 use quorate_core::tree::near_limits::{NearLimit, NodeLimit};
 
-/// The pause after a scan is at least this long, and this multiple of its duration.
-const PAUSE_MIN: Duration = Duration::from_secs(2);
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after a scan is at least this multiple of its duration.
 const PAUSE_FACTOR: u32 = 500;
 
 /// Scans the tree whenever it has changed. Never returns.
 pub async fn run(server: Arc<ServerHandle>, frame_bytes_max: u32) {
-    let (mut scanned, mut pause) = (None, PAUSE_MIN);
+    let (mut scanned, mut pause) = (None, Duration::ZERO);
     loop {
-        tokio::time::sleep(pause).await;
+        beat::after(pause, INTERVAL).await;
         let tree = &server.service.tree;
 
         // The digest also shows a tree that was replaced by another one with the same zxid.
         let state = Some(tree.read(|tree| (tree.zxid(), tree.digest())));
         if std::mem::replace(&mut scanned, state) == state {
-            pause = PAUSE_MIN;
+            pause = Duration::ZERO;
             continue;
         }
 
@@ -38,7 +39,7 @@ pub async fn run(server: Arc<ServerHandle>, frame_bytes_max: u32) {
         let Ok(found) = tokio::task::spawn_blocking(move || image.near_limits(frame_bytes_max)).await else {
             return;
         };
-        pause = PAUSE_MIN.max(started.elapsed() * PAUSE_FACTOR);
+        pause = started.elapsed() * PAUSE_FACTOR;
 
         // The condition lacks fenced paths, so the new findings are logged here.
         let known = server.findings.near_limits.send_replace(found.clone());

@@ -7,6 +7,7 @@ use quorate_base::Zxid;
 use quorate_datadir::past::{LocalHistory, Reach};
 
 use crate::handle::ServerHandle;
+use crate::monitors::beat;
 use crate::net::lock;
 
 /// The files are polled, since `quorate purge` and scripts delete them, too.
@@ -23,9 +24,9 @@ pub async fn run(history: LocalHistory, server: Arc<ServerHandle>) {
         last_applied = applied;
 
         let history = history.clone();
-        let Ok(reach) = tokio::task::spawn_blocking(move || refresh(&history, known)).await else { return };
+        let Some(reach) = beat::check(move || refresh(&history, known)).await else { return };
         *lock(&server.findings.history_reach) = reach;
-        tokio::time::sleep(INTERVAL).await;
+        beat::next(INTERVAL).await;
     }
 }
 

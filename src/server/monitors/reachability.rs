@@ -12,10 +12,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::handle::ServerHandle;
+use crate::monitors::beat;
 use crate::net::client::port::ClientPort;
 use crate::net::dial::{self, is_wildcard};
 use crate::net::lock;
@@ -80,7 +81,7 @@ impl Reachability {
             } else {
                 lock(&self.cut_off_voters).clear();
             }
-            sleep(interval).await;
+            beat::next(interval).await;
         }
     }
 

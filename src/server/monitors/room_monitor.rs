@@ -6,11 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tracing::info;
 
 use crate::exit::re_exec;
 use crate::handle::ServerHandle;
+use crate::monitors::beat;
 use quorate_zab::effects::ServerState;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -22,7 +23,7 @@ const WAIT_MAX: Duration = Duration::from_secs(600);
 pub async fn run(server: Arc<ServerHandle>) {
     let mut since = Instant::now();
     loop {
-        sleep(INTERVAL).await;
+        beat::next(INTERVAL).await;
         if server.stats.disk_missing.value() == 0 {
             since = Instant::now();
         }

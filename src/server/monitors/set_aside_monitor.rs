@@ -12,6 +12,7 @@ use std::time::Duration;
 use tracing::info;
 
 use crate::handle::ServerHandle;
+use crate::monitors::beat;
 use quorate_storage::Layout;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -23,7 +24,7 @@ pub async fn run(layout: Layout, server: Arc<ServerHandle>) {
     let mut known = BTreeMap::new();
     loop {
         let layout = layout.clone();
-        let Ok(copies) = tokio::task::spawn_blocking(move || copies(&layout)).await else { return };
+        let Some(copies) = beat::check(move || copies(&layout)).await else { return };
         for (name, bytes) in copies.iter().filter(|(name, _)| !known.contains_key(*name)) {
             info!(name, bytes, "this disk keeps data that was set aside; delete it once it is not needed");
         }
@@ -32,7 +33,7 @@ pub async fn run(layout: Layout, server: Arc<ServerHandle>) {
         stats.set_aside_copies.set(copies.len() as u64);
         stats.set_aside_bytes.set(copies.values().sum());
         known = copies;
-        tokio::time::sleep(INTERVAL).await;
+        beat::next(INTERVAL).await;
     }
 }
 

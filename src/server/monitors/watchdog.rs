@@ -24,6 +24,8 @@ use crate::net::admin::health::Health;
 use quorate_base::Millis;
 
 const INTERVAL: Millis = Millis(150);
+/// The interval while the server is idle, unless the lease lapses earlier.
+const IDLE_INTERVAL: Millis = Millis(500);
 
 /// Starts the thread, which ends with `shutdown`. Must be called within the runtime.
 pub fn start(health: Arc<Health>, shutdown: CancellationToken) -> Result<(), Failure> {
@@ -35,7 +37,7 @@ pub fn start(health: Arc<Health>, shutdown: CancellationToken) -> Result<(), Fai
     let thread = std::thread::Builder::new().name("watchdog".to_owned()).spawn(move || {
         while !shutdown.is_cancelled() {
             watchdog.on_tick(clock::mono());
-            std::thread::sleep(INTERVAL.as_duration());
+            std::thread::sleep(watchdog.pause(clock::mono()).as_duration());
         }
     });
     thread
@@ -53,6 +55,13 @@ struct Watchdog {
 }
 
 impl Watchdog {
+    fn pause(&self, now: Millis) -> Millis {
+        let idle = self.health.clients().filter(|_| self.health.loop_sleep() > Millis(0));
+        let lease = idle.map(|clients| clients.server.service.lease.expires().since(now));
+        let feeding = self.systemd.as_ref().map(|systemd| systemd.due.since(now));
+        lease.map_or(INTERVAL, |lease| feeding.unwrap_or(lease).min(lease).clamp(INTERVAL, IDLE_INTERVAL))
+    }
+
     fn on_tick(&mut self, now: Millis) {
         self.health.poll_refill();
         if let Some(systemd) = &mut self.systemd {
@@ -62,7 +71,7 @@ impl Watchdog {
 
         // The worker that is stuck in the event loop may be the one that polled sockets and timers. A parked worker
         // takes that over only after it has run a task.
-        if self.health.loop_idle_time() >= INTERVAL {
+        if self.health.loop_idle_time() >= self.health.loop_sleep() + INTERVAL {
             drop(self.runtime.spawn(async {}));
         }
 

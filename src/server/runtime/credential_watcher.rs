@@ -12,12 +12,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::config;
+use crate::monitors::beat;
 use crate::net::admin::AdminToken;
 use crate::net::admin::health::Health;
 use crate::net::tls::{PortTls, ServerTls};
@@ -70,16 +69,18 @@ impl CredentialWatcher {
     pub async fn run(mut self, stop: CancellationToken) {
         let check = async {
             loop {
-                sleep(CHECK_INTERVAL).await;
+                beat::next(CHECK_INTERVAL).await;
                 // The watcher moves to a blocking thread and back, since reading a file may hang.
-                let checking = spawn_blocking(move || {
+                let checking = beat::check(move || {
                     self.check();
                     self
                 });
                 match checking.await {
-                    Ok(watcher) => self = watcher,
-                    Err(error) => {
-                        return warn!(%error, "credential watcher stopped; changed credentials are ignored until a restart");
+                    Some(watcher) => self = watcher,
+                    None => {
+                        return warn!(
+                            "credential watcher stopped; changed credentials are ignored until a restart"
+                        );
                     }
                 }
             }

@@ -3,7 +3,8 @@
 //! Invariants:
 //! * the event loop waits only for its inbox, the disk's reports, requests and the next tick; while a few writes are
 //!   deferred, it yields once to the tasks that are ready;
-//! * a tick comes at least every 50 ms, whatever the load.
+//! * a tick comes at least every 50 ms, whatever the load. Only while the replica is quiet does the event loop sleep longer, and
+//!   then every event is followed by a tick.
 //!
 //! See also: handling the events (`driver`), the reports that need no wake-up (`disk_thread`).
 
@@ -91,6 +92,15 @@ impl StopPhase {
     }
 }
 
+fn time_to_next_tick(driver: &Driver, stop: StopPhase) -> Duration {
+    let (now, replica) = (clock::mono(), &driver.replica);
+    let is_idle = stop == StopPhase::Running && !driver.has_work();
+    match replica.quiet_until(now).filter(|_| is_idle) {
+        Some(until) => until.since(now).as_duration(),
+        None => replica.next_reap().map_or(TICK, |due| due.since(now).as_duration().clamp(TICK_MIN, TICK)),
+    }
+}
+
 /// The reason why the event loop has stopped waiting.
 enum Wakeup {
     Stop,
@@ -108,7 +118,7 @@ impl EventLoop {
     /// and acknowledgements wait for them. Deferred writes are flushed when no other source is ready.
     pub async fn run(mut self) -> EndedLoop {
         let mut batch = Vec::new();
-        let mut next_tick = Instant::now();
+        let (mut next_tick, mut is_quiet) = (Instant::now(), false);
         let mut tick = pin!(sleep_until(next_tick)); // reused: a new timer in each iteration would wake the runtime
         let mut stopped = pin!(self.stop.cancelled());
         let mut stop = StopPhase::Running;
@@ -116,7 +126,8 @@ impl EventLoop {
 
         loop {
             // The tick is checked here and not only in `select!`, where a steady stream of events would starve it.
-            if let Some(delay) = Instant::now().checked_duration_since(next_tick) {
+            let delay = Instant::now().checked_duration_since(next_tick);
+            if let Some(delay) = delay.or(is_quiet.then_some(Duration::ZERO)) {
                 driver.stats.pauses.observe(Millis::from(delay).0);
 
                 // Otherwise a session could expire although its client has sent something during the pause.
@@ -126,8 +137,9 @@ impl EventLoop {
 
                 let (started, space) = (Instant::now(), *self.disk_space.borrow());
                 driver.tick(space);
-                let until_reap = driver.replica.next_reap().map(|due| due.since(clock::mono()).as_duration());
-                next_tick = started + until_reap.map_or(TICK, |wait| wait.clamp(TICK_MIN, TICK));
+                let wait = time_to_next_tick(&driver, stop);
+                (next_tick, is_quiet) = (started + wait, wait > TICK);
+                driver.executor.health.plan_loop_sleep(if is_quiet { Millis::from(wait) } else { Millis(0) });
                 tick.as_mut().reset(next_tick);
             }
 

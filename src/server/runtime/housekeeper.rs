@@ -16,6 +16,7 @@ use tracing::info;
 use self::round::{Round, RoundOutcome};
 use crate::clock;
 use crate::config::{HistorySettings, StorageSettings};
+use crate::monitors::beat;
 use quorate_base::{AutoPurge, DiskSpace, LogState, Millis, Zxid};
 use quorate_core::replica::Replica;
 use quorate_storage::{Housekeeping, Retention, Snapshots, Volumes};
@@ -199,7 +200,8 @@ impl Housekeeper {
         }
 
         self.next_purge = due_interval.map_or(self.next_purge, |interval| now + interval);
-        self.last_round = Some((now, state));
+        let is_unchanged =
+            self.last_round.replace((now, state)).is_some_and(|(_, last)| last.log_bytes == state.log_bytes);
         let round = Round {
             snapshots: self.snapshots.clone(),
             server: Housekeeping { is_purge_due: due_interval.is_some(), ..server },
@@ -208,7 +210,14 @@ impl Housekeeper {
         };
         let (sender, outcome) = oneshot::channel();
         self.running = Some(outcome);
-        self.tasks.spawn_blocking(move || sender.send(round.run()));
+        let run = move || sender.send(round.run()).is_ok();
+
+        // Most rounds of an idle server only read the free space.
+        if is_unchanged {
+            self.tasks.spawn(beat::check(run));
+        } else {
+            self.tasks.spawn_blocking(run);
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::monitors::beat;
 use crate::net::admin::health::Health;
 use quorate_core::tree::{Repack, RepackProgress, SharedTree, Tree};
 
@@ -37,7 +38,7 @@ pub fn set_trim_hook(hook: fn()) {
 /// Repacks the tree and triggers the allocator's purge regularly until `shutdown`.
 pub async fn trim_periodically(health: Arc<Health>, shutdown: CancellationToken) {
     let (mut last_zxid, mut idle_intervals) = (None, 0_u32);
-    while shutdown.run_until_cancelled(tokio::time::sleep(TRIM_INTERVAL)).await.is_some() {
+    while shutdown.run_until_cancelled(beat::next(TRIM_INTERVAL)).await.is_some() {
         let (clients, shutdown) = (health.clients(), shutdown.clone());
         let repack_and_trim = move || {
             let tree = clients.as_ref().map(|clients| &clients.server.service.tree);
@@ -47,7 +48,7 @@ pub async fn trim_periodically(health: Arc<Health>, shutdown: CancellationToken)
             trim();
             tree.map(|tree| tree.read(Tree::zxid))
         };
-        let zxid = tokio::task::spawn_blocking(repack_and_trim).await.ok().flatten(); // fails only when the runtime ends
+        let zxid = beat::check(repack_and_trim).await.flatten(); // fails only when the runtime ends
 
         idle_intervals = if zxid == last_zxid { idle_intervals.saturating_add(1) } else { 0 };
         last_zxid = zxid;

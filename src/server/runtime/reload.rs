@@ -18,6 +18,7 @@ use tracing::{info, warn};
 use crate::ServerArgs;
 use crate::config::ConfigError;
 use crate::exit::Failure;
+use crate::monitors::beat;
 use crate::net::admin::health::Health;
 use crate::net::admin::runtime_config::{ChangeError, RuntimeConfig};
 use crate::net::client::port::ClientPort;
@@ -126,7 +127,7 @@ impl Reload {
             return std::future::pending().await;
         };
         loop {
-            sleep(CHECK_INTERVAL).await;
+            beat::next(CHECK_INTERVAL).await;
             let version = file_version(path);
             if self.health.clients().is_some() && version.is_some() && version != *last {
                 *last = version;

@@ -10,6 +10,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -18,6 +19,8 @@ use tracing::{error, warn};
 
 use crate::config::GuestSettings;
 use crate::exit::re_exec;
+use crate::monitors::beat;
+use crate::net::admin::health::Health;
 use crate::startup::memory_limit::MemoryLimits;
 
 /// The file in the guest's directory with the number of failed attempts.
@@ -30,6 +33,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(300);
 const BACKOFF: Duration = Duration::from_secs(3600);
 /// Interval of the memory check. It is short, since a snapshot arrives at some hundred MiB per second.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Counts the attempts of a guest to load the data, across restarts.
 #[derive(Clone, Debug)]
@@ -79,20 +83,22 @@ impl CrashLoopGuard {
 
     /// Checks the memory until `shutdown`. Above the limit the process re-executes its program, before the kernel kills
     /// it.
-    pub async fn watch(self, shutdown: CancellationToken) {
+    pub async fn watch(self, health: Arc<Health>, shutdown: CancellationToken) {
         let count_success = async {
             sleep(STABLE_AFTER).await;
             self.reset();
         };
-        shutdown.run_until_cancelled(async { tokio::join!(count_success, self.enforce_limit()) }).await;
+        shutdown
+            .run_until_cancelled(async { tokio::join!(count_success, self.enforce_limit(&health)) })
+            .await;
     }
 
-    async fn enforce_limit(&self) {
+    async fn enforce_limit(&self, health: &Health) {
         let mut limits = self.limits;
         loop {
             let limit_bytes = self.limit_bytes(limits);
             let used_bytes = tokio::select! {
-                used_bytes = usage_above(limit_bytes), if limit_bytes < u64::MAX => used_bytes,
+                used_bytes = usage_above(limit_bytes, health), if limit_bytes < u64::MAX => used_bytes,
                 changed = limits.changed() => {
                     limits = changed;
                     continue;
@@ -139,9 +145,13 @@ impl CrashLoopGuard {
 }
 
 /// Waits until the resident memory exceeds `limit_bytes`, and returns it.
-async fn usage_above(limit_bytes: u64) -> u64 {
+async fn usage_above(limit_bytes: u64, health: &Health) -> u64 {
     loop {
-        sleep(MEMORY_CHECK_INTERVAL).await;
+        // The data of an idle server does not grow.
+        tokio::select! {
+            () = health.until_busy() => sleep(MEMORY_CHECK_INTERVAL).await,
+            () = beat::next(IDLE_CHECK_INTERVAL) => {}
+        }
         let used_bytes = resident_bytes();
         if used_bytes > limit_bytes {
             return used_bytes;

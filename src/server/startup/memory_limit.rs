@@ -13,10 +13,9 @@ use std::time::Duration;
 use std::{fs, io};
 
 use nix::errno::Errno;
-use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
 use crate::config::Config;
+use crate::monitors::beat;
 use quorate_zab::PINNED_BYTES_MAX;
 
 /// Control groups of version 1 without a limit report a number beyond this one.
@@ -115,10 +114,10 @@ impl MemoryLimits {
     /// Waits until the limits differ from these, as after the resize of a pod, and returns the new ones.
     pub async fn changed(self) -> MemoryLimits {
         loop {
-            sleep(READ_INTERVAL).await;
+            beat::next(READ_INTERVAL).await;
 
             // Not on a worker, since the kernel sums up all groups below a `memory.stat`.
-            if let Ok(Ok(limits)) = spawn_blocking(MemoryLimits::read).await
+            if let Some(Ok(limits)) = beat::check(MemoryLimits::read).await
                 && limits != self
             {
                 return limits;

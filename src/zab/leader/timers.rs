@@ -44,6 +44,11 @@ impl LeaderTimers {
         }
     }
 
+    /// When the next ping or check of the quorum is due.
+    pub(super) fn next_due(&self, tick: Millis, interval: Millis) -> Millis {
+        (self.pinged + Millis(tick.0 / 2)).min(self.pinged_quorate + interval).min(self.quorum_checked + tick)
+    }
+
     pub(super) fn is_quorum_check_due(&self, now: Millis, tick: Millis) -> bool {
         now.since(self.quorum_checked) >= tick
     }

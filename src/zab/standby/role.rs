@@ -65,14 +65,6 @@ impl StandbyRole {
             StandbyRole::Searching(_) | StandbyRole::Stopped => self.search(ctx),
         }
     }
-
-    pub(crate) fn next_deadline(&self, now: Millis) -> Millis {
-        match self {
-            StandbyRole::Searching(pause) => pause.until.max(now + Millis(1)),
-            StandbyRole::Connected(follower) => follower.next_deadline(now),
-            StandbyRole::Stopped => Millis(u64::MAX),
-        }
-    }
 }
 
 impl Zab {

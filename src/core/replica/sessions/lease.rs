@@ -43,8 +43,11 @@ impl ServerLease {
 
     /// Returns when the lease has lapsed, which tells one lapse from the next; `None` while it is valid.
     pub fn lapsed_at(&self, now: Millis) -> Option<Millis> {
-        let expires = Millis(self.expires.load(Relaxed));
-        (now >= expires).then_some(expires)
+        Some(self.expires()).filter(|expires| now >= *expires)
+    }
+
+    pub fn expires(&self) -> Millis {
+        Millis(self.expires.load(Relaxed))
     }
 
     /// Returns whether the tree is known to have every txn that was committed before `time`.
@@ -159,6 +162,11 @@ impl LeaseRenewer {
         if self.pending.back().is_none_or(|renewal| now.since(renewal.started) > age_max) {
             self.due = self.due.min(now);
         }
+    }
+
+    /// Returns when the next renewal begins.
+    pub fn due(&self) -> Millis {
+        self.due
     }
 
     /// Schedules a renewal at once.

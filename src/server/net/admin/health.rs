@@ -9,6 +9,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
 
+use tokio::sync::watch;
+
 use crate::config::Pods;
 use crate::net::client::port::ClientPort;
 use crate::net::lock;
@@ -33,6 +35,8 @@ pub struct Health {
     clients: OnceLock<Arc<ClientPort>>,
     /// The time of the event loop's last tick.
     last_loop_tick: AtomicU64,
+    /// How long the event loop sleeps after that tick because the server is idle; 0 otherwise.
+    loop_sleep: watch::Sender<Millis>,
     written: AtomicU64,
     durable: AtomicU64,
     /// Whether the event loop itself writes a file.
@@ -72,6 +76,7 @@ impl Health {
             started,
             clients: OnceLock::new(),
             last_loop_tick: AtomicU64::new(0),
+            loop_sleep: watch::Sender::new(Millis(0)),
             written: AtomicU64::new(0),
             durable: AtomicU64::new(0),
             is_loop_writing: AtomicBool::new(false),
@@ -127,6 +132,22 @@ impl Health {
     /// Records a tick of the event loop.
     pub fn on_loop_tick(&self) {
         self.last_loop_tick.store((self.clock)().0, Relaxed);
+    }
+
+    /// Records how long the event loop sleeps because the server is idle; 0 if it is not.
+    pub fn plan_loop_sleep(&self, sleep: Millis) {
+        self.loop_sleep
+            .send_if_modified(|known| std::mem::replace(known, sleep) > Millis(0) && sleep == Millis(0));
+    }
+
+    /// Returns how long the event loop means to sleep after its last tick; 0 unless the server is idle.
+    pub fn loop_sleep(&self) -> Millis {
+        if self.is_loop_writing.load(Relaxed) { Millis(0) } else { *self.loop_sleep.borrow() }
+    }
+
+    /// Waits until the server is not idle.
+    pub async fn until_busy(&self) {
+        drop(self.loop_sleep.subscribe().wait_for(|sleep| *sleep == Millis(0)).await);
     }
 
     /// Returns the time since the last tick of the event loop.

@@ -8,9 +8,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::{QuorumSettings, QuorumTransport};
+use crate::monitors::beat;
 use crate::net::dial::{self, SaslTiming};
 use quorate_base::{Member, ServerId};
 
@@ -22,7 +23,7 @@ impl QuorumTransport {
     /// Repeats the probes forever.
     pub async fn probe_ports(self: Arc<Self>) {
         loop {
-            sleep(INTERVAL).await;
+            beat::next(INTERVAL).await;
             for peer in self.state.settings.presence.ports_to_probe() {
                 self.probe(peer).await;
             }
