@@ -267,11 +267,6 @@ impl ServerInfo {
         version.is_some_and(|version| version < OLDEST_SUPPORTED)
     }
 
-    /// Returns further four-letter words to query. `mntr` has the free disk space only in Quorate.
-    pub fn other_words(&self) -> &'static [&'static str] {
-        if self.is_quorate() { &["conf", "mntr"] } else { &["conf"] }
-    }
-
     /// Adds the values from the reply to another word.
     pub fn add(&mut self, word: &'static str, text: &str) {
         if text.trim_end().ends_with(NOT_ALLOWED) {
@@ -430,11 +425,11 @@ mod tests {
         assert_eq!((info.role, info.fault()), (Some(Role::Leader), None));
         assert_eq!(info.version.as_deref(), Some("zookeeper 3.9.5"));
         assert_eq!((info.epoch, info.zxid), (Some(Epoch(1)), Some(Zxid(0x1_0000_0005))));
-        assert_eq!((info.connections, info.other_words()), (Some(2), &["conf"][..]));
+        assert_eq!((info.connections, info.is_quorate()), (Some(2), false));
         let quorate = APACHE.replace("3.9.5-293c895a8d966a3ecb92872be4a1daf87d725da2", "3.9.5-quorate-0.1.0");
         let info = ServerInfo::of_srvr(&quorate).expect("it serves");
         assert_eq!(info.version.as_deref(), Some("quorate 0.1.0"));
-        assert_eq!(info.other_words(), ["conf", "mntr"]);
+        assert!(info.is_quorate());
     }
 
     #[test]

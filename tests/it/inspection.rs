@@ -1,6 +1,7 @@
 //! Looking inside an ensemble and into its past: `top`, `sessions`, `history`, `snapshot save --at` and `--server`.
 
 mod guards;
+mod past_subtree;
 mod restarts;
 mod troubleshooting;
 mod undo;

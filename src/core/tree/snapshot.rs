@@ -10,6 +10,7 @@
 //! See also: files, seals and the sections after the end marker (`storage`).
 
 pub(super) mod loader;
+pub mod subtree;
 
 use std::fmt;
 use std::io;

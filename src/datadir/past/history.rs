@@ -19,7 +19,7 @@ use quorate_storage::past::{PastFiles, PastTxn};
 use quorate_storage::{FileSystem, Layout};
 use serde::{Deserialize, Serialize};
 
-use super::{Gap, Moment};
+use super::{Gap, KnownLogTimes, Moment};
 use crate::session_log::SessionLog;
 use crate::session_log::client_at;
 use quorate_api::date;
@@ -170,11 +170,12 @@ pub struct LocalHistory {
     pub log_dir: PathBuf,
     /// Once this is set, every scan of the logs fails.
     pub is_cancelled: Arc<AtomicBool>,
+    pub log_times: KnownLogTimes,
 }
 
 impl LocalHistory {
     pub fn new(data_dir: PathBuf, log_dir: PathBuf) -> LocalHistory {
-        LocalHistory { data_dir, log_dir, is_cancelled: Arc::default() }
+        LocalHistory { data_dir, log_dir, ..LocalHistory::default() }
     }
 
     pub fn files(&self) -> anyhow::Result<PastFiles<'static>> {

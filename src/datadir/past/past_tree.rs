@@ -1,13 +1,16 @@
 //! The tree as it was at a moment, from a snapshot and the txns after it.
 //!
 //! Invariants:
-//! * a tree is returned only if no txn is missing, and its digest agrees with the last one in the txns;
-//! * a running server only names and sends files: the tree is built by the caller.
+//! * a tree is returned only if no txn is missing. Its digest must agree with the last one in the txns, or, for a subtree
+//!   alone, the zxids must have no gap;
+//! * a running server builds only a small subtree. For more, it names and sends files, and the caller builds the tree.
 
 use std::ops::ControlFlow;
 
 use anyhow::{Context as _, bail, ensure};
-use quorate_base::Zxid;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use quorate_base::{BodyStream, Zxid};
+use quorate_core::tree::snapshot::subtree::Subtree;
 use quorate_core::tree::{Tree, Txn};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +18,11 @@ use super::time_search::txns_around;
 use super::{LocalHistory, Moment, Reach};
 use crate::snapshot::load;
 
+/// Maximum size of a subtree that a running server builds.
+const SUBTREE_BYTES_MAX: u64 = 8 << 20;
+
 pub struct PastTree {
+    /// It may have only the subtree that was asked for, and its ancestors.
     pub tree: Tree,
     /// The last txn in it.
     pub zxid: Zxid,
@@ -33,6 +40,18 @@ pub struct TreeRecipe {
     /// Whether the digest of the next txn must show that none is missing before it. Its zxid cannot, if it begins an epoch.
     pub checks_next: bool,
     pub reach: Reach,
+    /// The body of a snapshot with the subtree that was asked for, in Base64. With it, no file is needed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subtree: Option<String>,
+}
+
+impl TreeRecipe {
+    /// Returns the subtree, if the server has sent it.
+    pub fn decode_subtree(&self) -> anyhow::Result<Option<PastTree>> {
+        let Some(text) = &self.subtree else { return Ok(None) };
+        let (zxid, body) = (Zxid(self.zxid), bytes::Bytes::from(BASE64_STANDARD.decode(text)?));
+        Ok(Some(PastTree { tree: Tree::from_body(zxid, body, None)?, zxid, reach: self.reach }))
+    }
 }
 
 impl LocalHistory {
@@ -67,7 +86,7 @@ impl LocalHistory {
         let too_old = || format!("cannot go back to {moment}: {reach}");
         let (zxid, next) = match moment {
             Moment::Time(time) => {
-                txns_around(&files, time, top, applied, caller_ms)?.with_context(too_old)?
+                txns_around(&files, &self.log_times, time, top, applied, caller_ms)?.with_context(too_old)?
             }
             Moment::Zxid(zxid) => {
                 ensure!(zxid.0 >= reach.zxid, too_old());
@@ -82,7 +101,36 @@ impl LocalHistory {
         };
 
         let files = files.files_for(zxid, next.unwrap_or(zxid))?.with_context(too_old)?;
-        Ok(TreeRecipe { zxid: zxid.0, files, checks_next: next.is_some(), reach })
+        Ok(TreeRecipe { zxid: zxid.0, files, checks_next: next.is_some(), reach, subtree: None })
+    }
+
+    /// Returns a value for [`TreeRecipe::subtree`]; `None` if the subtree is large, or only the whole tree's digest can show
+    /// that it is right. That is so after a change of the epoch, which may hide missing txns.
+    pub fn encode_subtree(&self, recipe: &TreeRecipe, top: &str) -> anyhow::Result<Option<String>> {
+        let (files, zxid) = (self.files()?, Zxid(recipe.zxid));
+        if recipe.checks_next && files.first_from(zxid.next())?.is_none_or(|next| next.zxid != zxid.next()) {
+            return Ok(None);
+        }
+
+        // A snapshot of ZooKeeper may have a part of the next txn without saying so, so that one must be applied.
+        let load = |base: Zxid, body: BodyStream<'_>| {
+            let is_usable = base < zxid && base.epoch() == zxid.epoch();
+            is_usable.then(|| Subtree::load(base, body, top, SUBTREE_BYTES_MAX))?
+        };
+        let Some((name, _)) = recipe.files.first() else { return Ok(None) };
+        let mut subtree = files.stream_exact_snapshot(name, load)?.flatten();
+        let Some(base) = subtree.as_ref().map(|subtree| subtree.tree().zxid()) else { return Ok(None) };
+
+        files.visit_from(base.next(), |logged| {
+            subtree = subtree.take().and_then(|subtree| subtree.apply(Txn::decode(logged.bytes).ok()?));
+            if subtree.is_some() && logged.zxid < zxid {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+        let subtree = subtree.filter(|subtree| subtree.tree().zxid() == zxid);
+        Ok(subtree.map(|subtree| BASE64_STANDARD.encode(subtree.tree().image().to_body())))
     }
 
     /// Builds a tree from the files in these directories.

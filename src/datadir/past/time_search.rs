@@ -17,7 +17,7 @@ use quorate_core::tree::Txn;
 use quorate_storage::past::{PastFiles, PastTxn};
 
 use super::history::{check_end, visit_changes};
-use super::{Gap, Moment, Reach};
+use super::{Gap, KnownLogTimes, Moment, Reach};
 use quorate_api::inspection::path_below;
 
 /// How long before the time the search begins, so that it does not read years of logs. A day covers a wrong time zone.
@@ -30,12 +30,14 @@ const CANDIDATES_SHOWN: usize = 10;
 /// Returns the last txn until `time_ms`, and the next one if there is one; `None` if the logs begin later.
 pub(super) fn txns_around(
     files: &PastFiles<'_>,
+    known: &KnownLogTimes,
     time_ms: i64,
     top: &str,
     applied: Option<Zxid>,
     caller_ms: Option<i64>,
 ) -> anyhow::Result<Option<(Zxid, Option<Zxid>)>> {
-    let (moment, search) = (Moment::Time(time_ms), TimeSearch::run(files, time_ms, top, applied, caller_ms)?);
+    let (moment, search) =
+        (Moment::Time(time_ms), TimeSearch::run(files, known, time_ms, top, applied, caller_ms)?);
     let Some(&(last, next)) = search.candidates.last() else { return Ok(None) };
     if search.is_ambiguous || search.ahead_until.is_some() {
         bail!(
@@ -87,14 +89,15 @@ struct ForwardStep {
 impl TimeSearch {
     fn run(
         files: &PastFiles<'_>,
+        known: &KnownLogTimes,
         time_ms: i64,
         top: &str,
         applied: Option<Zxid>,
         caller_ms: Option<i64>,
     ) -> anyhow::Result<TimeSearch> {
-        let start = files.log_start_before(time_ms.saturating_sub(LOOKBACK_MS))?.unwrap_or(Zxid::ZERO);
         let is_early = |txn: &Reach| txn.time_ms <= Some(time_ms);
-        let (mut search, mut previous, mut has_changed) = (TimeSearch::default(), None, false);
+        let (mut search, mut has_changed) = (TimeSearch::default(), false);
+        let (start, mut previous) = search.skip_early_logs(files, known, time_ms, applied)?;
         files.visit_from(start, |txn| {
             let current = Reach::of(&txn);
             match previous.replace(current) {
@@ -137,13 +140,41 @@ impl TimeSearch {
         Ok(search)
     }
 
+    /// Records the steps of the logs that have only txns until `time_ms`. Returns where the others begin, and the txn before.
+    fn skip_early_logs(
+        &mut self,
+        files: &PastFiles<'_>,
+        known: &KnownLogTimes,
+        time_ms: i64,
+        applied: Option<Zxid>,
+    ) -> anyhow::Result<(Zxid, Option<Reach>)> {
+        let mut start = files.log_start_before(time_ms.saturating_sub(LOOKBACK_MS))?.unwrap_or(Zxid::ZERO);
+        let mut previous = None;
+
+        // Only a running server searches again, and knows which txns will stay.
+        for log in files.closed_logs_from(start).take_while(|log| Some(log.end) <= applied) {
+            let Some(times) = known.of(files, log.clone())?.filter(|times| times.latest_ms <= time_ms) else {
+                break;
+            };
+            if let Some(before) = previous.replace(times.last) {
+                self.record_step(before, times.first_ms, time_ms);
+            }
+            times.steps_ms.into_iter().for_each(|length_ms| self.record_forward_step(length_ms));
+            start = log.end;
+        }
+        Ok((start, previous))
+    }
+
+    fn record_forward_step(&mut self, length_ms: i64) {
+        self.steps.truncate(self.steps.partition_point(|step| step.length_ms > length_ms));
+        self.steps.push(ForwardStep { length_ms, first_change_ms: None });
+    }
+
     /// Records that the clock went from the txn `before` to `next_ms`, in a search for `time_ms`.
     fn record_step(&mut self, before: Reach, next_ms: i64, time_ms: i64) {
         let length_ms = next_ms.saturating_sub(before.time_ms.unwrap_or(next_ms));
         if length_ms >= 0 {
-            self.steps.truncate(self.steps.partition_point(|step| step.length_ms > length_ms));
-            self.steps.push(ForwardStep { length_ms, first_change_ms: None });
-            return;
+            return self.record_forward_step(length_ms);
         }
 
         // The jump that is taken back is the last step that is long enough, so times before that stay usable. A pause

@@ -7,7 +7,7 @@
 //!
 //! See also: decoding the txns, and building the tree (`datadir::past`).
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -22,7 +22,7 @@ use crate::log::format::{self, HEADER};
 use crate::log::reader::read_piece;
 use crate::snapshot;
 use crate::startup::replay::logs_for;
-use quorate_base::Zxid;
+use quorate_base::{BodyStream, Zxid};
 
 /// Size of one read of a log.
 const PIECE_BYTES: usize = 256 << 10;
@@ -123,6 +123,12 @@ impl<'a> PastFiles<'a> {
         self.logs.iter().map(|log| log.zxid).rfind(|start| *start <= zxid)
     }
 
+    /// Returns the zxids of each log that begins at `zxid` or later and has a successor, oldest first.
+    pub fn closed_logs_from(&self, zxid: Zxid) -> impl Iterator<Item = Range<Zxid>> {
+        let logs = self.logs.array_windows().map(|[log, next]| log.zxid..next.zxid);
+        logs.filter(move |log| log.start >= zxid)
+    }
+
     /// Returns the first txn of the newest log that begins at or before this time, as do all older logs. After a clock
     /// was set back, a newer log may begin before that time again.
     pub fn log_start_before(&self, time_ms: i64) -> Result<Option<Zxid>, Error> {
@@ -182,6 +188,23 @@ impl<'a> PastFiles<'a> {
             files.extend(needed.map(|bytes| (original_name(&log.path).to_owned(), bytes)));
         }
         Ok(Some(files))
+    }
+
+    /// Passes the zxid and the body of a snapshot to `decode`, in bounded memory. `None` unless the file is valid, and says that
+    /// no txn was applied while it was written.
+    pub fn stream_exact_snapshot<T>(
+        &self,
+        name: &str,
+        decode: impl FnOnce(Zxid, BodyStream<'_>) -> T,
+    ) -> Result<Option<T>, Error> {
+        let Some(file) = self.snapshots.iter().find(|file| original_name(&file.path) == name) else {
+            return Ok(None);
+        };
+        let sections = snapshot::check_file(self.disk, file)?.ok();
+        let exact = sections.filter(|sections| sections.last_included().unwrap_or(Zxid::ZERO) == file.zxid);
+        let stream =
+            |sections| snapshot::stream_body(self.disk, file, &sections, |body| decode(file.zxid, body));
+        exact.map(stream).transpose()
     }
 
     fn base_for(&self, zxid: Zxid) -> Result<Option<&NamedFile>, Error> {

@@ -3,7 +3,7 @@
 //! Invariants:
 //! * no session is opened, since that would be a write;
 //! * a reply is ready within [`WAIT`] and `STALL_WAIT`, whatever the server does;
-//! * at most one connection to a client port is open at a time, so that it can be subtracted from the reported number.
+//! * `srvr` is the only open connection of its query, so that it can be subtracted from the reported number.
 //!
 //! See also: parsing the responses (`server_info`), finding the members (`survey`).
 
@@ -192,14 +192,25 @@ pub async fn resolve(address: &Address, deadline: Instant) -> Result<Vec<SocketA
 impl Target<'_> {
     /// Queries the four-letter words, and the report of a Quorate server.
     async fn client_port(&self) -> (ServerInfo, Option<UnavailableReason>) {
-        let (mut info, fault) = match self.words().await {
+        let (mut info, fault) = match self.exchange(b"srvr").await.and_then(|text| ServerInfo::of_srvr(&text))
+        {
             Ok(info) => (info, None),
             Err(fault) => (ServerInfo::default(), Some(fault)),
         };
-        if may_be_quorate(&info, fault.as_ref()) {
-            let reply = self.exchange(MEMBER_WORD.as_bytes()).await.unwrap_or_default();
-            let report = serde_json::from_str(&reply).ok();
-            report.as_ref().and_then(of_fresh_report).into_iter().for_each(|report| info.fill(report));
+        let ask = async |word: &str, is_known: bool| match is_known {
+            true => self.exchange(word.as_bytes()).await.ok(),
+            false => None,
+        };
+        let (conf, member) = tokio::join!(
+            ask("conf", fault.is_none()),
+            ask(MEMBER_WORD, may_be_quorate(&info, fault.as_ref()))
+        );
+        conf.iter().for_each(|text| info.add("conf", text));
+
+        // `mntr` has the free disk space only in Quorate, and the report has it, too.
+        match member.and_then(|text| of_fresh_report(&serde_json::from_str(&text).ok()?)) {
+            Some(report) => info.fill(report),
+            None => ask("mntr", info.is_quorate()).await.iter().for_each(|text| info.add("mntr", text)),
         }
         (info, fault)
     }
@@ -232,17 +243,6 @@ impl Target<'_> {
             }
         }
         (info, fault)
-    }
-
-    /// Queries `srvr`, and then the other four-letter words that the server allows.
-    async fn words(&self) -> Result<ServerInfo, UnavailableReason> {
-        let mut info = ServerInfo::of_srvr(&self.exchange(b"srvr").await?)?;
-        for word in info.other_words() {
-            if let Ok(text) = self.exchange(word.as_bytes()).await {
-                info.add(word, &text);
-            }
-        }
-        Ok(info)
     }
 
     /// Queries the admin port; `None` if this is not an admin port of Quorate.

@@ -275,7 +275,7 @@ async fn rows_of(
     // A given server at a member's address stands for that member, so that a wrong id shows. Others are matched by their ids.
     let known = places.iter().filter(|(_, place)| place.address_is == AddressSource::Known);
     let known = Vec::from_iter(known.map(|(_, place)| place.address.clone()));
-    let (mut rows, mut alive) = (Vec::new(), Vec::new());
+    let (mut rows, mut alive, mut replies) = (Vec::new(), Vec::new(), Vec::new());
     for (id, place) in places {
         let is_it = |answer: &ServerReply| match answer.info.id {
             Some(other) if !known.contains(&answer.address) => other == id,
@@ -289,18 +289,25 @@ async fn rows_of(
             Some(answer) if answer.fault.is_some() => {
                 rows.push(Row { id: Some(id), answer, address_is: AddressSource::Known });
             }
-            Some(ServerReply { address, .. }) => {
-                alive.push((id, ClientAddress { address, address_is: AddressSource::Known }))
+            Some(answer) => {
+                alive.push((
+                    id,
+                    ClientAddress { address: answer.address.clone(), address_is: AddressSource::Known },
+                ));
+                replies.push(answer);
             }
             None => alive.push((id, place)),
         }
     }
 
-    // In parallel, since their last txns are compared.
-    let addresses = alive.iter().map(|(_, place)| place.address.clone()).collect();
-    let answers =
-        all_of(addresses, |address| ask_in_order(address, admin_port, order, transport.clone())).await;
-    for ((id, place), answer) in alive.into_iter().zip(answers) {
+    // Their last txns are compared with each other and with those of a source, so all must be from the same moment.
+    let has_standby = replies.iter().any(|reply| reply.info.role == Some(Role::Standby));
+    if replies.len() < ensemble.members.len() || has_standby {
+        let addresses = alive.iter().map(|(_, place)| place.address.clone()).collect();
+        replies =
+            all_of(addresses, |address| ask_in_order(address, admin_port, order, transport.clone())).await;
+    }
+    for ((id, place), answer) in alive.into_iter().zip(replies) {
         rows.push(Row { id: Some(id), answer, address_is: place.address_is });
     }
     rows.sort_by_key(|row| row.id);

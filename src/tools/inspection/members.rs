@@ -106,7 +106,8 @@ impl Members {
         self.subtree_at(moment, "/").await
     }
 
-    /// Like [`tree_at`](Self::tree_at), but accepts a time that is ambiguous only for nodes outside the subtree `top`.
+    /// Like [`tree_at`](Self::tree_at), but the nodes outside the subtree `top` may be missing, and so may be ambiguous at that
+    /// time.
     pub async fn subtree_at(&self, moment: Moment, top: &str) -> anyhow::Result<PastTree> {
         let ports = self.admin_ports().await?;
         self.check_same_ensemble(&ports).await?;
@@ -231,7 +232,14 @@ impl Replies<AdminPort> {
 async fn download_tree(port: &AdminPort, moment: Moment, top: &str) -> anyhow::Result<PastTree> {
     let (at, path) = (encode_parameter(&moment.to_string()), encode_parameter(top));
     let now_ms = jiff::Timestamp::now().as_millisecond();
-    let recipe: TreeRecipe = ask(port, &format!("history_files?at={at}&path={path}&now={now_ms}")).await?;
+    let recipe: TreeRecipe =
+        ask(port, &format!("history_files?at={at}&path={path}&now={now_ms}&subtree=true")).await?;
+    if let Some(past) =
+        recipe.decode_subtree().with_context(|| format!("unexpected reply from {}", port.host))?
+    {
+        return Ok(past);
+    }
+
     let dir = download_dir().context("cannot create a temporary directory")?;
     for (name, bytes) in &recipe.files {
         // The name comes from the server, and must not lead out of the directory.

@@ -9,6 +9,7 @@
 use bytes::Bytes;
 
 use super::END;
+use super::subtree::is_kept;
 use crate::proto::{Acl, StatPersisted};
 use crate::tree::data_tree::{NewChild, ROOT, Tree};
 use crate::tree::digest::NodeContent;
@@ -43,6 +44,8 @@ pub struct TreeLoader {
     last_parent: Option<(String, u32)>,
     /// For each node number that was taken over from an older tree, whether a node of the snapshot has it now.
     is_loaded: Vec<bool>,
+    /// If set, only this subtree and its ancestors are loaded, and no sessions.
+    top: Option<String>,
 }
 
 /// The next record of a snapshot.
@@ -75,12 +78,22 @@ impl TreeLoader {
             acls: Vec::new(),
             last_parent: None,
             is_loaded: Vec::new(),
+            top: None,
         }
     }
 
     /// Creates a loader that has the whole body.
     pub(super) fn with_body(body: ByteChunks) -> TreeLoader {
         TreeLoader { pending: body, ..TreeLoader::with_size(0) }
+    }
+
+    pub(super) fn of_subtree(top: &str) -> TreeLoader {
+        TreeLoader { top: Some(top.to_owned()), ..TreeLoader::with_size(0) }
+    }
+
+    /// Estimates the size of the nodes so far.
+    pub(super) fn image_bytes(&self) -> u64 {
+        self.tree.image_bytes()
     }
 
     /// Creates a loader for a tree that will replace `old`. That must stay usable until the snapshot is complete, so
@@ -180,7 +193,9 @@ impl TreeLoader {
             Record::Session { left } => {
                 let (session, timeout_ms) =
                     body.record(|reader| Ok((reader.i64("session")?, reader.i32("session timeout")?)))?;
-                self.tree.sessions.insert(SessionId(session), timeout_ms);
+                if self.top.is_none() {
+                    self.tree.sessions.insert(SessionId(session), timeout_ms);
+                }
                 Record::Session { left: left - 1 }
             }
             Record::AclList { left: ..=0 } => {
@@ -231,6 +246,10 @@ impl TreeLoader {
             let acl = acquire(&mut self.tree, &self.acls, acl_id)?;
             self.tree.insert_root(acl, data, &stat);
             self.mark_loaded(ROOT);
+            return Ok(Record::Node);
+        }
+
+        if self.top.as_ref().is_some_and(|top| !is_kept(&path, top)) {
             return Ok(Record::Node);
         }
 

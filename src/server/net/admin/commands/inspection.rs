@@ -146,8 +146,13 @@ impl Inspection {
                 let (moment, applied) = (parameters.required::<Moment>("at")?, current_zxid(clients).await?);
                 let top = parameters.optional("path")?.unwrap_or_else(|| "/".to_owned());
                 let caller_ms = parameters.optional("now")?;
+                let wants_subtree = top != "/" && parameters.optional("subtree")?.unwrap_or(false);
                 self.read(move |files| {
-                    Ok(json!(files.subtree_recipe(moment, &top, Some(applied), caller_ms)?))
+                    let mut recipe = files.subtree_recipe(moment, &top, Some(applied), caller_ms)?;
+                    if wants_subtree {
+                        recipe.subtree = files.encode_subtree(&recipe, &top)?;
+                    }
+                    Ok(json!(recipe))
                 })
                 .await
             }
