@@ -28,7 +28,7 @@ use crate::replication::log_tail::LogTail;
 use crate::replication::rest::TxnDemand;
 use crate::standby::Standby;
 use crate::standby::role::StandbyRole;
-use quorate_base::{EnsembleConfig, Epochs, LinkId, Millis, Now, ServerId, TxnBatch, WriteSeq, Zxid};
+use quorate_base::{EnsembleConfig, Epochs, LinkId, Now, ServerId, TxnBatch, WriteSeq, Zxid};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {

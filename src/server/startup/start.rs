@@ -250,7 +250,7 @@ impl Startup {
                 return Ok(None);
             }
 
-            self.tasks.spawn(attempts.clone().watch(Arc::clone(&self.health), self.shutdown.clone()));
+            self.tasks.spawn(attempts.clone().watch(Arc::clone(health), self.shutdown.clone()));
             self.attempts = Some(attempts);
             if !guest::find_members(&mut self.loaded.config, &proxy, &self.stop).await {
                 return Ok(None);

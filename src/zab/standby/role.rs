@@ -17,7 +17,7 @@ use crate::follower::Follower;
 use crate::machine::{Zab, ZabRole};
 use crate::standby::Standby;
 use crate::waiting::{Divergence, Waiting};
-use quorate_base::{Continuity, DiskCondition, Millis, Now, ServerId, Zxid};
+use quorate_base::{Continuity, DiskCondition, Now, ServerId, Zxid};
 
 #[derive(Debug)]
 pub(crate) enum StandbyRole {
