@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! * nothing is written if a node of the plan has changed since it was compared, and each write is conditional on the
-//!   version that was compared;
+//!   version that was compared. A copy only passes over a node that was deleted since, as if that had happened after it;
 //! * after a lost connection, only the writes that have not taken effect are repeated;
 //! * an ACL that may lock this session out is set after the changes below its node. Until then the node has the same
 //!   ACL with one more entry, for this session's identity, so that an interrupted command can be repeated.
@@ -18,7 +18,7 @@ use quorate_core::tree::NodeKind;
 use super::OnProgress;
 use super::change::{Action, Change};
 use super::counters::{multi_error, step_request};
-use super::lost_writes::unapplied;
+use super::lost_writes::{PendingWrite, unapplied};
 use super::node::is_within;
 use super::plan::Plan;
 use super::session::{Batch, Ensemble, NodeError, Reply, Session, is_unimplemented};
@@ -62,7 +62,7 @@ impl Plan {
 
         let ensemble = self.ensemble.clone();
         let mut applier = Applier::new(ensemble.open().await?, ensemble, risks, is_interrupted);
-        applier.unread = self.summary.total();
+        (applier.unread, applier.skips_deleted) = (self.summary.total(), self.skips_deleted);
 
         // All nodes are verified before the first write, so that a conflict found then changes nothing.
         let outcome = async {
@@ -91,8 +91,9 @@ struct Applier<'a> {
     session: Session,
     ensemble: Ensemble,
     batch: Batch,
-    /// Each request in the batch, with its path. After an error: those that have not succeeded.
-    requests: Vec<(Request, String)>,
+    /// Each request in the batch. After an error: those that have not succeeded.
+    requests: Vec<PendingWrite>,
+    skips_deleted: bool,
     /// The number of changes that have no request yet.
     unread: usize,
     /// The final ACLs of the current node's ancestors.
@@ -119,6 +120,7 @@ impl<'a> Applier<'a> {
             ensemble,
             batch,
             requests,
+            skips_deleted: false,
             unread,
             ancestors,
             due,
@@ -134,7 +136,7 @@ impl<'a> Applier<'a> {
     /// Describes the state after writes have stopped halfway.
     fn describe_stop(&self) -> String {
         let first = if self.is_interrupted() { "to complete them," } else { "correct the cause, and" };
-        let unfinished = self.requests.iter().map(|(_, path)| path);
+        let unfinished = self.requests.iter().map(|write| &write.path);
         let unfinished =
             BTreeSet::from_iter(unfinished.chain(self.ancestors.iter().chain(&self.due).map(|it| &it.path)));
         let left = counted(self.unread + unfinished.len(), "node");
@@ -185,7 +187,7 @@ impl<'a> Applier<'a> {
                     |now: Stat| (now.czxid, now.mzxid, now.aversion) == (old.czxid, old.mzxid, old.aversion);
                 let is_unchanged = match action {
                     Action::Create(_) => now.is_none(),
-                    Action::Update => now.is_some_and(is_same),
+                    Action::Update => now.map_or(self.skips_deleted, is_same),
                     // A node that is gone already is no conflict, but one that has gained a child is.
                     Action::Delete => now.is_none_or(|now| is_same(now) && creates(now) == creates(old)),
                 };
@@ -333,7 +335,9 @@ impl<'a> Applier<'a> {
                     self.push(path, |path| Request::SetData { path, data, version });
                 }
             }
-            Action::Delete => self.push(path, |path| Request::Delete { path, version }),
+            Action::Delete => {
+                self.push(path, |path| Request::Delete { path, version }).czxid = Some(stat.czxid)
+            }
         }
     }
 
@@ -342,10 +346,10 @@ impl<'a> Applier<'a> {
     }
 
     /// Appends the request that `build` makes from the server's form of `path`.
-    fn push(&mut self, path: &str, build: impl FnOnce(Option<String>) -> Request) {
+    fn push(&mut self, path: &str, build: impl FnOnce(Option<String>) -> Request) -> &mut PendingWrite {
         let request = build(Some(self.ensemble.server_path(path)));
         self.batch.push(&request);
-        self.requests.push((request, path.to_owned()));
+        self.requests.push_mut(PendingWrite { request, path: path.to_owned(), czxid: None })
     }
 
     /// Sends the batch, and then the ACLs that are due.
@@ -371,14 +375,14 @@ impl<'a> Applier<'a> {
 
         // The server goes on after a refusal, so later requests may have succeeded.
         let replies = outcome.map_err(|error| match self.requests.first() {
-            Some((_, path)) => error.context(format!("no reply for {}", printable(path))),
+            Some(PendingWrite { path, .. }) => error.context(format!("no reply for {}", printable(path))),
             None => error,
         })?;
         let mut first_error = None;
-        for ((request, path), reply) in std::mem::take(&mut self.requests).into_iter().zip(replies) {
-            if let Err(error) = self.check(request.op(), &path, reply) {
+        for (write, reply) in std::mem::take(&mut self.requests).into_iter().zip(replies) {
+            if let Err(error) = self.check(write.request.op(), &write.path, reply) {
                 first_error.get_or_insert(error);
-                self.requests.push((request, path));
+                self.requests.push(write);
             }
         }
         first_error.map_or(Ok(()), Err)
@@ -400,6 +404,7 @@ impl<'a> Applier<'a> {
         Err(match (op, ErrorCode::from_wire(code)) {
             // A container disappears by itself after its last child.
             (Op::Delete | Op::Multi, Some(ErrorCode::NoNode)) => return Ok(()),
+            (Op::SetData | Op::SetAcl, Some(ErrorCode::NoNode)) if self.skips_deleted => return Ok(()),
             (Op::Multi, Some(ErrorCode::NoAuth | ErrorCode::QuotaExceeded)) => match self.risks {
                 Risks::Refuse => error.context("cannot advance a sequence counter; --force leaves it behind"),
                 Risks::Accept => {

@@ -93,6 +93,8 @@ pub struct Plan {
     pub summary: PlanSummary,
     pub(super) ensemble: Ensemble,
     pub(super) changes: ChangeList,
+    /// Whether a node that is deleted before its update is no conflict.
+    pub(super) skips_deleted: bool,
 }
 
 impl Plan {
@@ -108,7 +110,7 @@ impl Plan {
         source.require_top().await?;
         let target = Source::server(ensemble, path, Detail::All).await?;
         let planner = Planner { keeps_root_closed: true, ..Planner::new(ensemble, path, surplus, omissions) };
-        planner.run(source, target, progress).await
+        Ok(Plan { skips_deleted: true, ..planner.run(source, target, progress).await? })
     }
 
     /// Plans to make the subtree at `path` as it is in a tree of the past, in which it may not exist.
@@ -222,8 +224,12 @@ struct Planner {
 
 impl Planner {
     fn new(ensemble: &Ensemble, top: &str, surplus: Surplus, omissions: Omissions) -> Planner {
-        let plan =
-            Plan { summary: PlanSummary::default(), ensemble: ensemble.clone(), changes: ChangeList::new() };
+        let plan = Plan {
+            summary: PlanSummary::default(),
+            ensemble: ensemble.clone(),
+            changes: ChangeList::new(),
+            skips_deleted: false,
+        };
         Planner {
             plan,
             top: top.to_owned(),

@@ -72,6 +72,41 @@ fn subtree_commands_succeed_beside_a_writer() {
 }
 
 #[test]
+fn copy_goes_on_past_nodes_of_its_target_that_vanish() {
+    let site = Site::start();
+    let nodes = plant(&mut site.client(), "/a", 1_000);
+    site.prepare(&["cp /a /b", "setAcl -R /b world:anyone:cdrw"]);
+    let mut consumer = site.client();
+    let mut child = short_form(&site.dir, &format!("127.0.0.1:{}", site.port), "cp /b /a").spawn().unwrap();
+    nodes.iter().rev().for_each(|path| assert_eq!(consumer.delete(path), 0));
+    assert!(child.wait().unwrap().success());
+}
+
+#[test]
+fn new_acl_reaches_the_nodes_that_are_created_until_it_applies() {
+    let site = Site::start();
+    plant(&mut site.client(), "/a", 3_000);
+    assert_eq!(site.client().create("/a/n999/busy", b""), 0);
+    let mut writer = site.client();
+    let paths = (0..).map(|number| format!("/a/n999/busy/{number}"));
+    let writer =
+        thread::spawn(move || Vec::from_iter(paths.take_while(|path| writer.create(path, b"") == 0)));
+
+    on_site(&site, "setAcl -R /a world:anyone:ra").expect_success();
+    let (created, mut client) = (writer.join().unwrap(), site.client());
+    assert_eq!(Vec::from_iter(created.iter().filter(|path| client.set(path, b"") != NO_AUTH)), [""; 0]);
+}
+
+#[test]
+fn deleteall_keeps_only_the_servers_own_nodes_and_fails_for_them() {
+    let site = Site::start();
+    site.prepare(&["create -p /t/zookeeper/x", "setquota -n 9 /t"]);
+    assert_has(&on_site(&site, "deleteall /zookeeper/quota/t").expect_failure(1), "3 nodes were not deleted");
+    run(&site.dir, &format!("127.0.0.1:{}/t", site.port), "deleteall /zookeeper").expect_success();
+    assert_eq!(site.client().data("/t/zookeeper"), Err(NO_NODE));
+}
+
+#[test]
 fn subtree_commands_repeat_what_a_lost_connection_has_left_open() {
     let (site, runtime) = (Site::start(), Runtime::new().unwrap());
     let nodes = plant(&mut site.client(), "/a", 300);

@@ -7,7 +7,7 @@
 //!
 //! See also: listing the nodes (`subtree`).
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::io::{self, IsTerminal as _};
 
 use quorate_base::text::counted;
@@ -29,6 +29,8 @@ const DELETE_BATCH: usize = 1_000;
 const BATCHES_IN_FLIGHT_MAX: usize = 10;
 /// How often `deleteall` lists the subtree again. A client that keeps creating nodes would never let it end.
 const RELISTS_MAX: usize = 20;
+/// How often `setAcl -R` looks for nodes that were created meanwhile. If there are more, the new ACL allows that.
+const ACL_RELISTS_MAX: usize = 3;
 const ZKCLI_FAILURE: &str = "Failed to delete some node(s) in the subtree!";
 
 impl CommandRunner<'_> {
@@ -45,7 +47,7 @@ impl CommandRunner<'_> {
         // The nodes are listed after the question, since clients go on writing while it is open.
         let mut nodes = self.list_whole().await?;
         let found = nodes.len();
-        nodes.retain(|node| is_removable(node));
+        nodes.retain(|node| self.is_removable(node));
         let (count, keeps_system_nodes) = (nodes.len(), nodes.len() < found);
         if is_dry {
             return Ok(self.list_deletions(&nodes)?);
@@ -57,6 +59,16 @@ impl CommandRunner<'_> {
         }
         if !keeps_system_nodes {
             return Ok(CommandOutput::none().field("complete", true));
+        }
+
+        if self.path() != "/" {
+            let kept =
+                Leftover { count: found, path: self.path().to_owned(), error: Error::BadArguments(&"") };
+            return Ok(self.with_leftover(
+                CommandOutput::err(ZKCLI_FAILURE).field("complete", false),
+                &kept,
+                "deleted",
+            ));
         }
 
         // On its own, zkCli's text reads like a refusal.
@@ -85,7 +97,7 @@ impl CommandRunner<'_> {
                 Err(Error::NoNode) => return None,
                 Err(_) => return Some(leftover),
             };
-            nodes.retain(|node| is_removable(node));
+            nodes.retain(|node| self.is_removable(node));
             relists += 1;
             if relists > RELISTS_MAX && !nodes.is_empty() {
                 return Some(Leftover { count: nodes.len(), ..leftover });
@@ -93,9 +105,13 @@ impl CommandRunner<'_> {
         }
     }
 
+    fn is_removable(&self, node: &str) -> bool {
+        is_removable(&self.connection.endpoint.servers.chroot, node)
+    }
+
     /// Fails unless the user agrees to delete everything below the root.
     async fn confirm_emptying(&self) -> Result<(), CommandError> {
-        let count = self.list_whole().await?.iter().filter(|node| is_removable(node)).count();
+        let count = self.list_whole().await?.iter().filter(|node| self.is_removable(node)).count();
         let question =
             format!("Delete all {} below / on {}?", counted(count, "node"), self.connection.endpoint);
         Ok(interrupt::confirm(self.connection.stdin_use, &question).await?)
@@ -116,9 +132,38 @@ impl CommandRunner<'_> {
         acl: &[Acl],
         version: Option<i32>,
     ) -> Result<CommandOutput, CommandError> {
-        let nodes = self.list_whole().await?;
-        let mut progress = Progress::new(self.connection.screen.reader(), "changed");
-        let (mut refused, mut leftover, mut count) = (Vec::new(), None, 0);
+        let (mut nodes, mut seen) = (self.list_whole().await?, HashSet::new());
+        let (mut refused, mut leftover) = (Vec::new(), None);
+        for relists in 0.. {
+            self.set_acls(&nodes, acl, version, |node, error| {
+                refused.push(zkcli_format::error(&error, node).message);
+                Leftover::add(&mut leftover, 1, node, error);
+            })
+            .await;
+            seen.extend(nodes);
+
+            // The new ACL may forbid the listing.
+            let listed = if relists < ACL_RELISTS_MAX { self.walk().await.ok() } else { None };
+            nodes = listed.map(|listed| listed.paths).unwrap_or_default();
+            nodes.retain(|node| !seen.contains(node));
+            if nodes.is_empty() {
+                break;
+            }
+        }
+
+        let Some(leftover) = leftover else { return Ok(CommandOutput::none().field("refused", refused)) };
+        let output = CommandOutput::out(refused.join("\n")).field("refused", refused);
+        Ok(self.with_leftover(output, &leftover, "changed"))
+    }
+
+    async fn set_acls(
+        &self,
+        nodes: &[String],
+        acl: &[Acl],
+        version: Option<i32>,
+        mut on_refusal: impl FnMut(&str, Error),
+    ) {
+        let (mut progress, mut count) = (Progress::new(self.connection.screen.reader(), "changed"), 0);
 
         // The client sends a request when it is created, so a lazy iterator limits how many are in flight.
         let mut requests = nodes.iter().map(|node| (node, self.client.set_acl(node, acl, version)));
@@ -131,19 +176,12 @@ impl CommandRunner<'_> {
                 // The lost request may have raised the version, or taken the permission away.
                 Err(Error::NoAuth | Error::BadVersion)
                     if was_lost && has_acl(&self.client, node, acl).await => {}
-                Err(error) => {
-                    refused.push(zkcli_format::error(&error, node).message);
-                    Leftover::add(&mut leftover, 1, node, error);
-                }
+                Err(error) => on_refusal(node, error),
             }
             in_flight.extend(requests.next());
             count += 1;
             progress.update(count, Some(nodes.len()));
         }
-
-        let Some(leftover) = leftover else { return Ok(CommandOutput::none().field("refused", refused)) };
-        let output = CommandOutput::out(refused.join("\n")).field("refused", refused);
-        Ok(self.with_leftover(output, &leftover, "changed"))
     }
 
     /// Lists the subtree before a change. Fails if a node's children cannot be read.
@@ -169,9 +207,9 @@ impl CommandRunner<'_> {
     }
 }
 
-/// Returns whether `deleteall` may delete a node. ZooKeeper's own nodes are kept.
-fn is_removable(node: &str) -> bool {
-    node != "/" && node != "/zookeeper" && !node.starts_with("/zookeeper/")
+/// Returns whether `deleteall` may delete a node. The top of the chroot and ZooKeeper's own nodes are kept.
+fn is_removable(chroot: &str, node: &str) -> bool {
+    node != "/" && !format!("{chroot}{node}/").starts_with("/zookeeper/")
 }
 
 /// Returns whether a node that this client has listed now has the ACL `wanted`.
@@ -267,10 +305,10 @@ mod tests {
     #[test]
     fn system_nodes_are_not_deleted() {
         for kept in ["/", "/zookeeper", "/zookeeper/quota/a"] {
-            assert!(!is_removable(kept), "{kept}");
+            assert!(!is_removable("", kept), "{kept}");
         }
         for removed in ["/a", "/zookeepers", "/a/zookeeper"] {
-            assert!(is_removable(removed), "{removed}");
+            assert!(is_removable("", removed), "{removed}");
         }
     }
 }
