@@ -196,7 +196,9 @@ fn audit_log_blocks_no_lock_on_a_nearly_full_disk() {
     let dir = Dir::new();
     let _mounted = SmallFileSystem::mount(&dir);
     let ports = [free_port(), free_port()];
-    let config = config(&dir, ports, "audit.enable=true\naudit.file=audit.log\n");
+    std::os::unix::fs::symlink("data", dir.path("same-volume")).unwrap();
+    let file = dir.path("same-volume/audit.log");
+    let config = config(&dir, ports, &format!("audit.enable=true\naudit.file={}\n", file.display()));
     dir.write("data/other", &"x".repeat(3 << 20));
 
     let mut server = Server::start(&dir, &config, &["auditRecordsLost"]);

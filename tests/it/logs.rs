@@ -156,6 +156,11 @@ fn next_start_reports_lost_audit_records() {
     server.retry_until_logged("operation=auditRecordsLost\tcount=unknown", || ());
     assert!(server.has_logged("audit records may be missing") && !server.has_logged("count=9"));
     assert!(server.stop().success());
+
+    dir.write("data/quorate-audit-lost", "");
+    let mut server = Server::start(&dir, &config, &expected);
+    server.retry_until_logged("operation=auditRecordsLost\tcount=unknown", || ());
+    assert!(server.has_logged("no space to note their number") && server.stop().success());
     assert!(!Server::start(&dir, &config, &[]).has_logged("audit records"));
 }
 

@@ -10,6 +10,7 @@
 //! See also: the content of a record (`net::client::audit`), the file (`audit_file`), losses (`audit_loss`).
 
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -23,7 +24,7 @@ use super::audit_file::AuditFile;
 use super::audit_loss::{self, AuditLoss};
 use super::queue::LogQueue;
 use super::stderr;
-use crate::config::{AuditFileSettings, Config, ConnectionSettings, LogFormat};
+use crate::config::{Config, ConnectionSettings, LogFormat};
 use crate::exit::Failure;
 use crate::net::lock;
 use crate::report::environment::user_name;
@@ -93,10 +94,17 @@ pub fn start(config: &Config) -> Result<(), Failure> {
     }
 
     let file = config.audit_file.clone().map(AuditFile::new);
-    let is_in_data_dir = |file: &AuditFileSettings| {
-        [&config.data_dir, &config.data_log_dir].iter().any(|dir| file.path.starts_with(dir))
+    // The file and the directories may not exist yet.
+    let volume = |path: &Path| {
+        std::path::absolute(path)
+            .ok()?
+            .ancestors()
+            .find_map(|dir| dir.metadata().ok())
+            .map(|found| found.dev())
     };
-    let shares_volume = config.audit_file.as_ref().is_some_and(is_in_data_dir);
+    let data_volumes = [volume(&config.data_dir), volume(&config.data_log_dir)];
+    let shares_volume =
+        config.audit_file.as_ref().is_some_and(|file| data_volumes.contains(&volume(&file.path)));
     let writer = AuditWriter {
         file,
         shares_volume,
@@ -140,7 +148,15 @@ pub fn on_start(data_dir: &Path) {
         return;
     }
 
-    if let Some(AuditLoss { count, since }) = AuditLoss::take(&file) {
+    // On a full disk, the file was created, but stays empty.
+    let (has_lost, loss) = (file.exists(), AuditLoss::take(&file));
+    if has_lost && loss.is_none() {
+        warn!("the last run has lost audit records, and had no space to note their number");
+        if IS_ENABLED.load(Relaxed) {
+            enqueue_event(Level::ERROR, loss_record("count=unknown"));
+        }
+    }
+    if let Some(AuditLoss { count, since }) = loss {
         warn!(count, since, "the last run has lost audit records");
         if IS_ENABLED.load(Relaxed) {
             lock(&LOSS).add(count, &since);
@@ -299,7 +315,7 @@ impl Destination {
 struct AuditWriter {
     /// `None` for standard error.
     file: Option<AuditFile>,
-    /// Whether the file is beside the server's data, whose reserve it must leave to txns.
+    /// Whether the file is on a volume of the server's data, whose reserve it must leave to txns.
     shares_volume: bool,
     format: LogFormat,
     /// Whole lines for the next write.

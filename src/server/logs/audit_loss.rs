@@ -35,8 +35,9 @@ impl AuditLoss {
 
     /// Reads and removes the file that the last stop has left; `None` without one.
     pub fn take(file: &Path) -> Option<AuditLoss> {
-        let text = std::fs::read(file).and_then(quorate_base::text::decode_first_line).ok()?;
+        let text = std::fs::read(file).and_then(quorate_base::text::decode_first_line);
         drop(std::fs::remove_file(file)); // at worst, the next start reports the loss again
+        let text = text.ok()?;
         let (count, since) = text.trim_end().split_once(' ')?;
         Some(AuditLoss { count: count.parse().ok()?, since: since.to_owned() })
     }
