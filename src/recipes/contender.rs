@@ -134,14 +134,19 @@ pub(crate) fn states_of_sequential(children: &[(&str, i64)]) -> Vec<Option<LockS
 
     let mut states = vec![None; children.len()];
     let mut earlier = std::collections::BTreeSet::<(Option<ForeignLock>, bool)>::new();
-    for (_, index) in order {
+    let mut previous = None;
+    for (number, index) in order {
         let (name, owner) = children[index];
         let is_shared = is_reader(name);
         let mut conflicts = earlier.iter().filter(|(_, is_reader)| !(is_shared && *is_reader)).peekable();
         let (is_first, recipe) = (conflicts.peek().is_none(), ForeignLock::of_node(name, owner));
         let sees_conflict = conflicts.any(|(seen_by, _)| recipe.is_none() || *seen_by == recipe);
 
+        // Curator gives the read lock of a thread that holds the write lock the same number.
+        let twin =
+            previous.replace((number, owner, index)).filter(|other| (other.0, other.1) == (number, owner));
         states[index] = Some(match sees_conflict {
+            _ if let Some(state) = twin.and_then(|(.., other)| states[other]) => state,
             true => LockState::Waits,
             false if !is_first && recipe == Some(ForeignLock::Kazoo) => LockState::MayHold,
             false => LockState::Holds,
@@ -153,4 +158,16 @@ pub(crate) fn states_of_sequential(children: &[(&str, i64)]) -> Vec<Option<LockS
 
 pub(crate) fn is_reader(name: &str) -> bool {
     name.contains(READER) || name.contains(KAZOO_READER)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writer_that_also_reads_holds_both_nodes() {
+        let nodes = [("a-__READ__0000000000", 1), ("b-__WRIT__0000000000", 1), ("c-__WRIT__0000000001", 2)];
+        let (holds, waits) = (Some(LockState::Holds), Some(LockState::Waits));
+        assert_eq!(states_of_sequential(&nodes), [holds, holds, waits]);
+    }
 }

@@ -5,7 +5,8 @@ from kazoo.client import KazooClient
 
 from system.console.browser import BACKSPACE, CONTROL, DOWN, END, ENTER, ESCAPE, RIGHT, TAB, UP
 from system.console.test_keyboard import CURSOR, PANEL, both_products, go_to
-from system.console.world import start_console
+from system.console.world import World, start_console
+from system.kit.ensemble import OPEN
 
 IS_CLOSED = "!document.querySelector('dialog[open]')"
 # Each read of a node waits for a function in `held`. `seen` counts the replies that the page has handled.
@@ -40,7 +41,8 @@ def typed(browser):
 
 
 @pytest.mark.ci
-def test_named_member_dies_while_the_quorum_serves(site, browser, world):
+def test_named_member_dies_while_the_quorum_serves(site, browser, ensemble):
+    world = World(site, ensemble(settings=OPEN, has_client_addresses=True))
     named = world.ensemble.members[1]
     assert named is not world.server
     browser.open(start_console(site, "--server", f"{named.address}:{named.port}") + "#tree/app")
