@@ -89,7 +89,7 @@ pub fn run(args: &HistoryArgs) -> anyhow::Result<ExitCode> {
         output::print(table(&lines).as_bytes())?;
     }
     match (history.has_unread_logs, history.omitted) {
-        (true, _) => say!("older logs were not read; raise --limit to see their changes")?,
+        (true, _) => say!("older logs were not read, and may have gaps; raise --limit to see their changes")?,
         (false, 0) => {}
         (false, count) => say!("older changes left out: {}; raise --limit to see them", with_commas(count))?,
     }

@@ -170,7 +170,7 @@ pub struct LocalHistory {
     pub log_dir: PathBuf,
     /// Once this is set, every scan of the logs fails.
     pub is_cancelled: Arc<AtomicBool>,
-    pub log_times: KnownLogTimes,
+    pub log_times: Arc<KnownLogTimes>,
 }
 
 impl LocalHistory {

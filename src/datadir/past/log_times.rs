@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 
 use quorate_base::Zxid;
 use quorate_storage::past::PastFiles;
@@ -22,8 +22,8 @@ pub(super) struct LogTimes {
 }
 
 /// The logs that were read, by their first zxid and that of the next log.
-#[derive(Clone, Debug, Default)]
-pub struct KnownLogTimes(Arc<Mutex<BTreeMap<(Zxid, Zxid), LogTimes>>>);
+#[derive(Debug, Default)]
+pub struct KnownLogTimes(Mutex<BTreeMap<(Zxid, Zxid), LogTimes>>);
 
 impl KnownLogTimes {
     /// Returns the times of a log whose txns are all committed; `None` if it has no txn.

@@ -100,6 +100,11 @@ pub(super) async fn restore(
 
     let action = RestoreAction::Restore { checksum: backup.checksum, replaces_data };
     let order = RestoreOrder { ensemble_id: status.ensemble_id, action, disks, epoch: Epoch(backup.epoch) };
+    for (pod, _) in &lost_until_served {
+        print_stderr(&format!(
+            "{pod} gets a new volume last; if you interrupt this command, run `kubectl quorate replace-volume`\n"
+        ));
+    }
     submit(cluster, name, &order).await?;
     replace_lost(cluster, ensemble, &lost_until_served, flags)
         .await
