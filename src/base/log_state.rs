@@ -28,7 +28,7 @@ pub fn full_disk_remedy(purge: AutoPurge) -> &'static str {
     match purge {
         AutoPurge::On => "enlarge the volume, or move other files off it",
         AutoPurge::Off => {
-            "no old snapshot or log is ever deleted, so run `quorate purge`, or set autopurge.purgeInterval=1 and reload; \
+            "no old snapshot or log is ever deleted, so set autopurge.purgeInterval=1 and reload, or run `quorate purge`; \
              or else enlarge the volume, or move other files off it"
         }
     }

@@ -27,10 +27,11 @@ use super::layout::{
 use super::snapshot::Snapshots;
 use super::store::{lock_dirs, lock_used_dirs};
 use crate::log::format::{self, Entry, HEADER};
+use crate::space::{Housekeeping, Retention};
 use crate::startup::replay::truncate_file;
 use crate::state::epochs;
 use crate::state::record::{load_refusal, store_refusal};
-use quorate_base::{CheckTxn, Compression, DiskCondition, ServerId, Zxid};
+use quorate_base::{CheckTxn, Compression, DiskCondition, LogState, PurgeScope, ServerId, Zxid};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TruncateAt {
@@ -262,18 +263,24 @@ pub fn truncate_in_place(disk: &dyn Disk, order: &Truncation) -> Result<(), Erro
     truncate_file(disk, &order.path, order.end)
 }
 
-/// Removes the files that none of the newest `keep` valid snapshots needs, and returns them. With
+/// Removes the files that neither the newest `keep` valid snapshots nor the `history` need, and returns them. With
 /// [`ExistingData::Keep`] it only lists them.
 pub fn purge(
     disk: Arc<dyn Disk>,
     layout: &Layout,
     keep: usize,
+    history: Option<Retention>,
     old: ExistingData,
 ) -> Result<Vec<PathBuf>, Error> {
     refuse_missing(&*disk, &layout.dirs())?;
     let _locks = lock_dirs(&*disk, layout)?;
     undo_restore::refuse_unfinished(&*disk, layout)?;
     let snapshots = Snapshots::new(disk, layout.snapshots(), layout.logs(), Compression::None);
+    if history.is_some() {
+        let state = LogState { scope: PurgeScope::Expired, ..LogState::default() };
+        snapshots.set_housekeeping(Housekeeping { history, state, ..Housekeeping::default() });
+        return snapshots.purge_on_request(keep, old);
+    }
     match old {
         ExistingData::Keep => snapshots.purgeable(keep),
         ExistingData::Remove => snapshots.purge(keep),
@@ -384,7 +391,7 @@ mod tests {
     #[test]
     fn purge_is_previewed_before_it_runs() {
         let disk = written(layout());
-        let order = |old| purge(Arc::new(disk.clone()), &layout(), 3, old);
+        let order = |old| purge(Arc::new(disk.clone()), &layout(), 3, None, old);
         let files = disk.files();
         let shown = order(ExistingData::Keep).unwrap();
         assert_eq!(shown, [PathBuf::from("/data/version-2/snapshot.0")]);

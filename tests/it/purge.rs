@@ -46,11 +46,22 @@ fn running_server_purges_by_its_own_retention() {
 }
 
 #[test]
-fn running_server_keeps_its_history() {
+fn history_is_kept_whether_the_server_runs_or_not() {
     let dir = Dir::new();
-    let _server = start(&dir, "quorate.historyTime=2\n");
+    let (mut server, _) = start(&dir, "quorate.historyTime=2\n");
     assert_eq!(purge(&dir, "--config purge.cfg").expect_success(), "0 files\n");
+    server.kill();
+    for flags in ["--config purge.cfg", "--data-dir data"] {
+        assert_eq!(purge(&dir, flags).expect_success(), "0 files\n");
+    }
     assert_eq!(count_snapshots(&dir), SNAPSHOTS);
+
+    dir.write(
+        "purge.cfg",
+        &format!("dataDir={}\nquorate.historyTime=0\nautopurge.snapRetainCount=5\n", dir.data()),
+    );
+    purge(&dir, "--config purge.cfg").expect_success();
+    assert_eq!(count_snapshots(&dir), 5);
 }
 
 #[test]

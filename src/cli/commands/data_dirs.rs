@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
 
-use super::stopped_server::{StoppedServer, is_same_dir};
+use super::stopped_server::{StoppedServer, is_same_dir, only_settings};
 use crate::terminal::confirm::ConfirmArgs;
 use crate::terminal::output::{StdoutError, Terminal, report_failure, say};
 use crate::terminal::result_output::{explain, print_result};
@@ -26,7 +26,7 @@ use quorate_datadir::past::LocalHistory;
 use quorate_datadir::snapshot::replay;
 use quorate_server::Failure;
 use quorate_server::check::check_writable;
-use quorate_server::config::{ConfigError, HostInputs, RawConfig, check};
+use quorate_server::config::ConfigError;
 use quorate_server::config_pointer::ConfigSource;
 use quorate_storage::inspect::preview_recovery;
 use quorate_storage::offline::{ExistingData, initialize};
@@ -238,13 +238,8 @@ impl DataDirArgs {
                 let raw = source.read()?;
                 quorate_server::misread_dirs::check(&raw)?;
 
-                // Only this setting is validated: the others may be valid only on the server's machine.
-                let mut alone = RawConfig::default();
-                alone.be_strict();
-                alone.set_default(keys::DATA_DIR, "none");
-                alone.take_from(&raw, |key| key == keys::SNAPSHOT_TRUST_EMPTY.name);
-                let (settings, _) = check(&alone, &HostInputs::default()).map_err(Failure::Config)?;
-                options.trust_empty = settings.storage.trust_empty;
+                options.trust_empty =
+                    only_settings(&raw, |key| key == keys::SNAPSHOT_TRUST_EMPTY.name)?.storage.trust_empty;
 
                 let data = raw.value(keys::DATA_DIR).map(PathBuf::from);
                 let data = data.ok_or_else(|| missing(raw.file(), keys::DATA_DIR.name, "a directory"))?;

@@ -36,8 +36,8 @@ const AUTOMATIC_PURGE: &str =
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Keeps the newest valid snapshots, and every log needed to replay from the oldest of them.
-A running server does the deleting itself, and also keeps what autopurge.snapRetainCount and quorate.historyTime ask for.
-That needs its admin port and its token, which the server's user and root can read.
+Also keeps what the server's autopurge.snapRetainCount and quorate.historyTime ask for, if its configuration is known.
+A running server does the deleting itself. That needs its admin port and its token, which the server's user and root can read.
 
 Examples:
   quorate purge --config /etc/zookeeper/zoo.cfg --dry-run
@@ -59,10 +59,17 @@ pub struct PurgeArgs {
 pub fn run(args: &PurgeArgs) -> anyhow::Result<ExitCode> {
     let (server, confirm) = (args.directories.open(Purpose::Change)?.server, args.confirm);
     let out = Transcript::new(args.form);
+
+    // A cron job may meet a server that is down, and must not delete more then.
+    let recorded = StoppedServer::of_dir(&server.layout.data_dir).map(|(server, _)| server);
+    let configured = recorded.as_ref().filter(|_| !server.has_config()).unwrap_or(&server);
+    let (snapshots_kept, history) = configured.retention()?;
+    let keep = args.keep.max(snapshots_kept) as usize;
+
     let run = |old, word: &str| -> anyhow::Result<Vec<String>> {
-        let work = || purge(Arc::new(FileSystem), &server.layout, args.keep as usize, old);
+        let work = || purge(Arc::new(FileSystem), &server.layout, keep, history, old);
         let files = match during("checking the snapshots", work) {
-            Err(Error::Locked { .. }) => args.ask_server(&server, old)?,
+            Err(Error::Locked { .. }) => args.ask_server(configured, old)?,
             files => files?.iter().map(|path| path.display().to_string()).collect(),
         };
         files.iter().try_for_each(|path| out.print(&format!("{word} {path}")))?;
@@ -107,8 +114,6 @@ impl PurgeArgs {
             return Ok(ports.remove(0));
         }
 
-        let recorded = StoppedServer::of_dir(&server.layout.data_dir).map(|(server, _)| server);
-        let server = recorded.as_ref().filter(|_| !server.has_config()).unwrap_or(server);
         ensure!(server.has_config(), "its configuration is unknown without --config");
         let address = server.admin_address().context("that server has no admin port")?;
 

@@ -6,14 +6,16 @@
 //! See also: the flags for its directories (`data_dirs`), asking its peers (`tools::peers`).
 
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use quorate_base::text::decode_first_line;
 use quorate_base::{Address, EnsembleConfig, ServerId, SourceRecord};
 use quorate_client::transport::Transport;
-use quorate_server::config::RawConfig;
+use quorate_server::Failure;
+use quorate_server::config::{Config, HostInputs, RawConfig, check};
 use quorate_server::config_pointer::{self, ConfigSource};
 use quorate_storage::stopped::stored_membership;
-use quorate_storage::{Error, FileSystem, Layout, source_record};
+use quorate_storage::{Error, FileSystem, Layout, Retention, source_record};
 use quorate_tools::discovery::query::USUAL_PORT;
 use quorate_tools::peers::KnownPeers;
 
@@ -44,7 +46,29 @@ pub struct StoppedServer {
     config: Option<RawConfig>,
 }
 
+/// Validates only some keys of a configuration: the others may be valid only on the server's machine.
+pub(super) fn only_settings(raw: &RawConfig, is_wanted: fn(&str) -> bool) -> Result<Config, Failure> {
+    let mut alone = RawConfig::default();
+    alone.be_strict();
+    alone.set_default(keys::DATA_DIR, "none");
+    alone.take_from(raw, is_wanted);
+    Ok(check(&alone, &HostInputs::default()).map_err(Failure::Config)?.0)
+}
+
 impl StoppedServer {
+    /// Returns the number of snapshots and the history that its purges keep; neither without a configuration.
+    pub fn retention(&self) -> anyhow::Result<(u32, Option<Retention>)> {
+        let Some(raw) = &self.config else { return Ok((0, None)) };
+        let is_wanted = |name: &str| {
+            [keys::AUTOPURGE_SNAP_RETAIN_COUNT, keys::HISTORY_TIME, keys::HISTORY_SIZE_IN_MB]
+                .iter()
+                .any(|key| key.name == name)
+        };
+        let storage = only_settings(raw, is_wanted)?.storage;
+        let now_ms = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
+        Ok((storage.snapshots_kept, storage.history.retention(now_ms)))
+    }
+
     pub fn new(layout: Layout, config: Option<&ConfigSource>) -> StoppedServer {
         StoppedServer { layout, config: config.and_then(|source| source.read().ok()) }
     }

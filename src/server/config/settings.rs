@@ -12,6 +12,7 @@ use super::security::SecuritySettings;
 use crate::startup::memory_limit::MemoryLimits;
 use quorate_base::{Address, Compression, DigestAlgorithm, EnsembleConfig, Millis, ServerId};
 use quorate_core::replica::MultiReadLimits;
+use quorate_storage::Retention;
 
 /// The settings of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -325,6 +326,14 @@ pub struct HistorySettings {
     pub is_custom: bool,
     /// `quorate.historySizeInMb`: maximum size of the files that are kept only for that.
     pub bytes_max: u64,
+}
+
+impl HistorySettings {
+    /// Returns what a purge keeps at this time, in ms since 1970.
+    pub fn retention(&self, now_ms: i64) -> Option<Retention> {
+        let since_ms = now_ms.saturating_sub_unsigned(self.time?.0);
+        Some(Retention { since_ms, bytes_max: self.bytes_max, is_custom: self.is_custom })
+    }
 }
 
 /// Authentication, and who may bypass ACLs.

@@ -19,7 +19,7 @@ use crate::config::{HistorySettings, StorageSettings};
 use crate::monitors::beat;
 use quorate_base::{AutoPurge, DiskSpace, LogState, Millis, Zxid};
 use quorate_core::replica::Replica;
-use quorate_storage::{Housekeeping, Retention, Snapshots, Volumes};
+use quorate_storage::{Housekeeping, Snapshots, Volumes};
 
 /// The volumes are checked after this time, and after this many bytes of txns.
 const ROUND_INTERVAL: Millis = Millis(1_000);
@@ -134,11 +134,7 @@ impl Housekeeper {
         Housekeeping {
             is_purging: interval.is_some(),
             snapshots_kept: snapshots_kept as usize,
-            history: history.time.map(|time| Retention {
-                since_ms: clock::now().wall_ms.saturating_sub_unsigned(time.0),
-                bytes_max: history.bytes_max,
-                is_custom: history.is_custom,
-            }),
+            history: history.retention(clock::now().wall_ms),
             is_purge_due: false,
             is_refusing: space != DiskSpace::Enough,
             state,

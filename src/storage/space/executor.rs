@@ -82,7 +82,18 @@ impl Snapshots {
             ExistingData::Keep => Requester::Preview,
             ExistingData::Remove => Requester::Other,
         };
-        self.execute(&goal, requester).map(Purged::into_files)
+        let files = self.execute(&goal, requester)?.into_files();
+        if files.is_empty() && server.is_refusing {
+            let purge = if server.is_purging {
+                ""
+            } else {
+                "set autopurge.purgeInterval=1 and reload, which may keep fewer, or "
+            };
+            let why =
+                format!("the disk is full, but the settings keep every file; {purge}enlarge the volume");
+            return Err(Error::refused(&self.dir, why));
+        }
+        Ok(files)
     }
 
     /// Records the settings and the state by which later snapshots make room. Until then only the archive makes way.

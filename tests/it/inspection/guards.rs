@@ -102,7 +102,8 @@ fn server_variable_selects_the_admin_port_and_restores_only_with_consent() {
 
 #[test]
 fn destructive_commands_change_files_only_after_yes() {
-    let mut fixture = Fixture::start("snapCount=4\nautopurge.purgeInterval=0\n", Server::spawn);
+    let mut fixture =
+        Fixture::start("snapCount=4\nautopurge.purgeInterval=0\nquorate.historyTime=0\n", Server::spawn);
     let mut client = Client::connect(fixture.port);
     let snapshots =
         || fixture.dir.names("data/version-2").iter().filter(|name| name.starts_with("snap")).count();
