@@ -15,6 +15,7 @@ pytest_plugins = ["system.kit.summary", "system.twins.table"]
 def pytest_addoption(parser):
     parser.addoption("--seed", type=int, help="the number from which random cases derive")
     parser.addoption("--product", choices=["zookeeper", "quorate"], help="start only this one of the twins")
+    parser.addoption("--scale", type=float, default=1, help="multiplies the sizes of the inputs in growth/")
     parser.addoption("--once", action="store_true", help="do not replay a story that shows a difference")
 
 
