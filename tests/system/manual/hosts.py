@@ -47,7 +47,7 @@ class Host:
         network = site.add_host()
         self.site, self.name, self.directory = site, name, site.directory / name
         self.address, self.endpoint = network.address, f"{network.address}:2181"
-        self.log = site.logs / f"{name}.log"
+        self.device, self.log = network.device, site.logs / f"{name}.log"
         self.directory.mkdir()
 
         # The machine's proxies, credentials and cluster are not inherited.
