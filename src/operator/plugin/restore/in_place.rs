@@ -78,14 +78,7 @@ pub(super) async fn restore(
             return Ok((backup.clone(), Vec::new(), replaces_data));
         }
 
-        let poll = async || {
-            let disks = Disks::read(cluster, ensemble).await?;
-            Ok(match disks.has_quorum() {
-                true => ControlFlow::Break(disks),
-                false => ControlFlow::Continue(wait::state(&cluster.fresh_ensemble(name).await?)),
-            })
-        };
-        let disks = wait::until("a majority of the members to run", START_WAIT, poll).await?;
+        let disks = wait_for_quorum(cluster, ensemble).await?;
         Ok((backup.clone(), stage(cluster, name, reader, backup, &disks).await?, replaces_data))
     };
     let (backup, disks, replaces_data) = reader::verify(cluster, ensemble, &from, prepare).await?;
@@ -116,6 +109,18 @@ pub(super) async fn restore(
         output.text()(&format!("The members keep the replaced data. To bring it back, run `{undo}`\n"))?;
     }
     Ok(())
+}
+
+/// Waits until a majority of the voters runs.
+async fn wait_for_quorum(cluster: &Cluster, ensemble: &CoordinationEnsemble) -> anyhow::Result<Disks> {
+    let poll = async || {
+        let disks = Disks::read(cluster, ensemble).await?;
+        Ok(match disks.has_quorum() {
+            true => ControlFlow::Break(disks),
+            false => ControlFlow::Continue(wait::state(&cluster.fresh_ensemble(&ensemble.name_any()).await?)),
+        })
+    };
+    wait::until("a majority of the members to run", START_WAIT, poll).await
 }
 
 /// Gives new volumes to members whose nodes are gone.
