@@ -16,12 +16,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use futures_util::future::join_all;
 
 use super::bucket::{Bucket, is_url};
 use super::name::BackupName;
 use super::retention::{Line, OldestNode, heads};
 use crate::environment::Console;
 use quorate_datadir::snapshot::load_checked;
+
+/// Maximum number of backups that are deleted at the same time.
+const DELETES_MAX: usize = 16;
 
 /// The start of the name of each temporary file.
 const TEMP_PREFIX: &str = ".quorate-temp-";
@@ -269,25 +273,29 @@ impl BackupFolder {
         console: &dyn Console,
     ) -> anyhow::Result<()> {
         let mut result = Ok(());
-        for backup in backups {
-            let path = self.path_of(backup);
-            let removed = match self {
-                BackupFolder::Directory(directory) => {
-                    match fs::remove_file(directory.join(backup.to_string())) {
-                        // Another process prunes at the same time.
-                        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-                        removed => removed.with_context(|| format!("cannot delete {path}")),
-                    }
+        for together in backups.chunks(DELETES_MAX) {
+            let outcomes = join_all(together.iter().map(|backup| self.remove_one(backup))).await;
+            for (backup, removed) in together.iter().zip(outcomes) {
+                if removed.is_ok() {
+                    let path = self.path_of(backup);
+                    console.print(&format!("deleted {path}"))?;
+                    deleted.push(path);
                 }
-                BackupFolder::Bucket(bucket) => bucket.delete(&backup.to_string()).await,
-            };
-            if removed.is_ok() {
-                console.print(&format!("deleted {path}"))?;
-                deleted.push(path);
+                result = result.and(removed);
             }
-            result = result.and(removed);
         }
         result
+    }
+
+    async fn remove_one(&self, backup: &BackupName) -> anyhow::Result<()> {
+        match self {
+            BackupFolder::Directory(directory) => match fs::remove_file(directory.join(backup.to_string())) {
+                // Another process prunes at the same time.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                removed => removed.with_context(|| format!("cannot delete {}", self.path_of(backup))),
+            },
+            BackupFolder::Bucket(bucket) => bucket.delete(&backup.to_string()).await,
+        }
     }
 }
 

@@ -19,6 +19,8 @@ use crate::connection::Endpoint;
 
 /// The longest pause between two deletions that belong together.
 const PAUSE_MAX_MS: i64 = 10_000;
+/// How long before a deletion the search for its beginning starts, before it takes the whole history.
+const LOOKBACK_MS: i64 = 60_000;
 
 #[derive(Deserialize)]
 pub struct PointQuery {
@@ -31,24 +33,36 @@ pub struct PointQuery {
 /// Returns the subtree as `path`, and the moment as `to`, in the form that an undo takes.
 pub async fn find(session: &Session, endpoint: &Endpoint, query: PointQuery) -> Result<Value, CallError> {
     let zxid = parse_id(&query.zxid).ok_or_else(|| CallError::Invalid("expected a zxid".to_owned()))?;
-    let (top, limit) = (undone_top(session, &query.path).await?, HistoryQuery::LIMIT_MAX);
-    let all = HistoryQuery {
-        deletions_only: false,
-        path: endpoint.server_path(&top)?,
-        recursive: true,
-        since: None,
-        limit,
-    };
-    let history = endpoint.members().changes(&all).await.map_err(explain)?;
+    let top = undone_top(session, &query.path).await?;
+    let (path, limit) = (endpoint.server_path(&top)?, HistoryQuery::LIMIT_MAX);
 
-    // The oldest change in a list that is cut may not be the beginning.
-    let start = start_of(&history.changes, zxid).filter(|start| *start > 0 || !history.is_cut());
-    let start = start.context("cannot find where this change began; press u, and enter a time before it")?;
+    // Older logs are read only if the beginning may be in them.
+    let mut since = (Zxid(zxid).counter() > 1).then_some(Moment::Zxid(Zxid(zxid - 1)));
+    loop {
+        let recent =
+            HistoryQuery { deletions_only: false, path: path.clone(), recursive: true, since, limit };
+        let history = endpoint.members().changes(&recent).await.map_err(explain)?;
 
-    let first = &history.changes[start];
-    Ok(
-        json!({"path": top, "to": moment_before(Zxid(first.zxid), first.time_ms, &history.changes).to_string()}),
-    )
+        // The oldest change in a list that is cut may not be the beginning.
+        let start = start_of(&history.changes, zxid).filter(|start| *start > 0 || !history.is_cut());
+        let start =
+            start.context("cannot find where this change began; press u, and enter a time before it")?;
+        let first = &history.changes[start];
+        since = match since {
+            Some(Moment::Zxid(_)) if first.operation == "delete" => {
+                Some(Moment::Time(first.time_ms - LOOKBACK_MS))
+            }
+            Some(Moment::Time(time))
+                if time >= first.time_ms - PAUSE_MAX_MS || Zxid(first.zxid).counter() <= 1 =>
+            {
+                None
+            }
+            Some(_) | None => {
+                let moment = moment_before(Zxid(first.zxid), first.time_ms, &history.changes);
+                return Ok(json!({"path": top, "to": moment.to_string()}));
+            }
+        };
+    }
 }
 
 /// Returns `path`, or the highest of its ancestors that no longer exists, without which it cannot come back.
