@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_base::{Millis, ServerId, SessionId, Zxid};
 
-/// Maximum time between two steps that counts for expiry. The event loop ticks at least every 200 ms, so a longer gap means that
+/// Maximum time between two steps that counts for expiry. Unless it plans to sleep, the event loop ticks every 25 ms, so a longer gap means that
 /// the process was paused or starved.
 const STEP_MAX: Millis = Millis(250);
 /// Maximum number of local sessions that expire at one tick.
@@ -159,6 +159,11 @@ impl SessionTracker {
             self.resumed.get_or_insert(now);
         }
         self.clock.on_step(now);
+    }
+
+    /// Records that no step is due before `until`, so that the time until then is no pause.
+    pub fn plan_sleep(&mut self, until: Millis) {
+        self.clock.last_step = until;
     }
 
     /// Tracks a session whose creation is proposed. Its owner is the server of the requesting client.
@@ -381,6 +386,10 @@ impl LocalSessions {
         self.timeouts.clear();
     }
 
+    pub fn plan_sleep(&mut self, until: Millis) {
+        self.tracker.plan_sleep(until);
+    }
+
     pub fn next_expiry(&self) -> Option<Millis> {
         self.tracker.next_expiry()
     }
@@ -495,6 +504,17 @@ mod tests {
         assert_eq!(tracker.expire(Millis(6_500)), []);
         assert!(tracker.touch(Millis(6_502), SESSION, Millis(4_000)));
         assert_eq!(tracker.expire(Millis(6_750)), [silent]);
+    }
+
+    #[test]
+    fn planned_sleep_postpones_no_expiry() {
+        let mut tracker = tracker();
+        let expiry = tracker.next_expiry();
+        for (until, woken) in [(500, 700), (1_200, 800), (1_300, 1_300)] {
+            tracker.plan_sleep(Millis(until));
+            tracker.on_step(Millis(woken));
+        }
+        assert!(expiry.is_some() && tracker.next_expiry() == expiry);
     }
 
     #[test]

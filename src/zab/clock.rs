@@ -27,22 +27,28 @@ struct Pause {
 #[derive(Debug)]
 pub(super) struct Clock {
     now: Now,
+    /// The end of a planned sleep after the current step, which is no pause.
+    asleep_until: Millis,
     /// The pauses that can still be the longest within a silence. Oldest first, each longer than every later one.
     longest: VecDeque<Pause>,
 }
 
 impl Clock {
     pub(super) fn new(now: Now) -> Clock {
-        Clock { now, longest: VecDeque::new() }
+        Clock { now, asleep_until: Millis(0), longest: VecDeque::new() }
     }
 
     pub(super) fn now(&self) -> Millis {
         self.now.mono
     }
 
+    pub(super) fn plan_sleep(&mut self, until: Millis) {
+        self.asleep_until = until;
+    }
+
     /// Begins a step at `now`.
     pub(super) fn set(&mut self, now: Now) {
-        let previous = std::mem::replace(&mut self.now, now).mono;
+        let previous = std::mem::replace(&mut self.now, now).mono.max(std::mem::take(&mut self.asleep_until));
         let span = now.mono.since(previous);
         if span <= PAUSE_MIN {
             return;
@@ -79,6 +85,16 @@ mod tests {
         assert_eq!(silence(2_500), 800 - 600, "that from 2,600 to 3,200");
         assert_eq!(silence(3_200), 100);
         assert_eq!(silence(3_300), 0);
+    }
+
+    #[test]
+    fn planned_sleep_is_no_pause() {
+        let mut clock = Clock::new(at(0));
+        for (until, woken) in [(500, 900), (1_400, 2_000)] {
+            clock.plan_sleep(Millis(until));
+            clock.set(at(woken));
+        }
+        assert_eq!(clock.idle_time(Millis(0)), Millis(2_000 - 600));
     }
 
     #[test]

@@ -92,11 +92,15 @@ impl StopPhase {
     }
 }
 
-fn time_to_next_tick(driver: &Driver, stop: StopPhase) -> Duration {
-    let (now, replica) = (clock::mono(), &driver.replica);
+/// Returns the time from a tick to the next one.
+fn plan_next_tick(driver: &mut Driver, stop: StopPhase) -> Duration {
     let is_idle = stop == StopPhase::Running && !driver.has_work();
+    let (now, replica) = (clock::mono(), &mut driver.replica);
     match replica.quiet_until(now).filter(|_| is_idle) {
-        Some(until) => until.since(now).as_duration(),
+        Some(until) => {
+            replica.plan_sleep(until);
+            until.since(now).as_duration()
+        }
         None => replica.next_reap().map_or(TICK, |due| due.since(now).as_duration().clamp(TICK_MIN, TICK)),
     }
 }
@@ -137,7 +141,7 @@ impl EventLoop {
 
                 let (started, space) = (Instant::now(), *self.disk_space.borrow());
                 driver.tick(space);
-                let wait = time_to_next_tick(&driver, stop);
+                let wait = plan_next_tick(&mut driver, stop);
                 (next_tick, is_quiet) = (started + wait, wait > TICK);
                 driver.executor.health.plan_loop_sleep(if is_quiet { Millis::from(wait) } else { Millis(0) });
                 tick.as_mut().reset(next_tick);

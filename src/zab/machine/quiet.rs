@@ -8,19 +8,27 @@ use super::{Zab, ZabRole};
 use quorate_base::{DiskSpace, Millis};
 
 impl Zab {
-    /// Returns the first time at which a tick has work; `None` if any tick may have some.
+    /// Returns the time until which no tick is needed; `None` if any tick may have work.
     pub fn quiet_until(&self) -> Option<Millis> {
         let ctx = &self.ctx;
         let is_settled = ctx.effects.is_synced(ctx.effects.written())
             && ctx.log_tail.next_uncommitted().is_none()
             && ctx.resources.space() == DiskSpace::Enough
             && ctx.standby.is_none();
-        match &self.role {
+        let until = match &self.role {
             _ if !is_settled || ctx.links.has_lingering() => None,
             ZabRole::Standalone(_) => Some(Millis(u64::MAX)),
             ZabRole::Leading(leader) => leader.quiet_until(ctx),
             ZabRole::Following(follower) => follower.quiet_until().filter(|_| !ctx.links.has_undecided()),
             ZabRole::Looking(_) | ZabRole::Standby(_) => None,
-        }
+        };
+
+        // A stall during the sleep goes unnoticed, so the sleep must be short beside every timeout.
+        Some(until?.min(ctx.now() + ctx.settings.ping_interval()))
+    }
+
+    /// Records that no tick comes before `until`, so that this does not count as a pause of the process.
+    pub fn plan_sleep(&mut self, until: Millis) {
+        self.ctx.clock.plan_sleep(until);
     }
 }

@@ -2,18 +2,13 @@
 //!
 //! Invariants:
 //! * a tick before that time would have no effect, which the simulator checks;
-//! * no sleep is so long that it would count as a pause of the process.
+//! * a planned sleep does not count as a pause of the process, so it postpones no expiry and no failover.
 //!
 //! See also: the protocol's part (`zab::machine::quiet`).
 
 use super::Replica;
 use crate::replica::roles::role::ServingRole;
 use quorate_base::Millis;
-
-/// The longest sleep of a server that tracks sessions, whose clock takes 250 ms without a step for a pause.
-const SLEEP_WITH_SESSIONS: Millis = Millis(200);
-/// The longest sleep of any other server. The protocol takes 500 ms for a pause.
-const SLEEP_MAX: Millis = Millis(400);
 
 impl Replica {
     /// Returns the time until which no tick is needed; `None` if ticks must be regular. Holds from a tick at `now` until the next
@@ -26,9 +21,22 @@ impl Replica {
             ServingRole::Leading(_) | ServingRole::Learning(_) | ServingRole::Idle => return None,
         };
 
-        let expiry = global_expiry.into_iter().chain(self.locals.next_expiry()).min();
-        let longest = now + expiry.map_or(SLEEP_MAX, |_| SLEEP_WITH_SESSIONS);
-        let timers = [self.zab.quiet_until()?, self.lease.due(), longest];
-        timers.into_iter().chain(expiry).chain(next_reap).min().filter(|until| *until > now)
+        let timers = [
+            Some(self.zab.quiet_until()?),
+            Some(self.lease.due()),
+            global_expiry,
+            self.locals.next_expiry(),
+            next_reap,
+        ];
+        timers.into_iter().flatten().min().filter(|until| *until > now)
+    }
+
+    /// Records that the caller sends no tick before `until`, unless an event comes.
+    pub fn plan_sleep(&mut self, until: Millis) {
+        self.zab.plan_sleep(until);
+        self.locals.plan_sleep(until);
+        if let ServingRole::Leading(leading) = &mut self.role {
+            leading.tracker.plan_sleep(until);
+        }
     }
 }
