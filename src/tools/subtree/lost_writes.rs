@@ -7,10 +7,13 @@
 
 use quorate_base::Zxid;
 use quorate_base::wire::Reader;
-use quorate_core::proto::{Acl, ErrorCode, Request, Stat};
+use quorate_core::proto::{Acl, CreateRequest, ErrorCode, Request, Stat, perms};
 use quorate_core::tree::NodeKind;
 
 use super::session::{Batch, Ensemble, Reply, Session};
+
+/// A version that no node has. -1 would match any.
+const NO_VERSION: i32 = -2;
 
 /// A write that has not succeeded yet.
 pub(super) struct PendingWrite {
@@ -34,7 +37,7 @@ pub(super) async fn unapplied(
     }
 
     let mut replies = session.read_on_new_session(&reads).await?.into_iter();
-    writes.retain(|write| {
+    writes.retain_mut(|write| {
         replies.next().zip(replies.next()).is_none_or(|(data, acl)| !write.is_applied(data, acl))
     });
 
@@ -45,17 +48,10 @@ pub(super) async fn unapplied(
 
 impl PendingWrite {
     /// Returns whether the replies to reads of its node's data and ACL show its effect.
-    fn is_applied(&self, data: Reply, acl: Reply) -> bool {
+    fn is_applied(&mut self, data: Reply, acl: Reply) -> bool {
         let mut body = match data {
             Ok(body) => Reader::new(body),
-            Err(code) => {
-                // A plan changes only nodes that were missing or readable, so the new ACL is what forbids the read.
-                return matches!(
-                    (&self.request, ErrorCode::from_wire(code)),
-                    (Request::Delete { .. }, Some(ErrorCode::NoNode))
-                        | (Request::Create(_) | Request::SetAcl { .. }, Some(ErrorCode::NoAuth))
-                );
-            }
+            Err(code) => return self.explains(ErrorCode::from_wire(code)),
         };
         let (Ok(found), Ok(stat)) = (body.buffer("data"), Stat::decode(&mut body)) else { return false };
         let found_acl = acl.ok().and_then(|body| Acl::decode_list(&mut Reader::new(body)).ok()?);
@@ -72,6 +68,24 @@ impl PendingWrite {
             Request::SetAcl { version, acl, .. } => stat.aversion == version.wrapping_add(1) && has_acl(acl),
             Request::Delete { .. } => self.czxid != Some(stat.czxid),
             // A counter that advances twice only ends higher.
+            _ => false,
+        }
+    }
+
+    /// Returns whether this write is why its node cannot be read. A plan changes only nodes that were missing or readable.
+    fn explains(&mut self, error: Option<ErrorCode>) -> bool {
+        let is_public = |entry: &Acl| entry.id.scheme == "world" && entry.perms & perms::READ != 0;
+        match (&mut self.request, error) {
+            (Request::Delete { .. }, Some(ErrorCode::NoNode)) => true,
+            (
+                Request::Create(CreateRequest { acl, .. }) | Request::SetAcl { acl, .. },
+                Some(ErrorCode::NoAuth),
+            ) => !acl.iter().flatten().any(is_public),
+            // This may be a new node, so the repeated delete must be refused.
+            (Request::Delete { version, .. }, _) => {
+                *version = NO_VERSION;
+                false
+            }
             _ => false,
         }
     }
@@ -96,7 +110,7 @@ fn may_result_in(wanted: &[Acl], found: &[Acl]) -> bool {
 #[cfg(test)]
 mod tests {
     use quorate_base::wire::Writer;
-    use quorate_core::proto::{CreateRequest, Id, Op, perms};
+    use quorate_core::proto::{Id, Op};
 
     use super::*;
 
@@ -117,6 +131,15 @@ mod tests {
     fn delete_is_not_repeated_for_a_new_node() {
         let delete = || Request::Delete { path: None, version: 0 };
         assert_eq!([7, 8].map(|czxid| shows_in(delete(), czxid, &[])), [false, true]);
+    }
+
+    #[test]
+    fn delete_of_a_node_that_has_become_unreadable_cannot_succeed() {
+        let request = Request::Delete { path: None, version: 0 };
+        let mut write = PendingWrite { request, path: String::new(), czxid: Some(Zxid(7)) };
+        let refusal = || Err(ErrorCode::NoAuth.as_wire());
+        assert!(!write.is_applied(refusal(), refusal()));
+        assert!(matches!(write.request, Request::Delete { version: NO_VERSION, .. }));
     }
 
     #[test]

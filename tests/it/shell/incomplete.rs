@@ -83,18 +83,27 @@ fn copy_goes_on_past_nodes_of_its_target_that_vanish() {
 }
 
 #[test]
-fn new_acl_reaches_the_nodes_that_are_created_until_it_applies() {
-    let site = Site::start();
-    plant(&mut site.client(), "/a", 3_000);
-    assert_eq!(site.client().create("/a/n999/busy", b""), 0);
-    let mut writer = site.client();
-    let paths = (0..).map(|number| format!("/a/n999/busy/{number}"));
-    let writer =
-        thread::spawn(move || Vec::from_iter(paths.take_while(|path| writer.create(path, b"") == 0)));
+fn new_acl_reaches_the_nodes_that_are_created_until_it_applies_or_the_command_fails() {
+    for acl in ["world:anyone:ra".to_owned(), format!("{BOB}:cdrwa")] {
+        let site = Site::start();
+        plant(&mut site.client(), "/a", 3_000);
+        assert_eq!(site.client().create("/a/n999/busy", b""), 0);
+        let mut writer = site.client();
+        let paths = (0..).map(|number| format!("/a/n999/busy/{number}"));
+        let writer =
+            thread::spawn(move || Vec::from_iter(paths.take_while(|path| writer.create(path, b"") == 0)));
 
-    on_site(&site, "setAcl -R /a world:anyone:ra").expect_success();
-    let (created, mut client) = (writer.join().unwrap(), site.client());
-    assert_eq!(Vec::from_iter(created.iter().filter(|path| client.set(path, b"") != NO_AUTH)), [""; 0]);
+        let output = on_site(&site, &format!("setAcl -R /a {acl}"));
+        let (created, mut client) = (writer.join().unwrap(), site.client());
+        let open = created.iter().filter(|path| client.set(path, b"") != NO_AUTH).count();
+        match open {
+            0 => drop(output.expect_success()),
+            _ => {
+                assert!(acl.starts_with(BOB), "the new ACL allows the listing");
+                assert_has(&output.expect_failure(1).replace(',', ""), &format!("{open} node"));
+            }
+        }
+    }
 }
 
 #[test]

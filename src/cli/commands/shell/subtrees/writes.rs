@@ -7,9 +7,10 @@
 //!
 //! See also: listing the nodes (`subtree`).
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::io::{self, IsTerminal as _};
 
+use quorate_base::path::parent_of;
 use quorate_base::text::counted;
 use quorate_client::transport::is_without_reply;
 use quorate_tools::names::escaped;
@@ -135,18 +136,32 @@ impl CommandRunner<'_> {
         let (mut nodes, mut seen) = (self.list_whole().await?, HashSet::new());
         let (mut refused, mut leftover) = (Vec::new(), None);
         for relists in 0.. {
-            self.set_acls(&nodes, acl, version, |node, error| {
+            let on_refusal = |node: &str, error| {
                 refused.push(zkcli_format::error(&error, node).message);
                 Leftover::add(&mut leftover, 1, node, error);
-            })
-            .await;
+            };
+            let grown = self.set_acls(&nodes, acl, version, on_refusal).await;
             seen.extend(nodes);
 
-            // The new ACL may forbid the listing.
-            let listed = if relists < ACL_RELISTS_MAX { self.walk().await.ok() } else { None };
-            nodes = listed.map(|listed| listed.paths).unwrap_or_default();
-            nodes.retain(|node| !seen.contains(node));
+            let (paths, error) = match self.walk().await {
+                Ok(ListedSubtree { paths, unlisted, .. }) => (paths, unlisted.map(|unlisted| unlisted.error)),
+                Err(error) => (Vec::new(), Some(error).filter(|error| *error != Error::NoNode)),
+            };
+            nodes = Vec::from_iter(paths.into_iter().filter(|node| !seen.contains(node)));
+
+            // The new ACL may forbid the listing. Then only the numbers of children show that nodes were missed.
+            if let Some(error) = error {
+                grown
+                    .iter()
+                    .for_each(|(parent, count)| Leftover::add(&mut leftover, *count, parent, error.clone()));
+            }
             if nodes.is_empty() {
+                break;
+            }
+            if relists == ACL_RELISTS_MAX {
+                self.connection
+                    .screen
+                    .print_hint("clients go on creating nodes, which have ACLs of their own");
                 break;
             }
         }
@@ -156,13 +171,19 @@ impl CommandRunner<'_> {
         Ok(self.with_leftover(output, &leftover, "changed"))
     }
 
+    /// Returns the nodes that had children beyond those in `nodes`, each with their number.
     async fn set_acls(
         &self,
         nodes: &[String],
         acl: &[Acl],
         version: Option<i32>,
         mut on_refusal: impl FnMut(&str, Error),
-    ) {
+    ) -> Vec<(String, usize)> {
+        let (mut child_counts, mut grown) = (HashMap::<&str, usize>::new(), Vec::new());
+        nodes
+            .iter()
+            .filter(|node| *node != "/")
+            .for_each(|node| *child_counts.entry(parent_of(node)).or_default() += 1);
         let (mut progress, mut count) = (Progress::new(self.connection.screen.reader(), "changed"), 0);
 
         // The client sends a request when it is created, so a lazy iterator limits how many are in flight.
@@ -172,7 +193,12 @@ impl CommandRunner<'_> {
             let first = reply.await;
             let was_lost = first.as_ref().is_err_and(is_without_reply);
             match repeat_if_lost(first, || self.client.set_acl(node, acl, version)).await {
-                Ok(_) | Err(Error::NoNode) => {}
+                Ok(stat) => {
+                    let listed = child_counts.get(node.as_str()).copied().unwrap_or(0);
+                    let late = usize::try_from(stat.num_children).unwrap_or(0).saturating_sub(listed);
+                    grown.extend((late > 0).then(|| (node.clone(), late)));
+                }
+                Err(Error::NoNode) => {}
                 // The lost request may have raised the version, or taken the permission away.
                 Err(Error::NoAuth | Error::BadVersion)
                     if was_lost && has_acl(&self.client, node, acl).await => {}
@@ -182,6 +208,7 @@ impl CommandRunner<'_> {
             count += 1;
             progress.update(count, Some(nodes.len()));
         }
+        grown
     }
 
     /// Lists the subtree before a change. Fails if a node's children cannot be read.
