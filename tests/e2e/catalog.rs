@@ -330,6 +330,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// A zone is lost with two members of the secure example, the operator and the backups. The printed commands recover the
         /// ensemble, and a lock never has two holders. New members without a node block no drain.
         "zone-lost", Exclusive => zones::zone_lost(namespace, report);
+        /// After the loss of two nodes, a backup replaces the data, and the last disk does not serve meanwhile.
+        "nodes-restored", Exclusive => zones::restore_after_lost_nodes(namespace, report);
         /// Clients keep their sessions and write again after the leader's node loses power.
         "leader-off", Exclusive => losses::leader_off(namespace, report);
         /// Sessions of 10 s, which one unreachable address would expire, survive a power cut of the leader's node.

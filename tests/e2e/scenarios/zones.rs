@@ -8,13 +8,15 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value, json};
 
 use crate::scenarios::losses::GATEWAY;
 use crate::scenarios::plugin::plugin;
-use crate::scenarios::{CHANGE_TIMEOUT, READY_TIMEOUT, chaos};
-use crate::support::cluster::{apply, condition, json, kube, kubectl, patch, reports, settled, until, wait};
+use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, chaos};
+use crate::support::cluster::{
+    apply, condition, ensemble, json, kube, kubectl, patch, reports, settled, until, wait,
+};
 use crate::support::guide::Guide;
 use crate::support::report::Report;
 
@@ -32,11 +34,7 @@ pub async fn zone_lost(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let played = async {
         prepare(namespace, &guide).await?;
         let recovered = without_zone(namespace, &guide, report).await;
-        for node in LOST_NODES {
-            kube(&["start", node]).await?;
-            // The scenario may have failed before the taint.
-            let _ = kubectl("default", &["taint", "node", node, "node.kubernetes.io/out-of-service-"]).await;
-        }
+        bring_back_nodes().await?;
         recovered
     };
     let played = played.await;
@@ -49,13 +47,61 @@ pub async fn zone_lost(namespace: &str, report: &Report) -> anyhow::Result<()> {
     drain_beside_pending_members(namespace).await
 }
 
+/// Two nodes are lost, and a backup replaces the data of the last disk, which must not serve meanwhile.
+pub async fn restore_after_lost_nodes(namespace: &str, report: &Report) -> anyhow::Result<()> {
+    apply(namespace, &backup_claim(GATEWAY).to_string()).await?;
+    let backup = "{schedule: '0 3 * * *', to: {volume: {claimName: main-backups}}}";
+    ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}, backup: {backup}}}")).await?;
+    settled(namespace, READY_TIMEOUT).await?;
+    wait(namespace, "ens/main", "condition=BackupHealthy", CHANGE_TIMEOUT).await?;
+    for line in ["shell main create /note saved", "backup main", "shell main set /note later"] {
+        plugin(namespace, line).await?;
+    }
+
+    let restored = async {
+        for node in LOST_NODES {
+            chaos::cut_power(node).await?;
+        }
+        let taint = advice(namespace, "kubectl taint node node-2 node-3", ['\n', ';']).await?;
+        kubectl("default", &Vec::from_iter(taint.split(' ').skip(1))).await?;
+        advice(namespace, "kubectl quorate recover", ['`']).await?;
+
+        let continues = until("the last disk continues", 4 * CHANGE_TIMEOUT, || async {
+            Ok(condition(namespace, "DataLossPossible").await.ok().filter(|(status, _)| status == "True"))
+        });
+        tokio::select! {
+            printed = plugin(namespace, "restore main --replace-data") => report.log(printed?),
+            _ = continues => bail!("the ensemble has continued with its old data"),
+        }
+        wait(namespace, "ens/main", "jsonpath={.status.quorum.synced}=3", CHANGE_TIMEOUT).await?;
+        plugin(namespace, "shell main get /note").await
+    };
+    let note = restored.await;
+    bring_back_nodes().await?;
+    ensure!(note.as_ref().is_ok_and(|note| note.trim() == "saved"), "the note is {note:?}");
+    Ok(())
+}
+
+async fn bring_back_nodes() -> anyhow::Result<()> {
+    for node in LOST_NODES {
+        kube(&["start", node]).await?;
+        // The scenario may have failed before the taint.
+        let _ = kubectl("default", &["taint", "node", node, "node.kubernetes.io/out-of-service-"]).await;
+    }
+    Ok(())
+}
+
+fn backup_claim(node: &str) -> Value {
+    json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": "main-backups", "annotations": {"volume.kubernetes.io/selected-node": node}},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}},
+    })
+}
+
 /// Installs the example with its backups in the doomed zone, moves the operator there, and takes the lock.
 async fn prepare(namespace: &str, guide: &Guide) -> anyhow::Result<()> {
-    let claim = json!({
-        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
-        "metadata": {"name": "main-backups", "annotations": {"volume.kubernetes.io/selected-node": "node-3"}},
-        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "10Gi"}}},
-    });
+    let claim = backup_claim("node-3");
     guide.shell(&format!("kubectl create -f - <<'END'\n{claim}\nEND\nkubectl apply -f {EXAMPLE}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
     wait(namespace, "ens/main", "condition=BackupHealthy", CHANGE_TIMEOUT).await?;
