@@ -3,6 +3,9 @@
 //! Quorate's contenders wait for every sequential node. Those of Curator and kazoo see only the names of their own
 //! recipe, so a path that several libraries share can have several holders.
 
+use zookeeper_client::Client;
+
+use crate::lock::{PERMITS_DIR, WAITERS_DIR};
 use crate::owned_node::sequence_of;
 
 // The labels of Curator, which Quorate uses, too.
@@ -117,9 +120,14 @@ pub fn lock_states(children: &[(&str, i64)]) -> Vec<Option<LockState>> {
 pub const KAZOO_SEMAPHORE_QUEUE: &str = "-__lock__";
 
 /// Like [`lock_states`], for the children of `path`. In the queue of a semaphore, even the first one waits.
-pub fn lock_states_at(path: &str, children: &[(&str, i64)]) -> Vec<Option<LockState>> {
+pub async fn lock_states_at(client: &Client, path: &str, children: &[(&str, i64)]) -> Vec<Option<LockState>> {
     let mut states = lock_states(children);
-    if path.ends_with(KAZOO_SEMAPHORE_QUEUE) {
+    let parent = path.strip_suffix(WAITERS_DIR).filter(|parent| parent.ends_with('/'));
+    let is_queue = match parent.filter(|_| states.iter().any(Option::is_some)) {
+        Some(parent) => matches!(client.check_stat(&format!("{parent}{PERMITS_DIR}")).await, Ok(Some(_))),
+        None => path.ends_with(KAZOO_SEMAPHORE_QUEUE),
+    };
+    if is_queue {
         states.iter_mut().flatten().for_each(|state| *state = LockState::Waits);
     }
     states

@@ -18,8 +18,8 @@ use crate::session::{Session, child_of};
 
 // The names that Curator uses.
 const PERMIT: &str = "lease-";
-const WAITERS_DIR: &str = "locks";
-const PERMITS_DIR: &str = "leases";
+pub(crate) const WAITERS_DIR: &str = "locks";
+pub(crate) const PERMITS_DIR: &str = "leases";
 
 /// Pause between two searches for unaware contenders, which limits their cost on a busy lock.
 const SEARCH_PAUSE: Duration = Duration::from_millis(500);

@@ -184,6 +184,17 @@ def test_semaphore_of_kazoo_shows_its_holders(browser, world, url):
 
 
 @both_products
+def test_first_in_the_queue_of_curators_semaphore_waits(browser, world, url):
+    create(world, "/sem", "/sem/leases")
+    world.contend("/sem/locks")
+    world.contend("/app/locks")
+    browser.open(url + "#tree/app/locks")
+    browser.expect("#lock", "holds", "web-1")
+    go_to(browser, "/sem/locks")
+    browser.expect("#lock", "waits", "web-1", without="holds")
+
+
+@both_products
 def test_preview_warns_of_an_acl_that_stops_the_deletion(browser, world, url):
     create(world, "/a", "/a/kept", "/a/kept/child")
     with world.client() as client:

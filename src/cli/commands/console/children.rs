@@ -73,7 +73,8 @@ impl ListingCache {
 
         let names = &matching[offset..matching.len().min(offset + PAGE_SIZE)];
         let children = stats_of(client, &query.path, names).await?;
-        let states = children.iter().zip(lock_states_of(&query.path, &listing.names, &children));
+        let states =
+            children.iter().zip(lock_states_of(client, &query.path, &listing.names, &children).await);
         let children: Vec<Value> = states.map(|(child, lock)| child_json(child, lock)).collect();
 
         Ok(json!({
@@ -150,7 +151,12 @@ pub async fn stats_of<'a>(
 }
 
 /// Returns whether each of `children` holds a lock. Of their siblings, the `names` are enough.
-pub fn lock_states_of(path: &str, names: &[String], children: &[Child<'_>]) -> Vec<Option<LockState>> {
+pub async fn lock_states_of(
+    client: &Client,
+    path: &str,
+    names: &[String],
+    children: &[Child<'_>],
+) -> Vec<Option<LockState>> {
     let owners =
         children.iter().map(|(name, stat)| (*name, stat.as_ref().map_or(0, |stat| stat.ephemeral_owner)));
     let mut all = Vec::from_iter(owners);
@@ -158,7 +164,7 @@ pub fn lock_states_of(path: &str, names: &[String], children: &[Child<'_>]) -> V
         let known = BTreeMap::from_iter(all.clone());
         all.extend(names.iter().map(|name| (name.as_str(), 0)).filter(|(name, _)| !known.contains_key(name)));
     }
-    lock_states_at(path, &all).into_iter().take(children.len()).collect()
+    lock_states_at(client, path, &all).await.into_iter().take(children.len()).collect()
 }
 
 fn child_json((name, stat): &Child<'_>, lock: Option<LockState>) -> Value {

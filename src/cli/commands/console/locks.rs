@@ -36,7 +36,7 @@ pub async fn contenders(client: &Client, members: &Members, path: &str) -> Resul
     let children = stats_of(client, path, &Vec::from_iter(names.iter().filter(is_named_so))).await?;
     let states = match is_semaphore {
         true => vec![Some(LockState::Holds); children.len()],
-        false => lock_states_of(path, &names, &children),
+        false => lock_states_of(client, path, &names, &children).await,
     };
     let states = children.iter().zip(states);
     let mut found =

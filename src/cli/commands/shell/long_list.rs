@@ -44,10 +44,8 @@ impl CommandRunner<'_> {
         }
 
         let session = |child: &Node| if child.is_ephemeral() { child.stat.ephemeral_owner } else { 0 };
-        let states = lock_states_at(
-            self.path(),
-            &Vec::from_iter(children.iter().map(|child| (child.name(), session(child)))),
-        );
+        let contenders = Vec::from_iter(children.iter().map(|child| (child.name(), session(child))));
+        let states = lock_states_at(&self.client, self.path(), &contenders).await;
         let rows = children.iter().zip(states.into_iter().map(|state| state.map(LockState::as_str)));
         if self.connection.screen.is_json() {
             let rows = rows.map(|(child, lock)| to_json(child, lock, owners.as_ref()));
