@@ -63,7 +63,7 @@ pub(in crate::plan) fn decide(view: &EnsembleView<'_>) -> Option<Vec<PlanAction>
 
     // Somebody may add replicas during the wait. Their servers cannot start, but the wait begins again all the same.
     let release_ms = pending.release_ms.unwrap_or_else(|| view.now_ms + wait_ms(view, pending));
-    let release_ms = Some(release_ms).filter(|_| has_stopped(view));
+    let release_ms = has_stopped(view).then_some(release_ms);
     let next = match release_ms {
         Some(release_ms) if release_ms <= view.now_ms => released(view, &pending.order),
         Some(_) | None => {
