@@ -217,5 +217,6 @@ fn audit_log_blocks_no_lock_on_a_nearly_full_disk() {
     dir.remove("data/other");
     let records = || std::fs::read_to_string(dir.path("data/audit.log")).unwrap();
     crate::testkit::wait::until("the loss is recorded", || records().contains("operation=auditRecordsLost"));
-    assert!(records().contains("znode=/next\tznode_type=ephemeral\tresult=success"));
+    let lock = "znode=/next\tznode_type=ephemeral\tresult=success";
+    crate::testkit::wait::until("the lock is recorded", || records().contains(lock));
 }

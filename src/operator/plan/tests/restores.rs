@@ -87,7 +87,8 @@ fn empty_disks_get_the_backup_without_losing_their_claims() {
 
 #[test]
 fn unprepared_order_stops_no_member() {
-    let orders: [(&str, fn(&mut World)); 4] = [
+    type GiveOrder = fn(&mut World);
+    let orders: [(&str, GiveOrder); 4] = [
         ("{}", |world| drop(world.replace_data("aa", &[2]))),
         ("{storage: {data: {type: Ephemeral}}}", |world| drop(world.replace_data("aa", &ALL))),
         ("{version: 0.6.0}", |world| drop(world.replace_data("aa", &ALL))),

@@ -115,7 +115,8 @@ fn network_policy_admits_exactly_these_callers() {
         &[(OPERATOR, &[2181, 2281, 7000, 8080]), (SIDECAR, &[2181, 2281, 2888, 7000])];
     let listed = format!("network: {{policy: {{{LIST}}}, external: {{mode: NodePort}}}}");
     let explicit = format!("network: {{policy: {{enabled: true, {LIST}}}}}, {FOLLOW}");
-    let table: [(&str, &[(Caller, &[i32])]); 10] = [
+    type OpenPorts<'a> = &'a [(Caller, &'a [i32])];
+    let table: [(&str, OpenPorts<'_>); 10] = [
         (
             "",
             &[
@@ -216,7 +217,8 @@ fn add_claim(scene: &mut StatusFixture) {
 
 #[test]
 fn ensemble_keeps_its_reach_when_it_loses_its_secret_or_is_recreated_on_its_volumes() {
-    let cases: [(fn() -> StatusFixture, &[i32]); 2] =
+    type MakeScene = fn() -> StatusFixture;
+    let cases: [(MakeScene, &[i32]); 2] =
         [(StatusFixture::settled, METRICS_ONLY), (created_without_default, &PORTS)];
     for (ensemble, expected) in cases {
         let mut scene = ensemble();
