@@ -19,7 +19,7 @@ replicas = 3 => Deployment /spec/replicas = 3
 resources = {"limits": {"memory": "1Gi"}} => Deployment /spec/template/spec/containers/0/resources = {"limits": {"memory": "1Gi"}}
 nodeSelector = {"disk": "ssd"} => Deployment /spec/template/spec/nodeSelector = {"disk": "ssd"}
 tolerations = [{"operator": "Exists"}] => Deployment /spec/template/spec/tolerations/0 = {"operator": "Exists"}
-affinity = {"nodeAffinity": {}} => Deployment /spec/template/spec/affinity = {"nodeAffinity": {}}
+affinity = {"nodeAffinity": {}} => Deployment /spec/template/spec/affinity/nodeAffinity = {}
 priorityClassName = "high" => Deployment /spec/template/spec/priorityClassName = "high"
 annotations = {"a": "b"} => Deployment /metadata/annotations = {"a": "b"}
 podAnnotations = {"a": "b"} => Deployment /spec/template/metadata/annotations = {"a": "b"}
