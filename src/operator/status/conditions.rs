@@ -210,7 +210,7 @@ fn unreachable_message(view: &EnsembleView<'_>) -> String {
     if let Some(mounted) = secrets.find(|name| **name != own) {
         return format!(
             "{text}; they mount Secret {mounted}, which must trust the CA of Secret {own} and the other way round: see \
-             docs/kubernetes/access.md#move-to-another-ca"
+             docs/reference/access-rules.md#move-to-another-ca"
         );
     }
 

@@ -16,7 +16,7 @@ use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, STATUS_TI
 use crate::support::cluster::{apply, ensemble, json, kube, kubectl, never, settled, until, wait};
 use crate::support::report::Report;
 
-const MANUAL: &str = include_str!("../../../docs/kubernetes/tenants.md");
+const MANUAL: &str = include_str!("../../../docs/reference/tenant-rules.md");
 const TENANT: &str = "cten/app";
 const SECRET: &str = "app-zookeeper";
 /// A copy of the tenant's Secret from before the rotation.

@@ -32,7 +32,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same backup is restored twice, each time after further writes in a later epoch.
 pub async fn restored_twice(namespace: &str, report: &Report) -> anyhow::Result<()> {
     let tenant = Tenant::with_new_ensemble(namespace).await?;
-    let guide = Guide::open("docs/kubernetes/disasters.md", namespace).await?;
+    let guide = Guide::open("docs/kubernetes/platforms.md", namespace).await?;
     guide.add_program("tests/e2e/velero")?;
 
     let mut application = tenant.connect(LOCK_TIMEOUT).await?;

@@ -123,6 +123,6 @@ fn objection(
     // The operator would undo an edit of its own Secret.
     refuse(format!(
         "{why}; first move to a copy of Secret {old_name} that trusts both CAs, as in \
-         docs/kubernetes/access.md#move-to-another-ca. Or {OUTAGE}"
+         docs/reference/access-rules.md#move-to-another-ca. Or {OUTAGE}"
     ))
 }
