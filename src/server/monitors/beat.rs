@@ -1,17 +1,28 @@
-//! Lets periodic checks share their wake-ups and one thread, which is most of what an idle server pays for.
+//! Paces the periodic checks, whose wake-ups are most of what an idle server pays for.
+//!
+//! The checks share their wake-ups and one thread. After [`AWAKE_TIME`] without activity the process *rests*, and they run
+//! only every [`REST_INTERVAL`].
 //!
 //! Invariants:
+//! * activity ends a rest, and the checks that it has delayed run at once;
+//! * no expiry, failover or lease depends on these checks;
 //! * a check that hangs delays another one by at most [`PATIENCE`].
 
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{self, SyncSender};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::net::lock;
+use quorate_base::Millis;
 
+/// How long the checks keep their own intervals after activity.
+const AWAKE_TIME: Duration = Duration::from_secs(15);
+/// The interval of the checks during a rest. It is a multiple of their own intervals.
+pub const REST_INTERVAL: Duration = Duration::from_secs(20);
 /// How long a check waits for the shared thread, before it takes another one.
 const PATIENCE: Duration = Duration::from_millis(250);
 /// Maximum number of checks that wait for the shared thread.
@@ -27,7 +38,55 @@ impl Check {
     }
 }
 
-static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+/// The time from which all checks count their intervals, and the last activity.
+struct Beat {
+    origin: Instant,
+    /// In milliseconds since `origin`.
+    active_at: AtomicU64,
+    rest_ended: Notify,
+}
+
+impl Beat {
+    fn new() -> Beat {
+        Beat { origin: Instant::now(), active_at: AtomicU64::new(0), rest_ended: Notify::new() }
+    }
+
+    fn is_rest_due(&self, active_at: u64) -> bool {
+        self.origin.elapsed() >= Millis(active_at).as_duration() + AWAKE_TIME
+    }
+
+    fn is_resting(&self) -> bool {
+        self.is_rest_due(self.active_at.load(SeqCst))
+    }
+
+    fn on_activity(&self) {
+        let before = self.active_at.swap(Millis::from(self.origin.elapsed()).0, SeqCst);
+        if self.is_rest_due(before) {
+            self.rest_ended.notify_waiters();
+        }
+    }
+
+    /// Returns the first multiple of `interval` that is at least `pause` away.
+    fn due(&self, pause: Duration, interval: Duration) -> Instant {
+        let beats = (self.origin.elapsed() + pause).as_millis() / interval.as_millis() + 1;
+        self.origin + Duration::from_nanos_u128(interval.as_nanos() * beats)
+    }
+
+    async fn after(&self, pause: Duration, interval: Duration) {
+        // Created before the rest is checked, so that its end is not missed.
+        let rest_ended = self.rest_ended.notified();
+        let due = self.due(pause, interval);
+        if self.is_resting() {
+            tokio::select! {
+                () = sleep_until(self.due(pause, REST_INTERVAL)) => {}
+                () = rest_ended => {}
+            }
+        }
+        sleep_until(due).await;
+    }
+}
+
+static BEAT: LazyLock<Beat> = LazyLock::new(Beat::new);
 static QUEUE: LazyLock<SyncSender<Arc<Check>>> = LazyLock::new(|| {
     let (sender, checks) = mpsc::sync_channel::<Arc<Check>>(QUEUE_MAX);
     let thread = std::thread::Builder::new().name("checks".to_owned());
@@ -35,16 +94,28 @@ static QUEUE: LazyLock<SyncSender<Arc<Check>>> = LazyLock::new(|| {
     sender
 });
 
-/// Sleeps until the next multiple of `interval`, counted from the same instant for all callers.
+/// Ends or postpones the rest, because something has happened that a check may have to notice.
+pub fn on_activity() {
+    BEAT.on_activity();
+}
+
+pub fn is_resting() -> bool {
+    BEAT.is_resting()
+}
+
+/// Sleeps until the next multiple of `interval`, counted from the same instant for all callers. A rest prolongs that.
 pub async fn next(interval: Duration) {
     after(Duration::ZERO, interval).await;
 }
 
 /// The same, but sleeps for at least `pause`.
 pub async fn after(pause: Duration, interval: Duration) {
-    let origin = *ORIGIN;
-    let beats = (origin.elapsed() + pause).as_millis() / interval.as_millis() + 1;
-    sleep_until(origin + Duration::from_nanos_u128(interval.as_nanos() * beats)).await;
+    BEAT.after(pause, interval).await;
+}
+
+/// Sleeps until the next multiple of `interval`, even during a rest. For checks whose delay the manual limits.
+pub async fn next_without_rest(interval: Duration) {
+    sleep_until(BEAT.due(Duration::ZERO, interval)).await;
 }
 
 /// Runs a short check that may block. Returns `None` if it panics, or the runtime ends.
@@ -63,6 +134,32 @@ pub async fn check<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const INTERVAL: Duration = Duration::from_millis(1);
+
+    /// Returns a beat whose rest has just begun, so that its next check is seconds away.
+    fn resting() -> Beat {
+        Beat { origin: Instant::now() - AWAKE_TIME, ..Beat::new() }
+    }
+
+    #[tokio::test]
+    async fn rest_delays_a_check() {
+        let (awake, resting) = (Beat::new(), resting());
+        let first = tokio::select! {
+            biased;
+            () = resting.after(Duration::ZERO, INTERVAL) => "resting",
+            () = awake.after(100 * INTERVAL, INTERVAL) => "awake",
+        };
+        assert_eq!(first, "awake");
+    }
+
+    #[tokio::test]
+    async fn activity_ends_the_rest_of_a_waiting_check() {
+        let beat = resting();
+        tokio::join!(biased; beat.after(Duration::ZERO, INTERVAL), async { beat.on_activity() });
+        assert!(beat.origin.elapsed() < REST_INTERVAL);
+        assert!(!beat.is_resting());
+    }
 
     #[tokio::test]
     async fn hanging_check_does_not_hold_up_another() {

@@ -34,6 +34,9 @@ pub async fn run(clients: Arc<ClientPort>, health: Arc<Health>, snapshots: Snaps
         let sampled = machine.sample(now, &health, &clients);
         let changes = lock(&server.findings.conditions).record(elapsed, reported, sampled);
         changes.iter().for_each(|change| change.log());
+        if !lock(&server.findings.conditions).is_steady() {
+            beat::on_activity();
+        }
         beat::next(INTERVAL).await;
     }
 }

@@ -55,6 +55,7 @@ impl LeakMonitor {
             return;
         };
 
+        beat::on_activity();
         self.short_checks = self.short_checks.saturating_add(1);
         let Some(largest) = service.watches.largest() else { return };
         if self.short_checks >= SHORT_CHECKS {

@@ -140,7 +140,12 @@ impl PeerMonitor {
         lock(&self.peers).on_status((self.clock)(), status);
     }
 
-    /// Ends the grace periods that are over. Must be called every second.
+    /// Returns whether a port of a member is unreachable, or has yet to be probed.
+    pub fn has_doubts(&self) -> bool {
+        lock(&self.peers).records.values().any(|record| !record.outages.is_empty() || record.needs_probe())
+    }
+
+    /// Ends the grace periods that are over. Must be called every second while the monitor has doubts.
     pub fn on_tick(&self) {
         lock(&self.peers).on_tick((self.clock)());
     }

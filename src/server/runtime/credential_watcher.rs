@@ -69,7 +69,12 @@ impl CredentialWatcher {
     pub async fn run(mut self, stop: CancellationToken) {
         let check = async {
             loop {
-                beat::next(CHECK_INTERVAL).await;
+                if self.has_files() {
+                    beat::next_without_rest(CHECK_INTERVAL).await;
+                } else {
+                    beat::next(CHECK_INTERVAL).await; // a reload of the settings may bring files
+                }
+
                 // The watcher moves to a blocking thread and back, since reading a file may hang.
                 let checking = beat::check(move || {
                     self.check();
@@ -86,6 +91,14 @@ impl CredentialWatcher {
             }
         };
         stop.run_until_cancelled(check).await;
+    }
+
+    fn has_files(&self) -> bool {
+        let mut ports = self.ports.each().into_iter().map(|(_, port)| port.security());
+        ports.any(|port| port.tls.is_some() || port.sasl.is_some())
+            || self.sasl.is_some()
+            || self.super_user.is_some()
+            || self.admin_token.is_configured()
     }
 
     fn check(&mut self) {

@@ -18,6 +18,7 @@ use tracing::{debug, info, warn};
 
 use crate::clock;
 use crate::config::Config;
+use crate::monitors::beat;
 use crate::monitors::replication_timer::LoggedTxns;
 use crate::net::admin::health::Health;
 use crate::net::client::audit::log_deleted_ephemerals;
@@ -253,6 +254,7 @@ impl EffectExecutor {
         if self.batch.written != self.written {
             self.batch.written = self.written;
             self.health.on_write(self.written);
+            beat::on_activity();
         }
 
         // Only a standalone server may wait for its disk. A member has pings and commits to handle meanwhile.

@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::clock;
+use crate::monitors::beat;
 use crate::report::status_report::LoopRequest;
 use crate::runtime::driver::Driver;
 use crate::runtime::effect_executor::EffectExecutor;
@@ -101,7 +102,10 @@ fn plan_next_tick(driver: &mut Driver, stop: StopPhase) -> Duration {
             replica.plan_sleep(until);
             until.since(now).as_duration()
         }
-        None => replica.next_reap().map_or(TICK, |due| due.since(now).as_duration().clamp(TICK_MIN, TICK)),
+        None => {
+            beat::on_activity();
+            replica.next_reap().map_or(TICK, |due| due.since(now).as_duration().clamp(TICK_MIN, TICK))
+        }
     }
 }
 

@@ -188,8 +188,9 @@ impl Housekeeper {
         let state = server.state;
         let due_interval = self.policy.interval.filter(|_| now >= self.next_purge);
         let has_new_snapshot = self.has_new_snapshot(&state);
+        let interval = if beat::is_resting() { Millis::from(beat::REST_INTERVAL) } else { ROUND_INTERVAL };
         let is_recent = self.last_round.is_some_and(|(at, last)| {
-            now.since(at) < ROUND_INTERVAL && state.log_bytes.abs_diff(last.log_bytes) < ROUND_BYTES
+            now.since(at) < interval && state.log_bytes.abs_diff(last.log_bytes) < ROUND_BYTES
         });
         if is_recent && !has_new_snapshot && due_interval.is_none() {
             return;

@@ -127,7 +127,7 @@ impl Reload {
             return std::future::pending().await;
         };
         loop {
-            beat::next(CHECK_INTERVAL).await;
+            beat::next_without_rest(CHECK_INTERVAL).await;
             let version = file_version(path);
             if self.health.clients().is_some() && version.is_some() && version != *last {
                 *last = version;

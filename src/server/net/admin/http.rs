@@ -37,7 +37,7 @@ use super::runtime_config::RuntimeConfig;
 use super::tenants;
 use super::token::AdminToken;
 use crate::config::AcceptedTls;
-use crate::monitors::{acl_monitor, limit_monitor};
+use crate::monitors::{acl_monitor, beat, limit_monitor};
 use crate::net::client::connection_lists;
 use crate::net::client::port::ClientPort;
 use crate::net::incoming;
@@ -278,6 +278,11 @@ async fn answer(
     let path = request.uri().path().to_owned();
     if port == HttpPort::Admin && !context.scope.serves(&path) {
         return refusal(StatusCode::NOT_FOUND, "a sidecar serves /livez, /startupz and /readyz only");
+    }
+
+    // Probes come all the time, and need no fresh findings.
+    if !matches!(path.as_str(), "/livez" | "/startupz" | "/readyz") {
+        beat::on_activity();
     }
 
     // ZooKeeper's commands check the credentials themselves, by their own rules.

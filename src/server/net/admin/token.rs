@@ -78,9 +78,14 @@ impl AdminToken {
         (self.origin == TokenOrigin::Server).then_some(&self.file)
     }
 
+    /// Returns whether an administrator writes the file, and not the server.
+    pub fn is_configured(&self) -> bool {
+        self.origin == TokenOrigin::Administrator
+    }
+
     /// Reads a configured file again, so that the token can be replaced without a restart. Returns whether it has changed.
     pub fn reload(&self) -> bool {
-        if self.origin == TokenOrigin::Server {
+        if !self.is_configured() {
             return false;
         }
         let Ok(token) = first_line(&self.file) else { return false };

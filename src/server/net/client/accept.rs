@@ -19,6 +19,7 @@ use tracing::{debug, warn};
 use super::connection;
 use super::port::{ClientPort, ConnectionGuard, LimitReached};
 use crate::config::{AcceptedTls, X509};
+use crate::monitors::beat;
 use crate::net::tls::Accepted;
 use crate::net::{incoming, lock};
 use quorate_core::proto::Id;
@@ -66,6 +67,7 @@ impl ClientPort {
         from: SocketAddr,
         port: ClientListener,
     ) {
+        beat::on_activity();
         let (server, context) = (&self.server, &self.context);
         let admitted = match self.admit(from) {
             Ok(admitted) => admitted,

@@ -12,18 +12,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use super::link::{self, ConnectionTask, Socket};
+use crate::monitors::beat;
 use crate::net::dial;
 use crate::net::peer_monitor::{PeerMonitor, PeerPort};
 use crate::net::resolver::Resolver;
@@ -179,7 +181,7 @@ impl PeerConnections {
         mut members: watch::Receiver<Vec<EnsembleConfig>>,
     ) {
         members.mark_changed(); // they may have been set before this task started
-        let mut next_check = Instant::now() + REDIAL_MIN;
+        let mut tick = pin!(beat::next(REDIAL_MIN));
 
         loop {
             let event = tokio::select! {
@@ -191,14 +193,15 @@ impl PeerConnections {
                     self.on_members(&members);
                     continue;
                 }
-                () = sleep_until(next_check) => {
-                    next_check = Instant::now() + REDIAL_MIN;
+                () = tick.as_mut() => {
+                    tick.set(beat::next(REDIAL_MIN));
                     self.on_tick();
                     continue;
                 }
                 event = queue.recv() => event,
             };
 
+            beat::on_activity();
             match event {
                 None => break,
                 Some(ConnectionEvent::Send(to, payload)) => self.on_send(to, payload),
@@ -229,6 +232,11 @@ impl PeerConnections {
             }
         }
         self.settings.presence.on_tick();
+
+        let is_link_missing = self.peers.values().any(|peer| peer.is_watched && peer.link.is_none());
+        if is_link_missing || self.settings.presence.has_doubts() {
+            beat::on_activity();
+        }
     }
 
     fn on_send(&mut self, id: ServerId, payload: Bytes) {

@@ -8,7 +8,8 @@ use tracing::{error, info, warn};
 
 use crate::net::dial::human_duration;
 
-/// The most that one sample adds to an age. After a pause of the process, a state has had no time to end.
+/// The most that one sample adds to the age of a condition that may still end by itself. After a pause of the process, it
+/// has had no time to end.
 const STEP_MAX: Millis = Millis(3_000);
 /// How long an election, a synchronization or the start of the other members may take.
 const SETTLING_TIME: Millis = Millis(10_000);
@@ -62,7 +63,10 @@ impl ConditionTracker {
         }
 
         for key in self.reported.iter().chain(&self.sampled).map(key_of) {
-            let older = |episode: Episode| Episode { age: episode.age + elapsed.min(STEP_MAX), ..episode };
+            let older = |episode: Episode| {
+                let step = if episode.age < delay(&key.0) { elapsed.min(STEP_MAX) } else { elapsed };
+                Episode { age: episode.age + step, ..episode }
+            };
             let episode = previous.remove(&key).map(older);
             self.episodes.entry(key).or_insert(episode.unwrap_or_default());
         }
@@ -79,6 +83,11 @@ impl ConditionTracker {
         let ended = previous.into_iter().filter(|(_, episode)| episode.logged.is_some());
         let ended = ended.map(|(key, episode)| ConditionChange::Ended(key, episode.age));
         ended.chain(began.into_iter().map(ConditionChange::Began)).collect()
+    }
+
+    /// Returns whether no condition would end, or become a warning, only because time passes.
+    pub fn is_steady(&self) -> bool {
+        self.sampled.is_empty() && self.episodes.iter().all(|((code, _), episode)| episode.age >= delay(code))
     }
 
     /// Returns the conditions of the last sample, causes first.
@@ -175,6 +184,20 @@ mod tests {
 
     fn levels(tracker: &ConditionTracker) -> Vec<ConditionLevel> {
         tracker.last().iter().map(|condition| condition.level).collect()
+    }
+
+    #[test]
+    fn tracker_is_not_steady_while_time_alone_changes_a_condition() {
+        let (mut tracker, lost) = (ConditionTracker::default(), condition(ConditionCode::NoQuorum));
+        for _ in 0..=SETTLING_TIME.0 / SECOND.0 {
+            assert_eq!(tracker.is_steady(), tracker.last().is_empty());
+            tracker.record(SECOND, Some(vec![lost.clone()]), Vec::new());
+        }
+        assert!(tracker.is_steady());
+
+        tracker.record(Millis(20_000), None, vec![condition(ConditionCode::LoginsFail)]);
+        assert!(!tracker.is_steady());
+        assert_eq!(tracker.last().iter().map(|condition| condition.seconds).max(), Some(30));
     }
 
     #[test]
