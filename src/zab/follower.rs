@@ -17,6 +17,7 @@ mod broadcast;
 mod connecting;
 mod fuzzy_snapshot;
 mod inform;
+mod inspection;
 mod new_epoch;
 mod observers;
 mod requests;
@@ -38,14 +39,12 @@ use super::context::ZabContext;
 use super::disk::{LeaderHistory, LeaderProduct};
 use super::effects::{SendOrder, ServerState};
 use super::election::Looking;
-use super::inspect::ZabStatus;
 use super::leader::Leader;
 use super::machine::ZabRole;
 use super::membership::membership_of;
 use crate::codec::packet::{Packet, Proposal, QuorateExtension};
 use crate::election::search::NEW_EPOCH_SIGN_MS;
 use crate::election::vote::{Notification, PeerState, Vote};
-use crate::invariants::{Check, ensure};
 use crate::standby::Standby;
 use crate::standby::source_lag::SourcePhase;
 use quorate_base::{Ancestors, EnsembleConfig, Epoch, LinkId, MemberRole, Millis, ServerId, Zxid};
@@ -445,32 +444,6 @@ impl Follower {
 
     fn is_serving(&self) -> bool {
         matches!(self.phase, FollowerPhase::Broadcast { serving: true, .. })
-    }
-
-    pub(super) fn check_invariants(&self, ctx: &ZabContext) -> Check {
-        ensure(self.link.is_none_or(|link| ctx.links.is_live(link)), "a learner's link is open")?;
-        ensure(self.is_serving() == ctx.status().is_serving(), "the status says whether a learner serves")?;
-        if let FollowerPhase::Broadcast { serve_from, serving: true, .. } = self.phase {
-            ensure(
-                serve_from <= ctx.log_tail.delivered(),
-                "a learner serves only once its tree has caught up",
-            )?;
-            ensure(
-                self.observer_master.is_none() || !ctx.is_voter(),
-                "only servers without a vote sync from an observer master",
-            )?;
-        }
-        let mut observers = self.observers.links.values().filter(|observer| observer.is_live());
-        let committed = ctx.log_tail.committed().max(Zxid::new(self.epoch, 0));
-        ensure(observers.all(|observer| observer.sent <= committed), "an observer gets only committed txns")
-    }
-
-    pub(super) fn inspect(&self, status: &mut ZabStatus) {
-        status.pending_syncs = self.pending_sync_count();
-        status.is_syncing = self.is_syncing();
-        status.leader_quorate = self.quorate;
-        status.source = self.link.map(|_| self.source());
-        status.peers = self.observers.progress();
     }
 }
 

@@ -16,26 +16,21 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use tokio::net::TcpListener;
+use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
+use super::ElectionSettings;
 use super::link::{self, ConnectionTask, Socket};
 use crate::monitors::beat;
 use crate::net::dial;
-use crate::net::peer_monitor::{PeerMonitor, PeerPort};
-use crate::net::resolver::Resolver;
-use crate::net::tls::PortTls;
+use crate::net::peer_monitor::PeerPort;
 use quorate_base::{Address, EnsembleConfig, MemberRole, ServerId};
 use quorate_core::replica::event::Event;
-use quorate_zab::vote::{InitialMessage, Notification};
+use quorate_zab::vote::InitialMessage;
 
-/// Capacity of the event queue. When it is full, a notification is dropped: the election sends it again.
-const QUEUE_CAPACITY: usize = 1024;
 /// Maximum number of known servers outside every membership. Connections of further ones are rejected.
 const UNKNOWN_PEERS_MAX: usize = 64;
 /// How long a peer with a larger id may take to dial back before it is dialed again.
@@ -52,23 +47,6 @@ const FAILED_DIAL_PAUSE: Duration = Duration::from_millis(100);
 const REDIAL_MIN: Duration = Duration::from_secs(1);
 const REDIAL_MAX: Duration = Duration::from_secs(10);
 
-#[derive(Clone, Debug)]
-pub struct ElectionSettings {
-    pub id: ServerId,
-    /// Whether the server is a guest, which neither votes nor dials.
-    pub is_guest: bool,
-    pub connect_timeout: Duration,
-    /// Timeout for an initial message.
-    pub handshake_timeout: Duration,
-    /// TLS between servers.
-    pub tls: Arc<PortTls>,
-    pub resolver: Resolver,
-    /// Records which members are reachable.
-    pub presence: Arc<PeerMonitor>,
-    /// The tasks that the shutdown waits for.
-    pub tasks: TaskTracker,
-}
-
 /// A message for the task that owns the connections.
 pub(super) enum ConnectionEvent {
     /// Send this notification to a server, instead of one that is still queued.
@@ -79,62 +57,6 @@ pub(super) enum ConnectionEvent {
     DialFinished(ServerId, Result<Socket, String>),
     /// A connection with this number has ended, for this reason.
     Closed(ServerId, u64, String),
-}
-
-/// The election port.
-pub struct ElectionTransport {
-    settings: ElectionSettings,
-    events: mpsc::Sender<ConnectionEvent>,
-    members: watch::Sender<Vec<EnsembleConfig>>,
-}
-
-impl ElectionTransport {
-    /// Starts the task that owns the connections. It ends with `stop`.
-    pub fn start(
-        settings: ElectionSettings,
-        inbox: mpsc::Sender<Event>,
-        stop: CancellationToken,
-    ) -> ElectionTransport {
-        let (events, queue) = mpsc::channel(QUEUE_CAPACITY);
-        let (members, newest_members) = watch::channel(Vec::new());
-        let connections = PeerConnections {
-            settings: settings.clone(),
-            inbox,
-            events: events.clone(),
-            stop,
-            own_addresses: vec![Address { host: "0.0.0.0".to_owned(), port: 0 }],
-            peers: BTreeMap::new(),
-            link_number: 0,
-            accepted_from_own_id: None,
-        };
-        settings.tasks.spawn(connections.run(queue, newest_members));
-        ElectionTransport { settings, events, members }
-    }
-
-    /// Queues a notification to a server, or drops it if the queue is full.
-    pub fn send(&self, peer: ServerId, notification: &Notification) {
-        let mut frame = BytesMut::new();
-        notification.encode(&mut frame);
-        if self.events.try_send(ConnectionEvent::Send(peer, frame.freeze())).is_err() {
-            warn!(peer = %peer, "queue of the election port full; dropping a vote");
-        }
-    }
-
-    /// Sets the memberships, with the current one first. Addresses may have changed.
-    pub fn set_members(&self, members: Vec<EnsembleConfig>) {
-        self.members.send_replace(members);
-    }
-
-    /// Accepts on this listener until the token is cancelled.
-    pub fn listen(&self, listener: TcpListener, stop: CancellationToken) {
-        let (settings, events) = (self.settings.clone(), self.events.clone());
-        self.settings.tasks.spawn(link::accept(listener, settings, events, stop));
-    }
-
-    /// Returns the monitor that records which members are reachable.
-    pub fn presence(&self) -> &PeerMonitor {
-        &self.settings.presence
-    }
 }
 
 /// Another server, and the connection to it.
@@ -161,7 +83,7 @@ struct PeerEntry {
 }
 
 /// The state of the task that owns the connections.
-struct PeerConnections {
+pub(super) struct PeerConnections {
     settings: ElectionSettings,
     inbox: mpsc::Sender<Event>,
     events: mpsc::Sender<ConnectionEvent>,
@@ -175,7 +97,25 @@ struct PeerConnections {
 }
 
 impl PeerConnections {
-    async fn run(
+    pub(super) fn new(
+        settings: ElectionSettings,
+        inbox: mpsc::Sender<Event>,
+        events: mpsc::Sender<ConnectionEvent>,
+        stop: CancellationToken,
+    ) -> PeerConnections {
+        PeerConnections {
+            settings,
+            inbox,
+            events,
+            stop,
+            own_addresses: vec![Address { host: "0.0.0.0".to_owned(), port: 0 }],
+            peers: BTreeMap::new(),
+            link_number: 0,
+            accepted_from_own_id: None,
+        }
+    }
+
+    pub(super) async fn run(
         mut self,
         mut queue: mpsc::Receiver<ConnectionEvent>,
         mut members: watch::Receiver<Vec<EnsembleConfig>>,

@@ -20,7 +20,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::connections::{ConnectionEvent, ElectionSettings};
+use super::ElectionSettings;
+use super::connections::ConnectionEvent;
 use crate::net::dial::{self, SaslTiming};
 use crate::net::incoming::{self, Handshakes};
 use crate::net::peer_monitor::{PeerMonitor, PeerPort};

@@ -11,8 +11,9 @@ mod connections;
 mod link;
 #[cfg(test)]
 mod tests;
+mod transport;
 
-pub use connections::{ElectionSettings, ElectionTransport};
+pub use transport::{ElectionSettings, ElectionTransport};
 
 /// The start of the error about a peer with a larger id that accepts connections, but opens none.
 pub const NO_DIAL_BACK: &str = "does not connect back";
