@@ -11,15 +11,16 @@ from system.kit.ensemble import Ensemble, Server, serve, start
 from system.kit.programs import Product
 from system.kit.sidecar import start_sidecar
 
-# The JVM still compiles for a while after its start.
-REST_SECONDS = 30
-SAMPLE_SECONDS = 20
+# For a while after its start, the JVM still compiles, and Quorate's checks do not rest.
+SETTLE_SECONDS = 90
+# A multiple of the interval of Quorate's checks during a rest.
+SAMPLE_SECONDS = 40
 
 
 def print_rows(scale: float, rows: dict[str, tuple[list[Server], list[Server]]]) -> None:
     """Prints the mean CPU time of ZooKeeper's servers in each row, and that of Quorate's."""
     servers = [server for sides in rows.values() for side in sides for server in side]
-    time.sleep(REST_SECONDS * scale)
+    time.sleep(SETTLE_SECONDS * scale)
 
     began, before = time.monotonic(), {server: cpu_ms(server.process.pid) for server in servers}
     time.sleep(SAMPLE_SECONDS * scale)
@@ -44,16 +45,17 @@ def test_figures(site, monkeypatch, pytestconfig):
         return Ensemble(site, product, name=name, first_port=first_port, env={"LD_PRELOAD": ""}, **options)
 
     alone = new(Product.ZOOKEEPER, 3000, size=1).members, new(Product.QUORATE, 3100, size=1).members
-    *their_members, observer = new(Product.ZOOKEEPER, 3200, observers=[4])
-    ours = new(Product.QUORATE, 3300)
-    voters = [server for server in site.servers if server is not observer]
-    start(voters)
-    serve(voters)
-    scale = pytestconfig.option.scale
-    print_rows(scale, {"standalone server": alone, "member of three": (their_members, ours.members)})
+    members = new(Product.ZOOKEEPER, 3200).members, new(Product.QUORATE, 3300).members
+    # These two get ensembles of their own, since they add to the work of a member.
+    *_, observer = new(Product.ZOOKEEPER, 3400, observers=[4])
+    copied = new(Product.QUORATE, 3500)
+    servers = list(site.servers)
+    start(servers)
+    serve(servers)
 
-    # These two join only now, since they add to the work of a member.
-    observer.start()
-    sidecar = start_sidecar(ours)
-    serve([observer])
-    print_rows(scale, {"observer, or sidecar with a copy": ([observer], [sidecar])})
+    rows = {
+        "standalone server": alone,
+        "member of three": members,
+        "observer, or sidecar with a copy": ([observer], [start_sidecar(copied)]),
+    }
+    print_rows(pytestconfig.option.scale, rows)
