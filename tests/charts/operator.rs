@@ -57,6 +57,14 @@ impl<'a> Effect<'a> {
 }
 
 #[test]
+fn notes_create_the_ensemble_of_the_readme() -> anyhow::Result<()> {
+    let manifest = include_str!("../../charts/quorate/templates/NOTES.txt").split("EOF").nth(1);
+    let expected = objects(include_str!("../../manifests/ensemble.yaml"))?;
+    ensure!(objects(manifest.context("the notes have no manifest")?)? == expected, "{manifest:?}");
+    Ok(())
+}
+
+#[test]
 fn each_value_has_its_effect() -> anyhow::Result<()> {
     let defaults = OPERATOR.defaults()?;
     let effects: Vec<Effect<'_>> = EFFECTS.trim().lines().map(Effect::parse).collect::<Result<_, _>>()?;
