@@ -120,7 +120,9 @@ async fn member_template(
 
 fn succeeded(progress: JobProgress) -> anyhow::Result<JobProgress> {
     match &progress.state {
-        RunState::Failed(error) | RunState::Stuck(error) => bail!("{error}"),
+        RunState::Failed(error) | RunState::Stuck(error) => {
+            bail!("{}", error.trim_start_matches("quorate: "))
+        }
         RunState::Starting | RunState::Running | RunState::Succeeded(..) => Ok(progress),
     }
 }
