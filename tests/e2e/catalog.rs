@@ -9,10 +9,10 @@ use crate::scenarios::{Concurrency, Requirement, Scenario};
 use crate::scenarios::{
     access, apache, application, backups, cert_manager, charts, contexts, crashes, curator, disasters, drift,
     edits, faults, hardening, helm, images, injection, issuers, losses, manifests, monitoring,
-    network_policy, operator_faults, outages, plugin, quick_start, recovery, refusals, restores, rollouts,
-    rules, secure_example, sidecars, sizes, slow_api, standbys, tenant_curator, tenant_moves,
-    tenant_passwords, tenants, tls, velero, versions, volume_restores, volumes, webhooks, zones,
-    zookeeper_chart, zookeeper_failures,
+    network_policy, operator_faults, outages, plugin, production_guides, quick_start, recovery, refusals,
+    restores, rollouts, rules, secure_example, sidecars, sizes, slow_api, standbys, tenant_curator,
+    tenant_moves, tenant_passwords, tenants, tls, velero, versions, volume_restores, volumes, webhooks,
+    zones, zookeeper_chart, zookeeper_failures,
 };
 
 /// The scenarios that gate every commit, longest first. Together they must take less than ten minutes on two cores, need nothing
@@ -172,6 +172,8 @@ pub const SLICES: &[&[Scenario]] = slices! {
         /// `manifests/ensemble-secure.yaml` works as it is, and refuses strangers and writes outside of the tenant's path, also
         /// after scaling, a rollout and the restore of a backup with an open root.
         "secure-example", Limited => secure_example::as_printed(namespace, report);
+        /// The commands of the guides create the secure example, connect an application, back up, restore and undo.
+        "production-guides", Limited => production_guides::as_printed(namespace, report);
         /// The secure example loses all disks, has its data replaced, gets it back, and is restored under another name. A lock
         /// never has two holders.
         "disasters", Limited => disasters::restores(namespace, report);

@@ -27,6 +27,7 @@ pub mod network_policy;
 pub mod operator_faults;
 pub mod outages;
 pub mod plugin;
+pub mod production_guides;
 pub mod quick_start;
 pub mod recovery;
 pub mod refusals;

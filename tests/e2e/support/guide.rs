@@ -4,6 +4,7 @@
 //! * the commands run as printed: the namespace and the program under test come from their environment;
 //! * they change neither the checkout nor the cluster's kubeconfig.
 
+use std::ops::Range;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
@@ -30,7 +31,9 @@ impl Guide {
         for name in ["charts", "manifests"] {
             symlink(root.join(name), folder.path().join(name))?;
         }
-        symlink(std::fs::canonicalize(tested_program())?, folder.path().join("quorate"))?;
+        for name in ["quorate", "kubectl-quorate"] {
+            symlink(std::fs::canonicalize(tested_program())?, folder.path().join(name))?;
+        }
 
         let config = kubectl(namespace, &["config", "view", "--raw", "--flatten"]).await?;
         std::fs::write(folder.path().join("kubeconfig"), config)?;
@@ -46,6 +49,16 @@ impl Guide {
         Ok(symlink(&program, self.folder.path().join(name))?)
     }
 
+    /// Saves a file in the reader's directory.
+    pub fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
+        Ok(std::fs::write(self.folder.path().join(name), text)?)
+    }
+
+    /// Puts a value of the reader's own in the place of the page's example.
+    pub fn replace(&mut self, example: &str, own: &str) {
+        self.text = self.text.replace(example, own);
+    }
+
     /// Returns the whole page.
     pub fn text(&self) -> &str {
         &self.text
@@ -58,11 +71,41 @@ impl Guide {
 
     /// Runs the `sh` blocks of a section in a new shell, and returns their stdout. The first failure ends the shell.
     pub async fn follow(&self, heading: &str) -> anyhow::Result<String> {
-        let section = self.sections().filter(|(found, _)| *found == heading);
-        let blocks = section.flat_map(|(_, body)| body.split("```sh\n").skip(1));
-        let commands: String = blocks.filter_map(|rest| rest.split("```").next()).collect();
+        let commands = self.blocks(heading, "sh").concat();
         ensure!(!commands.is_empty(), "the page has no commands under {heading:?}");
         self.shell(&commands).await.with_context(|| format!("the section {heading:?}"))
+    }
+
+    /// Runs these `console` blocks of a section, counted from 0, and returns all that they print. Each command must print the
+    /// words that the page shows for it, apart from those with digits or slashes, which vary.
+    pub async fn follow_as_shown(&self, heading: &str, blocks: Range<usize>) -> anyhow::Result<String> {
+        let mut printed = String::new();
+        for index in blocks {
+            for step in format!("\n{}", self.block(heading, "console", index)?).split("\n$ ").skip(1) {
+                let (command, shown) = step.split_once('\n').unwrap_or((step, ""));
+                let output = self.shell(&format!("{command} 2>&1")).await?;
+                let mut words = shown.split_whitespace().filter(|word| word.chars().all(char::is_alphabetic));
+                ensure!(
+                    words.all(|word| output.contains(word)),
+                    "{command} prints\n{output}instead of\n{shown}"
+                );
+                printed += &output;
+            }
+        }
+        Ok(printed)
+    }
+
+    /// Returns a section's code block in a language, counted from 0.
+    pub fn block(&self, heading: &str, language: &str, index: usize) -> anyhow::Result<&str> {
+        let block = self.blocks(heading, language).get(index).copied();
+        block.with_context(|| format!("the section {heading:?} has no {language} block {index}"))
+    }
+
+    fn blocks(&self, heading: &str, language: &str) -> Vec<&str> {
+        let fence = format!("```{language}\n");
+        let section = self.sections().filter(|(found, _)| *found == heading);
+        let starts = section.flat_map(|(_, body)| body.split(&fence).skip(1));
+        starts.filter_map(|rest| rest.split("```").next()).collect()
     }
 
     /// Returns the first `sh` block after a heading of any level.
