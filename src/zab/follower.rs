@@ -334,10 +334,12 @@ impl Follower {
         )
     }
 
-    /// When the leader's silence would be too long; `None` while this server joins, or has observers.
-    pub(super) fn quiet_until(&self) -> Option<Millis> {
-        let is_steady = self.is_serving() && !self.has_observers();
-        is_steady.then(|| self.last_received + self.announced.silence_max)
+    /// When the leader's silence would be too long, or the observers need a tick; `None` while this server joins.
+    pub(super) fn quiet_until(&self, ctx: &ZabContext) -> Option<Millis> {
+        if !self.is_serving() {
+            return None;
+        }
+        Some(self.observers.quiet_until(ctx)?.min(self.last_received + self.announced.silence_max))
     }
 
     /// Reacts to the leader's own vote in a later round or for another candidate, which means that it gave up leadership.

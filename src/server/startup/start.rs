@@ -10,8 +10,8 @@
 mod http_ports;
 
 use std::collections::VecDeque;
-use std::sync::atomic::AtomicU64;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::Signal;

@@ -31,6 +31,10 @@ use crate::standby::Standby;
 use crate::standby::source_lag::SourceLag;
 use quorate_base::{LinkId, MemberRole, Millis, ServerId, SessionId, Zxid};
 
+/// The most observers with which a follower sleeps between pings. A tick then follows each reply to a ping, so with more
+/// observers the regular ticks cost less.
+const QUIET_LINKS_MAX: usize = 10;
+
 /// The observers of a follower, and pending requests to the leader.
 #[derive(Debug, Default)]
 pub(super) struct Observers {
@@ -93,6 +97,18 @@ impl Observers {
         if let Some(observer) = self.links.get_mut(&link).filter(|observer| observer.is_known()) {
             observer.last_received = now;
         }
+    }
+
+    /// When the next ping or timeout is due; `None` unless every observer is in sync.
+    pub(super) fn quiet_until(&self, ctx: &ZabContext) -> Option<Millis> {
+        if self.links.len() > QUIET_LINKS_MAX || self.guest_batch.is_on() {
+            return None;
+        }
+        let next_ping = self.pinged + ctx.settings.ping_interval();
+        self.links.values().try_fold(Millis(u64::MAX), |until, observer| {
+            let is_in_sync = matches!(observer.stage, ObserverStage::InSync);
+            is_in_sync.then(|| until.min(next_ping).min(observer.last_received + ctx.sync_limit()))
+        })
     }
 
     /// Whether the guest on this link may be synchronized: none waits longer, and there is capacity for one.

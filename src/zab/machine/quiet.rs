@@ -19,7 +19,7 @@ impl Zab {
             _ if !is_settled || ctx.links.has_lingering() => None,
             ZabRole::Standalone(_) => Some(Millis(u64::MAX)),
             ZabRole::Leading(leader) => leader.quiet_until(ctx),
-            ZabRole::Following(follower) => follower.quiet_until().filter(|_| !ctx.links.has_undecided()),
+            ZabRole::Following(follower) => follower.quiet_until(ctx).filter(|_| !ctx.links.has_undecided()),
             ZabRole::Looking(_) | ZabRole::Standby(_) => None,
         };
 
