@@ -3,6 +3,7 @@
 //! Invariants:
 //! * an ensemble has one reconcile at a time, and an error or a panic ends only that one;
 //! * an ensemble that neither enables tenants nor is named by one causes no request;
+//! * actions are planned from a list of the API server, never from the stores of the watches;
 //! * a missing CRD or right is logged once, and waited for.
 //!
 //! See also: the controller of ensembles, which starts this one with the lease (`runtime::controller`).
@@ -10,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
@@ -23,11 +25,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::apply::TenantExecutor;
-use super::observe::{self, GuardedTenant};
-use super::old_ensemble;
-use super::plan::plan;
-use super::state::EnsembleKey;
-use crate::crd::{ConditionType, CoordinationEnsemble};
+use super::listing::{GuardedTenant, TenantSource, TenantStore};
+use super::observe::{self, MemberAccess};
+use super::plan::{TenancyPlan, plan};
+use super::state::{EnsembleKey, TenancyState, TenantListing};
+use super::{old_ensemble, rotation};
+use crate::crd::{ConditionType, CoordinationEnsemble, CoordinationTenant};
 use crate::runtime::controller::{ReconcileContext, ReconcileError};
 use crate::runtime::kube_clients::{self, KubeClients};
 
@@ -68,10 +71,13 @@ struct Schedule {
 pub async fn run(context: Arc<ReconcileContext>, clients: KubeClients) {
     let (sender, mut changes) = mpsc::channel(64);
     let mut watches = JoinSet::new();
-    for (_, api) in clients.watched(Api::all, Api::namespaced) {
-        let store = Writer::default();
-        context.health.add_tenants(store.as_reader());
-        watches.spawn(watch(api, store, sender.clone()));
+    let mut stores = Vec::new();
+    for (namespace, api) in clients.watched(Api::all, Api::namespaced) {
+        let writer = Writer::default();
+        context.health.add_tenants(writer.as_reader());
+        let store = Arc::new(TenantStore { namespace, tenants: writer.as_reader(), is_synced: false.into() });
+        watches.spawn(watch(api, writer, store.clone(), sender.clone()));
+        stores.push(store);
     }
 
     let mut schedules = BTreeMap::<EnsembleKey, Schedule>::new();
@@ -84,8 +90,9 @@ pub async fn run(context: Arc<ReconcileContext>, clients: KubeClients) {
             Some(Ok((key, outcome))) = running.join_next() => schedules.entry(key).or_default().on_end(outcome),
             _ = ticks.tick() => {
                 compare_ensembles(&context, &mut schedules);
+                let source = Arc::new(TenantSource::new(&stores));
                 for key in take_due(&mut schedules, CONCURRENCY - running.len()) {
-                    running.spawn(reconcile_guarded(context.clone(), clients.clone(), key));
+                    running.spawn(reconcile_guarded(context.clone(), clients.clone(), source.clone(), key));
                 }
             }
         }
@@ -96,39 +103,80 @@ pub async fn run(context: Arc<ReconcileContext>, clients: KubeClients) {
 pub async fn reconcile(
     context: &ReconcileContext,
     clients: &KubeClients,
+    source: &TenantSource,
     key: &EnsembleKey,
 ) -> Result<Outcome, ReconcileError> {
-    let listing = observe::list(clients, key).await;
+    // Cached tenants may only show that no action is needed. A status is safe to write from them, since its write has the
+    // tenant's `resourceVersion`.
+    if let Some(listing) = source.cached(key)
+        && !listing.tenants.iter().any(is_changing)
+    {
+        let rest = idle_outcome(clients, &listing);
+        let Some((state, access)) = Box::pin(observe::observe(context, clients, key, listing)).await? else {
+            return Ok(rest);
+        };
+        let plan = plan(&state);
+        if !plan.has_actions() {
+            return Ok(act(context, &state, &access, &plan, rest).await);
+        }
+    }
+
+    let listing = source.live(clients, key).await;
     if listing.namespaces.is_empty() {
         return Ok(Outcome::Pending);
     }
-    let is_unused = listing.tenants.is_empty()
-        && listing.leaving.is_empty()
-        && listing.namespaces.len() >= clients.namespaces.len();
-    let rest = if is_unused { Outcome::Unused } else { Outcome::Settled };
-
-    let Some((mut state, access)) = observe::observe(context, clients, key, listing).await? else {
+    let rest = idle_outcome(clients, &listing);
+    let Some((mut state, access)) = Box::pin(observe::observe(context, clients, key, listing)).await? else {
         return Ok(rest);
     };
     state.old_ensembles = old_ensemble::read_all(context, clients, &state.listing.tenants).await;
-    let plan = plan(&state);
-    TenantExecutor { context, state: &state, access: &access }.apply(&plan).await;
+    Ok(act(context, &state, &access, &plan(&state), rest).await)
+}
+
+/// Returns whether a tenant probably needs an action, which a look at the cache would only delay. The status of a move or a
+/// rotation allows its next step, so it counts as an action.
+fn is_changing(tenant: &CoordinationTenant) -> bool {
+    let observed = tenant.status.as_ref().and_then(|status| status.observed_generation);
+    observed != tenant.metadata.generation
+        || tenant.is_deleted()
+        || tenant.old_ensemble().is_some()
+        || rotation::is_in_progress(tenant)
+}
+
+/// Returns the outcome of a reconcile that leaves nothing to do.
+fn idle_outcome(clients: &KubeClients, listing: &TenantListing) -> Outcome {
+    let is_unused = listing.tenants.is_empty()
+        && listing.leaving.is_empty()
+        && listing.namespaces.len() >= clients.namespaces.len();
+    if is_unused { Outcome::Unused } else { Outcome::Settled }
+}
+
+/// Executes a plan. Returns `rest` if the plan was settled.
+async fn act(
+    context: &ReconcileContext,
+    state: &TenancyState,
+    access: &MemberAccess,
+    plan: &TenancyPlan<'_>,
+    rest: Outcome,
+) -> Outcome {
+    TenantExecutor { context, state, access }.apply(plan).await;
     if plan.tenants.iter().any(|plan| plan.pending_move.is_some()) {
-        return Ok(Outcome::Moving);
+        return Outcome::Moving;
     }
 
     // Members that gave no reply may have the entry of a deleted tenant.
     let has_tenants = state.ensemble.as_ref().is_some_and(|ensemble| ensemble.spec.has_tenants());
     let is_unknown = has_tenants && state.users.is_some() && state.members.is_err();
-    Ok(if plan.is_settled() && !is_unknown { rest } else { Outcome::Pending })
+    if plan.is_settled() && !is_unknown { rest } else { Outcome::Pending }
 }
 
 async fn reconcile_guarded(
     context: Arc<ReconcileContext>,
     clients: KubeClients,
+    source: Arc<TenantSource>,
     key: EnsembleKey,
 ) -> (EnsembleKey, Outcome) {
-    let result = AssertUnwindSafe(reconcile(&context, &clients, &key).boxed()).catch_unwind().await;
+    let result = AssertUnwindSafe(reconcile(&context, &clients, &source, &key).boxed()).catch_unwind().await;
     let result = result.unwrap_or_else(|_| Err(ReconcileError::new("the reconcile panicked")));
     let outcome = result.unwrap_or_else(|error| {
         context.health.failed();
@@ -138,10 +186,11 @@ async fn reconcile_guarded(
     (key, outcome)
 }
 
-/// Sends the ensemble of each tenant that changes, and keeps the tenants in `store` for the metrics.
+/// Sends the ensemble of each tenant that changes, and keeps the tenants in `store`.
 async fn watch(
     api: Api<GuardedTenant>,
-    mut store: Writer<GuardedTenant>,
+    mut writer: Writer<GuardedTenant>,
+    store: Arc<TenantStore>,
     changes: mpsc::Sender<EnsembleKey>,
 ) {
     let (mut pause, mut is_reported) = (TICK, false);
@@ -151,7 +200,8 @@ async fn watch(
             Ok(_) => {
                 is_reported = false;
                 let started = Instant::now();
-                forward_changes(api.clone(), &mut store, &changes).await;
+                forward_changes(api.clone(), &mut writer, &store, &changes).await;
+                store.is_synced.store(false, Ordering::Release);
                 if started.elapsed() > RESYNC {
                     pause = TICK;
                 }
@@ -170,11 +220,18 @@ async fn watch(
 /// Watches tenants until the first error. The regular reconciles notice a deletion between two watches.
 async fn forward_changes(
     api: Api<GuardedTenant>,
-    store: &mut Writer<GuardedTenant>,
+    writer: &mut Writer<GuardedTenant>,
+    store: &TenantStore,
     changes: &mpsc::Sender<EnsembleKey>,
 ) {
     let events = watcher(api, kube_clients::watches()).modify(|tenant| tenant.managed_fields_mut().clear());
-    let mut tenants = events.inspect_ok(|event| store.apply_watcher_event(event)).touched_objects().boxed();
+    let events = events.inspect_ok(|event| {
+        writer.apply_watcher_event(event);
+        if matches!(event, watcher::Event::InitDone) {
+            store.is_synced.store(true, Ordering::Release);
+        }
+    });
+    let mut tenants = events.touched_objects().boxed();
     let mut old_ensembles = BTreeMap::new();
     while let Some(Ok(guarded)) = tenants.next().await {
         match &guarded.0 {

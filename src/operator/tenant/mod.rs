@@ -11,6 +11,7 @@
 mod admission;
 mod apply;
 mod controller;
+mod listing;
 mod logins;
 pub(crate) mod metrics;
 mod moves;

@@ -1,11 +1,11 @@
-//! Reads the tenants of an ensemble, their Secrets, and the members' entries and logins.
+//! Reads the Secrets of an ensemble's tenants, and the members' entries and logins.
 //!
 //! Invariants:
-//! * tenants, grants and logins never come from a cache;
+//! * grants and logins never come from a cache;
 //! * unreachable members are part of the result, so that they delay no revocation;
 //! * the admin token goes only to pods that report this ensemble's id and are in sync with its leader.
 //!
-//! See also: the result (`state`).
+//! See also: the tenants themselves (`listing`), the result (`state`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +13,7 @@ use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt as _;
-use kube::api::{Api, ListParams};
-use kube::core::DeserializeGuard;
+use kube::api::Api;
 
 use super::state::{Absence, ClientEndpoints, EnsembleKey, MemberReplies, TenancyState, TenantListing};
 use super::{rotation, secrets};
@@ -36,9 +35,6 @@ use crate::status::restarts::is_absence_planned;
 use crate::status::tenants::holes;
 use crate::validate::validate;
 
-/// A tenant, or the error that occurred when it was parsed.
-pub type GuardedTenant = DeserializeGuard<CoordinationTenant>;
-
 /// The ways to an ensemble's members.
 #[derive(Default)]
 pub struct MemberAccess {
@@ -47,31 +43,6 @@ pub struct MemberAccess {
     pub pods: Vec<String>,
     /// Those that are known to serve no client.
     pub idle_pods: BTreeSet<String>,
-}
-
-/// Lists the tenants of an ensemble in all watched namespaces that allow it.
-pub async fn list(clients: &KubeClients, key: &EnsembleKey) -> TenantListing {
-    let calls = KubeClients { watches: clients.calls.clone(), ..clients.clone() };
-    let apis = calls.watched(Api::<GuardedTenant>::all, Api::namespaced);
-    let mut listing = TenantListing::default();
-    for (namespace, api) in apis {
-        let tenants = match api.list(&ListParams::default()).await {
-            Ok(tenants) => tenants,
-            Err(error) => {
-                tracing::debug!(?namespace, %error, "cannot list the tenants; leaving them as they are");
-                continue;
-            }
-        };
-        listing.namespaces.insert(namespace);
-        for guarded in tenants {
-            let owner = format!("{}/{}", guarded.namespace().unwrap_or_default(), guarded.name_any());
-            match guarded.0 {
-                Ok(tenant) => listing.add(key, tenant),
-                Err(_) => drop(listing.unreadable.insert(owner)),
-            }
-        }
-    }
-    listing
 }
 
 /// Returns the state of an ensemble's tenants; `None` if the operator of another installation manages the ensemble.

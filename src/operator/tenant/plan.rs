@@ -73,13 +73,16 @@ struct Planner<'a> {
 impl TenancyPlan<'_> {
     /// Returns whether nothing is to be written or waited for.
     pub fn is_settled(&self) -> bool {
-        self.users.is_none()
+        !self.has_actions()
             && self.stale_pods.is_empty()
-            && self.closures.is_empty()
-            && self
-                .tenants
-                .iter()
-                .all(|plan| plan.actions.is_empty() && plan.readiness.reason == ReadyReason::LoginWorks)
+            && self.tenants.iter().all(|plan| plan.readiness.reason == ReadyReason::LoginWorks)
+    }
+
+    /// Returns whether the plan changes a login, an entry, a Secret, a finalizer or data.
+    pub fn has_actions(&self) -> bool {
+        self.users.is_some()
+            || !self.closures.is_empty()
+            || self.tenants.iter().any(|plan| !plan.actions.is_empty())
     }
 }
 

@@ -115,11 +115,11 @@ impl std::fmt::Display for EnsembleKey {
 
 impl TenantListing {
     /// Adds a tenant if it concerns the ensemble `key`.
-    pub fn add(&mut self, key: &EnsembleKey, tenant: CoordinationTenant) {
+    pub fn add(&mut self, key: &EnsembleKey, tenant: &CoordinationTenant) {
         if tenant.ensemble_key() == *key {
-            self.tenants.push(tenant);
+            self.tenants.push(tenant.clone());
         } else if tenant.old_ensemble().as_ref() == Some(key) && !tenant.is_deleted() {
-            self.leaving.push(tenant);
+            self.leaving.push(tenant.clone());
         }
     }
 

@@ -75,7 +75,7 @@ impl Scene {
         let state = &mut world.state;
         (state.listing.tenants, state.listing.leaving) = (Vec::new(), Vec::new());
         if let Some(tenant) = &self.tenant {
-            state.listing.add(&state.key, tenant.clone());
+            state.listing.add(&state.key, tenant);
         }
         state.old_ensembles = old_ensembles;
         state.secrets = [("a_x".to_owned(), Ok(self.secret.clone()))].into();

@@ -1,5 +1,7 @@
 //! Whole reconciles of tenants, with mocks of the API server and of a member.
 
+mod listings;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ use crate::runtime::controller::ReconcileContext;
 use crate::runtime::kube_clients::KubeClients;
 use crate::runtime::{http_server, reconcile};
 use crate::tenant::controller::{self, Outcome};
+use crate::tenant::listing::TenantSource;
 use crate::tenant::rotation::{FINISH, START};
 use crate::tests::mock::{ApiStatus, Fault, Mock};
 use crate::tests::{ENSEMBLE, ensemble, operator};
@@ -152,8 +155,8 @@ impl Cluster {
     /// Reconciles once. The member gets the current logins only if its pod was annotated.
     async fn reconcile(&self) -> Outcome {
         let key = EnsembleKey { namespace: "shop".to_owned(), name: "zk".to_owned() };
-        let pod = self.mock.object(POD);
-        let outcome = Box::pin(controller::reconcile(&self.context, &self.clients, &key)).await.unwrap();
+        let (pod, source) = (self.mock.object(POD), TenantSource::default());
+        let outcome = controller::reconcile(&self.context, &self.clients, &source, &key).await.unwrap();
         if self.mock.object(POD) != pod {
             let users = self.mock.object(USERS).map(|users| serde_json::from_value(users).unwrap());
             let mut member = self.member.lock().unwrap();
