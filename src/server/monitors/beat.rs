@@ -113,7 +113,7 @@ pub async fn after(pause: Duration, interval: Duration) {
     BEAT.after(pause, interval).await;
 }
 
-/// Sleeps until the next multiple of `interval`, even during a rest. For checks whose delay the manual limits.
+/// Sleeps until the next multiple of `interval`, even during a rest. For checks that must not be late.
 pub async fn next_without_rest(interval: Duration) {
     sleep_until(BEAT.due(Duration::ZERO, interval)).await;
 }

@@ -29,7 +29,7 @@ pub async fn run(clients: Arc<ClientPort>) {
     let mut monitor = LeakMonitor::default();
     loop {
         for _ in 0..CHECKS_PER_SCAN {
-            beat::next(CHECK_INTERVAL).await;
+            beat::next_without_rest(CHECK_INTERVAL).await; // reads add watches, and end no rest
             monitor.check(&clients);
         }
         monitor.scan(&clients);
@@ -55,7 +55,6 @@ impl LeakMonitor {
             return;
         };
 
-        beat::on_activity();
         self.short_checks = self.short_checks.saturating_add(1);
         let Some(largest) = service.watches.largest() else { return };
         if self.short_checks >= SHORT_CHECKS {

@@ -81,7 +81,7 @@ impl Reachability {
             } else {
                 lock(&self.cut_off_voters).clear();
             }
-            beat::next(interval).await;
+            beat::next_without_rest(interval).await;
         }
     }
 

@@ -145,7 +145,7 @@ impl PeerMonitor {
         lock(&self.peers).records.values().any(|record| !record.outages.is_empty() || record.needs_probe())
     }
 
-    /// Ends the grace periods that are over. Must be called every second while the monitor has doubts.
+    /// Ends the grace periods that are over. Must be called every second.
     pub fn on_tick(&self) {
         lock(&self.peers).on_tick((self.clock)());
     }

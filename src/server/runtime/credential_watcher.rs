@@ -147,6 +147,8 @@ fn reload_stores(port: &str, tls: &PortTls) {
     match stores.reload_if_changed() {
         ReloadResult::Reloaded => info!(port, days_left = tls.days_left(), "certificate replaced"),
         // Refused files are a condition, which is logged.
-        ReloadResult::Rejected(_) | ReloadResult::Unchanged => {}
+        ReloadResult::Rejected(_) => {}
+        ReloadResult::Unchanged => return,
     }
+    beat::on_activity();
 }

@@ -104,6 +104,7 @@ impl Reload {
             // The report comes before the log, so that it is current for whoever reads the line.
             let earlier = std::mem::replace(&mut rejection, self.reload(&clients).await.err());
             *lock(&clients.server.findings.rejected_reload) = rejection.as_ref().map(|it| it.public.clone());
+            beat::on_activity();
             match &rejection {
                 None => info!("configuration reloaded"),
                 Some(_) if is_retry && rejection == earlier => {}
