@@ -132,7 +132,7 @@ fn mistakes_are_refused_before_any_connection() {
     let work = Workspace::with_ensemble();
     for (arguments, reason) in [
         ("zk4", "zk4 is not among the members: zk1, zk2, zk3"),
-        ("--upgrade zk1", "name hosts before --upgrade"),
+        ("--upgrade zk1", "if you meant a host, name it before --upgrade"),
         ("--restore missing.gz", "missing.gz"),
         ("--folder prod/zk1", "expected the folder `admin`"),
         ("--context other", "no context named"),

@@ -31,7 +31,10 @@ impl Fleet {
     pub fn connect(source: &Source, args: &DeployArgs) -> anyhow::Result<Fleet> {
         let mut builds = Vec::from_iter(args.upgrade.iter().flatten().chain(&args.program).cloned());
         if let Some(missing) = builds.iter().find(|build| !build.is_file()) {
-            anyhow::bail!("{} is not a program; name hosts before --upgrade", missing.display());
+            anyhow::bail!(
+                "cannot find the program {}; if you meant a host, name it before --upgrade",
+                missing.display()
+            );
         }
         builds.push(std::env::current_exe().context("cannot find this program")?);
 

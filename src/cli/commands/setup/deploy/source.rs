@@ -44,7 +44,8 @@ pub fn find_folder(args: &DeployArgs) -> anyhow::Result<(PathBuf, File)> {
     let admin = match &args.folder {
         Some(folder) => folder.clone(),
         None => folder_of_context(args.context.as_deref())?.context(
-            "the current context is not from `quorate setup`; select one with `quorate setup install prod/admin`, or pass --folder",
+            "no ensemble of `quorate setup` is selected; create one with `quorate setup new`, select one with \
+             `quorate setup install prod/admin`, or pass --folder",
         )?,
     };
     let admin = admin.canonicalize().with_context(|| format!("cannot find {}", admin.display()))?;

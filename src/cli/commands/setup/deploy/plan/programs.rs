@@ -32,7 +32,7 @@ impl Planner<'_> {
         let old = Vec::from_iter(self.machines.iter().filter(|(_, it)| lacks_backups(it)).map(|(id, _)| *id));
         if self.goal.has_backup_schedule && !old.is_empty() {
             self.plan.unfinished.push(format!(
-                "the program on {} cannot save the scheduled backups; upgrade it, or run `quorate setup backup --off`",
+                "the program for {} cannot save the scheduled backups; deploy a newer one, or run `quorate setup backup --off`",
                 self.goal.hosts(old)
             ));
         }
