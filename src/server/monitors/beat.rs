@@ -10,7 +10,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::mpsc::{self, SyncSender};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, Condvar, LazyLock, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{Notify, oneshot};
@@ -44,11 +44,18 @@ struct Beat {
     /// In milliseconds since `origin`.
     active_at: AtomicU64,
     rest_ended: Notify,
+    /// The same signal, for a thread.
+    thread_signal: (Mutex<()>, Condvar),
 }
 
 impl Beat {
     fn new() -> Beat {
-        Beat { origin: Instant::now(), active_at: AtomicU64::new(0), rest_ended: Notify::new() }
+        Beat {
+            origin: Instant::now(),
+            active_at: AtomicU64::new(0),
+            rest_ended: Notify::new(),
+            thread_signal: Default::default(),
+        }
     }
 
     fn is_rest_due(&self, active_at: u64) -> bool {
@@ -63,7 +70,14 @@ impl Beat {
         let before = self.active_at.swap(Millis::from(self.origin.elapsed()).0, SeqCst);
         if self.is_rest_due(before) {
             self.rest_ended.notify_waiters();
+            let _guard = lock(&self.thread_signal.0); // a thread has either yet to check the rest, or waits already
+            self.thread_signal.1.notify_all();
         }
+    }
+
+    fn block_while_resting(&self, limit: Duration) {
+        let (mutex, signal) = &self.thread_signal;
+        drop(signal.wait_timeout_while(lock(mutex), limit, |()| self.is_resting()));
     }
 
     /// Returns the first multiple of `interval` that is at least `pause` away.
@@ -101,6 +115,11 @@ pub fn on_activity() {
 
 pub fn is_resting() -> bool {
     BEAT.is_resting()
+}
+
+/// Blocks this thread while the process rests, for at most `limit`.
+pub fn block_while_resting(limit: Duration) {
+    BEAT.block_while_resting(limit);
 }
 
 /// Sleeps until the next multiple of `interval`, counted from the same instant for all callers. A rest prolongs that.
@@ -159,6 +178,19 @@ mod tests {
         tokio::join!(biased; beat.after(Duration::ZERO, INTERVAL), async { beat.on_activity() });
         assert!(beat.origin.elapsed() < REST_INTERVAL);
         assert!(!beat.is_resting());
+    }
+
+    #[test]
+    fn activity_releases_a_blocked_thread() {
+        let (beat, started) = (resting(), Instant::now());
+        beat.block_while_resting(20 * INTERVAL);
+        assert!(started.elapsed() >= 20 * INTERVAL);
+
+        std::thread::scope(|scope| {
+            scope.spawn(|| beat.on_activity());
+            beat.block_while_resting(AWAKE_TIME);
+        });
+        assert!(started.elapsed() < AWAKE_TIME);
     }
 
     #[tokio::test]

@@ -29,7 +29,12 @@ pub async fn run(clients: Arc<ClientPort>) {
     let mut monitor = LeakMonitor::default();
     loop {
         for _ in 0..CHECKS_PER_SCAN {
-            beat::next_without_rest(CHECK_INTERVAL).await; // reads add watches, and end no rest
+            // Reads add watches, but only a new connection ends a rest.
+            if clients.count() > 0 {
+                beat::next_without_rest(CHECK_INTERVAL).await;
+            } else {
+                beat::next(CHECK_INTERVAL).await;
+            }
             monitor.check(&clients);
         }
         monitor.scan(&clients);

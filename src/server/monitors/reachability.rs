@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpSocket};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::handle::ServerHandle;
@@ -30,8 +30,8 @@ use quorate_base::{Address, EnsembleConfig, Member, ServerId};
 use quorate_security::HandshakeFault;
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A member that serves is checked only once in this many intervals, to spare DNS.
-const SERVING_INTERVALS: u64 = 30;
+/// A member that serves is checked only this often, to spare DNS.
+const SERVING_INTERVAL: Duration = Duration::from_secs(30);
 /// The interval while a TLS port replies, since a handshake costs more than a word.
 const TLS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -69,11 +69,13 @@ impl Reachability {
 
     /// Repeats the checks forever.
     pub async fn run(self: Arc<Self>, clients: Arc<ClientPort>, ports: AssumedPorts) {
-        for round in 0..=u64::MAX {
+        let mut due = Instant::now();
+        loop {
             let mut interval = INTERVAL;
-            if (!clients.is_serving() || round % SERVING_INTERVALS == 0)
+            if (!clients.is_serving() || Instant::now() >= due)
                 && let Some(report) = clients.server.loop_handle.status().await
             {
+                due = Instant::now() + SERVING_INTERVAL;
                 let cut_off;
                 (cut_off, interval) = probe_voters(&clients.server, &report, ports).await;
                 *lock(&self.cut_off_voters) = cut_off;
@@ -81,7 +83,7 @@ impl Reachability {
             } else {
                 lock(&self.cut_off_voters).clear();
             }
-            beat::next_without_rest(interval).await;
+            beat::next(interval).await;
         }
     }
 

@@ -20,12 +20,15 @@ use tracing::warn;
 
 use crate::clock;
 use crate::exit::Failure;
+use crate::monitors::beat;
 use crate::net::admin::health::Health;
 use quorate_base::Millis;
 
 const INTERVAL: Millis = Millis(150);
 /// The interval while the server is idle, unless the lease lapses earlier.
 const IDLE_INTERVAL: Millis = Millis(500);
+/// The most that a rest of the process adds to that interval.
+const REST_MAX: Millis = Millis(5_000);
 
 /// Starts the thread, which ends with `shutdown`. Must be called within the runtime.
 pub fn start(health: Arc<Health>, shutdown: CancellationToken) -> Result<(), Failure> {
@@ -37,7 +40,8 @@ pub fn start(health: Arc<Health>, shutdown: CancellationToken) -> Result<(), Fai
     let thread = std::thread::Builder::new().name("watchdog".to_owned()).spawn(move || {
         while !shutdown.is_cancelled() {
             watchdog.on_tick(clock::mono());
-            std::thread::sleep(watchdog.pause(clock::mono()).as_duration());
+            std::thread::sleep(watchdog.slack().clamp(INTERVAL, IDLE_INTERVAL).as_duration());
+            beat::block_while_resting(watchdog.slack().min(REST_MAX).as_duration());
         }
     });
     thread
@@ -55,11 +59,12 @@ struct Watchdog {
 }
 
 impl Watchdog {
-    fn pause(&self, now: Millis) -> Millis {
+    /// Returns the time until the lease lapses or systemd must be fed; 0 unless the server is idle.
+    fn slack(&self) -> Millis {
         let idle = self.health.clients().filter(|_| self.health.loop_sleep() > Millis(0));
-        let lease = idle.map(|clients| clients.server.service.lease.expires().since(now));
-        let feeding = self.systemd.as_ref().map(|systemd| systemd.due.since(now));
-        lease.map_or(INTERVAL, |lease| feeding.unwrap_or(lease).min(lease).clamp(INTERVAL, IDLE_INTERVAL))
+        let Some(clients) = idle else { return Millis(0) };
+        let lapse = clients.server.service.lease.expires();
+        self.systemd.as_ref().map_or(lapse, |systemd| systemd.due.min(lapse)).since(clock::mono())
     }
 
     fn on_tick(&mut self, now: Millis) {

@@ -11,6 +11,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use super::dial::human_duration;
+use crate::monitors::beat;
 use crate::net::lock;
 use quorate_base::{MemberRole, Millis, ServerId};
 use quorate_zab::Notification;
@@ -127,12 +128,14 @@ impl PeerMonitor {
     /// Records that a member cannot be reached on a port, and why.
     pub fn on_unreachable(&self, id: ServerId, port: PeerPort, reason: String) {
         lock(&self.peers).record_outage(id, port, ((self.clock)(), reason));
+        beat::on_activity();
     }
 
     /// Records that nothing has arrived from a connected member for this long.
     pub fn on_silent(&self, id: ServerId, idle_time: Duration) {
         let last_received = Millis((self.clock)().0.saturating_sub(Millis::from(idle_time).0));
         lock(&self.peers).on_silent(id, last_received, idle_time);
+        beat::on_activity();
     }
 
     /// Records a new status of this server.
@@ -145,7 +148,7 @@ impl PeerMonitor {
         lock(&self.peers).records.values().any(|record| !record.outages.is_empty() || record.needs_probe())
     }
 
-    /// Ends the grace periods that are over. Must be called every second.
+    /// Ends the grace periods that are over. Must be called every second while the monitor has doubts.
     pub fn on_tick(&self) {
         lock(&self.peers).on_tick((self.clock)());
     }
@@ -342,7 +345,7 @@ impl PeerTable {
     }
 
     fn on_tick(&mut self, now: Millis) {
-        // After a late tick this process was probably paused, so the grace period of all outages starts over.
+        // After a late tick this process was paused or has rested, so the grace period of all outages starts over.
         if now.since(self.checked_at) >= STALL_MIN {
             let outages = self.records.values_mut().flat_map(|record| record.outages.values_mut());
             outages.filter(|outage| !outage.is_lasting).for_each(|outage| outage.since = now);

@@ -33,6 +33,8 @@ use quorate_core::tree::TreeSnapshot;
 const TICK: Duration = Duration::from_millis(25);
 /// The interval of ticks while containers or TTL nodes are due.
 const TICK_MIN: Duration = Duration::from_millis(1);
+/// The interval of ticks while a standalone server without sessions rests. It has no timeout that a stall could affect.
+const UNUSED_TICK: Millis = Millis(5_000);
 /// Delay from which a tick counts as late. The event loop drains its inbox before a late tick.
 const LATE_TICK: Duration = Duration::from_millis(250);
 /// Timeout for pending requests and the leadership transfer once the relays have left.
@@ -96,9 +98,13 @@ impl StopPhase {
 /// Returns the time from a tick to the next one.
 fn plan_next_tick(driver: &mut Driver, stop: StopPhase) -> Duration {
     let is_idle = stop == StopPhase::Running && !driver.has_work();
+    let is_standalone = driver.executor.peers.is_none();
     let (now, replica) = (clock::mono(), &mut driver.replica);
     match replica.quiet_until(now).filter(|_| is_idle) {
-        Some(until) => {
+        Some(mut until) => {
+            if is_standalone && replica.has_no_expiry() && beat::is_resting() {
+                until = replica.next_reap().unwrap_or(until).min(now + UNUSED_TICK);
+            }
             replica.plan_sleep(until);
             until.since(now).as_duration()
         }
@@ -148,7 +154,7 @@ impl EventLoop {
                 let wait = plan_next_tick(&mut driver, stop);
                 (next_tick, is_quiet) = (started + wait, wait > TICK);
                 driver.executor.health.plan_loop_sleep(if is_quiet { Millis::from(wait) } else { Millis(0) });
-                tick.as_mut().reset(next_tick);
+                tick.set(sleep_until(next_tick)); // after a `reset`, the runtime would still wake up at the former time
             }
 
             if stop.advance(&mut driver) {

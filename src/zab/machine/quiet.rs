@@ -23,8 +23,10 @@ impl Zab {
             ZabRole::Looking(_) | ZabRole::Standby(_) => None,
         };
 
-        // A stall during the sleep goes unnoticed, so the sleep must be short beside every timeout.
-        Some(until?.min(ctx.now() + ctx.settings.ping_interval()))
+        // A stall during the sleep goes unnoticed, so the sleep must be short beside every timeout. The extra quarter lets
+        // the leader's next ping end it, which saves the wake-up for a timer.
+        let interval = ctx.settings.ping_interval();
+        Some(until?.min(ctx.now() + interval + Millis(interval.0 / 4)))
     }
 
     /// Records that no tick comes before `until`, so that this does not count as a pause of the process.

@@ -31,6 +31,12 @@ impl Replica {
         timers.into_iter().flatten().min().filter(|until| *until > now)
     }
 
+    /// Returns whether this server tracks no session that could expire.
+    pub fn has_no_expiry(&self) -> bool {
+        let ServingRole::Leading(leading) = &self.role else { return false };
+        leading.tracker.count() + self.locals.count() == 0
+    }
+
     /// Records that the caller sends no tick before `until`, unless an event comes.
     pub fn plan_sleep(&mut self, until: Millis) {
         self.zab.plan_sleep(until);

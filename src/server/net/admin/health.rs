@@ -251,7 +251,7 @@ impl Health {
         // The event loop may be waiting for the disk, so the longer limit applies while a write is pending.
         let loop_stall = self.loop_idle_time().min(now.since(lock(&self.refill).computed_at));
         let loop_stall_max = if self.is_loop_writing.load(Relaxed) { DISK_STALL_MAX } else { LOOP_STALL_MAX };
-        if is_written && loop_stall > loop_stall_max {
+        if is_written && loop_stall > loop_stall_max + self.loop_sleep() {
             return Err(format!("event loop stalled for {loop_stall}"));
         }
         Ok(())

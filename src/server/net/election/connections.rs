@@ -121,7 +121,7 @@ impl PeerConnections {
         mut members: watch::Receiver<Vec<EnsembleConfig>>,
     ) {
         members.mark_changed(); // they may have been set before this task started
-        let mut tick = pin!(beat::next_without_rest(REDIAL_MIN));
+        let mut tick = pin!(beat::next(REDIAL_MIN));
 
         loop {
             let event = tokio::select! {
@@ -134,7 +134,7 @@ impl PeerConnections {
                     continue;
                 }
                 () = tick.as_mut() => {
-                    tick.set(beat::next_without_rest(REDIAL_MIN));
+                    tick.set(beat::next(REDIAL_MIN));
                     self.on_tick();
                     continue;
                 }
@@ -172,7 +172,9 @@ impl PeerConnections {
             }
         }
         self.settings.presence.on_tick();
-        if self.settings.presence.has_doubts() {
+
+        let is_link_missing = self.peers.values().any(|peer| peer.is_watched && peer.link.is_none());
+        if is_link_missing || self.settings.presence.has_doubts() {
             beat::on_activity();
         }
     }
