@@ -148,7 +148,7 @@ impl PeerMonitor {
         lock(&self.peers).records.values().any(|record| !record.outages.is_empty() || record.needs_probe())
     }
 
-    /// Ends the grace periods that are over. Must be called every second while the monitor has doubts.
+    /// Ends the grace periods that are over. Must be called at least every second.
     pub fn on_tick(&self) {
         lock(&self.peers).on_tick((self.clock)());
     }
@@ -345,7 +345,7 @@ impl PeerTable {
     }
 
     fn on_tick(&mut self, now: Millis) {
-        // After a late tick this process was paused or has rested, so the grace period of all outages starts over.
+        // After a late tick this process was probably paused, so the grace period of all outages starts over.
         if now.since(self.checked_at) >= STALL_MIN {
             let outages = self.records.values_mut().flat_map(|record| record.outages.values_mut());
             outages.filter(|outage| !outage.is_lasting).for_each(|outage| outage.since = now);

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tracing::{error, info, warn};
 
 use crate::clock;
+use crate::monitors::beat;
 use crate::monitors::stage_timer::StageTimer;
 use crate::report::collect;
 use crate::report::stats::ServerStats;
@@ -98,6 +99,13 @@ impl Driver {
         let history_needed_until = Millis(self.executor.clients.server.history_needed_until.load(Relaxed));
         self.housekeeper.on_tick(clock::mono(), &mut self.replica, space, history_needed_until);
         self.replica.set_disk_reserve(self.stats.disk_reserve.value());
+
+        // The monitor's own ticks rest, and it would take that gap for a pause of the process.
+        if beat::is_resting()
+            && let Some(peers) = &self.executor.peers
+        {
+            peers.election.presence().on_tick();
+        }
 
         // The progress comes before the tick, which checks the time limits.
         if self.disk_progress.take() > 0 {

@@ -102,6 +102,7 @@ fn plan_next_tick(driver: &mut Driver, stop: StopPhase) -> Duration {
     let (now, replica) = (clock::mono(), &mut driver.replica);
     match replica.quiet_until(now).filter(|_| is_idle) {
         Some(mut until) => {
+            // Of the deadlines in `quiet_until`, only the reaper's matters here: this server's lease never lapses.
             if is_standalone && replica.has_no_expiry() && beat::is_resting() {
                 until = replica.next_reap().unwrap_or(until).min(now + UNUSED_TICK);
             }
