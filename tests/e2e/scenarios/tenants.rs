@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use zookeeper_client::{Client, Error, SaslOptions};
 
 use crate::scenarios::losses::kill_leader;
+use crate::scenarios::plugin::plugin;
 use crate::scenarios::tls::restarts;
 use crate::scenarios::{CHANGE_TIMEOUT, DEFAULT_STORAGE, READY_TIMEOUT, ROLLOUT_TIMEOUT, address};
 use crate::support::checker::connect;
@@ -39,6 +40,8 @@ pub async fn lifecycle(namespace: &str, report: &Report) -> anyhow::Result<()> {
 async fn play(namespace: &str, report: &Report) -> anyhow::Result<()> {
     ensemble(namespace, &format!("{{replicas: 3, {DEFAULT_STORAGE}}}")).await?;
     settled(namespace, READY_TIMEOUT).await?;
+    // The checker of `kill_leader` has no login, so it needs its node before the root is closed.
+    plugin(namespace, "shell main create /e2e").await?;
     let tenants =
         json!({"auth": {"closeRoot": true}, "tenants": {"enabled": true, "namespaces": [{"name": TEAM}]}});
     patch(namespace, &tenants.to_string()).await?;
@@ -168,8 +171,8 @@ async fn check_revocation(address: &str) -> anyhow::Result<()> {
     let log_in = || async {
         let sasl = SaslOptions::digest_md5(user.clone(), password.clone());
         let client = Client::connector().with_sasl(sasl).connect(address).await?;
-        // No fence guards the root, so only the login can fail.
-        client.get_data("/").await?;
+        // Everybody may read this node, so only the login can fail.
+        client.get_data("/zookeeper").await?;
         anyhow::Ok(client)
     };
     let client = log_in().await.context("cannot log in before the deletion")?;

@@ -186,6 +186,8 @@ impl Checker {
         for path in ["/e2e", "/e2e/keys", "/e2e/ephemerals", "/e2e/queue"] {
             match first.create(path, b"", &persistent).await {
                 Ok(_) | Err(Error::NodeExists) => {}
+                // A closed root refuses even the create of a node that exists.
+                Err(Error::NoAuth) if first.check_stat(path).await?.is_some() => {}
                 Err(error) => return Err(error).with_context(|| format!("cannot create {path}")),
             }
         }
