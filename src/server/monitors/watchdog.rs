@@ -12,7 +12,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -27,8 +27,8 @@ use quorate_base::Millis;
 const INTERVAL: Millis = Millis(150);
 /// The interval while the server is idle, unless the lease lapses earlier.
 const IDLE_INTERVAL: Millis = Millis(500);
-/// The most that a rest of the process adds to that interval.
-const REST_MAX: Millis = Millis(5_000);
+/// The same while the process rests.
+const REST_INTERVAL: Millis = Millis(5_000);
 
 /// Starts the thread, which ends with `shutdown`. Must be called within the runtime.
 pub fn start(health: Arc<Health>, shutdown: CancellationToken) -> Result<(), Failure> {
@@ -40,8 +40,10 @@ pub fn start(health: Arc<Health>, shutdown: CancellationToken) -> Result<(), Fai
     let thread = std::thread::Builder::new().name("watchdog".to_owned()).spawn(move || {
         while !shutdown.is_cancelled() {
             watchdog.on_tick(clock::mono());
-            std::thread::sleep(watchdog.slack().clamp(INTERVAL, IDLE_INTERVAL).as_duration());
-            beat::block_while_resting(watchdog.slack().min(REST_MAX).as_duration());
+            let (slack, ticked) = (watchdog.slack(), Instant::now());
+            beat::block_while_resting(slack.min(REST_INTERVAL).as_duration());
+            let interval = slack.clamp(INTERVAL, IDLE_INTERVAL).as_duration();
+            std::thread::sleep(interval.saturating_sub(ticked.elapsed()));
         }
     });
     thread

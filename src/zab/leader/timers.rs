@@ -31,9 +31,9 @@ impl LeaderTimers {
     }
 
     /// Returns the learners to ping now. All get two pings per tick, as from Apache ZooKeeper, and Quorate learners one
-    /// per `interval`.
+    /// per `interval`. A check of the quorum brings the next ping forward, so that both keep sharing a wake-up.
     pub(super) fn poll_pings(&mut self, now: Millis, tick: Millis, interval: Millis) -> Option<PingTargets> {
-        if now.since(self.pinged) >= Millis(tick.0 / 2) {
+        if now.since(self.pinged) >= Millis(tick.0 / 2) || self.is_quorum_check_due(now, tick) {
             (self.pinged, self.pinged_quorate) = (now, now);
             Some(PingTargets::All)
         } else if now.since(self.pinged_quorate) >= interval {
@@ -87,5 +87,17 @@ mod tests {
         let due = (1..=2_000)
             .filter_map(|ms| Some((ms, timers.poll_pings(Millis(ms), Millis(2_000), Millis(500))?)));
         assert_eq!(due.collect::<Vec<_>>(), [(500, Quorate), (1_000, All), (1_500, Quorate), (2_000, All)]);
+    }
+
+    #[test]
+    fn late_wakeups_do_not_separate_the_quorum_check_from_the_pings() {
+        let (mut timers, tick, interval) = (LeaderTimers::new(Millis(0)), Millis(2_000), Millis(500));
+        for _ in 0..100 {
+            let now = timers.next_due(tick, interval) + Millis(3);
+            assert!(timers.poll_pings(now, tick, interval).is_some(), "no ping at {now:?}");
+            if timers.is_quorum_check_due(now, tick) {
+                timers.on_quorum_checked(now);
+            }
+        }
     }
 }

@@ -29,6 +29,11 @@ impl Zab {
         Some(until?.min(ctx.now() + interval + Millis(interval.0 / 4)))
     }
 
+    /// Returns whether this server has pinged its learners at `now`, or replied to a ping. Its peers are then awake, too.
+    pub fn has_pinged_at(&self, now: Millis) -> bool {
+        self.ctx.pinged_at == Some(now)
+    }
+
     /// Records that no tick comes before `until`, so that this does not count as a pause of the process.
     pub fn plan_sleep(&mut self, until: Millis) {
         self.ctx.clock.plan_sleep(until);

@@ -118,6 +118,8 @@ pub(crate) struct LeaseRenewer {
     pending: VecDeque<PendingRenewal>,
     /// When the next renewal begins.
     due: Millis,
+    /// From this time on, a ping begins it earlier.
+    due_at_ping: Millis,
     /// The time of the event loop's last step.
     last_step: Millis,
     /// When the current role began.
@@ -135,6 +137,7 @@ impl LeaseRenewer {
             resumed: Vec::new(),
             pending,
             due: NEVER,
+            due_at_ping: NEVER,
             last_step: Millis(0),
             role_started: Millis(0),
         }
@@ -240,21 +243,26 @@ impl Replica {
 
     pub(crate) fn renew_lease_if_due(&mut self, now: Now) {
         self.lease.last_step = now.mono;
-        if now.mono < self.lease.due {
+        let is_due_at_ping = now.mono >= self.lease.due_at_ping && self.zab.has_pinged_at(now.mono);
+        if now.mono < self.lease.due && !is_due_at_ping {
             return;
         }
         // During a pause, a renewal would cover traffic that the new link may not report yet.
         if self.lease.is_revoked || self.is_paused() || self.zab.lease_kind().is_none() {
-            self.lease.due = NEVER; // until `start_lease`
+            (self.lease.due, self.lease.due_at_ping) = (NEVER, NEVER); // until `start_lease`
             return;
         }
 
-        // A renewal proves something only for the traffic that was reported before it began. Without traffic the next
-        // one follows after a quarter of `syncLimit`, so that one delay does not let the lease lapse.
+        // A renewal proves something only for the traffic that was reported before it began.
         let (touches, resumed) =
             (std::mem::take(&mut self.lease.touches), std::mem::take(&mut self.lease.resumed));
         self.lease.pending.push_back(PendingRenewal { started: now.mono, touches, resumed });
-        self.lease.due = now.mono + Millis((self.lease.sync_limit.0 / 4).max(1));
+
+        // Without traffic the next one follows after a quarter of `syncLimit`, so that one delay does not let the lease
+        // lapse. It moves by up to a tenth of that to share the wake-ups of a ping.
+        let period = (self.lease.sync_limit.0 / 4).max(1);
+        self.lease.due_at_ping = now.mono + Millis(period - period / 10);
+        self.lease.due = now.mono + Millis(period + period / 10);
         self.zab.renew_lease(now);
     }
 

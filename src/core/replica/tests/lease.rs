@@ -113,6 +113,28 @@ fn client_is_admitted_only_under_a_recent_lease() {
 }
 
 #[test]
+fn idle_renewals_coincide_with_the_regular_pings() {
+    let mut ensemble = TestEnsemble::new();
+    let leader = ensemble.leader();
+
+    // Each client causes a renewal between two pings.
+    for server in ensemble.learners().into_iter().chain([leader]) {
+        ensemble.wait(150);
+        client_with_timeout(&mut ensemble, server, 40_000);
+    }
+    ensemble.wait(10_000);
+
+    let (mut ping_count, mut expiries) = (0, std::collections::BTreeSet::new());
+    for _ in 0..400 {
+        ensemble.wait(50);
+        ping_count += u32::from(ensemble.replicas[&leader].zab.has_pinged_at(ensemble.now.mono));
+        expiries.extend(ensemble.replicas.iter().map(|(id, it)| (*id, it.service().lease.expires())));
+    }
+    assert_eq!(ping_count, 40, "one in 500 ms");
+    assert!((3 * 8..=3 * 9).contains(&expiries.len()), "one renewal in 2.5 s: {expiries:?}");
+}
+
+#[test]
 fn status_shows_a_lapsed_lease_until_the_next_renewal() {
     let mut ensemble = patient_ensemble();
     let server = ensemble.learners()[0];
