@@ -117,8 +117,9 @@ impl BackupFolder {
     /// Opens a path in a bucket, or an existing directory.
     pub fn existing(path: &Path) -> anyhow::Result<BackupFolder> {
         let folder = BackupFolder::open(path)?;
-        folder
-            .with_context(|| format!("{} is neither a directory nor a URL with s3, gs or az", path.display()))
+        folder.with_context(|| {
+            format!("{} is neither a directory on this machine nor a URL with s3, gs or az", path.display())
+        })
     }
 
     /// Opens the folder of a backup that is to be restored, and returns its name: the given one, or that of the newest backup.

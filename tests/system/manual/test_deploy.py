@@ -127,6 +127,12 @@ def test_member_without_a_quorum_is_restarted_on_its_own_word_but_a_silent_one_i
     assert machines.deploy("", "zk2: restart", "gave up", status=1) == ["zk1 restart"]
 
 
+def test_mistyped_host_and_backup_of_another_machine_are_named(network):
+    machines = Machines(network, names=["zk1", "zk2", "zk33"])
+    assert machines.deploy("", "zk33: ssh:", "If a host's name is wrong", status=1) == []
+    assert machines.deploy("--restore /var/backups/quorate", "on this machine", status=1) == []
+
+
 def test_unreachable_host_stops_all_but_revocations(network):
     machines, (zk1, zk2, zk3) = Machines(network, options="--app shop").started(), network.old
     desk = machines.desk

@@ -43,45 +43,25 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Creates the tenant of a new application, unless that would change a tenant, or fence existing data.
-    pub(super) fn add_tenant(&mut self, app: &str) -> anyhow::Result<()> {
-        let has_tenants = self
-            .overview
-            .rows
-            .iter()
-            .filter_map(|row| row.answer.info.report.as_ref())
-            .all(|it| it.fence.is_some());
-        if !has_tenants {
-            eprintln!("warning: {app} gets no tenant, since quorate.tenants is off");
-        } else if let Some(advice) = block_on(self.put_tenant(app))?? {
-            eprintln!("warning: created no tenant for {app}: {advice}");
+    /// Creates the tenants of the new applications. A repetition after a failure finds the earlier ones, and leaves them.
+    pub(super) fn add_tenants(&mut self) -> anyhow::Result<()> {
+        let apps = self.goal.jobs.tenants.clone();
+        let mut reports = self.overview.rows.iter().filter_map(|row| row.answer.info.report.as_ref());
+        if reports.all(|it| it.fence.is_some()) {
+            block_on(async {
+                let mut list = TenantList::fetch(&self.endpoint.members()).await?;
+                for app in &apps {
+                    if let Some(advice) = put_tenant(&mut list, app).await.with_context(|| app.clone())? {
+                        eprintln!("warning: created no tenant for {app}: {advice}");
+                    }
+                }
+                anyhow::Ok(())
+            })??;
+        } else {
+            apps.iter()
+                .for_each(|app| eprintln!("warning: {app} gets no tenant, since quorate.tenants is off"));
         }
-        self.change_jobs(|jobs| _ = jobs.tenants.remove(app))
-    }
-
-    /// Returns advice if the application may have no path to write to.
-    async fn put_tenant(&self, app: &str) -> anyhow::Result<Option<String>> {
-        let (path, writer) = (format!("/{app}"), format!("sasl:{app}"));
-        let mut list = TenantList::fetch(&self.endpoint.members()).await?;
-        let overlaps = |other: &&_| {
-            let quorate_api::tenant::TenantReport { name, spec, .. } = *other;
-            name == app || is_within(&spec.path, &path)
-        };
-        if let Some(other) = list.tenants.values().find(overlaps) {
-            let advice = format!(
-                "the tenant {} at {} stays as it is; see `quorate tenant list`",
-                other.name, other.spec.path
-            );
-            return Ok((!other.spec.writers.contains(&writer)).then_some(advice));
-        }
-
-        let spec = TenantSpec { path, writers: vec![writer.clone()], ..TenantSpec::default() };
-        match list.put(app, &TenantChange { spec, version: None, adopts_data: false }).await {
-            Err(error) if matches!(error.downcast_ref(), Some(KnownRefusal::PathExists(_))) => {
-                Ok(Some(format!("{error}; `quorate tenant add {app} --writer {writer} --adopt` fences it")))
-            }
-            put => put.map(|()| None),
-        }
+        self.change_jobs(|jobs| jobs.tenants.retain(|app| !apps.contains(app)))
     }
 
     pub(super) fn await_clients(&mut self, app: &str) -> anyhow::Result<()> {
@@ -192,5 +172,30 @@ impl Run<'_> {
 
     pub(super) fn live_ensemble(&self) -> LiveEnsemble {
         LiveEnsemble::new(self.endpoint.clone())
+    }
+}
+
+/// Creates the tenant of `app`, unless that would change a tenant, or fence existing data. Returns advice if the application
+/// may have no path to write to.
+async fn put_tenant(list: &mut TenantList, app: &str) -> anyhow::Result<Option<String>> {
+    let (path, writer) = (format!("/{app}"), format!("sasl:{app}"));
+    let overlaps = |other: &&_| {
+        let quorate_api::tenant::TenantReport { name, spec, .. } = *other;
+        name == app || is_within(&spec.path, &path)
+    };
+    if let Some(other) = list.tenants.values().find(overlaps) {
+        let advice = format!(
+            "the tenant {} at {} stays as it is; see `quorate tenant list`",
+            other.name, other.spec.path
+        );
+        return Ok((!other.spec.writers.contains(&writer)).then_some(advice));
+    }
+
+    let spec = TenantSpec { path, writers: vec![writer.clone()], ..TenantSpec::default() };
+    match list.put(app, &TenantChange { spec, version: None, adopts_data: false }).await {
+        Err(error) if matches!(error.downcast_ref(), Some(KnownRefusal::PathExists(_))) => {
+            Ok(Some(format!("{error}; `quorate tenant add {app} --writer {writer} --adopt` fences it")))
+        }
+        put => put.map(|()| None),
     }
 }

@@ -185,7 +185,7 @@ impl Run<'_> {
             Step::Reload(id) => self.change(id, Request::Reload),
             Step::Restart(id) => self.change(id, Request::Restart),
             Step::Prove(id) => self.prove(id),
-            Step::AddTenant(ref app) => self.add_tenant(app),
+            Step::AddTenants => self.add_tenants(),
             Step::AwaitClients(ref app) => self.await_clients(app),
             Step::Revoke(id) => self.fleet.call(id, &Request::Revoke),
             Step::Admit(id) => self.admit(id),

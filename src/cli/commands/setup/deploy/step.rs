@@ -20,7 +20,8 @@ pub enum Step {
     Restart(u8),
     /// Keeps the change of a running member if all works as before, and otherwise undoes it.
     Prove(u8),
-    AddTenant(String),
+    /// All at once, since the facts are costly to observe again after each of many applications.
+    AddTenants,
     /// Waits until no client of this application has its old password.
     AwaitClients(String),
     Revoke(u8),
@@ -79,7 +80,10 @@ impl Step {
             Step::Reload(id) => on(id, &format!("apply {} without a restart", settings(id))),
             Step::Restart(id) => on(id, &format!("restart with {}", settings(id))),
             Step::Prove(id) => on(id, "check the change"),
-            Step::AddTenant(app) => format!("create the tenant {app} at /{app}"),
+            Step::AddTenants => match Vec::from_iter(&goal.jobs.tenants)[..] {
+                [app] => format!("create the tenant {app} at /{app}"),
+                _ => format!("create the tenants {}", listed(goal.jobs.tenants.iter().cloned())),
+            },
             Step::AwaitClients(app) => format!("wait until no client of {app} has the old password"),
             Step::Revoke(id) => {
                 let passwords =

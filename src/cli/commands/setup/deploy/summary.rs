@@ -6,7 +6,7 @@ use quorate_tools::shell_word::shell_word;
 use quorate_tools::status::rotation::standbys;
 use serde_json::json;
 
-use super::pending::PendingJobs;
+use super::pending::{FirstDay, PendingJobs};
 use super::plan::Plan;
 use super::run::Run;
 use super::step::{Step, listed};
@@ -117,6 +117,11 @@ impl Run<'_> {
             eprintln!("The restore is unfinished. Correct the cause, and repeat this command.");
         }
         if self.goal.chosen.iter().any(|id| !self.fleet.is_connected(*id)) && self.backup.is_none() {
+            if self.source.jobs.first_day == FirstDay::Ahead {
+                eprintln!(
+                    "If a host's name is wrong, run `quorate setup new` again, with another directory."
+                );
+            }
             eprintln!("To go on without a machine that is down, pass --skip HOST.");
         }
         Ok(ExitCode::FAILURE)

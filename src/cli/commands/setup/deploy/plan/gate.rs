@@ -8,8 +8,7 @@ use crate::commands::setup::deploy::step::Step;
 
 /// Returns why `step` cannot be taken yet.
 pub fn obstacle(goal: &Goal, facts: &Facts, step: &Step) -> Option<String> {
-    let needs_quorum =
-        matches!(step, Step::AddTenant(_) | Step::Admit(_) | Step::Promote(_) | Step::Remove(_));
+    let needs_quorum = matches!(step, Step::AddTenants | Step::Admit(_) | Step::Promote(_) | Step::Remove(_));
     if needs_quorum && !facts.ensemble.has_quorum {
         return Some(format!("the ensemble does not serve: {}", facts.ensemble.gate.join("; ")));
     }

@@ -10,9 +10,12 @@ use crate::commands::setup::deploy::step::{Step, listed};
 impl Planner<'_> {
     pub(super) fn plan_tenants(&mut self) {
         let apps = &self.goal.jobs.tenants;
+        if apps.is_empty() {
+            return;
+        }
         if self.expects_quorum() {
-            apps.iter().for_each(|app| self.add(Step::AddTenant(app.clone())));
-        } else if !apps.is_empty() {
+            self.add(Step::AddTenants);
+        } else {
             let apps = listed(apps.iter().cloned());
             self.plan.unfinished.push(format!("too few voters run to create the tenant of {apps}"));
         }

@@ -244,7 +244,7 @@ impl World {
             Step::Start(id) => self.start(id),
             Step::EndFirstDay => self.goal.jobs.first_day = FirstDay::Over,
             Step::Prove(id) => self.machine(id).trial = None,
-            Step::AddTenant(ref app) => assert!(self.goal.jobs.tenants.remove(app)),
+            Step::AddTenants => assert!(!std::mem::take(&mut self.goal.jobs.tenants).is_empty()),
             Step::AwaitClients(ref app) => assert!(self.progress.rotated.insert(app.clone())),
             Step::Revoke(id) => self.machine(id).pending = PendingChanges::default(),
             Step::Admit(id) => assert!(self.observers.insert(id)),
