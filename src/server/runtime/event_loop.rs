@@ -34,7 +34,8 @@ const TICK: Duration = Duration::from_millis(25);
 /// The interval of ticks while containers or TTL nodes are due.
 const TICK_MIN: Duration = Duration::from_millis(1);
 /// The interval of ticks while a standalone server without sessions rests. It has no timeout that a stall could affect.
-const UNUSED_TICK: Millis = Millis(5_000);
+/// The checks of a rest come earlier, and each brings a tick, so the runtime does not wake up for this timer.
+const UNUSED_TICK: Millis = Millis(25_000);
 /// Delay from which a tick counts as late. The event loop drains its inbox before a late tick.
 const LATE_TICK: Duration = Duration::from_millis(250);
 /// Timeout for pending requests and the leadership transfer once the relays have left.
