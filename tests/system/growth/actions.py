@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from http.client import HTTPConnection
 
 from system.growth import inventory
-from system.growth.world import ADMINISTRATOR, World
+from system.growth.server_world import ADMINISTRATOR, ServerWorld
+from system.growth.world import World
 from system.kit import client
 from system.kit.jute import boolean, frame, i32, ustr
 
@@ -37,7 +38,7 @@ def shell(*lines: str) -> Action:
 
 
 def word(text: str) -> Action:
-    def run(world: World) -> str:
+    def run(world: ServerWorld) -> str:
         reply = client.word(world.endpoint, text, 120)
         assert reply, "no reply"
         assert "is not executed" not in reply, reply
@@ -49,7 +50,7 @@ def word(text: str) -> Action:
 def route(path: str, method: str = "GET", file: str | None = None) -> Action:
     """Returns a request to the admin port or for the metrics, with a file of the world as its body."""
 
-    def run(world: World) -> str:
+    def run(world: ServerWorld) -> str:
         endpoint = world.metrics if path == "/metrics" else world.admin
         body = file and (world.directory / file).read_bytes()
         reply = _request(endpoint, method, world.fill(path), body, ADMINISTRATOR)
@@ -69,7 +70,7 @@ def admin(command: str, method: str = "GET", file: str | None = None) -> Action:
 def console(name: str, **parameters) -> Action:
     """Returns a call of the console. It keeps the number of a plan, which is the parameter of `apply`."""
 
-    def run(world: World) -> str:
+    def run(world: ServerWorld) -> str:
         url = urllib.parse.urlsplit(world.console)
         body = {"plan": world.values["plan"], "acceptsRisks": True} if name == "apply" else parameters
         headers = {"Origin": f"http://{url.netloc}"}
@@ -84,7 +85,7 @@ def console(name: str, **parameters) -> Action:
 def keeper(name: str, path: str, rest: bytes) -> Action:
     """Returns a request of ClickHouse Keeper. `rest` follows the path."""
 
-    def run(world: World) -> str:
+    def run(world: ServerWorld) -> str:
         code = inventory.keeper_operations()[name]
         world.keeper.socket.sendall(frame(i32(1) + i32(code) + ustr(path) + rest))
         error, reply = world.keeper.receive()
@@ -97,14 +98,14 @@ def keeper(name: str, path: str, rest: bytes) -> Action:
 def with_traffic(action: Action) -> Action:
     """Makes every session read its own node twice a second during an action."""
 
-    def read(world: World, has_ended: threading.Event) -> None:
+    def read(world: ServerWorld, has_ended: threading.Event) -> None:
         while not has_ended.wait(0.5):
             for session in world.sessions:
                 session.send("exists", ustr(f"/live/{session.session}") + boolean(False))
             for session in world.sessions:
                 session.receive()
 
-    def run(world: World) -> str:
+    def run(world: ServerWorld) -> str:
         has_ended = threading.Event()
         readers = threading.Thread(target=read, args=(world, has_ended))
         readers.start()

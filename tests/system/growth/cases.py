@@ -1,4 +1,4 @@
-"""The table of cases, by input."""
+"""The table of cases for a standalone server, by input."""
 
 import base64
 import json
@@ -9,7 +9,8 @@ from typing import NamedTuple
 from system.growth import inputs
 from system.growth.actions import Action, admin, console, keeper, route, shell, tool, with_traffic, word
 from system.growth.cost import CONSTANT, FILTERED, LINEAR, RECENT, Cost
-from system.growth.world import World, creation
+from system.growth.server_world import ServerWorld, TenantsWorld, creation
+from system.growth.world import World
 from system.kit.client import NO_NODE
 from system.kit.jute import boolean, i32, ustr
 
@@ -21,6 +22,14 @@ class Case(NamedTuple):
     expected: str = ""
     # Runs before each measurement.
     prepare: Callable[[World], object] = lambda _: None
+
+
+class Input(NamedTuple):
+    fill: Callable[[World], object]
+    usual_size: int
+    # These run in this order, in one world for each size.
+    cases: list[Case]
+    world: type[World] = ServerWorld
 
 
 def without(path: str):
@@ -42,31 +51,31 @@ def without_file(name: str):
     return lambda world: (world.directory / name).unlink(missing_ok=True)
 
 
-def replant(world: World) -> None:
+def replant(world: ServerWorld) -> None:
     """Creates /copy, which is as large as /tree. At `$bare` it had no children."""
     without("/copy")(world)
     world.values["bare"] = hex(world.server.zxid() + 1)
     inputs.plant(world, "/copy")
 
 
-def plan_deletion(world: World) -> None:
+def plan_deletion(world: ServerWorld) -> None:
     replant(world)
     console("plan-delete", path="/copy")(world)
 
 
-def note_value(world: World) -> None:
+def note_value(world: ServerWorld) -> None:
     world.values["mzxid"] = json.loads(console("node", path="/value")(world))["stat"]["mzxid"]
     world.values["base64"] = base64.b64encode(bytes(world.size)).decode()
 
 
-def add_group(world: World) -> None:
+def add_group(world: ServerWorld) -> None:
     inputs.add_children(world, "/gone", "")
 
 
 def only_once(prepare: str):
     """Runs a command before each measurement but the first, to undo the last one."""
 
-    def run(world: World) -> None:
+    def run(world: ServerWorld) -> None:
         if world.values.get(prepare):
             world.quorate(prepare)
         world.values[prepare] = True
@@ -267,6 +276,8 @@ BACKUPS = [
 
 APPLICATIONS = [
     Case(LINEAR, tool("setup new other zk1.test zk2.test zk3.test $apps"), prepare=without_folder("other")),
+    Case(LINEAR, tool("setup install prod/zk1.test --root root"), prepare=without_folder("root")),
+    Case(LINEAR, tool("setup rebuild other root/etc/quorate"), prepare=without_folder("other")),
     *(
         Case(LINEAR, tool(f"setup {arguments}"), prepare=inputs.applications)
         for arguments in [
@@ -283,19 +294,18 @@ APPLICATIONS = [
     ),
 ]
 
-# Each input with its usual size and its cases, which run in this order on one server for each size.
 TABLE = [
-    (inputs.nodes, 4_000, NODES),
-    (inputs.children, 2_000, CHILDREN),
-    (inputs.waiting_members, 200, WAITING_MEMBERS),
-    (inputs.value_bytes, 50_000, VALUE_BYTES),
-    (inputs.script_lines, 30, [Case(LINEAR, tool("shell $lines"))]),
-    (inputs.older_logs, 10, OLDER_LOGS),
-    (inputs.expired_logs, 5, EXPIRED_LOGS),
-    (inputs.sessions, 200, SESSIONS),
-    (inputs.past_clients, 1_000, PAST_CLIENTS),
-    (inputs.quotas, 1_000, QUOTAS),
-    (inputs.tenants, 100, TENANTS),
-    (inputs.backups, 50, BACKUPS),
-    (inputs.applications, 5, APPLICATIONS),
+    Input(inputs.nodes, 4_000, NODES),
+    Input(inputs.children, 2_000, CHILDREN),
+    Input(inputs.waiting_members, 200, WAITING_MEMBERS),
+    Input(inputs.value_bytes, 50_000, VALUE_BYTES),
+    Input(inputs.script_lines, 30, [Case(LINEAR, tool("shell $lines"))]),
+    Input(inputs.older_logs, 10, OLDER_LOGS),
+    Input(inputs.expired_logs, 5, EXPIRED_LOGS),
+    Input(inputs.sessions, 200, SESSIONS),
+    Input(inputs.past_clients, 1_000, PAST_CLIENTS),
+    Input(inputs.quotas, 1_000, QUOTAS),
+    Input(inputs.tenants, 100, TENANTS, TenantsWorld),
+    Input(inputs.backups, 50, BACKUPS),
+    Input(inputs.applications, 5, APPLICATIONS),
 ]

@@ -1,6 +1,9 @@
 """What an action costs, and how fast that may grow."""
 
+import contextlib
+import os
 import time
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -47,11 +50,23 @@ def least(costs: list[Cost]) -> Cost:
 
 
 def cpu_ms(pid: int) -> float:
-    """Returns the CPU time of a process that is not reaped yet, with that of its ended threads."""
+    """Returns the CPU time of a process that is not reaped yet, with its ended threads and children."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    children = sum(map(int, fields[13:15])) / os.sysconf("SC_CLK_TCK")
     # The id that clock_getcpuclockid(3) returns on Linux.
-    return 1000 * time.clock_gettime(~pid << 3 | 2)
+    return 1000 * (time.clock_gettime(~pid << 3 | 2) + children)
 
 
 def file_bytes(pid: int) -> int:
     """Returns how much such a process has read, whether from the disk or from the kernel's cache."""
     return int(Path(f"/proc/{pid}/io").read_text().split()[1])
+
+
+def find_processes(matches: Callable[[Path], bool]) -> list[int]:
+    """Returns the processes whose folder in /proc matches."""
+    found = []
+    for folder in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # it has ended
+            if matches(folder):
+                found.append(int(folder.name))
+    return found

@@ -9,7 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
-from system.growth.world import ADMINISTRATOR, World, creation
+from system.growth.server_world import ADMINISTRATOR, ServerWorld, creation
 from system.kit.client import OK, Client
 from system.kit.jute import boolean, buf, i32, ustr
 
@@ -17,7 +17,7 @@ from system.kit.jute import boolean, buf, i32, ustr
 LOG_TXNS, FAN_OUT = 500, 50
 
 
-def plant(world: World, top: str) -> None:
+def plant(world: ServerWorld, top: str) -> None:
     """Creates a subtree of two levels, with values of 100 bytes that differ."""
     world.create([top, *(f"{top}/{group}" for group in range(world.size // FAN_OUT + 1))])
     paths = (f"{top}/{number // FAN_OUT}/node-{number:07}" for number in range(world.size))
@@ -25,18 +25,18 @@ def plant(world: World, top: str) -> None:
 
 
 def add_children(
-    world: World, parent: str, prefix: str, data: bytes = b"data", is_ephemeral: bool = True
+    world: ServerWorld, parent: str, prefix: str, data: bytes = b"data", is_ephemeral: bool = True
 ) -> None:
     world.create([parent])
     world.create((f"{parent}/{prefix}{number:010}" for number in range(world.size)), data, is_ephemeral)
 
 
-def take_snapshot(world: World) -> None:
+def take_snapshot(world: ServerWorld) -> None:
     status, _ = world.server.http("/commands/snapshot?streaming=false", headers=ADMINISTRATOR, seconds=120)
     assert status == 200
 
 
-def change_conf(world: World) -> None:
+def change_conf(world: ServerWorld) -> None:
     """Sets /conf to `before` and then to `after`, with `$zxid` and `$time` between them."""
     world.create(["/conf"])
     assert world.client.set("/conf", b"before") == OK
@@ -49,7 +49,7 @@ def change_conf(world: World) -> None:
     world.values["change"] = hex(world.client.zxid)
 
 
-def copy_disk(world: World) -> None:
+def copy_disk(world: ServerWorld) -> None:
     """Copies the server's files to `disk`, as those of a stopped server, whose configuration is disk.cfg."""
     disk = world.directory / "disk"
     shutil.rmtree(disk, ignore_errors=True)
@@ -63,7 +63,7 @@ def copy_disk(world: World) -> None:
     (world.directory / "disk.cfg").write_text(world.fill("\n".join(lines)))
 
 
-def copy_member_disk(world: World) -> None:
+def copy_member_disk(world: ServerWorld) -> None:
     """Like `copy_disk`, for the first of three members, none of which runs."""
     copy_disk(world)
     (world.directory / "disk/myid").write_text("1")
@@ -81,7 +81,7 @@ def copy_member_disk(world: World) -> None:
         )
 
 
-def nodes(world: World) -> None:
+def nodes(world: ServerWorld) -> None:
     """The subtree /tree, which is also in a log, a snapshot, an export and the bucket."""
     world.create(["/first"])
     world.values["empty"] = hex(world.client.zxid)
@@ -98,30 +98,30 @@ def nodes(world: World) -> None:
     change_conf(world)
 
 
-def children(world: World) -> None:
+def children(world: ServerWorld) -> None:
     """The children of a queue, a lock and a group."""
     for parent, prefix in ("/queue", "qn-"), ("/lock", "lock-"), ("/group", "member-"):
         add_children(world, parent, prefix, is_ephemeral=parent != "/queue")
 
 
-def waiting_members(world: World) -> None:
+def waiting_members(world: ServerWorld) -> None:
     """The members of a new barrier, which wait for one more."""
     team, members = f"/team-{world.client.zxid}", world.size + 1
     add_children(world, team, "member-", json.dumps({"members": members}).encode())
     world.values |= {"team": team, "members": members}
 
 
-def value_bytes(world: World) -> None:
+def value_bytes(world: ServerWorld) -> None:
     (world.directory / "value").write_text(value := "v" * world.size)
     world.create(["/value"], value.encode())
 
 
-def script_lines(world: World) -> None:
+def script_lines(world: ServerWorld) -> None:
     world.create(["/value"], b"data")
     world.values["lines"] = "-e 'get /value' " * world.size
 
 
-def add_logs(world: World) -> None:
+def add_logs(world: ServerWorld) -> None:
     """Writes logs of equal size, each with a snapshot."""
     world.client.create("/busy")
     for _ in range(world.size):
@@ -130,20 +130,20 @@ def add_logs(world: World) -> None:
     assert len(world.server.files("log")) >= world.size
 
 
-def older_logs(world: World) -> None:
+def older_logs(world: ServerWorld) -> None:
     """Logs before a recent change of /conf."""
     add_logs(world)
     change_conf(world)
 
 
-def expired_logs(world: World) -> None:
+def expired_logs(world: ServerWorld) -> None:
     """Logs that a purge may delete."""
     status, reply = world.server.http("/v1/config", "POST", 10, ADMINISTRATOR, '{"quorate.historyTime": 0}')
     assert status == 200, reply
     add_logs(world)
 
 
-def sessions(world: World) -> None:
+def sessions(world: ServerWorld) -> None:
     """Connected sessions. Each has an ephemeral node, and watches it and /live."""
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
@@ -161,7 +161,7 @@ def sessions(world: World) -> None:
     world.values |= {"session": ids[0], "tenth": " ".join(ids[::10])}
 
 
-def past_clients(world: World) -> None:
+def past_clients(world: ServerWorld) -> None:
     """Sessions that have each created a node, and ended."""
     world.create(["/jobs"])
     world.values["empty"] = hex(world.client.zxid)
@@ -170,7 +170,7 @@ def past_clients(world: World) -> None:
             assert client.create(f"/jobs/{number}") == OK
 
 
-def quotas(world: World) -> None:
+def quotas(world: ServerWorld) -> None:
     paths = [f"/limited/{number}" for number in range(world.size)]
     world.create(["/free", "/limited", *paths])
     world.create(f"/zookeeper/quota{path}" for path in ["/limited", *paths])
@@ -178,7 +178,7 @@ def quotas(world: World) -> None:
     world.create((f"/zookeeper/quota{path}/zookeeper_stats" for path in paths), b"count=0,bytes=0")
 
 
-def tenants(world: World) -> None:
+def tenants(world: ServerWorld) -> None:
     def add(number: int) -> None:
         spec = {"path": f"/app-{number}", "writers": [f"ip:10.0.{number // 256}.{number % 256}"]}
         body = json.dumps({"spec": spec})
@@ -189,7 +189,7 @@ def tenants(world: World) -> None:
         list(pool.map(add, range(world.size)))
 
 
-def backups(world: World) -> None:
+def backups(world: ServerWorld) -> None:
     """Hourly backups in one folder of the bucket."""
     world.store.objects.clear()
     world.quorate("snapshot save s3://backups/many --ensemble prod")
@@ -200,7 +200,7 @@ def backups(world: World) -> None:
     assert len(world.store.objects) == world.size, key
 
 
-def applications(world: World) -> None:
+def applications(world: ServerWorld) -> None:
     """The folder `prod` of `quorate setup`, with that many applications."""
     world.values["apps"] = " ".join(f"--app app{number}" for number in range(world.size))
     shutil.rmtree(world.directory / "prod", ignore_errors=True)

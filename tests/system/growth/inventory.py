@@ -23,14 +23,13 @@ SIZELESS = {
     # These depend only on the few members.
     *_names("quorate member ", "add, list, promote, remove, transfer"),
     *_names("", "quorate reconfig, shell config, /commands/leader, /v1/transfer"),
+    *_names("quorate kubectl ", "recover, replace-volume, rollout approve, rollout restart, transfer"),
 }
-# Their input has a size, but one server cannot show its cost. A name includes its subcommands.
+# Their input has a size, but they have no case of their own. A name includes its subcommands.
 UNMEASURED = {
-    "they need a cluster": _names("quorate ", "kubectl, operator"),
-    "they need other machines": _names("quorate ", "deploy, setup install, setup rebuild"),
-    "they need an ensemble to follow": _names("", "quorate promote, /commands/promote, /commands/standby"),
-    "it is measured by its calls": {"quorate console"},
-    "they only start servers, or load them": _names("quorate ", "bench, local, sidecar"),
+    "they are measured by their calls": _names("quorate ", "console, kubectl console"),
+    "they are measured as `quorate promote`": {"quorate kubectl promote", "/commands/promote"},
+    "they only start servers, or load them": _names("quorate ", "bench, local"),
     "it ends the service, at the pace that the caller asks for": {"/v1/drain"},
 }
 

@@ -24,13 +24,13 @@ class Link:
         self.site, self.lock = site, threading.Lock()
         self.bytes = self.round_trips = 0
 
-    def to(self, port: int) -> str:
-        """Returns a new endpoint that leads to a port on loopback."""
-        server = _Listener(("127.0.0.1", 0), lambda client, *_: self._relay(client, port))
+    def to(self, port: int, host: str = "127.0.0.1", entrance: tuple[str, int] = ("127.0.0.1", 0)) -> str:
+        """Returns a new endpoint at `entrance` that leads to a port of `host`."""
+        server = _Listener(entrance, lambda client, *_: self._relay(client, (host, port)))
         serve_in_background(self.site, server)
-        return f"127.0.0.1:{server.server_address[1]}"
+        return "{}:{}".format(*server.server_address)
 
-    def _relay(self, client: socket.socket, port: int) -> None:
+    def _relay(self, client: socket.socket, target: tuple[str, int]) -> None:
         replies, trip = queue.SimpleQueue(), 0
 
         def forward_requests():
@@ -48,7 +48,7 @@ class Link:
                     replies.put((time.monotonic() + DELAY_SECONDS, trip, data))
             replies.put(None)
 
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)) as server:
+        with contextlib.suppress(OSError), socket.create_connection(target) as server:
             for end, work in (client, forward_requests), (server, queue_replies):
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 threading.Thread(target=work, daemon=True).start()

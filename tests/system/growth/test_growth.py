@@ -4,13 +4,14 @@ import time
 
 import pytest
 
-from system.growth import inputs, inventory
-from system.growth.cases import TABLE, Case
+from system.growth import cases, cluster_world, ensemble_world, inventory, machines_world
+from system.growth.cases import Case
 from system.growth.cost import CONSTANT, FACTOR, LINEAR, Cost, excesses, least
 from system.growth.world import World
 from system.kit.programs import OUTPUT
 from system.kit.site import Site
 
+TABLE = [*cases.TABLE, *ensemble_world.TABLE, *machines_world.TABLE, *cluster_world.TABLE]
 # A case is measured again while it exceeds a limit, because the cause may be noise.
 ROUNDS_MIN, ROUNDS_MAX = 2, 5
 # The pause before such a round, in which the server can finish the work that an input has left.
@@ -35,11 +36,10 @@ def report():
 @pytest.fixture(scope="module")
 def worlds(request, pytestconfig):
     """Returns a world with the usual size of an input, and one with the large size."""
-    fill, size = request.param
+    fill, size, _, new_world = request.param
     size = max(SIZE_MIN, round(size * pytestconfig.option.scale))
     with Site(OUTPUT / "logs/growth" / fill.__name__) as site:
-        has_tenants = fill is inputs.tenants
-        pair = World(site, size, 2181, has_tenants), World(site, FACTOR * size, 2191, has_tenants)
+        pair = new_world(site, size), new_world(site, FACTOR * size)
         for world in pair:
             fill(world)
         yield fill.__name__, pair
@@ -56,9 +56,9 @@ def measure(world: World, case: Case) -> Cost:
 @pytest.mark.parametrize(
     ("worlds", "case"),
     [
-        pytest.param((fill, size), case, id=f"{fill.__name__}: {case.action.title}")
-        for fill, size, cases in TABLE
-        for case in cases
+        pytest.param(row, case, id=f"{row.fill.__name__}: {case.action.title}")
+        for row in TABLE
+        for case in row.cases
     ],
     indirect=["worlds"],
     scope="module",
@@ -86,7 +86,7 @@ def test_growth(worlds, case, report):
 
 def test_every_command_and_route_has_a_case(ensemble):
     subjects = inventory.subjects(ensemble(size=1)[1].http("/commands")[1])
-    measured = {case.action.subject for _, _, cases in TABLE for case in cases}
+    measured = {case.action.subject for row in TABLE for case in row.cases}
     excused = inventory.SIZELESS.union(*inventory.UNMEASURED.values())
     matches = {name: {one for one in subjects if f"{one} ".startswith(f"{name} ")} for name in excused}
 
