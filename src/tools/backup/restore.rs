@@ -59,9 +59,6 @@ impl Backup {
             return Ok(Backup { path, local: folder.local(&name).await?, origin: Some(origin) });
         }
 
-        if let Ok(false) = path.try_exists() {
-            bail!("{}: no such file or directory on this machine", path.display());
-        }
         if !path.is_dir() {
             return Ok(Backup {
                 path: path.to_owned(),

@@ -132,6 +132,11 @@ def test_mistyped_host_and_backup_of_another_machine_are_named(network):
     assert machines.deploy("", "zk33: ssh:", "If a host's name is wrong", status=1) == []
     assert machines.deploy("--restore /var/backups/quorate", "on this machine", status=1) == []
 
+    # A member that was installed by hand shows that the folders are in use.
+    machines.hosts[0].run(f"install {QUORATE} /usr/bin/quorate")
+    machines.install_by_hand(machines.hosts[0])
+    assert "setup new" not in machines.desk.run(DEPLOY, "zk33: ssh:", status=1)
+
 
 def test_unreachable_host_stops_all_but_revocations(network):
     machines, (zk1, zk2, zk3) = Machines(network, options="--app shop").started(), network.old

@@ -43,25 +43,28 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Creates the tenants of the new applications. A repetition after a failure finds the earlier ones, and leaves them.
+    /// Creates the tenants of the new applications.
     pub(super) fn add_tenants(&mut self) -> anyhow::Result<()> {
         let apps = self.goal.jobs.tenants.clone();
         let mut reports = self.overview.rows.iter().filter_map(|row| row.answer.info.report.as_ref());
-        if reports.all(|it| it.fence.is_some()) {
-            block_on(async {
-                let mut list = TenantList::fetch(&self.endpoint.members()).await?;
-                for app in &apps {
-                    if let Some(advice) = put_tenant(&mut list, app).await.with_context(|| app.clone())? {
-                        eprintln!("warning: created no tenant for {app}: {advice}");
-                    }
-                }
-                anyhow::Ok(())
-            })??;
-        } else {
-            apps.iter()
-                .for_each(|app| eprintln!("warning: {app} gets no tenant, since quorate.tenants is off"));
+        if reports.any(|it| it.fence.is_none()) {
+            for app in &apps {
+                eprintln!("warning: {app} gets no tenant, since quorate.tenants is off");
+            }
+            return self.change_jobs(|jobs| jobs.tenants.retain(|app| !apps.contains(app)));
         }
-        self.change_jobs(|jobs| jobs.tenants.retain(|app| !apps.contains(app)))
+
+        block_on(async {
+            let mut list = TenantList::fetch(&self.endpoint.members()).await?;
+            for app in &apps {
+                if let Some(advice) = put_tenant(&mut list, app).await.with_context(|| app.clone())? {
+                    eprintln!("warning: created no tenant for {app}: {advice}");
+                }
+                // Recorded at once, so that a repetition does not recreate a tenant that was removed meanwhile.
+                self.change_jobs(|jobs| _ = jobs.tenants.remove(app))?;
+            }
+            Ok(())
+        })?
     }
 
     pub(super) fn await_clients(&mut self, app: &str) -> anyhow::Result<()> {

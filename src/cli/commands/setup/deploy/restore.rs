@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, ensure};
+use quorate_tools::backup::is_url;
 use quorate_tools::backup::restore::Backup;
 
 use super::plan::common_epoch;
@@ -34,6 +35,9 @@ pub struct CheckedBackup {
 
 impl CheckedBackup {
     pub fn read(path: &Path) -> anyhow::Result<CheckedBackup> {
+        let is_missing = !is_url(path) && matches!(path.try_exists(), Ok(false));
+        ensure!(!is_missing, "cannot find {} on this machine; copy the backup here", path.display());
+
         let terminal = &Terminal::WarningsOnly;
         during("reading the backup", || {
             let backup = block_on(Backup::fetch(path, terminal))??;

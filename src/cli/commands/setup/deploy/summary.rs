@@ -7,7 +7,7 @@ use quorate_tools::status::rotation::standbys;
 use serde_json::json;
 
 use super::pending::{FirstDay, PendingJobs};
-use super::plan::Plan;
+use super::plan::{Plan, is_first_day};
 use super::run::Run;
 use super::step::{Step, listed};
 use crate::commands::setup::agent::protocol::{MachineReport, PendingChanges};
@@ -117,7 +117,7 @@ impl Run<'_> {
             eprintln!("The restore is unfinished. Correct the cause, and repeat this command.");
         }
         if self.goal.chosen.iter().any(|id| !self.fleet.is_connected(*id)) && self.backup.is_none() {
-            if self.source.jobs.first_day == FirstDay::Ahead {
+            if self.source.jobs.first_day == FirstDay::Ahead && is_first_day(&self.goal, &self.facts) {
                 eprintln!(
                     "If a host's name is wrong, run `quorate setup new` again, with another directory."
                 );
