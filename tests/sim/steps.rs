@@ -71,7 +71,8 @@ impl World {
             "portions: {slot:?} applies {applied} txns in one step, more than {portion}"
         );
 
-        let is_asleep = is_tick && running.quiet_until.is_some_and(|until| now.mono < until);
+        let may_sleep = is_tick && running.stop.is_none();
+        let is_asleep = may_sleep && running.quiet_until.is_some_and(|until| now.mono < until);
         assert!(!is_asleep || effects.is_empty(), "quiet: {slot:?} would sleep through {effects:?}");
         if !is_asleep {
             running.quiet_until = running.replica.quiet_until(now.mono).filter(|_| is_tick);
@@ -86,9 +87,14 @@ impl World {
         self.restart_if_corrupt(slot);
     }
 
+    /// Ends the sleep of a quiet server, as anything does that reaches a real event loop.
+    pub fn wake_up(&mut self, slot: Slot) {
+        self.servers[slot.0].running.iter_mut().for_each(|running| running.quiet_until = None);
+    }
+
     /// Performs effects that a process has returned for something other than an event.
     pub fn perform_step(&mut self, process: Process, effects: Vec<Effect>) {
-        self.servers[process.slot.0].running.iter_mut().for_each(|running| running.quiet_until = None);
+        self.wake_up(process.slot);
         let mut events = VecDeque::new();
         self.perform_effects(process, effects, &mut events);
         events.into_iter().for_each(|event| self.step(process, event));

@@ -31,6 +31,7 @@ impl World {
     /// Gives notice to the relay's links on a server, as a drain does.
     fn dismiss_relay(&mut self, slot: Slot) {
         self.replica(slot).inspect(|replica| replica.service().relays.dismiss_all());
+        self.wake_up(slot);
     }
 
     fn member_of(&self, client: usize) -> Option<Slot> {

@@ -279,6 +279,8 @@ impl ClientPort {
     fn dismiss_relay(&self, conn: ConnId, entry: &ConnectionEntry) -> bool {
         let is_relay = self.server.service.relays.dismiss(conn);
         if is_relay {
+            // The event loop gives the notice at a tick, and may be asleep. With a full inbox it is not.
+            drop(self.context.inbox.try_send(Event::Tick));
             let (abort, stop) = (entry.abort.clone(), self.server.stop.clone());
             self.server.tasks.spawn(stop.run_until_cancelled_owned(async move {
                 sleep(RELAY_WAIT.as_duration()).await;
