@@ -108,7 +108,7 @@ pub struct Client {
     /// The identities that it has proved on this connection.
     identities: Identities,
     mode: ConnectMode,
-    /// The server at the other end of its connection.
+    /// The server at the other end of its connection; `None` once that has left the role in which it accepted the connection.
     pub peer: Option<RolePeriod>,
     /// The indexes of the servers that are guests.
     guests: Range<usize>,

@@ -189,6 +189,14 @@ impl World {
 
     /// Passes a server's frames to the client.
     pub fn on_bytes_to_client(&mut self, (client, serial): (usize, u64), sent: Micros, bytes: &Bytes) {
+        // A connect request may wait through an election, and so get its reply from another role.
+        if let Some(Some(peer)) = self.clients.get(client).map(|it| it.peer) {
+            let running = self.servers[peer.process.slot.0].running.as_ref();
+            if running.is_some_and(|running| running.role_changes != peer.number) {
+                self.clients[client].peer = None;
+            }
+        }
+
         let now = self.queue.now();
         let mut at = 0;
         let mut actions = Vec::new();
